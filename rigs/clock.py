@@ -193,16 +193,21 @@ class _RealTimeClock(Clock):
     def _advance(self, next_us: float, readers: Sequence, writers: Sequence) -> None:
         """Sleep in real time until `next_us` or until a file is ready, and update `now_us`."""
         next_us = int(min(next_us, self.now_us + _IDLE_US))
-        # The clock catches up on at most _LAG_US of lag. Any further lag becomes permanent.
+        # A clock that has fallen behind real time makes up at most _LAG_US, and stays behind by the
+        # rest.
         lag_us = self._real_us() - self.now_us
         self._behind_us += max(0, lag_us - _LAG_US)
 
         self.lock.release()
         # Another thread may close one of the files meanwhile.
         with contextlib.suppress(OSError, ValueError):
-            _real_select(readers, writers, (), max(0, next_us - self._real_us()) / 1e6)
+            sleep_us = max(0, next_us - self._real_us())
+            _real_select(readers, writers, (), sleep_us / 1e6)
         self.lock.acquire()
-        self.now_us = max(self.now_us, min(next_us, self._real_us()))
+
+        # A ready file may have ended the sleep before `next_us`. The clock never goes back.
+        woke_us = min(next_us, self._real_us())
+        self.now_us = max(self.now_us, woke_us)
 
     def _real_us(self) -> int:
         return _real_time.monotonic_ns() // 1000 - self._behind_us
@@ -331,7 +336,10 @@ def _clock_gettime_ns(clock_id: int) -> int:
 
 def _deadline_us(clock: Clock, seconds: float | None) -> float:
     """Return the deadline in us for a timeout of `seconds`, or NEVER for None."""
-    return NEVER if seconds is None else clock.now_us + max(_POLL_US, math.ceil(1e6 * seconds))
+    if seconds is None:
+        return NEVER
+    # Even a timeout of 0 takes `_POLL_US`. Otherwise, time would stand still in a polling loop.
+    return clock.now_us + max(_POLL_US, math.ceil(1e6 * seconds))
 
 
 def _sleep(seconds: float) -> None:

@@ -208,6 +208,7 @@ class MemoryBroker(MemoryNetwork):
             stream.session_expiry_s = unpack_from(">I", body, _SESSION_EXPIRY_AT)[0]
             self.answer_connect(stream)
         elif stream is not self.connection:
+            # The broker has refused, closed or replaced this connection.
             return
         elif kind == _PINGREQ:
             stream.send_packet(_PINGRESP, b"")
@@ -320,14 +321,15 @@ class _Stream:
 
         # Pass each complete packet to the broker.
         while True:
-            size, begin = read_length(self._to_broker, 1)
-            is_header_complete = begin != 0
-            if not is_header_complete or len(self._to_broker) < begin + size:
+            size, body_at = read_length(self._to_broker, 1)
+            is_header_complete = body_at != 0
+            if not is_header_complete or len(self._to_broker) < body_at + size:
                 return len(accepted)
             kind = self._to_broker[0]
-            body = self._to_broker[begin : begin + size]
-            self._to_broker = self._to_broker[begin + size :]
+            body = self._to_broker[body_at : body_at + size]
+            self._to_broker = self._to_broker[body_at + size :]
             if kind == _PINGREQ:
+                # The count restarts with the bytes that have arrived after the ping.
                 self._bytes_since_ping = len(self._to_broker)
             self._broker.handle_packet(self, kind, body)
 

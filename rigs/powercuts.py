@@ -88,23 +88,25 @@ def damage(chip: MemoryFlash, rng: Rng) -> str:
     opened_bytes = chip.image[_OPENED_AT::SECTOR]
     used = [sector for sector, byte in enumerate(opened_bytes) if byte not in (0, 0xFF)]
     sector = rng.pick(used or [0])
-    # One time in six, the sector becomes unreadable. Equally often, it is filled with one byte.
+    sector_at = sector * SECTOR
+
+    # One time in six, the sector becomes unreadable. Equally often, all its bytes get one value.
     die_roll = rng.below(6)
     if die_roll == 0:
         chip.unreadable = {sector}
         return f"sector {sector} cannot be read"
     if die_roll == 1:
         fill_byte = rng.pick((0, 0x55, 0xFF))
-        chip.image[sector * SECTOR : (sector + 1) * SECTOR] = bytes([fill_byte]) * SECTOR
+        chip.image[sector_at : sector_at + SECTOR] = bytes([fill_byte]) * SECTOR
         return f"sector {sector} holds nothing but {fill_byte}"
 
     # Flip a bit in the used part of the sector: its 32 bytes of headers, or its records.
     used_bytes = SECTOR
-    while used_bytes > _RECORDS_AT and chip.image[sector * SECTOR + used_bytes - 1] == 0xFF:
+    while used_bytes > _RECORDS_AT and chip.image[sector_at + used_bytes - 1] == 0xFF:
         used_bytes -= 1
-    at = sector * SECTOR + rng.below(used_bytes)
-    chip.image[at] ^= 1 << rng.below(8)
-    return f"a bit of byte {at % SECTOR} of sector {sector} flips"
+    offset = rng.below(used_bytes)
+    chip.image[sector_at + offset] ^= 1 << rng.below(8)
+    return f"a bit of byte {offset} of sector {sector} flips"
 
 
 def summarize(recovered: Recovered) -> str:
@@ -196,6 +198,7 @@ class JournalUser:
                 entries.pop()
             self._append()
         elif action == "snapshot":
+            # `_take_snapshot` makes its own result durable.
             self._take_snapshot()
             return
         elif action == "apply":
@@ -205,7 +208,7 @@ class JournalUser:
         elif action == "transfer":
             self._transfer()
         else:
-            # This branch also handles "truncate" if there is nothing to truncate.
+            # A "truncate" with nothing to truncate also ends up here. Erasing needs no sync.
             self._journal.storage.background_erase()
             return
 
@@ -253,6 +256,7 @@ class JournalUser:
         rng = self._rng
         if state.entries:
             index = state.snapshot.index if state.snapshot else 0
+            # Keep up to three entries, but replace at least one.
             replaced_count = max(1, len(state.entries) - rng.below(4))
             for _ in range(replaced_count):
                 term, _, _ = state.entries.pop(0)
@@ -289,7 +293,8 @@ class JournalUser:
         for _ in range(chunk_count):
             offset = self._missing.pop(rng.below(len(self._missing)))
             spool.write(offset, self._in_transit[offset : offset + _CHUNK])
-        if self._missing or not spool.size:
+        is_transfer_dropped = not spool.size
+        if self._missing or is_transfer_dropped:
             return
 
         if spool.read(0, spool.size) != self._in_transit:
@@ -412,7 +417,10 @@ class PowerCutChecker:
         self.cuts = 0
 
     def observe(self, kind: int, value: Any) -> None:
-        """Process the next recorded event. Raises DataLost."""
+        """Replay the next recorded event. Raises DataLost.
+
+        From the checkpoint on, also try power cuts before and during each flash operation.
+        """
         if kind == _CHECKPOINT:
             self._is_past_checkpoint = True
         elif kind != _OPERATION:

@@ -58,7 +58,7 @@ class Rng:
         # Now and then, count down from `most`, to try values near the upper limit too.
         if self.one_in(16):
             value = most - value
-        # Wrap the value into the range.
+        # Wrap around, so that `most` + 1 becomes `least`. A value within the range stays as it is.
         return least + (value - least) % (most - least + 1)
 
     def damaged(self, data: "builtins.bytes | bytearray") -> "builtins.bytes":
@@ -68,6 +68,7 @@ class Rng:
         """
         data = bytearray(data)
         for _ in range(1 + self.below(4)):
+            # Choose the range data[at:end], of up to 16 bytes. `at` may be len(data).
             at = self.below(len(data) + 1)
             end = at + self.below(1 + min(16, len(data) - at))
             mutation = self.pick(

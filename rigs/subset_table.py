@@ -144,7 +144,7 @@ class _Tables:
         return self._image.find(word.to_bytes(4, "little"))
 
     def _type_name(self, word: int) -> str:
-        """If `word` points to an object in flash, return its type's name. Otherwise return ""."""
+        """Return the type name of the object in flash that `word` points to, or "" if none."""
         if not self._is_pointer(word):
             return ""
         # The first word of each object points to its type.
@@ -175,13 +175,14 @@ class _Tables:
         """
         if self._type_name(word) != "type":
             return {}
-        # These bytes of a type are the numbers of its slots `attr`, `parent` and `locals_dict`.
+        # Bytes 13, 18 and 19 of a type hold the slot numbers of `attr`, `parent` and `locals_dict`.
         # Slots are numbered from 1, and 0 means that the type lacks the slot.
         attr_slot, parent_slot, locals_slot = self._image.read(word, "<13xB4x2B")
         if attr_slot or parent_slot or not locals_slot:
             return {}
-        # The slots are words, and begin at byte 20 of the type.
-        (dictionary,) = self._image.read(word + 20 + 4 * (locals_slot - 1), "<I")
+        # Each slot has 4 bytes.
+        first_slot_at = word + 20
+        (dictionary,) = self._image.read(first_slot_at + 4 * (locals_slot - 1), "<I")
         return self._read_dictionary(dictionary)
 
     def _names(self, entries: dict[str, int]) -> set[str]:
@@ -199,6 +200,7 @@ class _Tables:
         kind = self._type_name(word)
         if kind not in ("function", "staticmethod", "classmethod"):
             return False
+        # Read the object's first field, which follows the pointer to its type.
         (field,) = self._image.read(word + 4, "<I")
         if kind != "function":
             # In a staticmethod or classmethod, the field points to the wrapped function.

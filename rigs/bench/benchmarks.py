@@ -1,6 +1,7 @@
 """The benchmarks of airtime, and of losing the leader or the channel."""
 
 from collections.abc import Sequence
+from itertools import product
 
 from raftnow.raft.message import ACK, APPEND, COMMITTED
 from raftnow.tools.sim.timing.model import FLASH_MHZ
@@ -28,8 +29,7 @@ def _measure_airtime(writes: int, nodes: int, loss: float) -> dict:
     cluster.warm_up()
     idle_us = cluster.measure_airtime_us(lambda: cluster.world.run(_IDLE_MS))
 
-    # The result is not used. The write records the lengths of its frames, which `frame_airtime_us`
-    # needs.
+    # Measure one write only to record the lengths of its frames, which `frame_airtime_us` needs.
     cluster.measure_airtime_us(lambda: cluster.write(cluster.leader()))
     # At the least, a write takes one AppendEntries and the acks that complete a majority.
     acks = cluster.world.nodes[cluster.leader()].raft.configuration.majority - 1
@@ -106,12 +106,10 @@ def hand_over(
         cluster.warm_up()
         stays_ms = []
         leaves_ms = []
-        for number in range(2 * times):
+        # Each follower in turn writes twice: first without a transfer, and then during one.
+        for turn, is_transferring in product(range(times), (False, True)):
             leader = cluster.leader()
-            # Each follower in turn writes twice: first without a transfer, and then during one.
-            turn = number // 2
             writer = cluster.followers()[turn % (nodes - 1)]
-            is_transferring = number % 2 == 1
             if is_transferring:
                 cluster.world.admin.touch(leader, lambda raft: raft.transfer_to_successor())
                 cluster.world.run(1)

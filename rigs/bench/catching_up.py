@@ -74,15 +74,16 @@ def _loaded_catch_up(seed: int, tasks: int) -> dict:
     _write_until_compacted(cluster)
     writers = [node.id for node in world.alive()]
 
-    # The delay depends on the seed, so that the follower returns at different points between two
-    # compactions of the log.
+    # `return_ms` depends on the seed, so that the runs restart the follower at different points
+    # between two compactions of the log.
     return_ms = world.now_ms + 1000 + 400 * seed
     first_write = len(world.history.proposals)
     world.at(round(1000 * return_ms), world.restart, follower)
+    until_return_s = (return_ms - world.now_ms) / 1000
     cluster.keep_writing(
         writers,
         tasks,
-        seconds=(return_ms - world.now_ms) / 1000 + _LIMIT_S,
+        seconds=until_return_s + _LIMIT_S,
         until=lambda: _have_caught_up(cluster, [follower]),
     )
 

@@ -68,11 +68,12 @@ def throughput(
         before_us = cluster.busy_us()
         leaders_before = len(cluster.world.checks.leaders)
         commits = cluster.keep_writing(list(cluster.world.nodes), tasks_per_node, seconds)
+        busy_us = cluster.busy_us() - before_us
         rows.append(
             {
                 "tasks": tasks_per_node,
                 "committed": round(sum(commits) / seconds, 1),
-                "airtime_share": round((cluster.busy_us() - before_us) / (seconds * 1e6), 3),
+                "airtime_share": round(busy_us / (seconds * 1e6), 3),
                 "fairness": round(min(commits) / max(1, *commits), 3),
                 "elections": len(cluster.world.checks.leaders) - leaders_before,
             }

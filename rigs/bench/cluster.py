@@ -270,7 +270,7 @@ class BenchCluster:
         return proposals
 
     def proposers(self, count: int) -> Iterator[int]:
-        """Yield `count` node ids, alternating between the leader and a follower."""
+        """Yield `count` node ids: the leader, a follower, the leader, the next follower, etc."""
         for number in range(count):
             leader = self.world.leader()
             followers = self.followers()

@@ -177,9 +177,11 @@ def router_off(minutes: float = 10.0, nodes: int = 3) -> list[dict]:
 
 
 def _move_channel(cluster: BenchCluster, distance: int) -> None:
-    """Move the cluster up by `distance` channels. After channel 13 comes channel 1."""
+    """Move the cluster up by `distance` (1 to 12) channels. After channel 13 comes channel 1."""
     channels = cluster.world.nodes[cluster.leader()].channels
-    channel = (channels.home - 1 + distance) % 13 + 1
+    channel = channels.home + distance
+    if channel > 13:
+        channel -= 13
     cluster.world.admin.touch(cluster.leader(), lambda _: channels.propose_move(channel))
 
 

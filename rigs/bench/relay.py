@@ -136,6 +136,7 @@ def _measure(name: str, seeds: range) -> dict:
         if cluster.world.relays():
             relayed += 1
             cluster.time_writes(writes_ms)
+        # Ask for the relays again, because routes may have changed during the writes.
         if cluster.world.relays() and topology.has_spare:
             recoveries_ms.append(cluster.kill_relay())
 

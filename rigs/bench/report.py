@@ -124,8 +124,8 @@ def bench(names: Sequence[str] = (), folder: pathlib.Path = FOLDER, **options: f
     Each benchmark gets those `options` that it has a parameter for, such as `minutes`.
 
     Returns:
-        A dict with "ok" and "not_zero". The latter names each count of elections or losses that
-        should have been zero.
+        A dict with the keys "ok" and "not_zero". "not_zero" lists the columns that must be zero and
+        are not, such as "throughput: elections".
 
     Raises:
         UserError: There is no benchmark of such a name.

@@ -104,7 +104,7 @@ def _measure_outage(layout: str, minutes: float, seed: int) -> dict:
         "log_entries": log.last_index - last_index,
     }
 
-    # End the outage on the old channel. Then repeat it, and end it on other channels.
+    # The router first returns on its old channel. After each further outage, it changes channel.
     row["same_channel_s"] = home.measure_gateway_return_s(channel=1)
     times_s = []
     for channel in 6, 11, 13:

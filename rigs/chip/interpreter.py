@@ -261,7 +261,9 @@ class OfficialInterpreter:
     def _start(self, heap_bytes: int) -> None:
         """Initialize the interpreter, as MicroPython's own start-up code does."""
         self._cpu.reg_write(riscv.UC_RISCV_REG_GP, functions.GLOBAL_POINTER)
-        self._call(functions.START_THREADS, _STACK - _STACK_SIZE, _STACK_SIZE // 4)
+        stack_bottom = _STACK - _STACK_SIZE
+        stack_words = _STACK_SIZE // 4
+        self._call(functions.START_THREADS, stack_bottom, stack_words)
         thread = self._call(functions.THIS_THREAD)
         # A thread's state begins with the top of its stack and the stack's size limit.
         self.put(thread, struct.pack("<2I", _STACK, _STACK_SIZE - _STACK_RESERVE))
@@ -310,7 +312,7 @@ class OfficialInterpreter:
         for number, (at, code) in enumerate(LIBRARY.items(), 1):
             # An entry of the ROM's jump table has space only for a jump, so the code goes
             # elsewhere. The code of function n is placed n * 4 KB after its entry.
-            distance = number << 12
+            distance = number * 4096
             self.put(at, _encode_jump(distance))
             self.put(at + distance, bytes.fromhex(code))
         for at, (signature, function) in ARITHMETIC.items():
@@ -344,6 +346,7 @@ class OfficialInterpreter:
         """
         argument_types, result_type = signature.split(">")
         arguments = struct.Struct("<" + argument_types)
+        # The arguments arrive in the registers from a0 onwards, four bytes in each.
         registers = range(riscv.UC_RISCV_REG_A0, riscv.UC_RISCV_REG_A0 + arguments.size // 4)
 
         def on_call(cpu: Uc, *_: object) -> None:
@@ -453,8 +456,10 @@ def with_firmware(sources: dict[str, bytes], compiled: dict[str, bytes] | None =
 def _encode_jump(distance: int) -> bytes:
     """Return the instruction that jumps forward by `distance` bytes, which is below 1 MB."""
     # RISC-V scatters the bits of the distance over the instruction.
-    scattered = (distance & 0x7FE) << 20 | (distance & 0x800) << 9 | distance & 0xFF000
-    return struct.pack("<I", scattered | _JAL)
+    bits_1_to_10 = (distance >> 1) & 0x3FF
+    bit_11 = (distance >> 11) & 1
+    bits_12_to_19 = (distance >> 12) & 0xFF
+    return struct.pack("<I", bits_1_to_10 << 21 | bit_11 << 20 | bits_12_to_19 << 12 | _JAL)
 
 
 def _stop_after(limit_s: float, cpu: Uc, returned: threading.Event) -> None:

@@ -120,10 +120,9 @@ class MeasuredChip(OfficialInterpreter):
         # Kinds of work can be nested, so they form a stack. Its first item is the work outside the
         # driver, and its last item is the innermost work.
         self._stack = [_Work(None)]
-        # This many instructions, cache misses and allocated bytes have been accounted for.
+        # The totals at the last `_account`: (instructions, cache misses, allocated bytes).
         self._counted = (0, 0, 0)
-        # This many garbage collections have been accounted for, with this many instructions and
-        # cache misses.
+        # The totals at the last `_account_collections`: (collections, instructions, cache misses).
         self._counted_collections = (0, 0, 0)
         # This counts the marks: the calls with which the chip reports that a kind of work begins or
         # ends.
@@ -247,6 +246,7 @@ class MeasuredChip(OfficialInterpreter):
         self._spend(model.duration_us(instructions, misses, self._mhz))
         # Samples are taken only once the marks have been calibrated.
         if self._mark_instructions is not None:
+            # A sample is (size, instructions, cache misses, allocated bytes).
             self.samples["collect"].append((0, instructions / count, misses / count, 0))
 
     def _spend(self, time_us: float) -> None:
@@ -270,7 +270,8 @@ class MeasuredChip(OfficialInterpreter):
 
     def _wait(self, ticks: int) -> int:
         """Wait for `ticks` FreeRTOS ticks. The rest of the current tick counts as the first."""
-        self._advance_clock(ticks * model.TICK_US - self._clock_us % model.TICK_US)
+        since_last_tick_us = self._clock_us % model.TICK_US
+        self._advance_clock(ticks * model.TICK_US - since_last_tick_us)
         return self._now_us()
 
     def _poll(self, argument: int) -> None:
@@ -374,6 +375,7 @@ class MeasuredChip(OfficialInterpreter):
         """Note that the app's `set` has returned, which completes a sample of "return"."""
         self._account()
         self._pending_results = max(0, self._pending_results - 1)
+        # If another result is still on its way to the app, the next sample begins at once.
         self._switch(_Work("return" if self._pending_results else None, self._writers))
         if self._writers == 1:
             self._return_waits.append(self._waits)
@@ -382,7 +384,8 @@ class MeasuredChip(OfficialInterpreter):
         """Compute the cost of one mark, from the empty marks that the chip has just made."""
         total_instructions, _, _ = self._counted
         instructions = total_instructions - self._first_mark_instructions
-        self._mark_instructions = instructions / (self._marks - 1)
+        marks_after_first = self._marks - 1
+        self._mark_instructions = instructions / marks_after_first
 
     # Radio and flash
 

@@ -30,7 +30,9 @@ class _Wire:
 
     def send(self, data: bytes, now_us: float) -> None:
         for byte in data:
-            self.idle_us = max(self.idle_us, now_us) + _BYTE_US
+            # A byte starts now, or when the previous byte has left the wire.
+            start_us = max(self.idle_us, now_us)
+            self.idle_us = start_us + _BYTE_US
             self._bytes.append((self.idle_us, byte))
 
     def take_arrived(self, now_us: float) -> bytes:

@@ -45,10 +45,14 @@ def full_node(key_of: "Any") -> Raft:
     """Return a core whose store and session table are full."""
     members = Configuration([(node_id, 1, VOTER, node_id) for node_id in range(1, 6)])
     raft = Raft(1, 1, members, KeyValueStore(), NO_SPOOL, Settings(), lambda n: 0)
+
+    # Open every session for the first client id, 0xE0, and give each session one result.
     for number in range(1, SESSIONS_MAX + 1):
         raft.sessions.apply(number, OPEN_SESSION, client_name(0xE0, number, 1))
         command = delete_command("none")
         raft.sessions.apply(number, SESSION_COMMAND, commands_entry(number, 1, 0, command))
+
+    # Add keys until the store refuses one.
     number = 0
     while raft.state_machine.apply(set_command(key_of(number), _LARGE)) == COMMITTED:
         number += 1

@@ -51,7 +51,7 @@ def _as_json(head: dict[str, dict], samples: dict[str, list[tuple]]) -> str:
 
 
 def _means_by_size(samples: list[tuple]) -> list[list[int]]:
-    """Group the samples by the bit length of their size, and return the mean of each group."""
+    """Group the samples by size (0, 1, 2-3, 4-7, ...), and return the mean sample of each group."""
     groups = defaultdict(list)
     for sample in samples:
         size, *_ = sample

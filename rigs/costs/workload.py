@@ -73,7 +73,10 @@ class Workload:
             self._world.send_from_outside(frame)
 
     def _advance(self, now_us: int) -> None:
-        """Run the peers up to the chip's time, and resume the script if its condition holds."""
+        """Run the peers up to the chip's time `now_us`, and resume the script if its wait is over.
+
+        The script waits by yielding a condition, which must come true within `_LIMIT_US`.
+        """
         self._world.run_until(max(now_us, self._world.now_us) / 1000)
         if now_us > self._limit_us:
             raise RuntimeError(self.chip.output() + "the measured node makes no progress")

@@ -24,9 +24,10 @@ def app_parts() -> dict[str, str]:
     errors = [kind for kind in public if issubclass(kind, Exception)]
     # Sort the exceptions by their line number in the source.
     errors.sort(key=lambda kind: inspect.getsourcelines(kind)[1])
+    # The docstring's summary is left out, because the page has a heading in its place.
+    _summary, _, store_description = _format_docstring(StoreApi).partition("\n\n")
     return {
-        # The section's heading replaces the docstring's summary.
-        "keys and values": _format_docstring(StoreApi).partition("\n\n")[2],
+        "keys and values": store_description,
         "classes": "\n".join(map(_format_class, (raftnow.Cluster, raftnow.Node, raftnow.Lock))),
         "exceptions": "\n".join(map(_format_exception, errors)),
     }
@@ -103,7 +104,10 @@ def _parse(function: Any) -> Any:
 
 
 def _format_signature(function: Any, class_name: str = "") -> str:
-    """Return the signature of a function or a constructor, as it is in the source."""
+    """Return a function's signature as a Markdown code block.
+
+    For a constructor, pass `class_name`. The signature then reads like a call of the class.
+    """
     node = _parse(function)
     keyword = "async def" if isinstance(node, ast.AsyncFunctionDef) else "def"
     head = class_name or f"{keyword} {node.name}"

@@ -27,6 +27,7 @@ def parts() -> dict[str, str]:
         commands = {name: root.get_command(None, name) for name in names}
         for name, command in _runnable_commands(commands):
             rows = _parameter_rows(command)
+            # A command that has its own help text for --cluster keeps that row.
             if cluster_row in rows:
                 rows.remove(cluster_row)
             elif cluster_label not in dict(rows):
@@ -79,14 +80,17 @@ def _format_paragraph(text: str) -> str:
 def _label(parameter: Any) -> str:
     """Return a parameter as a usage line shows it, like "[KEY]" or "--port PORT"."""
     if parameter.param_type_name == "argument":
-        label = parameter.name.upper() + ("..." if parameter.nargs == -1 else "")
+        is_repeatable = parameter.nargs == -1
+        label = parameter.name.upper() + ("..." if is_repeatable else "")
         return label if parameter.required else f"[{label}]"
     label = " / ".join([parameter.opts[0], *parameter.secondary_opts])
     return label if parameter.is_flag else f"{label} {parameter.name.upper()}"
 
 
 def _help_with_default(parameter: Any) -> str:
+    """Return the help text of `parameter`, followed by its default if that is to be shown."""
     text = parameter.help or ""
+    # `show_default` is either a description of the default, or a flag.
     if isinstance(parameter.show_default, str):
         return f"{text} Default: {parameter.show_default}."
     if parameter.show_default and parameter.default:

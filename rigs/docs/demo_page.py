@@ -78,6 +78,7 @@ def pack(archive: Path) -> None:
         path = ROOT / name
         contents = [path] if path.is_file() else sorted(path.rglob("*.*"))
         for file in contents:
+            # In the archive, every file is under raftnow/. In the repository, only some are.
             relative_path = file.relative_to(ROOT).as_posix().removeprefix("raftnow/")
             files["raftnow/" + relative_path] = file
     for package in PACKAGES:

@@ -21,6 +21,7 @@ def shoot(path: pathlib.Path) -> None:
     with window_of(theme.LIGHT, SIZE) as (_, window):
 
         def record(ms: int, caption: str) -> None:
+            """Let the demo run for `ms`, and add a frame with this `caption` at every step."""
             for _ in range(ms // STEP_MS):
                 pause(STEP_MS)
                 frame = _capture_frame(window, caption)
@@ -74,7 +75,7 @@ def _capture_frame(window: Window, caption: str) -> Image.Image:
     width, height = SIZE
     frame = Image.new("RGB", (width, height + CAPTION_HEIGHT), theme.DARK.panel)
     frame.paste(ImageQt.fromqpixmap(window.grab()))
-    middle = width // 2, height + CAPTION_HEIGHT // 2
+    caption_centre = width // 2, height + CAPTION_HEIGHT // 2
     font = ImageFont.load_default(24)
-    ImageDraw.Draw(frame).text(middle, caption, theme.DARK.text, font, anchor="mm")
+    ImageDraw.Draw(frame).text(caption_centre, caption, theme.DARK.text, font, anchor="mm")
     return frame

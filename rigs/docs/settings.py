@@ -52,6 +52,7 @@ def _table(section: schema.Section, checks: _Checks, defaults: dict[str, object]
     """Return the Markdown table of the settings in `section`."""
     rows = []
     for name, (kind, meaning) in section.settings.items():
+        # Show the range or the choices that the firmware accepts, or else only the type.
         if name in checks and kind is not bool:
             values, _ = checks[name]
         else:

@@ -307,6 +307,7 @@ def raft_core_parts() -> dict[str, str]:
 
 def _format_ranges(numbers: Sequence[int]) -> str:
     """Return ascending `numbers` as a string like "0–3, 7"."""
+    # Find the first and the last number of each run of consecutive numbers.
     firsts = [number for number in numbers if number - 1 not in numbers]
     lasts = [number for number in numbers if number + 1 not in numbers]
     spans = zip(firsts, lasts, strict=True)

@@ -116,9 +116,9 @@ class StateSpace:
             core.start(-_LONG)
         self._checker = _StepChecker(self.cores)
         self._message = Message()
-        # `_seq` is the sequence number of the AppendEntries that an ack answers.
+        # Every ack is delivered as the answer to the AppendEntries with the sequence number `_seq`.
         self._seq = 1
-        # This holds a hash of each (leader, follower) pair that check_progress() has tried.
+        # `check_progress` remembers the hash of each (leader, follower) pair that it has tried.
         self._checked_pairs = set()
         # These attributes describe the current step: the frames sent, the flash, and the points at
         # which the power could be cut.
@@ -179,6 +179,7 @@ class StateSpace:
             packed, _ = nodes[node_id - 1]
             leads = packed[_ROLE] == LEADER
             kinds = ["propose", "beat", "lose_quorum"] if leads else ["timeout"]
+            # A new node has no state that a crash could lose.
             if node_id not in new_nodes:
                 kinds.append("crash")
             actions += [(kind, node_id) for kind in kinds if kind in within_budget]
@@ -197,6 +198,7 @@ class StateSpace:
         frames = list(frames)
         self._sent = []
         self._cuts = []
+        # KINDS lists the actions that have a budget. Delivering a frame is free.
         if kind in KINDS:
             spent = self._spend(spent, kind)
 
@@ -381,8 +383,9 @@ class StateSpace:
 
     def _spend(self, spent: tuple[int, ...], kind: str) -> tuple[int, ...]:
         """Return the used budget `spent`, with one more action of this `kind`."""
-        at = KINDS.index(kind)
-        return spent[:at] + (spent[at] + 1,) + spent[at + 1 :]
+        counts = list(spent)
+        counts[KINDS.index(kind)] += 1
+        return tuple(counts)
 
     def _next_state(
         self,
@@ -406,6 +409,7 @@ class StateSpace:
         # At most FRAMES_MAX frames are in flight. Old frames are lost to make room for new ones.
         new_frames = [frame for frame in sent if frame not in frames]
         excess = max(0, len(frames) + len(new_frames) - FRAMES_MAX)
+        # The final slice matters only if the new frames alone exceed the limit.
         in_flight = tuple(sorted(frames[excess:] + new_frames))[:FRAMES_MAX]
 
         if packed != before:
@@ -535,6 +539,7 @@ class _StepChecker(SafetyChecks):
         _, (durable_term, _, _) = nodes[node_id - 1]
         self.check_step(node_id, self._cores[node_id], seen, durable_term)
 
+        # `check_step` only adds to the history, so an equal length means that nothing has changed.
         if len(self.leaders) > len(leaders):
             leaders = tuple(sorted(self.leaders.items()))
         if len(self.committed) > len(committed):

@@ -150,13 +150,14 @@ class _ApiApp:
         """Run one turn of the event loop. Return False if no task was due."""
         self.backend.wake_tasks()
         if not self._loop.is_due(self._world.now_us):
+            # With no task due, every waiting watcher has had its chance to yield all changes.
             self._check_watchers()
             return False
         self._node.clock.begin_work(self._world.now_us)
         self._loop.run_forever()
         for task in self._tasks:
             if task.done() and not task.cancelled():
-                # This raises the task's exception, if it has one.
+                # `result()` raises the task's exception, if it has one.
                 task.result()
         return True
 
@@ -194,8 +195,9 @@ class _ApiApp:
         run = self._run
         node_id, boot = self._boot
         random = Random(f"{world.seed}/api time {node_id} {boot}")
+        cluster_calls_per_s = 1 / _SET_TIME_S
         while True:
-            await asyncio.sleep(random.expovariate(1 / _SET_TIME_S / len(world.nodes)))
+            await asyncio.sleep(random.expovariate(cluster_calls_per_s / len(world.nodes)))
             if run.are_apps_calling:
                 await run.time_checker.set_time(self.cluster, random)
 
@@ -298,8 +300,8 @@ class _ApiApp:
     async def _watch(self, key: str | None, prefix: str, slowness_s: float) -> None:
         """Consume the changes that a watcher yields.
 
-        If `slowness_s` is not 0, the task sometimes pauses for that long, and cancels any wait that
-        takes longer.
+        With a `slowness_s` above 0, the task is a slow consumer. It sometimes sleeps for
+        `slowness_s` after a change, and it uses `slowness_s` as the timeout of each wait.
         """
         watcher = self.cluster.watch(key, prefix=prefix)
         known = {}
@@ -555,7 +557,8 @@ class ApiNode(SimulatedNode):
 
     def _may_jump(self, old_base_term: int, base_term: int) -> bool:
         """Return True if the cluster clock may jump between readings with these time bases."""
-        if not old_base_term or self.run.clocks_differ:
+        was_unsynchronized = not old_base_term
+        if was_unsynchronized or self.run.clocks_differ:
             return True
         # The clock may jump only to an older time base. So `base_term` must be below the base of
         # the last reading, or below the base of a recent leader that the clock may have followed
@@ -691,6 +694,7 @@ class ApiRun(Observer[ApiNode]):
             return
 
         leaders = [node for node in dispensable if node.id == self.world.leader()]
+        # In half of the runs, the leader is the only candidate, provided that it is dispensable.
         candidates = self.world.random.choice((dispensable, leaders or dispensable))
         alone = self.world.random.choice(candidates)
         rest = [node for node in self.world.nodes.values() if node is not alone]
@@ -724,11 +728,12 @@ class ApiRun(Observer[ApiNode]):
 
     def _cut_off_an_owner(self, alone: ApiNode, rest: list[ApiNode]) -> None:
         """Check what all apps see while a node with an ephemeral key is away, and afterwards."""
+        ttl_ms = 1000 * _EPHEMERAL_S
         # The write fails if the store is full.
         error = self._result(alone, alone.cluster.set(_EPHEMERAL, 1, ephemeral=True))
         if error is None:
-            # Wait for 1.2 TTLs, which the key survives only if its lease is renewed.
-            self.world.run(1200 * _EPHEMERAL_S)
+            # The key outlasts its TTL only if its lease is renewed.
+            self.world.run(round(1.2 * ttl_ms))
             # While the key exists, no other node may delete it.
             result = self._result(rest[0], rest[0].cluster.delete(_EPHEMERAL))
             if type(result) is not Rejected:
@@ -748,7 +753,8 @@ class ApiRun(Observer[ApiNode]):
 
         self._await_correct_views([alone], _ONLINE_MS - _QUORUM_MS)
         # A new leader restarts the TTL, so the key may last for an election plus a whole TTL.
-        left_ms = cut_ms + _ELECTION_MS + 1000 * _EPHEMERAL_S - self.world.now_ms
+        deadline_ms = cut_ms + _ELECTION_MS + ttl_ms
+        left_ms = deadline_ms - self.world.now_ms
         if not self.world.run_until_true(
             lambda: self.world.checks.store.get(_EPHEMERAL) is None, left_ms
         ):

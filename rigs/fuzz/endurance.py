@@ -36,7 +36,7 @@ _RELAYED_RECOVERY_MS = 6000
 _FLOOD_MS = 3000
 # During a flood, a node may send this many Hellos per second. That allows for the rate limit, its
 # burst, and real handshakes.
-_HELLOS_MAX = 8
+_HELLOS_PER_NODE_PER_S = 8
 _HANDSHAKES_MS = 1000  # Handshakes go on for this long after a node has begun an epoch.
 _COLLECTOR_MS = 2000
 _CHANGE_MS = 100  # A membership change is committed within this time.
@@ -82,14 +82,16 @@ class Endurance:
         self._begin_lasting_fault()
         self._voters = set(self._configuration().voters)
 
-        end_ms = world.now_ms + 1000 * self._seconds
+        phase_ms = 1000 * self._seconds
+        end_ms = world.now_ms + phase_ms
         # The nodes write in each round. Some rounds also have a fault, so that the whole phase has
         # about _FAULTS faults.
-        pause_ms = min(1000 * self._seconds / _FAULTS, _PAUSE_MAX_MS)
-        fault_probability = _FAULTS * pause_ms / (1000 * self._seconds)
+        round_ms = min(phase_ms / _FAULTS, _PAUSE_MAX_MS)
+        rounds = phase_ms / round_ms
+        fault_probability = _FAULTS / rounds
         recovery_ms = _RELAYED_RECOVERY_MS if self._cut_link else _RECOVERY_MS
         while world.now_ms < end_ms:
-            next_ms = world.now_ms + pause_ms
+            next_ms = world.now_ms + round_ms
             if self._random.random() < fault_probability:
                 fault = self._random.choice((self._flood, self._jump_clock))
                 fault()
@@ -203,7 +205,7 @@ class Endurance:
         if min(epoch_ages_ms) < _FLOOD_MS + _HANDSHAKES_MS:
             # Skip the check, because a new epoch rightly causes a handshake with every peer.
             return
-        allowed_hellos = _HELLOS_MAX * len(world.nodes) * _FLOOD_MS / 1000
+        allowed_hellos = _HELLOS_PER_NODE_PER_S * len(world.nodes) * _FLOOD_MS / 1000
         if hellos > allowed_hellos:
             facts = f"replayed frames triggered {hellos} Hellos within {_FLOOD_MS} ms"
             raise world.violation("airtime", facts)
@@ -211,6 +213,7 @@ class Endurance:
     def _all_follow(self) -> bool:
         """Return True if there is a leader and every node that it can reach follows it."""
         leader = self.world.leader()
+        # `_cut_link` is (sender, receiver), and frames still pass in the other direction.
         return leader is not None and all(
             node.raft.leader == leader or (leader, node.id) == self._cut_link
             for node in self.world.alive()

@@ -95,6 +95,7 @@ class ExpiryRun(ApiRun):
                         result = await cluster.update({key: value}, ttl=ttl)
                 # False means that a `cas` has not written anything.
                 if result is not False:
+                    # Another node may have recorded a later call for this key in the meantime.
                     self._written[key] = max(called_at, self._written.get(key, called_at))
             # Usually sleep for about the TTL, so that the next write races with the key's expiry.
             await asyncio.sleep(self._random.choice((0, ttl, ttl, ttl)) + self._random.random())
@@ -138,6 +139,7 @@ class ExpiryRun(ApiRun):
             task = asyncio.create_task(attempt(timeout, entered))
             # Let the task begin its wait before its deadline is computed.
             await asyncio.sleep(0)
+            # Even with a shorter timeout, the first try for the lock may take `_CALL_S`.
             end_ms = node.clock_ms() + 1000 * max(timeout, _CALL_S)
             while not task.done():
                 # The node may have been paused, so an overdue task gets a few more turns to end.
@@ -241,7 +243,8 @@ class ExpiryRun(ApiRun):
         self._on_any_node(lambda cluster: cluster.set("t2", 1, ttl=_LAST_TTL_S))
 
         # A key may outlast its TTL by 3 % plus 1 s (docs/how-to/expiring-keys.md).
-        self.world.run(1030 * _LAST_TTL_S + 1000)
+        longest_life_s = 1.03 * _LAST_TTL_S + 1
+        self.world.run(round(1000 * longest_life_s))
         if not is_gone("t2") or (is_t1_permanent and is_gone("t1")):
             raise self.world.violation(
                 "api expiry", "a key with a TTL stays, or one without is gone"

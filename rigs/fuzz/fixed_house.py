@@ -53,6 +53,7 @@ def random_links(random: Random, nodes: Collection[int], voters: Collection[int]
 
 def _is_within_limits(links: Links, nodes: Collection[int], voters: Collection[int]) -> bool:
     """Return True if some voter has a majority in range, and any leader could serve all nodes."""
+    # The docs promise fewer relay nodes in a row for a large cluster.
     relay_nodes_max = 3 if len(nodes) <= 12 else 1
     for node in nodes:
         reachable = _reachable_nodes(links, node, hops=relay_nodes_max + 1)
@@ -60,7 +61,7 @@ def _is_within_limits(links: Links, nodes: Collection[int], voters: Collection[i
             return False
     for voter in voters:
         voters_in_range = _reachable_nodes(links, voter, hops=1) & set(voters)
-        if 2 * len(voters_in_range) > len(voters):
+        if len(voters_in_range) > len(voters) / 2:
             return True
     return False
 

@@ -87,6 +87,7 @@ class Overload(HealthyRun):
         for kind, call in (("writers", self._write), ("readers", self._read)):
             nodes = random.sample(self._world.alive(), random.randint(1, len(self._world.alive())))
             tasks_per_node = random.choice((1, 2, 8))
+            # The draws come first, so that they do not depend on which kinds the run has.
             if kind not in self.kinds:
                 continue
             for node in (nodes * tasks_per_node)[:tasks_max]:
@@ -126,7 +127,8 @@ class Overload(HealthyRun):
         if not node.alive or node.boots != boots:
             return
 
-        # A busy read is not a failure, because an app's API would repeat it.
+        # A busy read is not a failure, because an app's API would repeat it. Under "excess" load,
+        # any request may fail.
         is_busy_read = request.code == BUSY and call == self._read
         if not request.code:
             self._later(
@@ -148,9 +150,8 @@ class Overload(HealthyRun):
         leader = world.nodes[id_of(world.checks.leaders[self._term])]
         configuration = leader.raft.configuration
         others = [peer for peer in configuration.voters if peer != leader.raft.identity]
-        dispensable_voters = random.sample(
-            others, len(configuration.voters) - configuration.majority
-        )
+        tolerated_failures = len(configuration.voters) - configuration.majority
+        dispensable_voters = random.sample(others, tolerated_failures)
         candidates = [id_of(peer) for peer in (*dispensable_voters, *configuration.learners)]
         self._away = set(random.sample(candidates, random.randint(1, len(candidates))))
         for node_id in sorted(self._away):
@@ -166,7 +167,10 @@ class Overload(HealthyRun):
         self._await_return(leader, self._world.now_ms + LIVENESS_MS)
 
     def _await_return(self, leader: SimulatedNode, until_ms: float) -> None:
-        """Poll until each restarted node is within two entries of the leader's commit index."""
+        """Poll until each restarted node has caught up, and then schedule the next outage.
+
+        A node must come within two entries of the leader's commit index by `until_ms`.
+        """
         world = self._world
         for node_id in sorted(self._away):
             node = world.nodes[node_id]

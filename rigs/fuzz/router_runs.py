@@ -131,6 +131,7 @@ class RouterFaults(HealthyRun, Observer):
         self._later(self._random.expovariate(1 / mean_ms), self._keep_writing, mean_ms)
 
     def _begin_node_fault(self) -> None:
+        """Crash or isolate one node, often the lock's holder, and schedule the fault's end."""
         world = self._world
         random = self._random
         holders = [holder.node.id for holder in world.holders[:_CONTENDERS] if holder.token]
@@ -152,6 +153,7 @@ class RouterFaults(HealthyRun, Observer):
         """Check every 100 ms that the leader has stayed, and that no ephemeral key has expired."""
         checks = self._world.checks
         if self._may_lose_leader():
+            # An election is excused for now, so accept the latest term.
             self._term = max(checks.leaders)
         elif max(checks.leaders) != self._term:
             checks.fail(HOUSEKEEPING, "the leader of term %d is replaced", self._term)
@@ -159,8 +161,8 @@ class RouterFaults(HealthyRun, Observer):
             self._leader = self._world.leader() or self._leader
 
         sensors = {key for key, _ in checks.store.items() if key.startswith("sensor")}
-        if self._sensors - sensors:
-            checks.fail(HOUSEKEEPING, "%s has expired", min(self._sensors - sensors))
+        if expired := self._sensors - sensors:
+            checks.fail(HOUSEKEEPING, "%s has expired", min(expired))
         self._sensors = sensors
         self._later(100, self._check_housekeeping)
 

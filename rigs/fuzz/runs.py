@@ -141,6 +141,8 @@ class FaultRun:
 def _small_limits(seed: int, nodes: int) -> dict:
     """Return small log limits, so that most runs take many snapshots, some in several chunks."""
     random = Random(f"{seed}/limits")
+    # A third of the runs plan for two voters fewer.
+    voter_counts = (nodes, nodes, max(1, nodes - 2))
     return {
         "snapshot_entries": random.choice((4, 8, 16, 64)),
         "keep_entries": random.choice((0, 2, 16)),
@@ -148,7 +150,7 @@ def _small_limits(seed: int, nodes: int) -> dict:
         "window": random.choice((4, 64)),
         **random.choice(_CAPACITIES),
         # `| 1` rounds up to an odd number.
-        "planned_voters": min(VOTERS_MAX, random.choice((nodes, nodes, max(1, nodes - 2))) | 1),
+        "planned_voters": min(VOTERS_MAX, random.choice(voter_counts) | 1),
         # The timers are short, so that a run has many membership changes.
         "promote_ms": random.choice((100, 500, 2000)),
         "replace_ms": random.choice((1000, 3000, 60_000)),

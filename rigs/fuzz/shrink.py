@@ -126,6 +126,7 @@ class _Failure:
         if self.settles:
             lines.append("settle")
         else:
+            # Run until just after the violation.
             remaining_ms = int(violation.at_ms - now_us / 1000 + 1)
             lines.append(f"run {remaining_ms}ms")
         return "\n".join([*lines, "check", "----"]) + "\n"
@@ -256,11 +257,13 @@ def _smaller_candidates(scenario: _Failure) -> Iterator[dict[str, Any]]:
     size = len(scenario.actions)
     while size:
         length_before = len(scenario.actions)
-        at = length_before
-        while at > 0:
-            # Start at the end, because later commands depend on earlier ones.
-            at = max(0, min(at, len(scenario.actions)) - size)
-            yield {"actions": scenario.actions[:at] + scenario.actions[at + size :]}
+        # Go backwards, because later commands depend on earlier ones.
+        start = length_before
+        while start > 0:
+            # An adopted variant may have lost more than its block: it ends at the violation.
+            end = min(start, len(scenario.actions))
+            start = max(0, end - size)
+            yield {"actions": scenario.actions[:start] + scenario.actions[start + size :]}
         if len(scenario.actions) == length_before:
             size //= 2
 

@@ -102,7 +102,8 @@ class TimeChecker:
         self._followed[boot] = setting
 
         elapsed_s = self._now_s() - setting.at_s
-        error_s = unix_s - setting.unix_s - elapsed_s
+        shown_elapsed_s = unix_s - setting.unix_s
+        error_s = shown_elapsed_s - elapsed_s
         # At worst, the time has been passed on to every other node, and again after each boot.
         restarts = self._total_boots() - setting.boots
         handovers = len(self._world.nodes) - 1 + restarts
@@ -132,14 +133,20 @@ class TimeChecker:
         times = [time for cluster in clusters if (time := cluster.time()) is not None]
         if len(times) < len(clusters) or max(times) - min(times) > _AGREE_S:
             return False
-        setting = self._settings[(times[0] - FIRST_S) // _DAY_S]
+
+        day = (times[0] - FIRST_S) // _DAY_S
+        setting = self._settings[day]
+        # Handovers and drift blur the ages of both settings. So the nodes cannot tell which is the
+        # later one if the two were made less than `close_s` apart.
         close_s = _CLOSE_S + _HANDOVER_S * len(clusters) + 2 * self._drift_s(setting)
         return setting.rank(bonus_s=close_s) >= self._kept.rank()
 
     def _drift_s(self, setting: _Setting) -> float:
         """Return the largest error that clock drift and jumps can have caused since `setting`."""
         age_s = self._now_s() - setting.at_s
-        return age_s * self._world.drift_ppm / 1e6 + self.jumped_s - setting.jumped_s
+        drifted_s = age_s * self._world.drift_ppm / 1e6
+        jumped_since_s = self.jumped_s - setting.jumped_s
+        return drifted_s + jumped_since_s
 
     def _now_s(self) -> float:
         return self._world.real_us / 1e6

@@ -102,7 +102,7 @@ def _run_trial(mutant: Mutant | None, killers: Sequence[str]) -> Trial:
     """Run `killers` on `mutant` in a subprocess. If `mutant` is None, the firmware is unchanged."""
     trial = Trial(mutant)
     texts = json.dumps(mutant.texts() if mutant else {}).encode()
-    # The limit grows with the number of killers, because the trial of the unmodified firmware runs
+    # Every 40 killers add another LIMIT_S, because the trial of the unmodified firmware runs
     # nearly all killers in one process.
     limit_s = LIMIT_S * (1 + len(killers) // 40)
     command = [sys.executable, "-m", "rigs.mutants", str(limit_s), *killers]

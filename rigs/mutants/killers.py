@@ -63,6 +63,7 @@ class Killer:
         if self.is_fuzz:
             from rigs.fuzz.profiles import PROFILES
 
+            # The name reads like "fuzz protocol nodes=3".
             _, profile, *words = self.name.split()
             if profile not in PROFILES or not self.violates:
                 raise LookupError(f"'{self.name}' needs a profile and a property")
@@ -85,7 +86,7 @@ class Killer:
         try:
             return attempt()
         except Exception as error:
-            # A mutant that fails because it uses an outdated name has not been detected.
+            # If the mutant's code no longer fits the firmware, the error is not due to its bug.
             if outdated := _OUTDATED.search(traceback.format_exc()):
                 return False, outdated[0]
             text, _, _ = str(error).partition("\n")

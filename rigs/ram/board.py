@@ -83,7 +83,7 @@ class EmulatedBoard(MeasuredChip):
         self.collections: list[tuple[int, int]] = []
         self.allocations: set[int] = set()
         self.watch_allocations(self.allocations.add)
-        # This tells the chip how much memory ESP-IDF has at the start.
+        # Lending 0 bytes only tells the chip how much memory ESP-IDF has at the start.
         self._on_lent(0)
         self.offer_memory(self._largest_block, self._on_lent)
         self.watch_heap(lambda *sizes: self.collections.append(sizes))
@@ -95,7 +95,8 @@ class EmulatedBoard(MeasuredChip):
 
     def _largest_block(self) -> int:
         """Return the largest block that ESP-IDF can give to MicroPython's heap now."""
-        if self._lent_bytes:
+        has_second_area = self._lent_bytes != 0
+        if has_second_area:
             return IDF_BYTES - self._lent_bytes
         # Before the radio has started, the firmware cannot yet choose the second area's size.
         if not self._read_flag(_HAS_RADIO_AT):
@@ -108,6 +109,7 @@ class EmulatedBoard(MeasuredChip):
     def _on_lent(self, size: int) -> None:
         """Note that the heap has taken `size` bytes from ESP-IDF, or returned them if negative."""
         self._lent_bytes += size
+        # It is an overflow if the heap has to grow beyond its second area.
         if size > 0 and self._lent_bytes > self._second_bytes:
             self.overflows += 1
         self.put(_IDF_FREE_AT, (IDF_BYTES - self._lent_bytes).to_bytes(4, "little"))

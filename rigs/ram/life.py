@@ -289,9 +289,10 @@ class _Life(Workload):
             self._commit(
                 [set_command(_KEY % key, _LARGE_VALUE) for key in range(first, first + 20)]
             )
-        self._keys = len(list(self._store.items("sensor"))) - _SPARE_KEYS
-        assert self._keys < _KEYS - _SPARE_KEYS, "the store is not full"
-        self._commit([delete_command(_KEY % (self._keys + key)) for key in range(_SPARE_KEYS)])
+        stored_keys = len(list(self._store.items("sensor")))
+        assert stored_keys < _KEYS, "the store is not full"
+        self._keys = stored_keys - _SPARE_KEYS
+        self._commit([delete_command(_KEY % key) for key in range(self._keys, stored_keys)])
 
     # The peers and the radio.
 
@@ -325,6 +326,7 @@ class _Life(Workload):
             pause_ms = _LED_PEER_PAUSE_MS if peers[0].raft.leader == CHIP else _PEER_PAUSE_MS
             burst_size = TASKS
 
+        # `pause_ms` is the time between two bursts of the same peer.
         self._next_write_ms = world.now_ms + pause_ms / len(peers)
         burst_number = self._written // burst_size
         node = peers[burst_number % len(peers)]
@@ -354,6 +356,7 @@ class _Life(Workload):
             self._world.admin.touch(peer.id, poll)
 
     def _to_chip(self, frame: bytes) -> None:
+        """Pass `frame` to the board, unless it comes directly from the peer `_out_of_range`."""
         is_relayed = frame[TYPE_AT] & COPY
         if is_relayed or frame[SRC_AT] != self._out_of_range:
             super()._to_chip(frame)
@@ -468,6 +471,7 @@ class BusyLife(_Life):
     """
 
     def _from_chip(self, frame: bytes) -> None:
+        """Pass the board's frame on, or end the measurement if the board has run out of heap."""
         if self.chip.overflows or OUT_OF_MEMORY in self.chip.output():
             raise ProgramError(self.chip.output() + "the app does not fit")
         super()._from_chip(frame)
@@ -482,7 +486,7 @@ class BusyLife(_Life):
         collections.clear()
         self.chip.allocations.clear()
         yield from self._set("held", self._held_bytes)
-        # A gateway skips this phase, because it would transfer its leadership at once.
+        # Only a leader sends snapshots, and a gateway would transfer its leadership at once.
         if not self._case.is_gateway:
             yield from self._send_snapshot()
         yield from self._receive_snapshot()
@@ -551,7 +555,7 @@ class DeepSleeper(_Life):
         yield from self._send_snapshot()
         yield from self._receive_snapshot()
         self._on_progress("receives a push")
-        # This key tells the app to begin a sleep that only a push ends.
+        # The key "pause" tells the app to sleep until a push replaces it.
         yield from self._set("pause", 1)
         yield lambda: "sleeps until it is replaced" in self.chip.output()
         self._world.admin.push(packing.load(APP).bundle)

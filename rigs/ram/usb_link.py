@@ -152,6 +152,7 @@ class LinkCosts(WatchedLife):
             self._world.propose(self._peer().id, set_command(value % 5, value))
             yield from self._pause(_WRITE_MS)
 
+        # Only the frames of nodes count, and not those of clients.
         frames = [frame for frame in self.frames if frame[SRC_AT] < FIRST_CLIENT_ID]
         # Wait for the last frames, which are still on the serial line.
         yield from self._pause(_WRITE_MS)

@@ -129,6 +129,7 @@ def _validate_traces(names: list[str], seed: int, failed: list[str]) -> dict:
     # A verdict is None for an accepted trace, and otherwise describes the rejected step.
     *verdicts, control_verdict = validation.validate(traces + control_traces)
     failed += [verdict for verdict in verdicts if verdict]
+    # The control counts only if it is rejected at the step that has the bug.
     if control_verdict is None or "AcceptCatchUp" not in control_verdict:
         failed.append("the bug that allows two leaders in one term was not detected")
     events = sum(len(trace["events"]) for trace in traces)

@@ -121,7 +121,7 @@ class CoreTracer:
             self.voters = list(raft.configuration.voters)
         # A node that has a term at its first start was given a prepared journal.
         if raft.identity not in self._last and raft.term:
-            terms = [raft.log.term_at(n + 1) for n in range(raft.log.last_index)]
+            terms = [raft.log.term_at(index) for index in range(1, raft.log.last_index + 1)]
             self._note(raft, "Preload", terms=terms)
         self._note(raft, "Restart")
         self._started.add(raft)

@@ -84,8 +84,7 @@ class BoardClock:
         self._replace(_libc.getrandom, self._getrandom, c_ssize_t, c_void_p, c_size_t, c_uint)
 
         self._await_turn()
-        # `_slept_us` is the time at which the board's last sleep ended.
-        self._slept_us = self._now_us
+        self._woke_at_us = self._now_us
         # SIGPROF marks the end of a time slice. It is blocked, so that only the new thread's
         # `sigwait` receives it.
         signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGPROF])
@@ -115,10 +114,10 @@ class BoardClock:
     # --- the replaced functions ---
 
     def _ticks_us(self) -> int:
+        """Return the board's time, after advancing it if the board is polling the clock."""
         self._reads += 1
         if self._reads > _READS_PER_MS:
-            # The board keeps polling the clock, so time must pass although it does not sleep.
-            is_looping = self._now_us - self._slept_us >= 1000 * _LOOP_MS
+            is_looping = self._now_us - self._woke_at_us >= 1000 * _LOOP_MS
             # A long busy loop takes larger steps, which are cheaper to simulate.
             step_us = 10_000 if is_looping else 1000
             with self._waiting:
@@ -144,8 +143,10 @@ class BoardClock:
         """
         due_us = self._now_us + 1_000_000 * timeout[0] + timeout[1]
         self._sleep(due_us)
-        timeout[0], timeout[1] = divmod(max(0, due_us - self._now_us), 1_000_000)
-        return _fail_with_eintr() if self._now_us < due_us else 0
+        left_us = max(0, due_us - self._now_us)
+        timeout[0], timeout[1] = divmod(left_us, 1_000_000)
+        was_interrupted = left_us > 0
+        return _fail_with_eintr() if was_interrupted else 0
 
     def _poll(
         self, files: "ctypes._Pointer[_PollFd] | ctypes.Array[_PollFd]", count: int, timeout_ms: int
@@ -178,13 +179,14 @@ class BoardClock:
         The wait may end early, for example because of a timer callback or Ctrl-C.
         """
         with self._waiting:
+            # Skip the wait if such a callback or Ctrl-C may already be pending.
             if not self._is_signalled:
                 for file, mask in (events or {}).items():
                     self._epoll.register(file, mask)
                 self._wait(due_us, is_computing=False)
                 for file in events or ():
                     self._epoll.unregister(file)
-                self._slept_us = self._now_us
+                self._woke_at_us = self._now_us
                 self._begin_slice()
             self._is_signalled = False
 
@@ -225,7 +227,7 @@ class BoardClock:
             os._exit(0)  # The supervisor is gone.
         self._reads = 0
         if function:
-            # MicroPython encodes a small integer like this (py/obj.h).
+            # MicroPython represents the small integer n as 2n + 1 (py/obj.h).
             small_int = argument << 1 | 1
             self._library.mp_sched_schedule(c_void_p(function), c_void_p(small_int))
         if ctrl_c:
@@ -258,5 +260,8 @@ def _offset_table(library: ctypes.CDLL) -> ctypes.Array:
         tag, value = entries[position]
         dynamic[tag] = value
         position += 1
-    count = _RESERVED_SLOTS + dynamic[_DT_PLTRELSZ] // _RELOCATION_BYTES
-    return (c_size_t * count).from_address(dynamic[_DT_PLTGOT])
+
+    # Each function that the library calls has one relocation, and one slot in the table.
+    function_count = dynamic[_DT_PLTRELSZ] // _RELOCATION_BYTES
+    table_type = c_size_t * (_RESERVED_SLOTS + function_count)
+    return table_type.from_address(dynamic[_DT_PLTGOT])

@@ -58,7 +58,8 @@ def _add_files(writer: VfsRomWriter, files: list[tuple[list[str], bytes]]) -> No
     for name, inside in itertools.groupby(files, lambda file: file[0][0]):
         group = list(inside)
         first_path, first_data = group[0]
-        if first_path == [name]:
+        is_file = first_path == [name]
+        if is_file:
             writer.mkfile(name.replace(".py", ".mpy"), first_data)
             continue
         writer.opendir(name)

@@ -68,6 +68,7 @@ class SerialPort:
     def write(self, data: bytes) -> None:
         """Send the board's output. Passing b"" only tries to flush the buffer."""
         if not self.is_open():
+            # No program on the host has the port open, so the output is lost.
             self._unread = b""
             return
         data = data.replace(b"\r", b"").replace(b"\n", b"\r\n")

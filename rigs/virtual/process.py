@@ -185,7 +185,7 @@ class VirtualBoard:
         self._is_booting = True
         self._started_at = self._clock.now_us
         self._wakes_at = self._clock.now_us
-        # A soft reset does not stop the watchdog.
+        # Every reset except a soft one stops the watchdog.
         if cause != "soft":
             self._watchdog_us = NEVER
         self._feed_watchdog()
@@ -254,6 +254,7 @@ class VirtualBoard:
             return self._stalled_until, []
         due_us = min(self._wakes_at, self._watchdog_due, self._reboots_at)
         if self.port.has_output():
+            # The port could not take all output, so try again soon.
             due_us = min(due_us, self._clock.now_us + _RETRY_US)
         files: list = [self.port] if self.port.may_have_input() else []
         if self.process is not None:
@@ -298,6 +299,7 @@ class VirtualBoard:
             if self._messages in ready:
                 self._handle_messages()
             if self.process is None:
+                # `_handle_messages` has found that the board was reset or has exited.
                 return
             if self._channel in ready:
                 request = _read_nonblocking(self._channel)
@@ -326,6 +328,7 @@ class VirtualBoard:
         if not (self._can_interrupt and self._is_running_code()):
             self._interrupts_at = NEVER
         elif _CTRL_C in self._typed:
+            # A Ctrl-C that is already pending keeps its earlier deadline.
             self._interrupts_at = min(self._interrupts_at, now_us + _INTERRUPT_US)
 
         is_interrupted = self._interrupts_at != NEVER
@@ -372,7 +375,8 @@ class VirtualBoard:
         chunk = _read_nonblocking(self._messages)
         if chunk is None:
             return
-        if not chunk:
+        if chunk == b"":
+            # The pipe is closed, so the process has exited.
             self.end(state="dead")
             return
         # Each message is one line of JSON. An incomplete last line is kept for the next call.

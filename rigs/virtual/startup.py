@@ -128,7 +128,8 @@ def install(settings: dict) -> object:
     reserve_names()
     gc.collect()
     # Allocate ballast until only _chip.HEAP bytes are free. Small pieces fill the gaps that loading
-    # the fakes has left, so that the free memory is contiguous.
+    # the fakes has left, so that the free memory is contiguous. A piece takes more heap than its
+    # length, so each round asks for only half of the excess.
     while (count := (gc.mem_free() - _chip.HEAP) // (2 * _BALLAST_PIECE)) > 0:
         for _ in range(count):
             _chip.ballast = _chip.ballast, bytes(_BALLAST_PIECE)

@@ -89,6 +89,7 @@ class Ending:
         end_ms = self._world.now_ms + limit_ms
         while not is_done() and self._world.now_ms < end_ms:
             self._world.run(_POLL_MS)
+        # With no time left, `demand` only raises the Violation if `is_done()` is still false.
         demand(self._world, is_done, f"{what}, after {limit_ms // 1000} s", limit_ms=0)
 
     def _finish_recipes(self) -> None:
@@ -113,7 +114,7 @@ class Ending:
         """Return True if no trial or restart is pending, and all nodes run what was committed."""
         metadata = self._world.checks.metadata
         members = self._world.checks.configuration
-        is_on_trial = max(metadata[PREVIOUS_APP], metadata[PREVIOUS_SETTINGS]) >= ON_TRIAL
+        is_on_trial = metadata[PREVIOUS_APP] >= ON_TRIAL or metadata[PREVIOUS_SETTINGS] >= ON_TRIAL
         restarting_node = metadata[TURN] & _TURN_NODE_MASK
         if is_on_trial or restarting_node:
             return False
@@ -332,7 +333,9 @@ class Ending:
             # This warning stays for minutes after a bad push has crashed a node.
             excused = [node for node in nodes if node.has_crashed]
         else:
+            # A node on a battery sleeps, so `status` may find it missing or behind.
             excused = [node for node in nodes if node.board.is_on_battery]
+        # The text of a problem begins with the label of the node that it concerns.
         labels = tuple(node_label(node.id, node.config.name) + " " for node in excused)
         return what.startswith(labels)
 
@@ -343,6 +346,7 @@ class Ending:
         eligible = [node for node in followers if node.config.settings.vote]
         is_one_in_range = any(house.are_in_range(node, leader) for node in eligible)
         wants_voters = leader.config.settings.planned_voters > 1
+        # The number of voters is kept odd, so a single voter needs two candidates.
         could_promote = wants_voters and is_one_in_range and len(eligible) >= 2
         # With the real timers, the promotions may not be due yet.
         return not could_promote or "real_timers" in house.features

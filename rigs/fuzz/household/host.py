@@ -75,6 +75,7 @@ class Usb:
         )
 
     def files(self) -> dict[str, str]:
+        """Return {absolute path: SHA-256 in hex} for the files on the board."""
         paths = ["/" + name for name in self._board.files.contents]
         return {path: hashlib.sha256(self.read(path)).hexdigest() for path in paths}
 
@@ -128,6 +129,7 @@ class Usb:
             node = self._board.node or world.add_node(settings["id"], voters=[])
             node.install(self._board, settings)
             node.is_halted = False
+            # A power cut as long as the boot stands in for the reset.
             node.kill(lasts_s=BOOT_MS / 1000)
 
     def wait_for(self, text: str, timeout_s: float) -> str:
@@ -250,7 +252,9 @@ class Host:
 
     def _wait(self, readers: list, writers: list, errors: list, timeout_s: float) -> None:
         """Replace `select.select`: run the world and the collector for the whole timeout."""
-        for _ in range(max(1, round(1000 * timeout_s / _POLL_MS))):
+        polls = round(1000 * timeout_s / _POLL_MS)
+        # Poll at least once, so that time passes even with a timeout of 0.
+        for _ in range(max(1, polls)):
             self._collector.step(int(self._world.now_ms))
             self._world.run(_POLL_MS)
         self._collector.step(int(self._world.now_ms))

@@ -222,6 +222,7 @@ class House(Observer[HouseNode]):
     def _place_boards(self, voters: int) -> None:
         """Spread the voters over the rooms, and add the boards that the features call for."""
         for position in self._random.sample(range(voters), voters):
+            # Five voters get the rooms 0, 0, 1, 1 and 2. Two voters get the rooms 0 and 1.
             room = ROOMS * position // max(ROOMS, voters)
             self.boards.append(self.new_board(room))
         for feature in ("battery", "spare"):
@@ -252,8 +253,8 @@ class House(Observer[HouseNode]):
 
     def _new_file(self, voters: int) -> ClusterConfig:
         file = ClusterConfig(CLUSTER, bytes.fromhex(SECRET_HEX), [], timezone="UTC")
-        # `| 1` rounds up to an odd number.
-        file.settings = {"planned_voters": voters | 1, "ephemeral_s": 3}
+        odd_voters = voters + 1 if voters % 2 == 0 else voters
+        file.settings = {"planned_voters": odd_voters, "ephemeral_s": 3}
         if "full" in self.features:
             file.settings["bytes_max"] = _SMALL_STORE
         if "wifi" in self.features:
@@ -433,8 +434,8 @@ class House(Observer[HouseNode]):
         self.wifi.set_router(channel)
         if channel and random.random() < 0.3:
             broker.reason = 0x88  # The server is unavailable.
-        # In addition, DNS stops answering if the channel is odd. If it is even, the server that the
-        # apps call stops answering.
+        # Either DNS or the server that the apps call stops answering, too. The channel's parity
+        # merely serves as a coin toss.
         if channel % 2:
             broker.has_internet = False
         else:

@@ -15,7 +15,7 @@ from collections.abc import Callable
 
 from raftnow.firmware.frame_types import ADMIN_REQUEST
 from raftnow.firmware.node.admin import ADMIN_CONFIGURE, ADMIN_REPAIR, ADMIN_RUN
-from raftnow.firmware.node.metadata import APP, ON_TRIAL, SETTINGS
+from raftnow.firmware.node.metadata import APP, ON_TRIAL, PREVIOUS_APP, PREVIOUS_SETTINGS, SETTINGS
 from raftnow.firmware.wifi import gateway_appointer
 from raftnow.firmware.wifi.gateway import Gateway
 from raftnow.raft.core import Raft
@@ -162,10 +162,9 @@ class Invariants(Observer[HouseNode]):
         the change.
         """
         self.changes.append((field, number))
-        # The previous value is in the next field: PREVIOUS_APP follows APP, and the same holds for
-        # SETTINGS.
-        previous = before[field + 1]
-        is_rollback = previous == (number | ON_TRIAL)
+        # During a trial, `previous_field` holds the number to roll back to, with the flag ON_TRIAL.
+        previous_field = PREVIOUS_APP if field == APP else PREVIOUS_SETTINGS
+        is_rollback = before[previous_field] == (number | ON_TRIAL)
         if (field, number) not in self.permitted and not is_rollback:
             what = "app" if field == APP else "settings"
             facts = f"the nodes replace the {what} {before[field]} by {number}, unasked"
@@ -219,6 +218,7 @@ class Invariants(Observer[HouseNode]):
         if field := _FIELDS.get(message.operation):
             request = (field, message.argument)
             self.requests.append(request)
+            # A request for the current app or settings changes nothing, so it permits nothing.
             if message.argument != self.checks.metadata[field]:
                 self.permitted.add(request)
 
@@ -227,6 +227,7 @@ class Invariants(Observer[HouseNode]):
         return [node for node in self.world.nodes.values() if node.output_level(apps.LOCKS[lock])]
 
     def output_changed(self, node: HouseNode) -> None:
+        """Check that at most one node has each lock's output on, and count the locks of `node`."""
         for lock in apps.LOCKS:
             holders = [holder.id for holder in self.holders(lock)]
             if holders == [node.id]:

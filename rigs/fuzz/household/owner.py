@@ -83,7 +83,8 @@ class Owner:
         self._backup = folder / "backup.json"
         self._app_version = 0
         self._bad_apps: set[int] = set()
-        # This number identifies the cluster file's settings. It is None until they are pushed.
+        # `_settings` is the number that identifies the cluster file's settings, or None while they
+        # still need a push.
         self._settings: int | None = 0
 
     def command(self, text: str, function: Callable[[], object]) -> bool:
@@ -140,7 +141,7 @@ class Owner:
         if error:
             self._note("  fails: " + error)
 
-        # The error claims that nothing was changed. So every board must still have its config, and
+        # If the error claims that nothing was changed, every board must still have its config, and
         # none of the command's requests may have been committed.
         if _REJECTED.search(error):
             requested = set(invariants.requests[requests_before:])
@@ -159,9 +160,12 @@ class Owner:
         """
         boards = {board.mac: board for board in self._house.boards}
         entries = [entry for entry in ClusterConfig.load(self.file).boards if entry.chip in boards]
+        # Put a file on each board, to see afterwards whose files the command has deleted.
         for board in boards.values():
             board.files.put(_USER_FILE, b"")
+
         yield
+
         listed = {entry.chip for entry in ClusterConfig.load(self.file).boards}
         warning = " ".join(text for text in self.host.accepted if _DELETES_FILES in text)
         for entry in entries:
@@ -448,7 +452,8 @@ class Owner:
     def do_recover(self) -> bool:
         """Break so many voters that no majority is left, and recover the cluster."""
         voters = self._world.checks.configuration.voters
-        lost = self._choose_dispensable_nodes((len(voters) + 1) // 2, only_voters=True)
+        at_least_half = (len(voters) + 1) // 2
+        lost = self._choose_dispensable_nodes(at_least_half, only_voters=True)
         if not lost:
             return False
 
@@ -595,6 +600,7 @@ class Owner:
         # Remove the nodes that have left the house: first the members of the cluster, and then
         # those that only the cluster file still lists.
         for member, _, role, chip in checks.configuration.members:
+            # `chip` is 0 if the configuration does not name the member's board.
             is_there = any(node.id == member and chip in (0, node.identity.chip) for node in nodes)
             if role != REMOVED and not is_there:
                 return partial(self._remove, member)
@@ -625,6 +631,7 @@ class Owner:
             # When settings fail their trial, a node stores their identifying number with a minus
             # sign.
             has_failed = settings > 0 and numbers.get(nvs.TRIAL) == -settings
-            if has_failed and not numbers.get(nvs.TRIAL_BOOTS):
+            has_tries_left = numbers.get(nvs.TRIAL_BOOTS) != 0
+            if has_failed and not has_tries_left:
                 return True
         return False

@@ -43,7 +43,8 @@ def _choose_steps(random: Random, seconds: float, words: list[str]) -> dict[int,
     """
     named = [word for word in words if word in FAULTS + ACTIONS]
     steps = {}
-    for number in range(1, 1 + math.ceil(seconds / _STEP_S)):
+    step_count = math.ceil(seconds / _STEP_S)
+    for number in range(1, step_count + 1):
         if named:
             steps[number] = random.choice(named)
         elif random.random() < _FAULT_SHARE:

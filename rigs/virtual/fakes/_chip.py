@@ -55,7 +55,7 @@ pads = {}
 # The wake sources are ignored: only the timer ends a virtual board's deep sleep.
 wake_sources = {}
 # The heap has to grow again when more than this many bytes are in use.
-_most_in_use = 0
+_heap_capacity = 0
 # machine.mem32 looks addresses up here. Each maps to an object with read() and write(word).
 words = {}
 
@@ -94,7 +94,7 @@ def set_pad(pin: int, output: float | None, pull: int) -> None:
 
 
 def read_pin(pin: int) -> int:
-    """Return the level at `pin`. An input follows its pull resistor, unless its button is held."""
+    """Return the level at `pin`. An input has its pull resistor's level; a press inverts it."""
     output_at_boot = 1 if pin in settings.get("high_pins", ()) else None
     output, pull = pads.get(pin, (output_at_boot, 0))
     if output is None:
@@ -143,14 +143,15 @@ def memory_left() -> int:
     The heap grows in _GROWTH_STEPS. As on a chip, garbage is collected only when the heap would
     have to grow. Collecting at every call would take most of a node's time.
     """
-    global _most_in_use
+    global _heap_capacity
     in_use = heap_in_use()
-    if in_use > _most_in_use:
+    if in_use > _heap_capacity:
         gc.collect()
         in_use = heap_in_use()
-    for most, left in _GROWTH_STEPS:
-        _most_in_use = most
-        if in_use <= most:
+    # Find the smallest heap that holds what is in use.
+    for capacity, left in _GROWTH_STEPS:
+        _heap_capacity = capacity
+        if in_use <= capacity:
             return left
     return _LEFT_AT_LAST
 
@@ -163,8 +164,9 @@ def heap_free() -> int:
     capacity, left_before_third_area = _GROWTH_STEPS[-1]
     obtainable = max(0, memory_left() - in_frames)
     if heap_in_use() > capacity:
-        # The heap has already taken the third area.
-        capacity += left_before_third_area - _LEFT_AT_LAST
+        # The heap has outgrown the last of _GROWTH_STEPS, and taken a third area from ESP-IDF.
+        third_area_bytes = left_before_third_area - _LEFT_AT_LAST
+        capacity += third_area_bytes
     return max(0, capacity - heap_in_use()) + obtainable
 
 

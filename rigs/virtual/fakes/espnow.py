@@ -180,6 +180,7 @@ class _ESPNow(io.IOBase):
         return "<ESPNow object>"
 
     def active(self, on: bool | None = None) -> bool:
+        """Switch ESP-NOW on or off, unless `on` is None. Return whether it is on afterwards."""
         if on:
             self._check_driver()
         is_active = self._buffer is not None
@@ -378,7 +379,7 @@ class _ESPNow(io.IOBase):
     def ioctl(self, request: int, flags: int) -> int:
         """Implement the stream ioctls that `poll` uses.
 
-        `poll` really waits on the socket that leads to the air. An active radio is always writable.
+        `poll` waits on the host's socket to the simulated air. An active radio is always writable.
         """
         self._is_polled = True
         if request == _GET_FILENO:
@@ -419,6 +420,7 @@ class _ESPNow(io.IOBase):
         return True
 
     def _transmit(self, message: bytes) -> None:
+        """Wait for room in the driver's queue, and pass `message` to the air. Raises OSError."""
         if not network.driver.is_active(network.STA_IF):
             raise _error("IF")
         self._broadcasts += 1
@@ -458,8 +460,10 @@ class _ESPNow(io.IOBase):
         """Handle a transmit completion."""
         if self._sizes:
             _chip.in_frames -= self._sizes.popleft()
-        # Serial numbers wrap at 16 bits.
-        is_newer = (self._answered_serial - serial) & 0xFFFF >= 0x8000
+        # Ignore the completion of a frame that `active(False)` has forgotten. Serial numbers wrap
+        # at 16 bits, so a newer one is ahead by at most half of that range.
+        ahead = (serial - self._answered_serial) & 0xFFFF
+        is_newer = 0 < ahead <= 0x8000
         if is_newer:
             self._answered_serial = serial
             self._answered += 1

@@ -32,7 +32,8 @@ def getaddrinfo(
 ) -> list:
     """Resolve a numeric address. Looking up a name blocks the whole board, and then fails."""
     host = host or "0.0.0.0"
-    if all(part.isdigit() and int(part) < 256 for part in host.split(".")):
+    is_numeric = all(part.isdigit() and int(part) < 256 for part in host.split("."))
+    if is_numeric:
         return [(_host.AF_INET, kind or _host.SOCK_STREAM, protocol, host, (host, port))]
     if flags & _AI_NUMERICHOST:
         raise OSError(_EAI_NONAME)

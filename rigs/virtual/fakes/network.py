@@ -68,6 +68,7 @@ def _access_points() -> list:
     router = _chip.settings.get("wifi")
     if router is None:
         return []
+    # The file `_chip.router` is empty until the host moves the router to another channel.
     _chip.router.seek(0)
     channel = int(_chip.router.read() or router["channel"])
     return [AccessPoint(channel, router["ssid"], router["key"] or "")]
@@ -131,6 +132,7 @@ class WLAN:
             self._set(name, value)
 
     def _get(self, name: str) -> object:
+        """Return a parameter of `config`. The special cases imitate the real driver."""
         if name == "mac":
             # The access point's MAC is the station's plus one.
             mac = _chip.link.mac
@@ -146,6 +148,7 @@ class WLAN:
         return 0 if name == "pm" and not self._active else self._values[name]
 
     def _set(self, name: str, value: object) -> None:
+        """Set a parameter of `config`. The errors and special cases imitate the real driver."""
         if name != "channel" and name not in self._values:
             raise ValueError("unknown config param")
         if not self._active:

@@ -93,6 +93,7 @@ class Notes:
         """Record when each command in the boards' `applied_log` was first applied."""
         lines = [line.split(" ") for line in log.read_text().splitlines()]
         first_applications = {}
+        # Sort the lines by their time, so that `setdefault` keeps the earliest of each command.
         for at_us, index, position, command in sorted(lines, key=lambda line: int(line[0])):
             applied = Applied(int(at_us), int(index), bytes.fromhex(command))
             first_applications.setdefault((index, position, command), applied)
@@ -149,10 +150,11 @@ class SoakClient:
             if node in nodes and clock_ms() - nodes[node].last_seen_ms < REACHABLE_MS
         ]
         if not reachable or self._random.random() < _ANY_NODE_PROBABILITY:
-            reachable = self._nodes
+            return self._random.choice(self._nodes)
         return self._random.choice(reachable)
 
     def _send_request(self) -> None:
+        """Send a random read or write, and keep it in `_pending`."""
         random = self._random
         client = self._link.client
         kind = random.choices(("set", "add", "cas", "read"), weights=(30, 15, 20, 35))[0]
@@ -169,6 +171,7 @@ class SoakClient:
         elif kind == "add":
             arguments = (random.randint(1, _DELTA_MAX),)
         else:
+            # The arguments of `cas` are the expected value and the new value.
             arguments = (self._notes.seen.get(key), self._notes.new_value())
         self._pending = client.ask(kind, self._choose_node(), key, arguments, clock_ms())
 

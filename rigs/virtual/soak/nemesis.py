@@ -39,6 +39,7 @@ def schedule(seed: int, seconds: float) -> list[tuple[float, str]]:
     random = Random(f"{seed}/schedule")
     events = []
     begin_s = _FIRST_S
+    # In each phase, up to three faults begin in the first half. A heal and a rest follow the phase.
     while begin_s < seconds:
         for _ in range(random.randint(1, 3)):
             at_s = random.uniform(begin_s, begin_s + _FAULT_PHASE_S / 2)

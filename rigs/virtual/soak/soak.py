@@ -217,7 +217,7 @@ class _Soak:
             if len(leaders) > 1
         ]
 
-        # A new link has no state from before the cluster was healed.
+        # Use a new link, so that nothing seen before the healing affects the checks.
         self._control_link = self._open_link()
         end_s = time.monotonic() + SETTLE_S
         for condition, failure in (
