@@ -113,7 +113,7 @@ _LOADS = [
 PROFILES = {
     "protocol": Profile(
         61,
-        "Random faults, and then a last phase",
+        "Random faults, from which the cluster must recover",
         choices=(_TIMINGS, _SIZES, _LAST_PHASES),
         timers=endurance.TIMERS,
     ),

@@ -166,7 +166,7 @@ def test_nodes_on_different_channels_find_each_other():
     leader = world.leader()
     near, *far = [node_id for node_id in world.nodes if node_id != leader]
 
-    # Three nodes receive the entry, but only two learn that it is committed.
+    # Split the cluster as soon as the leader knows that the move is committed.
     move(world, channel=6)
     assert world.run_until_true(lambda: world.nodes[leader].channels._next_home, 1000)
 
@@ -262,7 +262,8 @@ def test_only_a_holder_of_the_secret_can_move_a_cluster():
     for channel in (9, 3, 4):
         attacker.move(channel)
         for _ in range(1000):
-            attacker.send(overheard[world.events % len(overheard)])
+            arbitrary_index = world.events % len(overheard)
+            attacker.send(overheard[arbitrary_index])
             world.run(20)
 
     assert {node.channels.home for node in world.alive()} == {3}
@@ -320,11 +321,10 @@ def test_collector_rate_limits_answers_to_a_replayed_discover():
         collector.on_frame(discovers[0])
         world.run(4)
 
-    # `answers_max` is the most answers that the collector may send in the second simulated above:
-    # one at once, and then one every 40 ms.
+    # The replays took 1000 ms. The collector may answer once at the start, and then every 40 ms.
     answers_max = 1 + 1000 // 40
-    announcements = 1
-    assert 1 <= len(sent) <= answers_max + announcements
+    unprompted_announcements = 1
+    assert 1 <= len(sent) <= answers_max + unprompted_announcements
 
 
 def test_move_causes_no_election_if_a_busy_leader_learns_of_its_commit_late():

@@ -38,7 +38,7 @@ def test_only_the_diverged_node_stops_until_it_is_repaired(seed):
     world = unchecked_world(seed, random.choice((3, 4, 6)), voters=5)
     world.own_app = {"pump": (ROOT / "examples" / "pump.py").read_bytes()}
     world.links.lose(random.choice((0, 0.1)))
-    # The load ranges from 50 writes per second to one write in three seconds.
+    # The pause between writes is drawn on a logarithmic scale, from 20 ms to about 3 s.
     pause_us = round(10 ** random.uniform(4.3, 6.5))
 
     def keep_writing(_=None):

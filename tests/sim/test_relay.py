@@ -234,7 +234,7 @@ def test_node_that_no_relay_can_help_backs_off():
 
     # At most one node relays at any moment, and for over half of the time none does.
     assert max(relay_counts) == 1
-    assert sum(relay_counts) < len(relay_counts) / 2
+    assert relay_counts.count(0) > len(relay_counts) / 2
 
 
 @pytest.mark.costly
@@ -407,7 +407,7 @@ def test_few_of_ten_nodes_relay_at_a_time_without_a_majority(members, voters, er
     majority = voters // 2 + 1
     for node_id in range(1, majority + 1):
         world.crash(node_id)
-    # An erased node does not know the size of the cluster.
+    # An erased node does not know the size of the cluster, so more relay nodes are allowed below.
     for node_id in erased:
         world.wipe(node_id)
         world.restart(node_id)

@@ -27,7 +27,8 @@ def test_new_board_with_an_old_id_does_not_repeat_its_boot_numbers():
 @pytest.mark.costly
 def test_lone_node_restarts_only_if_its_radio_fails():
     world = world_after_a_write(ms=50_000)
-    node = world.nodes[world.leader() % 3 + 1]
+    follower_id = world.leader() % 3 + 1
+    node = world.nodes[follower_id]
     node.time_of_day.set(SNTP, 0)
 
     # Hearing no other node is no reason to restart.

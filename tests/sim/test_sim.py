@@ -297,12 +297,12 @@ def test_wiped_node_rejoins_quickly():
     assert world.run_until_true(world.leader, 5000)
 
     world.run(2000)
-    node_id = world.leader() % 5 + 1
-    world.crash(node_id)
-    world.wipe(node_id)
+    follower = world.leader() % 5 + 1
+    world.crash(follower)
+    world.wipe(follower)
     world.run(500)
-    world.restart(node_id)
-    assert world.run_until_true(lambda: world.nodes[node_id].driver.joining.is_participating, 500)
+    world.restart(follower)
+    assert world.run_until_true(lambda: world.nodes[follower].driver.joining.is_participating, 500)
 
 
 @pytest.mark.parametrize("seed", range(3))

@@ -120,6 +120,7 @@ def test_farthest_node_is_served_within_ten_seconds_of_a_power_cut(nodes, relays
     crowd = list(range(1, first_in_chain))
     chain = [[node_id] for node_id in range(first_in_chain, nodes + 1)]
     cells = [crowd, *chain]
+    # The groups overlap, so each cell hears only itself and the cells next to it.
     world.links.partition([near + far for near, far in pairwise(cells)])
 
     for node_id in world.nodes:

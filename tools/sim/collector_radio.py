@@ -46,7 +46,8 @@ class CollectorRadio(Observer[SimulatedNode]):
 
     def transmitted(self, node_id: int, frame: bytes) -> None:
         """Queue `frame` if it comes from a node that the collector can hear."""
-        if node_id and node_id not in self.unheard:
+        is_from_a_node = node_id != 0
+        if is_from_a_node and node_id not in self.unheard:
             ticks_ms = int(self._world.now_ms) & _TICKS_MAX
             self._waiting.append((ticks_ms, mac_of(node_id), frame))
 

@@ -233,7 +233,10 @@ class Environment:
         self._schedule_air(self.air.next_us())
 
     def receive(self, frame: bytes, deliveries: list[tuple[bytes, int]]) -> None:
-        """Hand `frame` to the running nodes among `deliveries`, which are (MAC, RSSI in dBm)."""
+        """Hand `frame` to the running nodes among `deliveries`, which are (MAC, RSSI in dBm).
+
+        While a node's frames are being intercepted, the frame is stored for later instead.
+        """
         receiver_ids = bytearray()
         for mac, rssi in deliveries:
             if hear := self.receivers.get(mac):

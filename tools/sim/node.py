@@ -303,7 +303,8 @@ class SimulatedNode:
         self.clock.restart(self.world.now_us - self.random.randrange(1_000_000))
         self.clock.begin_work(self.world.now_us)
         if self.epoch_left_ms is not None:
-            # Shift the clock, so that it passes COUNTER_LIMIT just as the epoch ends.
+            # Let the epoch begin at this clock reading. The clock then passes COUNTER_LIMIT at
+            # about the time that the epoch ends.
             self.clock.shift(COUNTER_LIMIT - EPOCH_MS)
 
     def halt(self) -> None:
@@ -425,10 +426,13 @@ class SimulatedNode:
         now_us = self.world.now_us
         self.durable.fresh.clear()
         self.busy_until_us = now_us + self.clock.elapsed_us
-        due_us = self.clock.world_us(deadline_ms)
         if self.processor:
+            # A timed processor models how a board's main loop sleeps.
             due_us = self.processor.wait(self.busy_until_us, self.has_input())
-        self._schedule_step(max(due_us, self.busy_until_us, now_us + _STEP_GAP_US))
+        else:
+            due_us = self.clock.world_us(deadline_ms)
+        earliest_us = max(self.busy_until_us, now_us + _STEP_GAP_US)
+        self._schedule_step(max(due_us, earliest_us))
 
     def _schedule_step(self, at_us: int) -> None:
         """Schedule a step at `at_us`.

@@ -251,7 +251,7 @@ class World(Environment, Generic[Node]):
         node = self.nodes[node_id]
         proposal = self.history.begin_proposal(node_id, command)
         if not node.alive:
-            return proposal
+            return proposal  # It never gets a result.
 
         def call(driver: Driver) -> None:
             """Propose the command, and measure how long the app waits for its result."""

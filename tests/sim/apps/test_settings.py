@@ -126,6 +126,7 @@ class Site(Observer):
         node.site = self
 
     def on_cut(self, node):
+        """Switch `node` off for OFF_MS. With `cuts_all`, do that to every node."""
         victims = self.world.nodes if self.cuts_all else [node.id]
         for node_id in victims:
             self.world.at(self.world.now_us, self.world.crash, node_id)
@@ -153,7 +154,10 @@ class Site(Observer):
         return [node.revisions[-1] for node in self.world.nodes.values()]
 
     def settings_metadata(self):
-        """Return the metadata of the settings, as of the latest entry that any node has applied."""
+        """Return the metadata of the settings, as of the latest entry that any node has applied.
+
+        The result is remembered, because the node that is furthest ahead may go down.
+        """
         if self.world.alive():
             newest = max(self.world.alive(), key=lambda node: node.raft.applied_index)
             if newest.raft.applied_index >= self._seen_index:
@@ -308,8 +312,10 @@ def test_delayed_request_does_not_take_the_turn_from_another_node():
     site.world.crash(first.id)
     (second,) = [node for node in site.followers() if node is not first]
 
-    # The argument has a serial number in its upper bits, and the node's id in its low byte.
-    second.running.replica.send_admin(site.world.leader(), ADMIN_TURN, 1 << 8 | second.id)
+    # The first node still has the turn when the second node's request arrives.
+    serial = 1
+    argument = (serial << 8) | second.id
+    second.running.replica.send_admin(site.world.leader(), ADMIN_TURN, argument)
     site.world.run(2000)
 
     assert second.boots == 1, "a node that got the turn would have restarted"
@@ -402,9 +408,9 @@ def test_node_whose_nvs_is_full_rolls_all_back_without_a_restart():
 def test_power_cut_in_any_write_leaves_old_or_new_settings(case, cuts_all):
     """`Board.boot` checks that no boot mixes the settings of two revisions.
 
-    In the cases "goes back" and "fails", the leader's new settings are invalid. In "goes back",
-    the power cut hits a follower, which has to return to the old settings. In "fails", it hits the
-    leader.
+    The power fails at the victim's first operation, in the next run at its second, and so on.
+    In two cases the leader's new settings are invalid, so all nodes must end with the old ones:
+    in "goes back" the victim is a follower, and in "fails" it is the leader.
     """
     for operation in count(1):
         site = Site()

@@ -177,22 +177,23 @@ def test_tasks_and_calls_never_take_more_than_is_free(monkeypatch, seed):
     their calls to the cluster do not.
     """
     random = Random(seed)
-    # `room` is the number of cluster calls that fit into the heap. A call takes 500 bytes, and a
-    # task 260.
-    room = random.randrange(8, 40)
+    call_bytes = 500
+    task_bytes = 260
+    calls_that_fit = random.randrange(8, 40)
+    heap_bytes = calls_that_fit * call_bytes
     if seed % 2:
-        tasks = random.randrange(room * 3 // 4, room)
+        tasks = random.randrange(calls_that_fit * 3 // 4, calls_that_fit)
     else:
-        tasks = random.randrange(2 * room, 200)
+        tasks = random.randrange(2 * calls_that_fit, 200)
     spare_bytes = []
 
     def free_memory(platform):
-        """Return the free bytes, at 500 per call and 260 per task, and record the margin."""
+        """Return the free bytes, and record how many would remain if the tasks were cancelled."""
         run = platform._runner.run
         started = len(run._tasks) if run else 0
         calls = run.backend.calls if run else 0
-        free_bytes = 500 * (room - calls) - 260 * started
-        # The margin is what remains after setting aside the memory to cancel the tasks.
+        free_bytes = heap_bytes - calls * call_bytes - started * task_bytes
+        # Cancelling takes 160 bytes for each task beyond the first ten.
         bytes_to_cancel_tasks = 160 * max(0, started - 10)
         spare_bytes.append(free_bytes - bytes_to_cancel_tasks)
         return free_bytes
@@ -203,7 +204,7 @@ def test_tasks_and_calls_never_take_more_than_is_free(monkeypatch, seed):
 
     assert world.run_until_true(lambda: "restarts in 2 s" in str(texts(output)), 5000), output
     assert re.search(r"line \d+ ran out of memory and was stopped", app_statuses(world)[0].error)
-    assert min(spare_bytes) >= -500, "the heap may be overdrawn by at most one call"
+    assert min(spare_bytes) >= -call_bytes, "the heap may be overdrawn by at most one call"
     assert boots(world) == [1]
     # Collect the refused task's coroutine now, while its warning is still filtered.
     gc.collect()
@@ -364,7 +365,9 @@ def test_a_learner_whose_app_sleeps_at_once_still_gets_the_next_app():
     world.join(LEARNER_ID)
     assert world.run_until_true(lambda: not world.nodes[LEARNER_ID].alive, 5000)
 
-    push(world, "idle", IDLE + 100 * "# several chunks\n")
+    # The padding makes the download take several chunks.
+    padding = 100 * "# several chunks\n"
+    push(world, "idle", IDLE + padding)
     assert world.run_until_true(lambda: (LEARNER_ID, "idle") in output, 15_000)
 
 

@@ -161,14 +161,15 @@ def test_only_a_change_of_level_interrupts(simulate):
 
 def test_time_pulse_us_measures_an_echo(output):
     def attach(board):
-        sent_us = -(10**9)
+        sent_us = -(10**9)  # This is so long ago that no echo is pending.
 
         def echo():
             """Return the level of a pulse of 5800 µs, which begins 400 µs after pin 5 was high."""
             nonlocal sent_us
             if board.output(5):
                 sent_us = board.now_us
-            return 400 <= board.now_us - sent_us < 400 + 5800
+            rises_at_us = sent_us + 400
+            return rises_at_us <= board.now_us < rises_at_us + 5800
 
         board.drive(4, echo)
 
@@ -336,7 +337,8 @@ def test_timer_ends_a_deep_sleep_and_a_power_cut_erases_the_rtc(simulate):
         sim.run(0.05)
         # Each boot prints its reset cause, wake reason and RTC memory, and then the two clocks.
         after_power_on = ["1 0 b''", "0 0"]
-        # The RTC counts the 3 s of sleep and a boot of 0.7 s. The ticks count only the boot.
+        # The RTC counts the 3 s of sleep and a boot of 0.7 s. The ticks, which the app prints in
+        # tenths of a second, count only the boot.
         after_sleep = ["4 4 b'kept'", f"{int(awake_s + 3.7)} 7"]
         assert node.output == after_power_on + after_sleep + after_power_on
 

@@ -160,9 +160,11 @@ def test_app_may_block_for_seconds_while_the_cluster_goes_on():
 @pytest.mark.parametrize("seconds", [1, 5])
 def test_holder_may_block_if_its_ttl_is_as_long_as_the_guide_says(seconds):
     work = f"while True: await asyncio.sleep(2); time.sleep_us({seconds}_000_000)"
-    source = lock_apps.source("careful", ttl=2 * seconds + 1)
+    recommended_ttl = 2 * seconds + 1
+    source = lock_apps.source("careful", ttl=recommended_ttl)
     pumps = Pumps(source.replace("await forever()", work))
 
+    # In each cycle, the holder awaits for 2 s, and then blocks for `seconds`.
     cycle_ms = 1000 * (2 + seconds)
     pumps.world.run(2 * cycle_ms)
 

@@ -25,7 +25,7 @@ from tests.support.worlds import world_with_leader, write
 
 
 def test_each_property_is_the_killer_of_a_mutant():
-    """`make mutants` then shows that each check can fail."""
+    """Each documented property needs a mutant that violates it, to show that its check can fail."""
     modules = invariants, api_runs, expiry_runs, fixed_house, output_runs, household
     tables = "".join(module.__doc__ for module in modules)
     # Each docstring has an indented table whose first column names the properties.

@@ -29,7 +29,8 @@ ADD = add_command("a", 1)
 def write(command, called, applied, returned, code=COMMITTED, **more):
     """Return the events of one write: a Write, and an Applied for each time in the list `applied`.
 
-    `called` and `returned` are times too. The time of each Applied also serves as its log index.
+    `called` and `returned` are times too. `returned` is None if the client never got a result.
+    The time of each Applied also serves as its log index.
     """
     if returned is None:
         code = INDETERMINATE

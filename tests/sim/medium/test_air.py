@@ -260,7 +260,8 @@ def test_signals_get_weaker_with_distance_and_each_rate_has_its_range():
             air.station(mac, rate=rate)
         # Compute this rate's range. The signal starts at 20 dBm. It loses 40 dB in the first metre,
         # and another 30 dB each time the distance grows tenfold.
-        metres = 10 ** ((20 - 40 - row.dbm) / 30)
+        spare_db_at_one_metre = 20 - 40 - row.dbm
+        metres = 10 ** (spare_db_at_one_metre / 30)
         # Place B just inside this rate's range, then just outside it.
         for share, receives in ((0.9, True), (1.1, False)):
             air.place(B, (metres * share, 0))
@@ -282,7 +283,8 @@ def test_loss_can_be_set_for_all_links_or_for_one(air):
 
     air.set_loss(0.2)
     # Without loss, 2000 frames to two stations would make 4000 deliveries.
-    deliveries = sum(len(broadcast(air, A, n * 10_000)) for n in range(2, 2002))
+    times_us = [20_000 + n * 10_000 for n in range(2000)]
+    deliveries = sum(len(broadcast(air, A, now_us)) for now_us in times_us)
     assert 0.77 < deliveries / 4000 < 0.83
     with pytest.raises(ValueError):
         air.set_loss(1.5)

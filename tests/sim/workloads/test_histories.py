@@ -105,7 +105,11 @@ def test_every_forged_read_that_mixes_two_moments_is_detected():
     # Each forged read is a real state in which one key has its value from four writes later.
     for old, new in zip(states, states[4:], strict=False):
         changed = [key for key in new if new[key] != old.get(key)]
-        mixed = old | {key: new[key] for key in changed[-1:]}
+        if not changed:
+            continue
+        key = changed[-1]
+        mixed = old | {key: new[key]}
+        # A mix that the store really held at some moment is no forgery.
         if mixed not in states and forged < 30:
             forged += 1
             read = Read(client="forger", called_us=0, returned_us=world.now_us, values=mixed)

@@ -34,6 +34,7 @@ class AdminActions(Actions):
     def set_time(self, unix_s: int) -> None:
         """Set the time of day of all running nodes, as a host that reaches each of them would."""
         self.environment.unix_offset_us = 1_000_000 * unix_s - self.environment.now_us
+        # Nodes count their seconds from the Unix time FIRST_S.
         since_first_s = unix_s - FIRST_S
         for node in running(self.nodes):
             node.call(lambda _, node=node: node.time_of_day.set(FIRST_CLIENT_ID, since_first_s))

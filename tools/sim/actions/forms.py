@@ -172,6 +172,7 @@ def find(table: dict[str, Any], line: str, nodes: list[int] | None) -> tuple[Any
             choices = [_parse_argument(name, text, nodes) for name, text in arguments]
             return value, list(product(*choices))
 
+    # No form matches, so the error shows an example of each.
     def example_for(placeholder: re.Match[str]) -> str:
         return _ARGUMENT_TYPES[placeholder.group()].example
 

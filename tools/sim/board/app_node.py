@@ -78,7 +78,8 @@ class AppNode(SimulatedNode):
         For example, a `random_range` of (0.5, 1.0) gives only numbers from `n` / 2 upwards.
         """
         low, high = self.random_range
-        return int((low + (high - low) * self.random.random()) * n)
+        share = low + (high - low) * self.random.random()
+        return int(share * n)
 
     # The app
 
@@ -221,7 +222,8 @@ class AppNode(SimulatedNode):
         """Return the total time for which the chip has had power, and has not been asleep."""
         if not self._is_awake:
             return self._awake_us
-        return self._awake_us + self.world.now_us - self.circuit.woke_us
+        since_waking_us = self.world.now_us - self.circuit.woke_us
+        return self._awake_us + since_waking_us
 
     def boot(self) -> None:
         self._wake_chip()

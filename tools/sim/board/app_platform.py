@@ -156,12 +156,14 @@ class SimulatedPlatform:
 
     def is_idle(self, builtin_app: dict[str, bytes], now_us: int) -> bool:
         """Return True if the app needs no `step` at `now_us`. A board skips the same steps."""
-        if now_us >= self._idle_until_us or self._app_thread:
+        is_periodic_step_due = now_us >= self._idle_until_us
+        is_in_time_sleep = self._app_thread is not None
+        if is_periodic_step_due or is_in_time_sleep:
             return False
         if self._seen_node_state != self._node_state(builtin_app):
-            return False
+            return False  # A task may be waiting for this change.
         if self._runner is None or self._runner.run is None:
-            return False
+            return False  # Only a step can start an app.
         return not (self._loop.is_due(now_us) or self._runner.run.needs_polling())
 
     def _node_state(self, builtin_app: dict[str, bytes]) -> tuple:
@@ -176,10 +178,12 @@ class SimulatedPlatform:
         Args:
             builtin_app: The built-in app, as in World.own_app.
         """
-        # While one task is in time.sleep, the other tasks do not run, and so do not see the node's
-        # state. Record an empty state in that case. After the sleep, `is_idle` then finds a change,
-        # and the tasks get another step.
-        self._seen_node_state = () if self._app_thread else self._node_state(builtin_app)
+        if self._app_thread:
+            # A task is in time.sleep, so the other tasks cannot see the node's state in this step.
+            # The empty state matches no real one, which gets them another step after the sleep.
+            self._seen_node_state = ()
+        else:
+            self._seen_node_state = self._node_state(builtin_app)
         self._idle_until_us = self._node.clock.began_us + 1000 * IDLE_APP_MS
         runner = self._current_runner(builtin_app)
         if runner is None:
@@ -233,6 +237,7 @@ class SimulatedPlatform:
         with self._restarting_by_force():
             # The error that has crashed the node may be raised again while the app stops.
             with contextlib.suppress(Exception, SystemExit):
+                # Run time slices, with STEP_MS between them, until the app has ended.
                 while self._app_thread or runner.supervise():
                     self._run_tasks(runner)
                     slice_end_us = node.clock.began_us + self._chip.held_us
@@ -305,6 +310,7 @@ class SimulatedPlatform:
             run.backend.wake_tasks()
             is_due = self._loop.is_due(self._chip.ticks_us())
             if is_due and self._can_pause:
+                # `_resume_tasks` starts this thread below.
                 self._app_thread = PausableCall(lambda: self._call_guarded(run, self._step_loop))
             elif is_due:
                 self._call_guarded(run, self._step_loop)
@@ -313,7 +319,8 @@ class SimulatedPlatform:
         if self._chip.times_blocked:
             # Fail the run here, because the app may have caught the Blocked exception.
             run.fail(Blocked(), BLOCKED)
-        if self._app_thread is None:
+        is_slice_finished = self._app_thread is None
+        if is_slice_finished:
             runner.check_locks()
 
     def _resume_tasks(self) -> None:
@@ -448,6 +455,7 @@ class SimulatedPlatform:
         if number:
             self._sources = self._node.modules()
             app = app_files.load(files, number)
+            # Data files fill the bundle from the offset `files_at` to its end.
             has_data_files = app_files.AppFileSystem(app).files_at < app.total
             return list(self._sources), has_data_files
 
@@ -573,6 +581,7 @@ class SimulatedPlatform:
     def traceback(self, error: BaseException) -> list[tuple[str, int]]:
         """Return the (file, line) of each call in the traceback of `error`, outermost first."""
         frames = [(frame.f_code.co_filename, line) for frame, line in walk_tb(error.__traceback__)]
+        # A line with a syntax error has never run, so the traceback lacks it.
         if isinstance(error, SyntaxError) and error.filename and error.lineno:
             frames.append((error.filename, error.lineno))
         return frames

@@ -67,7 +67,11 @@ class Circuit:
         return output
 
     def level(self, pin: int) -> int:
-        """Return the digital level at `pin`. A pressed button inverts the pull resistor's level."""
+        """Return the digital level at `pin`.
+
+        The chip's own output decides first, then a function that drives the pin, and last the pull
+        resistor. A pressed button inverts the pull resistor's level.
+        """
         output, pull = self.pads.get(pin, _UNUSED)
         if output is not None:
             return int(output > 0)
@@ -142,7 +146,8 @@ class Circuit:
         for source, (pins, wake_level) in self.wake_sources.items():
             # With WAKEUP_ALL_LOW, a plain ESP32 wakes when all pins are low. The other chips wake
             # when any pin is low.
-            needs_all = source == "ext1" and not wake_level and self.chip == "ESP32"
+            is_wakeup_all_low = source == "ext1" and not wake_level
+            needs_all = is_wakeup_all_low and self.chip == "ESP32"
             matches = (self.level(pin) == wake_level for pin in pins)
             is_woken = all(matches) if needs_all else any(matches)
             if pins and is_woken:

@@ -312,7 +312,8 @@ class FakeChip:
     def _until_watch_us(self) -> int:
         """Return the time until a board's timer would next check the app."""
         period_us = 1000 * WATCH_MS
-        return period_us - self.busy_us % period_us
+        since_last_check_us = self.busy_us % period_us
+        return period_us - since_last_check_us
 
     def _spend(self, us: int) -> None:
         """Add `us` microseconds to the time that this step has taken.
@@ -427,7 +428,7 @@ class Modules:
                 _new_module(name, **self._library_contents(name)), _compile(fake_path)
             )
         if name == "raftnow" or (name + ".").startswith(BOARD_PACKAGES):
-            return importlib.import_module(name)
+            return importlib.import_module(name)  # Our own board code needs no fake.
         full_name = subset.module_named(name)
         if full_name is not None and full_name != name:
             return self.load(full_name)  # The app has used a legacy name, such as `ujson`.
@@ -526,7 +527,7 @@ class Modules:
         level: int = 0,
     ) -> ModuleType:
         """Implement `__import__` for the app."""
-        if level:
+        if level:  # This is a relative import, with `level` leading dots.
             caller = sys._getframe(1)  # noqa: SLF001  documented, despite its name
             package = (globals or caller.f_globals).get("__package__")
             name = importlib.util.resolve_name("." * level + name, package)

@@ -86,7 +86,8 @@ class FileSystem:
         """Return _IS_FILE or _IS_FOLDER. Raises OSError if `name` does not exist."""
         if name in self._files.contents:
             return _IS_FILE
-        if name == "" or name in self._files.folders:
+        is_root = name == ""
+        if is_root or name in self._files.folders:
             return _IS_FOLDER
         raise os_error(errno.ENOENT)
 
@@ -223,7 +224,7 @@ class File:
         return data if "b" in self._mode else data.decode()
 
     def read(self, size: int = -1) -> Any:
-        # In text mode, `size` counts characters, each of which has up to 4 bytes.
+        # In text mode, `size` counts characters, so convert it to bytes. A character has up to 4.
         if "b" not in self._mode and size > 0:
             start = self.tell()
             next_bytes = self._data.getvalue()[start : start + 4 * size]

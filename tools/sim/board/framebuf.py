@@ -1,5 +1,6 @@
 """MicroPython's `framebuf` module, for apps on simulated nodes. It draws the same pixels."""
 
+import math
 from collections.abc import Sequence
 from operator import index
 from pathlib import Path
@@ -54,9 +55,9 @@ class _Canvas:
         self.mask = (1 << self.bits) - 1
         # Each row starts at a byte boundary. MONO_VLSB is different: each byte is a column of eight
         # pixels, so eight rows share `stride` bytes.
-        self.row_bytes = stride if format == MONO_VLSB else (stride * self.bits + 7) // 8
+        self.row_bytes = stride if format == MONO_VLSB else math.ceil(stride * self.bits / 8)
         last_offset, _ = self._locate(width - 1, height - 1)
-        self.size = last_offset + (self.bits + 7) // 8
+        self.size = last_offset + math.ceil(self.bits / 8)
         if self.size > len(self.data):
             raise ValueError
 
@@ -67,6 +68,7 @@ class _Canvas:
             return byte_row * self.row_bytes + x, shift
         offset, shift = divmod(x * self.bits, 8)
         if self.format in _LEFT_IS_HIGH:
+            # These formats fill each byte from its highest bit downwards.
             shift = 8 - self.bits - shift
         return y * self.row_bytes + offset, shift
 
@@ -102,9 +104,10 @@ class _Canvas:
         # Apps often fill the whole buffer, so that case has a fast path.
         covers_buffer = len(columns) * len(rows) * self.bits == 8 * self.size
         if covers_buffer:
-            word = self._pixel_bits(colour)
-            # The multiplication repeats the pixel's bits until they fill 16 bits.
-            pattern = (word * (0xFFFF // self.mask)).to_bytes(2, "little")
+            # Repeat the pixel until it fills two bytes, which is the size of the largest pixel.
+            pixel = self._pixel_bits(colour)
+            word = sum(pixel << shift for shift in range(0, 16, self.bits))
+            pattern = word.to_bytes(2, "little")
             self.data[: self.size] = (pattern * self.size)[: self.size]
             return
         for row in rows:
@@ -117,7 +120,9 @@ class _Canvas:
 
         def interpolate(start: int, end: int, step: int) -> int:
             """Return the coordinate at `step`, rounded to a pixel. A half rounds towards `end`."""
-            distance = (2 * step * abs(end - start) + steps) // (2 * steps)
+            distance, remainder = divmod(abs(end - start) * step, steps)
+            if remainder >= steps / 2:
+                distance += 1
             return start + distance if end > start else start - distance
 
         for step in range(steps + 1):
@@ -134,13 +139,16 @@ def _arc(a: int, b: int) -> list[tuple[int, int]]:
     x = a
     y = 0
     error = 0
+    # `error` is b²x² + a²y² - a²b². A step along y adds 2y + 1 to y², and a step inwards adds
+    # 1 - 2x to x². The slope is 1 where b²x equals a²y.
     while b * b * x >= a * a * y:
         points.append((x, y))
         error += a * a * (2 * y + 1)
         y += 1
-        inward_change = b * b * (1 - 2 * x)
-        if 2 * error + inward_change > 0:
-            error += inward_change
+        inward_error = error + b * b * (1 - 2 * x)
+        is_inward_closer = -inward_error < error
+        if is_inward_closer:
+            error = inward_error
             x -= 1
     return points
 
@@ -192,8 +200,11 @@ class FrameBuffer:
 
     def rect(self, x: int, y: int, w: int, h: int, c: int, f: bool = False, /) -> None:
         """Draw a rectangle in colour `c`, filled if `f`."""
-        sides = [(x, y, w, 1), (x, y + h - 1, w, 1), (x, y, 1, h), (x + w - 1, y, 1, h)]
-        areas = [(x, y, w, h)] if f else sides
+        top = x, y, w, 1
+        bottom = x, y + h - 1, w, 1
+        left = x, y, 1, h
+        right = x + w - 1, y, 1, h
+        areas = [(x, y, w, h)] if f else [top, bottom, left, right]
         for area in areas:
             self._framebuf_canvas.fill_rect(*map(index, (*area, c)))
 
@@ -234,7 +245,7 @@ class FrameBuffer:
             return
 
         # In each row, find where the edges cross it. Then fill from the first crossing to the
-        # second, from the third to the fourth, and so on.
+        # second, from the third to the fourth, and so on. Like the corners, `row` is relative to y.
         for row in range(-y, canvas.height - y):
             crossings = []
             for x1, y1, x2, y2 in edges:

@@ -145,19 +145,22 @@ class Networking:
     def is_silent(self, host: str) -> bool:
         """Return True if the node can send to this name or address, but nothing comes back."""
         if self.router is None or not self.is_connected():
-            return False
+            return False  # The node cannot even send.
         network = self.router.network
         if host in network.silent_servers or not self.router.wlan.has_link():
             return True
-        return not (network.has_internet or _is_local(host))
+        # Without the Internet, only hosts on the local network answer.
+        return not network.has_internet and not _is_local(host)
 
     def time_out(
         self, timeout_s: float | None, library_calls: int, is_limited: bool = True
     ) -> NoReturn:
         """Wait on a socket that gets no answer, and then raise OSError.
 
-        `timeout_s` is the socket's timeout. With None, the wait never ends, unless `is_limited` is
-        set and the app holds a lock. `library_calls` is passed on to `sleep_ms`.
+        Args:
+            timeout_s: The socket's timeout. 0 raises at once, and None waits for ever.
+            library_calls: As in `stack.is_too_deep`.
+            is_limited: If True, an app that holds a lock waits SOCKET_WAIT_MS instead of for ever.
         """
         error = os_error(errno.EAGAIN if timeout_s == 0 else errno.ETIMEDOUT)
         if timeout_s is None and is_limited and self.holds_lock():
@@ -171,10 +174,11 @@ class Networking:
 
     def look_up(self, host: str, library_calls: int) -> None:
         """Imitate a DNS lookup of `host`. If the name server is unreachable, wait and raise."""
-        if self.router is None or is_ip_address(host) or not self.is_silent(host):
+        if self.router is None or is_ip_address(host):
             return
-        # If a test has silenced only this server, its name still resolves.
-        if host not in self.router.network.silent_servers:
+        # If a test has silenced only this server, its name still resolves. Any other silence is
+        # an outage, which also cuts off the name server.
+        if self.is_silent(host) and host not in self.router.network.silent_servers:
             self.sleep_ms(DNS_TRIES * TRY_MS, library_calls)
             raise os_error(_NO_SUCH_HOST)
 

@@ -103,7 +103,7 @@ def stand_in(module: str, name: str) -> type | None:
         ImportError, AttributeError: `subset` says that boards lack it too.
     """
     module = subset.module_named(module) or module
-    if name in ("*", "__getattr__"):
+    if name in ("*", "__getattr__"):  # These are not ordinary members of a module.
         return None
     why = why_absent(module, name)
     if not why:

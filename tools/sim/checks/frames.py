@@ -126,7 +126,9 @@ class FrameChecks(Observer[SimulatedNode]):
         # The age is taken when the node reads the frame, because handling it can take any time.
         age_us = self._world.real_us + node.radio.read_us - sent_us
         # The sender's and the receiver's clocks may drift in opposite directions.
-        drift_us = 2 * self._drift_ppm * min(self._world.now_us, _CLOCK_ESTIMATE_US) // 1_000_000
+        relative_drift_ppm = 2 * self._drift_ppm
+        drifting_for_us = min(self._world.now_us, _CLOCK_ESTIMATE_US)
+        drift_us = drifting_for_us * relative_drift_ppm // 1_000_000
         if message.src >= FIRST_CLIENT_ID:
             limit_us = _CLIENT_AGE_US
         else:
@@ -139,7 +141,11 @@ class FrameChecks(Observer[SimulatedNode]):
             self._checks.fail("presence", template, *facts)
 
     def _check_relaying(self, node: SimulatedNode, frame: bytes) -> None:
-        """Check that `node` is allowed to relay `frame`."""
+        """Check that `node` is allowed to relay `frame`.
+
+        The node must have just accepted the frame, and must recently have been asked to relay. It
+        may relay the frames of an election only if that election is stuck.
+        """
         self._checks.counts["relayed"] += 1
         if self._accepted.pop(node.id, None) != frame:
             template = "node %d relays a frame of node %d that it has not just accepted"

@@ -41,6 +41,7 @@ class History:
             if code == COMMITTED:
                 reading.index = node.raft.applied_index
                 reading.values = contents(node.running.state_machine)
+                # A stale read promises nothing about how new its state is.
                 if level != STALE:
                     self._known_index = max(self._known_index, reading.index)
                     for observer in self.environment.observers:

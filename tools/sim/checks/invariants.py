@@ -248,6 +248,7 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
         self._check(node)
 
     def clock_jumped(self, ms: float) -> None:
+        """Regard the clocks as wrong for as long as the jump was, whichever its direction."""
         ends_us = self.world.now_us + 1000 * abs(ms)
         self.clocks_wrong_until_us = max(self.clocks_wrong_until_us, ends_us)
 
@@ -273,7 +274,8 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
             seen.restart_index = index
             seen.recent.popleft()
 
-        if node.raft.applied_index < len(self._committed_us):
+        lacks_committed_entries = node.raft.applied_index < len(self._committed_us)
+        if lacks_committed_entries:
             self._check_freshness(node)
 
     def _check_freshness(self, node: SimulatedNode) -> None:
@@ -282,16 +284,15 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
         It lags too far if it has not applied an entry that was committed more than _FRESH_TIMEOUTS
         election timeouts ago.
         """
-        index = node.raft.applied_index
-        # Log indexes start at 1, and list indexes at 0. So this is the commit time of the first
-        # entry that the node has not applied, entry `index + 1`.
-        committed_us = self._committed_us[index]
+        first_missing = node.raft.applied_index + 1
+        committed_us = self._committed_us[first_missing - 1]  # Log indexes start at 1.
+        # The lag does not count while the clocks are wrong.
         since_us = max(committed_us, self.clocks_wrong_until_us)
         lag_ms = (self.world.now_us - since_us) / 1000
         limit_ms = _FRESH_TIMEOUTS * node.raft.settings.election_max_ms
         if lag_ms > limit_ms and node.running.replica.is_current():
             template = "node %d has a quorum, but has lacked entry %d for %d ms"
-            self.fail("freshness", template, node.id, index + 1, lag_ms)
+            self.fail("freshness", template, node.id, first_missing, lag_ms)
 
     def writing(self, node: SimulatedNode) -> None:
         """Check any new commits of `node` just before it writes to its flash.
@@ -370,6 +371,7 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
         """Run the checks that are needed only after a change of state, or a new result."""
         if log.base_index > seen.commit_index:
             self._recover_compacted_entries(node, log, seen)
+        self._note_new_snapshot(node, seen)
         self._check_compaction(node, log, seen)
         self.check_step(node.id, raft, seen, node.durable.term)
         self._check_applied(node, raft, seen)
@@ -394,14 +396,9 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
             if index == len(seen.entries) + 1:
                 seen.entries.append(entry)
 
-    def _check_compaction(self, node: SimulatedNode, log: Log, seen: _SeenNode) -> None:
-        """Check that the snapshot of `node` ends at a committed entry.
-
-        The snapshot's contents are checked elsewhere, by their digest.
-        """
-        base = log.base_index
+    def _note_new_snapshot(self, node: SimulatedNode, seen: _SeenNode) -> None:
+        """If `node` has a new snapshot, count it, and queue it for `_check_snapshot`."""
         snapshot = node.raft.snapshot
-        # Count a new snapshot, and queue it for `_check_snapshot`.
         if snapshot.index != seen.snapshot_index:
             seen.snapshot_index = snapshot.index
             if self._has_skipped_commands(seen.applied_index, snapshot.index):
@@ -410,9 +407,14 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
                 self.counts["snapshots"] += 1
             self._fresh_snapshots.append((node, snapshot))
 
+    def _check_compaction(self, node: SimulatedNode, log: Log, seen: _SeenNode) -> None:
+        """Check the base of `log`, which is its last compacted entry, and update `seen`.
+
+        The base must be a committed entry with the right term, or lie within the node's earlier
+        log. The snapshot's contents are checked elsewhere, by their digest.
+        """
+        base = log.base_index
         commit_index = len(self.committed)
-        # If the log's base is a committed entry, it must have that entry's term. In any case, the
-        # base must not lie beyond both the committed entries and the node's earlier log.
         has_other_term = False
         if 0 < base <= commit_index:
             committed_term, _, _ = self.committed[base - 1]
@@ -440,7 +442,8 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
 
     def _check_snapshot(self, node: SimulatedNode, snapshot: Snapshot) -> None:
         """Check the snapshot's configuration and the sessions against the committed entries."""
-        expected = self._configurations[min(snapshot.index, len(self._configurations) - 1)]
+        last_known_index = len(self._configurations) - 1
+        expected = self._configurations[min(snapshot.index, last_known_index)]
         assert snapshot.configuration is not None
         if snapshot.configuration.members != expected.members:
             template = "node %d has a snapshot up to entry %d with the members %s, expected %s"
@@ -470,6 +473,7 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
             facts = (node.id, format_identity(first_choice), format_identity(candidate), term)
             self.fail("one vote per term", template, *facts)
         durable = node.durable
+        # Flash holds only the vote of its latest term, so an older vote cannot be compared.
         if durable.term == term and durable.vote != candidate:
             template = "node %d votes for %s in term %d, but its flash holds a vote for %s"
             facts = (node.id, format_identity(candidate), term, format_identity(durable.vote))
@@ -580,17 +584,25 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
         assert proposal.code is not None
         if proposal.code == COMMITTED:
             self._check_committed(proposal)
-        elif proposal.code >= REJECTED and self.proposal_counts[proposal.command] == 1:
-            code = self._executions.get(proposal.index, {}).get(proposal.command)
-            if code is not None:
-                # The state machine itself rejected the command, so the codes must match.
-                if code != proposal.code:
-                    self._report_false_rejection(proposal, proposal.index)
-                return
-            # Any other rejection promises that the command is never applied, earlier or later.
-            self._rejected[proposal.command] = proposal
-            if proposal.command in self._committed_at:
-                self._report_false_rejection(proposal, self._committed_at[proposal.command])
+        elif proposal.code >= REJECTED:
+            self._check_rejected(proposal)
+
+    def _check_rejected(self, proposal: Proposal) -> None:
+        """Check a proposal that was reported as a definite failure."""
+        if self.proposal_counts[proposal.command] != 1:
+            return  # Several proposals of the same command cannot be told apart.
+
+        code = self._executions.get(proposal.index, {}).get(proposal.command)
+        if code is not None:
+            # The command has reached the state machine, so the proposer must get that result.
+            if code != proposal.code:
+                self._report_false_rejection(proposal, proposal.index)
+            return
+
+        # Any other rejection promises that the command is never applied, earlier or later.
+        self._rejected[proposal.command] = proposal
+        if proposal.command in self._committed_at:
+            self._report_false_rejection(proposal, self._committed_at[proposal.command])
 
     def _check_committed(self, proposal: Proposal) -> None:
         """Check a proposal that was reported as committed.

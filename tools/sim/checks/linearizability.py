@@ -238,6 +238,7 @@ def _outgrows_capacity(before: Values, after: Values, bytes_max: int) -> bool:
 
 def _may_change(store: Values, command: bytes, changes: Values) -> bool:
     """Return False if `command` changes an ephemeral key, but is not from the key's owner."""
+    # Only these two kinds of command carry a lease. The empty lease is older than any other.
     lease = command[1 : 1 + LEASE_SIZE] if command[0] in (AS_OWNER, AS_EPHEMERAL) else b""
     for key in changes:
         owner_lease = store.get(_OWNER_OF + key)
@@ -261,13 +262,15 @@ def _side_effects(store: Values, command: bytes, key: str, value: Any) -> Values
     """Return what else changes when `command` sets `key` to `value`. None deletes a key."""
     header = command[1 : 1 + LEASE_SIZE]
     if key.startswith(_LEASE_PREFIXES):
-        # If the command ends the owner lease or the timer of a key, that key is deleted too.
+        # Here `key` is a prefix and a name: it stores a lock, or the owner or timer of an ordinary
+        # key. Deleting an owner or a timer deletes that ordinary key too.
         has_ended = value is None and key in store
         if has_ended and not key.startswith(_LOCK):
             leased_key = key[1:]
             return {leased_key: None}
         return {}
     if value is None:
+        # Deleting an ordinary key deletes its owner and its timer too.
         return {_OWNER_OF + key: None, _TTL_OF + key: None}
 
     # Every write replaces or ends the key's timer, but only an ephemeral write sets its owner.
@@ -335,8 +338,10 @@ def _may_cause(write: Write, applied: Applied) -> bool:
     if not write.called_us <= applied.at_us <= _deadline_us(write):
         return False
     if write.code == INDETERMINATE:
-        return True
-    return write.code in (*_STORE_CODES, BAD_COMMAND) and write.index in (applied.index, None)
+        return True  # The client has learned nothing that could contradict the entry.
+    is_result_of_store = write.code in (*_STORE_CODES, BAD_COMMAND)
+    index_fits = write.index is None or write.index == applied.index
+    return is_result_of_store and index_fits
 
 
 def _check_reads(history: OperationHistory, states: list[Values]) -> None:

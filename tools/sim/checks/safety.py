@@ -134,8 +134,11 @@ class SafetyChecks:
             template = "%s %d shortens its log from %d to %d entries, commit index %d"
             facts = (ROLE_NAMES[raft.role], node_id, len(seen.entries), log.last_index)
             self.fail(name, template, *facts, raft.commit_index)
-        # Only a leader's uncommitted entries are compared: for other nodes, the range is empty.
-        for index in range(max(seen.commit_index, log.base_index) + 1, protected_index + 1):
+
+        if not still_leads:
+            return  # Only a leader must also keep its uncommitted entries.
+        first_uncommitted = max(seen.commit_index, log.base_index) + 1
+        for index in range(first_uncommitted, protected_index + 1):
             if log.entry(index) != seen.entries[index - 1]:
                 template = "leader %d replaces %s at index %d by %s"
                 self.fail(name, template, node_id, seen.entries[index - 1], index, log.entry(index))
@@ -206,7 +209,8 @@ class SafetyChecks:
     def record_commit(self, node_id: int, raft: Raft, seen: Seen, index: int) -> None:
         """Check and record that core `raft` commits the entry at `index`."""
         entry = seen.entries[index - 1]
-        if index <= len(self.committed):
+        is_already_committed = index <= len(self.committed)
+        if is_already_committed:
             if self.committed[index - 1] != entry:
                 template = "node %d commits %s at index %d, elsewhere %s is committed there"
                 facts = (node_id, entry, index, self.committed[index - 1])

@@ -35,6 +35,7 @@ class Attacker:
     def deliver_late(self, node_id: int) -> None:
         """Redeliver some of the frames sent to node `node_id` in the last few seconds."""
         recorded = self._world.sent
+        # Go back a random number of frames, and look at up to _LATE_FRAMES from there.
         end = len(recorded)
         begin = max(0, end - self._random.randrange(1, _RECENT_FRAMES))
         for number in range(begin, min(end, begin + _LATE_FRAMES)):
@@ -49,7 +50,8 @@ class Attacker:
         """
         held_ms = self._random.randrange(5, 300)
         self._world.links.hold_back(node_id, held_ms)
-        later_us = int(1000 * held_ms * 20 ** self._random.random())
+        factor = 20 ** self._random.random()  # This is 1 to 20, on a logarithmic scale.
+        later_us = int(1000 * held_ms * factor)
         self._later(later_us, self._world.links.give_back, node_id)
 
     def pass_an_hour(self) -> None:
@@ -92,5 +94,6 @@ def flood(world: World, random: Random, ms: float, per_second: float) -> None:
             world.links.play_back(number, node_id)
 
     if frame_numbers:
-        for number in random.choices(frame_numbers, k=int(per_second * ms / 1000)):
+        replays = int(per_second * ms / 1000)
+        for number in random.choices(frame_numbers, k=replays):
             world.after(random.randrange(int(1000 * ms)), play, number)

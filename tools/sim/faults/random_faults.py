@@ -77,6 +77,11 @@ _PROBES = 8
 _BURST_SIZES = (1, 1, 1, 2, 3, 20)
 
 
+def _interpolate(mildest: float, harshest: float, strength: float) -> float:
+    """Return a value from `mildest`, at a `strength` of 0, to `harshest`, at a `strength` of 1."""
+    return mildest + (harshest - mildest) * strength
+
+
 class RandomFaults:
     """The random faults of one run.
 
@@ -124,7 +129,11 @@ class RandomFaults:
         world.note_links("faults: " + (", ".join(self.kinds) or "none"))
 
     def _start_kinds(self, only: str) -> None:
-        """Choose the kinds of faults for this run, and start each with a random strength."""
+        """Choose the kinds of faults for this run, and start each with a random strength.
+
+        `only` lists the kinds, separated by commas. If it is empty, four kinds always run, and the
+        others are drawn at random.
+        """
         random = self.random
         required = only.split(",") if only else ["replays", "jams", "successions", "locks"]
         kinds = [
@@ -163,17 +172,17 @@ class RandomFaults:
     def kind_cuts(self, strength: float) -> None:
         """Cut single links in one direction, and mend them after a while."""
         self._heal_us = 1000 * self.random.randrange(100, 3000)
-        self._every(2000 - 1800 * strength, self._cut)
+        self._every(_interpolate(2000, 200, strength), self._cut)
 
     def kind_partitions(self, strength: float) -> None:
         """Partition the network, or isolate the leader, for a while."""
         self._heal_us = 1000 * self.random.randrange(100, 3000)
-        self._every(4000 - 3500 * strength, self._split)
-        self._every(4000 - 3500 * strength, self._replace_leader)
+        self._every(_interpolate(4000, 500, strength), self._split)
+        self._every(_interpolate(4000, 500, strength), self._replace_leader)
 
     def kind_crashes(self, strength: float) -> None:
         """Crash a node every 5 s on average, or every 0.5 s at full strength."""
-        self._every(5000 - 4500 * strength, self.world.crash, self._pick_victim)
+        self._every(_interpolate(5000, 500, strength), self.world.crash, self._pick_victim)
 
     def kind_power_cuts(self, strength: float) -> None:
         """Cut a node's power during one of its next 3 flash writes.
@@ -185,7 +194,7 @@ class RandomFaults:
                 self.world.hardware.tear(node_id)
         draw_write_number = partial(self.random.randint, 1, 3)
         self._every(
-            4000 - 3500 * strength,
+            _interpolate(4000, 500, strength),
             self.world.hardware.crash_in_write,
             self._pick_victim,
             draw_write_number,
@@ -193,7 +202,7 @@ class RandomFaults:
 
     def kind_blackouts(self, strength: float) -> None:
         """Crash all nodes at once, every 5 to 15 s on average."""
-        self._every(15_000 - 10_000 * strength, self._crash_all)
+        self._every(_interpolate(15_000, 5000, strength), self._crash_all)
 
     def kind_slow_flash(self, strength: float) -> None:
         """Slow down flash writes, some by up to 3 s as for sector erases.
@@ -201,7 +210,7 @@ class RandomFaults:
         Frames that arrive meanwhile are queued, and are all handled before the next write.
         """
         for node_id in self._ids:
-            write_us = self.random.randrange(int(1000 + 60_000 * strength))
+            write_us = self.random.randrange(int(_interpolate(1000, 61_000, strength)))
             # A stall takes 50 ms to 3 s, on a logarithmic scale.
             stall_us = int(50_000 * 60 ** self.random.random())
             stall_share = round(0.05 * strength, 3)
@@ -213,45 +222,47 @@ class RandomFaults:
         Replays continue after all other faults are cleared. Frames are also delivered late, even to
         nodes that were unreachable when the frames were sent.
         """
-        self._attacker.keep_replaying(200 - 180 * strength)
-        self._every(3000 - 2700 * strength, self._attacker.deliver_late, self._any_node)
+        self._attacker.keep_replaying(_interpolate(200, 20, strength))
+        self._every(_interpolate(3000, 300, strength), self._attacker.deliver_late, self._any_node)
 
     def kind_jams(self, strength: float) -> None:
         """Intercept frames and deliver them up to an hour later. Part of every run."""
-        self._every(3000 - 2700 * strength, self._attacker.hold_back, self._any_node)
+        self._every(_interpolate(3000, 300, strength), self._attacker.hold_back, self._any_node)
         remaining_us = self._end_us - self.world.now_us
         self._later(self.random.randrange(remaining_us), self._attacker.pass_an_hour)
 
     def kind_transfers(self, strength: float) -> None:
         """Transfer leadership to a random node, every 0.1 to 1 s on average."""
-        self._every(1000 - 900 * strength, self.world.admin.transfer, self._any_node)
+        self._every(_interpolate(1000, 100, strength), self.world.admin.transfer, self._any_node)
 
     def kind_successions(self, strength: float) -> None:
         """Force changes of leader during writes, and while the leader cannot be heard.
 
         Every run includes this kind.
         """
-        self._every(5000 - 4000 * strength, self._transfer_leadership)
-        self._every(10_000 - 8000 * strength, self._restart_and_silence)
+        self._every(_interpolate(5000, 1000, strength), self._transfer_leadership)
+        self._every(_interpolate(10_000, 2000, strength), self._restart_and_silence)
 
     def kind_changes(self, strength: float) -> None:
         """Remove, promote and demote members by admin request. The leader undoes the changes."""
         draw_role = partial(self.random.choice, (REMOVED, VOTER, LEARNER))
-        self._every(3000 - 2500 * strength, self.world.admin.change, draw_role, self._any_node)
+        self._every(
+            _interpolate(3000, 500, strength), self.world.admin.change, draw_role, self._any_node
+        )
 
     def kind_programs(self, strength: float) -> None:
         """Deploy new apps."""
         draw_app_number = partial(self.random.randrange, 4)
-        self._every(5000 - 4000 * strength, self.world.admin.app, draw_app_number)
+        self._every(_interpolate(5000, 1000, strength), self.world.admin.app, draw_app_number)
 
     def kind_wipes(self, strength: float) -> None:
         """Erase the flash of nodes, but never of a majority of the voters."""
-        self._every(8000 - 6000 * strength, self._wipe, self._any_node)
+        self._every(_interpolate(8000, 2000, strength), self._wipe, self._any_node)
 
     def kind_pauses(self, strength: float) -> None:
         """Stall a node's processor, as a garbage collection or a flash erase does."""
-        self._longest_pause_ms = 20 + 600 * strength
-        self._every(1000 - 900 * strength, self._pause)
+        self._longest_pause_ms = _interpolate(20, 620, strength)
+        self._every(_interpolate(1000, 100, strength), self._pause)
 
     def kind_small_buffers(self, strength: float) -> None:
         """Shrink all receive buffers, down to 300 bytes at full strength."""
@@ -259,17 +270,17 @@ class RandomFaults:
             self.world.hardware.rxbuf(node_id, int(300 + 2000 * (1 - strength)))
 
     def kind_clients(self, strength: float) -> None:
-        """Run clients that write, and retry unanswered writes through any node."""
+        """Run 1 to 3 clients that write, and retry unanswered writes through any node."""
         for _ in range(1 + int(3 * strength)):
             start_client(self.world, self.random.randrange(50, 1000))
 
     def kind_noise(self, strength: float) -> None:
         """Inject foreign and corrupted frames."""
-        self._every(100 - 90 * strength, self._attacker.send_bad_frame)
+        self._every(_interpolate(100, 10, strength), self._attacker.send_bad_frame)
 
     def kind_radio(self, strength: float) -> None:
         """Use the 802.11 model with random positions, and perhaps jamming and moving nodes."""
-        self._side_m = 10 + 100 * strength
+        self._side_m = _interpolate(10, 110, strength)
         world = self.world
         world.links.radio()
         for node_id in self._ids:
@@ -284,17 +295,21 @@ class RandomFaults:
 
         if self.random.random() < 0.5:
             draw_duration_ms = partial(self.random.randint, 10, 2000)
-            self._every(5000 - 4000 * strength, self.world.links.jam, draw_duration_ms)
+            self._every(_interpolate(5000, 1000, strength), self.world.links.jam, draw_duration_ms)
         if self.random.random() < 0.5:
-            self._every(5000 - 4000 * strength, self._move_node)
+            self._every(_interpolate(5000, 1000, strength), self._move_node)
 
     def kind_clock_jumps(self, strength: float) -> None:
         """Advance or stop clocks, as light sleep does. Such runs make no lease reads."""
-        self._every(5000 - 4000 * strength, partial(jump_clock, self.world, self.random))
+        self._every(
+            _interpolate(5000, 1000, strength), partial(jump_clock, self.world, self.random)
+        )
 
     def kind_floods(self, strength: float) -> None:
         """Replay hundreds of frames per second to all nodes."""
-        play = partial(flood, self.world, self.random, ms=500, per_second=50 + 450 * strength)
+        play = partial(
+            flood, self.world, self.random, ms=500, per_second=_interpolate(50, 500, strength)
+        )
         self._every(8000, play)
 
     def kind_one_way_links(self, strength: float) -> None:
@@ -302,7 +317,7 @@ class RandomFaults:
         if len(self._ids) > 1:
             src, dst = self.random.sample(self._ids, 2)
             # Repeat the cut, because other faults occasionally heal all links.
-            self._every(500 - 400 * strength, partial(self.world.links.cut, src, dst))
+            self._every(_interpolate(500, 100, strength), partial(self.world.links.cut, src, dst))
 
     def kind_topologies(self, strength: float) -> None:
         """Keep the nodes in a row, or keep some links cut, so that frames are relayed."""
@@ -314,27 +329,28 @@ class RandomFaults:
             pairs = [pair for pair in combinations(self._ids, 2) if self.random.random() < 0.35]
             apply_cuts = partial(self._cut_links, pairs)
         # Repeat the cuts, because other faults occasionally heal all links.
-        self._every(300 - 250 * strength, apply_cuts)
+        self._every(_interpolate(300, 50, strength), apply_cuts)
 
     def kind_epochs(self, strength: float) -> None:
         """Make nodes boot shortly before their epoch ends."""
         for node_id in self._ids:
-            left_ms = self.random.randrange(100, int(8000 - 6000 * strength))
+            left_ms = self.random.randrange(100, int(_interpolate(8000, 2000, strength)))
             self.world.hardware.age(node_id, left_ms)
 
     def kind_locks(self, strength: float) -> None:
         """Run apps that compete for a lock, and cut off its holder. Part of every run."""
         for node_id in self.random.sample(self._ids, min(3, len(self._ids))):
             self._start_holder(self.world, node_id)
-        self._every(15_000 - 10_000 * strength, self._isolate_holder)
+        self._every(_interpolate(15_000, 5000, strength), self._isolate_holder)
 
     def kind_settings(self, strength: float) -> None:
         """Restart the nodes one after another, with an edited config or with the original one."""
-        self._every(10_000 - 7000 * strength, self._roll_out_settings)
+        self._every(_interpolate(10_000, 3000, strength), self._roll_out_settings)
 
     def kind_bare_majorities(self, strength: float) -> None:
         """In the last 4 to 8 s, make elections fail, and wipe all nodes but a bare majority."""
-        begin_us = self._end_us - int(1_000_000 * (4 + 4 * strength))
+        duration_s = _interpolate(4, 8, strength)
+        begin_us = self._end_us - int(1_000_000 * duration_s)
         self._later(max(0, begin_us - self.world.now_us), self._leave_bare_majority)
 
     # Scheduling and implementation of the faults.
@@ -346,7 +362,9 @@ class RandomFaults:
 
         Each of `draws` is a function that produces one argument, anew for every call.
         """
-        due_us = self.world.now_us + int(1000 * self.random.expovariate(1 / mean_ms)) + 1
+        delay_ms = self.random.expovariate(1 / mean_ms)
+        # The extra microsecond ensures that time advances between two calls.
+        due_us = self.world.now_us + int(1000 * delay_ms) + 1
         if due_us < self._end_us:
             self.world.at(due_us, self._recur, mean_ms, action, draws)
 
@@ -690,9 +708,9 @@ class AssumedFaults(RandomFaults):
 
     def kind_pauses(self, strength: float) -> None:
         """Stall a node's processor, but for at most 250 ms."""
-        self._longest_pause_ms = 20 + 230 * strength
+        self._longest_pause_ms = _interpolate(20, 250, strength)
         self._next_pause_us = 0
-        self._every(1000 - 900 * strength, self._pause)
+        self._every(_interpolate(1000, 100, strength), self._pause)
 
     def _pause(self) -> None:
         # Keep the pauses apart, because several in a row could exceed the safety margin of a lock.

@@ -22,6 +22,7 @@ class NodeClock:
         self.elapsed_us = 0
         self.stale_us: int | None = None
         self._world = world
+        # The clock advances by `_rate` microseconds in a million of the world's.
         self._rate = _MILLION + drift_ppm
         self._zero_us = 0
         # The clock never reads less than this, so a jump back stops it instead of reversing it.
@@ -54,12 +55,17 @@ class NodeClock:
     def local_ms(self, at_us: int) -> int:
         """Convert the world's time to the node's."""
         since_zero_us = at_us + self._world.skipped_us - self._zero_us
-        ms = since_zero_us * self._rate // (_MILLION * 1000)
+        local_us = since_zero_us * self._rate // _MILLION
+        ms = local_us // 1000
+        # A clock that `shift` has stopped shows `_stopped_ms` until `ms` has caught up.
         return ms if ms > self._stopped_ms else self._stopped_ms
 
     def world_us(self, local_ms: int) -> int:
         """Return the world's time at which the clock reaches `local_ms`."""
-        since_zero_us = -(-local_ms * 1000 * _MILLION // self._rate)  # The division rounds up.
+        local_us = 1000 * local_ms
+        since_zero_us, remainder = divmod(local_us * _MILLION, self._rate)
+        if remainder:
+            since_zero_us += 1  # Round up, or the clock would not quite have reached `local_ms`.
         return self._zero_us - self._world.skipped_us + since_zero_us
 
     def shift(self, ms: float) -> None:
@@ -68,4 +74,6 @@ class NodeClock:
             # To stop the clock, set it back, and keep reporting the current reading until the clock
             # reaches that reading again.
             self._stopped_ms = self.local_ms(max(self._world.now_us, self.time_us))
-        self._zero_us -= round(ms * 1000) * _MILLION // self._rate
+        # The earlier a clock was at zero, the later the time that it shows.
+        shift_in_world_us = round(ms * 1000) * _MILLION // self._rate
+        self._zero_us -= shift_in_world_us

@@ -159,6 +159,7 @@ def apply_operation(
     if data is None:
         image[at : at + SECTOR] = ERASED
     elif image[at : at + len(data)] == ERASED[: len(data)]:
+        # This is a fast path for the usual case, a write to erased flash.
         image[at : at + len(data)] = data
     else:
         # Programming can only clear bits, so the new bytes are ANDed with the old ones.
@@ -208,19 +209,23 @@ def apply_interrupted(
         apply_operation(image, (at, data[:written_bytes]), weak)
     else:
         # Write some whole bursts, and then random bits of the next burst.
-        written_bytes = rng.below(len(data)) // BURST * BURST
+        whole_bursts = rng.below(len(data)) // BURST
+        written_bytes = whole_bursts * BURST
         apply_operation(image, (at, data[:written_bytes]), weak)
         for i in range(written_bytes, min(written_bytes + BURST, len(data))):
-            image[at + i] &= data[i] | rng.below(256)
+            untouched_bits = rng.below(256)
+            image[at + i] &= data[i] | untouched_bits
 
 
 def _erase_partly(image: bytearray, at: int, effect: int, rng: "Rng") -> None:
     """Erase a random range of the sector at `at`, or random bits, as `effect` says."""
     if effect == _A_PART:
         first = at + rng.below(SECTOR)
-        last = first + rng.below(at + SECTOR - first + 1)
-        image[first:last] = ERASED[: last - first]
+        rest_of_sector = at + SECTOR - first
+        size = rng.below(rest_of_sector + 1)
+        image[first : first + size] = ERASED[:size]
     else:
+        # Erasing sets bits to 1. A random pattern of 64 bytes, repeated, selects the bits.
         random_bits = _as_integer(rng.bytes(64) * (SECTOR // 64))
         old = _as_integer(image[at : at + SECTOR])
         image[at : at + SECTOR] = (old | random_bits).to_bytes(SECTOR, "little")
@@ -241,7 +246,7 @@ def _apply_with_weak_bits(
         # Favour the first bytes, because they decide how the bytes after them are interpreted.
         i = rng.below(min(size, rng.pick((32, SECTOR))))
         changed_bits = old[i] ^ image[at + i]
-        # A weak bit is stored as 1, and a read clears it at random.
+        # Store all changed bits as 1. A read clears the weak ones among them at random.
         image[at + i] |= changed_bits
         chosen_bits = (1 << rng.below(8)) | (1 << rng.below(8))
         weak[at + i] = changed_bits & chosen_bits

@@ -277,6 +277,7 @@ class Air(Links):
 
     def _defer(self, station: Station, frame: Frame) -> None:
         """Postpone the start of `station` if it senses `frame`."""
+        # A station always waits for its own frame, but may fail to sense another's.
         if frame.sender is not station:
             if station.start_us < frame.begin_us + self.profile.blind_us:
                 return  # The station starts before it can sense the frame.
@@ -285,8 +286,9 @@ class Air(Links):
 
         # The backoff pauses during the frame, and then resumes with the slots that remain.
         if station.slots:
-            counted_us = max(0, frame.begin_us - station.idle_us - self.profile.difs_us)
-            station.slots -= min(station.slots, counted_us // SLOT_US)
+            backoff_began_us = station.idle_us + self.profile.difs_us
+            elapsed_slots = max(0, frame.begin_us - backoff_began_us) // SLOT_US
+            station.slots = max(0, station.slots - elapsed_slots)
         station.idle_us = max(station.idle_us, frame.end_us)
         self._update_start_time(station)
 
@@ -347,7 +349,8 @@ class Air(Links):
         # Update the statistics. Time in which frames overlap counts as busy only once.
         station.frames += 1
         station.airtime_us += end_us - now_us
-        medium.busy_us += max(0, end_us - max(now_us, medium.busy_until_us))
+        uncounted_from_us = max(now_us, medium.busy_until_us)
+        medium.busy_us += max(0, end_us - uncounted_from_us)
         medium.busy_until_us = max(medium.busy_until_us, end_us)
         self._at(end_us, _ENDS, self._end_transmission, frame)
 
@@ -426,6 +429,7 @@ class Air(Links):
             return _NEAR_DBM
         link = sender, station
         if link not in self._levels:
+            # After the first metre, the signal loses _DECADE_DB for each tenfold distance.
             distance = max(1.0, dist(sender.position, station.position))
             loss_db = _FIRST_METRE_DB + _DECADE_DB * log10(distance)
             self._levels[link] = max(-127, min(0, round(_SENT_DBM - loss_db)))

@@ -42,7 +42,8 @@ class MemoryNetwork(AccessPoint):
         """Return the access points that are on, and reach that node."""
         if not self.has_router:
             return []
-        return [point for point in [self] + self.repeaters if node_id not in point.out_of_range]
+        access_points = [self] + self.repeaters  # This object is the router's own access point.
+        return [point for point in access_points if node_id not in point.out_of_range]
 
     def connect(self, router: "MemoryRouter", host: str, port: int, is_udp: bool) -> "Stream":
         """Raise OSError, because this network has no servers. A subclass may open a stream."""

@@ -149,6 +149,7 @@ class WifiDriver:
         if name:
             return self.channel
         if "channel" in values:
+            # The channel cannot be set during a scan or a connection.
             if self._state != _IDLE:
                 raise RuntimeError("Wifi Unknown Error 0xffffffff")
             self._first_channel = values["channel"]
@@ -229,12 +230,14 @@ class WifiDriver:
             return self._since_ms + (_PASSIVE_DWELL_MS if is_passive else _DWELL_MS)
         if is_passive:
             # The scan stays on this channel until the router's next beacon.
-            return self._since_ms + _BEACON_MS - self._since_ms % _BEACON_MS
+            last_beacon_age_ms = self._since_ms % _BEACON_MS
+            return self._since_ms + _BEACON_MS - last_beacon_age_ms
         return self._since_ms + _ANSWER_MS
 
     def _access_point(self) -> "AccessPoint | None":
         """Return an access point in range with the current channel and the wanted SSID, or None."""
         for router in self._in_range():
+            # An access point whose `ssid` is None answers to any SSID.
             if router.channel == self.channel and router.ssid in (None, self.ssid):
                 return router
         return None
@@ -243,7 +246,8 @@ class WifiDriver:
         """Advance a connection: it gets an address, is rejected, or loses its router."""
         router = self._access_point()
         if self._silent_since_ms is not None:
-            # Assumed: a router that comes back has forgotten its stations, and disconnects them.
+            # The router has gone missing. The connection ends after LOSS_MS, or as soon as the
+            # router is back, because we assume that it has forgotten its stations.
             if router is not None or now_ms - self._silent_since_ms >= LOSS_MS:
                 self._fail(STAT_BEACON_TIMEOUT, now_ms)
         elif router is None:

@@ -222,6 +222,7 @@ class ScenarioOutput(ABC):
         """
         checks = self.world.checks
         check_linearizability(self.world)
+        # The final checks apply only if the nodes have converged.
         if checks.all_equal():
             checks.finish()
         terms = [f"{term} by {leader}" for term, leader in sorted(checks.leaders.items())]

@@ -94,7 +94,7 @@ class StateRecorder(Recorder):
 def _membership_role(world: World, node_id: int) -> int:
     """Return the node's role, such as VOTER, according to the most up-to-date running node."""
     rafts = [node.raft for node in world.alive() if node.raft.configuration.voters]
-    if not rafts:
+    if not rafts:  # No running node knows the membership, so assume the usual role.
         return VOTER
     newest = max(rafts, key=lambda raft: (raft.log.last_term, raft.log.last_index))
     return newest.configuration.role_of(node_id)
@@ -123,6 +123,8 @@ def report_of(world: World, node: SimulatedNode) -> Report:
     for index in range(log.base_index + 1, log.last_index + 1):
         term, _, _ = log.entry(index)
         terms.append(term)
+    # The core's deadline is on the node's clock, but the report uses the world's.
+    until_election_ms = raft.election_at_ms - node.clock.local_ms(world.now_us)
 
     return new_report(
         log.base_index,
@@ -134,5 +136,5 @@ def report_of(world: World, node: SimulatedNode) -> Report:
         applied_index=raft.applied_index,
         store=node.running.state_machine.snapshot(),
         leader=raft.leader,
-        election_at_ms=now_ms + raft.election_at_ms - node.clock.local_ms(world.now_us),
+        election_at_ms=now_ms + until_election_ms,
     )

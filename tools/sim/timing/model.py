@@ -57,6 +57,7 @@ def duration_us(instructions: float, misses: float, mhz: int, flash_mhz: int = F
     `misses` counts the cache misses, each of which waits for the flash.
     """
     cycles = INSTRUCTIONS_FACTOR * instructions * CYCLES_PER_INSTRUCTION
+    # A miss takes MISS_US with the flash at FLASH_MHZ, and less time with a faster flash.
     flash_wait_us = MISSES_FACTOR * misses * MISS_US * FLASH_MHZ / flash_mhz
     return cycles / mhz + flash_wait_us
 
@@ -104,6 +105,7 @@ class Costs:
         points = next(self.work[name] for name in names if name in self.work)
         above = bisect(points, [size])
         if above == 0:
+            # No smaller size was measured, so use the smallest measurement.
             _, *counts = points[0]
             return list(counts)
 
@@ -266,7 +268,8 @@ class Processor:
         # an offset of its id times 3819 us. That number divides a tick in the golden ratio, which
         # spreads the offsets evenly.
         phase_us = self._driver.raft.id * 3819
-        return at_us + (phase_us - at_us) % self._poll_us
+        until_next_poll_us = (phase_us - at_us) % self._poll_us
+        return at_us + until_next_poll_us
 
 
 def erased_partition() -> MemoryFlash:

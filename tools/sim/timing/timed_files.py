@@ -111,7 +111,7 @@ class _TimedFile:
 
     def read(self, size: int = -1) -> bytes:
         data = self._file.read(size)
-        # Filling the cache costs as much as four reads of 32 bytes.
+        # The cost is counted in reads of 32 bytes: four for each cacheful of data, plus one.
         requested_bytes = max(size, len(data))
         self._files.charge_read(requested_bytes * 4 // _CACHE + 1)
         return data
@@ -129,13 +129,15 @@ class _TimedFile:
 
         if not self._has_block:
             # Before it appends to a file, littlefs copies the contents of the file's last block to
-            # a new block.
+            # a new block. So the write counts from the beginning of that block.
             self._has_block = True
             start = start - start % _BLOCK
             self._files.charge_erase()
-        for _ in range(start // _BLOCK, end // _BLOCK):
+        blocks_filled = end // _BLOCK - start // _BLOCK
+        for _ in range(blocks_filled):
             self._files.charge_erase()
-        self._files.charge_program(end // _CACHE - start // _CACHE)
+        cache_fills = end // _CACHE - start // _CACHE
+        self._files.charge_program(cache_fills)
 
     def close(self) -> None:
         self._file.close()

@@ -82,13 +82,15 @@ class _Retention(Observer[SimulatedNode]):
 
     def _sample_nodes(self) -> None:
         """Note which nodes are off, and which nodes lead, at this moment."""
+        # The metadata holds 0 until the cluster changes its channel for the first time.
         channel = self._world.checks.metadata[CHANNEL]
+        has_moved = channel != 0
         for node in self._world.nodes.values():
             if not node.alive or node.boots != self._boots.get(node.id):
                 self._boots[node.id] = node.boots
                 self._last_off_us[node.id] = self._world.now_us
                 self._returning.add(node.id)
-            elif node.id in self._returning and channel not in (0, node.channels.home):
+            elif node.id in self._returning and has_moved and node.channels.home != channel:
                 # The node has missed a channel change, and counts as off until it finds its
                 # cluster.
                 self._last_off_us[node.id] = self._world.now_us
@@ -111,15 +113,15 @@ class _Retention(Observer[SimulatedNode]):
         self._sample_nodes()
         world = self._world
         configuration = node.raft.configuration
+        # Only faults since shortly before the lock's last renewal can explain the loss.
         since_us = node.clock.world_us(claim.renewed_ms) - _RECOVERY_US
         off = {node_id for node_id, at_us in self._last_off_us.items() if at_us >= since_us}
         leaders = {node_id for node_id, at_us in self._last_leading_us.items() if at_us >= since_us}
-        # The default TTL outlasts an election, so the lock must survive a leader's power cut. A
-        # lock with a shorter TTL may be lost then. It may also be lost while the Wi-Fi driver
-        # blocks a node, so such a node counts as off.
         if claim.ttl_ms >= default_ttl_ms(node.raft.settings):
+            # Such a TTL outlasts an election, so a leader's power cut is no excuse.
             leaders -= off
         else:
+            # A shorter TTL may also run out while the Wi-Fi driver blocks a node.
             off |= self._blocked_by_wifi(since_us)
 
         # The node should have kept its lock if no fault has hit the node, the leaders and some
@@ -206,11 +208,12 @@ class Holder:
             self._claim = leases.claim(self.key, self._random.choice(self._ttls_ms), self._wake)
             self._boot = self.node.boots
             self._is_lost = False
-        elif not claim.token:
+        elif not claim.token:  # The holder is still waiting for the lock.
             if leases.enter(claim):
                 self._check_mutual_exclusion()
                 self.valid_us = now_us
-                self._leave_us = now_us + int(1e6 * self._random.expovariate(1 / self.hold_mean_s))
+                hold_s = self._random.expovariate(1 / self.hold_mean_s)
+                self._leave_us = now_us + int(1e6 * hold_s)
         elif now_us >= self._leave_us:
             leases.release(claim)
             self._claim = None

@@ -215,8 +215,9 @@ class UART:
         backlog_us = self._backlog_us() + count * self._byte_us
         self._sent_at_us = time.time_ns() // 1000 + backlog_us
         # Block until the unsent bytes fit in the buffers.
-        buffered_us = (self._txbuf + _UART_FIFO) * self._byte_us
-        time.sleep_us(max(0, backlog_us - buffered_us))
+        buffer_bytes = self._txbuf + _UART_FIFO
+        backlog_that_fits_us = buffer_bytes * self._byte_us
+        time.sleep_us(max(0, backlog_us - backlog_that_fits_us))
         return count
 
     def txdone(self) -> bool:

@@ -46,6 +46,7 @@ class Pin:
                 raise pin_error("invalid pin", id, "does not exist")
             pin = object.__new__(cls)
             pin._id = id
+            # An output that was high before a reset stays high.
             pin._level = 1 if id in _chip.settings.get("high_pins", ()) else 0
             pin._mode = None
             pin._pull = None
@@ -70,7 +71,8 @@ class Pin:
         value: int | None = None,
         **strength: object,
     ) -> None:
-        # A `mode` or `pull` of -1 leaves that setting unchanged.
+        # A `mode` of None or -1 leaves the mode unchanged. For `pull`, only -1 means unchanged:
+        # None switches the resistor off.
         mode = None if mode == -1 else mode
         if mode in _OUTPUTS and self._id in MODEL.input_only:
             raise ValueError("pin can only be input")
@@ -97,7 +99,7 @@ class Pin:
 
     def _set_pad(self) -> None:
         """Tell the chip which level this pin drives, if any, and to which level it is pulled."""
-        # An open drain is assumed to have a pull-up resistor.
+        # An open drain drives only the low level. It is assumed to have a pull-up resistor.
         is_open_drain = self._mode == Pin.OPEN_DRAIN
         drives = self._mode == Pin.OUT or (is_open_drain and not self._level)
         pull = 1 if is_open_drain or self._pull == Pin.PULL_UP else 0

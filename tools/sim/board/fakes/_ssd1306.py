@@ -58,9 +58,10 @@ class SSD1306:
         at = 0
         while at < len(data):
             control = data[at]
-            end = at + 2 if control & _ONE_BYTE_FOLLOWS else len(data)
+            start = at + 1
+            end = start + 1 if control & _ONE_BYTE_FOLLOWS else len(data)
             handle = self._store if control & _IS_DATA else self._collect
-            for byte in data[at + 1 : end]:
+            for byte in data[start:end]:
                 handle(byte)
             at = end
         self._show()
@@ -73,12 +74,19 @@ class SSD1306:
         first_page, last_page = self._pages
         column_wraps = self._column == last_column
         page_wraps = self._page == last_page
-        # Vertical mode moves through the pages, then to the next column. Horizontal mode moves
-        # through the columns, then to the next page. Page mode stays on its page.
-        if self._mode != _VERTICAL or page_wraps:
-            self._column = first_column if column_wraps else (self._column + 1) % _WIDTH
-        if self._mode == _VERTICAL or (self._mode == _HORIZONTAL and column_wraps):
-            self._page = first_page if page_wraps else (self._page + 1) % _PAGES
+        next_column = first_column if column_wraps else (self._column + 1) % _WIDTH
+        next_page = first_page if page_wraps else (self._page + 1) % _PAGES
+
+        if self._mode == _VERTICAL:
+            self._page = next_page
+            if page_wraps:
+                self._column = next_column
+        elif self._mode == _HORIZONTAL:
+            self._column = next_column
+            if column_wraps:
+                self._page = next_page
+        else:  # Page mode stays on its page.
+            self._column = next_column
 
     def _collect(self, byte: int) -> None:
         """Add `byte` to the current command, and execute the command once it is complete."""
@@ -92,9 +100,9 @@ class SSD1306:
     def _execute(self, command: int, first: int = 0, second: int = 0, *others: int) -> None:  # noqa: C901
         """Execute a command of the datasheet's command table. Unknown commands are ignored."""
         if command < 0x10:  # the low four bits of the column
-            self._column = self._column & 0x70 | command
+            self._column = (self._column & 0x70) | command
         elif command < 0x20:  # the high three bits of the column
-            self._column = self._column & 0x0F | (command & 7) << 4
+            self._column = (self._column & 0x0F) | ((command & 7) << 4)
         elif command == 0x20:
             self._mode = first & 3
         elif command == 0x21:
@@ -113,7 +121,7 @@ class SSD1306:
             self._is_all_lit = command == 0xA5
         elif command in (0xA6, 0xA7):
             self._is_inverse = command == 0xA7
-        elif command == 0xA8:
+        elif command == 0xA8:  # The argument is the number of rows minus one.
             self._height = max(16, first % _ROWS + 1)
         elif command in (0xAE, 0xAF):
             self._is_on = command == 0xAF
@@ -127,6 +135,7 @@ class SSD1306:
     def _show(self) -> None:
         """Report the picture if it has changed: rows in hexadecimal, left pixel first."""
         ram = bytes(self._ram)
+        # The panel stays dark without the voltage from its charge pump.
         if not (self._is_on and self._has_pump):
             ram = bytes(len(ram))
         elif self._is_all_lit:

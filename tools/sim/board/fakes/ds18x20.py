@@ -46,6 +46,7 @@ class DS18X20:
 
     def convert_temp(self) -> None:
         """Start a conversion, which takes 750 ms at the full resolution."""
+        # The full resolution is 1/16 degree. Each dropped bit halves the number of steps.
         steps_per_degree = 16 >> self._dropped_bits()
         self._next_celsius = round(self._ambient_celsius() * steps_per_degree) / steps_per_degree
         self._begun_ms = time.ticks_ms()
@@ -53,6 +54,7 @@ class DS18X20:
     def read_temp(self, rom: bytes) -> float:
         """Return the last converted temperature, in degrees Celsius."""
         if self._begun_ms is not None:
+            # Each dropped bit halves the time that a conversion takes.
             conversion_ms = _CONVERSION_MS >> self._dropped_bits()
             if time.ticks_diff(time.ticks_ms(), self._begun_ms) >= conversion_ms:
                 self._celsius = self._next_celsius

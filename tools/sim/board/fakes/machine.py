@@ -87,6 +87,7 @@ def unique_id() -> bytes:
     """
     mac = _chip.link.mac
     if _chip.settings.get("has_eui64"):
+        # The 8-byte address is the MAC address with FF FE in its middle.
         return mac[:3] + b"\xff\xfe" + mac[3:4]
     return mac
 
@@ -313,7 +314,8 @@ class PWM:
         if duty is not None:
             duty_u16 = _check_duty(duty, 1023) * _U16_MAX // 1023
         if duty_ns is not None:
-            duty_u16 = duty_ns * self._hz * _U16_MAX // 1000000000
+            high_ns_per_second = duty_ns * self._hz
+            duty_u16 = high_ns_per_second * _U16_MAX // 1_000_000_000
         if duty_u16 is not None:
             self._duty = _check_duty(duty_u16, _U16_MAX)
         _chip.tell({"pin": self._pin, "level": self._duty / _U16_MAX, "hz": self._hz})
@@ -341,7 +343,8 @@ class PWM:
 
     def duty_ns(self, duty: int | None = None) -> int | None:
         if duty is None:
-            return self._duty * 1_000_000_000 // _U16_MAX // self._hz
+            high_ns_per_second = self._duty * 1_000_000_000 // _U16_MAX
+            return high_ns_per_second // self._hz
         self.init(duty_ns=duty)
 
 
