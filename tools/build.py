@@ -128,6 +128,7 @@ def _inlined(sources: tuple[tuple[str, bytes], ...], mentioned: frozenset[str]) 
 
         An imported firmware module appears as a namespace that holds its own constants.
         """
+        # The definitions are evaluated in this namespace, so it needs a stand-in for `const`.
         namespace: dict = {"const": lambda value: value}
         statements = trees[path].body if path in trees else []
         for node in statements:
@@ -136,6 +137,7 @@ def _inlined(sources: tuple[tuple[str, bytes], ...], mentioned: frozenset[str]) 
                 for alias in node.names:
                     name = alias.asname or alias.name
                     module = f"{package}/{alias.name}.py"
+                    # The imported name may be a whole module, or one constant of a module.
                     if module in trees:
                         namespace[name] = SimpleNamespace(**constants(module))
                     elif alias.name in constants(package + ".py"):
@@ -171,7 +173,8 @@ def _runtime_lookups(tree: ast.Module, constants: dict) -> Iterator[str]:
             case ast.ImportFrom() if node not in tree.body:
                 yield from (alias.name for alias in node.names)
             case ast.Attribute() if node.attr.isupper():
-                # `x.NAME` is inlined only if `x` is a module that `constants` knows.
+                # For example, `message.HELLO` is inlined if `message` is a firmware module that
+                # was imported at the top level. If not, HELLO is looked up at run time.
                 if ast.unparse(node.value) not in constants:
                     yield node.attr
 
@@ -182,11 +185,12 @@ def _docstrings(path: str, tree: ast.Module) -> Iterator[ast.stmt]:
     These are the docstrings of all classes, and that of the module. An `__init__.py` or a boot file
     keeps its module docstring.
     """
-    is_plain = path not in start_files() and not path.endswith("/__init__.py")
-    for node in ast.walk(tree):
-        if isinstance(node, ast.ClassDef) or (isinstance(node, ast.Module) and is_plain):
-            if ast.get_docstring(node) is not None:
-                yield node.body[0]
+    keeps_module_docstring = path in start_files() or path.endswith("/__init__.py")
+    classes = [node for node in ast.walk(tree) if isinstance(node, ast.ClassDef)]
+    owners = classes if keeps_module_docstring else [tree, *classes]
+    for node in owners:
+        if ast.get_docstring(node) is not None:
+            yield node.body[0]
 
 
 def _is_literal(value: object) -> bool:
@@ -204,7 +208,10 @@ def _defined_constant(node: ast.AST) -> str | None:
 
 
 def _bindings(scope: ast.AST) -> Iterator[tuple[str, int]]:
-    """Yield (name, line) of each binding in `scope`, including nested scopes and `module.NAME`."""
+    """Yield (name, line) of each binding in `scope`, including nested scopes.
+
+    Setting an attribute counts too: `message.HELLO = 1` binds the name "message.HELLO".
+    """
     for node in ast.walk(scope):
         match node:
             case ast.Name(ctx=ast.Store() | ast.Del()):
@@ -237,7 +244,8 @@ def _check_names(path: str, tree: ast.Module, constants: dict) -> None:
             if is_definition and name in undefined:
                 undefined.remove(name)
                 continue
-            # A variable named like a module clashes only if `variable.NAME` would be inlined.
+            # A variable may share its name with an imported module, such as `message`. That is a
+            # clash only if the statement also uses a constant of that module, like `message.HELLO`.
             uses = _attributes(statement, name) if name in modules else set()
             for clash in inlined & {name, *uses}:
                 raise ValueError(
@@ -247,13 +255,16 @@ def _check_names(path: str, tree: ast.Module, constants: dict) -> None:
 
 
 def _attributes(scope: ast.AST, name: str) -> set[str]:
-    """Return each `name.attribute` that occurs in `scope`."""
+    """Return the attributes of `name` that `scope` uses, such as "time.sleep" for "time"."""
     expressions = (ast.unparse(node) for node in ast.walk(scope) if isinstance(node, ast.Attribute))
     return {text for text in expressions if text.startswith(name + ".")}
 
 
 def _inline(path: str, source: bytes, tree: ast.Module, constants: dict, kept: set[str]) -> bytes:
-    """Replace the `constants` in a module, and remove their names unless they are in `kept`."""
+    """Return a module's `source` with each use of one of `constants` replaced by its value.
+
+    The definition of a constant is removed too, unless its name is in `kept`.
+    """
     edits: list = [(node, _FORGET_NAMES) for node in _docstrings(path, tree)]
     used = set()
 
@@ -274,9 +285,7 @@ def _inline(path: str, source: bytes, tree: ast.Module, constants: dict, kept: s
             for child in ast.iter_child_nodes(node):
                 visit(child)
 
-    # Collect the definitions of the kept constants in `public`. Remove the definitions of all other
-    # constants.
-    public = {}
+    kept_definitions = {}
     for node in tree.body:
         name = _defined_constant(node)
         if name is None or name not in constants:
@@ -284,18 +293,18 @@ def _inline(path: str, source: bytes, tree: ast.Module, constants: dict, kept: s
         elif name not in kept or name == "TYPE_CHECKING":
             edits.append((node, ""))
         else:
-            public[name] = node
+            kept_definitions[name] = node
 
     # With at least _TABLE_MIN kept constants, put them all into one table at the end of the module.
     # With fewer, leave them as plain assignments.
-    has_table = len(public) >= _TABLE_MIN
-    for name, node in public.items():
+    has_table = len(kept_definitions) >= _TABLE_MIN
+    for name, node in kept_definitions.items():
         edits.append((node, "" if has_table else f"{name} = {constants[name]!r}"))
 
     edits += _import_edits(tree, unused=constants.keys() - used)
     source = _apply_edits(source, edits)
     if has_table:
-        table = tuple((name, constants[name]) for name in public)
+        table = tuple((name, constants[name]) for name in kept_definitions)
         source += (_TABLE % (table,)).encode()
     return source
 
@@ -320,6 +329,7 @@ def _apply_edits(source: bytes, edits: list) -> bytes:
         last = node.end_lineno - 1
         before = lines[first][: node.col_offset]
         after = lines[last][node.end_col_offset :]
+        # A node of several lines becomes one line, so blank lines fill the gap.
         blank_lines = [b"\n"] * (last - first)
         lines[first : last + 1] = [before + text.encode() + after, *blank_lines]
     return b"".join(lines)

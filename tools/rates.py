@@ -53,7 +53,8 @@ def airtime_us(length: int, rate: float = 1) -> int:
     timing = RATES[rate]
     # ESP-NOW splits the payload into elements, each of which has a header.
     elements = max(1, math.ceil(length / _ELEMENT_MAX))
-    bits = timing.extra_bits + 8 * (_FRAME_BYTES + _ELEMENT_BYTES * elements + length)
-    bits_per_symbol = rate * timing.symbol_us
+    overhead_bytes = _FRAME_BYTES + _ELEMENT_BYTES * elements
+    bits = timing.extra_bits + 8 * (overhead_bytes + length)
+    bits_per_symbol = rate * timing.symbol_us  # `rate` is in Mbit/s, which is bits per us.
     symbols = math.ceil(bits / bits_per_symbol)
     return timing.preamble_us + timing.symbol_us * symbols + timing.extension_us

@@ -149,9 +149,10 @@ class Footprint:
         yield from self._warnings(target, sizes)
 
     def forecast(self, may_be_gateway: bool = False) -> Iterator[str]:
-        """Yield the heap that the code would take on a plain ESP32, flashed and pushed.
+        """Yield lines that say how much heap the app's code would take on a plain ESP32.
 
-        The warnings that follow assume a flashed app, which takes the least heap.
+        The first line compares flashing the app with pushing it. The warnings that follow assume a
+        flashed app, which takes the least heap.
         """
         app_wifi = bool(self.wifi_import)
         target = Target(chips.ESP32, may_be_gateway, self._digests.values(), app_wifi)
@@ -162,7 +163,8 @@ class Footprint:
         )
         if app_wifi and not may_be_gateway:
             yield "on boards, " + NEEDS_APP_WIFI
-        fits_only_if_flashed = self.flashed_bytes <= 1024 * target.app_kb.worst < self.pushed_bytes
+        limit_bytes = 1024 * target.app_kb.worst
+        fits_only_if_flashed = self.flashed_bytes <= limit_bytes < self.pushed_bytes
         if fits_only_if_flashed:
             yield "so use 'raftnow flash --app' once: a push then loads only the changed modules"
         yield from self._warnings(target, self.module_bytes(target.frozen))
@@ -181,7 +183,10 @@ class Footprint:
             yield WARNING + _with_location(self._tls_use, problem)
 
     def _size_warnings(self, target: Target, sizes: dict[str, int]) -> Iterator[str]:
-        """Yield a line if modules of these `sizes` take more heap than `target` may have."""
+        """Yield a line if modules of these `sizes` exceed the heap for an app on `target`.
+
+        There are two limits: one for an ordinary cluster, and a lower one for the worst case.
+        """
         size_kb = sum(sizes.values()) / 1024
         ordinary_kb, worst_kb = target.app_kb
         if size_kb > ordinary_kb:

@@ -60,8 +60,8 @@ class Model(NamedTuple):
         else:
             on_esp32 = APP_KB
 
-        # Assume that the firmware needs the same heap on every model. So the heap of the app
-        # differs from that on an ESP32 by as much as the total heap does.
+        # Assume that the firmware needs the same heap on every model. So if a model has 10 KB more
+        # heap than an ESP32, its app gets 10 KB more. For a smaller model, `extra_kb` is negative.
         extra_kb = self.heap_kb - MODELS[ESP32].heap_kb
         return Heap(max(0, on_esp32.ordinary + extra_kb), max(0, on_esp32.worst + extra_kb))
 

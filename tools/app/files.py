@@ -35,7 +35,7 @@ class AppFiles(NamedTuple):
     missed: list[str]
 
     def describe(self) -> Iterator[str]:
-        """Yield what is sent, and what is not."""
+        """Yield a line that lists the files sent, and a line for the files left out, if any."""
         if self.sent:
             size_kb = sum(map(len, self.sent.values())) / 1024
             yield f"its files ({max(0.1, size_kb):.1f} KB): {', '.join(self.sent)}"
@@ -66,6 +66,7 @@ def find(path: Path, app_modules: list[modules.AppModule]) -> AppFiles:
         if data is not None and not _SECRET.search(data):
             files.sent[name] = data
         elif not name.startswith(_LIB):
+            # Report the user's own files, but not the files that came with a library.
             files.left_out.append(name)
     return files
 

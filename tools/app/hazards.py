@@ -30,7 +30,7 @@ def warnings(app_modules: list[modules.AppModule]) -> Iterator[str]:
             file, line = where
             yield f"{file}, line {line}: {text}"
 
-    # Calls that block in C code matter only to an app that uses a lock.
+    # A call that blocks in C code delays timer handlers, which matters only if the app uses a lock.
     if modules.first_call(app_modules, r".*\.lock\(.+"):
         for module, node in modules.nodes_of(app_modules):
             if isinstance(node, ast.Call) and _may_wait_in_c(node):
@@ -48,7 +48,8 @@ def _may_wait_in_c(call: ast.Call) -> bool:
             # `time_pulse_us` can block for twice its timeout: it waits for the pulse to start, and
             # then to end. The timeout is the third argument, and one second by default.
             has_default_timeout = len(call.args) == 2
-            return has_default_timeout or _any_exceeds(call.args[2:], 1000 * LEAVE_MS // 2)
+            limit_us = 1000 * LEAVE_MS
+            return has_default_timeout or _any_exceeds(call.args[2:], limit_us // 2)
         case "UART" | "init" | "wait_done":
             names = "timeout", "timeout_char"
             timeouts = [keyword.value for keyword in call.keywords if keyword.arg in names]

@@ -91,14 +91,18 @@ def find_with_warnings(path: Path) -> tuple[list[AppModule], list[str]]:
         if not (module.is_library or module.is_compiled):
             source.check_api_use(module.file)
     warnings = _check_names(app_modules, failing)
-    main_first = sorted(app_modules, key=lambda module: (module != main, module.name))
-    return main_first, warnings
+    others = [module for module in app_modules if module != main]
+    others.sort(key=lambda module: module.name)
+    return [main, *others], warnings
 
 
 def _follow_imports(
     main: AppModule, folder: Path | None
 ) -> tuple[dict[AppModule, bool], dict[tuple[Path, int, str], bool]]:
-    """Find all that `main` imports from `folder`, directly or indirectly.
+    """Find the modules that `main` imports from `folder`, directly or indirectly.
+
+    An import that may be skipped, for example under `try` or `if`, is optional. Any other import is
+    required.
 
     Returns:
         Two dicts: {module: is required} for the modules found, and {(file, line, reason): is
@@ -123,7 +127,9 @@ def _follow_imports(
                 files = _resolve(_IMPORTED_BY_THE_IMAGE[name], folder)
             for imported in files or ():
                 # If an optional module turns out to be required, check its imports again.
-                if imported not in app_modules or (is_required and not app_modules[imported]):
+                is_new = imported not in app_modules
+                was_optional = not is_new and not app_modules[imported]
+                if is_new or (was_optional and is_required):
                     app_modules[imported] = is_required
                     pending.append(imported)
     return app_modules, failing
@@ -140,6 +146,7 @@ def _why_missing(name: str, folder: Path | None) -> str | None:
         if replacement := subset.replacement(name):
             advice = f"{replacement}, or {advice}"
         return f"boards have no module {name}: {advice}"
+    # A board has the module, but does not find it if the app has a package of the same name.
     if _resolve(package, folder) is not None:
         return f"the app's {package} hides that of a board: copy {name} into it too"
     return None
@@ -153,12 +160,10 @@ def _check_names(
     `app_modules` and `failing` are the results of `_follow_imports`. A problem that is certain to
     make the app fail raises UserError instead.
     """
-    # Give each source file its Reach, which says how certain it is that an error there makes the
-    # app fail. Also collect the names that occur in compiled modules, and in the app's own versions
-    # of the image's libraries.
-    reach_by_file = {}
-    compiled_names = set()
-    replaced_names = set()
+    # A Reach says how certain it is that an error in some code makes the app fail.
+    reach_by_file = {}  # {source file: (Reach of its top level, Reach of its functions)}
+    compiled_names = set()  # the names in the app's .mpy files
+    replaced_names = set()  # the names in the app's own versions of the image's libraries
     for module, is_required in app_modules.items():
         if module.is_compiled:
             compiled_names |= _names_in_mpy(_checked_mpy(module.file))
@@ -236,7 +241,8 @@ def _find_mains(path: Path) -> dict[Path, ast.AsyncFunctionDef]:
         try:
             statements = source.parse_file(file).body
         except UserError as error:
-            if re.search(rb"(?m)^async def main\(\w", source.read(file)):
+            seems_to_define_main = re.search(rb"(?m)^async def main\(\w", source.read(file))
+            if seems_to_define_main:
                 raise
             errors.append(error)
             continue
@@ -304,22 +310,15 @@ def _is_on_board(name: str) -> bool:
 def _resolve(name: str, folder: Path | None) -> list[AppModule] | None:
     """Return the files that `import name` runs, or None if the app has no such module.
 
-    As in MicroPython, the search order is package, .py file, .mpy file. A module in the image hides
-    a module in `lib`, unless the package in `lib` adds modules to the image's package.
+    `folder` is the app's folder, or None if the app is a single file.
     """
     parts = name.split(".")
     if folder is None or not all(part.isidentifier() for part in parts):
         return None
 
-    # Look in the app's folder, then on the board, and then in `lib`.
-    root = folder
-    if own := _locate(folder / parts[0]):
-        if parts[0] not in subset.REPLACEABLE:
-            _reject_board_name(parts[0], own)
-    elif _is_on_board(parts[0]) and not _extends_the_image(folder / _LIB / parts[0]):
+    root = _import_root(parts[0], folder)
+    if root is None:
         return None
-    else:
-        root = folder / _LIB
 
     # Importing "a.b" runs "a" first. A package without an `__init__` has no file to run.
     modules = []
@@ -336,6 +335,22 @@ def _resolve(name: str, folder: Path | None) -> list[AppModule] | None:
     return modules
 
 
+def _import_root(name: str, folder: Path) -> Path | None:
+    """Return the folder in which to look for the top-level module `name`: `folder` or its `lib`.
+
+    Returns None if a board imports its own module of that name instead.
+    """
+    if own := _locate(folder / name):
+        if name not in subset.REPLACEABLE:
+            _reject_board_name(name, own)
+        return folder
+
+    # A board's module wins over a copy in `lib`, unless the copy is a package with more modules.
+    if _is_on_board(name) and not _extends_the_image(folder / _LIB / name):
+        return None
+    return folder / _LIB
+
+
 def _extends_the_image(package: Path) -> bool:
     """Return True if `package` adds modules to a library of the image, as umqtt.simple2 does."""
     if package.name not in subset.REPLACEABLE:
@@ -345,7 +360,10 @@ def _extends_the_image(package: Path) -> bool:
 
 
 def _locate(path: Path) -> Path | None:
-    """Return the package or file of the module at `path`, which has no extension."""
+    """Return the package or file of the module at `path`, which has no extension.
+
+    As in MicroPython, the search order is package, .py file, .mpy file.
+    """
     # Compare with a listing, because the file systems of macOS and Windows ignore case.
     names = os.listdir(path.parent) if path.parent.is_dir() else []
     is_package = path.name in names and any(file.suffix in _SUFFIXES for file in path.rglob("*py"))
@@ -381,7 +399,6 @@ def _guessed_imports(module: AppModule, folder: Path | None) -> Iterator[_Import
 
 def _imports_in_source(module: AppModule, folder: Path | None) -> Iterator[_Import]:
     """Yield the imports in a module's source. An import under `try` or `if` is optional."""
-    package = module.name.split("/")[:-1]
     optional_under: set[type] = {ast.Try, ast.If}
     if module.is_library:
         # A library often has functions for other platforms, which are never called on a board.
@@ -396,18 +413,33 @@ def _imports_in_source(module: AppModule, folder: Path | None) -> Iterator[_Impo
                 yield _Import(alias.name, node.lineno, is_required)
                 yield from _lazy_imports(alias.name, attributes, folder)
         elif isinstance(node, ast.ImportFrom):
-            if node.level > len(package) and is_required:
-                text = "a relative import works only inside a package: use the module's name"
-                raise source.error_at(module.file, node.lineno, text)
-            # One leading dot means the module's own package, and each further dot goes up a level.
-            parents = package[: len(package) + 1 - node.level] if node.level else []
-            name = _join(*parents, node.module or "")
-            yield _Import(name, node.lineno, is_required)
-            yield from _lazy_imports(name, {alias.name for alias in node.names}, folder)
-            for alias in node.names:
-                # The imported name may itself be a module of the package.
-                if _resolve(_join(name, alias.name), folder) is not None:
-                    yield _Import(_join(name, alias.name), node.lineno, is_required)
+            yield from _from_imports(node, is_required, module, folder)
+
+
+def _from_imports(
+    node: ast.ImportFrom, is_required: bool, module: AppModule, folder: Path | None
+) -> Iterator[_Import]:
+    """Yield the imports caused by `node`, a `from ... import ...` statement in `module`."""
+    package = module.name.split("/")[:-1]
+    leading_dots = node.level
+    if leading_dots > len(package) and is_required:
+        text = "a relative import works only inside a package: use the module's name"
+        raise source.error_at(module.file, node.lineno, text)
+
+    parents = []
+    if leading_dots:
+        # One dot means the module's own package, and each further dot goes up a level.
+        levels_up = leading_dots - 1
+        parents = package[: len(package) - levels_up]
+    name = _join(*parents, node.module or "")
+
+    yield _Import(name, node.lineno, is_required)
+    yield from _lazy_imports(name, {alias.name for alias in node.names}, folder)
+    for alias in node.names:
+        # The imported name may itself be a module of the package.
+        child = _join(name, alias.name)
+        if _resolve(child, folder) is not None:
+            yield _Import(child, node.lineno, is_required)
 
 
 def _lazy_imports(package: str, names: set[str], folder: Path | None) -> Iterator[_Import]:

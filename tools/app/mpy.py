@@ -103,7 +103,8 @@ class Module:
         if kind == _BYTES:
             return data
         text = data.decode()
-        if size < _INTERNED:
+        is_interned = size < _INTERNED
+        if is_interned:
             self.texts.add(text)
         return text
 

@@ -71,7 +71,7 @@ def check(
             for text, certainty in scope.problems(node):
                 line = getattr(node, "lineno", None)
                 error = source.error_at(file, line, text)
-                is_certain = min(reach, certainty) == Reach.CERTAIN
+                is_certain = reach == Reach.CERTAIN and certainty == Reach.CERTAIN
                 if is_certain and (file, line) not in unused:
                     raise error
                 warnings.setdefault((file, text), str(error))
@@ -108,8 +108,8 @@ def _walk(node: ast.AST, reach: Reach, function_reach: Reach) -> Iterator[tuple[
         for child in children:
             if isinstance(child, ast.AST):
                 yield from _walk(child, child_reach, function_reach)
-            # If this statement may leave the block, as by `return`, the statements after it run
-            # only conditionally. So they get at most the same Reach as the body of this statement.
+            # After `if condition: return`, the rest of the block is in effect an `else` branch, so
+            # it gets at most the Reach of a branch. A `try` that may leave is treated alike.
             if isinstance(child, ast.If | ast.Try) and _may_leave(child):
                 child_reach = min(child_reach, _max_reach(child, "body", function_reach))
 
@@ -129,6 +129,7 @@ def _max_reach(node: ast.AST, field: str, function_reach: Reach) -> Reach:
         return Reach.GUARDED if _TESTS_PLATFORM.search(ast.unparse(test)) else function_reach
     if isinstance(node, ast.Try) and field != "finalbody":
         caught = _caught_exceptions(node)
+        # Catching an error such as ImportError shows that the app expects a name to be missing.
         if caught & _PROBES:
             return Reach.GUARDED
         if caught & _CATCH_ALL:
@@ -231,6 +232,7 @@ class _Scope:
 
     def _probable_problem(self, method: str, keywords: list[str]) -> str | None:
         """Return what is probably wrong with a call of `method` on a value of unknown type."""
+        # Accept a method that may belong to one of the app's own objects, or to a file.
         if method in self._defined or method in self._exempt or method in _FILE_METHODS:
             return None
         # Map each type that has the method to the reason why the call fails on it, or to None.
@@ -261,7 +263,7 @@ class _Scope:
                 # The file gives this name only one meaning.
                 (meaning,) = self._meanings[name]
                 if not meaning:
-                    return None
+                    return None  # The name does not come from a board's module.
                 owner, _, name = meaning.rpartition(".")
                 # A missing name is reported at its import, so do not report it again here.
                 return None if subset.lacks(owner, name) else (owner, name)
@@ -277,6 +279,7 @@ class _Scope:
         if type(node) in _LITERALS:
             return _LITERALS[type(node)]
         if isinstance(node, ast.Call):
+            # The type of a call's result is known only for `str(...)`.
             return "str" if self._resolve(node.func) == (subset.BUILTINS, "str") else None
         reference = self._resolve(node)
         # The owner of a top-level module is "", so its path begins with a dot. Strip the dot.

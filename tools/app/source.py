@@ -112,7 +112,7 @@ def parse(source: bytes, file: str = "<unknown>") -> ast.Module:
             if row in requoted or not 0 <= row < len(lines):
                 raise
             requoted.add(row)
-            # Give the line's f-strings triple quotes, so that they may contain their own quote.
+            # Turn f'...' into f'''...''', so that the f-string may contain its own quote.
             lines[row] = _F_STRING.sub(rb"\1\2\2\2\3\2\2\2", lines[row])
 
 
@@ -185,10 +185,12 @@ def _misplaced_awaits(tree: ast.Module, parents: dict) -> Iterator[tuple[ast.exp
     for node in awaits:
         functions = _enclosing_functions(node, parents)
         function = functions[0] if functions else None
-        if not isinstance(function, ast.FunctionDef) or function.name in ("__await__", "__iter__"):
-            continue
-        # A function that also has `yield` is meant to be a generator.
-        if not any(isinstance(inner, ast.Yield | ast.YieldFrom) for inner in ast.walk(function)):
+        if not isinstance(function, ast.FunctionDef):
+            continue  # The `await` is in an `async def`, or outside any function.
+
+        yields = any(isinstance(inner, ast.Yield | ast.YieldFrom) for inner in ast.walk(function))
+        is_meant_as_generator = yields or function.name in ("__await__", "__iter__")
+        if not is_meant_as_generator:
             effect = f"on a board, a call of `{function.name}` would do nothing"
             yield node, f"`await` needs `async def`: {effect}"
 
@@ -198,14 +200,17 @@ def _is_cluster(node: ast.expr, functions: list) -> bool:
 
     It must be the first parameter of `main`, or a parameter called `cluster`, and not be rebound.
     """
-    if isinstance(node, ast.Name):
-        for function in functions:
-            names = [argument.arg for argument in function.args.args]
-            if _is_assigned(node.id, function):
-                return False
-            if node.id in names:
-                cluster_parameter = names[0] if function.name == "main" else "cluster"
-                return node.id == cluster_parameter
+    if not isinstance(node, ast.Name):
+        return False
+
+    # The innermost function that assigns the name, or has it as a parameter, gives it its meaning.
+    for function in functions:
+        if _is_assigned(node.id, function):
+            return False
+        parameters = [argument.arg for argument in function.args.args]
+        if node.id in parameters:
+            cluster_parameter = parameters[0] if function.name == "main" else "cluster"
+            return node.id == cluster_parameter
     return False
 
 

@@ -83,7 +83,8 @@ class Chip:
         with contextlib.ExitStack() as on_failure, self._translate_errors():
             on_failure.callback(self.close)
             self._connect()
-            if os.environ.get("ESPTOOL_BAUD") != "115200":
+            user_wants_slow_baud = os.environ.get("ESPTOOL_BAUD") == "115200"
+            if not user_wants_slow_baud:
                 self._speed_up()
             size = self._call_with_retry(esptool.detect_flash_size)
             self.flash_bytes = flash_size_bytes(size) or 0

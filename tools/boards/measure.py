@@ -60,6 +60,7 @@ def measure_board(port: Port) -> dict:
     with SerialBoard(port) as board:
         figures = _prepare(board)
         figures |= _compare_work(board) | _compare_flash(board)
+    # The benchmarks would distort the memory figures, so take those in a new session.
     with SerialBoard(port) as board:
         board.run(_START_NODE)
         return figures | {what: _evaluate(board, call) for what, call in FIGURES.items()}
@@ -73,11 +74,12 @@ def flash_mhz(header: bytes) -> int | None:
     if kind is None:
         return None
 
+    code_in_header = header[_FLASH_SPEED_AT] & _FLASH_SPEED_MASK
+    esptool_name = kind.name.replace("-", "").lower()
     # Return the first match. A C6 uses one code for both 80 and 40 MHz: it really runs at 80, and
     # esptool lists that speed first.
-    speeds = CHIP_DEFS[kind.name.replace("-", "").lower()].FLASH_FREQUENCY
-    for name, code in speeds.items():
-        if code == header[_FLASH_SPEED_AT] & _FLASH_SPEED_MASK:
+    for name, code in CHIP_DEFS[esptool_name].FLASH_FREQUENCY.items():
+        if code == code_in_header:
             return int(name.removesuffix("m"))
     return None
 

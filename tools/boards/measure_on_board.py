@@ -144,9 +144,11 @@ class _Stopwatch:
     def mark(self, move: int, kind: "str | None", frame_type: int, size: int) -> None:
         """Charge the time since the last mark to the innermost piece of work, and update the stack.
 
-        `move` says whether a piece of work begins (_ENTER), ends (_LEAVE), or is replaced by
-        another (_SWITCH). The other arguments describe the new piece of work.
+        `move` says whether a piece of work begins (_ENTER), ends (_LEAVE), is replaced by another
+        (_SWITCH), or only gets its name. The other arguments describe the new piece of work.
         """
+        # Each item of the stack is [key in `samples`, time so far in us]. Work without a `kind` has
+        # the key None, and is not recorded.
         stack = self._stack
         stack[-1][1] += time.ticks_diff(time.ticks_us(), self._since_us)
         key = (kind, frame_type, self._raft.role == LEADER, size) if kind else None
@@ -294,8 +296,8 @@ def _wait_for_queue(limit: int) -> None:
     """Wait until at most `limit` frames are in the transmit queue."""
     began_ms = time.ticks_ms()
     while True:
-        queued, sent = radio.espnow.stats()[:2]
-        if queued - sent <= limit:
+        total_queued, total_sent = radio.espnow.stats()[:2]
+        if total_queued - total_sent <= limit:
             return
         if time.ticks_diff(time.ticks_ms(), began_ms) >= _STALLED_MS:
             raise OSError("the radio sends nothing")

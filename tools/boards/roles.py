@@ -71,8 +71,8 @@ def release(cluster: ClusterConfig, node: int, reporter: Reporter) -> None:
         f"This is {label} of the cluster. As a collector, it loses its apps and its copy of the"
         " store. Should it leave, and become the collector?"
     )
-    others = cluster.node_ids - {node, *cluster.sleepers}
-    if node in voters and len(others) < _VOTERS_MIN:
+    possible_voters_left = cluster.node_ids - {node, *cluster.sleepers}
+    if node in voters and len(possible_voters_left) < _VOTERS_MIN:
         question = (
             "Warning: without this board, the cluster survives no failure. You need no collector"
             f" while a node is on USB. {question}"

@@ -23,6 +23,7 @@ def report(cluster: ClusterConfig, chips: Collection[str], say: Callable[[str], 
     flashed_nodes = {board.id for board in flashed if board.role == NODE}
     say("")
     if not flashed_nodes:
+        # This run has flashed only a collector.
         say(_how_to_join(cluster))
         say(_next_command(cluster))
         return True
@@ -48,10 +49,9 @@ def report(cluster: ClusterConfig, chips: Collection[str], say: Callable[[str], 
             f"There is no leader after {_FORM_S} s. {_likely_reason(cluster, heard, flashed_nodes)}"
         )
         say("'raftnow status' looks again.")
-        # The nodes that this run has not flashed may be unplugged. A missing leader is then no
-        # error.
-        may_lack_power = flashed_nodes != cluster.node_ids
-        return may_lack_power
+        # A node that this run has not flashed may be unplugged, which excuses a missing leader.
+        has_flashed_all = flashed_nodes == cluster.node_ids
+        return not has_flashed_all
 
     say(f"The leader is {_labels(cluster, [health['leader']])}, as seen through {health['via']}.")
     say(_describe_fault_tolerance(cluster, health))
@@ -82,7 +82,8 @@ def _describe_fault_tolerance(cluster: ClusterConfig, health: dict) -> str:
     """Return a sentence on how many voters may fail. `health` is a result of `status.collect`."""
     if health["may_fail"]:
         return f"{health['may_fail']} of the {health['voters']} voters may fail."
-    if len(cluster.node_ids) - len(cluster.sleepers) < 3:
+    possible_voters = len(cluster.node_ids) - len(cluster.sleepers)
+    if possible_voters < 3:
         return "No voter may fail: surviving a failure takes three boards."
     return "No voter may fail at present."
 
@@ -90,9 +91,10 @@ def _describe_fault_tolerance(cluster: ClusterConfig, health: dict) -> str:
 def _likely_reason(cluster: ClusterConfig, heard: set[int], flashed: set[int]) -> str:
     """Return why the cluster has no leader. `flashed` are the nodes that certainly have power."""
     silent = cluster.node_ids - heard - set(cluster.sleepers)
-    if silent - flashed:
+    perhaps_off = silent - flashed
+    if perhaps_off:
         return (
-            f"At present, {_labels(cluster, silent - flashed)} cannot be heard. That is to be"
+            f"At present, {_labels(cluster, perhaps_off)} cannot be heard. That is to be"
             " expected if you flash one board at a time: flash the rest, and then power them all."
         )
     if silent:

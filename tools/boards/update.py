@@ -68,13 +68,18 @@ def update_one_by_one(
         # Choose the leader's board only if no other board is left.
         board = next((board for board in waiting if board.node != leader), waiting[0])
 
-        # Prefer an updated voter as the next leader, because it need not restart again.
-        successors = [node for node in updated if node in voters]
+        # Move the leadership away from the board before it restarts. An updated voter is the best
+        # successor, because it need not restart again.
+        updated_voters = [node for node in updated if node in voters]
         if board.node == leader:
-            successors += [node for node in voters if node != leader]
-        # `board.node` is None until the board is identified, so such a board may be the leader.
-        may_be_leader = board.node in (leader, None) and leader not in updated
-        if may_be_leader and successors:
+            successors = updated_voters + [node for node in voters if node != leader]
+        elif board.node is None:
+            # The board is not identified yet, so it may be the leader. Only the updated nodes are
+            # certain to be on other boards.
+            successors = updated_voters
+        else:
+            successors = []
+        if successors and leader not in updated:
             _transfer_leadership(link, leader, successors, on_progress)
 
         # Record the state before the restart, to tell later when the node is back and has caught

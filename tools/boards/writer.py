@@ -149,8 +149,8 @@ class ImageWriter:
     ) -> None:
         """Write the raftnow image, with `app` frozen in.
 
-        The board keeps its data only if it has the raftnow partition table and an intact file
-        system, because MicroPython would not boot otherwise. Erasing data needs `may_erase` and the
+        The board keeps its data if it has the raftnow partition table and an intact file system.
+        Otherwise MicroPython would not boot, so the data is erased, which needs `may_erase` and the
         user's consent. `is_saved` says whether the board's files have been backed up.
         """
         file = self._file_for(chip.mac())
@@ -188,7 +188,7 @@ class ImageWriter:
             yield
         except NotRunning as error:
             if port not in self._written:
-                raise
+                raise  # This run has written no image to the board, so there is nothing to undo.
             output = error.output or _capture_console(port)
             if _BROWNOUT in output or not _CRASH.search(output):
                 raise BoardError(_advice_without_a_crash(port, output)) from None

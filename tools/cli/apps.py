@@ -48,6 +48,7 @@ def show(context: typer.Context, cluster: ClusterName = "", as_json: Json = Fals
 
     Without a subcommand, show each node's app, its uptime and its errors.
     """
+    # Typer also calls this function before each subcommand, which would not see these options.
     if context.invoked_subcommand is not None:
         if cluster:
             corrected = f"raftnow app {context.invoked_subcommand} --cluster {cluster}"
@@ -154,7 +155,9 @@ def restart(nodes: Nodes = None, cluster: ClusterFile = "") -> None:
 
 
 def await_switch(link: Link, members: dict[int, int], holders: list[int], number: int) -> None:
-    """Wait until all nodes run app `number`, show the result, and exit.
+    """Wait until the voters run app `number`, show each node's app, and exit.
+
+    The exit code is 1 if a voter has not switched after POLLS polls, or if a node reports an error.
 
     Args:
         members: {id: role}. The caller reads this before the switch, because the new app may keep
@@ -169,9 +172,9 @@ def await_switch(link: Link, members: dict[int, int], holders: list[int], number
         link.run(lambda: False, ERROR_WAIT_S)
         # Keep the last error of a node that no longer answers, because its failed app may be
         # blocking the node again.
-        failed = {node: report for node, report in reports.items() if report and report.error}
+        had_error = {node: report for node, report in reports.items() if report and report.error}
         latest = read_app_statuses(link, list(members))
-        reports = {node: report or failed.get(node) for node, report in latest.items()}
+        reports = {node: report or had_error.get(node) for node, report in latest.items()}
         if _runs_another_app(link, reports, number):
             _fail_as_replaced(reports, number, link.client.names)
 
@@ -213,7 +216,8 @@ def _fail_as_replaced(
         elif report.running_app == number:
             errors[node] = report.error
         else:
-            errors[node] = report.failed  # The node no longer runs the failed app.
+            # The node has already switched back, so the error of app `number` is in `failed`.
+            errors[node] = report.failed
 
     if not any(errors.values()):
         fail("the nodes run a different app, and report no error for this one: try again")

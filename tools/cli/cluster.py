@@ -236,7 +236,7 @@ def destroy(
     from raftnow.tools.boards import ports
 
     name = ClusterConfig.load(cluster).name
-    # With --force, no board needs to be plugged in.
+    # With --force, only the boards named by --port are wiped, so none needs to be plugged in.
     chosen_ports = [] if force and not port else ports.choose(port, want_all=True)
     with ConsoleReporter(yes) as reporter:
         reporter.confirm(

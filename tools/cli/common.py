@@ -22,8 +22,8 @@ def find_cluster(named: str) -> str:
     """Return the path of the cluster file to use: `named`, the running demo's, or the nearest.
 
     A running demo takes precedence over the nearest file, so that experiments do not change real
-    boards. If both exist and there is no terminal, the command fails instead: a script must not
-    change its target because somebody has opened the demo.
+    boards. If both exist and there is no terminal, the command fails instead. Otherwise, opening
+    the demo would silently redirect the commands of a script.
     """
     if named:
         return named
@@ -90,7 +90,7 @@ def connect(path: str) -> Link:
 
 
 def node_ids(link: Link, nodes: list[str] | None) -> list[int]:
-    """Return the ids of `nodes`, as the user has typed them, or exit if one is unknown."""
+    """Convert the node names or numbers that the user typed to sorted ids. Exit on a bad one."""
     try:
         return sorted({link.node_id(node) for node in nodes or ()})
     except ValueError as error:

@@ -42,7 +42,7 @@ def fault(
     """
     with connect(cluster) as link:
         simulated = SimulationControl(link)
-        # Wait for a first answer, which also tells whether the nodes are simulated.
+        # Wait for a first answer. `simulated` becomes true once a demo has answered.
         link.run(lambda: simulated or link.client.nodes, WAIT_S)
         injector = FaultInjector(link.client, simulated)
         try:

@@ -32,7 +32,8 @@ def for_unknown(words: list[str], commands: Mapping[str, Any]) -> list[str] | No
     The first of `words` is not in `commands`, but may be a subcommand, a fault or a synonym.
     """
     for name, command in commands.items():
-        if words[0] in getattr(command, "commands", ()):
+        subcommands = getattr(command, "commands", ())
+        if words[0] in subcommands:
             return [name, *words]
     if words[0] in KINDS:
         return ["fault", *words]
@@ -64,6 +65,7 @@ def for_arguments(words: list[str], command: Any) -> list[str] | None:
         key, value = words[-1].split("=", 1)
         return [*words[:-1], key, value]
     if missing and all(name in SAMPLES for name in missing):
+        # Complete the command line with an example of each missing argument.
         return words + [SAMPLES[name] for name in missing]
     return None
 

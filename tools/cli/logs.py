@@ -98,7 +98,8 @@ def _read_stored_lines(
     def is_done(node: int) -> bool:
         """Return whether `node` has sent all its lines, or has been silent for too long."""
         seen = link.client.nodes.get(node)
-        silent_ms = link.now_ms() - (seen.last_seen_ms if seen else began_ms)
+        silent_since_ms = seen.last_seen_ms if seen else began_ms
+        silent_ms = link.now_ms() - silent_since_ms
         return follower.is_complete(node) or silent_ms > SILENT_MS
 
     def poll() -> bool:
@@ -106,8 +107,9 @@ def _read_stored_lines(
         lines.extend(follower.tick(link.now_ms()))
         if not discover_others:
             return all(map(is_done, expected))
-        are_all_discovered = link.now_ms() - began_ms > NODES_SPEAK_MS
-        return are_all_discovered and all(map(is_done, _expected_and_heard(link, expected)))
+        if link.now_ms() - began_ms <= NODES_SPEAK_MS:
+            return False  # A node that has not been heard yet may still speak.
+        return all(map(is_done, _expected_and_heard(link, expected)))
 
     link.run(poll, READ_S * len(_expected_and_heard(link, expected)))
     return lines
@@ -121,6 +123,7 @@ def _print_lines(link: Link, lines: list[Line]) -> None:
 
 
 def _read_by_usb(port: list[str] | None, every: bool, cluster: str) -> None:
+    """Print the crash logs of the chosen boards on USB. Reading them restarts each board."""
     from raftnow.tools.boards import ports, provision
 
     chosen = ports.choose(port, every, cluster)

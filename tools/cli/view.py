@@ -58,14 +58,14 @@ def _parse_names(option: str, text: str, earlier: list[str]) -> list[str]:
     """Return the node names that `text`, the value of `option`, stands for. Exit if it is invalid.
 
     `text` is either a comma-separated list of names, or a number of nodes. A number gives that many
-    empty names. `earlier` has the names from the previous option.
+    empty names. `earlier` has the names of the nodes that the cluster has so far.
     """
     try:
         if re.fullmatch(r"-?[0-9]{1,9}", text):
             count = int(text)
-            # Check a negative count on its own. Added to the earlier nodes, it could give a valid
-            # total.
-            check_size(count if count < 0 else len(earlier) + count)
+            if count < 0:
+                check_size(count)  # This raises, even if the total below would be valid.
+            check_size(len(earlier) + count)
             return [""] * count
 
         names = [name.strip() for name in text.split(",")]
@@ -402,7 +402,8 @@ def watch(
     ] = False,
 ) -> None:
     """Show your cluster in the terminal."""
-    if not as_json and not key:
+    wants_only_values = as_json or key
+    if not wants_only_values:
         show(ClusterConfig.load(cluster), seconds, plain, record)
         return
     if record:

@@ -33,7 +33,8 @@ def web(
 ) -> None:
     """Serve a web UI to view and change the cluster, also on a phone."""
     web_server = import_extra("raftnow.host_ui.web_server", "web")
-    password = password or secrets.token_hex(PASSWORD_MIN // 2)
+    if not password:
+        password = secrets.token_hex(PASSWORD_MIN // 2)  # Each byte gives two characters.
     if lan and len(password) < PASSWORD_MIN:
         fail(f"the password is easy to guess: use at least {PASSWORD_MIN} characters")
     server = web_server.Server(ClusterConfig.load(cluster), password if lan else "")

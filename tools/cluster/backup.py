@@ -170,7 +170,8 @@ def changes(present: Values, wanted: Values) -> list[tuple[str, bytes]]:
     """Compute the commands that turn the store `present` into `wanted`.
 
     Returns:
-        A list of (description, command). Commands that grow the store come last.
+        A list of (description, command). Commands that free space come first, to make room for the
+        commands that need more.
 
     Raises:
         TypeError, ValueError: A value cannot be stored.
@@ -207,14 +208,14 @@ def restore(link: Link, wanted: Values, on_progress: Callable[[], object]) -> No
         LinkError: The cluster is unreachable or has no leader.
         UserError: The store could not be read, or still differs after ROUNDS rounds.
     """
-    # `why` is the reason that the final error gives, unless a failed write replaces it with
-    # another.
+    # If every write succeeds and the store still differs, someone else must be changing it.
     why = "another client is writing the same keys"
-    for _ in range(ROUNDS):
-        _, present = read(link)
-        todo = changes(present, wanted)
-        if not todo:
-            return
+    rounds_left = ROUNDS
+    while todo := _remaining_changes(link, wanted):
+        if rounds_left == 0:
+            raise UserError(f"the store does not have all values of the backup: {why}. Try again")
+        rounds_left -= 1
+
         for _, data in todo:
             command = link.change(None, data, WRITE_S)
             if command.state == DONE:
@@ -222,6 +223,8 @@ def restore(link: Link, wanted: Values, on_progress: Callable[[], object]) -> No
             else:
                 why = command.text
 
+
+def _remaining_changes(link: Link, wanted: Values) -> list[tuple[str, bytes]]:
+    """Read the store, and return the `changes` that would make it equal to `wanted`."""
     _, present = read(link)
-    if changes(present, wanted):
-        raise UserError(f"the store does not have all values of the backup: {why}. Try again")
+    return changes(present, wanted)

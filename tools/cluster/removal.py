@@ -92,8 +92,8 @@ def _check_silent(node_id: int, label: str, report: dict) -> None:
     for node in report["nodes"]:
         if node["id"] == node_id and not node["silent"]:
             advice = "switch it off first"
-            # Switching this voter off would cost the cluster its quorum.
-            if node["member"] == "voter" and not report["may_fail"]:
+            is_needed_for_quorum = node["member"] == "voter" and not report["may_fail"]
+            if is_needed_for_quorum:
                 advice = "run 'raftnow flash --no-vote' for it, and then switch it off"
             raise UserError(
                 f"{label} is running and would rejoin, so nothing was changed."

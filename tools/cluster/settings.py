@@ -196,11 +196,13 @@ def warnings(cluster: ClusterConfig, push_plan: Plan) -> Iterator[str]:
     voters = [node for node, role in push_plan.members.items() if role == VOTER]
     answering_voters = push_plan.reports.keys() & voters
     up_during_restart = len(answering_voters) - 1
-    if up_during_restart <= len(voters) // 2:
+    majority = len(voters) // 2 + 1
+    if up_during_restart < majority:
         yield "the cluster cannot spare a voter, so writes pause and locks are lost in each restart"
 
     eligible = _eligible_voters(cluster, push_plan.members)
-    if len(eligible) < min(len(voters), 3):
+    # It takes three voters to survive a failure. Warn only if this push reduces their number.
+    if len(eligible) < 3 and len(eligible) < len(voters):
         yield f"only {labels(cluster, eligible)} may vote, so the cluster stops if one voter fails"
 
     for node in push_plan.with_less_heap:
@@ -230,6 +232,7 @@ def _flatten(table: dict, prefix: str = "") -> dict:
     """Flatten nested settings into {name: value}, with dotted names such as "gateway.wifi"."""
     flat = {}
     if prefix == "gateway.entities.":
+        # Each entity is stored in an encoded form. Decode it, so that its options get names too.
         table = {name: entities.decode_entry(entry) for name, entry in table.items()}
     for name, value in table.items():
         if isinstance(value, dict) and value:
@@ -237,7 +240,7 @@ def _flatten(table: dict, prefix: str = "") -> dict:
         elif prefix:
             flat[prefix + name] = value
         else:
-            # A node's top-level `gateway_x` is `x` in the cluster file's table `gateway`.
+            # Use the cluster file's names: a node's "gateway_nodes" is "gateway.nodes" there.
             flat[name.replace("gateway_", "gateway.")] = value
     return flat
 
@@ -308,8 +311,8 @@ def _activate(link: Link, packed: packing.PackedApp, push_plan: Plan) -> None:
 def _is_committed(link: Link, number: int, push_plan: Plan) -> bool:
     """Poll the nodes a few times, and return True once the switch to new settings is committed.
 
-    `number` identifies these settings. The switch must be committed if any node reports them as its
-    desired settings, or has tried them.
+    `number` identifies these settings. A node desires or tries new settings only after the commit,
+    so one node that reports either is proof enough.
     """
     for _ in range(TRIES):
         reports = read_reports(link, push_plan.reports, POLL_S).values()
@@ -416,11 +419,11 @@ def await_gateway(link: Link, cluster: ClusterConfig) -> dict | None:
         if leader := link.leader():
             reply = link.read(leader, POLL_S, STALE, GATEWAY_STATUS).values_as(tuple)
         if state := gateway_status.describe(cluster, reply or None):
-            has_problem = state["what"] or (last and last["what"])
-            # A single good report may date from before the gateway's restart. Trust the report only
-            # once its `since_s` has grown between two polls.
-            if last and not has_problem and state["since_s"] > last["since_s"]:
-                return state
+            # A single good report may date from before the gateway's restart. So wait for two good
+            # reports in a row, with a growing `since_s`. "what" is the problem, if there is one.
+            if last and not last["what"] and not state["what"]:
+                if state["since_s"] > last["since_s"]:
+                    return state
             last = state
         link.run(lambda: False, POLL_S)
     return last

@@ -130,6 +130,7 @@ def collect(cluster: ClusterConfig, seconds: float = LISTEN_S) -> dict:
         if leader:
             # Reading the store gives the model the locks and the ephemeral keys.
             link.read(leader, READ_S, STALE)
+            # A member that the leader hears, but this host does not, is merely out of range.
             missing = _missing_members(members, reachable, facts)
             if missing and (distant := _heard_by_leader(link, leader, missing)):
                 facts["distant"] = distant
@@ -139,6 +140,7 @@ def collect(cluster: ClusterConfig, seconds: float = LISTEN_S) -> dict:
         now_ms = link.now_ms()
 
     model.tick(now_ms)
+    # The leader may have gone silent during the reads above.
     if leader is not None and model.nodes[leader].silent:
         leader = None
     return build_summary(model, leader, members, facts, now_ms, cluster.names, restarts)
@@ -160,7 +162,7 @@ def _wait_for_reports(link: Link, model: Model, seconds: float) -> None:
     if not link.client.nodes and link.connection_error():
         raise LinkError(link.connection_error())
     if model.copies:
-        # Some frames are relayed. The relay requests show which node relays for which.
+        # Some frames are relayed. Listen a little longer, to see which node relays for which.
         link.run(lambda: False, RELAYS_S)
 
 
@@ -180,6 +182,7 @@ def _general_facts(
     if not members:
         facts["advice"] = link.advice_without_nodes()
     if simulation := link.client.subscription.state:
+        # A demo reports the parts of each simulated node, or None if the node has no power.
         facts["switched_off"] = [node for node, parts in simulation.nodes.items() if parts is None]
     if cluster.gateway and leader:
         reply = link.read(leader, PART_S, STALE, GATEWAY_STATUS).values_as(tuple)
@@ -205,7 +208,8 @@ def ask_time(link: Link, node_id: int, zone: str) -> dict | None:
     reading = link.read(node_id, READ_S, STALE, TIME)
     node_time = reading.values_as(NodeTime)
     if node_time is None:
-        return {"unix_s": None} if reading.state == DONE else None
+        has_answered = reading.state == DONE
+        return {"unix_s": None} if has_answered else None
 
     moment = datetime.fromtimestamp(node_time.unix_s, UTC).astimezone(zone_named(zone))
     local = moment.strftime("%Y-%m-%d %H:%M:%S %Z")
@@ -546,6 +550,7 @@ def _quorum_problems(nodes: list[dict], voters: _Voters, leader: int) -> Iterato
 
 def _general_problems(model: Model, facts: dict) -> Iterator[Problem]:
     """Yield violated invariants, and the problems of the secret and of the gateway."""
+    # If a store is known to have diverged, `_store_and_app_problems` reports that instead.
     if model.alarms and not facts.get("diverged"):
         alarms = [event.text for event in model.events if event.kind == "alarm"]
         advice = "this is a bug: please record it with 'raftnow watch --record', and report it"
@@ -580,7 +585,7 @@ def _node_status(model: Model, members: dict[int, int], node_id: int, now_ms: in
     if node is None:
         return summary
 
-    applied = node.commit_index if node.role == LEADER else node.applied_index
+    applied = node.last_applied
     behind = None
     if applied is not None and model.commit_index is not None:
         behind = max(0, model.commit_index - applied)
@@ -687,7 +692,8 @@ def _node_problems(node: dict, leader: int | None) -> Iterator[Problem]:
         yield what, "move it closer, or restart it"
     if node["behind"] is not None and node["behind"] > LAG_MAX_ENTRIES:
         yield f"{name} is {node['behind']} entries behind", "if that persists, move it closer"
-    if node["via"] is None and node["leader_rssi"] and node["leader_rssi"] < WEAK_DBM:
+    is_relayed = node["via"] is not None
+    if not is_relayed and node["leader_rssi"] and node["leader_rssi"] < WEAK_DBM:
         what = f"{name} has a weak signal from the leader ({node['leader_rssi']} dBm)"
         yield what, "move it closer, or make a central node the leader: 'raftnow transfer'"
 
@@ -704,12 +710,14 @@ def _node_problems(node: dict, leader: int | None) -> Iterator[Problem]:
         advice = "use fewer tasks or less data, or move code into flash with 'raftnow flash --app'"
         yield LOW_MEMORY % (name, node["lowest_free_kb"]), advice
     flash = node["flash"]
+    # "years" is the flash's expected life, or 0 if that is unknown or over 1000 years.
     if flash and 0 < flash["years"] <= YEARS_LOW:
         yield WEARS_OUT % name, WEARS_OUT_ADVICE
     if flash and flash["bad"]:
         what = f"{flash['bad']} of {flash['sectors']} flash sectors of {name} are bad"
         yield what, "replace the board while it still works"
-    if node["frames"] >= LOSS_FRAMES and (node["loss"] or 0) > LOSS_HIGH:
+    has_enough_samples = node["frames"] >= LOSS_FRAMES
+    if has_enough_samples and (node["loss"] or 0) > LOSS_HIGH:
         what = f"{int(100 * node['loss'])} % of the frames of {name} do not reach this host"
         yield what, "'raftnow radio' shows whether they reach the other nodes"
 
@@ -790,7 +798,8 @@ def _row(node: dict, nodes: list[dict]) -> list:
 
     if node["name"]:
         cells["node"] += " " + _label(nodes, node["id"])
-    if node.get("app") and not node["silent"] and node["role"] is not None:
+    app_error = node.get("app")
+    if app_error and not node["silent"] and node["role"] is not None:
         cells["role"] += " " + APP_ERROR
     if node.get("via"):
         cells["signal"] = "via " + _label(nodes, node["via"])

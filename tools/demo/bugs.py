@@ -160,8 +160,9 @@ class BugControls:
     def halves(self, leader: int) -> tuple[list[int], list[int]]:
         """Split all nodes except the buggy one into two halves. The first half has `leader`."""
         others = [node for node in self.nodes if node not in (NODE, leader)]
-        half = (len(self.nodes) - 1) // 2
-        return [leader] + others[: half - 1], others[half - 1 :]
+        bug_free = [leader, *others]
+        half = len(bug_free) // 2
+        return bug_free[:half], bug_free[half:]
 
 
 def _kill_leader(controls: BugControls) -> None:

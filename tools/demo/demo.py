@@ -80,7 +80,7 @@ class Demo:
         self._udp = bind_socket(port)
         port = self._udp.getsockname()[1]
         if is_running(file):
-            # Another demo uses this cluster file, so take a name of our own.
+            # Another demo uses this cluster file, so add the port to the name of ours.
             file = file.with_stem(f"{file.stem}-{port}")
 
         self.cluster = ClusterConfig.create(

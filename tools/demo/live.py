@@ -54,8 +54,8 @@ def random_ranges(count: int, seed: int | None) -> list[tuple[float, float]]:
     """
     if seed is None:
         return []
-    # Leave gaps between the ranges. If two election timeouts were close, the node with the longer
-    # timeout could still win.
+    # Leave gaps between the ranges: two nodes get (0, 0.25) and (0.5, 0.75). If two election
+    # timeouts were close, the node with the longer timeout could still win.
     ranges = [(position / count, (position + 0.5) / count) for position in range(count)]
     Random(seed).shuffle(ranges)
     return ranges
@@ -257,7 +257,8 @@ class LiveCluster(Observer[DemoNode]):
         wait_ms = STEP_MS
         codes = []
         if leader is not None and not self.awaits_client:
-            codes = self._propose(leader, update_command(values, expect=dict.fromkeys(values)))
+            all_missing = dict.fromkeys(values, None)
+            codes = self._propose(leader, update_command(values, expect=all_missing))
             wait_ms = _RETRY_MS
         self.world.after(1000 * wait_ms, self._write_first_values, name, codes)
 

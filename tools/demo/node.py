@@ -35,7 +35,11 @@ class DemoNode(AppNode):
             self._boot_message = ""
 
     def sleep(self, ms: float | None) -> None:
-        """Enter deep sleep, and prepare a message about it for the next boot."""
+        """Enter deep sleep, and prepare a message about it for the next boot.
+
+        If `ms` is None, there is no time limit. If it is 0, the node wakes at once, so there is no
+        message.
+        """
         if ms != 0:
             wake_conditions = [f"for {ms / 1000:g} s"] if ms else []
             wake_conditions += [f"until pin {pin} wakes it" for pin in self.circuit.wake_pins()]

@@ -71,6 +71,7 @@ class _Traffic:
         self.first_append_ms: dict[int, int] = {}  # by term
 
     def count(self, received: ReceivedFrame) -> None:
+        """Count a frame. Note the times of each node's last frame and each term's first APPEND."""
         self.frames += 1
         self.largest_bytes = max(self.largest_bytes, len(received.frame))
         message = received.message

@@ -94,6 +94,7 @@ class Application:
     def _locate(self, address: int, size: int) -> tuple[bytearray, int]:
         """Return (segment data, offset) of the `size` bytes at `address`."""
         for segment in self._image.segments:
-            if 0 <= address - segment.addr <= len(segment.data) - size:
-                return segment.data, address - segment.addr
+            offset = address - segment.addr
+            if offset >= 0 and offset + size <= len(segment.data):
+                return segment.data, offset
         raise ImageError(f"a table in this image points to 0x{address:08x}, where there is no data")

@@ -45,10 +45,11 @@ def firmware_image(official: Image, modules: dict[str, bytes] | None = None) -> 
     application_address, application = official.application
     frozen = freeze(application, first_boot | modules)
 
-    # Keep everything before the application, except for the partition table.
+    # Keep everything before the application, but put in the raftnow partition table. An image
+    # begins at the flash address `kind.offset`, so subtract that to get a position in its data.
     kind = official.kind
     head = official.data[: application_address - kind.offset]
-    _, table = official.table
+    _, table = official.table  # An Image's `table` is always raftnow's, whatever its data has.
     table_start = partitions.TABLE_ADDRESS - kind.offset
     table_end = table_start + partitions.TABLE_BYTES
     data = head[:table_start] + table + head[table_end:] + frozen

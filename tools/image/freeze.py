@@ -122,11 +122,16 @@ def _append_tables(image: Application, region_at: int, tables: "Tables") -> None
     """Append `tables` to the read-only data, whose memory region is described at `region_at`."""
     # ESP-IDF treats the pages after the read-only data as free address space. Shrink that free
     # region by the pages that the new tables take.
-    taken = math.ceil(len(tables.data) / _PAGE) * _PAGE
+    taken = _round_up(len(tables.data), _PAGE)
     start, end, size = image.read(region_at, "<3I")
     image.write(region_at, _words(start + taken, end, size - taken))
-    padding = b"\xff" * (-len(tables.data) % _STEP)
-    image.add(tables.data + padding)
+    padded_size = _round_up(len(tables.data), _STEP)
+    image.add(tables.data.ljust(padded_size, b"\xff"))
+
+
+def _round_up(number: int, step: int) -> int:
+    """Round `number` up to a multiple of `step`."""
+    return math.ceil(number / step) * step
 
 
 def _import_strings(path: str) -> Iterator[str]:
@@ -230,7 +235,7 @@ class Interpreter:
         for match in re.finditer(rb"(?:[\w/]+\.py\0)+\0", self._application.constants):
             # The list of names begins at a multiple of 4. Any matched bytes before that are the end
             # of the preceding pointer.
-            start = math.ceil(match.start() / 4) * 4
+            start = _round_up(match.start(), 4)
             name_list = match[0][start - match.start() :].removesuffix(b"\0\0")
             names = name_list.decode().split("\0")
             names_at = self._application.start + start
@@ -239,7 +244,7 @@ class Interpreter:
                 addresses = self._read(addresses_at, f"<{len(names)}I")
                 actual_names = [self._module_name(address) for address in addresses]
             except (ImageError, IndexError):
-                continue
+                continue  # The words before this match are not addresses of modules.
             if actual_names == names:
                 matches.append((addresses_at, names_at, dict(zip(names, addresses, strict=True))))
         return _only(matches, "frozen modules")
@@ -292,7 +297,8 @@ def _redirect(image: Application, old: int, new: int) -> None:
 
 def _encode_load(address: int, register: int) -> tuple[bytes, bytes]:
     """Encode the RISC-V `lui` (upper 20 bits) and `addi` (signed rest) that load `address`."""
-    # `addi` treats its 12 bits as signed. If they are negative, the upper part must be one higher.
+    # `addi` treats its 12 bits as signed. If their sign bit 0x800 is set, the upper part must be
+    # one higher: 0x1800 is loaded as 0x2000 - 0x800. Adding 0x800 carries in exactly that case.
     high = (address + 0x800) & 0xFFFFF000
     low = address & 0xFFF
     destination = register << 7
@@ -329,10 +335,10 @@ class Tables:
         If the same data was added before, return the earlier address instead.
         """
         if (data, step) not in self._addresses:
-            padding = bytes(-len(self.data) % step)
-            self.data += padding
-            self._addresses[data, step] = self._address + len(self.data)
-            self.data += data
+            offset = _round_up(len(self.data), step)
+            padding = bytes(offset - len(self.data))
+            self.data += padding + data
+            self._addresses[data, step] = self._address + offset
         return self._addresses[data, step]
 
     def add_strings(self, texts: set[str], previous: int) -> int:

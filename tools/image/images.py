@@ -144,7 +144,7 @@ def psram_variant(kind: Kind, psram: str) -> str:
 
     `psram` is esptool's description of that memory.
     """
-    # Only a PSRAM of 8 or 16 MB needs the octal SPI variant. Smaller ones use quad SPI.
+    # On an S3, a PSRAM of 8 or 16 MB needs the octal SPI variant. Smaller ones use quad SPI.
     if kind.name == "ESP32-S3" and re.search(r"\b(8|16)MB", psram):
         return "SPIRAM_OCT"
     return "SPIRAM" if kind.name == "ESP32" else ""
