@@ -56,8 +56,9 @@ def test_heap_estimate_depends_on_the_chip_and_the_frozen_modules_of_each_node(t
 
 
 def test_app_that_exceeds_only_the_worst_case_budget_gets_a_note(tmp_path):
-    # `size` bytes of data are 1 KB over the budget, because loaded data counts 1.5 times.
-    size = (GATEWAY_BUDGET_KB.worst + 1) * 1024 * 2 // 3
+    # Each byte of loaded data counts as 1.5 bytes of heap.
+    over_budget_bytes = (GATEWAY_BUDGET_KB.worst + 1) * 1024
+    size = int(over_budget_bytes / 1.5)
     write(tmp_path, {"lamp.py": f"DATA = b'{'x' * size}'\n" + MAIN})
     _, note = Footprint(tmp_path).describe(Target(may_be_gateway=True))
 

@@ -138,7 +138,7 @@ def test_module_list_includes_the_modules_of_the_official_build():
     # The modules are taken from the transcript's import statements that have six names or more.
     imported = re.findall(r"^>>> import ((?:\w+(?:\.\w+)?, ){5,}.*)$", golden, re.M)
     names = {name.split(".")[0] for line in imported for name in line.split(", ")}
-    assert len(names) > 20
+    assert len(names) > 20, "the pattern must still match the transcript"
     assert all(map(subset.module_named, names))
 
 

@@ -67,9 +67,10 @@ RESERVED = ["cluster.toml", "Cluster.TOML~", "boot.py", "app.py", "app.mpy", "ra
 
 @given(FOLDERS.map("".join), st.sampled_from(["", "/", "./"]), st.text(" \t", max_size=2))
 def test_secret_and_the_files_of_the_firmware_are_never_sent(folder, root, indent):
-    """The app's code names these files and their folder.
+    """A file is normally sent if the app's code names it or its folder. This app names both.
 
-    The folder also has an edited copy of the cluster file, and a link to the cluster file.
+    Two files hold the secret: "copy" is an indented copy of the cluster file, and "link" is a
+    link to the cluster file.
     """
     names = [folder + name for name in (*RESERVED, "copy", "link", "page")]
     paths = [root + name for name in (*names, folder, "main.py")]

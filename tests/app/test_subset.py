@@ -136,7 +136,7 @@ def test_fakes_have_no_function_class_or_method_that_boards_lack():
             if isinstance(kind := getattr(module, key, None), type):
                 faked |= {(f"{name}.{key}", method) for method in dir(kind)}
 
-    assert len(faked) > 100
+    assert len(faked) > 100, "the search must have found the fakes"
     public = {(owner, name) for owner, name in faked if not name.startswith("_")}
     assert {pair for pair in public if subset.lacks(*pair)} == set()
 
@@ -297,6 +297,7 @@ def test_every_module_of_a_board_can_be_imported(tmp_path):
     """The app imports each module and each public name. An import that fails ends the run."""
     names = re.findall(r"(?m)^(?:module|alias) ([a-z]\S*):", subset.TABLE.read_text())
     names = [name for name in names if name not in subset.RADIO_MODULES]
+    # Each import is followed by the bare name, which raises if the import did not bind it.
     lines = [f"import {name}\n{name}\n" for name in names]
     for module in names:
         public = [name for name in subset.names_in(module) if not name.startswith("_")]

@@ -71,7 +71,8 @@ def test_node_fetches_an_app_while_all_others_write_without_a_pause():
     # One follower is down during the push, so it misses the app.
     absent = cluster.followers()[0]
     world.crash(absent)
-    world.admin.push(b"app 8000\n" + bytes(8000))
+    bundle = b"app 8000\n" + bytes(8000)
+    world.admin.push(bundle)
     world.run(1000)
 
     # That follower returns, and must download the app while the other nodes keep the radio busy.
@@ -121,6 +122,7 @@ def test_largest_cluster_settles_after_each_failover():
         world.crash(dead)
         world.run(3000)
 
+        # One election was enough, every survivor has caught up, and nobody has resorted to a relay.
         assert {node.raft.applied_index for node in world.alive()} == {len(world.checks.committed)}
         assert not world.relays()
         assert len(world.checks.leaders) == elections_before + 1
@@ -170,6 +172,7 @@ def test_concurrent_writes_are_cheaper_than_single_ones():
 def test_two_nodes_share_the_chunks_of_a_snapshot():
     """The leader sends each chunk about once, and not once for each node that needs it."""
     cluster = BenchCluster(5)
+    # Fill the store, so that its snapshot has many chunks.
     for number in range(30):
         cluster.write(cluster.leader(), set_command(f"text {number}", "x" * VALUE_MAX_BYTES))
 
@@ -192,10 +195,12 @@ def test_two_nodes_share_the_chunks_of_a_snapshot():
     cluster.world.run(500)
 
     kinds = [kind for kind, _ in frames]
-    long_appends = [size for kind, size in frames if kind == APPEND and size > 100]
     repeated_chunks = kinds.count(SNAPSHOT) - chunks
     # One of the nodes may miss the first burst, because it is still in its handshake.
     assert 0 <= repeated_chunks <= BURST + len(lagging)
+
+    # The missed writes arrive in the snapshot, so only a few frames are filled with log entries.
+    long_appends = [size for kind, size in frames if kind == APPEND and size > 100]
     assert len(long_appends) <= 3 * len(lagging)
 
 
@@ -267,11 +272,13 @@ def test_writes_stay_within_the_airtime_limit():
     # A burst may use one extra second's airtime, so a run of 4 s may use the airtime of 5 s.
     burst_factor = 5 / 4
     (row,) = chip.throughput(tasks=(32,), seconds=4, nodes=5)
-    assert row["airtime_share"] < 0.30 * burst_factor + 0.02
+    tolerance = 0.02
+    assert row["airtime_share"] < 0.30 * burst_factor + tolerance
     assert row["elections"] == 0
 
-    # The first cluster sends at 1 Mbit/s. The second has four ESP32-C6 boards, which always send at
-    # that rate, and one faster node, which assumes that all nodes are as fast as itself.
+    # Two slow clusters follow. One sends at 1 Mbit/s. The other has four ESP32-C6 boards, which
+    # always send at that rate, and one faster node, which assumes that all are as fast as itself.
+    slow_tolerance = 0.06
     for limit_percent, settings in ((10, {"rate": FAR}), (30, {"slow": (1, 2, 3, 4)})):
         cluster = BenchCluster(5, airtime_percent=limit_percent, **settings)
         cluster.warm_up()
@@ -279,14 +286,15 @@ def test_writes_stay_within_the_airtime_limit():
         before_us = cluster.busy_us()
         cluster.flood(rate=400, seconds=4)
         used_share = (cluster.busy_us() - before_us) / 4e6
-        assert used_share < limit_percent / 100 * burst_factor + 0.06
+        assert used_share < limit_percent / 100 * burst_factor + slow_tolerance
 
 
 def test_reads_stay_within_the_airtime_limit():
     cluster = BenchCluster(5, rate=FARTHEST)
 
     def read_every_40_ms(seconds):
-        for number in range(25 * seconds):
+        """Let the five nodes take turns to read."""
+        for number in range(seconds * 1000 // 40):
             node_id = number % 5 + 1
             cluster.world.read(node_id)
             cluster.world.run(40)

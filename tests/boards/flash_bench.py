@@ -122,7 +122,9 @@ class Bench(contextlib.ExitStack):
         """
         name = f"board{len(self.usb) + 1}"
         virtual = self.boards.add(name, **options)
-        load = functools.partial(self._load, name, bool(used), bool(options))
+        had_firmware = bool(used)
+        had_micropython = bool(options)
+        load = functools.partial(self._load, name, had_firmware, had_micropython)
         board = kind(self.bus, virtual, load)
         self.usb[name] = board
 
@@ -181,12 +183,15 @@ class Bench(contextlib.ExitStack):
     def _react_to_output(self, port: str, text: str) -> None:
         """Record a line of the command's output, and press the buttons that it asks for."""
         self._command_output.append(text)
-        if "RESET" in text and "within" in text:
+        asks_for_reset = "RESET" in text and "within" in text
+        if asks_for_reset:
             self.requests.append(text)
             for device in self.bus.devices:
                 if device.info.device == port:
-                    press = functools.partial(device.board.press_reset, "BOOT" in text)
-                    self.bus.after(self.random.uniform(1, 10), press)
+                    holds_boot = "BOOT" in text
+                    press = functools.partial(device.board.press_reset, holds_boot)
+                    reaction_s = self.random.uniform(1, 10)
+                    self.bus.after(reaction_s, press)
 
     def _load(self, name: str, had_firmware: bool, had_micropython: bool, board: UsbBoard):
         """Copy the firmware in the flash of `board` to the virtual board `name`, which runs it.
@@ -210,8 +215,10 @@ class Bench(contextlib.ExitStack):
         application = bytes(flash[start : start + len(official)])
         modules = self._modules_in(application, official)
         if modules is None:
+            # The application is only partly written.
             return _NO_IMAGE
 
+        # Only the first start gets a blank flash image. Later starts keep the board's data.
         if name not in self._formatted:
             self._formatted.add(name)
             create_blank(self.boards.image(name), partitions.unpack(table))
@@ -229,6 +236,7 @@ class Bench(contextlib.ExitStack):
         The result is {} for the `official` application, and None for one that is partly written.
         """
         app = small_freeze.frozen_app(application)
+        # The application holds only a digest of our modules, so try each version used so far.
         for modules in map(firmware, set(self._versions)):
             if application == small_freeze.freeze(official, modules | app):
                 return modules | app

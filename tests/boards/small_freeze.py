@@ -15,9 +15,11 @@ def application(payload: bytes, chip_number: int) -> bytes:
     payload = payload.ljust(_SIZE - _HEADER_SIZE, b"\0")
     # The header has the magic byte, the number of segments, the chip, and the flag for a digest.
     header = b"\xe9\1" + bytes(10) + bytes([chip_number]) + bytes(10) + b"\1"
-    data = header + bytes(4) + len(payload).to_bytes(4, "little") + payload
-    # Padding and one byte for the checksum fill the image up to a multiple of 16 bytes.
-    data += bytes(-(len(data) + 1) % 16 + 1)
+    load_address = bytes(4)
+    data = header + load_address + len(payload).to_bytes(4, "little") + payload
+
+    # Padding and a checksum byte, which stays 0, fill the image up to a multiple of 16 bytes.
+    data += bytes(16 - len(data) % 16)
     return data + hashlib.sha256(data).digest()
 
 

@@ -154,7 +154,7 @@ def test_blank_boards_form_a_cluster_that_grows_and_survives_an_interrupted_upda
         leader = link.wait_leader(WAIT_S)
         assert link.set(leader, key=2, value=34, timeout_s=WAIT_S).state == "committed"
 
-        # The update of a follower is interrupted.
+        # The update of a follower is killed at step 6, while it writes the chip.
         broken = next(name for name in voters if name != f"board{leader}")
         output = bench.run("update", *words, names=[broken], version=2, kill_at=6, code=KILLED)
         assert "writing MicroPython" in output
@@ -210,7 +210,7 @@ def test_board_with_other_firmware_is_backed_up_and_erased(bench, file, tmp_path
     assert "There is no terminal to ask on" in rejected
     assert "writing MicroPython" in killed
 
-    # The old files are now on the host, and no longer on the board.
+    # The two files and MicroPython's own boot.py are now on the host. The board has been erased.
     saved = Path(re.search(r"saved its 3 files in (.*)", killed)[1])
     assert (saved / "main.py").read_text() == "print('a lamp')"
     assert (saved / "lib" / "lamp.py").read_text() == "x"
@@ -249,6 +249,7 @@ def test_wiped_board_rejoins_as_learner_and_destroy_wipes_all_boards(monkeypatch
 
             with serial.SerialBoard(connected_ports[2].name) as board:
                 # Create NVS values, a settings file and an app. `forget` must remove all of them.
+                # Any number other than 0 would do in place of the 5.
                 nvs_names = nvs.GOOD_APP, nvs.SETTINGS, nvs.PREVIOUS_SETTINGS, nvs.TRIAL
                 open_nvs = (
                     "from raftnow.firmware.board.nvs import NvsIntegers; n = NvsIntegers(); "
@@ -474,6 +475,7 @@ def test_psram_that_the_image_does_not_use_is_reported(
         plug_in_chip(name), app={}, has_backup=True, may_erase=True
     )
 
+    # If there is no warning, the last line is the ordinary progress message.
     expected = f"^warning: .*{advice}" if advice else "^starting"
     assert re.search(expected, reporter.lines[-1])
 
@@ -732,7 +734,8 @@ def test_board_is_not_flashed_from_an_outdated_or_foreign_cluster_file(
     reporter = FakeReporter(agrees=False)
 
     assert not flash.Flasher(file, reporter).run([port])
-    assert why in reporter.lines[-2]
+    *_, question, _error = reporter.lines
+    assert why in question
     assert file.read_bytes() == before
     if "name" in file_changes:
         # `destroy` also leaves the board of another cluster alone.
@@ -778,7 +781,8 @@ def test_flash_asks_before_it_replaces_the_frozen_libraries_of_a_pushed_app(
     reporter = FakeReporter(agrees=False)
 
     assert not flash.Flasher(file, reporter, app=tmp_path / "new.py").run([port])
-    assert "The pushed app lamp needs microdot" in reporter.lines[-2]
+    *_, question, _error = reporter.lines
+    assert "The pushed app lamp needs microdot" in question
 
 
 def test_unprovisioned_board_is_not_an_initial_voter(boards, port, tmp_path):

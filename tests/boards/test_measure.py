@@ -51,7 +51,8 @@ def test_two_boards_are_measured_and_keep_their_data(tmp_path, monkeypatch):
             assert figures
             assert all(value.endswith("ms in the model") for value in figures)
 
-    # For each radio rate, the report has the time to send 100 frames, and the receiver's counts.
+    # For each radio rate, the report has the time to send 100 frames of 100 bytes, and the
+    # receiver's counts.
     by_rate = [list(rate.values()) for rate in radio.values()]
     slowest_rate_ms, _ = by_rate[0]
     assert slowest_rate_ms >= 100 * airtime_us(100) // 1000

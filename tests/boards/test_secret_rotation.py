@@ -37,6 +37,7 @@ class BackgroundWriter(Thread):
                         link.wait_leader(WAIT_S), key=0, value=len(self.commit_times_s), timeout_s=5
                     )
                 except LinkError:
+                    # No leader can be reached just now, so try again.
                     continue
                 if command.state == "committed":
                     self.commit_times_s.append(time.monotonic())
@@ -109,8 +110,9 @@ def test_nothing_that_a_thief_has_pushed_survives_or_sees_the_new_secret(tmp_pat
         file = demo.boards.directory / "cluster.toml"
         owner_config = ClusterConfig.load(file)
 
-        # The thief pushes settings with a very high revision, and an app that spies.
-        replace(owner_config, revision=2**30 - 2, settings={"ephemeral_s": 9}).save(file)
+        # The thief pushes settings that use up almost all revisions, and an app that spies.
+        highest_revision = 2**30 - 1
+        replace(owner_config, revision=highest_revision - 1, settings={"ephemeral_s": 9}).save(file)
         output_of("config", "push", "--yes", on=demo)
         owner_config.save(file)
         output_of("app", "push", tmp_path / "spy.py", on=demo)
@@ -119,7 +121,7 @@ def test_nothing_that_a_thief_has_pushed_survives_or_sees_the_new_secret(tmp_pat
         owner_config.begin_secret_rotation()
         owner_config.boards[2].name = "shed"
         # The owner has pushed settings on top of the thief's.
-        owner_config.revision = 2**30 - 1
+        owner_config.revision = highest_revision
         owner_config.save(file)
         assert "new secret yet: node 2," in rotate_secret(demo, "node1", is_stolen=True, code=1)
 

@@ -113,7 +113,7 @@ def test_truncated_response_is_reported(boards, monkeypatch):
     with SerialBoard(boards.port("board")) as board:
         board.stop()
         with monkeypatch.context() as patch:
-            # The board sends only the start of its response.
+            # The board shows its prompt (">"), accepts raw-paste mode ("R\x01"), and falls silent.
             received = [b"R\x01"]
             patch.setattr(
                 board._transport.serial, "read", lambda size=1: received.pop() if received else b""

@@ -128,6 +128,7 @@ def test_port_may_vanish_at_any_moment(bench, flash, file, app_file):
         bench.bus.on_use = pull_the_cable_at(round(10 ** random.uniform(0, 4)))
         # The command may report an error, but an unexpected exception fails the test.
         flash("--app", app_file(APP % number), code=None)
+        # Wait until the board is plugged in again.
         wait_until(lambda: board.device)
 
     assert "The leader is node 1" in flash()

@@ -136,14 +136,16 @@ class UsbBoard:
 
     def _on_lines(self, had_dtr: bool, had_rts: bool) -> None:
         """React to a change of DTR or RTS. RTS alone holds the chip in reset."""
-        if self.rts and not self.dtr:
+        is_in_reset = self.rts and not self.dtr
+        was_in_reset = had_rts and not had_dtr
+        if is_in_reset:
             self._stop()
-        elif had_rts and not had_dtr:
+        elif was_in_reset:
             # A capacitor delays the start. If DTR alone is set by then, the bootloader starts.
             self._call_later(0.005, lambda: self._start(self.dtr and not self.rts))
 
     def receive(self, data: bytes) -> bool:
-        """Take the host's bytes. Return False if its write blocks."""
+        """Take the host's bytes. A subclass returns False to make the host's write block."""
         if self._bootloader and data:
             self._send(self._bootloader.exchange(data))
         elif self.mode == Mode.MICROPYTHON:
@@ -308,9 +310,11 @@ class JtagC3(UsbBoard):
 
     def receive(self, data: bytes) -> bool:
         if self.mode == Mode.OTHER:
-            # The first write fills the chip's buffer, and all later writes block.
+            # This firmware never reads: the first write fills the buffer, and later writes block.
             self._unread_writes += 1
             return self._unread_writes == 1
+
+        # Watch for esptool's register writes, which may reset the chip. They fit in one packet.
         if self._bootloader and len(data) < _USB_PACKET_BYTES:
             for frame in server.slip_decode_frames(data):
                 if frame[:2] == bytes([0, protocol.CMD_WRITE_REG]):
@@ -367,6 +371,7 @@ class NativeS3(JtagC3):
         return _ESPRESSIF, 0x4001, serial_number.hex(), self.location
 
     def _on_lines(self, had_dtr: bool, had_rts: bool) -> None:
+        """Let MicroPython enter the bootloader when the lines go from RTS alone to DTR alone."""
         if self.mode != Mode.MICROPYTHON:
             super()._on_lines(had_dtr, had_rts)
             return
@@ -408,6 +413,7 @@ class NativeS2(NativeS3):
         return _ESPRESSIF, 0x0002, "0", f"{self.location}:1.0"
 
     def _on_lines(self, had_dtr: bool, had_rts: bool) -> None:
+        """Outside MicroPython, restart when RTS falls, unless DTR is set or BOOT was held."""
         if self.mode == Mode.MICROPYTHON:
             super()._on_lines(had_dtr, had_rts)
             return

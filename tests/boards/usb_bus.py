@@ -130,6 +130,7 @@ class BusSerial(serial.SerialBase):
         device = next((one for one in self._bus.devices if one.info.device == self.port), None)
         if device is None:
             raise serial.SerialException(errno.ENOENT, "could not open port")
+        # A new port is listed a moment before the user has permission to open it.
         if time.monotonic() < device.usable_s:
             raise serial.SerialException(errno.EACCES, "could not open port")
         if device.is_open:
@@ -171,8 +172,10 @@ class BusSerial(serial.SerialBase):
     def read(self, size: int = 1) -> bytes:
         end_s = time.monotonic() + self.timeout
         unread = self.device.unread
-        while self._board_or_raise(serial.SerialException) and len(unread) < size:
-            if time.monotonic() >= end_s:
+        while True:
+            # The port may vanish while the read waits.
+            self._board_or_raise(serial.SerialException)
+            if len(unread) >= size or time.monotonic() >= end_s:
                 break
             time.sleep(_POLL_S)
 

@@ -27,6 +27,7 @@ def verdict(capsys, answers, current=NEW, holders=(1, 2, 3)):
     """Return (exit code, output) when the nodes give `answers` and the cluster runs `current`."""
 
     def read(node, time, level, part):
+        # A linearizable read asks for the cluster's app, and any other read for one node's state.
         values = app_status(current, current) if level == LINEARIZABLE else answers[node - 1]
         return Reading(0, node, 0, state=DONE, values=values)
 

@@ -51,9 +51,12 @@ class DeployTestbed(Testbed):
         return self.rng.below(1000) < 1000 * self.loss
 
     def broadcast(self, number, frame):
+        """Send a frame of node `number` to the other nodes, and via the collector to the client."""
         super().broadcast(number, frame)
         if self.has_collector and not self.is_lost():
-            self.batch.add(self.now_ms, -50, b"\2RAFT" + bytes([number]), frame, len(frame))
+            rssi = -50
+            mac = b"\2RAFT" + bytes([number])
+            self.batch.add(self.now_ms, rssi, mac, frame, len(frame))
             self.client.datagram(bytes(self.batch.take()), self.now_ms)
 
     def run(self, ms, until=lambda: False):
@@ -61,7 +64,8 @@ class DeployTestbed(Testbed):
         for _ in range(ms // self.step_ms):
             self.now_ms += self.step_ms
             for node in self.powered_nodes():
-                if self.now_ms >= self.erase_end_ms.get(node.number, 0):
+                is_erasing = self.now_ms < self.erase_end_ms.get(node.number, 0)
+                if not is_erasing:
                     node.driver.step()
 
             # Act as the collector: pass the client's frames on to the nodes, with random loss.
@@ -88,17 +92,17 @@ class DeployTestbed(Testbed):
         condition of `run`.
         """
         while True:
-            command = None
-            if self.leader():
-                leader = self.leader().number
-                command = self.client.admin_request(
-                    leader, ADMIN_RUN, number_of(bundle), self.now_ms
-                )
-
-            while command and not command.finished:
+            while not self.leader():
                 yield False
-            if command and command.state == DONE:
+
+            leader = self.leader().number
+            command = self.client.admin_request(leader, ADMIN_RUN, number_of(bundle), self.now_ms)
+            while not command.finished:
+                yield False
+
+            if command.state == DONE:
                 yield True
+            # Let one step pass before the next request.
             yield False
 
     def push_and_activate(self, bundle):
@@ -126,7 +130,8 @@ class DeployTestbed(Testbed):
 
 def bundle_of(letter, size=SIZE):
     """Return a fake app of `size` bytes, filled with `letter`."""
-    return (b"lamp %d\n" % size + letter * size)[:size]
+    header = b"lamp %d\n" % size
+    return (header + letter * size)[:size]
 
 
 OLD = bundle_of(b"a", 500)
@@ -141,7 +146,9 @@ def make_testbed(monkeypatch):
 
     def take_with_erase(download, offset, data):
         """Model the sector erase before a write, during which the node is blocked."""
-        if download.needs_chunk(offset) and download.saved_chunks % CHUNKS_PER_SECTOR == 0:
+        starts_sector = download.saved_chunks % CHUNKS_PER_SECTOR == 0
+        if download.needs_chunk(offset) and starts_sector:
+            # Find the node that this download belongs to.
             testbed = testbeds[-1]
             number = next(
                 node.number for node in testbed.powered_nodes() if node.files is download._files
@@ -261,7 +268,7 @@ def test_nodes_converge_on_one_app_after_any_power_loss(make_testbed):
         # Cut the power for 0 to 600 ms. The nodes and the collector return, but a client does not.
         for number in powered_off:
             testbed[number].off()
-        outage_ms = 100 * moment % 700
+        outage_ms = 100 * (moment % 7)
         testbed.run(outage_ms, pushing.__next__ if has_client else lambda: False)
         testbed.boot(*powered_off)
         testbed.has_collector = True
@@ -339,9 +346,9 @@ def test_replayed_and_forged_chunks_install_no_app(testbed):
             testbed[number].radio.inbox.append(frame)
     testbed.run(1000)
 
-    assert [app_files.numbers(node.files) for node in testbed.powered_nodes()] == 3 * [
-        [number_of(NEW)]
-    ]
+    stored_apps = [app_files.numbers(node.files) for node in testbed.powered_nodes()]
+    only_new = [number_of(NEW)]
+    assert stored_apps == [only_new] * 3
     assert testbed.apps() == {number_of(NEW)}
 
 
@@ -358,7 +365,7 @@ def test_replayed_admin_requests_do_not_bring_back_an_earlier_app(testbed):
 
 
 def test_replayed_chunk_does_not_suppress_chunk_requests(testbed):
-    """An old chunk is replayed every second."""
+    """Node 1 misses a push. It must fetch the app, although it hears an old chunk every second."""
     testbed[1].off()
     bundle = bundle_of(b"a")
     testbed.deploy(bundle)
@@ -367,7 +374,8 @@ def test_replayed_chunk_does_not_suppress_chunk_requests(testbed):
     testbed.boot(1)
 
     def replay_until_converged():
-        if testbed.now_ms % 1000 < testbed.step_ms:
+        is_new_second = testbed.now_ms % 1000 < testbed.step_ms
+        if is_new_second:
             testbed[1].radio.inbox.append(recorded)
         return testbed.has_converged()
 
@@ -519,11 +527,13 @@ def test_corrupt_app_file_does_not_crash_a_node(testbed):
     """The file's trailer locates the chunks, and may hold any bytes."""
     testbed.deploy(bundle_of(b"a", 2000))
     (number,) = app_files.numbers(testbed[2].files)
+    # The first two trailers are cut short, and the others claim more bytes than the file has.
     for trailer in (b"", b"\0", b"\xff\xff", b"\xff\xff\xff" + (500).to_bytes(2, "little")):
         file = testbed[2].files.open(f"raftnow-pushed/{number}", "wb")
         file.write(trailer)
         file.close()
 
+        # Request the first chunk, and a chunk far beyond the end. Neither request may raise.
         for offset in (0, 1 << 15):
             request = make_message(CHUNK_REQUEST, 1, digest=number, offset=offset)
             testbed[2].apps.deployment().on_chunk_request(request)
@@ -580,7 +590,7 @@ def test_verification_closes_the_app_file_after_a_read_error(monkeypatch, good_r
 @pytest.mark.costly(fast_cases=1)
 def test_node_survives_and_reports_an_error_of_its_file_system(testbed, operation):
     def fail(*arguments):
-        raise OSError(5)
+        raise OSError(5)  # EIO
 
     # The file system of node 2 works for the first push, and fails from the second on.
     for letter in (b"a", b"b", b"c", b"d"):

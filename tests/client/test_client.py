@@ -1,5 +1,7 @@
 """The sans-IO client: commands, polls, and random or hostile input."""
 
+import itertools
+
 import pytest
 
 from raftnow.collector import protocol
@@ -91,6 +93,7 @@ def test_subscription_renews_each_second_and_faster_before_the_first_response(cl
             if protocol.kind_of(datagram) == protocol.SUBSCRIBE
         ]
 
+    # The subscription at 150 ms was already scheduled when the answer arrived.
     assert times == [0, 50, 100, 150, 1150, 2150, 3150]
 
 
@@ -140,6 +143,7 @@ def test_command_is_retransmitted_until_its_result_arrives(client, node):
         client.tick(now_ms)
         times += [now_ms for message in sent(client) if message.type == FORWARD]
 
+    # The command is repeated every 250 ms, also after it was accepted at 800 ms.
     assert times == [250, 500, 750, 1000, 1250, 1500, 1750]
 
 
@@ -207,6 +211,7 @@ def test_write_for_any_node_fails_over_between_nodes():
     assert sent(client) == []
     assert command.text == "waiting for a leader"
 
+    # Node 3 shows itself as the leader, so the client opens a session there.
     client.datagram(nodes[3].says(APPEND, EVERYONE, term=1), now_ms=10)
     assert command.node == 3
     assert sent(client)[0].kind == OPEN_SESSION
@@ -355,6 +360,7 @@ def test_commands_in_flight_are_limited_to_the_session_window(client, node):
     assert len(sent(client)) == WINDOW
 
     client.datagram(result(node, client, commands[0], COMMITTED, index=9, term=1), now_ms=10)
+    # After 250 ms, every command in the window is due to be sent.
     client.tick(now_ms=260)
     # The sequence number follows the four bytes of the session.
     sequence_numbers = {message.data[4] for message in sent(client) if message.type == FORWARD}
@@ -451,7 +457,8 @@ def test_frames_with_a_wrong_secret_are_counted_and_ignored():
 def test_polls_use_only_their_share_of_the_airtime(client):
     nodes = [FakeNode(node_id) for node_id in range(1, 6)]
     used_us = 0
-    for now_ms in range(0, 20000, 5):
+    duration_ms = 20_000
+    for now_ms in range(0, duration_ms, 5):
         # Every node's store keeps changing.
         if now_ms % 50 == 0:
             for node in nodes:
@@ -462,11 +469,13 @@ def test_polls_use_only_their_share_of_the_airtime(client):
             values = [1000] * 20
             status = nodes[poll.dst - 1].status(client.id, poll.request, values)
             client.datagram(status, now_ms + 3)
-            # Count a poll of 34 bytes, and the answer without the collector's headers.
-            used_us += airtime_us(34, FAR) + airtime_us(len(status) - 20, FAR)
+            poll_bytes = 34
+            collector_header_bytes = 20
+            answer_bytes = len(status) - collector_header_bytes
+            used_us += airtime_us(poll_bytes, FAR) + airtime_us(answer_bytes, FAR)
 
     allowed_share = 0.02
-    used_share = used_us / 20e6
+    used_share = used_us / (1000 * duration_ms)
     assert 0.7 * allowed_share < used_share <= allowed_share
 
 
@@ -498,7 +507,7 @@ def test_node_with_a_changed_store_is_polled_first():
 
     assert {part for _, part in polled[:3]} == {STORE}
     assert set(polled) == {(node_id, part) for node_id in nodes for part in (STORE, *TURNS)}
-    assert poll_in(client, now_ms + 200) is None
+    assert poll_in(client, now_ms + 200) is None, "the next poll is not due yet"
 
     # Node 2 announces a new digest.
     client.datagram(nodes[2].says(ACK, 1, applied_index=8, digest=6), now_ms)
@@ -518,8 +527,9 @@ def test_replayed_frames_do_not_look_like_a_live_cluster():
     client = make_client(skips_handshake=False)
     node = FakeNode(3)
     recorded = [node.says(APPEND, EVERYONE, term=1), node.greets(make_client(2), 0, asks=False)]
+    replayed = itertools.cycle(recorded)
     for now_ms in range(0, 10_000, 50):
-        client.datagram(recorded[now_ms // 50 % 2], now_ms)
+        client.datagram(next(replayed), now_ms)
         client.tick(now_ms)
     assert not client.nodes
     assert client.leader is None
@@ -591,14 +601,16 @@ def test_gaps_between_datagrams_count_as_lost_but_not_after_a_restart(client, no
     for i in (0, 1, 4, 3, 150):
         client.datagram(datagrams[i], now_ms=0)
     # Datagrams 2 and 3 are skipped, 3 arrives late, and then 5 to 149 are skipped.
-    assert client.subscription.lost == 2 - 1 + 145
+    lost = len([2, *range(5, 150)])
+    assert client.subscription.lost == lost
 
     # The collector's clock jumps back, which shows that it has restarted.
     for ticks_ms in (9000, 50):
         client.subscription.subscribe()
         client.datagram(welcome(client, ticks_ms), now_ms=0)
+    # A new FakeNode numbers its datagrams from the start again, as a restarted collector does.
     client.datagram(FakeNode(3).says(ACK, 1), now_ms=0)
-    assert client.subscription.lost == 146
+    assert client.subscription.lost == lost
 
 
 def test_rejected_frames_are_counted_and_explained(client):
@@ -613,7 +625,11 @@ def test_rejected_frames_are_counted_and_explained(client):
 
 def test_the_old_version_of_a_node_is_forgotten_after_its_update(client, node):
     # This frame from node 3 has another protocol version.
-    frame = bytes([(VERSION + 1) << 4, 1, *cluster_hash(NAME).to_bytes(2, "little"), 3]) + bytes(40)
+    version_byte = (VERSION + 1) << 4
+    any_type = 1
+    sender = 3
+    header = bytes([version_byte, any_type, *cluster_hash(NAME).to_bytes(2, "little"), sender])
+    frame = header + bytes(40)
     node.batch.add(1, -50, b"\2\0\0\0\0\1", frame, len(frame))
     client.datagram(bytes(node.batch.take()), now_ms=0)
     assert client.other_versions == {3: VERSION + 1}

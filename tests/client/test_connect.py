@@ -81,6 +81,7 @@ def test_script_that_has_lost_its_session_during_a_pause_writes_exactly_once(dem
 
     async def script(cluster):
         assert await cluster.add("n") == 1
+        # During this pause, the commit index that the script knows becomes outdated.
         demo.sleep(6)
 
         # Other clients open so many sessions that the script's session is evicted.
@@ -289,7 +290,7 @@ async def test_script_writes_keys_that_expire(cluster, demo):
 async def test_script_reads_the_nodes_and_the_holder_of_a_lock(cluster, demo):
     assert await cluster.holder("pump") is None
 
-    # Node 2 claims the lock. The call of `touch` only wakes the node, so that it sends the claim.
+    # Node 2 claims the lock for 60 s. `touch` only wakes the node, so that it sends the claim.
     demo.world.nodes[2].leases.claim(LOCK + b"pump", 60_000)
     demo.world.admin.touch(2, lambda raft: None)
     await cluster.sleep(0.3)

@@ -46,7 +46,8 @@ def discovery_messages(home: Home) -> dict:
 
 @pytest.mark.parametrize("has_all", [False, True])
 def test_each_option_replaces_the_default_of_the_gateway(has_all):
-    # Configure one entity per component, with every option set to ["mine"].
+    # Configure one entity per component, with every option set to ["mine"]. A component leaves
+    # `unchecked` once its discovery message has been checked.
     unchecked = entry_per_component(has_all)
     for component, entry in unchecked.items():
         entry |= dict.fromkeys(["name", "device", *COMPONENTS[component].options.split()], ["mine"])
@@ -103,7 +104,8 @@ def test_keys_lose_their_default_entities_while_a_configured_entity_uses_them():
 
 
 def test_entity_follows_a_key_that_is_ephemeral_or_expires():
-    home = start_home(HEATING.replace(" }", ", ttl = 60 }"))
+    heating_with_ttl = HEATING.replace(" }", ", ttl = 60 }")
+    home = start_home(heating_with_ttl)
     config = discovery_messages(home)["climate/heating"]
     # The wildcard matches both the topic under store/ and the topic under ephemeral/.
     assert (config["curr_temp_t"], config["temp_stat_t"]) == ("~/+/temp%2Fhall", "~/+/goal")
@@ -113,6 +115,7 @@ def test_entity_follows_a_key_that_is_ephemeral_or_expires():
     assert home.broker.retained[BASE + "ephemeral/temp%2Fhall"] == "19"
     assert home.broker.retained[BASE + "ephemeral/goal"] == "22"
 
+    # Both keys vanish. Their values are withdrawn, but the entity stays.
     home.set("temp/hall", None)
     expire(home)
     assert not [topic for topic in home.broker.retained if "ephemeral/" in topic]

@@ -49,7 +49,9 @@ def cut_and_write(demo, situation):
     """Cut the links of `situation`, and then set key 0 to 1."""
     demo.live.radio.unheard = {src for src, dst in CUT_LINKS[situation] if dst == HOST}
     for link in CUT_LINKS[situation]:
-        demo.world.air.cut(*(OUTSIDER if end == HOST else mac_of(end) for end in link))
+        # On the simulated air, the host has the address OUTSIDER.
+        src_mac, dst_mac = (OUTSIDER if end == HOST else mac_of(end) for end in link)
+        demo.world.air.cut(src_mac, dst_mac)
     demo.world.propose(1, set_command(0, 1))
 
 
@@ -73,8 +75,8 @@ def test_watch_raises_within_its_timeout_only_if_it_is_behind(demo, situation):
                 async for _, value in watcher:
                     seen.append(value)
 
-            # Watch for longer than the 5 s timeout. A client that is still current gets the new
-            # value and goes on watching.
+            # An error is due just after the 5 s timeout. If the client is still current, watch for
+            # well beyond that: it must get the new value, and no error.
             following = asyncio.create_task(follow())
             await cluster.sleep(5.1 if situation in BEHIND else 8)
             if situation in CURRENT:
@@ -153,6 +155,7 @@ def test_viewers_warn_within_five_seconds_only_if_they_are_behind(demo, situatio
         assert warnings_after(2) == [False, False]
 
         # If the cut leaves the client behind, both viewers warn, and one event reports it.
+        # Otherwise, no warning may appear even well after the five seconds.
         cut_and_write(demo, situation)
         is_behind = situation in BEHIND
         assert warnings_after(5.1 if is_behind else 8) == [is_behind, is_behind]

@@ -55,7 +55,8 @@ def test_clock_keeps_running_while_the_host_is_suspended(monkeypatch):
     real = time.clock_gettime_ns
 
     def after_a_suspension(clock):
-        suspended_ns = 10**10 if clock == time.CLOCK_BOOTTIME else 0
+        """Read `clock` as if the host had slept for 10 s, which only CLOCK_BOOTTIME counts."""
+        suspended_ns = 10 * 10**9 if clock == time.CLOCK_BOOTTIME else 0
         return real(clock) + suspended_ns
 
     monkeypatch.setattr(time, "clock_gettime_ns", after_a_suspension)
@@ -63,7 +64,10 @@ def test_clock_keeps_running_while_the_host_is_suspended(monkeypatch):
 
 
 def test_queued_frames_are_not_backdated_before_the_last_poll():
-    """Three frames are read at 5000 ms, and dated back by the collector's timestamps."""
+    """Three frames are read at 5000 ms, and dated back by the collector's timestamps.
+
+    The newest frame keeps its time. A frame with 1000 ticks less gets the time 4000 ms.
+    """
     last_poll_ms = 3210
     for collector_ticks, expected_ms in (
         # By its timestamp, the first frame is older than the last poll, so it gets the time of that
@@ -71,7 +75,7 @@ def test_queued_frames_are_not_backdated_before_the_last_poll():
         ((100, 900, 1900), (last_poll_ms, 4000, 5000)),
         # The collector's clock restarted at 0.
         ((9000, 50, 60), (last_poll_ms, 4990, 5000)),
-        # The client's own frame has no ticks.
+        # The client's own frame has no ticks, so it stays at 5000 ms. The frames are then sorted.
         ((None, 50, 60), (4990, 5000, 5000)),
     ):
         frames = [ReceivedFrame(5000, b"", None, ticks_ms=ticks) for ticks in collector_ticks]

@@ -79,13 +79,16 @@ def check_shown(shown: list[str], printed: list[str]) -> None:
     last_position = -1
     follows_marker = False
     for text in shown:
-        if text.startswith("["):
+        is_marker = text.startswith("[")
+        if is_marker:
             follows_marker = True
         elif text.startswith(logs.CUT):
             # The start of this line was omitted, so only its end can be compared.
             assert follows_marker
-            assert any(line.endswith(text[1:]) for line in printed[last_position + 1 :])
+            ending = text.removeprefix(logs.CUT)
+            assert any(line.endswith(ending) for line in printed[last_position + 1 :])
         else:
+            # Lines may be missing only after a marker.
             if follows_marker:
                 assert positions[text] > last_position, text
             else:
@@ -189,6 +192,7 @@ def test_app_that_prints_without_a_pause_costs_no_election_no_lock_and_no_flash_
     assert "leaves" not in {text for _, text in printed}
 
     log_replies = len([reply for reply in replies if reply.type == STATUS and reply.part == LOGS])
+    # An idle node is polled once per round.
     idle_count = len(world.nodes) * 5000 / logs.ROUND_MS
     assert 0 < log_replies <= 1.5 * idle_count, "a flooding node is polled as rarely as an idle one"
     stop_apps(world)
@@ -300,6 +304,7 @@ def test_logs_shows_whole_crash_logs_and_the_output_and_restarts_nothing(demo):
     # These entries are so long that they fill more than one crash log file.
     entries = [f"entry {number} " + "x" * 400 for number in range(10)]
     for entry in entries:
+        # `write` is a generator, which `list` runs to its end.
         list(crashes.write(demo.nodes[2].files, entry))
     assert demo.nodes[2].files.size(crashes.OLD_LOG)
 
@@ -333,7 +338,7 @@ def test_follow_shows_new_lines_of_the_named_node_only(demo):
 
     numbers = [int(re.fullmatch(TIME + r"shed: \d+ (\d+) *", line)[1]) for line in lines]
     assert numbers == list(range(len(numbers)))
-    assert len(numbers) > 15
+    assert len(numbers) > 15, "the app prints about 20 lines in 4 s"
 
 
 def test_restart_restarts_one_node_once_and_needs_no_leader(demo):

@@ -136,7 +136,8 @@ def test_background_polls_transfer_only_the_changes():
     (datagram,) = node.answer(poll_in(client, at_ms=10))
     client.datagram(datagram, now_ms=10)
 
-    assert client.stores() == {3: (2, dict(node.store.items()))}
+    applied_index = 2
+    assert client.stores() == {3: (applied_index, dict(node.store.items()))}
     received_stores = [frame.store for frame in client.received() if frame.store]
     assert received_stores[-1] == node.states[-1]
     assert node.bytes_sent == pages.PAGE_HEAD_SIZE + ITEM_BYTES + DELETION_BYTES
@@ -150,7 +151,7 @@ def test_late_replies_to_retransmitted_polls_cause_no_further_polls():
     for now_ms in range(0, 3000, 10):
         client.tick(now_ms)
     waiting = polls(client)
-    assert 3 < len(waiting) < 3000 / RESEND_MS
+    assert 3 < len(waiting) < 3000 / RESEND_MS, "the client repeats its poll, but backs off"
 
     for poll in waiting:
         for datagram in node.answer(poll):
@@ -209,14 +210,15 @@ def test_every_read_is_a_consistent_snapshot_despite_writes_loss_and_restarts(se
         if rng.random() < 0.02:
             node.restart()
 
-        # A poll may be lost or duplicated.
+        # A poll may be lost or duplicated. The store changes again after each answer.
         client.tick(now_ms)
         for poll in polls(client):
-            for _ in range(rng.choice((0, 1, 1, 1, 2))):
+            copies = rng.choice((0, 1, 1, 1, 2))
+            for _ in range(copies):
                 in_flight += node.answer(poll)
                 node.apply(set_command(rng.choice(node.keys), now_ms))
 
-        # A reply may be delayed or lost.
+        # One reply in ten is delayed to the next round. Of the others, one in ten is lost.
         arriving = in_flight
         in_flight = []
         for datagram in arriving:
@@ -269,7 +271,7 @@ def test_backup_of_a_full_store_succeeds_while_three_apps_write():
         taken = backup.take(link, demo.cluster)
 
     values = taken["values"]
-    assert len(values) > 270
+    assert len(values) > 270, "the store was full"
     assert taken["applied_index"] > before + 10, "the apps were writing"
     # Each app writes n and -n in one update, at opposite ends of the store. A backup that mixed two
     # states would show different numbers.

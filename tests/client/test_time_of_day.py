@@ -28,11 +28,14 @@ def test_local_time_of_a_node_matches_zoneinfo(name):
     service = TimeOfDay(Mock(), Mock(), Mock(), rules, Mock())
     zone = ZoneInfo(name)
     moments = [FIRST_S, END_S - 1, *random.Random(name).sample(range(FIRST_S, END_S), 500)]
-    # Also test the last second before each transition, and the first second after it. A rule has
-    # three bytes, of which the first two are its duration in quarters of an hour.
+
+    # Also test the last second before each transition, and the first second after it. Each rule
+    # but the last ends with a transition. The first two bytes of a rule are its duration.
+    rule_bytes = 3
     transition_s = FIRST_S
-    for at in range(0, len(rules) - 3, 3):
-        transition_s += 900 * int.from_bytes(rules[at : at + 2])
+    for at in range(0, len(rules) - rule_bytes, rule_bytes):
+        quarter_hours = int.from_bytes(rules[at : at + 2])
+        transition_s += quarter_hours * 15 * 60
         moments += [transition_s - 1, transition_s]
 
     for unix_s in moments:

@@ -16,6 +16,7 @@ frames = awkward_bytes.map(bytes) | st.binary(min_size=1, max_size=250)
 
 
 def chunk(data):
+    """Return a node's line that carries `data` and acknowledges 0 knocks."""
     return usb_tap.CHUNK + b"0" + data + b"\n"
 
 
@@ -23,6 +24,7 @@ def chunk(data):
 def test_encoded_record_has_no_byte_that_stops_a_board_or_runs_a_line(record):
     data = usb_tap.encode(record).removesuffix(usb_tap.END)
 
+    # \x03 is Ctrl-C, and \x04 is Ctrl-D.
     assert not set(data) & set(b"\x03\x04\n\r" + usb_tap.KNOCK + usb_tap.GOODBYE + usb_tap.END)
     assert usb_tap.decode(data) == record
     assert usb_tap.decode(data[1:]) == b"", "a damaged record is discarded"

@@ -80,7 +80,8 @@ def test_backup_is_read_back_is_private_and_is_never_overwritten(demo, tmp_path)
 def test_damaged_backup_is_rejected(demo, tmp_path):
     path = save_backup(demo, tmp_path / "x", {"0": 1, "1": 2, "2": 3})
     whole = path.read_text()
-    # The file is cut short, has the wrong structure, or holds an invalid key or value.
+    # The file is cut short, has the wrong structure, or holds an invalid key or value. In the
+    # text, " 3" is the value of the last key.
     for broken in (
         whole[: len(whole) // 2],
         "[]",
@@ -156,6 +157,8 @@ ROLES = {1: VOTER, 2: VOTER, 3: VOTER, 4: LEARNER, 5: REMOVED}
 
 def status_of(leader=1, members=ROLES, counts=COUNTS, **nodes):
     """Return the status of a healthy cluster, with per-node overrides such as node2={...}."""
+    seen_ms = 4000
+    now_ms = 5000
     model = Model()
     model.term = 7
     model.commit_index = 100
@@ -170,11 +173,11 @@ def status_of(leader=1, members=ROLES, counts=COUNTS, **nodes):
             "role": role,
             "uptime_s": 500,
             "leader_rssi": -50,
-            "silent": node == 5,
+            "silent": ROLES[node] == REMOVED,
         }
         overrides = nodes.get(f"node{node}", {})
-        model.nodes[node] = NodeState(node, 4000, **(healthy | overrides))
-    return status.build_summary(model, leader, members, counts, 5000)
+        model.nodes[node] = NodeState(node, seen_ms, **(healthy | overrides))
+    return status.build_summary(model, leader, members, counts, now_ms)
 
 
 def test_status_shows_the_memory_of_apps_and_warns_before_it_runs_out():
@@ -252,7 +255,7 @@ def test_node_that_restarts_often_is_named(demo):
 
 
 def test_a_flash_that_wears_out_is_reported():
-    # For "years", 0 means that the node has no estimate of the flash's lifetime.
+    # "years" is the flash's estimated lifetime, or 0 if the node has no estimate.
     good = {"years": 0, "bad": 0, "sectors": 64}
     wear = {"node2": {"wear": good | {"years": 1}}, "node3": {"wear": good | {"bad": 2}}}
     problems = status_of(**wear)["problems"]
@@ -482,8 +485,8 @@ def test_backup_of_one_cluster_is_restored_on_another(tmp_path):
 
 def test_recovery_requires_the_node_with_the_most_up_to_date_log(tmp_path):
     cluster = ClusterConfig("garden", b"k" * 32, [1, 2, 3])
-    # Node 2 is the only survivor of three voters.
-    survivors = recovery.Survivors({2: (7, 12)}, (2, 1, 99), [1, 2, 3])
+    # Node 2 is the only survivor of three voters. Its last entry and its chip are arbitrary.
+    survivors = recovery.Survivors(logs={2: (7, 12)}, seed=(2, 1, 99), voters=[1, 2, 3])
     assert survivors.missing == [1, 3]
 
     # The connected board is another node, or node 2 of another cluster.
@@ -513,10 +516,11 @@ def test_cluster_recovers_from_the_loss_of_its_majority():
         time.sleep(1.5)
         survivors = recovery.examine(demo.cluster)
         assert survivors.missing == [1, 2, 3]
+        # Every recovery has four warnings. A diverged store would add another.
         assert len(list(recovery.warnings(survivors, {}))) == 4
 
         # Recovery starts a new generation of the cluster from one survivor, the seed node.
-        seed_node = survivors.seed[0]
+        seed_node = survivors.seed_id
         port = demo.boards.port(demo.board(seed_node))
         done = run_cli("cluster", "recover", "--yes", "--port", port, on=demo)
         assert done.exit_code == 0, done.stderr
@@ -545,6 +549,7 @@ def test_cluster_recovers_from_the_loss_of_its_majority():
         # incarnation.
         listed = {node: (incarnation, role) for node, incarnation, role, _ in members}
         assert listed == dict.fromkeys(range(1, 6), (2, LEARNER)) | {seed_node: (1, VOTER)}
+
         types = {
             frame.message.type
             for frame in overheard
@@ -702,6 +707,7 @@ def test_rolling_update_goes_on_if_no_other_node_can_lead(demo):
         return node
 
     with demo.link() as link:
+        # Node 1 leads, and refuses every transfer of its leadership.
         demo.nodes[1].raft.transfer = reject
         boards = [SimpleNamespace(node=n, install=partial(install, n)) for n in demo.nodes]
         update.update_one_by_one(link, boards, lambda text: None)

@@ -17,6 +17,8 @@ from raftnow.tools.demo.gateway import gateway_settings
 from tests.support.cli import output_of
 from tests.support.demo_cluster import DemoCluster
 
+DEGRADED = 3  # the exit code for a cluster that works, but has a problem
+
 
 class Garden(DemoCluster):
     """A demo cluster whose owner edits and pushes the cluster file."""
@@ -30,7 +32,7 @@ class Garden(DemoCluster):
 
     def problems(self):
         """Return the output of `status`, which must exit with 3 for a degraded cluster."""
-        return output_of("status", on=self, code=3)
+        return output_of("status", on=self, code=DEGRADED)
 
     def edit(self, change):
         """Load the cluster file, call `change(cluster)`, and save the file."""
@@ -189,7 +191,8 @@ def test_push_that_fails_after_its_trial_names_the_node_and_can_be_withdrawn(gar
 
     def merged_with_invalid_txpower(flashed, files, number):
         values = merged(flashed, files, number)
-        if values["id"] == 3 and values.get("led") == 4:
+        has_new_settings = values.get("led") == 4
+        if values["id"] == 3 and has_new_settings:
             return values | {"txpower": 99}
         return values
 
@@ -240,6 +243,8 @@ async def main(cluster):
 
     assert "no answer from well" in output
     assert "not reached yet: well" in output
+
+    # The node wakes within 40 s, applies the settings, and only then sleeps again.
     sleeper = garden.nodes[3]
     assert garden.world.run_until_true(lambda: sleeper.config.name == "well", 45_000)
     assert garden.world.run_until_true(lambda: not sleeper.alive, 3000)
@@ -247,7 +252,7 @@ async def main(cluster):
 
 
 def test_push_after_the_last_revision_leaves_the_cluster_file_valid(garden):
-    # This push gives the nodes the highest possible revision.
+    # A push adds 1 to the revision, so the nodes get the highest possible one, 2**30 - 1.
     garden.edit(lambda cluster: setattr(cluster, "revision", 2**30 - 2))
     garden.edit(lambda cluster: cluster.settings.update(ephemeral_s=9))
     garden.push()
@@ -275,7 +280,7 @@ def test_wrong_wifi_password_is_kept_and_reported_but_never_shown(garden, monkey
     gateway = gateway_settings("10.0.0.1", 1883, user="me", password="hunter2", ntp_server="")
     gateway["entities"] = {"t": {"component": "sensor", "unit_of_measurement": "°C"}}
     garden.edit(lambda cluster: cluster.gateway.update(gateway))
-    output = garden.push(code=3)
+    output = garden.push(code=DEGRADED)
     assert 'gateway.entities.t.unit_of_measurement: (not set) -> "°C"' in output
     assert "the router rejects the password" in output
     # This line comes from a node's console.
@@ -291,6 +296,7 @@ def test_wrong_wifi_password_is_kept_and_reported_but_never_shown(garden, monkey
     write(None)
     garden.edit(lambda cluster: cluster.gateway.update(password="hunter3"))
     output += garden.preview()
+    # The push and the preview have each mentioned the password once.
     assert output.count("gateway.password: a new password  (all nodes)") == 2
 
     # The decoded frames do include the pushed settings, but no secret in plain text.
@@ -322,11 +328,13 @@ def test_unseal_rejects_a_wrong_secret_and_any_damaged_byte():
     sealed = seal(b"1" * 16, '{"ä": 1}'.encode())
     assert unseal(b"1" * 16, sealed) == {"ä": 1}
 
+    with pytest.raises(ValueError):
+        unseal(b"2" * 16, sealed)
+
+    # Each damaged copy has one bit flipped, in a different byte.
     damaged = [
         sealed[:at] + bytes([sealed[at] ^ 1]) + sealed[at + 1 :] for at in range(len(sealed))
     ]
-    with pytest.raises(ValueError):
-        unseal(b"2" * 16, sealed)
     for data in b"", *damaged:
         with pytest.raises(ValueError):
             unseal(b"1" * 16, data)

@@ -13,11 +13,13 @@ pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("simulated_time")]
 
 def test_cluster_is_restored_after_a_failed_attempt(tmp_path):
     """An attempt may abort while nodes are partitioned or powered off."""
+    # `leaders` gets one item per attempt.
     leaders = []
 
     def show(scene):
         """Abort the first attempt, and record the leader that the second attempt finds."""
-        if leaders:
+        is_later_attempt = bool(leaders)
+        if is_later_attempt:
             leaders.append(scene.link.wait_leader(WAIT_S))
             return
 

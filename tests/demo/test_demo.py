@@ -82,7 +82,8 @@ def test_cli_controls_power_even_if_all_nodes_are_off(demo):
             output_of("fault", "kill", str(node), on=demo)
         assert "powered on" in output_of("fault", "start", str(first), on=demo)
         assert link.run(lambda: simulated.state.nodes[first], WAIT_S)
-        assert simulated.state.nodes[first] == [{"kind": "lamp", "pin": 2, "name": "", "level": 1}]
+        lit_lamp = {"kind": "lamp", "pin": 2, "name": "", "level": 1}
+        assert simulated.state.nodes[first] == [lit_lamp]
         assert "already on" in output_of("fault", "start", str(first), on=demo)
         assert "there is no node 9" in output_of("fault", "kill", "9", on=demo, code=1)
 
@@ -116,18 +117,19 @@ def test_heal_ends_the_faults_of_other_clients_and_their_views_show_that(demo):
         SimulationControl(link).part([[1], [2, 3]])
         presenter.execute(["fault", "mute 2 1%"])
         wait(lambda: model.followers() == [2, 3] and active_faults(model, link.now_ms()))
-        # `began_ms` is the fixed time for which the last line asks for the active faults, so that
-        # the mute cannot vanish by merely expiring.
-        began_ms = link.now_ms()
+
+        # Ask for the faults at a fixed time, so that the mute cannot vanish by merely expiring.
+        before_heal_ms = link.now_ms()
         # The command line is another client. Its `heal` must end both faults in this viewer too.
         output_of("fault", "heal", on=demo)
-        wait(lambda: len(model.followers()) == 3 and not active_faults(model, began_ms))
+        wait(lambda: len(model.followers()) == 3 and not active_faults(model, before_heal_ms))
 
 
 def test_fan_of_the_tutorial_has_no_sliders(tmp_path):
     with Demo(3, names=["east", "west", "fan"], file=tmp_path / "cluster.toml") as demo:
         attach(ROOT / "examples" / "host" / "weather_hardware.py", demo.world.nodes.values())
-        assert [len(node.circuit.controls) for node in demo.world.nodes.values()] == [2, 2, 0]
+        sliders_per_node = [len(node.circuit.controls) for node in demo.world.nodes.values()]
+        assert sliders_per_node == [2, 2, 0]
 
 
 def test_web_ui_reports_a_rejected_fault(demo):

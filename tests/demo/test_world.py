@@ -57,6 +57,7 @@ def test_collector_does_not_follow_a_node_that_visits_another_channel():
 def test_clock_follows_the_caller_without_catching_up_after_a_gap():
     live = live_cluster()
     world = live.world
+    # The caller's clock may start anywhere. Only the 20 ms since the first call count.
     for now_s in (100, 100.01, 100.02):
         live.advance(now_s)
     assert world.now_ms == pytest.approx(20)
@@ -156,6 +157,8 @@ def test_each_example_starts_in_place_of_the_first_one(name):
 def test_editing_the_running_example_keeps_the_store():
     live = live_cluster()
     world = live.world
+    # Three edits run in turn. The first gets the example's initial store, the second adds a key,
+    # and the third must still find that key.
     live.run_example(FIRST, {"app": b"async def main(c):\n  return"})
     assert world.run_until_true(lambda: "lamp" in world.stores().get(1, ()), LEADER_MS)
 

@@ -21,6 +21,7 @@ def python_files(document: Path) -> dict[str, str]:
     files = {}
     for number, (language, name, source) in enumerate(blocks):
         if language == "diff":
+            # Drop the removed lines, and the first column ("+" or " ") of the others.
             source = "\n".join(line[1:] for line in source.split("\n") if line[:1] != "-")
         files[name or f"block{number}.py"] = source
     return files

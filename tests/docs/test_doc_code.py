@@ -72,7 +72,8 @@ def run_untested_app(file):
 
 def test_example_cluster_file_is_valid(tmp_path):
     page = (ROOT / "docs" / "reference" / "cluster-toml.md").read_text()
-    (tmp_path / "cluster.toml").write_text(page.split("```toml\n")[1].split("```")[0])
+    first_toml_block = page.split("```toml\n")[1].split("```")[0]
+    (tmp_path / "cluster.toml").write_text(first_toml_block)
 
     assert ClusterConfig.load(tmp_path / "cluster.toml").node_config(1)["name"] == "shed"
 
@@ -98,6 +99,7 @@ def test_test_vector_follows_from_the_documented_steps():
     unpadder = padding.PKCS7(128).unpadder()
     assert (unpadder.update(plaintext) + unpadder.finalize()).endswith(b"\x01\x04lamp\xfb")
 
+    # The first 16 bytes stay readable and give the IV. The tag is the first 8 bytes of a CMAC.
     iv = Cipher(algorithms.AES(aes_keys[:16]), modes.ECB()).encryptor().update(plaintext[:16])
     encryptor = Cipher(algorithms.AES(aes_keys[16:]), modes.CBC(iv)).encryptor()
     sealed = plaintext[:16] + encryptor.update(plaintext[16:])

@@ -100,6 +100,7 @@ def test_the_changelog_begins_with_this_version_and_its_protocols():
 
 def test_links_in_documents_work():
     def anchors(path):
+        """Return the anchor of each heading, such as "why-raft" for "## Why Raft?"."""
         headings = re.findall(r"^#+ (.*)$", path.read_text(), re.M)
         return {re.sub(r"[^\w -]", "", heading).lower().replace(" ", "-") for heading in headings}
 
@@ -142,11 +143,12 @@ def test_no_file_names_a_machine_or_a_package_host():
 
 @pytest.mark.slow
 def test_site_builds_with_working_links_and_no_external_resources():
+    # An empty DOCS_NEEDS keeps `make` from installing anything.
     done = subprocess.run(["make", "docs", "DOCS_NEEDS="], cwd=ROOT, capture_output=True, text=True)
     assert done.returncode == 0, done.stdout + done.stderr
 
     pages = list((ROOT / "build" / "site").rglob("*.html"))
-    assert len(pages) > 20
+    assert len(pages) > 20, "the whole site was built"
 
     for page in pages:
         external_resource = r"<(?:script|link|img|iframe)[^>]*(?:src|href)=.https?:[^>]*>"
@@ -171,6 +173,7 @@ def broken_links(pages):
     texts = {page.resolve(): page.read_text() for page in pages}
     broken = set()
     for page, text in texts.items():
+        # The pattern skips links with a colon, which lead to other sites.
         for link in set(re.findall(r'<(?:a|img) [^>]*?(?:href|src)="([^":]*)"', text)):
             name, _, anchor = urllib.parse.unquote(html.unescape(link)).partition("#")
             target = (page.parent / name).resolve() if name else page

@@ -34,6 +34,7 @@ def project(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     for name in ("build", "examples"):
         Path(name).symlink_to(ROOT / name)
+    # Skip `make libraries`, whose results are in the linked build folder already.
     subprocess.run(first_code_block("sh").removeprefix("make libraries\n"), shell=True, check=True)
     for name, source in python_files(PAGE).items():
         Path(name).write_text(source)
@@ -67,12 +68,15 @@ def test_logs_show_the_fault_and_the_pushed_fix_ends_it(simulated_time):
 
     def fan_level_at_humidity(percent: int) -> int:
         east.set_input(slider, percent)
+        # Wait for the app's next measurement, and for the fan to react.
         time.sleep(6.5)
         return fan.output_level(FAN)
 
     with demo:
         # The first version has a flaw: the fan switches every time the humidity crosses 65%.
         assert [fan_level_at_humidity(percent) for percent in (66, 64, 66)] == [1, 0, 1]
+
+        # Apart from the times, the log has the lines that the page shows.
         clock = re.compile(r"\d\d:\d\d:\d\d")
         assert clock.sub("", first_code_block("text")) in clock.sub("", run("logs"))
 

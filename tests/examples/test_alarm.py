@@ -26,7 +26,8 @@ def test_siren_sounds_only_for_an_intruder_or_a_fire(tmp_path, seed):
 
         may_sound = False
         sim.always(lambda: may_sound or not siren.pin(HORN))
-        # While the alarm is not armed, the door may open.
+
+        # While the alarm is not armed, the door may open. Its contact is a button called "open".
         for operate, state in (door.press, "open"), (door.release, "shut"):
             operate("open")
             sim.run_until(lambda state=state: sim.get("door") == state and door.asleep)

@@ -19,6 +19,7 @@ KNOB = 34
 
 
 def start_example(name, **options):
+    """Return a simulation of the example `name` that has had a leader for half a second."""
     sim = Simulation(EXAMPLES / (name + ".py"), **options)
     sim.run_until(lambda: sim.leader)
     sim.run(0.5)
@@ -98,6 +99,7 @@ def test_greenhouse_nodes_measure_report_and_ventilate():
         # The last value of the dead node no longer counts.
         sim.run_until(lambda: not fan.pin(LAMP), timeout=10)
 
+        # The app still works after random faults. The new limit is below the 21.0 of "east".
         sim.chaos(5)
         sim.set("limit", 20.5)
         sim.run_until(lambda: fan.pin(LAMP))
@@ -255,6 +257,7 @@ def test_leases_end_with_their_app_long_before_the_ttl(app_file, ending, timeout
     """On node 1, the app holds the pump's lock and the ephemeral key "here" until it ends."""
     with Simulation(app_file(ENDING_APP % ending), allow=BaseException) as sim:
         sim.always(lambda: len(pumping_nodes(sim)) <= 1)
+        # Stop just before the app ends.
         sim.run(1.9)
         assert pumping_nodes(sim) == [sim.node(1)]
         assert sim.get("here")
@@ -265,6 +268,7 @@ def test_leases_end_with_their_app_long_before_the_ttl(app_file, ending, timeout
 
 @pytest.mark.costly
 def test_checkup_shows_what_the_hardware_checklist_says():
+    # The app writes so often that the simulation warns about the flash.
     wears_out = pytest.warns(UserWarning, match="wears out")
     with wears_out, start_example("checkup", allow=BaseException) as sim:
         sim.always(lambda: sum(levels(sim)) <= 1)
@@ -308,7 +312,9 @@ def test_checkup_shows_what_the_hardware_checklist_says():
 def test_all_nodes_blink_in_sync_including_a_restarted_one():
     with start_example("blink") as sim:
         sim.restart(next(node for node in sim.nodes if node != sim.leader))
+        # Give the restarted follower time to fall into step.
         sim.run(2.2)
+
         # Whenever the first lamp changes, all lamps must agree within 0.1 s.
         for level in (0, 1, 0):
             sim.run_until(lambda level=level: levels(sim)[0] == level, timeout=1)

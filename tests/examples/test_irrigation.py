@@ -44,6 +44,7 @@ def test_irrigation_is_at_six_on_each_day_around_a_change_of_daylight_saving_tim
             # Jump to 05:00, 06:00 and 07:00 in Berlin. Only 06:00 adds a watering.
             for hour in range(six_in_utc - 1, six_in_utc + 2):
                 sim.set_time(datetime(2026, month, day + days_passed, hour, tzinfo=UTC))
+                # The app needs up to 1 s to notice the time, and waters for 1 s.
                 sim.run(2.2)
                 expected = days_passed + 1 if hour >= six_in_utc else days_passed
                 assert len(waterings(sim)) == expected
@@ -100,7 +101,8 @@ def test_leader_death_at_six_skips_irrigation_only_if_the_leader_had_claimed_the
 
             sim.set_time(today + " 05:59:59")
             if delay_ms < 0:
-                sim.run(1 + delay_ms / 1000)
+                until_six_s = 1
+                sim.run(until_six_s + delay_ms / 1000)
             else:
                 # The delay begins when the first claim has reached the leader's log.
                 log = sim.leader._node.raft.log
@@ -145,6 +147,7 @@ def test_irrigation_waits_for_the_time_after_a_power_cut_of_all_nodes_and_says_w
         sim.run(1)
         for node in sim.nodes:
             sim.restart(node)
+        # Each app checks the time more than once, but must complain only once.
         sim.run(2 * CHECK_S + 1)
         assert waterings(sim) == []
         assert sim.get("watered") is None
@@ -199,6 +202,7 @@ async def main(cluster):
 def test_time_set_by_a_node_reaches_the_cluster_although_the_node_sleeps_at_once(app_file):
     with Simulation(app_file(GPS), nodes=1, learners=["gps"]) as sim:
         sim.run_until(lambda: sim.leader)
+        # A write that reaches "gps" shows that the node has joined.
         sim.set("x", 1)
         sim.run_until(lambda: sim.node("gps").get("x"))
 

@@ -27,6 +27,7 @@ def test_node_with_a_display_shows_the_readings_of_the_node_with_a_sensor(tmp_pa
     with Simulation(libraries.copy_example("weather", tmp_path), nodes=["roof", "hall"]) as sim:
         roof, hall = sim.nodes
         # The roof has a sensor (temperature, humidity, pressure), and no display.
+        # The temperature starts at -3.5, on a slider from -10 to 50.
         sensor = BME280(roof.board.slider("celsius", -3.5, -10, 50), lambda: 81, lambda: 998)
         roof.board.i2c.update({SENSOR: sensor, DISPLAY: None})
         sim.run_until(lambda: sim.get("pressure/roof"))
@@ -56,6 +57,7 @@ def test_readings_reach_home_assistant_with_the_documented_settings(tmp_path):
     world = World(1, 2, kind=AppNode, observers=[wifi], settings={"gateway": gateway})
     world.own_app = sources(libraries.copy_example("weather", tmp_path))
     attach(HARDWARE, world.nodes.values())
+    # These are readings of the sensors in HARDWARE. In a topic, the "/" of a key becomes "%2F".
     wanted = {"temperature%2Fnode1": "18.5", "humidity%2Fnode2": "54", "pressure%2Fnode2": "1013"}
 
     def published_readings():
@@ -76,6 +78,7 @@ def test_readings_reach_home_assistant_with_the_documented_settings(tmp_path):
 
 
 def test_device_that_returns_too_few_bytes_is_reported(app_file):
+    """The app reads 300 bytes from a sensor that has only 256 registers."""
     app = "from machine import I2C\nasync def main(cluster):\n    I2C(0).readfrom(%d, 300)\n"
     sim = Simulation(app_file(app % SENSOR), nodes=1)
     sim.nodes[0].board.i2c[SENSOR] = BME280(lambda: 0, lambda: 0, lambda: 1000)

@@ -22,6 +22,7 @@ def entry_per_component(has_all_keys: bool) -> dict:
         entry = {"component": kind}
         for name in component.keys:
             if has_all_keys or name in component.required:
+                # A final "~" is awkward on purpose: Home Assistant expands it in a topic.
                 entry[name] = f"{kind}/{name}~"
         if "options" in component.required:
             entry["options"] = ["a", "b"]
@@ -47,6 +48,7 @@ def check_tables():
     assert all(ABBREVIATIONS[short] == name for name, short in entities.ABBREVIATIONS.items())
     for name, allowed in DEVICE_CLASS_STATE_CLASSES.items():
         options = {"device_class": name.value, "unit_of_measurement": "°"}
+        # If a device class allows no state class, the host must choose None.
         assert entities.state_class(options) in (allowed or [None]), name
 
 

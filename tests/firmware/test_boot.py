@@ -71,7 +71,8 @@ def test_imports_search_the_file_system_only_for_the_app_and_the_repl(tmp_path):
         (flashed, True, []),
     ):
         board_input = repr((files | app, is_button_held)).encode()
-        with OfficialInterpreter(image, 1 << 20) as board:
+        heap_bytes = 1 << 20
+        with OfficialInterpreter(image, heap_bytes) as board:
             board.put(INPUT_AT, board_input.ljust(INPUT_BYTES))
             output = board.run("start")
 

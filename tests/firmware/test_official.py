@@ -95,6 +95,7 @@ def run(module, *arguments):
     """Run a module of tests/portable with arguments, and return its output."""
     text = json.dumps(["tests.portable." + module, *arguments]).encode()
     image = application(has_library="raft.test_raw_node" in arguments)
+    # The chip's clock starts shortly before it wraps. The arguments follow their length byte.
     with OfficialInterpreter(image, HEAP_BYTES, WRAP_MS - LEAD_MS) as python:
         python.put(ARGUMENTS_AT, bytes([len(text)]) + text)
         return python.run("start", limit_s=200)

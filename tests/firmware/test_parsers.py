@@ -73,6 +73,7 @@ def some_frame(draw, **strategies):
     # The first three header fields are not drawn here: version, type and cluster.
     table = wire.HEADER_FIELDS[3:] + wire.FIELDS[kind]
     fields = {name: draw(strategies.get(name, field_values(code))) for name, code, _ in table}
+    # A type that carries no data gets up to four stray bytes.
     longest = wire.COMMAND_MAX if kind in (*wire.WITH_ENTRIES, *wire.WITH_BYTES) else 4
     return FRAMES.build({"type": kind, **fields}, draw(st.binary(max_size=longest)))
 
@@ -185,7 +186,7 @@ def test_config_is_usable_or_rejected_with_a_one_line_message(changed, more):
         config = Config(NODE | changed | more)
     except ConfigError as error:
         assert "\n" not in str(error)
-        assert len(str(error)) > 10
+        assert len(str(error)) > 10, "the message must explain something"
         return
 
     # A node must be able to run with any configuration that was accepted.
@@ -268,13 +269,14 @@ def journal(draw):
     ends = [0]
     term = 0
     index = 0
+    # "entry" is listed twice, to be drawn more often.
     kinds = st.sampled_from(["entry", "identity", "term", "entry"])
     for kind in draw(st.lists(kinds, max_size=8)):
         if kind == "term":
             term += 1
             writer.hard_state(term, draw(st.integers(0, 9)))
         elif kind == "identity":
-            writer.identity(1, draw(st.integers(1, 65535)), 7)
+            writer.identity(member=1, incarnation=draw(st.integers(1, 65535)), chip=7)
         else:
             # The entry is appended to the log, or replaces an earlier entry.
             index = draw(st.integers(1, index + 1))

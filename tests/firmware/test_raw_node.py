@@ -64,6 +64,7 @@ class CheckedRun(RandomRun, SafetyChecks):
         """Return the identities of the nodes whose stored records contain this entry."""
         identities = []
         for node_id in self.ids:
+            # Restore a throwaway node from the records, to see the log that survives a crash.
             core = raft.RawNode(node_id, [1], History(), restored=self.records[node_id])._raft
             is_in_snapshot = index < core.log.base_index
             if is_in_snapshot or core.log.term_at(index) == term:
@@ -109,6 +110,7 @@ def test_status_survives_pickling():
 
 
 def free_ports(count):
+    """Return `count` free UDP ports as strings. They differ, because all are bound at once."""
     with contextlib.ExitStack() as stack:
         sockets = [stack.enter_context(socket.socket(type=socket.SOCK_DGRAM)) for _ in range(count)]
         for each in sockets:

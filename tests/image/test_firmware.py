@@ -72,7 +72,8 @@ def check_freezing(release, modules=None):
     assert changed_words <= pool_words + memory_map_words + code_words
 
     interpreter = Interpreter(old)
-    pool_capacity_and_length = new.read(interpreter.pool + 8, "<2I")
+    pool_capacity_address = interpreter.pool + 8
+    pool_capacity_and_length = new.read(pool_capacity_address, "<2I")
     assert pool_capacity_and_length == (0, 0), "MicroPython would write strings into flash"
 
     # The memory map must now reserve the pages that were added to the application.
@@ -127,6 +128,7 @@ def patch_image(address, data):
 
 def with_two_applications(data):
     """Return an image with two OTA application partitions."""
+    # The three numbers are the subtype, the address and the size.
     first = partitions.PartitionEntry(partitions.TYPE_APP, 0x10, 0x10000, 0x100000, "ota_0")
     second = partitions.PartitionEntry(partitions.TYPE_APP, 0x11, 0x110000, 0x100000, "ota_1")
     table = partitions.pack((*partitions.STOCK[:2], first, second))

@@ -77,6 +77,7 @@ def test_building_the_images_offline_ends_with_advice(network):
 
 def test_download_succeeds_even_if_the_cache_is_not_writable(network, monkeypatch, tmp_path):
     network[images.URL + IMAGE.name] = IMAGE.read_bytes()
+    # Nobody can create a folder below a plain file, not even root.
     (tmp_path / "file").touch()
     monkeypatch.setattr(images, "CACHE", tmp_path / "file" / "cache")
 

@@ -54,6 +54,7 @@ def test_each_frame_and_note_has_a_line(tmp_path, items):
             assert row["data"] == item.frame.hex()
             continue
         assert row["type"] == TYPE_NAMES[item.message.type]
+        # Skip the first three header fields: version, type and cluster.
         for name, *_ in (*HEADER_FIELDS[3:], *FIELDS[item.message.type]):
             assert row[name] == str(getattr(item.message, name)), name
 

@@ -1,5 +1,7 @@
 """Filters, frame formatting and frame search."""
 
+import itertools
+
 import pytest
 
 from raftnow.firmware.frame_types import HELLO
@@ -61,6 +63,7 @@ def history():
 
 
 def test_reverse_iteration_yields_each_item_once_in_order(history):
+    """The history has 1800 items, which are numbered from 1."""
     newest_first = list(history.items_back_from(1800))
 
     assert [number for number, _ in newest_first] == list(range(1800, 0, -1))
@@ -95,31 +98,35 @@ def test_unknown_hello_state_is_shown_as_a_number():
 
 def test_search_follows_the_playback_position(history):
     filter = Filter("type:append", frames.NAMES)
+
+    def always_has_time():
+        return True
+
     full_search = frames.Search(history, filter, most=10_000)
-    full_search.go(history.count, lambda: True)
+    full_search.go(history.count, always_has_time)
     all_matches = [record[0] for record in full_search.found]
     assert len(all_matches) > 100
 
     # Wherever the search is moved, it must hold the 50 newest matches up to that item.
     search = frames.Search(history, filter, most=50)
     for number in (900, 905, 1100, 1100, 1500, 1800, 300):
-        search.go(number, lambda: True)
+        search.go(number, always_has_time)
         expected = [n for n in all_matches if n <= number][:50]
         assert [record[0] for record in search.found] == expected
 
 
 def test_interrupted_search_resumes(history):
     search = frames.Search(history, Filter("type:append", frames.NAMES))
-    calls = iter(range(10**6))
+    answers = itertools.cycle([True] * 6 + [False])
 
     def has_time():
         """Interrupt the search at every seventh call."""
-        return next(calls) % 7 != 6
+        return next(answers)
 
-    search.go(1800, has_time)
+    search.go(history.count, has_time)
     found_at_first = len(search.found)
     for _ in range(400):
-        search.go(1800, has_time)
+        search.go(history.count, has_time)
 
     assert found_at_first < 7
     assert len(search.found) > 100

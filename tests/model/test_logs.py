@@ -27,7 +27,10 @@ def apply_append_entries(log, prev, entries):
 
 @pytest.mark.parametrize("seed", range(30))
 def test_observed_log_never_contradicts_the_real_log(seed):
-    """Even when some segments are missed, no wrong term is inferred."""
+    """Even when some segments are missed, no wrong term is inferred.
+
+    `real_log` and `leader_log` are lists of terms. Log index 1 is at list position 0.
+    """
     rng = Rng(seed)
     real_log = []
     observed = None
@@ -38,9 +41,8 @@ def test_observed_log_never_contradicts_the_real_log(seed):
         # A new leader has the node's log, or a prefix of that log.
         if rng.one_in(6) or not term:
             term += 1 + rng.below(2)
-            leader_log = (
-                real_log[: rng.below(len(real_log) + 1)] if rng.one_in(2) else list(real_log)
-            )
+            kept = rng.below(len(real_log) + 1) if rng.one_in(2) else len(real_log)
+            leader_log = real_log[:kept]
         leader_log += [term] * rng.below(4)
 
         # The leader sends a segment that begins where the two logs still match.
@@ -56,6 +58,7 @@ def test_observed_log_never_contradicts_the_real_log(seed):
         prev_term = leader_log[prev - 1] if prev else 0
         received = ObservedLog.segment(prev, prev_term, segment)
         observed = received if observed is None else observed.with_segment(received)
+        # The frame reveals the terms of its own entries, and of the entry before them.
         for index in range(max(1, prev), prev + len(segment) + 1):
             assert observed.term_at(index) == real_log[index - 1]
 

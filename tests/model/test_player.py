@@ -47,6 +47,7 @@ def test_playback_resumes_where_it_was_paused(player, live, items):
     assert player.at_ms == paused_ms
     assert state(player.model) == before
 
+    # Resume. Only the 200 ms since the last call of `advance` are played.
     player.toggle()
     player.advance(1200)
     assert player.at_ms == paused_ms + 200
@@ -88,6 +89,7 @@ def test_slow_motion_leaves_live_mode_and_fast_forward_returns_to_it(player, liv
 def test_fractions_of_a_ms_add_up(player, live):
     """At a hundredth of the speed, 1000 steps of 1 ms advance the playback by 10 ms."""
     live.tick(live.last_ms + 1000)
+    # Step down to the lowest speed, and start 500 ms in the past, to leave something to play.
     player.change_speed(-10)
     begin_ms = player.at_ms - 500
     player.go(begin_ms)

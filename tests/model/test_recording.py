@@ -51,7 +51,8 @@ def test_random_recording_covers_all_event_kinds(items):
     kinds = {event.kind for event in model.events}
     assert {"role", "election", "commit", "reboot", "silent", "back", "alarm", "note"} <= kinds
     assert any(node.store and node.store.values for node in model.nodes.values())
-    assert len({item.reason for item in items if isinstance(item, ReceivedFrame)}) > 3
+    drop_reasons = {item.reason for item in items if isinstance(item, ReceivedFrame)}
+    assert len(drop_reasons) > 3
 
 
 def test_state_does_not_depend_on_tick_frequency(items):
@@ -75,7 +76,7 @@ def test_recording_round_trips(file, items):
     assert file.stat().st_mode & 0o777 == 0o600, "only its owner may read it"
     recording = Recording(file)
     loaded_items = list(recording.items())
-    assert (recording.cluster, recording.wall_ms) == (HASH, 77)
+    assert (recording.cluster, recording.wall_ms) == (HASH, 77), "these values are in HEADER"
     assert len(loaded_items) == len(items)
 
     for original, loaded in zip(items, loaded_items, strict=True):
@@ -87,6 +88,7 @@ def test_recording_round_trips(file, items):
         for name in ("frame", "reason", "rssi", "mac", "ours", "store"):
             assert getattr(original, name) == getattr(loaded, name), name
         if original.message is not None:
+            # Skip the first three header fields: version, type and cluster.
             for name, *_ in (*HEADER_FIELDS[3:], *FIELDS[original.message.type]):
                 assert getattr(original.message, name) == getattr(loaded.message, name), name
             assert original.message.entries == loaded.message.entries
@@ -112,6 +114,7 @@ def test_corruption_loses_only_the_affected_lines(items, tmp_path):
     lines = [HEADER, *map(pack, items[:40])]
     whole = b"".join(lines)
     path = tmp_path / "damaged.raftlog"
+    # The step is a prime, so that the cuts fall on many different places within the lines.
     for cut in range(len(HEADER), len(whole), 97):
         path.write_bytes(whole[:cut])
         # A line that lacks only its newline is complete. The header line is not an item.
@@ -224,9 +227,9 @@ def test_watch_can_record(tmp_path, capsys):
 @pytest.mark.costly
 def test_recording_does_not_change_a_run_of_the_simulator(tmp_path, monkeypatch):
     path = tmp_path / "sim.raftlog"
-    recorded = campaign.run(7, 3, 4, record=path)
+    recorded = campaign.run(seed=7, nodes=3, seconds=4, record=path)
     assert recorded["ok"]
-    assert recorded["hash"] == campaign.run(7, 3, 4)["hash"]
+    assert recorded["hash"] == campaign.run(seed=7, nodes=3, seconds=4)["hash"]
 
     history = load_history(path)
     assert history.model.node_ids() == [1, 2, 3]
@@ -241,7 +244,7 @@ def test_recording_does_not_change_a_run_of_the_simulator(tmp_path, monkeypatch)
 
     # A run that fails is recorded too, and ends with its violation.
     monkeypatch.setattr(runs, "settle", raise_violation)
-    assert not campaign.run(1, 3, 1, record=tmp_path / "broken.raftlog")["ok"]
+    assert not campaign.run(seed=1, nodes=3, seconds=1, record=tmp_path / "broken.raftlog")["ok"]
 
     events = load_history(tmp_path / "broken.raftlog").events
     assert events[-1].text == "a property does not hold: facts"

@@ -53,6 +53,7 @@ def test_cursor_rebuilds_the_state_at_any_time(request, items, kind):
     cursor = Cursor(history)
     span = items[0].at_ms, items[-1].at_ms
     times_ms = [rng.randrange(*span) for _ in range(10)]
+    # Add the exact times of the first item, of three neighbours, and of the last item.
     times_ms += [items[n].at_ms for n in (0, 499, 500, 501, 899)]
     for at_ms in times_ms:
         cursor.go(at_ms)
@@ -92,6 +93,7 @@ def test_cursor_steps_forward_and_back(live, items):
 
 def test_step_back_undoes_silence(live, items):
     """Nodes became silent between two items. One step back returns to the previous item."""
+    # Find a pause that is long enough for nodes to count as silent, and go to its last moment.
     gap = next(n for n in range(1, 900) if items[n].at_ms - items[n - 1].at_ms > 1900)
     cursor = Cursor(live)
     cursor.go(items[gap].at_ms - 1)
@@ -143,6 +145,7 @@ def test_memory_is_bounded(monkeypatch, keep_ms):
         kept_ms = live.last_ms - live.first_ms
         assert len(live.checkpoints) <= timeline.CHECKPOINTS_MAX
         kept = len(list(live.items()))
+        # Items are evicted in blocks, from one checkpoint to the next, so neither limit is exact.
         if keep_ms > 10_000:
             assert 400 < kept <= 500
         else:

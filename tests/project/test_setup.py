@@ -131,6 +131,7 @@ def test_root_installs_only_the_debian_packages_that_are_missing(missing, tmp_pa
     write_program(tmp_path / "apt-get", 'echo "$@"')
     monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
 
+    # --old-file keeps `make` from installing the viewer's Python packages.
     words = make("--old-file=build/venv/viewer.installed", "qt").split()
 
     assert [word for word in words if word in needed] == missing

@@ -25,6 +25,7 @@ def random_walk(budget, steps):
     rng = Random(1)
     for _ in range(steps):
         actions = space.actions(state)
+        # Mostly deliver messages. Otherwise faults and timeouts would prevent any progress.
         deliveries = [action for action in actions if action[0] == "deliver"]
         prefers_delivery = deliveries and rng.random() < 0.9
         action = rng.choice(deliveries if prefers_delivery else actions)
@@ -84,7 +85,7 @@ def test_a_forgotten_vote_is_found_with_its_path(monkeypatch):
     path = result["path"]
     assert any("power off" in step or "crash" in step for step in path)
     assert len([step for step in path if step.startswith("timeout")]) == 2
-    assert len(path) <= 12
+    assert len(path) <= 12, "the path is short enough to read"
 
 
 def assert_violation_is_found(what, budget, **options):

@@ -50,6 +50,7 @@ def _is_explored(action, bounds):
 
 def test_make_spec_proposes_a_client_write():
     quick = [search.bounds for search in searches.QUICK.values()]
+    # A new leader appends an entry of its own first, so a write needs room for a second entry.
     assert any(_is_explored("Propose", bounds) and bounds.index > 1 for bounds in quick)
 
 

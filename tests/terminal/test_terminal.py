@@ -45,7 +45,7 @@ def on_screen(nodes, hints=(), **settings):
         with (
             DemoCluster(nodes=nodes, **settings) as cluster,
             # Without this patch, Textual waits after each key press until the CPU is idle.
-            mock.patch("textual._wait.process_time", float),
+            mock.patch("textual._wait.process_time", lambda: 0.0),
             Watch(cluster.cluster) as watching,
         ):
             app = Terminal(watching, hints=hints)
@@ -101,6 +101,7 @@ async def test_free_memory_is_shown_once_a_node_reports_it(pilot, app, cluster):
 @on_screen(5)
 async def test_everything_fits_in_80_by_24_characters(pilot, app, cluster):
     # Line 0 is the summary, line 1 the table's header, and one line per node follows.
+    # Wait until node 1 shows its five values, which are all 0.
     await until(pilot, lambda: screen_lines(app)[2].count(" 0") >= 5)
     await until(pilot, lambda: "5 of 5 nodes follow" in screen_lines(app)[0])
     # A node's first frame does not always reveal its role.
@@ -178,6 +179,7 @@ def test_keys_press_a_button_and_switch_a_node_off_and_on(tmp_path, simulated_ti
             await pilot.press("1", "b")
             await until(pilot, lambda: screen_lines(app)[3].endswith("false (old)"))
 
+            # Select node 2. Its button has no effect while it is off, and "k" switches it on.
             await pilot.press("down", "b", "k")
             await until(
                 pilot, lambda: any("node 2 has restarted" in row for row in screen_lines(app))
@@ -189,7 +191,7 @@ def test_keys_press_a_button_and_switch_a_node_off_and_on(tmp_path, simulated_ti
             assert len(demo.world.alive()) == 3
 
     # Without this patch, Textual waits after each key press until the CPU is idle.
-    monkeypatch.setattr("textual._wait.process_time", float)
+    monkeypatch.setattr("textual._wait.process_time", lambda: 0.0)
     demo = Demo(3, file=tmp_path / "cluster.toml")
     demo.live.run_example("lamp")
     with demo, Watch(demo.cluster) as watching:

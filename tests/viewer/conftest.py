@@ -54,7 +54,9 @@ def qtbot(qtbot, simulated_time, monkeypatch):
         QApplication.sendPostedEvents(None, QEvent.Type.DeferredDelete)
 
     def wait(ms: int) -> None:
-        for _ in range(max(1, round(ms / 1000 / FRAME_S))):
+        """Let about `ms` pass, and at least one frame."""
+        frames = round(ms / 1000 / FRAME_S)
+        for _ in range(max(1, frames)):
             step()
 
     monkeypatch.setattr("raftnow.host_ui.viewer.window.QTimer", SteppedTimer)

@@ -12,6 +12,8 @@ from raftnow.tools.demo.demo import Demo
 from tests.support.demo_cluster import DemoCluster
 from tests.viewer.user import message_boxes, node_fact
 
+STEP_S = 0.05
+
 
 def drop(window, path):
     data = QMimeData()
@@ -69,10 +71,10 @@ def test_dropping_an_app_reports_a_missing_leader(is_dropped_first):
         drop = AppDrop(link, lambda *_: ("a.py", b"a 1\n#", 7), texts.append)
 
         def run(seconds):
-            for _ in range(20 * seconds):
+            for _ in range(round(seconds / STEP_S)):
                 watching.poll()
                 drop.tick(link.now_ms())
-                cluster.sleep(0.05)
+                cluster.sleep(STEP_S)
 
         run(seconds=1)
         if is_dropped_first:
@@ -99,10 +101,10 @@ def test_dropped_app_is_deployed_although_the_learners_fall_asleep(tmp_path):
         app_drop = AppDrop(watching.link, load, texts.append)
 
         def run(seconds):
-            for _ in range(20 * seconds):
+            for _ in range(round(seconds / STEP_S)):
                 watching.poll()
                 app_drop.tick(watching.link.now_ms())
-                cluster.sleep(0.05)
+                cluster.sleep(STEP_S)
 
         run(seconds=5)
 

@@ -70,7 +70,7 @@ def test_a_student_needs_three_clicks_at_most(window, qtbot):
     window.demo.choices[NO_APP].trigger()
     qtbot.waitUntil(lambda: column(window, 2) == dict.fromkeys("01234", "0"))
 
-    # This cell is in the column of node 3.
+    # Row 1 shows key 1, and column 2 shows node 3.
     window.panels.store.cellClicked.emit(1, 2)
     qtbot.keyClicks(window.focusWidget(), "34")
     qtbot.keyClick(window.focusWidget(), Qt.Key.Key_Return)
@@ -127,9 +127,10 @@ def follow_marks(window, qtbot):
     def has_ended():
         """Record the captions in flight. Return True once the final acks have arrived."""
         captions = {word_of(flight.mark) for flight in window.topology.marks_in_flight()}
-        if new := captions.difference(*stages):
+        seen_before = set().union(*stages)
+        if new := captions - seen_before:
             stages.append(new)
-        # A caption is left out while it would overlap a node's card, as it can at the start.
+        # The view hides a caption while it overlaps a node's card, so look again until it appears.
         if captions - painted:
             painted.update(text for text, *_ in drawn_texts(window.topology))
         return {"ack"} in stages and not captions
@@ -153,7 +154,7 @@ def test_write_and_election_travel_hop_by_hop_and_each_node_shows_its_term(windo
 
     texts = [text for text, *_ in drawn_texts(window.topology)]
     assert texts.count(f"leader, term {window.model.term}") == 1
-    assert texts.count(f"follower, term {window.model.term}") == 3
+    assert texts.count(f"follower, term {window.model.term}") == 3, "the fifth node is off"
 
 
 @pytest.mark.costly
@@ -164,6 +165,7 @@ def test_titles_of_a_partition_stay_on_their_sides_in_a_small_window(window, qtb
 
     half = window.topology.width() / 2
     margin = 4
+    # The title of each side says whether that side has a majority.
     titles = [label for label in drawn_texts(window.topology) if "majority" in label.text]
     for side_left, (_, left, _, width, _) in zip((0, half), titles, strict=True):
         side_right = side_left + half
@@ -189,6 +191,7 @@ def test_example_replaces_the_users_app_and_its_output(open_window, qtbot, tmp_p
         qtbot.wait(1500)
         assert not window.panels.output.toPlainText()
         assert not window.panels.output.isVisible()
+        # No event mentions the admin request "run that app on all nodes".
         assert not any("that app" in event.text for event in window.model.events)
 
 

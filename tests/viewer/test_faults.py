@@ -59,7 +59,8 @@ def test_node_menu_cuts_one_link_in_both_directions(window, qtbot):
 def test_rejected_fault_is_not_shown_as_active(window, qtbot, cluster):
     # Make every node reject faults, and then try to partition node 4.
     for node in cluster.nodes.values():
-        node.driver.replica.client_routes[frame_types.FAULT].__self__._inject = None
+        fault_service = node.driver.replica.client_routes[frame_types.FAULT].__self__
+        fault_service._inject = None
     press(qtbot, window, "4P")
     rejected = re.compile(r"partition 4 / 1 2 3 5: node \d: rejected")
 
@@ -141,6 +142,8 @@ def test_nodes_keep_their_positions_when_the_leader_dies(window, qtbot, cluster,
     while before != (now := positions(window)):
         before = now
         qtbot.wait(500)
+
+    # An injected kill only tells the window. The test itself has to switch the node off.
     if is_injected:
         window.faults.inject("kill 1")
     cluster.kill(1)
@@ -179,6 +182,7 @@ def test_partition_groups_are_drawn_apart(window, qtbot, cluster):
     assert window.now_ms() - healed_ms < 5000
 
     # A partition that this host did not inject is inferred from the leader that each node follows.
+    # Node 5 follows nobody, and is drawn with the second group.
     window.history.model.groups = lambda: {1: [1, 2], 3: [3, 4]}
     qtbot.waitUntil(lambda: topology.scene.groups == [[1, 2], [3, 4, 5]])
 

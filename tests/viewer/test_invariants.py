@@ -74,7 +74,8 @@ def test_strings_from_nodes_are_not_interpreted_as_html(window, qtbot):
 
     window.messages.show_error(f"there is no {evil}")
 
-    # Two conflicting entries put the text into an alarm.
+    # Two made-up leaders of term 90, nodes 6 and 7, send conflicting entries. The alarm about
+    # these entries quotes the text.
     entry_a = (90, COMMAND, set_command("lamp", evil + "a"))
     entry_b = (90, COMMAND, set_command("lamp", evil + "b"))
     deliver(window, [append_frame(6, 90, 0, 0, [entry_a]), append_frame(7, 90, 0, 0, [entry_b])])
@@ -82,6 +83,7 @@ def test_strings_from_nodes_are_not_interpreted_as_html(window, qtbot):
         # Dismiss the alarms that precede the one about the entries.
         window.invariants.buttons["Close"].click()
 
+    # Collect every label and tooltip that shows the text. "lamp" is in row 5 of the store.
     labels = [label for label in window.findChildren(QLabel) if "elsewhere" in label.text()]
     texts = [label.text() for label in labels] + [window.panels.store.item(5, 0).toolTip()]
     window.docks.show("events")

@@ -76,6 +76,7 @@ def test_every_shortcut_triggers_its_action(open_window, cluster, simulated, qtb
     # The playback actions need some history to move in.
     qtbot.waitUntil(lambda: window.history.last_ms - window.history.first_ms > 2900)
 
+    # List (action name, key) for each shortcut of a command or a panel.
     rows = [(row.name, key) for row in window.commands.rows for key in row.keys.split("; ") if key]
     rows += [(name, key) for name, _, key in PANELS]
     shortcuts = [key.toString() for action in window.actions() for key in action.shortcuts()]

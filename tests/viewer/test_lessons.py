@@ -129,7 +129,7 @@ def test_back_shows_each_earlier_step_as_it_was_and_asks_again(open_window, qtbo
         assert current_step() == step
     assert not back.isEnabled()
 
-    # This moment is between two steps.
+    # From a moment between the first two steps, Back also leads to the first step.
     window.player.go(window.player.at_ms + 5)
     wait_for_step(window, qtbot)
     back.click()

@@ -76,13 +76,15 @@ def test_corrupt_preferences_are_ignored(open_window, cluster, load_preferences)
 def test_click_on_a_log_entry_shows_its_frame(window, qtbot):
     submit(window, qtbot, "set", 2, 34)
     window.commands.by_name["details"].trigger()
-    # The write is entry 5, in column 4. Row 4 is the log of node 5.
+    # The write is entry 5. Rows and columns count from 0.
+    node_5_row = 4
     last_column = 4
     qtbot.waitUntil(lambda: window.panels.logs.columnCount() == last_column + 1)
-    qtbot.waitUntil(lambda: window.panels.logs.item(4, last_column).text() == "[2] = 34")
-    assert "set key 2 to 34\ncommitted" in window.panels.logs.item(4, last_column).toolTip()
+    qtbot.waitUntil(lambda: window.panels.logs.item(node_5_row, last_column).text() == "[2] = 34")
+    tooltip = window.panels.logs.item(node_5_row, last_column).toolTip()
+    assert "set key 2 to 34\ncommitted" in tooltip
 
-    window.panels.logs.cellClicked.emit(4, last_column)
+    window.panels.logs.cellClicked.emit(node_5_row, last_column)
     message = window.panels.frames.received.message
     assert [term for term, *_ in message.entries] == [1]
     assert message.prev_index == 4
@@ -212,27 +214,30 @@ def test_text_has_enough_contrast(look):
     pairs += [(colour, look.panel) for colour in (look.good, look.bad, look.warn, look.accent)]
     for text, background in [*pairs, (look.on_accent, look.accent)]:
         light, dark = sorted((luminance(text), luminance(background)), reverse=True)
-        assert (light + 0.05) / (dark + 0.05) >= 4.5, (text, background)
+        wcag_contrast_ratio = (light + 0.05) / (dark + 0.05)
+        assert wcag_contrast_ratio >= 4.5, (text, background)
 
 
 def luminance(colour):
     """Return the relative luminance of a colour like "#rrggbb", as WCAG 2 defines it."""
     parts = [int(colour[at : at + 2], 16) / 255 for at in (1, 3, 5)]
-    linear = [p / 12.92 if p <= 0.03928 else ((p + 0.055) / 1.055) ** 2.4 for p in parts]
-    return sum(share * part for share, part in zip((0.2126, 0.7152, 0.0722), linear, strict=True))
+    # Undo the gamma curve of sRGB.
+    red, green, blue = (p / 12.92 if p <= 0.03928 else ((p + 0.055) / 1.055) ** 2.4 for p in parts)
+    return 0.2126 * red + 0.7152 * green + 0.0722 * blue
 
 
 def assert_nothing_is_cut_off(window):
     """No label or button is clipped, and no table hides a row. Only lists and logs scroll."""
-    assert (window.width(), window.height()) == (1366, 768)
+    assert (window.width(), window.height()) == (1366, 768), "the window must not have grown"
+    tolerance_px = 2
     for widget in window.findChildren((QLabel, QPushButton, QToolButton)):
         if widget.isVisible():
             needed = widget.sizeHint()
             if isinstance(widget, QLabel) and widget.wordWrap():
                 needed = QSize(widget.width(), widget.heightForWidth(widget.width()))
             shown = widget.visibleRegion().boundingRect()
-            assert shown.width() >= needed.width() - 2, (widget.text(), shown, needed)
-            assert shown.height() >= needed.height() - 2, (widget.text(), shown, needed)
+            assert shown.width() >= needed.width() - tolerance_px, (widget.text(), shown, needed)
+            assert shown.height() >= needed.height() - tolerance_px, (widget.text(), shown, needed)
 
     for table in (window.panels.store, window.panels.nodes, window.panels.logs):
         if table.isVisible():
@@ -294,7 +299,8 @@ def test_a_button_opens_its_panel_in_place_of_the_others_in_its_group(window, qt
 def test_plot_shows_the_values_of_the_clicked_key_over_a_time_axis(window, qtbot):
     window.docks.show("plot")
     curve = window.panels.plot.curve
-    # The plot follows the key that was clicked last, so the 7 of key 3 disappears.
+    # The plot follows the key that was clicked last, so the 7 of key 3 disappears. Each step of
+    # the curve is (start, end, value).
     for row, value in ((3, 7), (2, 34), (2, -5)):
         window.panels.store.cellClicked.emit(row, 0)
         submit(window, qtbot, "set", row, value)
@@ -305,9 +311,11 @@ def test_plot_shows_the_values_of_the_clicked_key_over_a_time_axis(window, qtbot
 
     # A tick's label is the time at its position, rounded to a second.
     x, text = curve.ticks()[0]
-    assert events.clock_time(curve.ms_at(x) + window.history.wall_ms + 500).startswith(text)
+    tick_wall_ms = curve.ms_at(x) + window.history.wall_ms
+    rounding_ms = 500
+    assert events.clock_time(tick_wall_ms + rounding_ms).startswith(text)
 
-    # Wait until the last step is wide enough to sample one of its pixels.
+    # Wait until the last step is 12 pixels wide, and then sample a pixel near its middle.
     start_ms, _, _ = curve.steps()[-1]
     qtbot.waitUntil(lambda: curve.x_of(start_ms) < curve.x_of(window.player.at_ms) - 12)
 

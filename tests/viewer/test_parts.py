@@ -77,7 +77,7 @@ def test_display_shows_its_pixels_and_app_reads_the_value_of_a_slider(window, qt
     def is_lit(across, down):
         """Return whether the display is bright at these fractions of its width and height."""
         picture = window.topology.grab().toImage()
-        box, _ = areas(window)[1, "display", 21]
+        box, _ = areas(window)[1, "display", 21]  # node, kind of part, pin
         x = box.left() + across * box.width()
         y = box.top() + down * box.height()
         return picture.pixelColor(round(x), round(y)).lightness() > 127
@@ -89,6 +89,7 @@ def test_display_shows_its_pixels_and_app_reads_the_value_of_a_slider(window, qt
     click(window, qtbot, 1, "slider", 34, share=0.25)
     qtbot.waitUntil(lambda: 0.1 < part_field(window, 1, "lamp", 13, "level") < 0.4)
 
+    # Three quarters along its scale, the thermometer at pin 4 is between 30 and 40 degrees.
     click(window, qtbot, 1, "thermometer", 4, share=0.75)
     qtbot.waitUntil(lambda: 30 < part_field(window, 1, "thermometer", 4, "value") < 40)
 

@@ -27,6 +27,7 @@ def row_of(window, key):
 @pytest.mark.parametrize("via", ["on USB", "the collector at 127.0.0.1"])
 def test_user_writes_through_node_2_and_sees_the_next_leader(desk, open_window, qtbot, via):
     if "collector" in via:
+        # Flash a fourth board as the collector, and unplug all boards so that only UDP is left.
         desk.add()
         desk.edit(host="127.0.0.1")
         desk.run("flash", "--role", "collector")

@@ -62,8 +62,10 @@ def test_timeline_shows_leaders_and_click_seeks(recorded, qtbot, cluster):
     lanes = recorded.panels.timeline.lanes
     qtbot.waitUntil(lambda: not lanes.visibleRegion().isEmpty())
 
+    # Pause, and zoom in.
     recorded.player.toggle()
     qtbot.keyClick(lanes, Key.Key_Up)
+
     # Each node's lane has one segment for each role that the node had.
     segments = list(lanes.segments(1))
     roles = [(role, term) for _, _, role, term in segments]
@@ -163,6 +165,7 @@ def test_only_the_first_alarm_saves_a_recording(recorded, qtbot, tmp_path):
 
     qtbot.waitUntil(lambda: bool(notes()))
 
+    # Raise a second alarm, and give an unwanted recording time to appear.
     recorded.history.model.alarms += 1
     qtbot.wait(200)
     [path] = (tmp_path / "recordings").iterdir()

@@ -38,13 +38,17 @@ def test_texts_do_not_overlap_and_are_inside_the_topology_view(
         # Let the nodes move to their positions.
         qtbot.wait(1000)
         texts = drawn_texts(window.topology)
+        # Restore the scale for later tests, before an assertion can fail.
         window.appearance.scale(100)
+
+        # The texts include the first node, the last node and the leader's crown.
         assert {"1", str(nodes), "♛"} <= {one.text.removeprefix("node ") for one in texts}
+        tolerance_px = 3
         for one, left, top, width, height in texts:
             assert left >= 0, one
             assert left + width <= window.topology.width(), one
-            assert top >= -3, one
-            assert top + height <= window.topology.height() + 3, one
+            assert top >= -tolerance_px, one
+            assert top + height <= window.topology.height() + tolerance_px, one
 
         for one, other in combinations(texts, 2):
             across = overlap(one.left, one.width, other.left, other.width)
@@ -59,7 +63,7 @@ def test_texts_do_not_overlap_and_are_inside_the_topology_view(
 def test_cards_do_not_touch_and_no_frame_crosses_one(qtbot, nodes, size):
     model = Model(has_client=True)
     model.nodes = {n: NodeState(n, 0, role=FOLLOWER, name="n") for n in range(1, nodes + 1)}
-    # Five lamps and a keypad make the card of node 1 large.
+    # Five lamps and a keypad make the card of node 1 large. Keys have negative pin numbers.
     parts = [{"kind": "lamp", "pin": pin, "level": 0} for pin in range(5)]
     parts += [{"kind": "button", "pin": -1 - key, "name": "k", "value": 0} for key in range(16)]
     topology = TopologyView(model)
@@ -95,9 +99,8 @@ def test_frames_and_roles_are_distinguishable_without_colour():
     roles = (LEADER, FOLLOWER, CANDIDATE, PRE_CANDIDATE)
     model.nodes = {n: NodeState(n, 0, role=role) for n, role in enumerate(roles, 1)}
     model.nodes[9] = NodeState(9, 0, silent=True)
-    assert len({card.sign for card in SceneBuilder().show(model, 0).nodes.values()}) == len(
-        model.nodes
-    )
+    card_signs = {card.sign for card in SceneBuilder().show(model, 0).nodes.values()}
+    assert len(card_signs) == len(model.nodes)
 
 
 @pytest.mark.parametrize(
@@ -107,7 +110,9 @@ def test_group_title_counts_live_voters(is_dead, title):
     """Three of five nodes are not a majority if only one of them is a voter."""
     model = Model()
     builder = SceneBuilder()
-    for node, leader in enumerate((1, 2, 2, 1, 1), 1):
+    # Voter 1 leads the learners 4 and 5. Voter 2 leads voter 3.
+    leader_by_node = {1: 1, 2: 2, 3: 2, 4: 1, 5: 1}
+    for node, leader in leader_by_node.items():
         model.nodes[node] = NodeState(node, 0, leader=leader, votes=node < 4, role=FOLLOWER)
     # A split is shown only after it has lasted for a while. {3: None} means that node 3 is off.
     for now_ms in (0, 1500):
@@ -126,6 +131,7 @@ def test_headline_names_an_out_of_range_leader_if_a_majority_follows_it():
 
 
 def test_unicast_mark_arrives_and_broadcast_mark_fades():
+    # Node 1 is at the top, node 2 on the right, and node 3 at the bottom.
     boxes = {1: QRectF(0, -200, 2, 2), 2: QRectF(200, 0, 2, 2), 3: QRectF(0, 200, 2, 2)}
     moving = MovingMarks()
     marks = [
@@ -140,9 +146,10 @@ def test_unicast_mark_arrives_and_broadcast_mark_fades():
     # Halfway through the hop, the broadcast has one mark for each receiver.
     unicast, broadcast_to_2, broadcast_to_3 = flights_at(HOP_MS / 2)
     assert (unicast.mark.seq, broadcast_to_2.mark.seq, broadcast_to_3.mark.seq) == (7, 8, 8)
-    assert (unicast.position - QPointF(100, -100)).manhattanLength() < 10
+    between_1_and_2 = QPointF(100, -100)
+    assert (unicast.position - between_1_and_2).manhattanLength() < 10
     assert unicast.opacity == 1
-    assert broadcast_to_3.direction == QPointF(0, 1)
+    assert broadcast_to_3.direction == QPointF(0, 1), "straight down"
 
     # At the end, the unicast has arrived, whereas the broadcast has faded on its way.
     unicast, broadcast, _ = flights_at(HOP_MS - 1)

@@ -25,6 +25,7 @@ from tests.viewer.user import column, fill, node_fact, submit
 
 
 def test_write_from_the_form_appears_on_all_five_nodes(window, qtbot):
+    # Name no node, and set key 2 to 34.
     fill(window, "", 2, 34)
     qtbot.keyClick(window.panels.form.value, Qt.Key.Key_Return)
     assert window.panels.form.command.node == 1, "no node named: the leader"
@@ -179,7 +180,8 @@ def test_error_banner_reports_app_errors_frame_loss_and_version_mismatch(window,
     # Node 9 sends a frame whose first byte names version 2 of the protocol.
     batch = protocol.Batch()
     cluster_and_sender = cluster_hash(cluster.name).to_bytes(2, "little") + bytes([9])
-    batch.add(1, -40, bytes(6), b"\x20\1" + cluster_and_sender + bytes(40), 45)
+    frame = b"\x20\1" + cluster_and_sender + bytes(40)
+    batch.add(1, -40, bytes(6), frame, len(frame))
     cluster.inject(bytes(batch.take()))
     qtbot.waitUntil(lambda: "node 9 uses version 2" in window.error_banner.label.text())
 
@@ -240,7 +242,12 @@ def test_viewer_keeps_up_with_a_flood_of_frames(open_window, qtbot):
         window = open_window(cluster)
         qtbot.waitUntil(lambda: window.model.leader() == 1)
 
+        # Imitate a datagram from the collector with one junk frame.
         frame = bytes(range(200))
+        datagram_header = b"RN\1\3\0\0\0\0"
+        time_rssi_and_mac = bytes(11)
+        junk_datagram = datagram_header + time_rssi_and_mac + bytes([len(frame)]) + frame
+
         received = []
         # The listener gets the frames of the nodes, but not those of the viewer.
         cluster.world.add_listener(received.append)
@@ -248,9 +255,9 @@ def test_viewer_keeps_up_with_a_flood_of_frames(open_window, qtbot):
         frames_before = window.link.client.frames
 
         def flood_until_repainted():
+            """Inject junk. Return True after more than 20 repaints and 100 frames of the nodes."""
             for _ in range(50):
-                # This imitates a datagram from the collector with one junk frame of 200 bytes.
-                cluster.inject(b"RN\1\3\0\0\0\0" + bytes(11) + bytes([200]) + frame)
+                cluster.inject(junk_datagram)
             return window.topology.painted > paints_before + 20 and len(received) > 100
 
         qtbot.waitUntil(flood_until_repainted)
@@ -263,6 +270,7 @@ def test_stall_of_the_viewer_does_not_mark_nodes_silent(window, qtbot, cluster):
     count = window.history.count
     # The cluster runs on while the window does not poll, for longer than the silence timeout.
     cluster.sleep(1.8)
+    # Let the window read the frames that have queued up.
     qtbot.waitUntil(lambda: window.history.count > count + 10)
 
     assert not [event for event in window.history.events if event.kind == "silent"]

@@ -27,6 +27,7 @@ def test_folder_is_flashed_and_then_replaced_by_radio(tmp_path):
             board.wait_for(PRINTS.replace("lamp", "flashed"), WAIT_S)
 
         # Listing every folder must work while an app is mounted, because `raftnow flash` may do so.
+        # The type 0x4000 marks a folder.
         list_all_folders = (
             "import os\n"
             "for path in os.ilistdir('/'):\n"

@@ -51,6 +51,7 @@ def test_sleeping_node_sees_values_written_during_its_sleep():
     source = (EXAMPLES / "sleeper.py").read_text().replace("60_000", "1000")
     with ClusterWithApp("async def main(cluster):\n    pass\n", nodes=3) as running:
         running.leader()
+        # Without a list of voters, node 4 joins as a learner, which may sleep.
         config = running.cluster.node_config(4) | {"voters": []}
         files = start_files() | {"/app.py": source}
         running.boards.add("node4", config, files=files, modules=modules())
@@ -60,7 +61,7 @@ def test_sleeping_node_sees_values_written_during_its_sleep():
             running.assert_write_commits(1, "goal", value)
             running.wait_for(4, f"set-point {value}")
 
-        assert running.boards.boots("node4") >= 3
+        assert running.boards.boots("node4") >= 3, "the node boots each time that it wakes"
         assert "crash" not in running.console(4)
 
 

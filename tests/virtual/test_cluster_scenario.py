@@ -52,9 +52,13 @@ def test_node_that_was_down_for_long_receives_a_snapshot(demo, link):
     absent = next(n for n in demo.cluster.nodes if n != leader)
     demo.boards.kill(demo.board(absent))
     values = {}
-    for n in range(110):
-        values[str(n % 5)] = 1000 + n
-        commit(link, link.wait_leader(WAIT_S), n % 5, 1000 + n)
+    writes_to_force_compaction = 110
+    for n in range(writes_to_force_compaction):
+        key = n % 5
+        value = 1000 + n
+        values[str(key)] = value
+        commit(link, link.wait_leader(WAIT_S), key, value)
+
     snapshot_receivers = []
 
     def record_snapshot(received):

@@ -130,7 +130,8 @@ def test_the_heap_takes_memory_from_wifi_in_large_steps(boards):
     """
     start(boards, "A")
     wifi_free_bytes = "esp32.idf_heap_info(esp32.HEAP_DATA)[0][1]"
-    for in_use_kb, expected in ((46, 98304), (56, 41000), (107, 41000), (118, 100)):
+    most_free = 98304
+    for in_use_kb, expected in ((46, most_free), (56, 41000), (107, 41000), (118, 100)):
         boards.ask(
             "A", f"ballast.clear(); ballast.append(bytearray({in_use_kb * 1024 * HEAP_RATIO}))"
         )
@@ -142,15 +143,16 @@ def test_the_heap_takes_memory_from_wifi_in_large_steps(boards):
     assert int(answer(boards, "A", "time.ticks_diff(time.ticks_ms(), t)")) >= 2000
 
     # When the heap shrinks, Wi-Fi gets its memory back, and can send again.
-    assert answer(boards, "A", "ballast.clear(); " + wifi_free_bytes) == "98304"
+    finish_sending = "time.sleep_ms(99); radio.stats(); "
+    assert answer(boards, "A", "ballast.clear(); " + wifi_free_bytes) == str(most_free)
     assert answer(boards, "A", "time.sleep_ms(100); " + sending) == "True"
-    assert answer(boards, "A", "time.sleep_ms(99); radio.stats(); " + wifi_free_bytes) == "98304"
+    assert answer(boards, "A", finish_sending + wifi_free_bytes) == str(most_free)
 
-    # Queued frames hold memory until they have been sent.
+    # Queued frames hold memory until they have been sent. At least 20 of these 24 still wait.
     burst = "[radio.send(BROADCAST, bytes(250), False) for _ in range(24)]; "
     free_after_burst = int(answer(boards, "A", burst + wifi_free_bytes))
-    assert free_after_burst <= 98304 - 20 * 436
-    assert answer(boards, "A", "time.sleep_ms(99); radio.stats(); " + wifi_free_bytes) == "98304"
+    assert free_after_burst <= most_free - 20 * 436
+    assert answer(boards, "A", finish_sending + wifi_free_bytes) == str(most_free)
 
 
 def test_raft_and_vfs_partitions_have_the_address_and_size_of_a_real_board(boards):

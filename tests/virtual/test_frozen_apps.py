@@ -98,6 +98,7 @@ def test_no_node_ever_runs_a_mixture_of_apps(tmp_path):
             send(link, app, {node: VOTER for node in nodes if node != absent})
             admin.request(link, ADMIN_RUN, app.number, WAIT_S)
 
+            # The node that missed the push may return with yet another app frozen in.
             if random.random() < 0.5:
                 site.flash(absent, random.choice(folders))
             site.start(absent)

@@ -102,7 +102,8 @@ def test_pushed_app_runs_and_is_rolled_back_if_it_fails(site):
         assert "went back to the previous app" in output
         # Once the app has failed on two nodes, the third may roll back before the app fails there.
         failed = " ".join(re.findall(r"(.*nodes?.*): example\.py " + error, output))
-        assert failed == "all nodes" or len(re.findall(r"\d", failed)) >= 2, output
+        failed_ids = re.findall(r"\d", failed)
+        assert failed == "all nodes" or len(failed_ids) >= 2, output
         why = rf"the new app failed \(example\.py {error}.*\), so the nodes went back to example.py"
         wait_until(lambda why=why: re.search(why, run_cli("app", on=site).output))
 
@@ -170,7 +171,8 @@ def test_no_app_disables_a_node_permanently(site):
 
         def has_rolled_back():
             statuses = apps.read_app_statuses(link, list(members)).values()
-            if not statuses or not all(statuses):
+            have_all_answered = statuses and all(statuses)
+            if not have_all_answered:
                 return False
             return all(
                 status.name == "example.py" and status.desired_app != bad.number
@@ -186,20 +188,25 @@ def test_push_succeeds_although_an_earlier_one_has_died(site, monkeypatch, victi
     """One push dies in the middle of the transfer, and another when it activates the app."""
     monkeypatch.setattr(apps, "ERROR_WAIT_S", 0.2)
     send = Client._send
+    killed_exit_code = 9
+    # This list holds the frame type of each send that is left before the victim dies.
     sends_until_death = []
 
+    def kill_victim():
+        if victim == "client":
+            # A client that dies does not end its subscription.
+            patch.setattr(Link, "close", lambda link: link._socket.close())
+            raise SystemExit(killed_exit_code)
+        site.boards.kill(COLLECTOR)
+        call_later(2, site.boards.start, COLLECTOR)
+
     def send_and_die(client, message, now_ms):
-        """Send `message`, and kill the victim once all of `sends_until_death` have been sent."""
+        """Send `message`, and kill the victim if it was the last of `sends_until_death`."""
         length = send(client, message, now_ms)
         if message.type in sends_until_death:
             sends_until_death.pop()
-            if not sends_until_death and victim == "client":
-                # A client that dies does not end its subscription.
-                patch.setattr(Link, "close", lambda link: link._socket.close())
-                raise SystemExit(9)
             if not sends_until_death:
-                site.boards.kill(COLLECTOR)
-                call_later(2, site.boards.start, COLLECTOR)
+                kill_victim()
         return length
 
     for kind, count in (APP_CHUNK, 5), (ADMIN_REQUEST, 1):
@@ -209,6 +216,6 @@ def test_push_succeeds_although_an_earlier_one_has_died(site, monkeypatch, victi
             # The data makes each app different, and more than five chunks long.
             data = bytes([ord("A") + count]) * 1300
             source = f"DATA = {data!r}\n" + GOOD_APP
-            site.push(source, code=9 if victim == "client" else 0)
+            site.push(source, code=killed_exit_code if victim == "client" else 0)
         assert not sends_until_death
         assert site.push(f"NUMBER = {count}\n" + GOOD_APP).count("example.py  for") == 3

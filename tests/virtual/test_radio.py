@@ -169,17 +169,18 @@ def foreign_sender(boards, frames, pause_s=0.02):
     """
     should_stop = threading.Event()
     sent = Counter()
+    channel = 1
 
     def play():
         with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as air:
             air.connect(("127.0.0.1", boards.air.port))
             for mac, frame in itertools.cycle(frames):
-                air.send(airlink.pack_state(mac, 1, airlink.RADIO))
+                air.send(airlink.pack_state(mac, channel, airlink.RADIO))
                 air.send(airlink.pack_send(mac, 0, frame))
                 sent[frame] += 1
                 time.sleep(pause_s)
                 # Switch the foreign radio off again, or it would receive frames.
-                air.send(airlink.pack_state(mac, 1, 0))
+                air.send(airlink.pack_state(mac, channel, 0))
                 if should_stop.is_set():
                     return
 
@@ -198,7 +199,7 @@ def test_many_senders_do_not_fill_the_memory():
     with VirtualCluster("senders", nodes=3) as demo, Link.to(demo.cluster) as link:
         link.wait_leader(WAIT_S)
         with foreign_sender(demo.boards, spam, pause_s=0.005) as sent:
-            assert link.run(lambda: sent.total() > 300, WAIT_S)
+            assert link.run(lambda: sent.total() > len(spam), WAIT_S)
             assert link.set(link.wait_leader(WAIT_S), 0, 7, WAIT_S).state == "committed"
 
         assert demo.boots() == [1, 1, 1]
@@ -216,8 +217,10 @@ def test_a_foreign_board_at_full_rate_does_no_harm():
             # Byte 5 of a frame is its destination.
             broadcasts = [frame for frame in received if frame[5] == EVERYONE]
             real = broadcasts[-1]
-            forged = real[:-8] + bytes(8)
-            frames = 5 * [forged, os.urandom(100), real[:20], real] + [bytes(300)]
+            wrong_tag = real[:-8] + bytes(8)
+            too_short = real[:20]
+            too_long = bytes(300)
+            frames = 5 * [wrong_tag, os.urandom(100), too_short, real] + [too_long]
 
             with_macs = [(b"\x02ALIEN", frame) for frame in frames]
             with foreign_sender(demo.boards, with_macs, pause_s=0.003):

@@ -159,7 +159,8 @@ def test_restarts_are_delayed_and_a_reset_leaves_safe_mode(boards):
     boards.type("board", "import machine; machine.reset()\n")
     console = wait_for_prompt(boards, log_offset + len(PROMPT))
     assert console.count("ZeroDivisionError") == CRASHES_MAX
-    assert boards.boots("board") == 2 * (CRASHES_MAX + 1)
+    boots_until_safe_mode = CRASHES_MAX + 1
+    assert boards.boots("board") == 2 * boots_until_safe_mode
 
 
 @pytest.mark.parametrize(
@@ -213,7 +214,7 @@ def test_a_broken_config_stays_at_the_prompt(boards, config, message):
 
 @pytest.mark.parametrize("is_log_there", [True, False])
 def test_a_crash_is_reported_even_if_the_flash_is_full(boards, is_log_there):
-    """Older entries are deleted. If there are none, the reason is only printed."""
+    """An old crash log is deleted to make room. If there is none, the crash is only printed."""
     files = {"/main.py": FILL}
     if is_log_there:
         files["/" + OLD_LOG] = "x" * 5000
@@ -229,9 +230,11 @@ def test_a_crash_is_reported_even_if_the_flash_is_full(boards, is_log_there):
     console = wait_for_prompt(boards, log_offset)
     assert console.count("ZeroDivisionError") == CRASHES_MAX
     assert "safe mode: 3 crashes" in console
-    assert ("could not write" in console) != is_log_there
     if is_log_there:
+        assert "could not write" not in console
         assert stop_and_read_crash_log(boards).count("ZeroDivisionError(") == CRASHES_MAX
+    else:
+        assert "could not write" in console
 
 
 def test_safe_mode_button_pin_is_configurable(boards):

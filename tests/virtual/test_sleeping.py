@@ -70,7 +70,9 @@ async def main(cluster):
 
 @pytest.mark.parametrize("body", ["sleeps", "another task sleeps"])
 def test_holder_that_is_cut_off_in_a_sleep_leaves_well_before_the_next_enters(body):
-    with Pumps(lock_apps.source(body).replace("time.sleep(0.1)", "pass"), nodes=3) as pumps:
+    # Remove the pause from the app's clean-up, so that its pump stops as soon as it leaves.
+    source = lock_apps.source(body).replace("time.sleep(0.1)", "pass")
+    with Pumps(source, nodes=3) as pumps:
         [holder] = pumps.active_boards()
         pumps.boards.air.partition([[name for name in pumps.boards.names if name != holder]])
         wait_until(lambda: holder not in pumps.active_boards())
@@ -87,6 +89,7 @@ def test_correct_holder_is_not_ended_by_force_because_another_task_sleeps():
     with Pumps(sleeping_apps.MEASURES_WHILE_LEAVING, nodes=3) as pumps:
         [holder] = pumps.active_boards()
         pumps.boards.air.partition([[name for name in pumps.boards.names if name != holder]])
+        # Wait until another board has the lock.
         wait_until(lambda: set(pumps.active_boards()) - {holder})
 
         assert holder not in pumps.active_boards()
@@ -162,6 +165,7 @@ async def main(cluster):
 def test_holder_whose_handler_sleeps_is_ended_before_the_next_enters():
     with Pumps(sleeping_apps.HANDLER_SLEEPS, nodes=3) as pumps:
         [holder] = pumps.active_boards()
+        # Wait until another board has the lock.
         wait_until(lambda: set(pumps.active_boards()) - {holder})
 
         assert holder not in pumps.active_boards()

@@ -184,6 +184,7 @@ def test_output_is_off_in_time_wherever_a_name_is_looked_up(network, call):
 
 def test_mutant_that_uses_the_resolver_of_the_chip_runs_two_pumps(network, tmp_path):
     """The chip's resolver blocks the holder, so its output stays on after its lock has expired."""
+    # Copy the firmware with one change, which is (function, old code, new code).
     change = "getaddrinfo", "_look_up(host)", "chip.getaddrinfo(host, port)[0][-1][0]"
     mutant = Mutant("the chip resolves names", __file__, "emulated ESP32s", [], [change])
     shutil.copy(ROOT / "boot.py", tmp_path)
@@ -202,6 +203,7 @@ def test_request_survives_a_lost_query_and_a_response_in_pieces(network, name, w
     # Ignore the first DNS query, and answer the second.
     when_ready(lambda: network.dns.recv(512))
     query, requester = when_ready(lambda: network.dns.recvfrom(512))
+    # In a plain query, byte 2 holds only the flag "recursion desired".
     assert query[2] == wants_recursion
 
     # This DNS record gives the queried name the address 127.0.0.1 for 60 s.
@@ -209,7 +211,8 @@ def test_request_survives_a_lost_query_and_a_response_in_pieces(network, name, w
     query_id = query[:2]
     # These bytes mark the message as a response with one question and one answer.
     flags_and_counts = b"\x81\x80\0\1\0\1"
-    network.dns.sendto(query_id + flags_and_counts + query[8:] + answer, requester)
+    rest_of_query = query[8:]
+    network.dns.sendto(query_id + flags_and_counts + rest_of_query + answer, requester)
     peer = network.accept()
 
     def request_so_far():

@@ -46,7 +46,9 @@ def matches(pattern, answer):
 
 def exchanges(text):
     """Yield (board, input, expected response) for each exchange of a transcript."""
-    for part in re.split(r"\n(?=[AB]?>>> )", text)[1:]:
+    # An exchange begins with a prompt, which may name board A or B: ">>> " or "B>>> ".
+    _preamble, *parts = re.split(r"\n(?=[AB]?>>> )", text)
+    for part in parts:
         typed, *lines = part.split("\n")
         board, _, line = typed.partition(">>> ")
         lines = [line for line in lines if not line.startswith("# ")]
@@ -80,6 +82,7 @@ def test_virtual_board_matches_the_transcript(path, tmp_path):
             actual = normalize(answer.splitlines())
             assert matches(expected, actual), (board, line, expected, answer)
             if "send(" in line:
+                # Let the frame arrive before the next line is typed.
                 wait_for_quiet(boards)
 
 

@@ -113,8 +113,9 @@ def test_watching_restarts_no_board_and_causes_no_election(desk, random):
     links = []
 
     for value in range(20):
-        # One or two random boards are plugged in.
-        desk.sockets = {board: f"1-{board}" for board in random.sample([1, 2, 3], 1 + value % 2)}
+        # In turn, one or two random boards are plugged in. "1-2" is the name of a USB socket.
+        plugged_in = random.sample([1, 2, 3], 1 + value % 2)
+        desk.sockets = {board: f"1-{board}" for board in plugged_in}
         links.append(desk.link())
         # Some links close in the middle of their handshake.
         idle(links[-1], random.uniform(0, 0.4))
@@ -168,9 +169,11 @@ def test_write_commits_soon_after_the_linked_board_is_lost(desk, random):
 
             # Each round loses the linked node. The six rounds cover a leader and a follower, each
             # by unplugging and by a power cut.
-            if value % 3 == 0:
+            must_lead = value in (0, 3)
+            is_unplugged = value in (1, 3, 5)
+            if must_lead:
                 desk.run("transfer", lost)
-            if value % 2:
+            if is_unplugged:
                 desk.unplug(lost)
             else:
                 # The board's USB adapter stays connected, so the host notices only silence.

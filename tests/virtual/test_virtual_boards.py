@@ -57,6 +57,8 @@ def test_programming_clears_bits_and_erasing_sets_them_in_steps(tmp_path, monkey
 
     # An erase sleeps before each of its 16 steps, which lets the test watch its progress.
     monkeypatch.setattr(nor, "sleep_us", count_erased_bytes)
+
+    # Programming twice leaves the AND of both values: 0x0f & 0xf3 is 0x03.
     flash.program(address + 2, b"\x0f\xf0")
     flash.program(address + 2, b"\xf3\xff")
     flash.read(address, sector)
@@ -64,7 +66,8 @@ def test_programming_clears_bits_and_erasing_sets_them_in_steps(tmp_path, monkey
 
     flash.program(address, bytes(4096))
     flash.erase(address)
-    assert erased_counts == [256 * n for n in range(16)]
+    bytes_per_step = len(sector) // 16
+    assert erased_counts == [bytes_per_step * step for step in range(16)]
     flash.close()
 
 

@@ -57,8 +57,9 @@ def web_steps(name: str) -> Iterator[tuple[str, Picture]]:
         for node, (_, cells) in zip(state["nodes"], state["logs"]["rows"], strict=True):
             log = [Entry(cell["term"], cell["is_committed"], cell["tip"]) for cell in cells if cell]
             nodes[node["node_id"]] = Node.from_card(node["lines"], log)
-        in_flight = {tuple(frame[:3]) for frame in lesson["in_flight"]}
-        stores = {head: [cell[0] for cell in cells] for head, _, cells in state["store"][1]}
+        in_flight = {(sign, src, dst) for sign, src, dst, *_ in lesson["in_flight"]}
+        store_rows = state["store"][1]
+        stores = {head: [text for text, *_ in cells] for head, _, cells in store_rows}
         assert not state["marks"], "the page would animate these after the lesson has paused"
         yield lesson["text"], Picture(nodes, in_flight, state["groups"], stores, state["title"])
 

@@ -164,7 +164,8 @@ def test_lesson_waits_for_a_guess_and_history_can_be_replayed(page, address):
         page.click("#" + button)
     # The last step shows the write in the store and the log of all five nodes.
     page.get_by_role("button", name="Next lesson").wait_for()
-    assert page.locator("#keys tr").nth(2).inner_text().split() == ["1", *["34"] * 5]
+    row_of_key_1 = page.locator("#keys tr").nth(2)
+    assert row_of_key_1.inner_text().split() == ["1", *["34"] * 5]
     assert page.locator("#log-table .committed", has_text="[1] = 34").count() == 5
 
     page.get_by_role("button", name="Back", exact=True).click()
