@@ -142,7 +142,6 @@ class Terminal(App):
         link = self._watching.link
         self._state.update(printable(_status_line(self._watching.live, link)))
 
-        # Rebuild the table only if its rows or columns have changed.
         nodes = model.node_ids()
         keys = model.keys()
         key_headers = [f"[{shorten(printable(str(key)), LETTERS_MAX)}]" for key in keys]
@@ -150,6 +149,8 @@ class Terminal(App):
         hidden = [*DETAILS, MEMORY] if self.size.width < NARROW else []
         if all(node.free_kb is None for node in model.nodes.values()):
             hidden.append(MEMORY)
+
+        # Rebuild the table only if its rows or columns have changed.
         if (nodes, keys, widths, hidden) != self._columns:
             self._columns = nodes, keys, widths, hidden
             self._lay_out(nodes, [*FACTS, *key_headers], widths, hidden)

@@ -54,6 +54,7 @@ class PasswordCheck:
 
         After a wrong password, the next attempt from any address waits for GUESS_S.
         """
+        # Each address may queue only one attempt for `_turn`, so it cannot crowd out the others.
         queue = self._queues.setdefault(address, asyncio.Lock())
         async with queue, self._turn:
             await asyncio.sleep(self._due_s - time.monotonic())

@@ -51,6 +51,7 @@ def __getattr__(name: str) -> object:
     if name == "connect":
         import sys
 
+        # `connect` exists only on a host.
         if sys.implementation.name != "micropython":
             return __import__("raftnow.tools.connect", None, None, [name]).connect
     if name not in __all__:

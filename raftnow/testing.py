@@ -122,6 +122,7 @@ class SimulationNode:
         """
         for output in self._node.circuit.outputs.values():
             if "rows" in output:
+                # Each row is a hexadecimal number with one bit for each of its 128 pixels.
                 rows = [f"{int(row, 16):0128b}" for row in output["rows"]]
                 return [bits.replace("0", " ").replace("1", "#") for bits in rows]
         return []
@@ -254,7 +255,7 @@ class _Watcher(Observer[AppNode]):
 
     def app_failed(self, node: AppNode, error: BaseException) -> None:
         """Record a failure, unless the test allows this kind of `error` from the app."""
-        if isinstance(error, Violation):
+        if isinstance(error, Violation):  # This is a bug in raftnow, which no test can allow.
             self.record(_bug_report(error), error)
         elif not isinstance(error, self._allow):
             what = f"raised {error!r}"
@@ -410,7 +411,8 @@ class Simulation:
         most_bytes = 0
         for storages in self._watcher.storages.values():
             most_bytes = max(most_bytes, sum(storage.written for storage in storages))
-        app_sectors = most_bytes * app_entries / entries / SECTOR
+        app_bytes = most_bytes * app_entries / entries
+        app_sectors = app_bytes / SECTOR
 
         # Extrapolate to one day, and estimate the flash's life as a node does.
         one_day = WearCounters()
@@ -526,7 +528,9 @@ class Simulation:
                 has_date = "-" in when[:5]
                 when = datetime.fromisoformat(when if has_date else f"{self._date} {when}")
             if isinstance(when, datetime):
-                when = int(when.replace(tzinfo=when.tzinfo or self._zone).timestamp())
+                if when.tzinfo is None:
+                    when = when.replace(tzinfo=self._zone)
+                when = int(when.timestamp())
             check_unix_time(when)
         except ValueError:
             raise ValueError(error_message) from None
@@ -666,6 +670,7 @@ class Simulation:
         def must_stop() -> object:
             return self._watcher.failure or condition()
 
+        # `_call_checked` raises a recorded failure, so True means that `condition` holds.
         if self._call_checked(world.run_until_true, must_stop, 1000 * seconds):
             return True
         # No more events are due before `end_ms`, so this call only advances the clock.

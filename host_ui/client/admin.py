@@ -121,8 +121,9 @@ def repair(link: Link, node: int, timeout_s: float) -> None:
     The only voter of a cluster has no node to copy from, so it keeps its data and trusts it again.
 
     Raises:
-        LinkError: If `node` is not a member, if the leader from which it would copy has diverged,
-            if only other nodes have diverged, or if `node` is not repaired within `timeout_s`.
+        LinkError: If `node` is not a member, or is not repaired within `timeout_s`. Also if the
+            leader that it would copy has diverged, or if another node has diverged and `node` has
+            not.
     """
     _check_member(link, node)
     leader = link.wait_leader(timeout_s)

@@ -15,7 +15,7 @@ ADMIN_TEXTS = {
     admin.ADMIN_CONFIGURE: "change all nodes to those settings",
     admin.ADMIN_TURN: "pass on the turn to restart with new settings",
     admin.ADMIN_WIFI_REPORT: "report the state of the sender's Wi-Fi",
-    admin.ADMIN_RESTART_APP: "restart its app",
+    admin.ADMIN_RESTART_APP: "restart the app",
     admin.ADMIN_RESTART: "restart the node",
     admin.ADMIN_DIVERGED: "tell a node that its store has diverged",
     admin.ADMIN_REPAIR: "replace the node's data with a copy of the leader's",

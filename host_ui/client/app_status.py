@@ -92,12 +92,14 @@ class AppStatus:
             return "does not run the cluster's app, which it has not received yet"
         if not self.failed:
             return self.error
+
+        # `failed` says why the new app was given up. `name` and `error` describe the older app.
         older_app = self.name or "none"
         text = f"the new app failed ({self.failed}), so the nodes went back to {older_app}"
         return f"{text}, which fails too ({self.error})" if self.error else text
 
     def received_fraction(self, size: int) -> float | None:
-        """Return the received fraction of an incoming `size`-byte app; None if complete."""
+        """Return which fraction of an app of `size` bytes has arrived, or None once all has."""
         missing = [offset for offset in self.missing if offset < size]
         if not missing:
             return None

@@ -440,8 +440,8 @@ class Client:
     def _choose_node(self, command: Command, now_ms: int) -> int | None:
         """Choose the target of a `command` that may go to any node.
 
-        Prefer the leader, and fail over to the most recently seen node. Return None while there is
-        no leader.
+        The first attempt goes to the leader if possible. Any other attempt goes to the most
+        recently seen node. Return None if the command should wait for a leader.
         """
         is_first_attempt = command.node is None
         if is_first_attempt:
@@ -495,7 +495,7 @@ class Client:
         self._reads.on_handshake(node, now_ms)
 
     def _receive(self, record: tuple[int, int, bytes, bytes], now_ms: int) -> None:
-        """Decode one frame from the collector, and handle the frame if it is fresh."""
+        """Decode and record one frame from the collector. Act on it unless it may be a replay."""
         ticks_ms, rssi, mac, frame = record
         self.frames += 1
         # The MAC address and the RSSI are zero if unknown, as for a frame that the collector sent.
@@ -504,6 +504,7 @@ class Client:
         self._received.append(received)
         message = received.message
         if message is None:
+            # The frame could not be decoded, perhaps because it uses another protocol version.
             if received.reason == "version":
                 self._note_other_version(frame)
             return
@@ -566,14 +567,17 @@ class Client:
     def _dispatch(
         self, received: ReceivedFrame, message: Message, sender: KnownNode, now_ms: int
     ) -> None:
-        """Handle a fresh frame from the node `sender`, according to the frame's type."""
+        """Handle a fresh frame from the node `sender`, according to the frame's type.
+
+        APPEND and ACK are overheard, and show how far the nodes are. STATUS and RESULT are replies.
+        """
         if message.type == APPEND:
-            sender.reported = (message.commit_index, None)
+            sender.reported = (message.commit_index, None)  # An APPEND has no digest of the store.
             self._note_commit(message.commit_index, now_ms)
         elif message.type == ACK:
             sender.reported = (message.applied_index, message.digest)
             self._note_commit(message.applied_index, now_ms)
-            self._leader_alive_ms = now_ms
+            self._leader_alive_ms = now_ms  # An ACK answers a leader, so a leader exists.
         elif message.dst == self.id:
             if message.type == STATUS:
                 received.store = self._reads.on_status(message, len(received.frame), now_ms)

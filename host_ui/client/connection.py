@@ -28,9 +28,8 @@ TICK_S = 0.01
 RETRY_MS = 100
 # A read that does not advance for this long moves to another node.
 FAILOVER_MS = 1500
-# `_CONFIRMATIONS` is how many times per timeout period `watch` confirms its local copy of the store
-# with a linearizable read.
-_CONFIRMATIONS = 5
+# `watch` confirms its local copy of the store with a linearizable read this often.
+_CONFIRMATIONS_PER_TIMEOUT = 5
 _OWN_CLOCK = "use the host's own clock"
 # These attributes of `cluster` exist only in an app. Each maps to the advice that a script gets if
 # it uses the attribute.
@@ -144,9 +143,10 @@ class Connection(StoreApi):
             Unavailable: There is no quorum.
         """
         key = lock_key(name)
-        only_this_key = (key, key + b"\0")
+        only_this_key = (key, key + b"\0")  # a range of keys, without its end
         reading = await self._fetch(only_this_key, STALE if stale else LINEARIZABLE)
-        node = lock_holders(store_of(reading.mirror.snapshot())).get(name)
+        store = store_of(reading.mirror.snapshot())
+        node = lock_holders(store).get(name)
         if node is None:
             return None
         roles = await self._roles(STALE)
@@ -226,7 +226,8 @@ class Connection(StoreApi):
                 return write.code, write.output
             # Give up after half of the timeout. A later attempt might run out of time, and the
             # caller would then no longer know that nothing has changed.
-            if end_ms - self._link.now_ms() < self._timeout_ms / 2:
+            remaining_ms = end_ms - self._link.now_ms()
+            if remaining_ms < self._timeout_ms / 2:
                 raise self._unavailable(write.reason.removeprefix("rejected: "))
             await self._wait(lambda: False, RETRY_MS)
 
@@ -255,10 +256,11 @@ class Connection(StoreApi):
         failed: dict[int, int] = {}
         while self._link.now_ms() < end_ms:
             node = self._node or self._best_node(failed)
-            # A node serves stale reads even if its store has diverged, so first ask a follower
-            # whether it has diverged.
-            is_follower = node not in (self._node, self._link.leader())
-            if level == STALE and is_follower and node not in failed:
+            # A node serves stale reads even if its store has diverged, so a follower is first asked
+            # about that. A node that the caller chose, or that is the last resort, is read anyway.
+            is_follower = node != self._link.leader()
+            is_avoidable = node != self._node and node not in failed
+            if level == STALE and is_follower and is_avoidable:
                 corruption = await self._read_once(node, ALL_KEYS, STALE, CORRUPTION)
                 if corruption.values:
                     failed[node] = self._link.now_ms()  # A diverged node is the last choice.
@@ -329,8 +331,7 @@ class Connection(StoreApi):
         warned_ms = self._warned_ms
 
         def has_changed() -> bool:
-            has_copy = self._copy_index >= 0
-            return has_copy and self._copy.revision != revision
+            return self._has_copy() and self._copy.revision != revision
 
         def is_quorum_lost() -> bool:
             # The timeout restarts whenever a quorum confirms the copy, and whenever a watcher has
@@ -376,14 +377,18 @@ class Connection(StoreApi):
                 self._copy_index = reading.applied_index
                 self._copy.restore([reading.mirror.snapshot()])
 
+            # Pause briefly, and then wait for a reason to read again.
             await self._wait(lambda: False, RETRY_MS)
             await self._wait(lambda: self._is_copy_behind() or self._is_confirmation_due())
 
     def _is_confirmation_due(self) -> bool:
         """Return True if it is time to confirm the copy of the store with a linearizable read."""
-        every_ms = self._timeout_ms / _CONFIRMATIONS
-        has_copy = self._copy_index >= 0
-        return has_copy and self._link.now_ms() - self._confirmed_ms >= every_ms
+        every_ms = self._timeout_ms / _CONFIRMATIONS_PER_TIMEOUT
+        return self._has_copy() and self._link.now_ms() - self._confirmed_ms >= every_ms
+
+    def _has_copy(self) -> bool:
+        """Return True once the store has been read into `_copy`."""
+        return self._copy_index >= 0
 
     def _is_copy_behind(self) -> bool:
         """Return True if a reachable node has applied more entries than `_copy` reflects."""

@@ -195,8 +195,10 @@ def expand(entities: dict[str, Any]) -> dict[str, dict]:
 def decode_entry(entry: dict) -> dict:
     """Convert an entry that `expand` made back to the cluster file's names, where possible."""
     names = {short: name for name, short in ABBREVIATIONS.items()}
-    # The options are stored as a JSON object with a comma in place of its opening brace.
-    options = json.loads("{" + entry.get("options", "}").removeprefix(","))
+    options = {}
+    if "options" in entry:
+        # The options are stored as a JSON object with a comma in place of its opening brace.
+        options = json.loads("{" + entry["options"].removeprefix(","))
     named = {names.get(name, name): value for name, value in options.items()}
     return _pick(entry, "component", "exclude", "ttl") | named
 
@@ -207,9 +209,9 @@ def state_class(declared: dict[str, Any]) -> str | None:
     unit = declared.get("unit_of_measurement")
     kind = _STATE_CLASSES.get(str(device_class), "measurement")
     if not device_class and not unit:
-        return None
+        return None  # Nothing shows that the value is a number.
     if kind == "measurement_angle" and unit != "°":
-        return None
+        return None  # Home Assistant accepts this state class only for degrees.
     return kind
 
 
@@ -243,7 +245,7 @@ def _gateway_entry(name: str, declared: dict[str, Any]) -> dict:
     if "component" in declared:
         own_role = COMPONENTS[declared["component"]].own
         if own_role is None or "cmd_t" in options:
-            own_topics = ()
+            own_topics = ()  # The entity uses only the keys that its options name.
         else:
             own_topics = (own_role.state, *own_role.commands)
             _add_own_key(name, declared, own_role, entry, options)
@@ -281,9 +283,10 @@ def _options_for_named_keys(declared: dict[str, Any]) -> dict[str, Any]:
 def _add_own_key(
     name: str, declared: dict[str, Any], own_role: Role, entry: dict, options: dict
 ) -> None:
-    """Complete the gateway's `entry` and Home Assistant's `options` for an entity's own key.
+    """Add what an entity's own key needs to the gateway's `entry` and Home Assistant's `options`.
 
-    That is the key `name`, under which the user has declared the entity.
+    The own key is `name`, under which the user has declared the entity. `own_role` says how the
+    entity's component uses that key.
     """
     component = declared["component"]
 
@@ -292,21 +295,22 @@ def _add_own_key(
     if not payloads:
         options |= own_role.options
 
-    # Choose the type that the key gets when Home Assistant creates it.
+    # "like" holds a sample value. If Home Assistant creates the key, the key gets the same type.
     if own_role.like is not None and "command_template" not in declared:
-        words = payloads or declared.get("options")
-        entry["like"] = _sample_value(words) if words else own_role.like
+        possible_values = payloads or declared.get("options")
+        entry["like"] = _sample_value(possible_values) if possible_values else own_role.like
 
     if component == "event":
+        # Events have a state topic ("stat_t") of their own.
         options["stat_t"] = f"~/store/{level(name)}/event"
     elif not own_role.commands:
-        entry["sensor"] = True
+        entry["sensor"] = True  # Home Assistant only reads this key.
     if component == "sensor" and state_class(declared):
         options["stat_cla"] = state_class(declared)
 
 
 def _sample_value(words: list) -> bool | int | str:
-    """Choose the type of a key whose value is one of `words`, and return False, 0 or "" for it.
+    """Return False, 0 or "", as a sample of the type that can hold each of `words`.
 
     A gateway must publish the words unchanged. So "7" may become an int, but "07" stays a string.
     """
@@ -335,7 +339,7 @@ def _merge_fields(entry: dict, wanted: dict, name: str, option: str) -> None:
         present = entry.setdefault(field, value)
         # The types are compared too, because False == 0.
         if present != value or isinstance(present, bool) != isinstance(value, bool):
-            what = "type" if field == "like" else field
+            what = "type" if field == "like" else field  # "like" is a sample of the key's type.
             problem = f"names a key to which an entity gives another {what}: use another key"
             raise EntityError(problem, name, option)
 

@@ -135,7 +135,9 @@ class Fault:
             advice = "name a node"
 
         has_empty_group = not all(self.groups)
-        return advice if has_empty_group or not is_count_valid else None
+        if has_empty_group or not is_count_valid:
+            return advice
+        return None
 
     def _numbers_error(self) -> str | None:
         if self.kind in LASTING and not 0 <= self.amount <= 100:
@@ -172,7 +174,7 @@ class Fault:
         return self.kind in ending_kinds and covers_its_nodes
 
     def __str__(self) -> str:
-        """Return the fault in the syntax of `parse`."""
+        """Return the fault in the syntax of `parse`, such as "partition 1 2 / 3 for 5 s"."""
         separator = " to " if self.kind == "cut" else " / "
         groups = [" ".join(map(str, group)) for group in self.groups]
         words = [self.kind, separator.join(groups)]
@@ -205,7 +207,7 @@ def parse(text: str, names: Mapping[int, str] | None = None) -> Fault:
     kind, _, rest = text.strip().partition(" ")
     rest = _replace_names_by_ids(rest, names or {})
 
-    groups = [[]]
+    groups = [[]]  # For example, "1 2 / 3" becomes [[1, 2], [3]].
     amount = None
     lasts_s = None
     at = 0
@@ -306,6 +308,8 @@ class FaultInjector:
             return self._ask_leader(fault, now_ms)
         if kind == "reboot" and not self._power:
             return [self._restart(node, now_ms) for node in fault.nodes]
+
+        # The nodes apply all other faults themselves. A plain "heal" also heals a simulated radio.
         heals_everything = fault == Fault("heal")
         if heals_everything and self._power and isinstance(self._power, SimulatedRadio):
             self._power.heal()
@@ -347,7 +351,10 @@ class FaultInjector:
         return self.client.admin_request(node, ADMIN_RESTART, epoch, now_ms)
 
     def _targets(self, fault: Fault) -> list[tuple[int, tuple[int, ...]]]:
-        """Return [(node that applies the fault, peers whose frames it drops)]."""
+        """Return (node, peers) for each node that must apply `fault`.
+
+        In a cut or a partition, the node drops the frames of `peers`. Other faults have no peers.
+        """
         all_nodes = sorted(self.client.nodes)
         if fault.kind == "cut":
             senders, receivers = fault.groups

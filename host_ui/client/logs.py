@@ -27,9 +27,9 @@ SILENT_MS = 3000
 _CRASH_WAITS_MS = 500
 # A node is polled more often for this long after its boot.
 _YOUNG_S = 3
-# `_EPOCH_S` is the uptime below which a node's new epoch is taken as a restart. A node that has
-# been up for longer may have kept running, because a new epoch also begins every 12 days.
-_EPOCH_S = 86_400
+# A node begins a new epoch when it restarts, and also after every 12 days of running. If the node's
+# uptime was below this limit, its new epoch can only mean a restart.
+_LONG_UPTIME_S = 86_400
 # A QUERY selects a log by one of these numbers.
 _OUTPUT = 0
 _CRASH_LOG = 1
@@ -96,7 +96,7 @@ class _OutputReader(_Reader):
         self._had_gap = False
         # This many bytes remain to be read until `is_complete` becomes True.
         self._backlog_bytes: int | None = None
-        self._node_s = 0  # the node's clock in the last piece
+        self._node_s = 0  # the node's uptime in the last piece
         self._at_ms: int | None = None  # the time of the last line
 
     def skip_to(self, position: int) -> None:
@@ -116,9 +116,9 @@ class _OutputReader(_Reader):
         if self.boot is None and incarnation:
             self.boot = boot
 
-        # A node that has run for _EPOCH_S may change its `boot` without restarting.
+        # After a long uptime, `boot` may change without a restart. `take` decides that case.
         has_boot_changed = self.boot not in (None, boot)
-        if has_boot_changed and self._node_s < _EPOCH_S:
+        if has_boot_changed and self._node_s < _LONG_UPTIME_S:
             yield from self._start_over(boot, now_ms)
 
     def _start_over(self, boot: tuple | None, now_ms: int) -> Iterator[Line]:
@@ -134,7 +134,8 @@ class _OutputReader(_Reader):
         """Add a `piece` of output, yield the lines that it completes, and plan the next poll."""
         # A node begins a new epoch when it restarts, but also after many days of running.
         has_new_epoch = self.boot not in (None, boot)
-        has_kept_running = _EPOCH_S <= self._node_s <= piece.now_s
+        had_long_uptime = self._node_s >= _LONG_UPTIME_S
+        has_kept_running = had_long_uptime and piece.now_s >= self._node_s
         if has_new_epoch and not has_kept_running:
             # The node has restarted. The poll asked for a position in its old output, so the piece
             # is discarded.
@@ -145,8 +146,8 @@ class _OutputReader(_Reader):
         self._node_s = piece.now_s
 
         # If the piece begins after `position`, the node has overwritten the bytes in between.
-        piece_start = piece.end - piece.left
-        lost_bytes = (piece_start - self.position) & POSITION_MASK
+        # Positions wrap around, hence the mask.
+        lost_bytes = (piece.start - self.position) & POSITION_MASK
         self.position = (self.position + lost_bytes + len(piece.data)) & POSITION_MASK
         if lost_bytes:
             yield from self._resume_after_gap(piece.data, now_ms)
@@ -161,12 +162,13 @@ class _OutputReader(_Reader):
         else:
             backlog_bytes = self._backlog_bytes - lost_bytes - len(piece.data)
         self._backlog_bytes = backlog_bytes
+        completes_backlog = backlog_bytes <= 0 and not self.is_complete
 
         # At the end of the output or of the backlog, also yield the lines that have no time yet.
         is_at_end = piece.left == len(piece.data)
         if is_at_end and self._text:
             self._text += b"\n"  # The node may never finish its last line.
-        if is_at_end or (backlog_bytes <= 0 and not self.is_complete):
+        if is_at_end or completes_backlog:
             self.is_complete = True
             yield from self._pop_lines(len(self._text), now_ms)
 
@@ -191,19 +193,26 @@ class _OutputReader(_Reader):
         if is_at_end or is_overrun:
             # Wait for the next round, which all nodes share. This also applies after an overrun: a
             # node that prints faster than it can be read would otherwise be polled without a pause.
-            return now_ms - now_ms % ROUND_MS + ROUND_MS
+            round_start_ms = now_ms - now_ms % ROUND_MS
+            return round_start_ms + ROUND_MS
         return now_ms
 
     def _pop_timed_lines(self, node_s: int, now_ms: int) -> Iterator[Line]:
-        """Remove the time markers from `_text`, and yield the lines that precede them."""
+        """Remove the time markers from `_text`, and yield the lines that precede them.
+
+        A marker holds the node's uptime when it printed the lines. `node_s` is its uptime now.
+        """
         while marker := _TIME.search(self._text):
             self._text = self._text[: marker.start()] + self._text[marker.end() :]
             printed_s = int(marker[1], 16)
-            age_s = min(max(0, node_s - printed_s), node_s)
+            age_s = max(0, node_s - printed_s)
             yield from self._pop_lines(marker.start(), now_ms - 1000 * age_s)
 
     def _pop_lines(self, end: int, at_ms: int) -> Iterator[Line]:
-        """Remove the complete lines before `end` from `_text`, and yield those with any text."""
+        """Remove the complete lines before `end` from `_text`, and yield the non-empty ones.
+
+        After a gap in the output, a notice comes first, and the first line is marked with CUT.
+        """
         *lines, rest = self._text[:end].split(b"\n")
         self._text = rest + self._text[end:]
         for line in lines:
@@ -240,7 +249,7 @@ class _CrashLogReader(_Reader):
             return
 
         self._text += piece.data
-        self.position = piece.end - piece.left + len(piece.data)
+        self.position = piece.start + len(piece.data)
         if piece.data and self.position < piece.end:
             return  # More pieces of this file follow.
         if self.log == _OLD_CRASH_LOG:
@@ -279,7 +288,7 @@ class LogFollower:
         self._readers: dict[int, tuple[_OutputReader, _CrashLogReader]] = {}
         # This maps each node id to the position at which the node's reader will start.
         self._starts: dict[int, int] = {}
-        self._poll_ms = 0  # the earliest time for the next poll
+        self._next_poll_at_ms = 0  # the earliest time for the next poll
 
     def tick(self, now_ms: int) -> list[Line]:
         """Send the poll that is due, if any, and return the new lines."""
@@ -305,6 +314,7 @@ class LogFollower:
             reading = reader.reading
             if reading is not None and reading.finished:
                 reader.reading = None
+                # A failed poll is repeated after ROUND_MS. Otherwise, `take` sets the due time.
                 reader.due_ms = now_ms + ROUND_MS
                 if reading.state == DONE and (piece := reading.values_as(LogPiece)):
                     lines += reader.take(piece, reading.boot, now_ms)
@@ -314,12 +324,20 @@ class LogFollower:
 
     def _poll(self, now_ms: int) -> None:
         """Send the poll of the next due reader. On average, polls are at least POLL_MS apart."""
-        if now_ms >= self._poll_ms and (due := self._due_readers(now_ms)):
-            # After a late poll, the next may follow sooner, but by no more than one interval.
-            self._poll_ms = max(self._poll_ms, now_ms - POLL_MS) + POLL_MS
-            reader = min(due, key=_Reader.turn_ms)
-            query = pack(QUERY, reader.log, reader.position)
-            reader.reading = self._client.read(reader.node, now_ms, STALE, LOGS, query=query)
+        if now_ms < self._next_poll_at_ms:
+            return
+        due_readers = self._due_readers(now_ms)
+        if not due_readers:
+            return
+
+        reader = min(due_readers, key=_Reader.turn_ms)
+        query = pack(QUERY, reader.log, reader.position)
+        reader.reading = self._client.read(reader.node, now_ms, STALE, LOGS, query=query)
+
+        # To keep the average rate, the pause is shortened by as much as this poll was late.
+        late_by_ms = now_ms - self._next_poll_at_ms
+        pause_ms = max(0, POLL_MS - late_by_ms)
+        self._next_poll_at_ms = now_ms + pause_ms
 
     def is_complete(self, node: int) -> bool:
         """Return True once everything that `node` had logged by the first poll has been read."""
@@ -344,7 +362,8 @@ class LogFollower:
     def _is_due(self, reader: _Reader, now_ms: int) -> bool:
         node = self._client.nodes[reader.node]
         is_silent = now_ms >= node.last_seen_ms + SILENT_MS
-        if is_silent or reader.reading is not None or now_ms < reader.due_ms:
+        awaits_answer = reader.reading is not None
+        if is_silent or awaits_answer or now_ms < reader.due_ms:
             return False
         # A crash log is read only once per boot.
         return reader.log == _OUTPUT or reader.boot != node.boot

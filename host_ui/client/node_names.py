@@ -23,7 +23,8 @@ def read_node(text: str | int, names: Mapping[int, str]) -> int:
     if matches:
         return matches[0]
 
-    digits = text.removeprefix("node" if re.fullmatch(DEFAULT_NAME, text) else "node ")
+    is_default_name = re.fullmatch(DEFAULT_NAME, text)  # such as "node3"
+    digits = text.removeprefix("node" if is_default_name else "node ")
     if re.fullmatch("-?[0-9]{1,9}", digits):
         check_node(int(digits))
         return int(digits)

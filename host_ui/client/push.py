@@ -68,7 +68,10 @@ class Push:
         self._due_ms = 0
 
     def step(self, now_ms: int) -> bool:
-        """Send the next chunk or status read that is due. Return True when the transfer is over."""
+        """Advance the transfer. Return True when it has succeeded or failed.
+
+        Each round sends the missing chunks, asks all nodes for their status, and reads the answers.
+        """
         if self._unsent_offsets:
             if now_ms >= self._due_ms:
                 self._send_chunk(now_ms)
@@ -83,7 +86,9 @@ class Push:
     def _send_chunk(self, now_ms: int) -> None:
         offset = self._unsent_offsets.pop(0)
         length = self._client.send_app_chunk(self._number, self._bundle, offset, now_ms)
-        self._due_ms = now_ms + airtime_us(length, FAR) / 1000 / AIRTIME_SHARE
+        # Space the chunks so that they use only AIRTIME_SHARE of the channel's time.
+        airtime_ms = airtime_us(length, FAR) / 1000
+        self._due_ms = now_ms + airtime_ms / AIRTIME_SHARE
 
         # Every ASK_EVERY chunks, ask another node for its status. The answer is not used here:
         # viewers overhear it, and show the progress.
@@ -160,7 +165,7 @@ class Push:
     def _retry_silent_nodes(self) -> bool:
         """Retry the silent nodes, which may have missed the request. Return True to give up."""
         if self._tries == TRIES:
-            silent_names = node_names(self.silent, 0, self._client.names)
+            silent_names = node_names(self.silent, count=0, names=self._client.names)
             self.problem = (
                 f"only {len(self.holds)} of {self._node_count} nodes have {self._what},"
                 f" and {silent_names} do not answer: are they on?"

@@ -119,7 +119,7 @@ class KnownNode:
         """
         waited_ms = now_ms - self.polled_ms
         if now_ms - self.last_seen_ms < REACHABLE_MS:
-            # A read gets its `boot` from the node's first response.
+            # `poll.boot` is set once the node has begun to answer.
             is_partly_read = self.poll is not None and not self.poll.finished and self.poll.boot
             if is_partly_read and waited_ms >= CHUNK_MS:
                 return _PARTLY_READ
@@ -235,19 +235,25 @@ class ClientReads:
         length = self._send(message, now_ms)
 
         reading.copies += 1
+        # After PROMPT_COPIES unanswered copies of the POLL, retransmit half as often.
         wait_ms = RESEND_MS if reading.copies < PROMPT_COPIES else 2 * RESEND_MS
         reading.due_ms = now_ms + wait_ms
         if reading.is_poll:
-            # Both the poll and its expected answer are charged to the airtime budget.
+            # A background poll and its expected answer are both charged to the airtime budget.
             peer = self.nodes[reading.node]
             peer.polled_ms = now_ms
             self._charge_airtime(length, now_ms)
             self._charge_airtime(peer.answer_length, now_ms)
 
     def _charge_airtime(self, length: int, now_ms: int) -> None:
-        """Postpone the next background poll, to pay for a frame of `length` bytes."""
-        cost_ms = airtime_us(length, FAR) / 1000
-        self._poll_at_ms = max(now_ms, self._poll_at_ms) + cost_ms / AIRTIME_SHARE
+        """Postpone the next background poll, to pay for a frame of `length` bytes.
+
+        The pauses add up, and keep polls to AIRTIME_SHARE of the channel's time.
+        """
+        airtime_ms = airtime_us(length, FAR) / 1000
+        pause_ms = airtime_ms / AIRTIME_SHARE
+        pause_start_ms = max(now_ms, self._poll_at_ms)
+        self._poll_at_ms = pause_start_ms + pause_ms
 
     def tick(self, now_ms: int, timeout_ms: int) -> None:
         """End the reads that have not advanced for `timeout_ms`, and retransmit those that are due.
@@ -257,6 +263,7 @@ class ClientReads:
         for reading in list(self._pending.values()):
             if now_ms - reading.advanced_ms >= timeout_ms:
                 reading.reason = f"no answer from {self._label(reading.node)}, nothing was read"
+                # A node can answer without advancing the read, if its replies are full of changes.
                 has_answered_lately = reading.boot and reading.copies < PROMPT_COPIES
                 if has_answered_lately:
                     reading.reason = (
@@ -285,13 +292,13 @@ class ClientReads:
         # Among equally urgent nodes, choose the one that was polled longest ago.
         urgency, _, node = min(candidates)
         peer = self.nodes[node]
-        # Continue a partly finished read, or start a new one. A new read asks for the store, except
-        # that periodic polls cycle through the parts in TURNS.
-        part = STORE
         if urgency == _PARTLY_READ:
             assert peer.poll is not None
             self._send_poll(peer.poll, now_ms)
             return
+
+        # Start a new read. Periodic polls cycle through the parts in TURNS; others read the store.
+        part = STORE
         if urgency == _PERIODIC:
             part = TURNS[peer.turns % len(TURNS)]
             peer.turns += 1
@@ -336,10 +343,10 @@ class ClientReads:
             return None
 
         peer = self.nodes[reading.node]
-        if not message.offset:
-            peer.answer_length = length
+        if message.offset == 0:
+            peer.answer_length = length  # The next poll expects an answer of the same length.
         elif reading.is_poll and reading.part == STORE:
-            # Charge this page to the airtime budget. The poll was charged only for the first page.
+            # The background poll has paid only for the first page of its answer.
             self._charge_airtime(length, now_ms)
         # A STATUS tells the state of the node's store, as an ACK does.
         peer.reported = message.applied_index, message.digest
@@ -384,9 +391,10 @@ class ClientReads:
             is_complete = mirror.take(bytes(message.data))
             reply.data += message.data
             reply.moment = moment
-            reading.copies = 0
+            reading.copies = 0  # `copies` counts the POLLs since the last answer.
             mirror.boot = boot
             reading.boot = boot
+            # Only a page that reaches new keys counts as progress, and so postpones the timeout.
             if mirror.cursor > reading.farthest:
                 reading.farthest = mirror.cursor
                 reading.advanced_ms = now_ms
@@ -396,7 +404,8 @@ class ClientReads:
             reading.due_ms = now_ms + RESEND_MS
 
         is_last_page = message.offset + len(message.data) == message.total
-        if reply.moment and is_last_page:
+        has_taken_pages = reply.moment is not None
+        if has_taken_pages and is_last_page:
             # The reply has ended, but the mirror is still incomplete, so ask for the rest.
             self._send_poll(reading, now_ms)
         return None
@@ -415,6 +424,8 @@ class ClientReads:
         self._finish(reading, contents(store), message)
         if not has_all_keys:
             return None
+
+        # Keep the copy, so that the next read from this node needs only the changes.
         peer = self.nodes[reading.node]
         peer.known = moment
         peer.store = (message.applied_index, reading.values)

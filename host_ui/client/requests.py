@@ -131,6 +131,11 @@ class LogPiece(NamedTuple):
     now_s: int  # the node's clock
     data: bytes
 
+    @property
+    def start(self) -> int:
+        """The position in the log at which `data` begins."""
+        return self.end - self.left
+
     @classmethod
     def read(cls, answer: bytes) -> "LogPiece | None":
         """Decode an answer. Return None if the node could not read the log."""
@@ -160,10 +165,13 @@ class Chunks:
         if message.offset == 0 or moment != self.moment:
             self.data.clear()
             self.moment = moment
-        if message.offset == len(self.data):
+
+        is_next_chunk = message.offset == len(self.data)
+        if is_next_chunk:
             self.data += message.data
         if len(self.data) < message.total:
             return None
+
         whole = bytes(self.data)
         self.data.clear()
         self.moment = None

@@ -97,10 +97,14 @@ class Route:
         return [(host, self._port) for host in self._hosts]
 
     def _update_usb_link(self, now_ms: int, heard_ms: int, listening_ms: int) -> None:
-        """Start the USB link if it is needed, use it once it has a node, or stop it again."""
+        """Start the USB link if it is needed, use it once it has a node, or stop it again.
+
+        The client last heard a node at `heard_ms`, and has been listening since `listening_ms`.
+        """
         if self.usb is None:
-            is_deaf = now_ms - max(heard_ms, listening_ms) >= _USB_AFTER_MS
-            if self._cluster and (is_deaf or not self.may_have_collector):
+            silent_ms = now_ms - max(heard_ms, listening_ms)
+            needs_usb = silent_ms >= _USB_AFTER_MS or not self.may_have_collector
+            if needs_usb and self._cluster:
                 # A browser has neither threads nor serial ports, and cannot import this module.
                 from raftnow.host_ui.client.usb.server import UsbServer
 

@@ -275,6 +275,19 @@ def read_values(what: str, present: Value, *texts: str, needs_string: bool = Fal
     ]
 
 
+def _read_integer(name: str, text: str) -> int:
+    """Parse `text` as an integer, or raise a ValueError that calls the operand `name`."""
+    # Text that cannot be parsed falls through to the clearer error below.
+    with contextlib.suppress(ValueError):
+        # Parse the text twice. Without a second argument, `parse_text` guesses the type, which
+        # exposes a word like "true". With the sample value 0, it must produce a number.
+        is_boolean = type(parse_text(text)) is bool
+        number = parse_text(text, 0)
+        if type(number) is int and not is_boolean:
+            return number
+    raise ValueError(f"{name} must be an integer, not “{text}”")
+
+
 def _read_operand(what: str, present: Value, name: str, text: str, needs_string: bool) -> Value:
     """Parse `text` as one operand of the operation `what`, for `read_values`.
 
@@ -282,15 +295,8 @@ def _read_operand(what: str, present: Value, name: str, text: str, needs_string:
     operand's name in error messages.
     """
     if what == "add":
-        # Text that cannot be parsed falls through to the clearer error below.
-        with contextlib.suppress(ValueError):
-            # Parse the text twice. Without a second argument, `parse_text` guesses the type, which
-            # exposes a word like "true". With the sample value 0, it must produce a number.
-            is_boolean = type(parse_text(text)) is bool
-            delta = parse_text(text, 0)
-            if type(delta) is int and not is_boolean:
-                return delta
-        raise ValueError(f"{name} must be an integer, not “{text}”")
+        return _read_integer(name, text)
+    # In a "cas", the text _NOTHING stands for a missing key, unless the key holds a string.
     if what == "cas" and text == _NOTHING and not isinstance(present, str):
         return None
 
@@ -300,7 +306,8 @@ def _read_operand(what: str, present: Value, name: str, text: str, needs_string:
     if present is None and has_leading_zero:
         advice = f'write {int(text)} for an integer, or "{text}" with the quotes for a string'
         raise ValueError(f"{name} “{text}” is ambiguous: {advice}")
-    if isinstance(present, str | None) and (string := _unquote(text)) is not None:
+    may_be_string = present is None or isinstance(present, str)
+    if may_be_string and (string := _unquote(text)) is not None:
         return string
 
     try:

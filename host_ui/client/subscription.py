@@ -92,7 +92,7 @@ class Subscription:
             if state is not None:
                 self.state = state
         elif kind == protocol.PROVE and self.take_challenge(datagram):
-            self._due_ms = now_ms
+            self._due_ms = now_ms  # Subscribe again at once, to answer the challenge.
             if self.last_seen_ms is not None:
                 # The collector is alive, but the subscription expired while this host slept.
                 self.last_seen_ms = now_ms
@@ -124,12 +124,14 @@ class Subscription:
 
     def _count_gap(self, sequence: int) -> None:
         """Update `lost` from the `sequence` number of a FRAMES datagram."""
-        last = sequence - 1 if self._sequence is None else self._sequence
-        if sequence > last:
-            self.lost += sequence - last - 1
+        if self._sequence is None:
+            self._sequence = sequence  # Counting begins with this datagram.
+        elif sequence > self._sequence:
+            expected = self._sequence + 1
+            self.lost += sequence - expected
+            self._sequence = sequence
         elif self.lost > 0:
             self.lost -= 1  # This datagram is late, and was already counted as lost.
-        self._sequence = max(sequence, last)
 
     def take_challenge(self, datagram: bytes) -> bool:
         """Store the nonce of a PROVE datagram. The collector expects it in our next datagrams.

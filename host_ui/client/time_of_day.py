@@ -58,6 +58,7 @@ def read_time(data: bytes) -> NodeTime | None:
     if len(data) != AGE_AT + calcsize(AGE):
         raise ValueError(f"malformed time of day: {len(data)} bytes")
 
+    # The node reports who set the time, to what value, and how long ago.
     _, source, seconds = unpack_from(SETTING, data)
     age_ms, _ = unpack_from(AGE, data, AGE_AT)
     age_s = age_ms / 1000
@@ -102,6 +103,8 @@ def host_zone_name() -> str:
 def encode_zone(name: str) -> bytes:
     """Return the rules of a time zone as a node needs them (firmware.services.time_of_day).
 
+    The rules are consecutive periods. Each has a length and an offset from UTC, in quarter hours.
+
     Raises:
         ConfigError: There is no such zone.
     """
@@ -113,7 +116,7 @@ def encode_zone(name: str) -> bytes:
         `quarter` is the time at which the offset applies, in quarter hours since FIRST_S.
         """
         unix_s = FIRST_S + QUARTER_S * quarter
-        if zone is None:
+        if zone is None:  # Use this host's own time zone.
             return time.localtime(unix_s).tm_gmtoff // QUARTER_S
         offset = (_EPOCH + timedelta(seconds=unix_s)).astimezone(zone).utcoffset()
         assert offset is not None

@@ -21,6 +21,7 @@ def copy_record(record: Record) -> Record:
 
 
 def _copy_value(value: Any) -> Any:
+    """Copy a dict, a deque or a mutable dataclass. Any other value is shared with the original."""
     if isinstance(value, dict):
         # All values of a dict have the same type, so only the first value is examined.
         first = next(iter(value.values()), None)

@@ -186,6 +186,7 @@ def _field_text(message: Message, name: str) -> str:
     if name == "type":
         return f"{value}  {TYPE_NAMES[value]}"
     if name in ("src", "dst", "vote", "leader", "argument"):
+        # A node's id needs no explanation. Higher ids mean a client, or all nodes.
         return f"{value}  {member_name(value)}" if value >= FIRST_CLIENT_ID else str(value)
     if name == "role" and value < len(ROLE_NAMES):
         return f"{value}  {ROLE_NAMES[value]}"
@@ -210,12 +211,12 @@ class Search:
 
     def go(self, number: int, has_time: Callable[[], bool]) -> None:
         """Update `found` with the matches up to item `number`, while `has_time()` is true."""
-        searched = self._newest_searched
+        searched = self._newest_searched  # the `number` of the previous call
         if searched is not None and searched <= number <= searched + self._most:
-            # The position has advanced only a little, so the matches found so far are kept.
+            # `number` has advanced only a little, so the matches found so far are kept.
             self._add_newer(searched, number)
         else:
-            # The position has moved back, or far ahead, so the search starts over.
+            # `number` has moved back, or far ahead, so the search starts over.
             self.found = []
             self._unsearched = self._history.items_back_from(number)
         self._newest_searched = number
@@ -229,6 +230,7 @@ class Search:
                 break
             if self._matches(item):
                 new.append((number, item))
+        # `found` begins with the newest match, and holds at most `_most` matches.
         self.found[:0] = new
         del self.found[self._most :]
 

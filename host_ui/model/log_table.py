@@ -68,7 +68,8 @@ def log_table(
     logs = [node.log for node in model.nodes.values() if node.log]
     last = max((log.last for log in logs), default=0)
     first_known = min((_first_known_index(model, log) for log in logs), default=1)
-    first = max(1, first_known, last - entries_max + 1)
+    first_that_fits = last - entries_max + 1
+    first = max(1, first_known, first_that_fits)
     indexes = range(first, last + 1)
 
     # Most nodes have the same entries, so each distinct cell is made only once.

@@ -71,7 +71,8 @@ class ObservedLog:
     def with_segment(self, segment: "ObservedLog") -> "ObservedLog":
         """Merge a leader's `segment` into this log, and return the result.
 
-        Call this once the node's real log is known to contain the segment.
+        Call this once the node's real log is known to contain the segment. Both are stored as runs
+        of entries with the same term, each run as (its first index, the term).
         """
         runs = list(segment.runs)
         last = segment.last
@@ -84,9 +85,11 @@ class ObservedLog:
         # Keep this log's entries before the segment, if they are known to lead up to it. The last
         # kept run has the same term as the segment's first run, so the two runs become one.
         if self.term_at(first) == first_term:
-            runs[:1] = self._runs_up_to(first)
+            runs = [*self._runs_up_to(first), *runs[1:]]
         elif self.last < first and self.term_at(self.last) == first_term:
-            runs[:1] = self.runs  # All entries in the gap have the same term.
+            # The segment begins after this log ends. Terms never decrease, so any entries in
+            # between have that term too.
+            runs = [*self.runs, *runs[1:]]
 
         # Keep the entries after the segment, unless the segment conflicts with this log.
         if self.last > last and agrees_at_end:

@@ -79,7 +79,7 @@ class NodeActions:
 
         rest = set(self._history.model.node_ids()) - isolated
         if not isolated or not rest:
-            return label, "heal"
+            return label, "heal"  # All nodes would be on the same side.
         sides = [" ".join(map(str, sorted(side))) for side in (isolated, rest)]
         return label, "partition " + " / ".join(sides)
 
@@ -103,6 +103,7 @@ class NodeActions:
         self._note_healing(now_ms)
 
     def _note_begun_faults(self, now_ms: int) -> None:
+        """Add a note for each pending fault that has begun, and forget those that have failed."""
         for fault, commands in list(self._pending_faults.items()):
             # A fault that needs no commands, such as a kill, begins at once. Any other fault begins
             # when one of its commands is done or indeterminate: a node may have applied it without

@@ -81,6 +81,7 @@ def apply_frame(model: Model, received: ReceivedFrame) -> None:
 
     message = received.message
     if message is None:
+        # A frame that was dropped for lack of a handshake still shows that its sender is in range.
         if received.reason == "unverified":
             model.unverified_ms[received.frame[SRC_AT]] = received.at_ms
         return
@@ -158,7 +159,7 @@ def apply_report(model: Model, report: Report) -> None:
     model.tick(report.at_ms)
     node = model.nodes.setdefault(report.node, NodeState(report.node, report.at_ms))
     _record_term(model, node, report.term)
-    if report.role is None:
+    if report.role is None:  # The node is not running.
         _reset_volatile(node)
     else:
         node.last_seen_ms = report.at_ms
@@ -224,13 +225,14 @@ def _accept_if_newest(model: Model, node: NodeState, message: Message, now_ms: i
         _reset_persistent(node)
     elif node.epoch is not None:
         if (message.epoch, message.seq) <= (node.epoch, node.seq):
-            return False
+            return False  # The frame is a duplicate, or a newer frame has overtaken it.
         if message.epoch != node.epoch:
             model.add_event(now_ms, REBOOT, node.node_id, f"{node.label} has restarted")
             _reset_volatile(node)
         else:
             # `count` numbers a node's frames modulo 256, so a jump shows how many were missed.
-            node.missed += (message.count - node.count - 1) % 256
+            expected_count = node.count + 1
+            node.missed += (message.count - expected_count) % 256
 
     node.incarnation = message.incarnation
     node.epoch = message.epoch
@@ -272,7 +274,7 @@ def _record_contact(model: Model, node: NodeState, received: ReceivedFrame) -> N
         node.silent = False
         node.is_distant = False
     node.last_seen_ms = received.at_ms
-    if model.silence_ms is None:
+    if model.silence_ms is None:  # No check for silent nodes is scheduled yet.
         model.silence_ms = received.at_ms + SILENT_MS
     node.frames += 1
 
@@ -324,7 +326,7 @@ def _on_append(model: Model, node: NodeState, message: Message, now_ms: int) -> 
 
     _record_commit(model, node, message.commit_index, now_ms)
     if term == model.term:
-        model.beat_ms = now_ms
+        model.beat_ms = now_ms  # This frame is the newest heartbeat of the current leader.
 
 
 def _record_commit(model: Model, leader: NodeState, index: int, now_ms: int) -> None:
@@ -347,11 +349,12 @@ def _record_match(model: Model, node: NodeState, index: int, term: int) -> None:
     """Record that the node's log matches that of the leader of `term` up to `index`."""
     leader = model.leader_of(term)
     if leader is None or leader.term != term or leader.log is None:
-        return
+        return  # The log that the leader had in `term` is unknown.
     entry_term = leader.log.term_at(index)
     if entry_term is None:
-        return
+        return  # This host has not observed the leader's entry at `index`.
 
+    # There is nothing to add if the node's observed log has that entry and reaches as far back.
     log = node.log
     is_already_known = (
         log is not None and log.first <= leader.log.first and log.term_at(index) == entry_term
@@ -378,7 +381,11 @@ def _record_log_end(model: Model, node: NodeState, message: Message) -> None:
 
 def _advance_commit_index(model: Model, index: int, now_ms: int) -> None:
     """Advance the commit index to `index`, adding an event for each newly committed entry."""
-    before = index if model.commit_index is None else model.commit_index
+    if model.commit_index is None:
+        # The entries that were committed before this host began to listen get no events.
+        model.commit_index = index
+        return
+    before = model.commit_index
     model.commit_index = max(index, before)
 
     # After a large jump, only the last COMMITS_MAX entries get an event.
@@ -490,6 +497,7 @@ def _on_vote_request(model: Model, node: NodeState, message: Message, now_ms: in
 
 
 def _on_vote(model: Model, node: NodeState, message: Message, now_ms: int) -> None:
+    """Record for whom `node` has voted, if this VOTE grants a real vote."""
     if message.flags & PRE_VOTE:
         return
     if message.flags & GRANTED and message.dst < FIRST_CLIENT_ID:
@@ -519,7 +527,7 @@ def _mark_distant_nodes(model: Model, leader: NodeState, table: dict, now_ms: in
     before = model.neighbours
     model.neighbours = NeighbourTable(leader.node_id, leader.epoch, now_ms, table)
     if before is None or (before.leader, before.epoch) != (leader.node_id, leader.epoch):
-        return
+        return  # Only two tables from the same boot of the same leader can be compared.
     if now_ms - before.at_ms < SILENT_MS:
         # The tables are too close in time to show that a node is silent, so keep the older one.
         model.neighbours = before
@@ -541,7 +549,8 @@ def _record_app_status(model: Model, node: NodeState, status: AppStatus, now_ms:
     """Record a node's app status: the app's name, its error, and the progress of a transfer."""
     node.app = status.name
     app_error = status.app_error
-    share = status.received_fraction(model.app_size) if now_ms - model.app_ms < PUSH_MS else None
+    is_transfer_under_way = now_ms - model.app_ms < PUSH_MS
+    share = status.received_fraction(model.app_size) if is_transfer_under_way else None
     node.percent = None if share is None else int(100 * share)
 
     # If the same error occurs on several nodes, only the first one gets an event.

@@ -16,7 +16,8 @@ MERGE_MS = ROUND_MS + 200
 def with_time(text: str, at_ms: int, now_ms: int) -> str:
     """Prefix `text` with the local time of `at_ms`. Add the date if it is not today."""
     now_s = time.time()
-    then = time.localtime(now_s + (at_ms - now_ms) / 1000)
+    age_s = (now_ms - at_ms) / 1000
+    then = time.localtime(now_s - age_s)
     today = time.localtime(now_s)
     is_today = (then.tm_year, then.tm_yday) == (today.tm_year, today.tm_yday)
     form = "%H:%M:%S" if is_today else "%Y-%m-%d %H:%M:%S"
@@ -56,7 +57,8 @@ class NodeOutput:
             self._app_start = state.app_start
 
         for line in self._follower.tick(now_ms):
-            self._waiting.setdefault(line.node, deque()).append((now_ms + MERGE_MS, line))
+            due_ms = now_ms + MERGE_MS
+            self._waiting.setdefault(line.node, deque()).append((due_ms, line))
         self._merge(link, now_ms)
 
     def _merge(self, link: Link, now_ms: int) -> None:
@@ -89,8 +91,8 @@ class NodeOutput:
 
     def after(self, count: int) -> list[str]:
         """Return the lines after the first `count`, except those already evicted."""
-        new = min(self.count - count, len(self._lines))
-        return list(self._lines)[-new:] if new else []
+        new_count = self.count - count
+        return list(self._lines)[-new_count:] if new_count else []
 
     def clear(self, positions: dict[int, int]) -> None:
         """Forget all lines. `positions` is {node id: where in its output to continue reading}."""

@@ -101,10 +101,10 @@ class Player:
         """Pause or resume. A recording that has reached its end restarts."""
         if self.live:
             self._leave_live()
-        elif (
-            not self.playing and not self.is_history_growing and self._at_ms >= self.history.last_ms
-        ):
-            self._seek(self.history.first_ms)
+        elif not self.playing:
+            has_ended = not self.is_history_growing and self._at_ms >= self.history.last_ms
+            if has_ended:
+                self._seek(self.history.first_ms)
         self.playing = not self.playing
 
     def go(self, at_ms: float) -> None:

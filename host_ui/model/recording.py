@@ -82,7 +82,7 @@ def header(cluster: int, wall_ms: int) -> bytes:
 
 
 def pack(item: Item) -> bytes:
-    """Encode an item as one line."""
+    """Encode an item as one line of JSON, without the fields that are None or False."""
     values = {}
     names = {Note: _NOTE_FIELDS, Report: _REPORT_FIELDS}.get(type(item), _FRAME_FIELDS)
     for name in names:

@@ -188,17 +188,21 @@ class Scene(NamedTuple):
 
 def _ring(count: int) -> list[tuple[float, float]]:
     """Return `count` points on a ring, clockwise from its top, stretched to the unit square."""
+    if count == 0:
+        return []
     angles = [2 * math.pi * at / count for at in range(count)]
 
     def normalize(values: list[float]) -> list[float]:
         """Scale `values` to span 0 to 1. If they are all about equal, centre them at 0.5."""
         low = min(values)
         span = max(values) - min(values)
-        return [round((value - low) / span, 3) if span > 0.01 else 0.5 for value in values]
+        if span <= 0.01:
+            return [0.5] * len(values)
+        return [round((value - low) / span, 3) for value in values]
 
     across = [math.sin(angle) for angle in angles]
     down = [-math.cos(angle) for angle in angles]
-    return list(zip(normalize(across), normalize(down), strict=True)) if count else []
+    return list(zip(normalize(across), normalize(down), strict=True))
 
 
 def _leader_headline(model: Model, leader: int) -> str:
@@ -263,9 +267,9 @@ class SceneBuilder:
         return links
 
     def _can_follow(self, nodes: dict[int, SceneNode], node_id: int, leader: int) -> bool:
-        """Return False if the node and `leader` are partitioned, or if either of them is gone.
+        """Return True if `leader` is shown as a leader, and the node can reach it.
 
-        Also return False if `leader` is no longer shown as a leader.
+        A node cannot reach it if the node is gone, or is on another side of a partition.
         """
         is_apart = any((node_id in group) != (leader in group) for group in self.groups)
         has_leader = leader in nodes and nodes[leader].style == LEADS
@@ -339,7 +343,7 @@ class SceneBuilder:
         gone = {node_id for node_id, node in model.nodes.items() if self.is_gone(node)}
         live_groups = [group for group in model.groups().values() if not gone.issuperset(group)]
         if sides or len(live_groups) < 2:
-            self._undivided_ms = now_ms
+            self._undivided_ms = now_ms  # There is nothing to infer, so the wait starts again.
         elif now_ms - self._undivided_ms > APART_MS:
             sides = live_groups
 
@@ -351,7 +355,7 @@ class SceneBuilder:
     def is_gone(self, node: NodeState) -> bool:
         """Return True if `node` is off, or its frames reach neither this host nor the leader."""
         if node.is_off is not None:
-            return node.is_off
+            return node.is_off  # A simulator has reported the node's true state.
 
         # A node that was switched off is gone, unless it has sent a frame well after that time.
         off_ms = self._off_since_ms.get(node.node_id)

@@ -31,7 +31,7 @@ class Series:
         """
         newest = model.newest_store()
         if newest is None or newest.values is self._store:
-            return
+            return  # There is no new store since the last call.
         store = newest.values
         self._store = store
 

@@ -11,7 +11,7 @@ from raftnow.host_ui.model.node_state import NodeState, Store
 
 # A changed value is highlighted for this long.
 FRESH_MS = 1500
-WORDS_MAX = 6  # With more nodes, the columns are narrow and show symbols instead of words.
+WIDE_COLUMNS_MAX = 6  # With more nodes, the columns are narrow and show symbols instead of words.
 UNKNOWN = "·"  # the symbol for an unknown value
 # This symbol stands for a missing key or a free lock.
 NOTHING = "–"
@@ -42,7 +42,7 @@ def node_heads(model: Model, is_narrow: bool = False) -> list[str]:
     """
     nodes = model.node_ids()
     leader = model.leader()
-    if is_narrow and len(nodes) > WORDS_MAX:
+    if is_narrow and len(nodes) > WIDE_COLUMNS_MAX:
         return [model.label(node).removeprefix("node ") for node in nodes]
     return [f"♛ {model.label(node)}" if node == leader else model.label(node) for node in nodes]
 
@@ -102,7 +102,7 @@ def _lock_cell(model: Model, node: NodeState, lock: str) -> Cell:
     tip = "free"
     if holder is not None:
         tip = f"held by {model.label(holder)}"
-        is_wide = len(model.nodes) <= WORDS_MAX
+        is_wide = len(model.nodes) <= WIDE_COLUMNS_MAX
         text = shorten(model.label(holder), LETTERS_MAX) if is_wide else str(holder)
     tip = f"{tip}, after entry {node.store.index}"
 
@@ -121,11 +121,13 @@ def _value_cell(model: Model, node: NodeState, key: Key, newest: Store, now_ms: 
     value = node.store.values.get(key)
     text = NOTHING if value is None else printable(format_text(value))
     tip = f"{value_text(value)}, after entry {node.store.index}"
+    # An integer is never shortened, because it would then look like another number.
     if not isinstance(value, int):
-        text = shorten(text, LETTERS_MAX if len(model.nodes) <= WORDS_MAX else LETTERS_MAX // 2)
+        is_wide = len(model.nodes) <= WIDE_COLUMNS_MAX
+        text = shorten(text, LETTERS_MAX if is_wide else LETTERS_MAX // 2)
 
     # The background highlights a value that has just changed, or that is out of date.
-    is_fresh = now_ms - node.changed_ms.get(key, -FRESH_MS) < FRESH_MS
+    is_fresh = key in node.changed_ms and now_ms - node.changed_ms[key] < FRESH_MS
     ground = "fresh" if is_fresh else "field"
     if model.differs(node.node_id, key, newest):
         text = f"{text} (old)"

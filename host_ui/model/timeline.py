@@ -102,7 +102,8 @@ class History:
 
     def _append(self, line: bytes, item: Item) -> None:
         """Store the recording `line` of `item`, and apply the item to the model."""
-        if self.count - self.checkpoints[-1].number >= self._checkpoint_every:
+        items_since_checkpoint = self.count - self.checkpoints[-1].number
+        if items_since_checkpoint >= self._checkpoint_every:
             self.checkpoints.append(Checkpoint(self.model.copy(), self.count, self._last_ms))
             if len(self.checkpoints) > CHECKPOINTS_MAX:
                 # Drop every second checkpoint, but keep the first.
@@ -161,7 +162,9 @@ class Live(History):
     """
 
     def __init__(self, cluster: str, now_ms: int, keep_ms: int = KEEP_MS) -> None:
-        wall_ms = max(0, time.time_ns() // 1_000_000 - now_ms)
+        # Adding `wall_ms` to a time on the link's clock gives Unix time.
+        unix_ms = time.time_ns() // 1_000_000
+        wall_ms = max(0, unix_ms - now_ms)
         super().__init__(cluster_hash(cluster), wall_ms, now_ms)
         self.output = NodeOutput()
         self._writers = []
@@ -287,12 +290,14 @@ class Live(History):
         """Evict the oldest items, one checkpoint interval at a time."""
         checkpoints = self.checkpoints
         while len(checkpoints) > 1:
-            is_too_old = self._last_ms - checkpoints[1].at_ms > self._keep_ms
+            # The oldest interval lies between these two checkpoints.
+            start, end = checkpoints[:2]
+            is_too_old = self._last_ms - end.at_ms > self._keep_ms
             is_too_long = len(self._lines) > LINES_MAX
             if not (is_too_old or is_too_long):
                 return
 
-            del self._lines[: checkpoints[1].number - checkpoints[0].number]
+            del self._lines[: end.number - start.number]
             del checkpoints[0]
             while self.events and self.events[0].at_ms < self.first_ms:
                 self.events.popleft()
@@ -308,6 +313,7 @@ class Replay(History):
         self._unread = recording.lines()
 
     def read(self, seconds: float | None = None) -> bool:
+        """Read on in the recording, for at most `seconds`. Return True once all of it is read."""
         until = None if seconds is None else time.perf_counter() + seconds
         for line, item in self._unread:
             self._append(line, item)
@@ -350,7 +356,7 @@ class Cursor:
         history = self._history
         at_ms = max(history.first_ms, min(at_ms, history.last_ms))
         position = bisect_right(history.checkpoints, at_ms, key=lambda point: point.at_ms)
-        nearest = history.checkpoints[position - 1]
+        nearest = history.checkpoints[position - 1]  # the last checkpoint at or before `at_ms`
         # A model cannot be rewound, so a move backwards restarts from a checkpoint. A move forwards
         # skips to a checkpoint if there is one on the way.
         if at_ms < self.at_ms or self.number < nearest.number:

@@ -114,7 +114,7 @@ class TraceChecker:
         """Check one frame and return the new alarms. Each contradiction is reported once."""
         message = received.message
         if message is None or message.src == NOBODY or message.type in (DISCOVER, ANNOUNCE):
-            return ()
+            return ()  # Dropped frames, a collector's frames and discovery say nothing about Raft.
 
         source = Source(
             received.at_ms, message.sender, message.epoch, message.seq, message.type, message.count
@@ -145,7 +145,8 @@ class TraceChecker:
 
         # `count` numbers a node's frames modulo 256, and starts again in each epoch.
         last_count = last_source.count if source.epoch == last_source.epoch else 0
-        self.missed += (source.count - 1 - last_count) % 256
+        expected_count = last_count + 1
+        self.missed += (source.count - expected_count) % 256
 
         if term < last_term:
             first_claim = Claim(f"is in term {last_term}", last_source)
@@ -230,8 +231,11 @@ class TraceChecker:
 
     def _on_result(self, message: Message, source: Source) -> None:
         """Check that a write confirmed to a client is the entry committed at its index."""
-        if message.code != COMMITTED or not message.entry_term or message.dst < FIRST_CLIENT_ID:
+        confirms_entry = message.code == COMMITTED and message.entry_term != 0
+        is_for_client = message.dst >= FIRST_CLIENT_ID
+        if not confirms_entry or not is_for_client:
             return
+
         index = message.index
         term = message.entry_term
         known = self.committed.get(index)
@@ -290,7 +294,7 @@ class TraceChecker:
         if known is not None:
             # A STATUS names only the id of the candidate, not its incarnation. If either vote is
             # such a bare id, equal ids count as the same vote.
-            lacks_incarnation = min(known.value, candidate) <= _ID_MASK
+            lacks_incarnation = known.value <= _ID_MASK or candidate <= _ID_MASK
             is_same_id = (known.value & _ID_MASK) == (candidate & _ID_MASK)
             if lacks_incarnation and is_same_id:
                 return
@@ -354,7 +358,7 @@ class TraceChecker:
         """Record that the leader of `term` has committed up to `index`."""
         reported = self.commits.get(term)
         if reported is not None and index <= reported.value:
-            return
+            return  # The commit index has not advanced.
         self.commits[term] = Fact(index, source)
         _evict_oldest(self.commits)
 
@@ -368,7 +372,8 @@ class TraceChecker:
                 text = f"commits up to entry {index} in term {term}, by counting copies"
                 self._add_alarm(COMMIT_RULE, first_claim, Claim(text, source))
 
-        # Record each newly committed entry that the leader has been seen to hold.
+        # Record each newly committed entry that the leader has been seen to hold. After a large
+        # jump, look back no further than KEPT entries.
         for at in range(max(first, index - KEPT), index + 1):
             held = self.held.get((term, at))
             if held is not None:
@@ -390,7 +395,7 @@ class TraceChecker:
             # The entry was committed earlier than was known, so more leaders must have it.
             self.committed[index] = Commit(entry_term, term, source)
         else:
-            return
+            return  # This commit is already known.
 
         # The leader of every later term must have the entry (§5.4).
         for later_term, leader in self.leaders.items():

@@ -31,9 +31,8 @@ class AppDrop:
         self._push = None
         self._name = ""
         self._number = 0
-        # `_poll_ms` is the time at which to poll the nodes for their app status, or None if no poll
-        # is planned.
-        self._poll_ms = None
+        # `_poll_at_ms` is when to ask the nodes for their app status, or None for no poll.
+        self._poll_at_ms = None
         # This is the last time at which there was a leader.
         self._leader_seen_ms = 0
 
@@ -61,8 +60,8 @@ class AppDrop:
 
     def _poll_status(self, now_ms: int) -> None:
         """Ask every node for its app status, once, when the time for that has come."""
-        if self._poll_ms is not None and now_ms >= self._poll_ms:
-            self._poll_ms = None
+        if self._poll_at_ms is not None and now_ms >= self._poll_at_ms:
+            self._poll_at_ms = None
             for node in self._link.client.nodes:
                 # The model picks up the response.
                 self._link.client.read(node, now_ms, STALE, APP_STATUS)
@@ -75,10 +74,12 @@ class AppDrop:
         leader = self._link.leader()
         if leader is not None:
             self._leader_seen_ms = now_ms
-        elif self._push is not None and now_ms - self._leader_seen_ms > LEADER_MS:
-            self._push = None
-            self._show_text("the app was not deployed: there is no leader")
-        if self._push is None or leader is None:
+        if self._push is None:
+            return
+        if leader is None:
+            if now_ms - self._leader_seen_ms > LEADER_MS:
+                self._push = None
+                self._show_text("the app was not deployed: there is no leader")
             return
 
         is_over = self._push.step(now_ms)
@@ -92,4 +93,4 @@ class AppDrop:
         else:
             self._link.client.admin_request(leader, ADMIN_RUN, self._number, now_ms)
             self._show_text(f"starting {self._name} on all nodes")
-            self._poll_ms = now_ms + START_MS
+            self._poll_at_ms = now_ms + START_MS

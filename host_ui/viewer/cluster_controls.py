@@ -77,7 +77,7 @@ class ClusterControls:
         ]
 
     def _open_menu(self, where: QPoint | None = None) -> None:
-        """Open the Node menu as a context menu."""
+        """Open the Node menu at `where`, or in the middle of the view. The view must be live."""
         if not self._player.live:
             self._show_error(IN_THE_PAST if self._feed else "A recording cannot be changed.")
         else:

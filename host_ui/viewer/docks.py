@@ -250,6 +250,7 @@ def _share_height(docks: list[QDockWidget]) -> dict[QDockWidget, int]:
     From the top down, each dock gets the height that its rows need, but at most the share
     HEIGHT_SHARE_MAX of the column. The lowest dock gets the rest.
     """
+    # Each dock starts at its minimum height, and then grows into the height that is spare.
     heights = {dock: dock.minimumSizeHint().height() for dock in docks}
     total = sum(dock.height() for dock in docks)
     for dock in docks:
@@ -258,7 +259,8 @@ def _share_height(docks: list[QDockWidget]) -> dict[QDockWidget, int]:
         if dock is docks[-1]:
             wanted = total
         else:
-            wanted = min(panel.sizeHint().height() + title_height, int(HEIGHT_SHARE_MAX * total))
+            needed = title_height + panel.sizeHint().height()
+            wanted = min(needed, int(HEIGHT_SHARE_MAX * total))
         missing = wanted - heights[dock]
         spare = total - sum(heights.values())
         heights[dock] += max(0, min(missing, spare))

@@ -31,7 +31,7 @@ from raftnow.host_ui.viewer.qt import follow_end, not_null
 SEARCH_S = 0.005  # time budget for the frame search in each refresh
 # After a click, the search may take this long. The UI is blocked meanwhile.
 AT_ONCE_S = 0.2
-# This pairs the number of an item in the history with the item's frame.
+# A result of the frame search is (the frame's item number in the history, the frame).
 _Found = tuple[int, ReceivedFrame]
 NO_PARENT = QModelIndex()
 

@@ -92,11 +92,13 @@ class FaultBanner(Banner):
         texts = []
         for fault, at_ms in active_faults(self._model, now_ms).items():
             if fault.kind in LASTING:
-                left_s = math.ceil((at_ms + fault.lasts_ms - now_ms) / 1000)
+                end_ms = at_ms + fault.lasts_ms
+                left_s = math.ceil((end_ms - now_ms) / 1000)
                 # Only the time left should be shown. A fault's text omits the duration if it is the
                 # default, so the text is taken from a copy with the default duration.
                 description = str(replace(fault, lasts_s=LASTS_S))
                 texts.append(f"{description}: {left_s} s left")
+        # The scene may have detected a partition that this host did not inject.
         if not texts and self._topology.scene.groups:
             texts = ["The network is partitioned."]
         self.show_text(escape(" · ".join(texts)))

@@ -85,6 +85,7 @@ class MovingMarks:
     def start(self, marks: Iterable[Mark], receivers: Callable[[int], Iterable[int]]) -> None:
         """Start animating `marks`. A broadcast moves towards each node in `receivers(sender)`."""
         for mark in marks:
+            # With `beats`, every frame is shown at once, even a heartbeat.
             delay_ms = 0 if self.beats else self._journeys.schedule(mark)
             if delay_ms is None:
                 continue  # This frame is not shown.
@@ -121,16 +122,19 @@ class MovingMarks:
             path = receiver.center() - sender.center()
             start = _share_inside(sender, path, radius)
             end = 1 - _share_inside(receiver, path, radius)
+            # `flown` runs from 0 at `start` to 1 at `end`. Without motion, it is fixed.
             flown = progress if self.motion else STANDS_AT
             if mark.dst is None:
                 # A broadcast flies only part of the way.
                 flown *= BROADCAST_SHARE
+            share_of_path = start + flown * (end - start)
 
             direction = path / max(1, math.hypot(path.x(), path.y()))
             # Offset sideways, so that marks in opposite directions do not overlap.
             offset = QPointF(-direction.y(), direction.x()) * radius
-            point = sender.center() + path * (start + flown * (end - start)) + offset
+            point = sender.center() + path * share_of_path + offset
             if not any(box.contains(point) for box in boxes.values()):
+                # A moving mark fades out near the end of its flight.
                 opacity = min(1.0, (1 - progress) / FADING) if self.motion else 1.0
                 yield Flight(mark, point, opacity, direction)
 
@@ -144,6 +148,8 @@ def _share_inside(box: QRectF, path: QPointF, radius: float) -> float:
     width = box.width() + 3 * radius
     height = box.height() + 3 * radius
     # Measure the path in box widths or box heights, whichever gives the larger number.
-    length_in_boxes = max(abs(path.x()) / width, abs(path.y()) / height, 1)
-    # The edge is half a box away from the centre.
+    length_in_boxes = max(abs(path.x()) / width, abs(path.y()) / height)
+    if length_in_boxes < 1:
+        return 0.5  # On such a short path, each of the two boxes gets one half.
+    # The edge is half a box away from the centre. On a path of 2 boxes, that is a quarter.
     return 0.5 / length_in_boxes

@@ -111,7 +111,8 @@ class Navigation:
             self._open_form()
 
         keys = model.keys()
-        if 0 <= row < len(keys):
+        is_key_row = 0 <= row < len(keys)  # The rows after the keys show locks.
+        if is_key_row:
             self._panels.plot.choose(keys[row])
             if form is not None:
                 can_answer = not node.silent and not self._topology.is_gone(node)

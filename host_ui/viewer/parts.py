@@ -102,7 +102,9 @@ class Parts:
 
             middle = QPointF(box.left() + LED_PITCH * (number + 0.5), box.center().y())
             # Brightness perception is nonlinear: a tenth of the power still looks bright.
-            _draw_lamp(painter, middle, LED_PITCH / 2 - 2, full_colour, (brightest / 255) ** 0.5)
+            brightness = (brightest / 255) ** 0.5
+            radius = LED_PITCH / 2 - 2
+            _draw_lamp(painter, middle, radius, full_colour, brightness)
 
     def _paint_display(self, painter: QPainter, box: QRectF, part: dict) -> None:
         bits = bytes.fromhex("".join(part["rows"]))
@@ -131,7 +133,8 @@ class Parts:
 
     def _paint_slider(self, painter: QPainter, box: QRectF, part: dict) -> None:
         minimum, maximum = range_of(part) or (0, 1)
-        share = min(max(0.0, (part["value"] - minimum) / (maximum - minimum)), 1.0)
+        share = (part["value"] - minimum) / (maximum - minimum)
+        share = min(max(0.0, share), 1.0)  # The knob stays on the track.
         middle = box.center().y()
         painter.setPen(QPen(QColor(look.dim), 3))
         painter.drawLine(QPointF(box.left(), middle), QPointF(box.right(), middle))
@@ -162,8 +165,9 @@ class Parts:
             return False
         _, node, part = self._held
         if part["kind"] == "button":
-            # A click on a latched button releases it.
-            self._is_latched = stays and not part["value"]
+            # A button that is already down does not latch again, so it comes up after this click.
+            is_down = bool(part["value"])
+            self._is_latched = stays and not is_down
             self._touch(node, part["pin"], 1)
         else:
             self.drag(point)
@@ -176,8 +180,10 @@ class Parts:
         box, node, part = self._held
         if limits := range_of(part):
             minimum, maximum = limits
-            share = min(max(0.0, (point.x() - box.left()) / box.width()), 1.0)
-            self._touch(node, part["pin"], round(minimum + share * (maximum - minimum), 2))
+            share = (point.x() - box.left()) / box.width()
+            share = min(max(0.0, share), 1.0)  # The mouse may be beyond either end of the slider.
+            value = minimum + share * (maximum - minimum)
+            self._touch(node, part["pin"], round(value, 2))
         return True
 
     def release(self) -> None:
@@ -203,9 +209,11 @@ def size_of(parts: list[dict], metrics: QFontMetricsF) -> QSizeF:
     width = 0.0
     height = 0.0
     for row in _rows(parts):
-        row_width = sum(_full_width(part, metrics) + GAP for part in row) - GAP
+        gaps_width = GAP * (len(row) - 1)
+        row_width = sum(_full_width(part, metrics) for part in row) + gaps_width
         width = max(width, row_width)
-        height += max(map(_height, row)) + metrics.height() + 4
+        caption_height = metrics.height() + 4
+        height += max(map(_height, row)) + caption_height
     return QSizeF(width, height)
 
 
@@ -228,7 +236,8 @@ def _rows(parts: list[dict]) -> list[list[dict]]:
     if len(own_controls) <= ROW_MAX:
         return _split(parts, ROW_MAX)
     on_pins = [part for part in parts if part not in own_controls]
-    return _split(on_pins, ROW_MAX) + _split(own_controls, isqrt(len(own_controls)))
+    square_side = isqrt(len(own_controls))
+    return _split(on_pins, ROW_MAX) + _split(own_controls, square_side)
 
 
 def _split(parts: list[dict], size: int) -> list[list[dict]]:

@@ -47,8 +47,10 @@ class Curve(TimeChart):
 
         def y_of(value: float) -> float:
             """Return the y in px of `value`. A constant curve lies at half height."""
-            share = (highest - value) / (highest - lowest) if highest > lowest else 0.5
-            return line_height / 2 + share * (self.bottom_px() - line_height)
+            share_from_top = (highest - value) / (highest - lowest) if highest > lowest else 0.5
+            margin = line_height / 2  # The labels need this space above and below the curve.
+            curve_height = self.bottom_px() - 2 * margin
+            return margin + share_from_top * curve_height
 
         # Draw a labelled grid line at the lowest and at the highest value.
         for value in (lowest, highest):

@@ -82,7 +82,8 @@ class StatusMonitor:
         if recent.rejected:
             return f"The collector rejected frames from this host: {client.subscription.rejection}"
         has_enough_samples = len(self._counts) > LOSS_S
-        if has_enough_samples and recent.missed > LOSS_MAX * max(1, recent.sent):
+        tolerated_misses = LOSS_MAX * max(1, recent.sent)
+        if has_enough_samples and recent.missed > tolerated_misses:
             percent = 100 * recent.missed / recent.sent
             return f"{percent:.0f} % of the nodes' frames are lost. {self._loss_advice(recent)}"
         return self._app_error

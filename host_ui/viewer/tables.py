@@ -17,7 +17,14 @@ from raftnow.host_ui.client.store_text import shorten
 from raftnow.host_ui.model.log_table import APPENDED, LogCell, log_table
 from raftnow.host_ui.model.model import Model
 from raftnow.host_ui.model.node_state import DISTANT, ROLE_SIGNS, NodeState
-from raftnow.host_ui.model.store_table import NOTHING, UNKNOWN, WORDS_MAX, Cell, Line, node_heads
+from raftnow.host_ui.model.store_table import (
+    NOTHING,
+    UNKNOWN,
+    WIDE_COLUMNS_MAX,
+    Cell,
+    Line,
+    node_heads,
+)
 from raftnow.host_ui.viewer import theme
 from raftnow.host_ui.viewer.qt import follow_end, not_null
 from raftnow.host_ui.viewer.theme import look
@@ -185,7 +192,7 @@ class _EntryPainter(QStyledItemDelegate):
 
         box = QRectF(option.rect).adjusted(2.5, 2.5, -2.5, -2.5)
         if not entry.text:
-            # An entry without text is drawn as a small square.
+            # An entry without text is drawn as a small square, which is larger if it has a note.
             side = min(box.width(), 2 * MARK) if entry.note else MARK
             box = QRectF(box.center().x() - side / 2, box.center().y() - side / 2, side, side)
 
@@ -210,11 +217,12 @@ class _EntryPainter(QStyledItemDelegate):
 
     def _paint_texts(self, painter: QPainter, entry: LogCell, box: QRectF, line_px: int) -> None:
         """Draw the entry's text above its note. If only one of the two exists, centre it."""
-        shift = 0.45 * line_px if entry.text and entry.note else 0.0
+        note_down_px = 0.45 * line_px if entry.text and entry.note else 0.0
+        text_up_px = 0.85 * note_down_px
         text = f"{entry.text} {entry.sign}".strip()
         painter.setPen(theme.colour("text"))
-        _draw_elided(painter, box.translated(0, -0.85 * shift), text, self._table.font())
-        _draw_elided(painter, box.translated(0, shift), entry.note, self._table.small_font())
+        _draw_elided(painter, box.translated(0, -text_up_px), text, self._table.font())
+        _draw_elided(painter, box.translated(0, note_down_px), entry.note, self._table.small_font())
 
 
 def _draw_elided(painter: QPainter, box: QRectF, text: str, font: QFont) -> None:
@@ -349,15 +357,15 @@ def nodes_table(model: Model) -> list[Line]:
 
 
 def _fact_cell(model: Model, node: NodeState, tip: str, read: _Read) -> Cell:
-    """Return the cell for `read(node)`. If the text is shortened, the tooltip has all of it."""
+    """Return the cell for `read(node)`, with its text shortened to fit the column."""
     value = read(node)
     text = UNKNOWN if value is None else str(value)
     if read is _role_text:
-        if len(model.nodes) > WORDS_MAX:
+        if len(model.nodes) > WIDE_COLUMNS_MAX:
             text = text[0]  # A narrow column shows only the role's sign.
         short = text.replace("pre-candidate", "pre-cand.")
     else:
         short = shorten(text, 12)
     if short != text:
-        tip = text
+        tip = text  # The tooltip shows what did not fit.
     return Cell(short, tip, "dim" if node.silent else "text")

@@ -54,20 +54,26 @@ class TimeChart(QWidget):
         kept_ms = max(1, history.last_ms - history.first_ms)
         span_ms = min(SPANS_S[self._span_index] * 1000, kept_ms)
 
-        # A third of the range lies after the playback position, as far as the history allows.
-        last_ms = max(player.at_ms + span_ms // 3, history.first_ms + span_ms)
+        # A third of the range lies after the playback position.
+        last_ms = player.at_ms + span_ms // 3
+        # Shift the range if it would begin before the history, or end after it.
+        last_ms = max(last_ms, history.first_ms + span_ms)
         last_ms = min(last_ms, history.last_ms)
         return last_ms - span_ms, last_ms
 
     def x_of(self, ms: float) -> float:
         """Return the x position of a time, in px."""
         first_ms, last_ms = self.time_range()
-        return self.left_px() + (ms - first_ms) * self._plot_width() / (last_ms - first_ms)
+        span_ms = last_ms - first_ms
+        offset_px = (ms - first_ms) * self._plot_width() / span_ms
+        return self.left_px() + offset_px
 
     def ms_at(self, x: float) -> int:
         """Return the time at the position `x`, in ms."""
         first_ms, last_ms = self.time_range()
-        return int(first_ms + (x - self.left_px()) * (last_ms - first_ms) / self._plot_width())
+        span_ms = last_ms - first_ms
+        offset_px = x - self.left_px()
+        return int(first_ms + offset_px * span_ms / self._plot_width())
 
     def _plot_width(self) -> float:
         """Return the width of the plot area, in px."""
@@ -81,17 +87,20 @@ class TimeChart(QWidget):
         # Choose the shortest interval at which the labels do not touch.
         label_width = self.fontMetrics().horizontalAdvance("00:00:00")
         spacing_px = 1.6 * label_width
-        interval_min_s = spacing_px / self._plot_width() * (last_ms - first_ms) / 1000
-        step_ms = 1000 * next((s for s in TICKS_S if s >= interval_min_s), TICKS_S[-1])
+        ms_per_px = (last_ms - first_ms) / self._plot_width()
+        interval_min_s = spacing_px * ms_per_px / 1000
+        interval_s = min((s for s in TICKS_S if s >= interval_min_s), default=TICKS_S[-1])
+        interval_ms = 1000 * interval_s
 
-        # Each label marks a time of day that is a multiple of the interval.
-        start_ms = math.ceil((first_ms + wall_ms) / step_ms) * step_ms
+        # Each label marks a multiple of the interval in Unix time, which is `wall_ms` ahead.
+        first_unix_ms = math.ceil((first_ms + wall_ms) / interval_ms) * interval_ms
+        last_unix_ms = int(last_ms + wall_ms)
 
         ticks = []
-        for ms in range(start_ms, int(last_ms + wall_ms) + 1, step_ms):
-            x = self.x_of(ms - wall_ms)
+        for unix_ms in range(first_unix_ms, last_unix_ms + 1, interval_ms):
+            x = self.x_of(unix_ms - wall_ms)
             if label_width / 2 <= x <= self.width() - label_width / 2:
-                ticks.append((x, clock_time(ms, with_ms=False)))
+                ticks.append((x, clock_time(unix_ms, with_ms=False)))
         return ticks
 
     # Qt event handlers.

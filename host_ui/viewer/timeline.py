@@ -40,8 +40,9 @@ class Lanes(TimeChart):
 
     def _lane_extent(self, position: int) -> tuple[float, float]:
         """Return (top, height) in px of the lane at `position`. The top lane has position 0."""
-        height = self.bottom_px() / max(1, len(self._roles.lanes))
-        return position * height, min(height, 26.0)
+        # The lanes are spread evenly over the chart, but none is taller than 26 px.
+        spacing = self.bottom_px() / max(1, len(self._roles.lanes))
+        return position * spacing, min(spacing, 26.0)
 
     def segments(self, node: int) -> Iterator[tuple[float, float, int | None, int | None]]:
         """Yield (start ms, end ms, role, term) for each visible segment of a node's lane."""
@@ -103,7 +104,8 @@ class Lanes(TimeChart):
                 box = QRectF(left, top + 2, width, height - 4)
                 painter.fillRect(box, theme.colour(term_colour(term) + "_ground"))
                 text = f"leads term {term}"
-                if width > metrics.horizontalAdvance(text) + 8 and height > metrics.height():
+                is_wide_enough = width > metrics.horizontalAdvance(text) + 8
+                if is_wide_enough and height > metrics.height():
                     painter.setPen(QColor(look.text))
                     painter.drawText(box, Qt.AlignmentFlag.AlignCenter, text)
             else:

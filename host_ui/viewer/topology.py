@@ -148,7 +148,7 @@ class TopologyView(QWidget):
         """
         is_crowded = self.moving.beats and not self._is_lesson
         small = REACH * 1.2
-        large = REACH * 2 * min(1, self._zoom)
+        large = REACH * 2 * min(1, self._zoom)  # A large mark shrinks when the cards do.
         return small if is_crowded else max(small, large)
 
     def _card_size(self, scene_node: SceneNode) -> QSizeF:
@@ -209,7 +209,8 @@ class TopologyView(QWidget):
             middle = ring_centre + QPointF((x - 0.5) * range_x, (y - 0.5) * range_y)
             if node in self.boxes and self.moving.motion:
                 # The card glides: each call moves it GLIDE_SHARE of the remaining way.
-                middle += (self.boxes[node].center() - middle) * (1 - GLIDE_SHARE)
+                previous = self.boxes[node].center()
+                middle = previous + (middle - previous) * GLIDE_SHARE
             boxes[node] = _centred(middle, self._sizes[node] * zoom)
 
         # The client is drawn near the centre of the view, unless it would overlap a card.
@@ -223,7 +224,9 @@ class TopologyView(QWidget):
         self, card_width: float, card_height: float, ring_width: float, ring_height: float
     ) -> float:
         """Return the largest zoom that suits the view, and at which no two cards touch."""
-        wanted = max(1, min(self.width(), self.height()) / ZOOM_AT_PX)
+        # The cards grow with a view that is larger than ZOOM_AT_PX, but each must fit in the ring.
+        shorter_side = min(self.width(), self.height())
+        wanted = max(1, shorter_side / ZOOM_AT_PX)
         zoom = min(wanted, ring_width / card_width, ring_height / card_height)
 
         places = [scene_node.place for scene_node in self.scene.nodes.values()]
@@ -334,6 +337,7 @@ class TopologyView(QWidget):
     def _caption_box(self, flight: Flight, word: str) -> QRectF:
         """Return a place for `word` beside the mark, on the side that faces away from its link."""
         size = QFontMetricsF(self.font()).size(0, word)
+        # `aside` is a unit vector at a right angle to the direction of flight.
         aside = QPointF(-flight.direction.y(), flight.direction.x())
         # This is the distance from the caption's centre to its edge, in the direction `aside`.
         half_extent = (abs(aside.x()) * size.width() + abs(aside.y()) * size.height()) / 2
@@ -431,7 +435,9 @@ class TopologyView(QWidget):
 
     def _paint_switch(self, painter: QPainter, scene_node: SceneNode, box: QRectF) -> None:
         """Draw a node's power switch, and remember where it is for mouse clicks."""
-        self.switches[scene_node.node_id] = painter.transform().mapRect(box.adjusted(-4, -4, 4, 4))
+        click_area = box.adjusted(-4, -4, 4, 4)
+        self.switches[scene_node.node_id] = painter.transform().mapRect(click_area)
+
         radius = box.height() / 2
         knob_side = QPointF(1 if scene_node.is_on else -1, 0)
         painter.setPen(Qt.PenStyle.NoPen)
@@ -506,12 +512,16 @@ class TopologyView(QWidget):
 def _zoom_that_separates(distance: float, ring_px: float, card_px: float) -> float:
     """Return the largest zoom that leaves a gap between two cards on one axis.
 
-    Their places differ by `distance`, from 0 to 1. The result is the zoom at which these are equal:
-
-        the space between their centres:  distance * (ring_px - zoom * card_px)
-        the space that they need:         zoom * (card_px + CARD_GAP)
+    Their places differ by `distance`, from 0 to 1. `card_px` is a card's size at zoom 1.
     """
-    return distance * ring_px / (card_px * (1 + distance) + CARD_GAP)
+    if distance == 0:
+        return 0.0  # No zoom separates the cards on this axis.
+
+    # Find the size of the smallest ring that separates the cards at zoom 1.
+    between_centres_px = card_px + CARD_GAP
+    range_of_centres_px = between_centres_px / distance
+    needed_ring_px = range_of_centres_px + card_px  # Half a card extends beyond each end.
+    return ring_px / needed_ring_px
 
 
 def _lines_of(scene_node: SceneNode) -> list[str]:

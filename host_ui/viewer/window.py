@@ -298,6 +298,7 @@ class Window(QMainWindow):
         self._bar.setVisible(on)
         self.panels.events.show_details(on)
         self.topology.moving.beats = on or self.lesson is not None
+        # The call at startup, before the window is visible, must leave the layout alone.
         if not on and self.isVisible():
             self.navigation.leave_form()
             self.docks.reset()

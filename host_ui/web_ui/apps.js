@@ -18,8 +18,8 @@ export class Apps {
   constructor(examples, first, sendCommand) {
     this.sendCommand = sendCommand;
     this.first = examples.find(({ name }) => name === first);
-    this.running = null; // {example, source} on the nodes
-    this.failure = ""; // a sentence about the nodes on which that app has failed
+    this.running = null; // the {example, source} that the nodes run
+    this.failure = ""; // a sentence about the nodes on which the running app has failed
     this.buttons = new Map();
     this.editor = new Editor($("editor"), () => this.saveDraft(), () => this.run());
     for (const example of examples) this.addToMenu(example, () => this.run());
@@ -62,7 +62,7 @@ export class Apps {
     this.showStatus();
   }
 
-  /** Run the first example on new nodes. Its draft is not used, because it may have blocked the old nodes. */
+  /** Run the first example on new nodes. The user's edits are left out, as they may have blocked the old nodes. */
   restart() {
     this.start(this.first, this.first.source);
   }
@@ -95,7 +95,7 @@ export class Apps {
     this.showStatus();
   }
 
-  /** Show the output and the app's errors in a view state. */
+  /** Show the app's output and errors, taken from a view state. */
   show({ printed, is_output_new, nodes }) {
     const failed = nodes.filter((node) => node.warning).length;
     const where = failed === nodes.length ? "all nodes" : `${failed} of ${nodes.length} nodes`;
@@ -105,7 +105,7 @@ export class Apps {
     this.print(printed, this.running.source);
   }
 
-  /** Show `lines` from the app `source`. If one is an error, mark its line in the editor. */
+  /** Show the `lines` that the app `source` has printed. After an error, mark the failing line in the editor. */
   print(lines, source) {
     const rows = lines.map((line) => make("div", { textContent: line, className: FAILURE.test(line) ? "bad" : "" }));
     append($("printed"), rows, LINES_MAX);

@@ -69,7 +69,7 @@ export class Card {
     this.showParts(node.parts);
   }
 
-  /** A node that is gone has no parts. Freeze the card's size until they are back, so that no card moves. */
+  /** Keep the card's size while its node is gone. Without its parts it would shrink, and other cards would move. */
   keepSizeWhileGone(node) {
     const isLosingParts = node.style === "gone" && this.partViews.size > 0;
     const isSimulated = node.is_on !== null;

@@ -156,7 +156,7 @@ export class TopologyView {
     const durationMs = hop_ms / speed;
 
     for (const [signName, from, to, caption, delayMs] of marks) {
-      // The presenter gives a delay only to the marks that a view without details should show.
+      // A mark whose delay is null, such as a heartbeat, is shown only with Details on.
       if (!hasDetails && delayMs === null) continue;
 
       for (const path of this.pathsOf(from, to, viewState)) {
@@ -174,7 +174,7 @@ export class TopologyView {
   /** Draw the marks of a lesson. They are not animated here, because each view state gives their positions. */
   placeLessonMarks(viewState) {
     const { lesson, signs, arrow } = viewState;
-    // In a lesson, all earlier marks are removed. Otherwise, only the marks that a lesson has left behind are.
+    // In a lesson, remove all earlier marks. Outside a lesson, remove only those that a lesson has left behind.
     const oldMarks = this.markLayer.querySelectorAll(lesson ? ".traveller" : ".placed");
     for (const mark of oldMarks) mark.remove();
     if (!lesson) return;
@@ -282,7 +282,7 @@ class Layout {
     return zoom;
   }
 
-  /** Return the box for a card of `size`. In its place, x and y run from 0 to 1 across the group's ring. */
+  /** Return the box for a card of `size`. `x` and `y` run from 0 to 1 across the ring of `group`. */
   cardBox([group, x, y], size) {
     const centreX = (group + 0.5) * this.columnWidth;
     const centreY = this.ringTop + this.ringHeight / 2;
@@ -302,13 +302,15 @@ class Layout {
   }
 }
 
-/** Return the largest zoom that leaves a gap between two cards whose places differ by `distance` on one axis.
- *
- * The distance between their centres is   distance * (ringLength - zoom * cardLength),
- * and must be at least                    zoom * (cardLength + CARD_GAP).
- * The result is the zoom at which the two are equal. */
+/** Return the largest zoom that leaves a gap between two cards whose places differ by `distance` on one axis. */
 function zoomThatSeparates(distance, ringLength, cardLength) {
-  return (distance * ringLength) / (cardLength * (1 + distance) + CARD_GAP);
+  if (distance === 0) return 0; // No zoom separates the cards on this axis.
+
+  // Find the length of the smallest ring that separates the cards at zoom 1.
+  const betweenCentres = cardLength + CARD_GAP;
+  const rangeOfCentres = betweenCentres / distance;
+  const neededRingLength = rangeOfCentres + cardLength; // Half a card extends beyond each end.
+  return ringLength / neededRingLength;
 }
 
 function overlaps(box, otherBox) {

@@ -115,7 +115,7 @@ export class Wall {
   }
 }
 
-/** Add `delta` to the number in `text`, and return the sum as text with as many decimals. */
+/** Add `delta` to the number in `text`, and return the sum with the same number of decimals. */
 function addToText(text, delta) {
   // Without rounding, 1.1 - 1 would give 0.10000000000000009.
   const [, decimals = ""] = text.split(".");
@@ -127,8 +127,8 @@ function defaultKind(value) {
   return /^-?\d+(\.\d+)?$/.test(value) ? "number" : "text";
 }
 
-// Each factory returns [tile element, function that displays a value]. It calls `change` with a function
-// from the present value to the new one.
+// Each factory returns [tile element, function that displays a value]. To write, a tile calls `change(f)`,
+// where `f` takes the present value and returns the new one.
 const TILES = {
   switch(name, change) {
     const tile = make("button", { className: "tile", role: "switch" }, make("span", {}, name), make("i"));

@@ -70,7 +70,7 @@ class Line:
         self._partial = b""  # the incomplete last record
         self._unsent = b""
         self._in_flight = 0  # the number of unacknowledged KNOCKs
-        self._knocked_ms = now_ms - _KNOCK_MS
+        self._knocked_ms = now_ms - _KNOCK_MS  # The first KNOCK is due at once.
         # This is True if _ECHO_PROBE was sent during the present silence.
         self._has_probed = False
 
@@ -112,9 +112,11 @@ class Line:
 
     def take(self, data: bytes, now_ms: int) -> None:
         """Parse bytes read from the board. They may be damaged, or mixed with the app's output."""
+        # Continue the incomplete last line. Its length is limited, because it may never end.
         text = self._text[-_TEXT_MAX:] + data
         *lines, self._text = text.split(b"\n")
         for line in lines:
+            # What follows the marker CHUNK is meant for the link. The rest is ordinary output.
             _, _, content = line.removesuffix(b"\r").partition(usb_tap.CHUNK)
             if content == usb_tap.CLOSED:
                 self._lose_node(Notice.CLOSED)
@@ -138,12 +140,13 @@ class Line:
 
     def _take_chunk(self, chunk: bytes, now_ms: int) -> None:
         """Decode the records that `chunk` completes. Each holds a frame or the node's state."""
+        # Continue the incomplete last record. Its length is limited, because its END may be lost.
         data = self._partial[: usb_tap.RECORD_MAX] + chunk
         *records, self._partial = data.split(usb_tap.END)
         for encoded in records:
             record = usb_tap.decode(encoded)
             if not record:
-                continue
+                continue  # The record is damaged or empty.
 
             self.heard_ms = now_ms
             self._has_probed = False
@@ -157,7 +160,9 @@ class Line:
                 self._take_state(NodeState(*fields))
 
     def _take_state(self, node: NodeState) -> None:
+        """Record the state that the node has just reported."""
         if self.node is not None:
+            # The node reports a running total. Count only its increase since the last report.
             self.dropped += max(0, node.dropped - self.node.dropped)
         self.node = node
         self.notice = None

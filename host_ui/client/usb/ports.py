@@ -172,12 +172,12 @@ def _adapters() -> list[ListPortInfo]:
     except (OSError, TypeError):  # A device has vanished while pyserial read its description.
         return []
 
-    # If an adapter has two ports, keep only the port from its maker's driver.
-    doubled_locations = {port.location for port in present if port.device.startswith(_MAKERS_PORTS)}
+    # An adapter has two ports if both its maker's driver and the system's driver serve it. Only
+    # the maker's port is then kept.
+    makers_ports = [port for port in present if port.device.startswith(_MAKERS_PORTS)]
+    makers_locations = {port.location for port in makers_ports}
     return [
-        port
-        for port in present
-        if port.device.startswith(_MAKERS_PORTS) or port.location not in doubled_locations
+        port for port in present if port in makers_ports or port.location not in makers_locations
     ]
 
 
@@ -201,6 +201,7 @@ def locate(identities: Collection[str]) -> dict[str, str]:
 
 
 def _identity(adapter: ListPortInfo) -> str:
+    """Identify `adapter` by its serial number, or by its socket if that number is too short."""
     model = f"{adapter.vid:04x}:{adapter.pid:04x}"
     serial_number = _port_of(adapter).chip or ""
     if len(serial_number) >= _SERIAL_NUMBER_MIN:
@@ -284,7 +285,7 @@ def _configure_or_close(
 ) -> None:
     """Set the control lines and the write timeout of an open port. Close it if that fails."""
     try:
-        # Native USB must keep DTR on, or MicroPython takes the port for closed.
+        # Native USB must keep DTR on, or MicroPython assumes that the port is closed.
         if adapter and adapter.vid != _ESPRESSIF:
             _release_lines(serial_of(transport))
         serial_of(transport).write_timeout = write_s
@@ -344,7 +345,8 @@ def open_error_text(name: str, error: Exception) -> str:
     """Return the message for the OS `error` from opening the port `name`."""
     number = getattr(error, "errno", None)
     text = str(error)  # Windows provides only the text.
-    if re.search(r"None, 31\)", text):  # ERROR_GEN_FAILURE (esptool#879)
+    is_windows_error_31 = re.search(r"None, 31\)", text)  # ERROR_GEN_FAILURE (esptool#879)
+    if is_windows_error_31:
         return (
             f"the driver of {name} fails with Windows error 31. Recent drivers for the CH340 do so"
             " with some chips: choose version 3.5 of 2019 in the Device Manager"

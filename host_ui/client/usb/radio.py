@@ -80,8 +80,8 @@ class UsbRadio:
         self._present_ports: list[str] = []  # the cluster's ports at the last search
         # These ports look like boards, but are not among the cluster's ports.
         self._unrecorded: list[str] = []
-        self._search_ms = 0
-        self._claims_ms = 0
+        self._search_due_ms = 0
+        self._claims_due_ms = 0
 
     @property
     def node(self) -> NodeState | None:
@@ -119,8 +119,8 @@ class UsbRadio:
                 self._close(cable, _Failure(now_ms, refusal, was_open=not cable.is_broken))
 
         # Give up the ports for which another command is waiting.
-        if now_ms >= self._claims_ms:
-            self._claims_ms = now_ms + _CLAIMS_MS
+        if now_ms >= self._claims_due_ms:
+            self._claims_due_ms = now_ms + _CLAIMS_MS
             wanted = [cable for cable in self._open_cables if ports.is_wanted(cable.port)]
             for cable in wanted:
                 self._close(cable, _Failure(now_ms, ports.in_use_text(cable.port), was_open=False))
@@ -132,8 +132,8 @@ class UsbRadio:
 
         # From time to time, try another port. This goes on while a cable is in use, because the
         # other port may lead to a better node.
-        if now_ms >= self._search_ms and not self._is_search_paused(now_ms):
-            self._search_ms = now_ms + (_BETTER_SEARCH_MS if self.cable else _SEARCH_MS)
+        if now_ms >= self._search_due_ms and not self._is_search_paused(now_ms):
+            self._search_due_ms = now_ms + (_BETTER_SEARCH_MS if self.cable else _SEARCH_MS)
             self._open_next(now_ms)
 
     def _is_search_paused(self, now_ms: int) -> bool:
@@ -184,7 +184,8 @@ class UsbRadio:
             best.line.frames.clear()
 
         if rank != self._rank:
-            self._search_ms = now_ms + (_BETTER_SEARCH_MS if best else 0)
+            # Without a node, search at once. The search for a better node can wait.
+            self._search_due_ms = now_ms + (_BETTER_SEARCH_MS if best else 0)
             # A node that was passed over may now be better than the node in use, so it may be tried
             # again.
             self._forget_unneeded_ports()
@@ -244,8 +245,9 @@ class UsbRadio:
             return False
         failure = self._failures.get(port)
         if failure is None or not failure.was_open:
-            return True
-        if failure.was_reset and failure.text:
+            return True  # A port that was only busy or absent may be tried again at once.
+        had_problem = bool(failure.text)  # A port that was merely not needed has no text.
+        if failure.was_reset and had_problem:
             # Each attempt would restart the board in vain, so wait until it is plugged in again.
             return False
         retry_ms = _BETTER_RETRY_MS if self.cable else _RETRY_MS

@@ -58,7 +58,7 @@ class UsbServer:
         self.cluster = cluster
         # `_content` holds the bytes of the cluster file as it was last loaded.
         self._content = b""
-        self._reload_ms = 0
+        self._reload_due_ms = 0
         self._is_closed = False
         self._thread = Thread(target=self._run, daemon=True, name="USB link")
         self._thread.start()
@@ -130,9 +130,9 @@ class UsbServer:
     def _reload(self) -> None:
         """Reload the cluster file if it has changed, checking at most once per _RELOAD_MS."""
         path = self.cluster.path
-        if path is None or now_ms() < self._reload_ms:
+        if path is None or now_ms() < self._reload_due_ms:
             return
-        self._reload_ms = now_ms() + _RELOAD_MS
+        self._reload_due_ms = now_ms() + _RELOAD_MS
         with contextlib.suppress(ClusterError, OSError):  # The user may be editing the file.
             content = path.read_bytes()
             if content != self._content:

@@ -47,8 +47,8 @@ class LinkActions(Actions):
 
     @action("row", "row N")
     def row(self, reach: int = 1) -> None:
-        """Put the nodes in a row, in the order of their ids: each is in range only of the next N on
-        either side (1 by default). This restores all other links between them.
+        """Put the nodes in a row, in the order of their ids. Two nodes hear each other if they are
+        at most N places apart (1 by default). Those links are restored, and the others are cut.
         """
         if reach < 1:
             raise ValueError("a node in a row reaches at least 1 node on either side")
