@@ -118,6 +118,7 @@ def isolated_test(request):
     gc.collect()
     leaks = [resource for resource in gc.get_objects() if _is_open(resource)]
     for thread in set(threading.enumerate()) - set(threads_before):
+        # A clock.Thread runs only in simulated time, so waiting for it now would not help.
         if not isinstance(thread, clock.Thread):
             thread.join(_EXIT_S)
         if thread.is_alive():
@@ -133,7 +134,8 @@ def _is_open(resource: object) -> bool:
     if kind is socket.socket:
         return resource.fileno() >= 0
     if kind is io.FileIO:
-        return not resource.closed and resource.closefd
+        owns_descriptor = resource.closefd
+        return owns_descriptor and not resource.closed
     return asyncio.BaseEventLoop in kind.__mro__ and not resource.is_closed()
 
 

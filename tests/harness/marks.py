@@ -23,6 +23,7 @@ def defer_costly(items: Iterable[pytest.Item]) -> None:
 
     for cases in cases_by_function.values():
         fast_count = cases[0].get_closest_marker("costly").kwargs.get("fast_cases", 0)
+        # For example, 3 fast cases among 11 are at the positions 0, 5 and 10.
         last_position = len(cases) - 1
         gaps = max(1, fast_count - 1)
         fast_positions = {number * last_position // gaps for number in range(fast_count)}

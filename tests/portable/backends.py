@@ -38,10 +38,11 @@ class RingBackend:
         self.flash.image[at] ^= 1 << bit
 
     def remove(self, at, end):
-        """Remove the record at `at`..`end`."""
+        """Remove the record at `at`..`end`. The rest of its sector moves up to close the gap."""
         image = self.flash.image
         sector_end = (at // SECTOR + 1) * SECTOR
-        image[at:sector_end] = image[end:sector_end] + b"\xff" * (end - at)
+        erased_bytes = b"\xff" * (end - at)
+        image[at:sector_end] = image[end:sector_end] + erased_bytes
 
 
 class Memory:
@@ -89,6 +90,7 @@ class RecordLocator:
         self._storage.append(record, sequence)
         at = self._locate(self._storage, len(record))
         if self.is_buffered:
+            # `_locate` does not count the bytes that still wait for `sync`.
             at += len(self._storage.pending)
         if len(self.records) < 100:
             self.records.append((at, at + len(record)))

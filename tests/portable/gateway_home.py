@@ -106,10 +106,12 @@ class Home:
         """Return {key: [(component, its state topic without BASE)]} of the announced entities."""
         announced = {}
         for topic, text in self.broker.retained.items():
+            # An announcement has the topic homeassistant/<component>/<device>/<entity>/config.
             levels = topic.split("/")
             if levels[0] == "homeassistant" and levels[3].startswith("store_"):
                 config = json.loads(text)
                 component = levels[1]
+                # In an announcement, "~/" stands for BASE.
                 state_topic = config.get("stat_t", "")[len("~/") :]
                 announced.setdefault(config["name"], []).append((component, state_topic))
         return announced

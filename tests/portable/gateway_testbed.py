@@ -38,6 +38,7 @@ class GatewayTestbed(Testbed):
 
     def start(self, number):
         """Boot node `number` with a new Wi-Fi driver. Its Appointer ticks only every `turn_ms`."""
+        # Without the setting "gateway_nodes", every node may be the gateway.
         may_be_gateway = number in self.settings.get("gateway_nodes", [number])
         if not may_be_gateway:
             # The host gives the gateway's settings only to the nodes that may be gateways.
@@ -58,6 +59,7 @@ class GatewayTestbed(Testbed):
 
         def tick_once_per_turn(now_ms):
             if now_ms % self.turn_ms:
+                # Between two turns, only ask to be called again in a millisecond.
                 return now_ms + 1
             return tick(now_ms)
 

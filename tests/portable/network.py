@@ -211,6 +211,7 @@ class Network:
     def flush(self, node_id):
         """Do the driver's work for one member: persist, send, apply."""
         member = self.members[node_id]
+        # Here, a vote never waits for its time slot. An ack waits only with `scheduled_acks`.
         if member.raft.ack_state.vote or not self.scheduled_acks:
             self.answer(node_id)
         # Applying an entry can cause more work, so repeat until nothing more is applied.
@@ -232,6 +233,8 @@ class Network:
             member.proposals.on_applied(index, entry, result)
 
         member.raft.apply(on_applied)
+
+        # The applied entries may complete reads, and may have results to send.
         member.reads.tick()
         member.raft.send(lambda message: self._transmit(node_id, message))
         member.raft.send_chunks(lambda message: self._transmit(node_id, message))
@@ -240,7 +243,8 @@ class Network:
         """Encode `message`, and put the frame in flight to each node that would receive it."""
         buf = bytearray(FRAME_MAX)
         if message.type == APPEND:
-            self[src].note_append_sent(self.members[src].codec.seq + 1)
+            seq_of_this_frame = self.members[src].codec.seq + 1
+            self[src].note_append_sent(seq_of_this_frame)
             if not self.scheduled_acks:
                 # Ask every member for an ack.
                 message.ack_mask = (1 << len(self[src].configuration.members)) - 1
@@ -249,6 +253,8 @@ class Network:
             self.sent_outputs.append(message.data)
         length = self.members[src].codec.encode(message, buf)
         frame = bytes(buf[:length])
+
+        # Nodes also use the acks and snapshot chunks that are addressed to others.
         is_overheard = message.type in (ACK, SNAPSHOT)
         for dst in self.node_ids:
             if dst == src or (src, dst) in self.cut:

@@ -167,6 +167,7 @@ class RandomRun(Cluster):
             del self.pending[command]
             self.results[command] = code
             if code == COMMITTED:
+                # The output is the command's position in the history, counted from 1.
                 assert output > applied_before
                 assert history.commands[output - 1] == command
 
@@ -195,6 +196,7 @@ class RandomRun(Cluster):
         # None stands for a transfer. Repeating a role makes it more likely.
         role = self.rng.pick((LEARNER, LEARNER, VOTER, VOTER, VOTER, VOTER, REMOVED, None))
         if target_id == self.FORGETFUL:
+            # This node loses records, so it must never vote.
             role = LEARNER
         try:
             if role is None:
@@ -209,6 +211,7 @@ class RandomRun(Cluster):
         self.events.add(events[role])
 
     def finish_step(self, node_id):
+        """Persist, send and check. Under faults, the node sometimes crashes instead."""
         if self.is_faulty and self.rng.one_in(300):
             if self.rng.one_in(2):
                 # The node crashes after it has stored its records, but before it has sent its
@@ -257,12 +260,13 @@ class RandomRun(Cluster):
 
         status = self.leader().status()
         members = status.voters + status.learners
+        proposed_under_faults = len(self.results)
         for node_id in members:
             self.propose(node_id)
         self.run(500)
         assert all(self.histories[node_id].commands == self.longest for node_id in members)
         # The commands that were proposed after the faults must all be committed.
-        for number in range(len(self.results) - len(members), len(self.results)):
+        for number in range(proposed_under_faults, len(self.results)):
             assert self.results[b"%d" % number] == COMMITTED
         # A command's result says how often it may have been applied.
         copies = {COMMITTED: (1,), NO_LEADER: (0,), BUSY: (0,), INDETERMINATE: (0, 1), None: (0, 1)}

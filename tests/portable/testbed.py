@@ -29,7 +29,13 @@ from tests.portable.network import make_message
 
 SECRET = b"0" * 16
 CLIENT_ID = 0xE5
-CLIENT = client_name(CLIENT_ID, 77, 1)
+CLIENT_INCARNATION = 77
+CLIENT = client_name(CLIENT_ID, CLIENT_INCARNATION, 1)
+
+
+def chip_of(number):
+    """Return the chip id of the testbed's node `number`."""
+    return 1000 + number
 
 
 class FakeRadio:
@@ -82,7 +88,7 @@ class DriverNode:
         self._values = {"id": node_id, "cluster": "demo", "secret": "30" * 16, "voters": voters}
         self.configure()
         self.storage = MemoryStorage()
-        self.identity = MemoryIdentity(1000 + number)
+        self.identity = MemoryIdentity(chip_of(number))
         self.files = MemoryFiles()
         self.boots = 0
         self.driver = None
@@ -133,7 +139,8 @@ class DriverNode:
     def random_bytes(self, n):
         """Return `n` deterministic bytes that differ between calls, nodes and boots."""
         self.drawn += 1
-        return bytes([self.number, self.boots, self.drawn & 0xFF] + [0] * (n - 3))[:n]
+        padded = bytes([self.number, self.boots, self.drawn & 0xFF]) + bytes(n)
+        return padded[:n]
 
     def off(self):
         self.driver = None
@@ -208,7 +215,7 @@ class Testbed:
         ids = range(1, n + 1)
         if chips:
             # Each voter is [id, incarnation, chip].
-            self.voters = [[node_id, 1, 1000 + node_id] for node_id in ids]
+            self.voters = [[node_id, 1, chip_of(node_id)] for node_id in ids]
         else:
             self.voters = list(ids)
         self.nodes = {node_id: DriverNode(self, node_id, node_id, self.voters) for node_id in ids}
@@ -218,7 +225,9 @@ class Testbed:
         self.drop = None
         self.frames = []
         self.interruptions = []
-        self.client_codec = Codec(cluster_hash("demo"), SecretRing(SECRET), CLIENT_ID, 77, 1)
+        self.client_codec = Codec(
+            cluster_hash("demo"), SecretRing(SECRET), CLIENT_ID, CLIENT_INCARNATION, epoch=1
+        )
 
     def __getitem__(self, number):
         return self.nodes[number]
@@ -244,7 +253,7 @@ class Testbed:
         """Decode `frame` into a Message."""
         message = Message()
         # The frame was sealed without the COPY bit, so clear that bit.
-        original = frame[:1] + bytes([frame[TYPE_AT] & ~COPY]) + frame[2:]
+        original = frame[:TYPE_AT] + bytes([frame[TYPE_AT] & ~COPY]) + frame[TYPE_AT + 1 :]
         assert self.client_codec.decode(original, len(frame), message) is None
         return message
 
@@ -396,7 +405,8 @@ class Testbed:
         messages = []
         for frame in self.recorded(kind):
             message = Message()
-            if self.client_codec.decode(frame, len(frame), message) is None and message.dst == dst:
+            drop_reason = self.client_codec.decode(frame, len(frame), message)
+            if drop_reason is None and message.dst == dst:
                 messages.append(message)
         self.frames = []
         return messages
@@ -439,7 +449,7 @@ def running_testbed(**settings):
 
 
 def bootstrapped_testbed(n=3, chips=True):
-    """Return a Testbed of `n` nodes that bootstrapped together and committed one write."""
+    """Return a Testbed of `n` nodes that bootstrapped together and have set key 0 to 7."""
     testbed = Testbed(n, chips, **QUICK).start_all(ms=1500)
     testbed.write(7)
     assert all(node.state == JOINED for node in testbed.nodes.values())

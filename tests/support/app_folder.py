@@ -92,6 +92,7 @@ def random_app(random: Random, like: dict[str, int] | None = None) -> dict[str, 
             versions[name] = version
 
     if not versions:
+        # An app needs at least one module.
         return {"a": 1}
     return versions
 

@@ -29,7 +29,7 @@ class FrameSequence:
         identity = src, fields.pop("incarnation", 1)
         secrets = SecretRing(SECRET)
         codec = self._codecs.setdefault(
-            identity, Codec(cluster_hash(CLUSTER), secrets, *identity, 1)
+            identity, Codec(cluster_hash(CLUSTER), secrets, *identity, epoch=1)
         )
         boot = fields.pop("boot", codec.epoch)
         if boot != codec.epoch:
@@ -39,6 +39,7 @@ class FrameSequence:
         next_seq = codec.seq + 1 + fields.pop("lost", 0)
         # The codec increments its sequence number before it encodes a frame.
         codec.seq = fields.pop("seq", next_seq) - 1
+        # A receiver detects lost frames by gaps in the 8-bit `count`, so let it follow `seq`.
         codec.count = codec.seq & 0xFF
         message = make_message(kind, src, term, **fields)
         frame = bytearray(FRAME_MAX)

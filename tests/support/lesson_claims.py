@@ -265,6 +265,7 @@ def disagreements(text: str, shown: Picture) -> list[str]:
     problems = []
 
     for phrase, is_true in CLAIMS.items():
+        # Turn the phrase into a regular expression with one group for each placeholder.
         pattern = _PLACEHOLDER.sub(lambda part: _PLACEHOLDERS[part[0]], phrase)
         for match in re.finditer(pattern, statements, re.IGNORECASE):
             unchecked[match.start() : match.end()] = "_" * len(match[0])

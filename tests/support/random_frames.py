@@ -29,7 +29,7 @@ class RandomFrames:
         kind = fields["type"]
         for name, code, _ in wire.HEADER_FIELDS + wire.FIELDS[kind]:
             if name not in fields and name not in self._head:
-                # Extreme values are rare, since an exhausted term or sequence number stops a node.
+                # Mostly draw a small value, as an exhausted term or sequence number stops a node.
                 if rng.one_in(8):
                     _, _, lowest, highest = wire.FORMATS[code]
                     fields[name] = rng.number(lowest, highest)
@@ -49,13 +49,17 @@ class RandomFrames:
         body = b""
         for name, code, _ in wire.HEADER_FIELDS + wire.FIELDS[fields["type"]]:
             _, size, _, _ = wire.FORMATS[code]
+            # The modulo turns a negative value into its two's complement.
             unsigned = fields.get(name, 0) % 256**size
             body += unsigned.to_bytes(size, "little")
         return self.pad_and_seal(body + tail)
 
     def pad_and_seal(self, content):
         """Truncate `content` (header, body, tail) to the frame size, pad it and seal it."""
-        content = content[: wire.HEADER_SIZE + wire.BODY_MAX].ljust(16, b"\0")
+        content = content[: wire.HEADER_SIZE + wire.BODY_MAX]
+        # Even the shortest frame has the 16 bytes of the header that are not encrypted.
+        content = content.ljust(16, b"\0")
+        # PKCS #7 fills the last block of 16 bytes with n bytes of the value n.
         padding = 16 - len(content) % 16
         content += bytes([padding]) * padding
         buf = bytearray(content) + bytearray(wire.TAG_SIZE)
@@ -76,7 +80,8 @@ class RandomFrames:
         for _ in range(self._rng.below(5)):
             entry_kind = self._rng.pick((NOOP, COMMAND, COMMAND, self._rng.below(16)))
             data = self._some_data()[: wire.COMMAND_MAX]
-            message.entries.append((self._rng.below(4), entry_kind, data))
+            term = self._rng.below(4)
+            message.entries.append((term, entry_kind, data))
 
         buf = bytearray(wire.FRAME_MAX)
         while True:

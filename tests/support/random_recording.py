@@ -61,7 +61,7 @@ class RandomRecording:
         rng = self._rng
         self.now_ms += rng.pick((0, 0, 1, 3, 10, 50))
         if rng.one_in(60):
-            self.now_ms += 2000
+            self.now_ms += 2000  # a long silence
 
         # Each of the four rare kinds of item has a chance of 1 in 40.
         kind = rng.below(40)
@@ -73,6 +73,7 @@ class RandomRecording:
             frame = self._frames.random_frame(type=POLL, src=0xE0)
             return ReceivedFrame.decode(self._codecs[0], self.now_ms, frame, ours=True)
         if kind == _ARBITRARY_FRAME:
+            # The node with the highest id sends a frame of any type, with a plausible header.
             codec = self._codecs[NODES]
             codec.seq += 1
             header = {"src": NODES, "incarnation": 1, "epoch": codec.epoch, "seq": codec.seq}
@@ -92,8 +93,8 @@ class RandomRecording:
             codec.epoch += 1
             codec.seq = 0
 
-        # The node campaigns, and becomes the leader.
         if rng.one_in(60):
+            # The node campaigns, and becomes the leader.
             self._term += 1
             self._leader = node
             return self._frame_from(node, VOTE_REQUEST, last_index=self._sent)

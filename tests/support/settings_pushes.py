@@ -47,6 +47,7 @@ def revision_of(node: SimulatedNode) -> int:
     is_pushed = revision > 0
     has_pushed_lease = config.ephemeral_s == 10 + revision
     has_pushed_name = config.name == f"push {revision}"
+    # Pushed settings must have both marks, and the initial settings neither.
     if has_pushed_lease != is_pushed or has_pushed_name != is_pushed:
         facts = f"node {node.id} has only a part of revision {revision}"
         raise node.world.violation("settings change as a whole", facts)
@@ -111,15 +112,15 @@ def demand_no_rollback(world: World, field: int) -> None:
         return previous < ON_TRIAL
 
     demand(world, is_proven, "the end of the trial", _TRIAL_END_MS)
-    (proven,) = pushes()
-    current, previous = proven
+    [(current, previous)] = pushes()
 
     for node in world.alive():
         send = node.running.replica.send_admin
         world.admin.touch(node.id, lambda raft, send=send: send(raft.leader, ADMIN_FAILS, current))
     world.run(500)
 
-    # A rollback would make the previous push the current push as well.
+    # After a rollback, both fields would name the previous push. If they did so before, a rollback
+    # cannot be seen.
     rolled_back = previous, previous
-    if rolled_back != proven and rolled_back in pushes():
+    if current != previous and rolled_back in pushes():
         raise world.violation("trial rule", "the nodes have rolled back a push that was proven")

@@ -71,13 +71,14 @@ def test_cas_and_update_return_whether_their_expectations_held():
 
 def test_rejected_writes_raise_and_change_nothing():
     nodes = Nodes(bytes_max=100)
-    nodes.do(nodes[1].update({"text": "a", "top": (1 << 31) - 1}))
+    largest_integer = (1 << 31) - 1
+    nodes.do(nodes[1].update({"text": "a", "top": largest_integer}))
 
     assert "integer" in str(raises(raftnow.Rejected, nodes.do, nodes[2].add("text")))
     assert "32 bits" in str(raises(raftnow.Rejected, nodes.do, nodes[2].add("top")))
     raises(raftnow.StoreFull, nodes.do, nodes[2].set("text", 100 * "a"))
     raises(raftnow.StoreFull, nodes.do, nodes[2].cas("text", "a", 100 * "a"))
-    assert nodes.do(nodes[3].items()) == [("text", "a"), ("top", (1 << 31) - 1)]
+    assert nodes.do(nodes[3].items()) == [("text", "a"), ("top", largest_integer)]
 
 
 def test_write_that_was_sent_is_indeterminate_and_one_that_was_not_is_unavailable():
@@ -125,7 +126,10 @@ def test_more_calls_than_the_queues_hold_wait_for_their_turn():
     sums = nodes.do(together(*[cluster.add("n") for _ in range(count)]), ms=3000)
 
     assert sums == list(range(1, count + 1))
-    assert nodes.do(together(*[cluster.get("n") for _ in range(30)]), ms=3000) == 30 * [count]
+
+    # Reads have a smaller queue of their own.
+    reads = [cluster.get("n") for _ in range(30)]
+    assert nodes.do(together(*reads), ms=3000) == [count] * len(reads)
 
 
 def test_cancelled_writes_that_were_not_sent_are_never_committed():
@@ -245,16 +249,18 @@ def test_watcher_converges_on_the_store_despite_snapshots_overflows_and_cancella
         for number in range(1, 61):
             task = asyncio.create_task(follow(watcher, copy, latest))
             if random.below(4):
-                change(store, (1, 3, 90)[random.below(3)])
+                # A burst of 90 changes is meant to overflow the store's log of changed keys.
+                change(store, count=(1, 3, 90)[random.below(3)])
             else:
-                # These changes arrive in a snapshot.
+                # One time in four, the changes arrive in a snapshot.
                 other = KeyValueStore()
                 other.restore([store.snapshot()])
                 change(other, 10)
                 store.restore([other.snapshot()])
             # Every tenth task gets the time to catch up. The others are cancelled at random.
             may_finish = number % 10 == 0
-            for _ in range(400 if may_finish else random.below(30)):
+            turns = 400 if may_finish else random.below(30)
+            for _ in range(turns):
                 nodes[1]._backend.wake_tasks()
                 await asyncio.sleep(0)
             if may_finish:
@@ -389,6 +395,7 @@ def test_freshness_bound_counts_from_a_commit_that_the_leader_has_missed():
     behind = nodes.testbed.follower_except(ahead)
 
     def is_dropped(message, to):
+        """The leader hears nothing from `ahead`, and `behind` receives no entries."""
         if message.src == ahead and to == leader:
             return True
         return to == behind and message.type == APPEND and len(message.entries) > 0
@@ -398,9 +405,8 @@ def test_freshness_bound_counts_from_a_commit_that_the_leader_has_missed():
     nodes.testbed[leader].driver.replica.append(set_command("lamp", True))
     nodes.run(2 * QUORUM_BOUND_MS)
 
-    assert [node.number for node in nodes.testbed.powered_nodes() if "lamp" in node.values] == [
-        ahead
-    ]
+    applied_by = [node.number for node in nodes.testbed.powered_nodes() if "lamp" in node.values]
+    assert applied_by == [ahead]
     assert not nodes[behind].has_quorum
     assert not nodes[leader].has_quorum
 
@@ -459,7 +465,7 @@ def test_clock_pauses_instead_of_stepping_back_a_little():
     # The clock goes back only after several heartbeats have carried an earlier time.
     for _ in range(8):
         clock = nodes.testbed[node_id].driver.replica.cluster_clock
-        clock.on_heartbeat(before_ms - 100, 1, nodes.testbed.now_ms)
+        clock.on_heartbeat(leader_ms=before_ms - 100, term=1, now_ms=nodes.testbed.now_ms)
     nodes.run(60)
     assert nodes[node_id].clock_ms() == before_ms
 

@@ -102,7 +102,7 @@ def errors_of_a_holder(body, steps):
         holder = asyncio.create_task(hold())
         await nodes.sleep(400)
         nodes.isolate(cluster.node.id)
-        # Only the nodes run during this call, so the app is paused.
+        # The lease runs out during this call. The holder cannot react, as only the nodes run.
         nodes.testbed.run(600)
         for step in steps:
             if step == "cancel":
@@ -176,6 +176,7 @@ def test_an_app_that_keeps_the_read_queue_full_does_not_lose_its_lock():
 def test_bad_arguments_raise():
     nodes = Nodes()
 
+    # A name has 1 to 32 bytes, and a ttl is 1 to 3600 seconds.
     for name, ttl in (("", 2), ("x" * 33, 2), ("x", 0.5), ("x", 3601), ("x", float("nan"))):
         assert raises(ValueError, lambda name=name, ttl=ttl: nodes[1].lock(name, ttl=ttl))
     for name, ttl in ((1, 2), ("x", "2"), ("x", True)):
@@ -184,15 +185,16 @@ def test_bad_arguments_raise():
 
 def test_full_store_has_space_for_five_locks_with_the_longest_names():
     async def enter(count):
-        """Hold `count` nested locks, and write the same values again inside them."""
+        """Hold `count` nested locks, and rewrite the store's `values` in the innermost."""
         if count:
-            async with nodes[1].lock("%32d" % count):
+            longest_name = "%32d" % count
+            async with nodes[1].lock(longest_name):
                 await enter(count - 1)
         else:
             # A write that needs no more space still succeeds.
             await nodes[2].update(values)
 
-    # With bytes_max=100, either set of values fills the store.
+    # With bytes_max=100, the store is full with one 97-byte value, or with 11 keys.
     using_all_bytes = {"a": "x" * 97}
     using_all_keys = {key: 0 for key in range(11)}
     for values in (using_all_bytes, using_all_keys):
@@ -202,6 +204,7 @@ def test_full_store_has_space_for_five_locks_with_the_longest_names():
         nodes.do(enter(5), ms=3000)
 
         assert raises(raftnow.StoreFull, nodes.do, nodes[2].set("b", 0))
+        # The space that is reserved for locks is limited too.
         assert raises(raftnow.StoreFull, nodes.do, enter(7), ms=3000)
 
 

@@ -73,6 +73,7 @@ def download_app(bundle, rng):
         assert not app_files.is_intact(FILES, number)
 
         offset = offsets[rng.below(len(offsets))]
+        # `missing` returns a bitmap with one bit for each chunk.
         byte, bit = divmod(offset // APP_CHUNK_MAX, 8)
         assert download.missing()[byte] & (1 << bit)
 
@@ -80,7 +81,8 @@ def download_app(bundle, rng):
         data = bundle[offset : offset + APP_CHUNK_MAX]
         is_complete = download.take(offset, data)
         assert is_complete == (not offsets)
-        if offsets:
+        if not is_complete:
+            # A duplicate must not count as one of the missing chunks.
             assert not download.take(offset, data)
 
     # The check yields None until it has a verdict.
@@ -96,7 +98,8 @@ def test_chunks_may_arrive_in_any_order_with_little_flash_wear():
         numbers = []
         for letter in b"abcde":
             bundle = bundle_of(bytes([letter]))
-            erases = folder.disk.erases if folder.disk else 0
+            # Only MicroPython has a simulated flash that counts erases.
+            erases_before = folder.disk.erases if folder.disk else 0
 
             # Keep at most three apps on the flash.
             if len(numbers) > 2:
@@ -105,7 +108,7 @@ def test_chunks_may_arrive_in_any_order_with_little_flash_wear():
 
             if folder.disk:
                 app_blocks = (_SIZE + _BLOCK - 1) // _BLOCK
-                assert folder.disk.erases - erases <= app_blocks + 4
+                assert folder.disk.erases - erases_before <= app_blocks + 4
             app = app_files.load(FILES, numbers[-1])
 
             assert b"".join([app.read(at) for at in range(0, _SIZE, APP_CHUNK_MAX)]) == bundle
@@ -207,7 +210,7 @@ def test_app_that_does_not_fit_leaves_no_file():
 
 
 def test_download_succeeds_while_the_running_app_fills_the_flash():
-    """The download uses the reserve. An aborted download releases it."""
+    """The download takes its space from a reserve. If aborted, it gives that space back."""
     bundle = bundle_of(b"a", 50 * APP_CHUNK_MAX)
     with AppFolder("apps") as folder:
         list(FILES.keep_reserve())
@@ -229,6 +232,7 @@ def test_download_succeeds_while_the_running_app_fills_the_flash():
         if folder.disk:
             assert 0 < FILES.reserve_kb() < kept_kb
 
+        # Removing the app frees enough space to refill the reserve.
         use_all_space(folder)
         app_files.remove(FILES, number_of(bundle))
         list(FILES.keep_reserve())
@@ -287,7 +291,7 @@ def test_power_cut_at_any_flash_operation_leaves_the_old_files_or_the_new_ones()
                 list(unpack(FILES, new_app))
                 # The unpacking finished before the power cut was due, so a cut has now been tried
                 # at every flash operation.
-                assert operation > 10
+                assert operation > 10, "too few power cuts were tried"
                 break
             except FlashPowerCut:
                 after = folder.disk.image

@@ -16,7 +16,9 @@ UPTIME_S = 26
 
 def new_console():
     files = MemoryFiles()
-    return Console(files, lambda: 1000 * UPTIME_S + 500), files
+    # The console reports whole seconds, so it must drop the extra half second.
+    uptime_ms = 1000 * UPTIME_S + 500
+    return Console(files, lambda: uptime_ms), files
 
 
 def read_log(console, log, position, size=1000):
@@ -51,19 +53,22 @@ def test_timestamp_is_appended_to_new_output_at_most_once_a_second():
 
 def test_only_the_newest_output_is_kept_also_when_the_position_wraps():
     console, _ = new_console()
+    capacity = 447  # bytes that a console keeps
+    sizes = (1, 300, 146, 1, 2000, capacity - 1, capacity, capacity + 1, 0, 5)
+    # The position wraps during the write of 2000 bytes.
     start = POSITION_MASK - 700
     console.end = start
     written = b""
 
-    for number, size in enumerate((1, 300, 146, 1, 2000, 446, 447, 448, 0, 5)):
+    for number, size in enumerate(sizes):
+        # Each write runs through the alphabet, starting at a different letter.
         data = bytes([ord("A") + (number + at) % 26 for at in range(size)])
         written += data
         console.write(bytearray(data))
 
         end, left, _, kept = read_log(console, OUTPUT, position=start)
 
-        # The console keeps 447 bytes.
-        assert kept == written[-447:]
+        assert kept == written[-capacity:]
         assert left == len(kept)
         assert end == (start + len(written)) & POSITION_MASK
 

@@ -12,6 +12,7 @@ from tests.portable.folder import TemporaryFolder
 from tests.portable.network import raises
 
 # The values of machine.reset_cause().
+UNKNOWN = 0
 POWER_ON = 1
 RESET = 2
 WATCHDOG = 3
@@ -65,7 +66,7 @@ def test_healthy_run_resets_the_crash_count():
 def test_power_cuts_and_manual_restarts_are_not_crashes():
     nvs = MemoryIntegers()
 
-    for cause in (POWER_ON, SOFT, POWER_ON, SOFT, 0):
+    for cause in (POWER_ON, SOFT, POWER_ON, SOFT, UNKNOWN):
         assert boot(nvs, cause) == STARTS
     for _ in range(2 * CRASHES_MAX):
         Crashes(nvs).record_clean_stop()

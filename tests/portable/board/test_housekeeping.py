@@ -179,7 +179,7 @@ def test_no_garbage_is_collected_while_busy_or_if_there_is_little():
     """The first IdleGc is never quiet. The second is always quiet, but sees no frames."""
     heap = Heap(120_000)
     idle_gc = IdleGc(heap.collect, heap.free)
-    # After 512 frames, a measurement would be due, and would cause a collection.
+    # Stop before 512 frames. A heap measurement is then due, which even a busy node soon makes.
     for received in range(512):
         idle_gc.collect_if_quiet(received, lambda: False)
 

@@ -30,6 +30,7 @@ class FakeRaft:
 def count_flashes(pattern, begin_ms=0):
     """Return (number of flashes, milliseconds that the LED is on) for one period."""
     is_lit = [is_on(pattern, begin_ms + ms) for ms in range(_PERIOD_MS)]
+    # The pattern repeats, so the moment before ms 0 is the end of the period, at index -1.
     begins = [is_lit[ms] and not is_lit[ms - 1] for ms in range(_PERIOD_MS)]
     return begins.count(True), is_lit.count(True)
 

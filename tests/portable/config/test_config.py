@@ -77,6 +77,7 @@ def test_an_error_names_the_wrong_setting():
         assert name in str(error), (name, str(error))
 
     raises(ConfigError, Config, [])
+    # This maximum is below the default of `election_min_ms`.
     raises(ConfigError, Config, NODE | {"election_max_ms": 100})
 
 

@@ -26,6 +26,7 @@ def write_all_kinds(backend):
         lambda: journal.entry(1, (1, NOOP, b"")),
         lambda: journal.entry(2, (1, COMMAND, b"old")),
         lambda: journal.entry(3, (1, COMMAND, b"older")),
+        # This entry of a later term replaces entries 2 and 3.
         lambda: journal.entry(2, (3, COMMAND, bytes(COMMAND_MAX))),
         lambda: journal.hard_state(term=4, vote=0),
     ):
@@ -62,6 +63,7 @@ def test_a_recovered_journal_can_be_continued():
     for backend in backends():
         write_all_kinds(backend)
         check_complete(recover(backend))
+        # The journal ends with term 4. Each restart adds the next term.
         for term in range(5, 9):
             journal = Journal(backend.open())
             assert journal.recover().term == term - 1
@@ -123,21 +125,20 @@ def test_a_damaged_journal_can_be_reset():
 
 
 def test_a_flipped_bit_in_an_acknowledged_record_is_damage():
-    """A flip in the marker byte is tolerated: its other bits decide, and the CRC still matches."""
+    """Only a record's first byte, its mark, tolerates a flip: the majority of its bits counts."""
     for backend in backends():
         records = write_all_kinds(backend)
-        for begin, end in records:
-            for at in range(begin, end):
-                backend.flip(at, at % 8)
-                if at == begin:
-                    check_complete(recover(backend))
-                    if backend.name == "ring":
-                        # The first byte of a record is its mark. Recovery has repaired the mark, so
-                        # the bit must not be flipped back.
-                        continue
-                else:
-                    raises(JournalDamaged, recover, backend)
-                backend.flip(at, at % 8)
+        for mark_at, end in records:
+            backend.flip(mark_at, bit=mark_at % 8)
+            check_complete(recover(backend))
+            # Undo the flip. The ring backend has already done so during its recovery.
+            if backend.name != "ring":
+                backend.flip(mark_at, bit=mark_at % 8)
+
+            for at in range(mark_at + 1, end):
+                backend.flip(at, bit=at % 8)
+                raises(JournalDamaged, recover, backend)
+                backend.flip(at, bit=at % 8)
         check_complete(recover(backend))
 
 

@@ -102,25 +102,27 @@ def test_after_a_torn_record_the_next_sector_is_used():
 
     # The new sector's header refers to the last record of the old sector. Recovery therefore
     # notices if that record is missing.
-    at = old_sector * SECTOR + RECORDS_AT + 2 * RECORD_SIZE
-    chip.image[at : at + RECORD_SIZE] = ERASED[:RECORD_SIZE]
+    term_3_at = old_sector * SECTOR + RECORDS_AT + 2 * RECORD_SIZE
+    chip.image[term_3_at : term_3_at + RECORD_SIZE] = ERASED[:RECORD_SIZE]
     raises(JournalDamaged, open_journal, chip)
 
 
 def test_one_flipped_bit_neither_sets_nor_clears_a_mark():
     for bit in range(8):
         chip, journal = journal_with_terms_below(4)
-        begin = end_of(journal)
+        # Each record begins with its mark.
+        next_mark_at = end_of(journal)
+        last_mark_at = next_mark_at - RECORD_SIZE
 
-        # Write the start of a further record. Its mark is still erased, apart from one flipped bit.
-        chip.image[begin + 4] = 0
-        chip.image[begin] ^= 1 << bit
-        assert recover(chip).term == 3, "the last record counts as torn"
+        # Write one byte of a further record. Its mark is still erased, apart from one flipped bit.
+        chip.image[next_mark_at + 4] = 0
+        chip.image[next_mark_at] ^= 1 << bit
+        assert recover(chip).term == 3, "the further record counts as torn"
 
         # Flip one bit in the mark of the last whole record, and one in its body. The mark still
         # counts as set, so the record is damaged and not torn.
-        chip.image[begin - RECORD_SIZE] ^= 1 << bit
-        chip.image[begin - 10] ^= 1 << bit
+        chip.image[last_mark_at] ^= 1 << bit
+        chip.image[last_mark_at + 11] ^= 1 << bit
         raises(JournalDamaged, open_journal, chip)
 
 
@@ -147,12 +149,14 @@ def test_a_missing_sector_is_damage_not_an_older_state():
             chip.image[sector * SECTOR + at] ^= 1 << (at % 8)
             raises(JournalDamaged, open_journal, chip)
 
-    # A flipped bit just before or after the header is harmless, as is damage in replaced sectors.
+    # A flipped bit is harmless in the fields before the header, in a mark, or in unused byte 30.
     for sector in chain:
         for at in (0, 3, 4, 8, COMPLETE_MARK_AT, CLOSED_MARK_AT, 30):
             chip.image[:] = image
             chip.image[sector * SECTOR + at] ^= 1 << (at % 8)
             assert recover(chip).term == 699
+
+    # Damage in the sectors that the journal does not use is harmless too.
     for sector in range(8):
         if sector not in chain:
             chip.image[:] = image
@@ -181,19 +185,23 @@ def test_wear_is_levelled_and_counted():
     assert storage.erases == sum(storage._erases)
     assert storage.erases == chip.erases
     assert storage.erases > 30
-    # Apart from the first erase of each of the 8 sectors, a rewrite costs about one erase.
-    assert storage.erases < 8 + 5000 // 150 + 2
+    # Apart from the first erase of each sector, a rewrite costs about one erase.
+    sectors = 8
+    rewrites = 5000 // 150
+    assert storage.erases < sectors + rewrites + 2
 
     reopened = RingStorage(chip)
     reopened.find()
     assert sum(reopened._erases) == storage.erases
     # The initial erases at first boot do not count towards the wear rate.
     incurred = storage.erases_incurred()
-    assert storage.erases - 8 <= incurred <= storage.erases
-    endurance = 100_000 * 8  # erase cycles of all sectors together
+    assert storage.erases - sectors <= incurred <= storage.erases
+
+    endurance = 100_000 * sectors  # erase cycles of all sectors together
     year_s = 31_536_000
     uptime_s = 36_000
-    assert storage.years(uptime_s) == endurance * uptime_s // incurred // year_s
+    lifetime_s = endurance * uptime_s // incurred
+    assert storage.years(uptime_s) == lifetime_s // year_s
     assert storage.years(uptime_s) > 2
     # If the same wear took only a minute, the flash would last less than a year. That is rounded up
     # to 1.
@@ -232,7 +240,7 @@ def test_a_bad_sector_is_skipped():
         write_terms(journal, range(state.term + 1, last + 1), compact_every=100)
 
         if round_ == 0:
-            assert journal.storage.bad == 2
+            assert journal.storage.bad == 2, "sectors 4 and 5 are counted"
         assert recover(chip).term == last
         # After each round, one more sector fails.
         chip.bad.add(round_)
@@ -343,6 +351,7 @@ class FailingErase(MemoryFlash):
         answer = super().ioctl(op, arg)
         if op == IOCTL_ERASE and self.failures:
             self.failures -= 1
+            # One bit near the end of sector `arg` stays programmed.
             self.image[arg * SECTOR + 4000] = 0xFE
         return answer
 
@@ -364,6 +373,7 @@ class HalfErasing(MemoryFlash):
     def ioctl(self, op, arg):
         if op != IOCTL_ERASE or not self.cut_at:
             return super().ioctl(op, arg)
+        # Of sector `arg`, only the header and the first few records get erased.
         start = arg * SECTOR
         self.image[start + HEADER_AT : start + 100] = ERASED[HEADER_AT:100]
         raise FlashPowerCut()
@@ -409,7 +419,7 @@ def test_missing_marks_are_completed_at_the_next_start():
     """Without the `complete` and `closed` marks, the later loss of a sector would go unnoticed."""
     chip, journal = journal_with_identity()
     write_terms(journal, range(1, 10))
-    older = journal.storage._newest
+    replaced = journal.storage._newest
     journal.rewrite(10, 1, NO_SNAPSHOT, Log())
     write_terms(journal, range(11, 250))
     # The rewritten journal spans two sectors.
@@ -418,7 +428,7 @@ def test_missing_marks_are_completed_at_the_next_start():
     # A fully programmed mark is 0. Each `torn` value is a mark that is missing or partly
     # programmed.
     for sector, at, torn in (
-        (older, CLOSED_MARK_AT, 0xFF),
+        (replaced, CLOSED_MARK_AT, 0xFF),
         (first, COMPLETE_MARK_AT, 0x07),
         (first, CLOSED_MARK_AT, 0x3F),
     ):
@@ -437,7 +447,8 @@ def test_incomplete_rewrite_is_erased_newest_sector_first():
     journal.storage.finish = lambda: None
     log = Log()
     log.restart(1, 1)
-    journal.rewrite(10, 1, Snapshot(1, 1, [bytes(6000)]), log)
+    larger_than_a_sector = Snapshot(1, 1, [bytes(6000)])
+    journal.rewrite(10, 1, larger_than_a_sector, log)
     before = bytes(chip.image)
 
     for seed in range(40):
@@ -489,12 +500,13 @@ def test_weak_bit_is_resolved_at_the_next_boot():
             chip, journal = blank_journal()
             while journal.storage.dirty:
                 journal.storage.background_erase()
+            # This many records take two sectors.
             write_terms(journal, range(1, 250))
             first, newest = journal.storage._chain
 
             if where == "record":
+                # The weak bit is in the checksum of the last record, which has no mark yet.
                 at = end_of(journal) - 2
-                # The last record has no mark yet.
                 chip.image[end_of(journal) - RECORD_SIZE] = 0xFF
             else:
                 start = newest * SECTOR
@@ -524,6 +536,7 @@ def test_spool_survives_a_compaction_and_leaves_nothing_behind():
         spool.write(offset, data[offset : offset + 1000])
     write_terms(journal, range(1, 20), compact_every=5)
     assert spool.read(0, 9999) == data
+    # This read crosses from the spool's first sector into its second.
     assert spool.read(4060, 8) == data[4060:4068]
 
     # A restart keeps the journal, but discards the spool.

@@ -5,19 +5,24 @@ from raftnow.firmware.node.airtime import Airtime, airtime_us
 
 
 def test_frames_are_limited_to_the_airtime_share_after_a_burst():
-    airtime = Airtime(30, FAR)
+    airtime = Airtime(percent=30, rate=FAR)
+    # A share of 30 % allows a burst of 300 ms, and then 300 us in each millisecond.
+    burst_us = 300_000
+    earned_us_per_ms = 300
+    frame_bytes = 100
+    frame_us = airtime_us(frame_bytes, FAR)
     now_ms = 5000
     assert airtime.wait_ms(now_ms) == 0
 
     used_us = 0
     while airtime.wait_ms(now_ms) == 0:
-        airtime.used(100)
-        used_us += airtime_us(100, FAR)
-    # A share of 30 % allows a burst of 300 ms, and then 300 us in each millisecond.
-    assert 300_000 < used_us <= 300_000 + airtime_us(100, FAR)
+        airtime.used(frame_bytes)
+        used_us += frame_us
+    assert burst_us < used_us <= burst_us + frame_us
 
+    # The node has overspent by at most one frame, and waits until it has earned that airtime.
     wait_ms = airtime.wait_ms(now_ms)
-    assert 0 < wait_ms <= airtime_us(100, FAR) // 300 + 1
+    assert 0 < wait_ms <= frame_us // earned_us_per_ms + 1
     assert airtime.wait_ms(now_ms + wait_ms) == 0
 
 
@@ -31,7 +36,7 @@ def test_neither_the_wait_nor_the_credit_grows_without_limit():
     assert 0 < airtime.wait_ms(now_ms=10) <= 1001
     assert airtime.wait_ms(now_ms=20_000) == 0
 
-    # The airtime credit is capped, so even after this long pause it lasts for only a few frames.
+    # Even after this long pause, the credit is only 10 ms. Each frame takes just over 2.5 ms.
     for _ in range(3):
         airtime.used(250)
     assert airtime.wait_ms(now_ms=20_000) == 0

@@ -10,6 +10,7 @@ _WRAP_MS = 1 << 30
 def feed_heartbeats(delays, drift_ppm=0, begin=1_000_000, leader_ms=777, clock=None):
     """Feed a ClusterClock one heartbeat per item of `delays` (ms).
 
+    When the first heartbeat is sent, the local time is `begin` and the leader's is `leader_ms`.
     Returns the clock, and its error (ms) after each heartbeat.
     """
     clock = clock or ClusterClock()
@@ -17,7 +18,8 @@ def feed_heartbeats(delays, drift_ppm=0, begin=1_000_000, leader_ms=777, clock=N
     for beat, delay in enumerate(delays):
         sent_ms = beat * _BEAT_MS
         arrived_ms = sent_ms + delay
-        now_ms = begin + arrived_ms * (1_000_000 + drift_ppm) // 1_000_000
+        drift_ms = arrived_ms * drift_ppm // 1_000_000
+        now_ms = begin + arrived_ms + drift_ms
         clock.on_heartbeat((leader_ms + sent_ms) % _WRAP_MS, _BASE_TERM, now_ms)
         errors.append(difference(clock.at(now_ms), leader_ms + arrived_ms))
     return clock, errors
@@ -37,6 +39,7 @@ def test_a_clock_that_drifts_is_corrected():
     for drift_ppm in (-200, 200):
         delays = [1 + beat * 7 % 5 for beat in range(20_000)]  # 1 to 5 ms
         _, errors = feed_heartbeats(delays, drift_ppm)
+        # The clock lags by at most the longest delay, plus 1 ms of drift. It is never ahead.
         assert all(-6 <= error <= 0 for error in errors), (min(errors), max(errors))
 
 

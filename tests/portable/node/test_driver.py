@@ -186,6 +186,7 @@ def test_random_frames_do_no_harm_and_are_counted():
     node_id = testbed.follower()
     node = testbed[node_id]
 
+    # The frames have arbitrary contents, and all lengths up to a little over the maximum of 250.
     for n in range(300):
         length = 1 + n % 260
         noise = bytes((n * 7 + i * 13) & 0xFF for i in range(length))
@@ -250,7 +251,8 @@ def test_overloaded_leader_drops_proposals():
     write = commands_entry(session, 1, 1, set_command(0, 5))
     poll = testbed.client_sends(POLL, leader.number)
 
-    # Overload the leader with more frames per step than it can read.
+    # Overload the leader with more frames per step than it can read (32). It drops proposals once
+    # it has been behind for 100 ms.
     for _ in range(110):
         testbed.now_ms += 1
         leader.radio.inbox = [poll] * 40
@@ -283,7 +285,8 @@ def test_a_proposal_that_arrives_during_a_stall_is_accepted():
         operation()
 
     def propose(sequence):
-        command = commands_entry(session, sequence, sequence - 1, set_command(0, 5))
+        awaited_results = sequence - 1
+        command = commands_entry(session, sequence, awaited_results, set_command(0, 5))
         testbed.client_sends(FORWARD, leader.number, request=9 + sequence, data=command)
 
     # First, each flash write stalls the leader.
@@ -429,6 +432,7 @@ def test_leader_sends_heartbeats_while_it_saves_a_snapshot_or_rewrites_its_journ
         beats_ms = record_heartbeats(testbed, leader)
         slow_down_records(testbed, leader, record_ms)
         if is_rewrite:
+            # The journal asks for a rewrite as soon as there is a snapshot.
             journal.storage.needs_compaction = lambda raft=raft: raft.snapshot.index > 0
         # The next write triggers the snapshot.
         raft.settings.snapshot_entries = 1
@@ -441,8 +445,9 @@ def test_leader_sends_heartbeats_while_it_saves_a_snapshot_or_rewrites_its_journ
         assert testbed.now_ms - began_ms > raft.settings.election_min_ms
 
         beats_ms.append(testbed.now_ms)
-        longest_ms = max([beats_ms[n + 1] - beats_ms[n] for n in range(len(beats_ms) - 1)])
-        assert longest_ms <= raft.settings.heartbeat_ms + record_ms
+        gaps_ms = [beats_ms[n + 1] - beats_ms[n] for n in range(len(beats_ms) - 1)]
+        # A heartbeat that is due waits at most for the record that is being written.
+        assert max(gaps_ms) <= raft.settings.heartbeat_ms + record_ms
 
 
 def test_follower_reads_the_heartbeats_that_arrived_during_a_stall_before_it_campaigns():
@@ -554,7 +559,8 @@ def test_lease_poll_after_a_stall_needs_a_new_lease():
 
 def test_node_deletes_the_old_secret_on_a_frame_with_the_next_secret():
     """The rotation spreads from a client to one node, then to all. A thief has the old secret."""
-    testbed = running_testbed(next_secret="31" * 16)
+    next_secret = b"1" * 16
+    testbed = running_testbed(next_secret=next_secret.hex())
 
     def poll_with(codec, node):
         testbed.client_codec = codec
@@ -562,10 +568,10 @@ def test_node_deletes_the_old_secret_on_a_frame_with_the_next_secret():
         return testbed.poll(node)
 
     thief = testbed.client_codec
-    owner = Codec(thief.cluster, SecretRing(b"1" * 16, 1), CLIENT_ID, 78, 1)
+    owner = Codec(thief.cluster, SecretRing(next_secret, 1), CLIENT_ID, incarnation=78, epoch=1)
     leader = testbed.leader().number
     assert poll_with(thief, leader), "the old secret is valid until the next one is used"
-    follower = leader % 3 + 1
+    follower = leader % 3 + 1  # the node after the leader
     assert poll_with(owner, follower)
 
     # Let the rotation spread, and restart one node to check that the rotation is durable.

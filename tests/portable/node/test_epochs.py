@@ -14,8 +14,10 @@ EPOCH_AT = 8  # the offset of the epoch's lowest byte in a frame
 def use_up_frame_numbers(testbed, number):
     """Advance the frame numbers of node `number` until they are almost exhausted."""
     codec = testbed[number].driver.transport.codec
-    almost_exhausted = END_MS - EPOCH_MARGIN_MS - 100
-    codec.began_ms -= almost_exhausted - codec.clock(testbed.now_ms)
+    # A frame's number is the time since its epoch began, so move that beginning into the past.
+    new_epoch_due_ms = END_MS - EPOCH_MARGIN_MS
+    skipped_ms = (new_epoch_due_ms - 100) - codec.clock(testbed.now_ms)
+    codec.began_ms -= skipped_ms
     testbed[number].driver.replica.schedule(testbed[number].driver.transport)
 
 
@@ -35,9 +37,9 @@ def test_before_frame_numbers_run_out_a_new_epoch_begins():
     for node_id, node in testbed.nodes.items():
         assert node.driver.transport.codec.epoch == epochs[node_id] + 1
         assert node.raft.epoch == epochs[node_id] + 1
-        assert node.driver.transport.codec.seq < 10_000
+        assert node.driver.transport.codec.seq < 10_000, "the frame numbers have started again"
     assert testbed[leader].raft.role != LEADER, "the leader has transferred its leadership"
-    assert leaderless_ms < 300
+    assert leaderless_ms < testbed[leader].raft.settings.election_max_ms
 
     # The cluster still commits: this call asserts that the session opens.
     testbed.open_session(testbed.leader().number)

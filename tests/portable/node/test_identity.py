@@ -30,7 +30,7 @@ from raftnow.raft.message import (
 from raftnow.raft.wire import TYPE_AT
 from raftnow.tools.sim.hardware.memory_storage import MemoryIdentity, MemoryStorage
 from tests.portable.network import make_message, raises, with_leader
-from tests.portable.testbed import bootstrapped_testbed
+from tests.portable.testbed import bootstrapped_testbed, chip_of
 
 
 def test_a_lost_node_only_sends_hello_until_it_has_an_identity():
@@ -63,7 +63,7 @@ def test_a_lost_node_only_sends_hello_until_it_has_an_identity():
     assert node.state == JOINED
     assert node.raft.identity == identity(number, 2)
     # An identity on flash is (id, incarnation, chip).
-    assert set(identities_on_flash) == {(number, 2, 1000 + number)}
+    assert set(identities_on_flash) == {(number, 2, chip_of(number))}
 
 
 def test_node_is_lost_if_its_journal_is_foreign_empty_or_damaged():
@@ -73,8 +73,9 @@ def test_node_is_lost_if_its_journal_is_foreign_empty_or_damaged():
     node = testbed[number]
     node.off()
     whole = bytes(node.storage.image)
+    own_chip = chip_of(number)
 
-    def boot_from(image, chip=1000 + number, has_joined=True):
+    def boot_from(image, chip=own_chip, has_joined=True):
         """Boot from the journal `image`. Return (the node's state, why it is lost or None)."""
         node.storage = MemoryStorage(image)
         node.identity = MemoryIdentity(chip, has_joined)
@@ -107,7 +108,7 @@ def test_a_node_that_lost_its_flash_gets_the_next_incarnation():
     for incarnation in (2, 3):
         testbed.lose_flash(number)
         assert testbed.members()[number] == (incarnation, LEARNER)
-        assert node.durable_state().identity == (number, incarnation, 1000 + number)
+        assert node.durable_state().identity == (number, incarnation, chip_of(number))
         assert node.state == JOINED
         assert node.driver.persistence.lost is None
         epoch = node.driver.transport.codec.epoch
@@ -115,7 +116,7 @@ def test_a_node_that_lost_its_flash_gets_the_next_incarnation():
 
         testbed.run(1500)
         assert testbed.members()[number] == (incarnation, VOTER)
-        assert node.values["0"] == 7
+        assert node.values["0"] == 7, "the node has the write of `bootstrapped_testbed` again"
 
     # An ordinary restart keeps the incarnation, and only starts a new epoch.
     testbed.boot(number)
@@ -156,7 +157,7 @@ def test_a_node_whose_identity_was_replaced_gets_a_new_one():
     last = node.raft.log.last_index
 
     # The leader records incarnation 2, which the node never had. The node then gets incarnation 3.
-    testbed.at_leader(change, number, 2, LEARNER, 1000 + number)
+    testbed.at_leader(change, number, 2, LEARNER, chip_of(number))
     testbed.run(2200)
 
     assert node.raft.identity == identity(number, 3)
@@ -356,7 +357,7 @@ def test_stale_leader_does_not_assign_an_identity_twice():
     all_nodes = testbed.nodes
     testbed.nodes = {4: testbed[4], stale.number: stale}
     testbed[4].driver.step()
-    testbed.now_ms += 200
+    testbed.now_ms += 200  # The next Hello of node 4 becomes due.
     testbed[4].driver.step()
     stale.radio.inbox = [frame for frame in stale.radio.inbox if frame[TYPE_AT] == HELLO]
     stale.driver.step()
@@ -395,6 +396,7 @@ def test_boards_can_be_replaced_for_ever_and_no_identity_is_used_twice():
     # Use more ids than a configuration holds, and then one of the early ids again.
     node_ids = list(range(first, MEMBERS_MAX + 4)) + [first + 1]
     for node_id in node_ids:
+        # The testbed knows each of these boards by the number 100 + its id.
         testbed.join(number=100 + node_id, node_id=node_id)
         testbed.run(500)
         node = testbed[100 + node_id]

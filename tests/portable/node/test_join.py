@@ -73,6 +73,7 @@ def test_hellos_back_off():
 
     testbed.run(10_000)
     in_last_ten_seconds = len(testbed.messages(HELLO)) - before
+    # The interval between two Hellos grows from 100 ms to 1600 ms, plus some jitter.
     assert in_first_second >= 6
     assert in_last_ten_seconds <= 8
 
@@ -81,7 +82,7 @@ def test_hellos_back_off():
         testbed.now_ms += 2000
         testbed[2].driver.step()
     doublings = testbed[2].driver.joining._tries // 8
-    assert doublings < 24, "the backoff would exceed 30 bits"
+    assert doublings < 24, "the first interval of 100 ms, doubled so often, would exceed 30 bits"
 
 
 def test_initial_voter_with_unknown_chip_is_admitted_promptly():

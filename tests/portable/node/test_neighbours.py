@@ -58,5 +58,6 @@ def test_frame_counters_stay_within_16_bits_and_keep_their_ratio():
 
     statistics = decode(table.encode())
     _, received, missed = statistics[1]
+    # The counters are halved before they overflow, so their sum stays above about 2**15.
     assert 30000 < received + missed <= 65535
     assert abs(received - missed) < 10

@@ -67,7 +67,7 @@ def test_all_nodes_know_all_names_also_after_a_restart_and_a_renaming():
     testbed[4].configure(name="porch")
     testbed.boot(4)
     testbed.run(1000)
-    expected[3] = "porch"
+    expected[3] = "porch"  # the name of node 4
     assert [names_known_to(node) for node in testbed.powered_nodes()] == 5 * [expected]
 
 
@@ -98,6 +98,7 @@ def test_board_with_a_duplicate_id_does_not_rename_the_node():
 def test_bad_names_are_rejected():
     testbed = testbeds.Testbed(1)
 
+    # A name has at most 16 bytes of UTF-8. "7" and "node2" could be taken for other nodes.
     for name in ("", "x" * 17, "\u00fc" * 9, "a/b", "a,b", "a\n", " a", "7", "node2", 5, None):
         error = raises(ConfigError, lambda name=name: testbed[1].configure(name=name))
         assert "node 1 cannot have the name" in str(error)
@@ -139,7 +140,7 @@ def test_node_with_vote_false_never_becomes_a_voter():
                     _, role, _ = powered.raft.configuration.find(4)
                     assert role != VOTER
 
-        assert rejections > 25
+        assert rejections > 25, "too few promotions were tried"
 
 
 def test_learner_with_vote_false_does_not_replace_a_dead_voter():
@@ -173,6 +174,7 @@ def test_voter_or_leader_whose_setting_changes_to_vote_false_is_replaced():
         testbed[node_id].raft.renounce_vote()
         testbed.run(2000)
 
+        # Node 4 has taken over the vote, because it is the only learner that may vote.
         voters = [member for member, (_, role) in testbed.members().items() if role == VOTER]
         assert sorted(voters) == [member for member in (1, 2, 3, 4) if member != node_id]
         assert testbed.leader().number in voters
@@ -227,6 +229,7 @@ def test_online_is_right_on_all_nodes_within_its_bound_and_stays_right():
         living_voters = [number for number in alive if number in (1, 2, 3)]
         has_quorum = len(living_voters) >= 2
 
+        # Without a quorum, a node sees only itself as online.
         for _ in range(4):
             for observer in testbed.powered_nodes():
                 assert online_ids_seen_by(observer) == (alive if has_quorum else [observer.number])

@@ -57,13 +57,14 @@ def test_peer_that_echoes_our_clock_is_verified():
 
 
 def test_a_delayed_frame_is_rejected_even_if_its_hello_was_delayed_too():
-    for held_ms in (0, 100, 299):
+    for held_ms in (0, 100, LATE_MS - 1):
         pair = Pair()
         pair.peers.drop_reason(pair.hello(at_ms=100, received_ms=100), now_ms=100 + held_ms)
+
+        # However long the Hello was held, a frame may be LATE_MS old, and not 1 ms older.
         assert pair.peers.drop_reason(pair.message_at(1000), now_ms=1000 + LATE_MS) is None
-        assert (
-            pair.peers.drop_reason(pair.message_at(1001), now_ms=1001 + LATE_MS + 1) == "unverified"
-        )
+        too_late_ms = 1001 + LATE_MS + 1
+        assert pair.peers.drop_reason(pair.message_at(1001), too_late_ms) == "unverified"
 
     # A Hello that is itself delayed by more than LATE_MS does not verify its sender.
     pair = Pair()
@@ -149,7 +150,7 @@ def test_replayed_frames_cost_little_airtime():
             pair.peers.fill(make_message(HELLO, src=1), now_ms)
             hellos_sent += 1
 
-    # After an initial burst, a node sends at most one Hello every 400 ms.
+    # A node sends at most one Hello every 400 ms, and six more in an initial burst.
     assert hellos_sent <= 6 + 10_000 // 400
 
 
@@ -173,12 +174,13 @@ def test_one_handshake_verifies_a_peer_again_after_a_clock_jump():
         pair = Pair(ahead_ms=4_000_000)
         pair.peers.drop_reason(pair.hello(at_ms=100, received_ms=100), now_ms=100)
         pair.ahead_ms += jump_ms
-        # The peer's clock can fall behind only by stopping, so a jump back by n ms takes at least n
-        # ms.
-        now_ms = 1000 - min(jump_ms, 0)
+        # The peer's clock can fall behind only by standing still while ours goes on.
+        stopped_ms = -jump_ms if jump_ms < 0 else 0
+        now_ms = 1000 + stopped_ms
 
         assert pair.peers.drop_reason(pair.message_at(now_ms), now_ms) == "unverified"
-        assert pair.peers.drop_reason(pair.hello(now_ms + 5, now_ms + 1), now_ms=now_ms + 6) is None
+        hello = pair.hello(at_ms=now_ms + 5, received_ms=now_ms + 1)
+        assert pair.peers.drop_reason(hello, now_ms=now_ms + 6) is None
         assert pair.peers.drop_reason(pair.message_at(now_ms + 50), now_ms=now_ms + 51) is None
 
 
@@ -203,9 +205,11 @@ def test_clock_jump_does_not_make_old_frames_acceptable():
         pair.ahead_ms += jump_ms
         pair.peers.drop_reason(pair.message_at(110), now_ms=110)
 
-        # Neither a replay nor a frame that an attacker has held back is accepted.
+        # A replay is rejected.
         assert pair.peers.drop_reason(hello, now_ms=111) is not None
 
+        # An attacker holds a frame back until it is too old, and for at least as long as the jump.
+        # By the clock offset from before the jump, that frame would look fresh.
         held_ms = max(jump_ms, LATE_MS + 1)
         assert pair.peers.drop_reason(pair.message_at(120), now_ms=120 + held_ms) == "unverified"
 
@@ -258,7 +262,7 @@ def test_hello_fits_into_a_frame_despite_a_replay_flood():
     pair = Pair()
     for number in range(100):
         pair.peers.drop_reason(client_message(number), now_ms=100)
-        node_id = 2 + number % 19
+        node_id = 2 + number % 19  # nodes 2 to 20 in turn
         pair.peers.ask(node_id, now_ms=100)
     hello = make_message(HELLO, src=1)
 
@@ -268,7 +272,7 @@ def test_hello_fits_into_a_frame_despite_a_replay_flood():
 
 
 def test_well_timed_replays_do_not_crowd_a_peer_out_of_our_hellos():
-    """100 replayed frames arrive before the peer's frame, or after it."""
+    """The peer's frame arrives right after the first of 100 replayed frames, or after the last."""
     for peer_at in (0, 99):
         pair = Pair(random_below=Rng(1).below)
         echoed = 0
@@ -281,9 +285,14 @@ def test_well_timed_replays_do_not_crowd_a_peer_out_of_our_hellos():
             hello = make_message(HELLO, src=1)
             pair.peers.fill(hello, now_ms)
             peer_codec = Codec(cluster=1, secrets=None, src=2, incarnation=1, epoch=1)
-            if find_echo(hello, peer_codec) == (now_ms + pair.ahead_ms, True):
+            peer_seq = now_ms + pair.ahead_ms
+            asks_for_response = True
+            if find_echo(hello, peer_codec) == (peer_seq, asks_for_response):
                 echoed += 1
-        assert echoed >= 10, "each of the 100 Hellos has space for 20 of the 101 senders"
+
+        # A Hello has space for 20 of the 101 senders, so a fair choice echoes the peer in about 20
+        # of the 100 rounds.
+        assert echoed >= 10
 
 
 def test_choice_of_the_echo_to_drop_does_not_depend_on_dict_order():
@@ -490,8 +499,10 @@ def test_replayed_hellos_trigger_few_hellos():
                 node.radio.inbox.append(recorded[number % len(recorded)])
             testbed.run(BEAT_MS)
 
-    # Each of the five nodes may send one Hello every 400 ms.
-    assert len(testbed.recorded(HELLO)) <= 5 * (1 + 100 * BEAT_MS // 400)
+    # In the second round, a node may send one Hello at once, and then one every 400 ms.
+    round_ms = 100 * BEAT_MS
+    hellos_per_node = 1 + round_ms // 400
+    assert len(testbed.recorded(HELLO)) <= len(testbed.nodes) * hellos_per_node
 
     # The limit does not keep a restarted node from completing its handshakes.
     testbed.boot(testbed.follower())

@@ -22,6 +22,7 @@ class Generations(Testbed):
         self.leaders = set()  # (generation, term, number)
 
     def run(self, ms):
+        """Run for `ms`. Record who leads, and reboot each node that must rejoin."""
         for _ in range(ms // 5):
             self.now_ms += 5
             for node in self.powered_nodes():
@@ -178,7 +179,8 @@ def test_lost_nodes_discard_their_divergent_writes():
     testbed.run(300)
     assert testbed.values() == {1: 66, 2: 66, 3: 66, 4: 7, 5: 7}
 
-    testbed.now_ms += 2**30  # 12 days
+    # Even after 12 days apart, nodes 1, 2 and 3 give up their value and follow node 4.
+    testbed.now_ms += 2**30
     testbed.run(1500)
     testbed.heal()
     testbed.run(5000)

@@ -84,7 +84,7 @@ def test_forged_headers_do_not_put_a_majority_in_range():
     far = testbed.follower()
     middle = testbed.follower_except(far)
     others = [number for number in testbed.nodes if number not in (middle, far)]
-    # Each forgery is a real Hello whose tag has been zeroed.
+    # Each forgery is a real Hello whose tag, the last 8 bytes, has been zeroed.
     forged = [testbed.recorded(HELLO, number)[-1][:-8] + bytes(8) for number in others]
     testbed.cut = set([(far, number) for number in others] + [(number, far) for number in others])
 

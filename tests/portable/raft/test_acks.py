@@ -310,8 +310,9 @@ def idle_network(nodes=5):
 def run_heartbeat(network):
     """Run one heartbeat interval, and return the AppendEntries sent to node 2."""
     appends = []
+    # Begin in steps of one slot, so that each follower can ack in its own slot.
     ack_slots_ms = [SLOT_MS] * 8
-    rest_ms = 50 - sum(ack_slots_ms)
+    rest_ms = network.settings.heartbeat_ms - sum(ack_slots_ms)
     for ms in ack_slots_ms + [rest_ms]:
         network.tick(ms)
         appends += appends_to(network, 2)
@@ -498,14 +499,17 @@ def test_deposed_leader_does_not_report_unwritten_entries_as_durable():
     for deposed in (False, True):
         network = idle_network()
         leader = network[1]
+        # Node 4 misses the first write.
         network.cut = {(1, 4)}
         leader.propose(set_command(0, 1))
         run_heartbeat(network)
         network.heal()
         leader.propose(set_command(0, 2))
 
+        # The second write is not on flash yet when node 4 asks for a retransmission.
         leader.step(gap_report(leader, 4, index=1), network.now_ms)
         if deposed:
+            # Before the flush, a new leader replaces both writes with its no-op.
             fields = {"prev_index": 1, "prev_term": 1, "entries": [(2, NOOP, b"")], "seq": 1}
             leader.step(make_message(APPEND, src=3, term=leader.term + 1, **fields), network.now_ms)
         network.flush(1)

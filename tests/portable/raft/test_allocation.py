@@ -44,9 +44,10 @@ def test_frame_without_entries_allocates_only_for_cryptography_and_one_tuple():
         end = length - TAG_SIZE
         # Measure the unavoidable allocations on their own, for comparison with the codec's.
         crypto_bytes = bytes_allocated(receiver.secrets.open, buf, end, 0)
-        tuple_bytes = (
-            0 if kind == VOTE else bytes_allocated(unpack_from, "B" * len(FIELDS[kind]), buf)
-        )
+        tuple_bytes = 0
+        if kind in (APPEND, ACK):
+            # Only these two types are decoded by `unpack_from`, which returns a tuple of fields.
+            tuple_bytes = bytes_allocated(unpack_from, "B" * len(FIELDS[kind]), buf)
 
         decode_bytes = bytes_allocated(receiver.decode, buf, length, decoded)
         encode_bytes = bytes_allocated(sender.encode, message, buf)

@@ -99,6 +99,7 @@ def test_no_catch_up_is_sent_during_or_soon_after_leader_contact():
 
     assert request_pre_votes(network, candidate=3, voter=2) == []
 
+    # A voter that still has a leader sends no CatchUp either.
     network = with_lagging_node()
     network[2].leader = 1
     assert request_pre_votes(network, candidate=3, voter=2) == []

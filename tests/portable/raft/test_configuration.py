@@ -57,6 +57,7 @@ def test_malformed_configuration_is_rejected():
 
     duplicate_ids = member(2) + member(2)
     descending_ids = member(2) + member(1)
+    # The error names the wrong member by its position, not by its id.
     for data in (duplicate_ids, descending_ids):
         assert "member 2" in str(raises(ValueError, decode, data))
 
@@ -122,14 +123,13 @@ def test_new_id_takes_the_slot_of_a_removed_one_if_the_frame_is_full():
     _, raft = with_extra_members([(4, 7, REMOVED, 0)] + others)
     assert len(raft.configuration.members) == MEMBERS_MAX
 
-    change(
-        raft, member=99, incarnation=raft.configuration.next_incarnation(99), role=LEARNER, chip=0
-    )
+    new_id = 99
+    change(raft, new_id, raft.configuration.next_incarnation(new_id), role=LEARNER, chip=0)
     new = raft.configuration
     assert len(new.members) == MEMBERS_MAX
     assert len(new.voters) == 3
     # Node 4 has been dropped from the configuration, but its incarnations still cannot be reused.
-    # Node 5 is still listed.
     assert new.may_have_dropped(4)
     assert new.next_incarnation(4) > 7
+    # Node 5 is still listed, with incarnation 1.
     assert new.next_incarnation(5) == 2

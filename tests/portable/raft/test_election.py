@@ -190,20 +190,21 @@ def test_votes_are_staggered_and_cancelled_once_a_leader_emerges():
     """Simultaneous votes would collide, and keep the candidate busy."""
     network = Network(5)
     campaign(network, 1)
-    # Each key is the time in ms until a node's next deadline, and its value is the node.
-    waiting = {}
+    voter_by_wait_ms = {}
 
+    # Deliver the vote requests by hand, because `network.deliver` would make all answer at once.
     for _, dst, frame in network.frames:
         network[dst].step(network.read(frame), network.now_ms)
         network.members[dst].save()
         network[dst].tick(network.now_ms)
-        waiting[network[dst].deadline_ms() - network.now_ms] = network[dst]
+        wait_ms = network[dst].deadline_ms() - network.now_ms
+        voter_by_wait_ms[wait_ms] = network[dst]
 
     # One voter has answered at once. The other three wait for one, two and three slots.
     slot_ms = network.settings.slot_ms
-    second = waiting[slot_ms]
-    last = waiting[3 * slot_ms]
-    assert sorted(waiting)[:3] == [slot_ms, 2 * slot_ms, 3 * slot_ms]
+    second = voter_by_wait_ms[slot_ms]
+    last = voter_by_wait_ms[3 * slot_ms]
+    assert sorted(voter_by_wait_ms)[:3] == [slot_ms, 2 * slot_ms, 3 * slot_ms]
 
     # Pretend that the last voter hears the new leader's heartbeat before its slot has come.
     last.become_follower(term=1, leader=1)
@@ -314,9 +315,10 @@ def test_duplicated_acks_do_not_keep_an_isolated_leader_in_office():
     assert acks
 
     # Deliver the same acks at each heartbeat, for a little longer than `quorum_ms`.
-    for _ in range(network.settings.quorum_ms // 50 + 2):
+    heartbeat_ms = network.settings.heartbeat_ms
+    for _ in range(network.settings.quorum_ms // heartbeat_ms + 2):
         network.deliver_all(acks)
-        network.tick(50, only=[1])
+        network.tick(heartbeat_ms, only=[1])
     assert network[1].role != LEADER
 
 
@@ -385,11 +387,16 @@ def timeout_after(gaps_ms):
 
 
 def test_election_timeout_grows_on_a_lossy_link():
+    # Each list holds the gaps between the heartbeats that arrive. One is sent every 50 ms.
     usual_ms = timeout_after([50] * 5)
 
     assert timeout_after([50, 150, 50]) == usual_ms, "two lost heartbeats are tolerated"
-    after_four_losses_ms = timeout_after([50, 250, 50])
-    assert usual_ms + 250 < after_four_losses_ms <= usual_ms + 3 * 300
+
+    # After four losses, the timeout grows by more than their gap, but not without limit.
+    extension_ms = timeout_after([50, 250, 50]) - usual_ms
+    election_max_ms = 300
+    assert 250 < extension_ms <= 3 * election_max_ms
+
     assert timeout_after([50, 250] + [50] * 200) == usual_ms, "the link has recovered"
 
 

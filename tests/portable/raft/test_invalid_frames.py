@@ -111,8 +111,9 @@ def test_implausibly_high_term_is_ignored():
     # `now_ms` is so late that the lease grant has expired, and the leader counts as lost.
     now_ms = network.now_ms + 10_000
 
-    # The node is in term 1. It accepts a term that is at most 2**24 higher than its own.
-    for term, is_believed in ((COUNTER_LIMIT - 1, False), (2 + (1 << 24), False), (65536, True)):
+    # A node accepts a term that is at most 2**24 higher than its own.
+    just_too_high = raft.term + 2**24 + 1
+    for term, is_believed in ((COUNTER_LIMIT - 1, False), (just_too_high, False), (65536, True)):
         message = make_message(VOTE_REQUEST, src=3, term=term, last_index=9, last_term=1, flags=0)
         assert rejects(raft, message, now_ms) != is_believed
         assert (raft.term == term) == is_believed
@@ -122,11 +123,12 @@ def with_full_follower(**settings):
     """Return (network, node 2), after a leader that never commits has filled that node's log."""
     network = Network(3, Settings(**settings))
     raft = network[2]
-    index = 0
-    while index < 5000:
-        # If the setting `log_bytes` is given, the entries are sized so that sixteen fill the log.
-        # Otherwise they are empty.
-        entry = (2, COMMAND, bytes(settings.get("log_bytes", 0) // 16))
+    # If the setting `log_bytes` is given, each entry has a sixteenth of that size. Otherwise the
+    # entries are empty, and only their number can fill the log.
+    entry = (2, COMMAND, bytes(settings.get("log_bytes", 0) // 16))
+
+    # Node 3 leads term 2, and sends one entry at a time. `index` counts those stored so far.
+    for index in range(5000):
         message = make_message(
             APPEND, src=3, term=2, prev_index=index, prev_term=2 if index else 0, entries=[entry]
         )
@@ -141,7 +143,6 @@ def with_full_follower(**settings):
             [(kind, flags, acked)] = answers
             assert (kind, flags & SUCCESS, acked) == (ACK, SUCCESS, index)
             return network, raft
-        index += 1
     raise AssertionError("the follower's log is unbounded")
 
 
@@ -175,12 +176,14 @@ def test_full_follower_accepts_entries_again_after_a_commit():
 def test_log_of_a_correct_leader_always_fits_a_follower():
     """Worst case: the leader's log is full, and the follower knows of no commit."""
     network = with_leader(3, Settings(log_bytes=1024, window=1000))
+    # Only node 2 receives the entries, and the leader receives no ack.
     network.cut = {(2, 1), (3, 1), (1, 3)}
 
+    # A little over 60 entries of 16 bytes fill the leader's log.
     while network[1].log.size <= 1024 - 16:
         network[1].propose(bytes(16))
     for _ in range(4):
-        # Let the leader send more uncommitted entries, as a new leader would.
+        # A leader stops after two uncommitted bursts. Make it forget them, as a new leader would.
         network[1].earlier_sent_index = 0
         network.run_heartbeats(1, rounds=1)
     assert network[1].log.last_index - network[1].log.base_index > 60
@@ -197,10 +200,12 @@ def test_log_of_a_correct_leader_always_fits_a_follower():
 
 def test_snapshot_with_a_malformed_lease_is_not_installed():
     """With such a snapshot in its journal, the node would crash at every boot."""
-    lease = b"\xfd\x0c" + bytes(12)
-    valid = b"\x02\xf8k" + lease
-    lock_with_reserved_tag = b"\x02\xf8k\xe6"
-    lock_with_integer = b"\x02\xf8k\x81"
+    # A record is the key's length, the key, and a tagged value (firmware.store.encoding).
+    lock_key = b"\x02" + LOCK + b"k"
+    lease = b"\xfd\x0c" + bytes(12)  # the tag for bytes, their length, and the bytes
+    valid = lock_key + lease
+    lock_with_reserved_tag = lock_key + b"\xe6"
+    lock_with_integer = lock_key + b"\x81"
     unknown_reserved_key = b"\x02\xfak" + lease
 
     for record in (valid, lock_with_reserved_tag, lock_with_integer, unknown_reserved_key):

@@ -92,8 +92,11 @@ def grants_vote(network, now_ms, flags):
 
 def test_lease_lasts_for_the_grant_minus_clock_drift():
     """Thesis 6.4.1, minus 1 ms for clock granularity: the lease must end before the grant."""
+    # The default grant is 150 ms. So each lease is 149 ms less `drift` percent, rounded down.
     for drift, lease_ms in ((0, 149), (2, 146), (10, 134), (50, 74)):
         assert Settings(drift_percent=drift).lease_ms == lease_ms
+
+    # No permitted drift rounds the lease up. Both sides are in hundredths of a millisecond.
     for drift in range(51):
         settings = Settings(election_min_ms=1000, election_max_ms=2000, drift_percent=drift)
         assert settings.lease_ms * 100 <= (settings.lease_grant_ms - 1) * (100 - drift)

@@ -537,6 +537,7 @@ def test_a_learner_that_lags_is_not_promoted():
         ack.acked_seq = network[1].append_seq
         while network[1].log.last_index - follower.match_index < lag:
             network[1].append_as_leader(NOOP, b"")
+        # Cut off the real node 3, so that the leader sees only the forged acks.
         network.cut = {(3, 1), (1, 3)}
 
         network[1].step(ack, network.now_ms)
@@ -551,6 +552,7 @@ def test_no_majority_is_made_to_rely_on_a_node_that_receives_no_entries():
     """Node 3 lacks only one entry, and acks each heartbeat."""
     network = with_leader(2, QUICK)
     network.join(leader=1, node_id=3)
+    # Heartbeats are short enough to reach node 3, but the frame of the next write is not.
     network.drop = lambda dst, frame: dst == 3 and len(frame) > 100
 
     network.write(1, set_command(0, 100 * "x"))
@@ -644,10 +646,13 @@ def about_to_replace_a_voter():
     """
     network = with_leader(3, SLOW)
     network.isolate(3)
-    network.run_heartbeats(1, rounds=SLOW.replace_ms // 50)
+    network.run_heartbeats(1, rounds=SLOW.replace_ms // SLOW.heartbeat_ms)
+
     network.join(leader=1, node_id=4)
+    # The first `isolate` did not cover the links to the new node.
     network.isolate(3)
-    network.run_heartbeats(1, rounds=(SLOW.promote_ms - 700) // 50)
+    almost_ready_ms = SLOW.promote_ms - 700
+    network.run_heartbeats(1, rounds=almost_ready_ms // SLOW.heartbeat_ms)
     return network
 
 

@@ -18,7 +18,7 @@ from raftnow.raft.proposals import CAPACITY
 from raftnow.raft.sessions import SESSIONS_MAX, client_name, commands_entry, metadata_fence
 from raftnow.raft.settings import Settings
 from raftnow.raft.wire import COMMAND_MAX, TYPE_AT
-from tests.portable.network import LONG_MS, Network, make_message, with_leader
+from tests.portable.network import Network, make_message, with_leader
 
 CLIENT_ID = 0xE1
 CLIENT = client_name(CLIENT_ID, 7, 1)
@@ -267,7 +267,7 @@ def test_snapshot_delivers_the_original_output_although_the_key_has_changed_sinc
 
     network.heal()
     network.run_heartbeats(1, rounds=30)
-    assert network[3].snapshot.index > 20
+    assert network[3].snapshot.index > 20, "the snapshot reaches far beyond the node's own command"
     assert [(code, output) for code, _, _, output in answers] == [(COMMITTED, -7)]
     assert network[3].state_machine.get("ticket") == 40 - 7
 
@@ -337,6 +337,7 @@ def test_client_gets_accepted_then_committed_and_retries_change_nothing():
     last_index = network[1].log.last_index
     command = commands_entry(session, 1, 0, add_command(0, 1))
 
+    # The client sends its request number 77, and retries it before the commit.
     proposals.on_forward(forward(77, command))
     proposals.on_forward(forward(77, command))
     assert take_results(network, 1) == [(77, ACCEPTED, last_index + 1)] * 2
@@ -424,9 +425,9 @@ def test_batched_commands_get_individual_results():
     network.frames.clear()
 
     succeeding = set_command(1, 1)
-    overflowing = add_command(0, 0x7FFFFFFF)
+    overflowing = add_command(0, 0x7FFFFFFF)  # This adds the largest integer to the value 1.
     answers = [propose(network, 2, command) for command in (succeeding, overflowing)]
-    network.now_ms += LONG_MS // 5
+    network.now_ms += 200  # The retry becomes due.
     network.flush(2)
     network.tick(0, only=[2])
     copies = network.in_flight(FORWARD)
@@ -480,14 +481,19 @@ def test_own_command_is_not_applied_twice_after_session_eviction():
     """The node must not treat NO_SESSION as "never applied" and retry in a new session."""
     network = with_leader(3, Settings(snapshot_entries=8, keep_entries=0))
     answers = propose(network, 2, add_command(0, 1))
-    # Run until node 2 has a session, and has just forwarded its command.
+
+    def has_forwarded():
+        """Return whether node 2 has a session, and has sent its command in that session."""
+        return network.members[2].proposals._sequence > 0
+
+    # Deliver one frame at a time, so as to stop while that Forward is still in flight.
     for _ in range(40):
-        if network.members[2].proposals._sequence:
+        if has_forwarded():
             break
         network.wait(10)
         network[1].tick(network.now_ms)
         network.flush(1)
-        while network.frames and not network.members[2].proposals._sequence:
+        while network.frames and not has_forwarded():
             network.deliver_next()
 
     # The leader receives the command and applies it, but node 2 never learns of that.

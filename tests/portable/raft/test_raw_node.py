@@ -126,6 +126,7 @@ def test_roles_and_results_print_as_their_names_and_all_differ():
 
 
 def test_follower_catches_up_with_a_long_log_under_load():
+    # With these limits, the leader never compacts its log.
     cluster = Cluster(settings=Settings(snapshot_entries=10_000, log_bytes=1 << 22))
     cluster.run(500)
     node_id = cluster.follower_id()
@@ -229,6 +230,7 @@ def test_state_that_has_outgrown_a_snapshot_can_be_shrunk_as_the_error_says():
 def test_frame_with_any_damaged_byte_is_dropped():
     cluster = Cluster()
     cluster.run(500)
+    # Capture the leader's next heartbeat.
     cluster.leader().tick(cluster.now_ms + 100)
     frame = cluster.leader().advance()[0]
     node = RawNode(4, cluster.voters, History())
@@ -351,6 +353,7 @@ def test_invalid_arguments_raise():
 
 
 def test_invalid_results_of_the_state_machine_raise():
+    # An output must be a signed 32-bit integer, and a snapshot has at most 60,000 bytes.
     for method, result in (("apply", "text"), ("apply", 1 << 31), ("snapshot", bytes(60_001))):
         cluster = Cluster(ids=[1], voters=[1], settings=Settings(snapshot_entries=3))
         setattr(cluster.histories[1], method, lambda *_, result=result: result)

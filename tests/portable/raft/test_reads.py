@@ -109,6 +109,7 @@ def test_overdue_reads_share_one_retry_rate():
     for _ in range(0, 1000, 10):
         network.run(10)
 
+    # All the reads together have sent one request, and then one retry every RESEND_MS.
     assert len(received) == 1 + 1000 // RESEND_MS
 
 
@@ -124,6 +125,8 @@ def test_read_does_not_share_a_request_that_was_sent_before_it_began():
             network.tick(network[1].settings.slot_ms, only=[1])
 
     _, _, response = network.frames.pop(0)
+
+    # Node 3 misses a write that changes key 0 from 5 to 6. Then three more reads begin.
     network.isolate(3)
     network.write(1, set_command(0, 6))
     later = [network.start_read(3) for _ in range(3)]
@@ -201,6 +204,7 @@ def test_lease_read_is_repeated_sooner_than_a_linearizable_one():
         receivers = [delivery.dst for delivery in network.in_flight(READ)]
         counts[level] = receivers.count(1)
 
+    # After its first request, a linearizable read retries every 100 ms, a lease read every 50 ms.
     assert counts == {LINEARIZABLE: 2, LEASE: 3}
 
 
@@ -312,7 +316,7 @@ def test_learners_count_neither_for_reads_nor_for_check_quorum():
     while network[1].role == LEADER and network.now_ms < end_ms:
         network.run_heartbeats(1, rounds=1)
 
-    # The read is still pending, or has failed.
+    # The read is still pending, or has failed. An answer is (code, the local value of key 0).
     assert answers in ([], [(NO_LEADER, 5)])
     assert network[1].role == FOLLOWER
 

@@ -129,11 +129,14 @@ def test_output_of_the_first_copy_is_kept_and_survives_a_snapshot():
     sessions = table_with(ALICE)
     outputs = (-(1 << 31), 0, (1 << 31) - 1)
 
-    # The first copies are at index 2. The repeats at index 3 would have the output 99.
-    for index in (2, 3):
-        for sequence in (3, 1, 2):
-            sessions.state_machine.output = outputs[sequence - 1] if index == 2 else 99
-            apply_command(sessions, index, session=1, sequence=sequence, waiting=sequence - 1)
+    # The first copies are applied out of order. The client still awaits all results.
+    for sequence in (3, 1, 2):
+        sessions.state_machine.output = outputs[sequence - 1]
+        apply_command(sessions, index=2, session=1, sequence=sequence, waiting=sequence - 1)
+    # If a repeat were applied too, it would have the output 99.
+    sessions.state_machine.output = 99
+    for sequence in (3, 1, 2):
+        apply_command(sessions, index=3, session=1, sequence=sequence, waiting=sequence - 1)
     # A command that fails has the output 0, whatever the state machine's `output` says.
     sessions.state_machine.code = MISMATCH
     apply_command(sessions, index=4, session=1, sequence=4, waiting=3)
@@ -194,8 +197,9 @@ def test_sequence_jump_discards_all_earlier_results():
     for jump in (WINDOW - 1, WINDOW, WINDOW + 1, 2 * WINDOW, 10 * WINDOW + 3, COUNTER_LIMIT - 50):
         sessions = table_with(ALICE)
 
+        # Apply one whole window of commands, and then one that is `jump` numbers further on.
         for sequence in range(1, WINDOW + 1):
-            apply_command(sessions, 1 + sequence, session=1, sequence=sequence, waiting=0)
+            apply_command(sessions, index=1 + sequence, session=1, sequence=sequence, waiting=0)
 
         sequence = WINDOW + jump
         assert apply_command(sessions, index=99, session=1, sequence=sequence) == COMMITTED
@@ -222,8 +226,9 @@ def test_a_malformed_command_changes_nothing():
     for size in range(HEAD_SIZE + 1):
         assert sessions.apply(3, SESSION_COMMAND, head[:size]) == BAD_COMMAND
 
-    # Each pair is (sequence, waiting).
+    # The highest valid sequence number leaves room for one window below the limit.
     last = COUNTER_LIMIT - WINDOW - 1
+    # Each pair is (sequence, waiting). The client awaits the results from `sequence - waiting` on.
     before_sequence_1 = [(0, 0), (1, 1), (5, 5)]
     wider_than_window = [(5, WINDOW), (5, 255), (WINDOW, WINDOW), (100, WINDOW)]
     too_high = [(last + 1, 0), ((1 << 32) - 1, 0)]
@@ -264,7 +269,7 @@ def test_duplicate_command_and_duplicate_opening_count_as_uses():
 
     apply_command(sessions, index=100, session=2, sequence=1)
     apply_command(sessions, index=101, session=1, sequence=1)
-    apply_command(sessions, index=102, session=2, sequence=1)
+    apply_command(sessions, index=102, session=2, sequence=1)  # a duplicate
     # Client 2 already has session 3, so this request to open a session is a duplicate.
     sessions.apply(103, OPEN_SESSION, client(2))
     # Evict all but the two most recently used sessions.
@@ -284,7 +289,7 @@ def test_evicted_client_gets_a_new_session_id():
         sessions.apply(200 + number, OPEN_SESSION, client(100 + number))
 
     assert sessions.apply(300, OPEN_SESSION, client(1)) == COMMITTED
-    assert sessions.session_of(client(1)) == 300
+    assert sessions.session_of(client(1)) == 300, "the id is the index of the opening entry"
     assert apply_command(sessions, index=301, session=2, sequence=2) == NO_SESSION
     assert apply_command(sessions, index=302, session=300, sequence=1) == COMMITTED
 
@@ -293,7 +298,11 @@ def test_evicted_client_gets_a_new_session_id():
 
 
 def apply_mixed_entries(sessions, begin, steps):
-    """Apply a fixed mix of openings, commands, duplicates and garbage from index `begin`."""
+    """Apply a fixed mix of openings, commands, duplicates and garbage from index `begin`.
+
+    The arithmetic on `index` stands in for random choices, so its constants are arbitrary. Returns
+    the result code of each entry.
+    """
     results = []
     for index in range(begin, begin + steps):
         ids = sessions.ids()
@@ -305,6 +314,7 @@ def apply_mixed_entries(sessions, begin, steps):
         elif index % 13 == 0:
             code = sessions.apply(index, METADATA, metadata_entry((index, 2, 3, 4, 5, 6, 7)))
         else:
+            # The sequence numbers rise slowly, and at times repeat or step back.
             sequence = 1 + index // 4 + index % 3
             command = bytes([index & 255])
             code = apply_command(sessions, index, session, sequence, index % 4, command)
@@ -337,10 +347,12 @@ def test_every_result_fits_into_a_snapshot():
     for session in sessions.ids():
         for sequence in range(1, WINDOW + 1):
             sessions.state_machine.code = 255 - sequence
-            apply_command(sessions, COUNTER_LIMIT - sequence, session, sequence, sequence - 1)
+            index = COUNTER_LIMIT - sequence
+            apply_command(sessions, index, session, sequence, waiting=sequence - 1)
     copy = restored_copy(sessions)
 
     for sequence in range(1, WINDOW + 1):
+        # A result is (code, index, output).
         assert copy.result(1, sequence) == (255 - sequence, COUNTER_LIMIT - sequence, 0)
     size = len(snapshot_of(sessions))
     assert size == METADATA_SIZE + SESSIONS_MAX * (SESSION_SIZE + RESULT_SIZE * WINDOW)
@@ -353,7 +365,8 @@ def test_a_damaged_snapshot_is_rejected_and_changes_nothing():
         apply_command(sessions, 2 + sequence, session=1, sequence=sequence, waiting=sequence - 1)
     snapshot_data = snapshot_of(sessions)
     # Data that ends just before a session is a valid, smaller table.
-    valid_sizes = (METADATA_SIZE, METADATA_SIZE + SESSION_SIZE + 2 * RESULT_SIZE)
+    alice_size = SESSION_SIZE + 2 * RESULT_SIZE
+    valid_sizes = (METADATA_SIZE, METADATA_SIZE + alice_size)
 
     for size in range(len(snapshot_data)):
         if size not in valid_sizes:

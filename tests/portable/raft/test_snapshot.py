@@ -50,7 +50,7 @@ def with_lagging_nodes(size=5, n=3, behind=(3,), scheduled_acks=False):
     network.isolate(*behind)
     for i in range(40):
         network.write(1, set_command(i % size, i))
-    assert network[1].log.base_index > 20
+    assert network[1].log.base_index > 20, "the leader has compacted most of the 40 writes"
     network.heal()
     return network
 
@@ -114,8 +114,9 @@ def test_restarted_node_catches_up_under_sustained_large_writes():
         """Propose a large write at `node`, and another whenever one ends."""
         nonlocal written
         written += 1
-        text = "%0123d" % written
-        node.driver.replica.propose(set_command(written % 20, text), lambda *_: keep_writing(node))
+        key = written % 20
+        long_text = "%0123d" % written
+        node.driver.replica.propose(set_command(key, long_text), lambda *_: keep_writing(node))
 
     # Each node keeps eight writes pending at all times.
     for node in testbed.powered_nodes():
@@ -138,7 +139,8 @@ def test_outgoing_snapshot_is_freed_once_the_log_no_longer_continues_it():
     begin_transfer(network)
     network.isolate(3)
     network.frames.clear()
-    network.run_heartbeats(1, rounds=2 * network.settings.quorum_ms // 50)
+    silence_ms = 2 * network.settings.quorum_ms
+    network.run_heartbeats(1, rounds=silence_ms // network.settings.heartbeat_ms)
     assert network[1].spool.size, "the receiver's silence alone does not free the snapshot"
 
     # These writes compact the log beyond the snapshot's last entry.
@@ -191,6 +193,7 @@ def test_one_transfer_serves_all_followers_that_need_it():
     # Each chunk is sent once, although three followers need it.
     assert count_chunks(network, rounds=40) == chunks
     assert_converged(network)
+    # The three have installed the snapshot, and no follower keeps any chunks.
     assert all(network[node_id].snapshot.index > 20 for node_id in (5, 6, 7))
     assert not any(network[node_id].spool.size for node_id in range(2, 8))
 
@@ -293,6 +296,7 @@ def test_snapshot_transfer_survives_lost_and_duplicated_chunks():
         network.tick(30, only=[1])
         while network.frames:
             _, dst, frame = network.frames.pop(0)
+            # A repeated frame has a new header, so it is recognised by its decrypted body.
             tag_at = len(frame) - TAG_SIZE
             plaintext = network.members[dst].codec.secrets.open(frame, tag_at, 0)
             body = bytes(plaintext[HEADER_SIZE:tag_at])
@@ -302,7 +306,7 @@ def test_snapshot_transfer_survives_lost_and_duplicated_chunks():
             network.deliver(dst, frame)
             network.deliver(dst, frame)
 
-    assert len(dropped) > 8
+    assert len(dropped) > 8, "too few frames were lost"
     assert_converged(network)
 
 
@@ -314,6 +318,7 @@ def test_append_entries_that_overlaps_the_snapshot_truncates_nothing():
     follower = network[2]
     base = follower.log.base_index
     last = follower.log.last_index
+    # The snapshot ends at index `base`. The mask asks node 2 for an ack.
     message = make_message(
         APPEND, src=1, term=1, prev_index=base - 3, prev_term=1, commit_index=last, ack_mask=0b010
     )
@@ -354,9 +359,9 @@ def test_out_of_order_chunk_is_answered_with_the_expected_offset():
     size = SNAPSHOT_DATA_MAX
     store_with([1000] * 60, network[1].state_machine)
     snapshot = Snapshot(50, 1, network[1].pack_snapshot().parts)
-    assert 2 * size < snapshot.size < 3 * size
+    assert 2 * size < snapshot.size < 3 * size, "the snapshot consists of chunks 0, 1 and 2"
 
-    # The chunks arrive out of order, repeated or at invalid offsets. The second one is left out.
+    # The chunks arrive out of order, repeated or at invalid offsets. Chunk 1 is left out.
     for offset in (2 * size, 1, 0, 0, 2 * size, 3 * size):
         data = data_of(snapshot)[offset : offset + size]
         raft.step(chunk(snapshot, offset, data), network.now_ms)
@@ -364,6 +369,7 @@ def test_out_of_order_chunk_is_answered_with_the_expected_offset():
     wanted_offsets = [0, 0, size, size, size, size]
     assert take_chunk_requests(raft) == [(SNAPSHOT_ACK, 50, offset) for offset in wanted_offsets]
 
+    # Chunk 1 completes the snapshot, which ends at index 50.
     raft.step(chunk(snapshot, size, data_of(snapshot)[size : 2 * size]), network.now_ms)
     assert data_of(raft.ready().snapshot) == data_of(snapshot)
     assert raft.commit_index == raft.applied_index == 50
@@ -485,7 +491,7 @@ def test_follower_that_never_catches_up_pauses_the_leader_for_at_most_a_quarter_
             is_busy.append(False)
         except Busy:
             is_busy.append(True)
-        assert network[1].log.last_index - network[1].log.base_index < 30
+        assert network[1].log.last_index - network[1].log.base_index < 30, "the log stays short"
 
     first_pause_rounds = is_busy.index(False)
     # The first pause ends in the 30th round, after 1.5 s.

@@ -96,9 +96,11 @@ def test_every_field_is_where_the_field_table_says():
 
         for name, code, _ in wire.HEADER_FIELDS + wire.FIELDS[kind]:
             size = wire.FORMATS[code][1]
+            # The modulo turns a negative value into its two's complement.
             unsigned = getattr(message, name) % (1 << (8 * size))
             expected += unsigned.to_bytes(size, "little")
 
+        # PKCS #7 fills the last block of 16 bytes with n bytes of the value n.
         padding = 16 - len(expected) % 16
         assert frame[: -wire.TAG_SIZE] == expected + bytes([padding] * padding), kind
         assert len(frame) == wire.frame_size(wire.BODY_SIZES[kind])
@@ -106,12 +108,13 @@ def test_every_field_is_where_the_field_table_says():
 
 def test_field_of_more_than_30_bits_is_dropped():
     for kind in wire.FIELDS:
-        at = wire.HEADER_SIZE
+        field_end = wire.HEADER_SIZE
         for name, code, _ in wire.FIELDS[kind]:
-            at += wire.FORMATS[code][1]
+            size = wire.FORMATS[code][1]
+            field_end += size
             if code == "I":
                 # Set bit 30, which is in the field's last byte.
-                assert drop_reason_with_byte(kind, at - 1, 0x40) == "field", (kind, name)
+                assert drop_reason_with_byte(kind, field_end - 1, 0x40) == "field", (kind, name)
 
 
 def test_padding_of_impossible_length_is_dropped():
@@ -128,6 +131,7 @@ def test_every_value_out_of_range_is_rejected_before_packing():
     limits = {"B": 255, "b": 127, "H": 65535, "I": (1 << 30) - 1}
     for kind in wire.FIELDS:
         for name, code, _ in wire.FIELDS[kind]:
+            # -129 is too low even for "b", the only signed format.
             for wrong in (limits[code] + 1, -129, -(1 << 40)):
                 message = sample_message(kind)
                 setattr(message, name, wrong)
@@ -164,7 +168,8 @@ def test_authentic_but_malformed_frame_is_a_counted_drop():
     for kind in wire.FIELDS:
         frame = decrypted_frame(encode_frame(sample_message(kind)))
         end = len(frame) - wire.TAG_SIZE
-        # Truncate the frame at each cipher block. No call of `decode` may raise.
+        # Truncate the frame after each encrypted block of 16 bytes. The first such block ends at
+        # byte 32. No call of `decode` may raise.
         for cut in range(32, end, 16):
             buf = bytearray(frame[:cut]) + bytearray(wire.TAG_SIZE)
             ring.seal(buf, cut)

@@ -232,7 +232,7 @@ def test_replayed_collector_frames_do_not_stop_the_scan():
                 away_ms += 1
         node.channels.on_frame(announcements[-1])
 
-    assert away_ms > 100
+    assert away_ms > 100, "the node has made several visits to other channels, of 40 ms each"
 
 
 def test_channel_in_the_metadata_is_ignored_if_it_does_not_exist():

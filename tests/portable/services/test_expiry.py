@@ -97,7 +97,8 @@ def test_deadlines_stay_with_their_timers_and_a_snapshot_restarts_them():
         assert timer_key == TTL_OF + b"%d" % number
         store.deadlines[position] = number
 
-    # Deleting key 1 and overwriting key 5 end their timers. The rest are sorted by key, as strings.
+    # Deleting key 1 and overwriting key 5 end their timers, and the new key 12 gets none. The
+    # remaining nine timers are sorted by key, as strings.
     store.apply(update_command({1: None, 5: 0, 12: 0}))
     assert store.deadlines == [10, 11, 2, 3, 4, 6, 7, 8, 9]
     # A timer counts its TTL in quarters of a second.
@@ -105,7 +106,7 @@ def test_deadlines_stay_with_their_timers_and_a_snapshot_restarts_them():
     assert [ttl_of(timer) // 4 for _, timer in timers] == store.deadlines
     assert not store.has_leases()
     assert not store.leases()
-    assert len(list(store.items())) == 11
+    assert len(list(store.items())) == 11, "only the keys 2 to 12 are listed, and no timers"
 
     store.restore([store.snapshot()])
     assert store.deadlines == [0] * 9
@@ -217,6 +218,7 @@ def test_last_write_decides_whether_a_key_expires():
         await other.set("set", 1)
         await other.add("add")
         await other.cas("cas", 1, 2)
+        # Neither an `expect` nor a failed `cas` writes the key "failed", so its short TTL stays.
         await other.update({"update": 2}, expect={"failed": 1})
         assert not await other.cas("failed", 0, 2, ttl=60)
 
@@ -229,7 +231,7 @@ def test_last_write_decides_whether_a_key_expires():
 
         async with one.lock("c") as lock:
             assert await one.update({"c": 1, "d": 1}, ttl=1, lock=lock)
-        await one.set("x" * 32, bytes(128), ttl=1)
+        await one.set("x" * 32, bytes(128), ttl=1)  # the longest key and value
         await nodes.sleep(1700)
         return [key for key, _ in await one.items()]
 
@@ -258,6 +260,7 @@ def test_bad_ttl_raises_in_the_caller_even_without_a_quorum():
     nodes.isolate(1)
     cluster = nodes[1]
 
+    # A TTL is a number of seconds, from 1 second to 30 days.
     for kind, ttls in (
         (ValueError, (0, -1, 0.5, 30 * 86400 + 1, 1 << 70, float("nan"), float("inf"))),
         (TypeError, ("600", True, [1])),

@@ -74,6 +74,7 @@ def test_holder_leaves_well_before_the_expiry_despite_a_late_response():
     held = HeldLock(ttl_ms=4000)
     testbed = held.testbed
     driver = held.node.driver
+    # Let one more renewal reach the leader, and drop all later ones.
     testbed.frames = []
     testbed.until(lambda: testbed.recorded(codes.RENEW))
     read_ms = testbed.now_ms
@@ -90,6 +91,7 @@ def test_holder_leaves_well_before_the_expiry_despite_a_late_response():
 
     # The holder has given up. Measure how much later the leader appends the expiry.
     expiry_ms = testbed.until(lambda: held.leader.raft.log.last_index != index)
+    # That gap must cover the time between the holder's checks, a pause of the holder, and drift.
     drift_ms = 4000 * 2 // 100  # 2 % of the TTL
     spare_ms = expiry_ms - (CHECK_MS + MARGIN_MS + drift_ms)
     assert 0 <= spare_ms <= 10, spare_ms

@@ -11,6 +11,11 @@ from tests.portable.network import raises
 
 NOON = 1_780_315_200  # 2026-06-01 12:00 UTC
 HOUR = 3600
+NTP_EPOCH_S = -2_208_988_800  # 1900-01-01 as a Unix time
+
+# The types of DNS records.
+DNS_A = 1
+DNS_CNAME = 5
 
 
 class Clocks(Nodes):
@@ -61,7 +66,9 @@ def test_time_that_a_follower_sets_reaches_all_nodes_and_their_rtc():
     assert nodes[1].localtime() == (2026, 6, 1, 12, 0, 1, 0, 152)
     for node in nodes.testbed.powered_nodes():
         rtc_when_set_ms = set_ms + node.rtc_offset_ms
-        error_ms = rtc_when_set_ms - 1000 * (NOON - BOARD_EPOCH_S)
+        noon_on_rtc_ms = 1000 * (NOON - BOARD_EPOCH_S)
+        # The time takes a moment to reach a node, so its RTC may be a little behind.
+        error_ms = rtc_when_set_ms - noon_on_rtc_ms
         assert -30 <= error_ms <= 0
 
 
@@ -90,7 +97,7 @@ def test_time_survives_on_one_node_without_a_quorum_but_not_a_power_cut_of_all()
     for node_id in {1, 2, 3} - {survivor}:
         nodes.restart(node_id)
     nodes.run(7000)
-    assert nodes.times() == [NOON + 10] * 3
+    assert nodes.times() == [NOON + 10] * 3, "ten whole seconds have passed since `set_time`"
 
     # All nodes restart at once, so none remembers the time.
     for node_id in 1, 2, 3:
@@ -126,6 +133,7 @@ def test_fallback_time_does_not_override_the_time_of_other_nodes():
         # The leader has no time yet, so this time is a fallback too. Of two fallbacks, the one set
         # first wins.
         lambda nodes: nodes.set_time(nodes.leader(), NOON),
+        # A time from SNTP is no fallback.
         lambda nodes: nodes[nodes.leader()]._time_of_day().set(SNTP, NOON - FIRST_S),
     ):
         nodes = Clocks()
@@ -137,10 +145,10 @@ def test_fallback_time_does_not_override_the_time_of_other_nodes():
 
         nodes.set_time(alone, NOON - HOUR)
         nodes.testbed.heal()
+        # Keep the others' time from `alone` for a while, so that they get to hear its fallback.
         nodes.testbed.drop = lambda message, to, alone=alone: (
             to == alone and is_time_broadcast(message)
         )
-        # The others hear the fallback first.
         nodes.run(6000)
         nodes.testbed.drop = None
         nodes.run(2100)
@@ -160,6 +168,7 @@ def test_follower_repeats_a_new_time_that_the_leader_has_missed():
     nodes.testbed.drop = None
     nodes.run(2300)
 
+    # Two whole seconds have passed since the last `set_time`.
     assert nodes.times() == [NOON + HOUR + 2] * 3
 
 
@@ -186,7 +195,7 @@ def test_second_of_two_quick_calls_of_set_time_wins():
     follower = nodes.follower()
 
     nodes.set_time(follower, NOON)
-    # This pause is too short for the leader to broadcast the first time of day.
+    # This pause is too short for the leader to broadcast the time NOON.
     nodes.run(20)
     nodes.set_time(follower, NOON - HOUR)
     nodes.run(500)
@@ -201,9 +210,10 @@ def test_follower_whose_clock_has_drifted_returns_to_the_time_of_the_leader():
         nodes.run(500)
 
         nodes.testbed[nodes.follower()].driver.replica.find(TimeOfDay)._set_at_ms += drift_ms
+        # The leader broadcasts its time every 2 s.
         nodes.run(2100)
 
-        assert nodes.times() == [NOON + 2] * 3
+        assert nodes.times() == [NOON + 2] * 3, "two whole seconds have passed since `set_time`"
 
 
 def test_node_that_has_drifted_without_a_leader_does_not_move_the_time_of_a_follower():
@@ -227,12 +237,14 @@ def test_time_goes_on_after_the_ticks_and_the_epoch_have_wrapped():
     nodes.run(500)
 
     # Thirteen days are more than 2**30 ms.
-    nodes.testbed.now_ms += 1000 * 13 * 24 * HOUR
+    skipped_s = 13 * 24 * HOUR
+    nodes.testbed.now_ms += 1000 * skipped_s
     nodes.run(3000)
     nodes.restart(1)
     nodes.run(6000)
 
-    assert nodes.times() == [NOON + 13 * 24 * HOUR + 9] * 3
+    # Besides the skipped time, the nodes have run for nine whole seconds.
+    assert nodes.times() == [NOON + skipped_s + 9] * 3
 
 
 def test_time_is_unknown_once_it_has_left_the_range_of_the_zone_rules():
@@ -265,19 +277,37 @@ SERVER = "10.1.2.3"
 
 
 def ntp_reply(request, unix_s, head=b"\x24\2"):
-    """Return a response to `request` whose time is half a second after `unix_s`."""
-    seconds_since_1900 = (unix_s + 2_208_988_800) % (1 << 32)
-    half_a_second = 1 << 31
-    transmitted = pack(">II", seconds_since_1900, half_a_second)
+    """Return a response to `request` whose time is half a second after `unix_s`.
+
+    The default `head` says: NTP version 4, from a synchronised server of stratum 2.
+    """
+    seconds_since_1900 = (unix_s - NTP_EPOCH_S) % (1 << 32)
+    half_a_second = 1 << 31  # in units of 2**-32 s
+    received = pack(">II", seconds_since_1900, half_a_second)
+    transmitted = received
+    unused_fields = bytes(22)
     echo_of_request = request[40:]
-    return head + bytes(22) + echo_of_request + transmitted + transmitted
+    return head + unused_fields + echo_of_request + received + transmitted
+
+
+def dns_record(name, kind, data):
+    """Return a resource record (RFC 1035, 4.1.3)."""
+    internet_class = 1
+    ttl_s = 60
+    return name + pack(">HHIH", kind, internet_class, ttl_s, len(data)) + data
 
 
 def dns_reply(query):
     """Return a response with an alias, and then the address SERVER."""
-    alias = b"\xc0\x0c\0\5\0\1\0\0\0\x3c\0\6\3ntp\xc0\x11"
-    address = b"\3ntp\xc0\x11\0\1\0\1\0\0\0\x3c\0\4\x0a\1\2\3"
-    return query[:2] + b"\x81\x80\0\1\0\2" + query[8:] + alias + address
+    # In a name, the byte 0xC0 and an offset refer to earlier text: here, to the question.
+    asked_name = b"\xc0\x0c"  # pool.ntp.org
+    real_name = b"\3ntp\xc0\x11"  # ntp.ntp.org
+    alias = dns_record(asked_name, DNS_CNAME, real_name)
+    address = dns_record(real_name, DNS_A, bytes([10, 1, 2, 3]))
+
+    # The response repeats the query, except for these fields: no error, one question, two answers.
+    flags_and_counts = pack(">HHH", 0x8180, 1, 2)
+    return query[:2] + flags_and_counts + query[8:] + alias + address
 
 
 class Internet(GatewayTestbed):
@@ -296,6 +326,7 @@ class Internet(GatewayTestbed):
     def serve(self, to, datagram):
         """Act as the DNS and the NTP server. Return a list of (arrival time in ms, response)."""
         if to == ("10.0.0.1", 53):
+            # After its header, the DNS query asks for the IPv4 address of pool.ntp.org.
             assert datagram[12:] == b"\4pool\3ntp\3org\0\0\1\0\1"
             return [(self.now_ms, self.resolve(datagram))]
         assert to == (SERVER, 123)
@@ -314,6 +345,7 @@ class Internet(GatewayTestbed):
 def test_gateway_gets_the_time_by_sntp_and_allows_for_the_round_trip():
     # The second of these times is after NTP's count of seconds wraps around in 2036.
     for unix_s in NOON, 2_100_000_000:
+        # The response arrives after a round trip of 400 ms.
         testbed = Internet(lambda request: [(400, ntp_reply(request, unix_s))])  # noqa: B023
 
         testbed.run(1000)
@@ -327,6 +359,7 @@ def test_gateway_gets_the_time_by_sntp_and_allows_for_the_round_trip():
 
 
 def test_forged_late_or_unsynchronised_sntp_response_leaves_the_time_unknown():
+    # Each function returns the responses to a request, as a list of (delay in ms, datagram).
     for answer in (
         # A forger has not seen the request, and so cannot echo it.
         lambda request: [(0, ntp_reply(bytes(48), NOON))],
@@ -340,8 +373,8 @@ def test_forged_late_or_unsynchronised_sntp_response_leaves_the_time_unknown():
         lambda request: [(0, ntp_reply(request, 0))],
         lambda request: [(0, ntp_reply(request, BOARD_EPOCH_S))],
         # This timestamp is 0, which could be mistaken for a time in 2036.
-        lambda request: [(0, ntp_reply(request, -2_208_988_800))],
-        lambda request: [(0, ntp_reply(request, NOON)[:47])],
+        lambda request: [(0, ntp_reply(request, NTP_EPOCH_S))],
+        lambda request: [(0, ntp_reply(request, NOON)[:47])],  # one byte too short
     ):
         testbed = Internet(answer)
 
@@ -354,9 +387,9 @@ def test_forged_late_or_unsynchronised_sntp_response_leaves_the_time_unknown():
 
 
 def test_forged_sntp_response_does_not_hide_the_real_one():
-    testbed = Internet(
-        lambda request: [(0, ntp_reply(bytes(48), NOON + HOUR)), (50, ntp_reply(request, NOON))]
-    )
+    # The forgery does not echo the request. It arrives at once, and the real response after 50 ms.
+    forged = ntp_reply(bytes(48), NOON + HOUR)
+    testbed = Internet(lambda request: [(0, forged), (50, ntp_reply(request, NOON))])
 
     testbed.run(300)
 
@@ -376,8 +409,8 @@ def test_sntp_response_that_waits_while_the_node_stalls_is_rejected():
 def test_malformed_dns_response_does_not_disturb_the_gateway():
     for resolve in (
         lambda query: query[:2] + b"\x81\x83" + query[4:],  # no such name
-        lambda query: dns_reply(query)[:-3],
-        lambda query: query[:2] + b"\xff" * 60,
+        lambda query: dns_reply(query)[:-3],  # a truncated address
+        lambda query: query[:2] + b"\xff" * 60,  # the query's id, then garbage
     ):
         testbed = Internet(lambda request: [], resolve)
         testbed.run(200)

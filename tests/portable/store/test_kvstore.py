@@ -209,6 +209,7 @@ def test_random_commands_agree_with_a_dict():
             key = rng.pick(keys)
             check_listing(store, model, key, prefix=key[: rng.below(3)])
 
+            # Each reader catches up once in `interval` writes, on average.
             for reader in readers:
                 if rng.below(reader.interval) == 0:
                     change_log_sufficed.add(reader.catch_up(keys))
@@ -257,6 +258,7 @@ def test_invalid_key_or_value_raises_a_descriptive_error():
     for build in (set_command, add_command, lambda key, value: update_command({key: value})):
         for key in (None, b"lamp", True, 1.0):
             assert "a key must be" in str(raises(TypeError, build, key, 1)), key
+        # The limits count bytes: "é" takes two, and the key 10**32 has 33 digits.
         for key in ("", "k" * (KEY_MAX_BYTES + 1), "é" * 17, 10**32):
             assert "1 to 32 bytes" in str(raises(ValueError, build, key, 1)), key
         for value in (HIGHEST + 1, LOWEST - 1):
@@ -315,19 +317,21 @@ def test_a_bad_command_changes_nothing():
         assert store.apply(command + b"\x00") == BAD_COMMAND
         assert store.apply(b"\x04" + command[1:]) == BAD_COMMAND
 
+    # A clause is the operation (1 sets, 2 adds), the key's length, the key, and a tagged value.
     bad = [
         b"\x01\xff\x011",  # no key
         b"\x01\x00\x011",  # an empty key
         b"\x01\x01k\xfe\x64\x00\x00\x00",  # a small integer in the long encoding
         b"\x01\x01k\xe6",  # a reserved tag
         b"\x01\x01k\xfc\x00\x00\x80\x7f",  # infinity
-        b"\x01\x01k\xfd\x81" + bytes(129),
-        set_command("k", 1) + set_command("k", 2),
-        set_command("k", 1) + set_command("a", 2),
+        b"\x01\x01k\xfd\x81" + bytes(129),  # too long a value
+        set_command("k", 1) + set_command("k", 2),  # the same key twice
+        set_command("k", 1) + set_command("a", 2),  # keys in descending order
         # These commands misuse the empty key, which means "the previous key" only directly after an
         # expectation.
         set_command("k", 1) + b"\x01\x00\x82",
         cas_command("k", 1, 2) + b"\x01\x00\x82",
+        # An add must be the only clause of its command.
         set_command("a", 1) + add_command("k", 2),
         add_command("a", 1) + set_command("k", 2),
         b"\x02\x01k\xff",  # add without an operand
@@ -391,13 +395,19 @@ def test_a_bad_snapshot_changes_nothing():
     # A snapshot that is cut between two records is valid.
     record_starts = (0, 3, 8)
     truncated = [good[:size] for size in range(len(good)) if size not in record_starts]
-    malformed = [b"\xff\x01a", b"\x01a\xfd", b"\x01a\xfd\x01", good + b"\x00"]
+    malformed = [
+        b"\xff\x01a",  # a key length of 255
+        b"\x01a\xfd",  # a bytes value without its length
+        b"\x01a\xfd\x01",  # a bytes value without its one byte
+        good + b"\x00",  # a trailing byte
+    ]
 
     for snapshot_data in truncated + malformed:
         raises(ValueError, store.restore, [snapshot_data])
     assert list(store.items()) == [("k", 1)]
 
     long = store_with({"a": "v" * 128, "b": "v" * 128}).snapshot()
+    # Even with its reserve for locks, this store is one byte too small for `long`.
     small = KeyValueStore(len(long) - LOCK_BYTES - 1)
     # The first snapshot has too many keys, and the second too many bytes.
     for data in (store_with({key: 0 for key in range(30)}).snapshot(), long):

@@ -22,6 +22,7 @@ def test_reply_has_the_changes_before_the_cursor_and_then_the_rest_of_the_range(
     for command in (set_command("d", 1), delete_command("b"), set_command("a", 1)):
         store.apply(command)
 
+    # A record is the key's length, the key and the encoded value. Key "a" is outside the range.
     d_is_1 = b"\1d\x82"
     b_is_deleted = b"\1b\xff"
     e_is_0 = b"\1e\x81"

@@ -208,9 +208,8 @@ def test_gateway_keeps_the_leadership_if_no_other_voter_can_win():
     testbed.cut = {(one, other) for one in others for other in others}
     testbed.run(10_000)
 
-    assert max(node.raft.term for node in testbed.powered_nodes()) < 8, (
-        "futile transfers would raise the term"
-    )
+    highest_term = max(node.raft.term for node in testbed.powered_nodes())
+    assert highest_term < 8, "futile transfers would keep raising the term"
 
 
 def test_gateway_uptime_may_exceed_the_range_of_its_status_field():
@@ -245,6 +244,7 @@ def test_gateway_that_hears_but_is_not_heard_resigns():
     """The gateway cannot ask for an entry that it missed, so it never learns of its successor."""
     testbed = GatewayTestbed()
     first = testbed.gateway_id()
+    # The gateway misses this write to key 0.
     testbed.isolate(first)
     testbed.write(7)
     testbed.run(100)
@@ -269,6 +269,7 @@ def test_stalled_gateway_is_replaced():
 
     failover_ms = testbed.until(lambda: testbed.gateway_id() != first and testbed.is_online())
 
+    # The leader waits 4 s for a report from the gateway. Then the successor must still connect.
     assert failover_ms < 7000
 
 
@@ -280,7 +281,7 @@ def test_node_in_range_of_the_router_is_appointed_even_if_it_leads():
     testbed.until(lambda: testbed.is_online() and testbed.gateway_id() == leader, ms=20_000)
     testbed.run(1000)
 
-    assert testbed.leader().number != leader
+    assert testbed.leader().number != leader, "the new gateway has transferred its leadership"
 
 
 def test_no_other_access_point_pulls_the_cluster_away_from_the_gateway():
@@ -426,7 +427,7 @@ def test_gateway_looks_at_few_keys_per_poll_and_catches_up_after_a_burst():
     store = testbed[testbed.gateway_id()].driver.state_machine
     # The values cycle through four types.
     values = {"key%d" % n: (n, n + 0.5, True, b"x")[n % 4] for n in range(60)}
-    # These are more changes than the change log holds.
+    # Replace all keys, which deletes "gone". These are more changes than the change log holds.
     for node in testbed.powered_nodes():
         store_with(values, node.driver.state_machine)
     get = store.get
@@ -442,6 +443,7 @@ def test_gateway_looks_at_few_keys_per_poll_and_catches_up_after_a_burst():
     testbed.until(lambda: testbed.retained("store/gone") is None)
     for key, value in values.items():
         assert parse_text(testbed.retained("store/" + key), value) == value
+    # Lookups with the same timestamp belong to one poll.
     most_keys_per_poll = max([looked_ms.count(ms) for ms in looked_ms])
     assert most_keys_per_poll <= 5
 
@@ -513,8 +515,9 @@ def test_gateway_sends_in_small_bursts():
         topic for topic in testbed.broker.retained if "/sensor " in topic or "/node/9" in topic
     ]
     assert not leftovers
-    assert testbed.retained("node/7")
-    assert testbed.broker.most_at_once < 2000  # bytes
+    assert testbed.retained("node/7"), "the topic of a real node stays"
+    # The gateway ends a batch once it has 1400 bytes, so the last packet may go beyond that.
+    assert testbed.broker.most_at_once < 2000
 
 
 class BackloggedStream:
@@ -578,7 +581,8 @@ def test_invalid_writes_are_rejected_without_effect():
     testbed = GatewayTestbed()
     testbed.broker.published.clear()
 
-    # Only the first write is valid. It makes key 1 a number with the value 0.
+    # Only the first write is valid. It makes key 1 a number with the value 0. The next two values
+    # are not numbers, and the last two keys are wrongly escaped and too long.
     for key, text in (("1", "0"), ("1", "warm"), ("1", ""), ("%zz", "1"), ("x" * 40, "1")):
         testbed.request_write(key, text)
     testbed.until(lambda: len(testbed.results()) == 5)
@@ -676,6 +680,8 @@ def test_resync_gives_way_to_writes_but_ends():
         testbed.run(2000)
         testbed[testbed.gateway_id()].driver.replica.is_replicating = lambda: is_replicating
         testbed.broker.retained.clear()
+
+        # Home Assistant announces its start, which begins the resync.
         testbed.broker.publish_to_client("homeassistant/status", "online")
         # In the order of the keys, "key0" is the first and "key9" the last.
         testbed.until(lambda: testbed.retained("store/key0"), ms=40_000)

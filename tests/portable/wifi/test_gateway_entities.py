@@ -161,6 +161,7 @@ def expected_entity(home: Home, key: str, entities: dict) -> tuple | None:
         # component.
         if not component or key not in entities:
             return None
+        # A sensor without a value is shown as unavailable, like an ephemeral key that is gone.
         is_ephemeral = component in SENSORS
         payload = "OFF" if component in ("switch", "light") else ""
     else:
@@ -190,6 +191,7 @@ def check_broker(home: Home, entities: dict, must_stay: dict, may_stay: dict) ->
             component, topic, payload = entity
             assert actual == ([(component, topic)] if component else []), (key, actual, entity)
             if component:
+                # Each entity has a marker topic, which holds "store" or "ephemeral".
                 expected["entity/%s/%s" % (component, key)] = topic.split("/")[0]
             if payload:
                 expected[topic] = payload
@@ -199,12 +201,13 @@ def check_broker(home: Home, entities: dict, must_stay: dict, may_stay: dict) ->
         if key in must_stay:
             assert actual == [must_stay[key]], (key, actual)
         allowed = [options["component"]] if "component" in options else DEFAULTS.values()
-        records = {kind: "entity/%s/%s" % (kind, key) for kind in allowed}
-        left = [kind for kind in records if BASE + records[kind] in home.broker.retained]
+        markers = {kind: "entity/%s/%s" % (kind, key) for kind in allowed}
+        left = [kind for kind in markers if BASE + markers[kind] in home.broker.retained]
         left_max = 0 if options == EXCLUDED else may_stay.get(key, 0)
         assert len(left) <= left_max, (key, left)
+        # Each entity that is still announced must have its marker.
         assert all([component in left for component, _ in actual]), (key, actual)
-        expected.update({records[kind]: "ephemeral" for kind in left})
+        expected.update({markers[kind]: "ephemeral" for kind in left})
 
     retained = {
         topic[len(BASE) :]: text
@@ -219,6 +222,7 @@ def allow_for_new_gateway(before: dict, entities: dict, must_stay: dict, may_sta
     for key in KEYS:
         is_changed = options_of(key, entities) != options_of(key, before)
         if key in entities or is_changed:
+            # The new settings decide on this key's entity, so the old entity need not stay.
             must_stay.pop(key, None)
         if entities.get(key, {}).get("component") in SENSORS:
             # The gateway cannot tell a configured sensor without a value from a sensor whose
@@ -238,6 +242,7 @@ def note_ephemeral_keys(home: Home, entities: dict, must_stay: dict, may_stay: d
 
         component, topic, _ = entity
         if topic.startswith("ephemeral"):
+            # The entity must outlive its key, unless the settings list that key by name.
             may_stay[key] = 1
             if component and key not in entities:
                 must_stay[key] = (component, topic)
@@ -278,7 +283,8 @@ def run_with_random_changes(seed: int) -> int:
             event = rng.below(300)
             if event == 0:
                 # Install a snapshot that lacks the keys before "k3", and thus all ephemeral keys.
-                home.store.restore([home.store.records(b"k3", RESERVED, 1000)[0]])
+                records, _ = home.store.records(first=b"k3", end=RESERVED, size=1000)
+                home.store.restore([records])
             elif event < 3 and home.broker.connection is not None:
                 home.restart_home_assistant()
             elif event < 10:
@@ -289,9 +295,12 @@ def run_with_random_changes(seed: int) -> int:
                     entities = random_entities(rng)
                 allow_for_new_gateway(before, entities, must_stay, may_stay)
                 home.connect(entities)
+
+            # The gateway gets to run after only one write in three, so changes pile up.
             if rng.below(3) == 2:
                 home.run(home.poll_ms)
 
+        # Let the gateway finish all its work before the check.
         home.round_trip_ms = 0
         home.run(100_000)
         home.broker.published.clear()
@@ -316,7 +325,7 @@ def test_expired_sensor_is_unavailable_and_keeps_its_entity():
         home.run(500)
 
         # With a TTL, the key moves from the topic "store/temp" to "ephemeral/temp".
-        home.write(with_ttl(set_command("temp", 21), 60, bytes(8)))
+        home.write(with_ttl(set_command("temp", 21), ttl=60, stamp=bytes(8)))
         home.run(500)
         assert home.broker.retained[BASE + "ephemeral/temp"] == "21"
 

@@ -160,11 +160,13 @@ def run_with_random_faults(seed: int) -> int:
             if broker.unacknowledged() < RECEIVE_MAXIMUM and rng.below(2):
                 sent += 1
                 testbed.request_write(1, str(sent))
-            if broker.connection is not None and not rng.below(20):
+            if broker.connection is not None and rng.below(20) == 0:
                 broker.connection.is_stalled = True
-            if broker.connection is not None and not rng.below(20):
+            if broker.connection is not None and rng.below(20) == 0:
                 broker.disconnect(SERVER_SHUTTING_DOWN)
             testbed.run(250)
+
+        # The id is 0 while no gateway is appointed.
         if testbed.leader() is not None and testbed.gateway_id() not in (0, gateway):
             gateway = testbed.gateway_id()
             failovers += 1
@@ -228,6 +230,7 @@ def test_three_nodes_fail_over_to_a_router_on_channel_11():
 def test_gateway_that_is_elected_after_a_power_cut_stays_on_the_clusters_channel():
     testbed = GatewayTestbed()
     gateway = testbed.gateway_id()
+    # After the power cut, all nodes restart, but the router is still down.
     testbed.broker.has_router = False
     testbed.broker.connection.close()
     for number in testbed.nodes:
@@ -249,16 +252,21 @@ def test_gateway_that_is_elected_after_a_power_cut_stays_on_the_clusters_channel
 
 def estimate_size(value) -> int:
     """Estimate the bytes that the gateway's own objects and containers keep alive."""
+    object_bytes = 16
+    reference_bytes = 4
     if isinstance(value, (str, bytes, bytearray)):
-        return 16 + len(value)
+        return object_bytes + len(value)
+
     if type(value).__name__ in ("BrokerConnection", "MqttClient"):
-        value = list(value.__dict__.values())
+        items = value.__dict__.values()
     elif isinstance(value, dict):
-        value = list(value) + list(value.values())
-    elif not isinstance(value, (list, tuple)):
+        items = list(value.keys()) + list(value.values())
+    elif isinstance(value, (list, tuple)):
+        items = value
+    else:
+        # Anything else, such as a number or the node's store, is not counted.
         return 0
-    # An object costs about 16 bytes, and each reference 4.
-    return 16 + sum([4 + estimate_size(item) for item in value])
+    return object_bytes + sum([reference_bytes + estimate_size(item) for item in items])
 
 
 def check_bounded(attack, ms: int, bytes_max: int = 10_000) -> GatewayTestbed:
@@ -297,6 +305,7 @@ def test_flood_of_states_for_unknown_keys_or_nodes_is_bounded():
     for topic, text in (("store/%031d", "x" * 120), ("node/%d", "{}")):
 
         def attack(testbed, connection, n, topic=topic, text=text):
+            """Deliver four topics that no earlier call has used."""
             for number in range(4 * n, 4 * n + 4):
                 connection.deliver(flags=0, number=0, topic=BASE + topic % number, text=text)
 
@@ -311,7 +320,8 @@ def test_backlog_of_long_writes_is_bounded():
 
         def attack(testbed, connection, n, key=key, text=text):
             # The first write is valid. Its Forward is dropped until the end, so the rest pile up.
-            testbed.drop = is_forward if n < 99 else None
+            is_last_call = n == 99  # There are 100 calls in 2000 ms.
+            testbed.drop = None if is_last_call else is_forward
             if n == 0:
                 testbed.broker.publish_to_client(BASE + "store/1/set", "5")
             else:
@@ -342,12 +352,12 @@ def test_random_bytes_from_the_broker_only_end_the_connection():
     # parser.
     starts = (
         b"",
-        b"\0\0",
-        b"\x20\1",
-        b"\x30\1",
-        b"\x32\3\0\1",
-        b"\x30\4\0\1\xff",
-        b"\x30" + b"\xff" * 9,
+        b"\0\0",  # a reserved packet type
+        b"\x20\1",  # too short a CONNACK
+        b"\x30\1",  # too short a PUBLISH
+        b"\x32\3\0\1",  # a PUBLISH with QoS 1, but no room for its packet id
+        b"\x30\4\0\1\xff",  # a topic that is not UTF-8
+        b"\x30" + b"\xff" * 9,  # too long a length field
     )
 
     def attack(testbed, connection, n):
@@ -363,7 +373,8 @@ def test_messages_on_unexpected_topics_are_ignored():
     def attack(testbed, connection, n):
         testbed.broker.publish_qos_1(topics[n], "5")
 
-    testbed = check_bounded(attack, 20 * len(topics))
+    # `attack` is called every 20 ms, so it sends each topic once.
+    testbed = check_bounded(attack, ms=20 * len(topics))
 
     assert "1" not in testbed.leader().values
     assert testbed.broker.unacknowledged() == 0
@@ -488,9 +499,11 @@ def test_result_fits_into_the_state_of_a_sensor():
 def test_every_key_has_a_legal_topic_of_its_own():
     # These code points include controls, noncharacters, an Arabic digit and the Kelvin sign.
     codes = list(range(0x300)) + list(range(0xFDC0, 0xFE00)) + [0x663, 0x212A]
+    # Add the last three code points of each of Unicode's 17 planes.
     codes += [plane << 16 | low for plane in range(17) for low in (0xFFFD, 0xFFFE, 0xFFFF)]
 
     for code in codes:
+        # With the character "%", the first key looks like the escape "%41".
         for key in ("k%s41" % chr(code), chr(code)):
             is_digit = len(key) == 1 and "0" <= key <= "9"
             if not is_digit:
