@@ -85,7 +85,7 @@ def test_a_forgotten_vote_is_found_with_its_path(monkeypatch):
     path = result["path"]
     assert any("power off" in step or "crash" in step for step in path)
     assert len([step for step in path if step.startswith("timeout")]) == 2
-    assert len(path) <= 12, "the path is short enough to read"
+    assert len(path) <= 12
 
 
 def assert_violation_is_found(what, budget, **options):

@@ -154,7 +154,7 @@ def test_write_and_election_travel_hop_by_hop_and_each_node_shows_its_term(windo
 
     texts = [text for text, *_ in drawn_texts(window.topology)]
     assert texts.count(f"leader, term {window.model.term}") == 1
-    assert texts.count(f"follower, term {window.model.term}") == 3, "the fifth node is off"
+    assert texts.count(f"follower, term {window.model.term}") == 3, "the old leader is off"
 
 
 @pytest.mark.costly

@@ -143,7 +143,7 @@ def test_nodes_keep_their_positions_when_the_leader_dies(window, qtbot, cluster,
         before = now
         qtbot.wait(500)
 
-    # An injected kill only tells the window. The test itself has to switch the node off.
+    # The power controls are a mock here, so even after an injected kill the node is still on.
     if is_injected:
         window.faults.inject("kill 1")
     cluster.kill(1)

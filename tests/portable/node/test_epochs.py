@@ -39,7 +39,7 @@ def test_before_frame_numbers_run_out_a_new_epoch_begins():
         assert node.raft.epoch == epochs[node_id] + 1
         assert node.driver.transport.codec.seq < 10_000, "the frame numbers have started again"
     assert testbed[leader].raft.role != LEADER, "the leader has transferred its leadership"
-    assert leaderless_ms < testbed[leader].raft.settings.election_max_ms
+    assert leaderless_ms < 300
 
     # The cluster still commits: this call asserts that the session opens.
     testbed.open_session(testbed.leader().number)

@@ -193,7 +193,7 @@ def test_tasks_and_calls_never_take_more_than_is_free(monkeypatch, seed):
         started = len(run._tasks) if run else 0
         calls = run.backend.calls if run else 0
         free_bytes = heap_bytes - calls * call_bytes - started * task_bytes
-        # Cancelling takes 160 bytes for each task beyond the first ten.
+        # This test charges 160 bytes to cancel each task beyond the tenth. A node sets aside more.
         bytes_to_cancel_tasks = 160 * max(0, started - 10)
         spare_bytes.append(free_bytes - bytes_to_cancel_tasks)
         return free_bytes
