@@ -333,7 +333,7 @@ class BrokerConnection:
         # - Changed values (`_dirty`) get every turn except 0 and 1.
         # - Changed entities (`_reshaped`) get the odd turns that remain.
         # - Background work (`_stale`, then the pass over the store) gets the rest.
-        # If only values or only entities are pending, they get every turn.
+        # Without background work, its turns go to the entities, or else to the values.
         turn = (self._turn + 1) % _TURNS
         self._turn = turn
         is_idle = self._is_background_idle()

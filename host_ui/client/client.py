@@ -440,8 +440,8 @@ class Client:
     def _choose_node(self, command: Command, now_ms: int) -> int | None:
         """Choose the target of a `command` that may go to any node.
 
-        The first attempt goes to the leader if possible. Any other attempt goes to the most
-        recently seen node. Return None if the command should wait for a leader.
+        The first attempt goes to the leader if possible. Otherwise choose the most recently seen
+        node, avoiding the one last tried. Return None if the command should wait for a leader.
         """
         is_first_attempt = command.node is None
         if is_first_attempt:

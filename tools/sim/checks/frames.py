@@ -143,8 +143,8 @@ class FrameChecks(Observer[SimulatedNode]):
     def _check_relaying(self, node: SimulatedNode, frame: bytes) -> None:
         """Check that `node` is allowed to relay `frame`.
 
-        The node must have just accepted the frame, and must recently have been asked to relay. It
-        may relay the frames of an election only if that election is stuck.
+        The node must have just accepted the frame, and must recently have been asked to relay or
+        have seen a stuck election. It may relay an election's frames only in a stuck election.
         """
         self._checks.counts["relayed"] += 1
         if self._accepted.pop(node.id, None) != frame:
