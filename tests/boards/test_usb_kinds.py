@@ -74,6 +74,36 @@ def test_boards_are_flashed_twice_updated_and_watched(bench, flash, file, app_fi
     assert_each_board_has_its_own_identity(bench, file)
 
 
+@pytest.mark.parametrize("kind", [UsbBoard, NativeS3])
+def test_lock_out_recognizes_the_boards_that_are_plugged_in(bench, flash, file, kind):
+    """A USB serial number need not be the board's MAC address: every CP2102 has "0001"."""
+    bench.add(kind)
+    bench.add(kind)
+    flash()
+    before = ClusterConfig.load(file)
+
+    bench.run("cluster", "rotate-secret", "--stolen", "--yes", "--cluster", file)
+
+    after = ClusterConfig.load(file)
+    assert after.node_ids == before.node_ids
+    assert after.secret != before.secret
+    assert not after.is_compromised
+
+
+def test_forced_destroy_wipes_the_boards_that_are_plugged_in(bench, flash, file):
+    bench.add()
+    lost = bench.add()
+    flash()
+    lost.unplug()
+
+    bench.run("cluster", "destroy", "--force", "--yes", "--cluster", file)
+
+    assert not file.exists()
+    (port,) = ports.find()
+    with SerialBoard(port) as board:
+        assert provision.config_of(board) == {}
+
+
 @pytest.mark.parametrize("kind, requests", [(JtagC3, 0), (NativeS3, 0), (JtagC6, 1)])
 def test_only_a_c6_needs_its_reset_button_after_boot_was_held(bench, flash, kind, requests):
     bench.add(kind, holds_boot=True)

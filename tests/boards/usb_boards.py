@@ -201,8 +201,11 @@ class UsbBoard:
     # The port.
 
     def _description(self) -> tuple[int, int, str | None, str]:
-        """Return the vendor, product, serial number and location, here those of a CH340."""
-        return 0x1A86, 0x7523, None, self.location
+        """Return the vendor, product, serial number and location, here those of a CP2102.
+
+        "0001" is the factory default of every CP2102 (its data sheet, "Internal EEPROM").
+        """
+        return 0x10C4, 0xEA60, "0001", self.location
 
     def _attach(self, usable_after_s: float = 0) -> None:
         if self.device is None:
@@ -249,6 +252,10 @@ class WithoutAutoReset(UsbBoard):
 
 class Esp32Cam(UsbBoard):
     """An ESP32-CAM on its base: RTS is RESET and DTR is BOOT (micropython#17532, ampy#103)."""
+
+    def _description(self) -> tuple[int, int, str | None, str]:
+        """The base has a CH340, which has no serial number."""
+        return 0x1A86, 0x7523, None, self.location
 
     def _on_lines(self, had_dtr: bool, had_rts: bool) -> None:
         """Hold the chip in reset while RTS is set. On release, DTR selects the bootloader."""

@@ -35,8 +35,8 @@ class UsbTarget:
 
     def __init__(self, port: Port, cluster: ClusterConfig, update: Callable[[Port], int]) -> None:
         node_ids = {board.chip: board.id for board in cluster.boards}
-        mac = port.mac or port.chip or ""
-        self.node = node_ids.get(mac)
+        # On native USB, the serial number is the MAC address. Any other number matches no board.
+        self.node = node_ids.get(port.mac or port.serial_number)
         self._port = port
         self._update = update
 

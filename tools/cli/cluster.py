@@ -233,11 +233,12 @@ def destroy(
 ) -> None:
     """Delete the cluster file, and the data of the boards on USB."""
     flashing = import_extra("raftnow.tools.boards.flash")
+    from raftnow.host_ui.client.usb.ports import find
     from raftnow.tools.boards import ports
 
     name = ClusterConfig.load(cluster).name
-    # With --force, only the boards named by --port are wiped, so none needs to be plugged in.
-    chosen_ports = [] if force and not port else ports.choose(port, want_all=True)
+    # With --force, it is no error if no board is plugged in.
+    chosen_ports = find() if force and not port else ports.choose(port, want_all=True)
     with ConsoleReporter(yes) as reporter:
         reporter.confirm(
             f"Delete cluster {name}: its store, apps and settings on {len(chosen_ports)} boards,"

@@ -70,13 +70,14 @@ class Port:
     Attributes:
         name: Its name when it was last seen.
         location: Its socket on the USB bus, if the OS reports that.
-        chip: Its USB serial number in lower case. On native USB, that is often the MAC address.
+        serial_number: Its USB serial number in lower case, or "". Only on native USB can this
+            number be the board's MAC address.
         mac: The Wi-Fi MAC address of its board in hex, once the board has told it.
     """
 
     name: str
     location: str | None = None
-    chip: str | None = None
+    serial_number: str = ""
     mac: str = ""
 
     @classmethod
@@ -98,11 +99,11 @@ class Port:
     def _is_same_as(self, other: "Port") -> bool:
         if self.location:
             return other.location == self.location
-        return other.chip == self.chip
+        return other.serial_number == self.serial_number
 
     def _is_on_usb(self) -> bool:
         """Return True if the port can be identified on USB, by its socket or serial number."""
-        return bool(self.location) or len(self.chip or "") >= _SERIAL_NUMBER_MIN
+        return bool(self.location) or len(self.serial_number) >= _SERIAL_NUMBER_MIN
 
     @contextlib.contextmanager
     def opened(self, read_s: float, write_s: float) -> Iterator[SerialTransport]:
@@ -203,7 +204,7 @@ def locate(identities: Collection[str]) -> dict[str, str]:
 def _identity(adapter: ListPortInfo) -> str:
     """Identify `adapter` by its serial number, or by its socket if that number is too short."""
     model = f"{adapter.vid:04x}:{adapter.pid:04x}"
-    serial_number = _port_of(adapter).chip or ""
+    serial_number = _port_of(adapter).serial_number
     if len(serial_number) >= _SERIAL_NUMBER_MIN:
         return f"{model} number {serial_number}"
     return f"{model} at {adapter.location or adapter.device}"

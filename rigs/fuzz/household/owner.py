@@ -483,7 +483,7 @@ class Owner:
 
         def rotate() -> None:
             cluster = ClusterConfig.load(self.file)
-            ports = [Port(board.mac, chip=board.mac) for board in boards]
+            ports = [Port(board.mac, mac=board.mac) for board in boards]
             if is_theft or cluster.is_compromised:
                 self._settings = None
                 lock_out(self.file, ports, self.host, is_stolen)
