@@ -1,6 +1,7 @@
 """The protocol on a USB cable, and the identities of ports."""
 
 import struct
+from unittest.mock import Mock
 
 from hypothesis import given
 from hypothesis import strategies as st
@@ -80,3 +81,26 @@ def test_adapter_is_known_by_a_unique_serial_number_or_else_by_its_socket(monkey
     plug_in(("COM3", "1-2", "0001"), ("COM5", "1-1", "0001"), ("COM6", "1-3", "5a4b77c1"))
 
     assert ports.locate([cheap, unique]) == {"COM5": cheap, "COM6": unique}
+
+
+def ft2232_channel(name):
+    """Return one of an FT2232's two ports. On macOS, both have the location of the whole device."""
+    port = ListPortInfo(name)
+    vars(port).update(vid=0x0403, pid=0x6010, location="20-1")
+    return port
+
+
+def test_port_is_not_confused_with_the_other_channel_of_its_adapter(monkeypatch):
+    system_ports = [ft2232_channel("cu.usbserial-0"), ft2232_channel("cu.usbserial-1")]
+    monkeypatch.setattr("serial.tools.list_ports.comports", lambda: system_ports)
+    port = ports.Port.named("cu.usbserial-1")
+
+    assert port.find_again()
+    assert port.name == "cu.usbserial-1"
+
+
+def test_port_is_identified_although_another_device_vanishes_during_the_listing(monkeypatch):
+    listings = [TypeError, [ft2232_channel("cu.usbserial-0")]]
+    monkeypatch.setattr("serial.tools.list_ports.comports", Mock(side_effect=listings))
+
+    assert ports.identity_of("cu.usbserial-0") == "0403:6010 at 20-1"

@@ -50,6 +50,7 @@ _MAKERS = {
 _MAKERS_PORTS = ("/dev/cu.wchusbserial", "/dev/cu.SLAB_USBtoUART")
 _SERIAL_NUMBER_MIN = 5  # A shorter serial number is not unique: every CP2102 has "0001".
 _MAC_DIGITS = 12
+_LISTING_TRIES = 3
 # A command waits this long for another command to release a port.
 _CLAIM_S = 3
 _RETRY_S = 0.02  # the interval between attempts to claim a port
@@ -90,11 +91,11 @@ class Port:
         """Update `name`, which may change when a board restarts. Return False if it is absent."""
         if not self._is_on_usb():
             return True  # Such a port cannot be searched for, so it is assumed to be unchanged.
-        for port in map(_port_of, _adapters()):
-            if self._is_same_as(port):
-                self.name = port.name
-                return True
-        return False
+        names = [port.name for port in map(_port_of, _adapters()) if self._is_same_as(port)]
+        # Both ports of a two-channel adapter may match, so prefer the current name.
+        if names and self.name not in names:
+            self.name = names[0]
+        return bool(names)
 
     def _is_same_as(self, other: "Port") -> bool:
         if self.location:
@@ -166,12 +167,18 @@ def _adapter_at(name: str) -> ListPortInfo | None:
     return next((adapter for adapter in _adapters() if adapter.device in names), None)
 
 
+def _system_ports() -> list[ListPortInfo]:
+    """Return all serial ports, sorted by name, or none if the listing keeps failing."""
+    for _ in range(_LISTING_TRIES):
+        # pyserial raises these errors if any device vanishes while its description is being read.
+        with contextlib.suppress(OSError, TypeError):
+            return sorted(list_ports.comports())
+    return []
+
+
 def _adapters() -> list[ListPortInfo]:
     """Return one port for each serial adapter on USB."""
-    try:
-        present = [port for port in sorted(list_ports.comports()) if port.vid]
-    except (OSError, TypeError):  # A device has vanished while pyserial read its description.
-        return []
+    present = [port for port in _system_ports() if port.vid]
 
     # An adapter has two ports if both its maker's driver and the system's driver serve it. Only
     # the maker's port is then kept.
