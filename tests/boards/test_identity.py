@@ -2,6 +2,7 @@
 
 import pytest
 
+from raftnow.host_ui.client.chip_id import chip_of
 from raftnow.tools.boards import provision
 from raftnow.tools.boards.serial import SerialBoard
 from raftnow.tools.build import modules, start_files
@@ -33,3 +34,10 @@ def test_boards_of_one_batch_have_different_identities(batch):
     for name, mac in MACS.items():
         with SerialBoard(batch.port(name)) as board:
             assert provision.identify(board).chip == mac.hex()
+
+
+def test_host_computes_the_same_chip_id_as_the_board(batch):
+    line = "from raftnow.firmware.board.identity import ChipIdentity; ChipIdentity().chip"
+
+    for name, mac in MACS.items():
+        assert int(batch.ask(name, line)) == chip_of(mac)

@@ -2,6 +2,7 @@
 
 import pytest
 
+from raftnow.firmware.apps.settings_files import FLASHED
 from raftnow.firmware.store.kvstore import set_command
 from tests.support.home import Home
 
@@ -130,6 +131,18 @@ def test_stolen_majority_is_locked_out_before_the_recovery(home):
 
     home.run("cluster recover", answers="y")
     assert "all boards use the new secret" in home.run("cluster rotate-secret")
+
+
+def test_recovery_refuses_an_earlier_board_that_had_the_same_id(home):
+    earlier = home.buy()
+    earlier.files.put(FLASHED, home.boards[0].files.open(FLASHED, "rb").read())
+    home.lose(2, 3, 4)
+    before = home.cluster
+
+    output = home.run("cluster recover", answers="y", usb=[earlier], code=1)
+
+    assert "has been replaced" in output
+    assert home.cluster == before
 
 
 def test_boards_that_a_recovery_leaves_behind_are_reported_until_they_are_removed(home):

@@ -4,7 +4,6 @@ Only the flash survives a power cut: the driver, the receive buffer and the core
 """
 
 import json
-from binascii import crc32
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from random import Random
@@ -31,6 +30,7 @@ from raftnow.firmware.services.leases import Leases
 from raftnow.firmware.services.time_of_day import TimeOfDay
 from raftnow.firmware.store.kvstore import KeyValueStore
 from raftnow.host_ui.client.app_status import read_modules
+from raftnow.host_ui.client.chip_id import chip_of
 from raftnow.raft.core import Raft
 from raftnow.raft.interfaces import Buffer
 from raftnow.raft.message import COUNTER_LIMIT, LEADER, NOBODY, Message
@@ -60,11 +60,6 @@ S = TypeVar("S")
 
 def mac_of(node_id: int) -> bytes:
     return b"\x02raft" + bytes([node_id])
-
-
-def chip_of(mac: bytes) -> int:
-    """Return a node's chip id, computed as in firmware.board.identity."""
-    return crc32(mac) & 0x3FFFFFFF
 
 
 def describe_error(error: BaseException) -> str:

@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any, Generic, Protocol
 
 from raftnow.firmware.config import Config
 from raftnow.firmware.node.driver import Driver
+from raftnow.host_ui.client.chip_id import chip_of
 from raftnow.host_ui.client.store_text import contents
 from raftnow.raft.membership import VOTERS_MAX
 from raftnow.raft.message import COMMITTED, FIRST_CLIENT_ID, LINEARIZABLE, STALE
@@ -31,7 +32,7 @@ from raftnow.tools.sim.checks.frames import FrameChecks
 from raftnow.tools.sim.checks.history import History
 from raftnow.tools.sim.checks.invariants import Checks
 from raftnow.tools.sim.environment import Environment, T
-from raftnow.tools.sim.node import SimulatedNode, chip_of, leader_of, mac_of, running
+from raftnow.tools.sim.node import SimulatedNode, leader_of, mac_of, running
 from raftnow.tools.sim.observer import Observer, Proposal, SimulatedRead
 from raftnow.tools.sim.timing.model import Timing
 

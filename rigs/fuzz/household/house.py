@@ -8,6 +8,7 @@ from raftnow.firmware.auth import SecretRing
 from raftnow.firmware.board.crashes import Crashes
 from raftnow.firmware.config.values import CHANNELS
 from raftnow.firmware.frame_types import Codec
+from raftnow.host_ui.client.chip_id import chip_of
 from raftnow.host_ui.client.cluster_config import BoardEntry, ClusterConfig
 from raftnow.raft.interfaces import Buffer
 from raftnow.raft.message import Message
@@ -91,7 +92,7 @@ class Board:
     def erase(self) -> None:
         """Erase the whole flash."""
         self.files = MemoryFiles()
-        self.identity = MemoryIdentity(int(self.mac, 16))
+        self.identity = MemoryIdentity(chip_of(bytes.fromhex(self.mac)))
         if self.node is not None:
             self.node.wipe()
 
