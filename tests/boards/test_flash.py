@@ -168,10 +168,7 @@ def test_blank_boards_form_a_cluster_that_grows_and_survives_an_interrupted_upda
         assert link.run(lambda: store_of(link, 4).get("2") == 34, WAIT_S)
         assert roles(link)[4] == LEARNER
 
-        # The leader must be updated last. Give the ports serial numbers, as native USB does, so
-        # that the tool can tell which port is the leader's.
-        for board in bench.usb.values():
-            board.device.info.serial_number = board.virtual.mac.hex()
+        # The leader must be updated last.
         output = bench.run("update", *words, names=voters, version=2)
         updated_ids = re.findall(r"node (\d) is back", output)
         assert sorted(updated_ids) == ["1", "2", "3"]
@@ -605,9 +602,10 @@ def test_flash_erases_stale_data_of_another_layout_after_asking(
     assert all(board.holds(address, b"\xff" * len(STALE)) for address in DATA_ADDRESSES)
 
 
-def test_update_never_erases_a_journal(other_layout, small_image, monkeypatch):
+def test_update_never_erases_a_journal(other_layout, small_image, file, monkeypatch):
     """Otherwise `raftnow update --yes` would erase one voter after another."""
     port, board = other_layout
+    ClusterConfig.create("garden", [1], boards=[BoardEntry(board.mac(), "node", 1)]).save(file)
     # The board does not run MicroPython, so the update goes straight to its bootloader.
     monkeypatch.setattr(flash, "SerialBoard", lambda name: contextlib.nullcontext())
     monkeypatch.setattr(
@@ -617,7 +615,7 @@ def test_update_never_erases_a_journal(other_layout, small_image, monkeypatch):
     monkeypatch.setattr(flash, "connect", lambda *_: pytest.fail("the board was written"))
 
     with pytest.raises(BoardError, match="cannot be updated.*'raftnow flash'"):
-        flash.Flasher(NO_FILE, FakeReporter(), small_image).update(port)
+        flash.Flasher(file, FakeReporter(), small_image).update(port)
     assert all(board.holds(address, STALE) for address in DATA_ADDRESSES)
 
 

@@ -90,6 +90,20 @@ def test_lock_out_recognizes_the_boards_that_are_plugged_in(bench, flash, file, 
     assert not after.is_compromised
 
 
+def test_update_does_not_write_to_a_board_of_another_cluster(bench, flash, file, tmp_path):
+    foreign = bench.add()
+    bench.run("flash", "--yes", "--cluster", tmp_path / "other.toml")
+    bench.add()
+    flash(names=["board2"])
+    before = bytes(foreign.flash.data)
+
+    output = bench.run("update", "--all", "--cluster", file, version=2, code=1)
+
+    is_unchanged = foreign.flash.data == before
+    assert is_unchanged
+    assert "unplug it" in output
+
+
 def test_forced_destroy_wipes_the_boards_that_are_plugged_in(bench, flash, file):
     bench.add()
     lost = bench.add()

@@ -1,7 +1,8 @@
 """Rolling firmware update of a running cluster, one board at a time, without downtime.
 
 The leader is updated last, after a leadership transfer to an updated node, so leadership changes
-only once. If it is unknown which node is at which port, the first updated node becomes the leader.
+only once. A board that does not tell its node id may be the leader. So before such a board
+restarts, leadership moves to a node that has been updated already, if there is one.
 """
 
 from collections.abc import Callable, Iterable
@@ -10,6 +11,7 @@ from typing import Protocol
 from raftnow.host_ui.client import admin
 from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.link import Link, LinkError
+from raftnow.host_ui.client.usb import cable
 from raftnow.host_ui.client.usb.ports import Port
 from raftnow.raft.message import VOTER
 from raftnow.tools.boards import BoardError
@@ -34,9 +36,7 @@ class UsbTarget:
     """The Target at `port`. `update` is the method `Flasher.update`."""
 
     def __init__(self, port: Port, cluster: ClusterConfig, update: Callable[[Port], int]) -> None:
-        node_ids = {board.chip: board.id for board in cluster.boards}
-        # On native USB, the serial number is the MAC address. Any other number matches no board.
-        self.node = node_ids.get(port.mac or port.serial_number)
+        self.node = _node_at(port, cluster)
         self._port = port
         self._update = update
 
@@ -45,8 +45,23 @@ class UsbTarget:
         return self.node
 
 
+def _node_at(port: Port, cluster: ClusterConfig) -> int | None:
+    """Find out `Target.node` for the board at `port`, without stopping that board."""
+    for board in cluster.boards:
+        # On native USB, the serial number is the MAC address.
+        if board.chip in (port.mac, port.serial_number):
+            return board.id
+    try:
+        return cable.identify(port.name, cluster)
+    except BoardError:
+        return None  # For example, a collector or a sleeping node does not answer.
+
+
 def update_one_by_one(
-    link: Link, boards: Iterable[Target], on_progress: Callable[[str], object]
+    link: Link,
+    boards: Iterable[Target],
+    on_progress: Callable[[str], object],
+    is_done: Callable[[], bool] = lambda: False,
 ) -> None:
     """Update the boards of a running cluster, one at a time.
 
@@ -54,6 +69,7 @@ def update_one_by_one(
         link: The link to the cluster.
         boards: The boards that are connected.
         on_progress: Called with a message at each step.
+        is_done: Called before each board. If it returns True, the remaining boards are skipped.
 
     Raises:
         BoardError: A voter is unreachable, or a board did not come back. The remaining boards are
@@ -62,7 +78,7 @@ def update_one_by_one(
     voters = [node for node, role in link.members().items() if role == VOTER]
     waiting = list(boards)
     updated = []
-    while waiting:
+    while waiting and not is_done():
         _require_all_voters(link, voters)
         leader = link.wait_leader(LEADER_S)
         # Choose the leader's board only if no other board is left.
