@@ -3,6 +3,7 @@
 import itertools
 import time
 from dataclasses import replace
+from unittest.mock import Mock
 
 import pytest
 
@@ -11,6 +12,7 @@ from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.client.usb import ports
 from raftnow.tools.boards import provision
 from raftnow.tools.boards.serial import SerialBoard
+from raftnow.tools.boards.update import usb_targets
 from raftnow.tools.image import partitions
 from rigs.virtual.boards import VirtualBoards
 from tests.boards.flash_bench import Bench
@@ -88,6 +90,40 @@ def test_lock_out_recognizes_the_boards_that_are_plugged_in(bench, flash, file, 
     assert after.node_ids == before.node_ids
     assert after.secret != before.secret
     assert not after.is_compromised
+
+
+def test_lock_out_skips_a_serial_device_that_is_no_board(bench, flash, file, monkeypatch):
+    bench.add(JtagC3)
+    flash()
+    silent_device = bench.bus.attach(Mock(dtr=False, rts=False), delay_s=0)
+    vars(silent_device.info).update(vid=0x0403, pid=0x6001, location="20-1")  # an FTDI adapter
+    monkeypatch.setattr("raftnow.tools.boards.chip.BUTTON_S", 1)
+
+    output = bench.run("cluster", "rotate-secret", "--stolen", "--yes", "--cluster", file)
+
+    assert "all boards use the new secret now" in output
+
+
+def test_asking_for_node_ids_restarts_at_most_one_board(bench, flash, file):
+    """Opening the port of an ESP32-CAM restarts that board."""
+    bench.add(Esp32Cam)
+    second = bench.add(Esp32Cam)
+    flash()
+    boots = second.virtual.boots
+
+    usb_targets(ports.find(), ClusterConfig.load(file), update=Mock())
+
+    assert second.virtual.boots == boots
+
+
+def test_flash_with_a_name_does_not_suggest_all_boards(bench, file):
+    bench.add()
+    bench.add()
+
+    output = bench.run("flash", "--name", "shed", "--cluster", file, code=1)
+
+    assert "select one with --port" in output
+    assert "--all" not in output
 
 
 def test_update_does_not_write_to_a_board_of_another_cluster(bench, flash, file, tmp_path):

@@ -46,7 +46,12 @@ def lock_out(
     """
     cluster = ClusterConfig.load(path)
     flasher = Flasher(path, reporter)
-    plugged = {flasher.mac_at(port): port for port in ports}
+    plugged = {}
+    for port in ports:
+        try:
+            plugged[flasher.mac_at(port)] = port
+        except BoardError as error:
+            reporter.info(port.name, str(error))  # The port may belong to any other device.
     stolen = [board for board in cluster.boards if board.chip not in plugged and is_stolen(board)]
     cluster = _exclude_stolen(cluster, stolen)
     if not any(board.role == NODE for board in cluster.boards):

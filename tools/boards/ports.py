@@ -14,13 +14,16 @@ def _virtual_port(path: pathlib.Path) -> Port:
     return Port(str(path), mac=settings["mac"])
 
 
-def choose(named: list[str] | None, want_all: bool, cluster: str = "") -> list[Port]:
+def choose(
+    named: list[str] | None, want_all: bool, cluster: str = "", suggests_all: bool = True
+) -> list[Port]:
     """Select the ports to work on.
 
     Args:
         named: Port names given by the user. If empty, ports are discovered.
         want_all: Accept more than one discovered port.
         cluster: The cluster file. If its folder holds virtual boards, only their ports are found.
+        suggests_all: Whether the error about several boards suggests the option --all.
 
     Raises:
         BoardError: No board was found, or several without `want_all`.
@@ -37,8 +40,8 @@ def choose(named: list[str] | None, want_all: bool, cluster: str = "") -> list[P
             " If that does not help, see 'If no board is found' in docs/tutorial/first-boards.md"
         )
     if len(by_name) > 1 and not want_all:
-        raise BoardError(
-            f"there are {len(by_name)} boards ({', '.join(by_name)}): pass --all, or select one"
-            " with --port"
-        )
+        advice = "select one with --port"
+        if suggests_all:
+            advice = f"pass --all, or {advice}"
+        raise BoardError(f"there are {len(by_name)} boards ({', '.join(by_name)}): {advice}")
     return list(by_name.values())

@@ -5,6 +5,7 @@ only once. A board that does not tell its node id may be the leader. So before s
 restarts, leadership moves to a node that has been updated already, if there is one.
 """
 
+import contextlib
 from collections.abc import Callable, Iterable
 from typing import Protocol
 
@@ -35,8 +36,8 @@ class Target(Protocol):
 class UsbTarget:
     """The Target at `port`. `update` is the method `Flasher.update`."""
 
-    def __init__(self, port: Port, cluster: ClusterConfig, update: Callable[[Port], int]) -> None:
-        self.node = _node_at(port, cluster)
+    def __init__(self, port: Port, node: int | None, update: Callable[[Port], int]) -> None:
+        self.node = node
         self._port = port
         self._update = update
 
@@ -45,16 +46,25 @@ class UsbTarget:
         return self.node
 
 
-def _node_at(port: Port, cluster: ClusterConfig) -> int | None:
-    """Find out `Target.node` for the board at `port`, without stopping that board."""
-    for board in cluster.boards:
-        # On native USB, the serial number is the MAC address.
-        if board.chip in (port.mac, port.serial_number):
-            return board.id
-    try:
-        return cable.identify(port.name, cluster)
-    except BoardError:
-        return None  # For example, a collector or a sleeping node does not answer.
+def usb_targets(
+    ports: Iterable[Port], cluster: ClusterConfig, update: Callable[[Port], int]
+) -> list[UsbTarget]:
+    """Return a Target for each of `ports`, with its node id if the port or the board tells it."""
+    node_ids = {board.chip: board.id for board in cluster.boards}
+    targets = []
+    may_ask = True
+    for port in ports:
+        # On native USB, the serial number is the MAC address. Any other number matches no board.
+        node = node_ids.get(port.mac or port.serial_number)
+        if node is None and may_ask:
+            # If the port cannot be opened, the update itself reports why.
+            with contextlib.suppress(BoardError), cable.opened(port.name) as connection:
+                node = connection.wait_for_node(cluster)
+                # If opening this port has restarted its board, the others would probably restart
+                # too, and the cluster would lose its majority.
+                may_ask = not connection.line.was_reset
+        targets.append(UsbTarget(port, node, update))
+    return targets
 
 
 def update_one_by_one(

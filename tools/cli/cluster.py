@@ -164,7 +164,7 @@ def recover(
     for text in recovery.warnings(survivors, config.names):
         progress(text)
 
-    chosen_port = ports.choose(port, want_all=False, cluster=cluster)[0]
+    chosen_port = ports.choose(port, want_all=False, cluster=cluster, suggests_all=False)[0]
     ConsoleReporter(yes).confirm(
         f"Are the others permanently lost, and should node {survivors.seed_id} continue"
         " without them?"
@@ -202,7 +202,7 @@ def rotate_secret(
     from raftnow.tools.boards import ports
     from raftnow.tools.boards.lock_out import lock_out
     from raftnow.tools.boards.secret_rotation import run_rotation
-    from raftnow.tools.boards.update import UsbTarget
+    from raftnow.tools.boards.update import usb_targets
 
     config = ClusterConfig.load(cluster)
     chosen_ports = ports.choose(port, want_all=True, cluster=cluster)
@@ -218,7 +218,7 @@ def rotate_secret(
             lock_out(cluster, chosen_ports, reporter, is_stolen)
         else:
             flasher = flashing.Flasher(cluster, reporter)
-            boards = [UsbTarget(port, config, flasher.update) for port in chosen_ports]
+            boards = usb_targets(chosen_ports, config, flasher.update)
             run_rotation(cluster, boards, lambda text: reporter.info(config.name, text))
 
 

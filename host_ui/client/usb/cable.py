@@ -2,6 +2,7 @@
 
 import contextlib
 import time
+from collections.abc import Iterator
 
 from raftnow.firmware.board import usb_tap
 from raftnow.host_ui.client.cluster_config import ClusterConfig
@@ -58,6 +59,16 @@ class Cable:
         node = self.line.node
         return node if node and node.cluster in cluster.hashes else None
 
+    def wait_for_node(self, cluster: ClusterConfig) -> int | None:
+        """Return the id of the node of `cluster` here, or None if none answers in a few seconds."""
+        end_ms = now_ms() + _IDENTIFY_MS
+        while now_ms() < end_ms and not self.refusal_text(cluster):
+            self.exchange()
+            if node := self.node_of(cluster):
+                return node.id
+            time.sleep(STEP_S)
+        return None
+
     def refusal_text(self, cluster: ClusterConfig) -> str:
         """Return why this port cannot lead to `cluster`, or "" if a node may still answer here."""
         if self.is_broken:
@@ -99,17 +110,20 @@ class Cable:
         ports.close_port(self._transport)
 
 
+@contextlib.contextmanager
+def opened(port: str) -> Iterator[Cable]:
+    """Claim and open `port` for a `with` block. Raises BoardError if that fails."""
+    with ports.claimed(port), contextlib.closing(Cable(port)) as cable:
+        yield cable
+
+
 def identify(port: str, cluster: ClusterConfig) -> int:
     """Return the id of the node at `port`, without stopping or restarting it.
 
     Raises:
         BoardError: The port cannot be opened, or no node of `cluster` answers there.
     """
-    with ports.claimed(port), contextlib.closing(Cable(port)) as cable:
-        end_ms = now_ms() + _IDENTIFY_MS
-        while now_ms() < end_ms and not cable.refusal_text(cluster):
-            cable.exchange()
-            if node := cable.node_of(cluster):
-                return node.id
-            time.sleep(STEP_S)
+    with opened(port) as cable:
+        if node := cable.wait_for_node(cluster):
+            return node
         raise ports.BoardError(cable.refusal_text(cluster) or cable.silence_text())

@@ -27,7 +27,7 @@ from raftnow.tools.boards import provision, recovery
 from raftnow.tools.boards.flash import Flasher
 from raftnow.tools.boards.lock_out import lock_out
 from raftnow.tools.boards.secret_rotation import run_rotation
-from raftnow.tools.boards.update import UsbTarget
+from raftnow.tools.boards.update import usb_targets
 from raftnow.tools.cli import apps as app_commands
 from raftnow.tools.cli import cluster as cluster_commands
 from raftnow.tools.cli import config as config_commands
@@ -489,7 +489,7 @@ class Owner:
                 lock_out(self.file, ports, self.host, is_stolen)
             else:
                 update = Flasher(self.file, self.host).update
-                run_rotation(self.file, [UsbTarget(port, cluster, update) for port in ports], print)
+                run_rotation(self.file, usb_targets(ports, cluster, update), print)
 
         words = "cluster rotate-secret --stolen" if is_theft else "cluster rotate-secret"
         plugged = [board.node.id if board.node else "collector" for board in boards]
