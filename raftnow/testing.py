@@ -294,7 +294,8 @@ class Simulation:
 
     Where a method takes a node (the type `_Which`), pass a `SimulationNode`, its id or its name.
 
-    Simulated time passes only in `run`, `run_until`, `chaos`, `set`, `delete` and a node's `click`.
+    Simulated time passes only in `run`, `run_until`, `chaos`, `set`, `delete` and a node's `click`,
+    and in `set_time` if the nodes have not booted yet.
     These methods raise `SimulationFailure` in the following cases:
 
     - The app raises an exception, blocks its node, or does not leave a lock in time.

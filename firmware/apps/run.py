@@ -28,7 +28,9 @@ OUT_OF_MEMORY = "ran out of memory"
 
 # This is the longest time slice that an app may take. It allows for a socket timeout of 5 s.
 BLOCKED_MS = const(8000)
-SLOW_MS = const(100)  # A time slice of this length (two heartbeat intervals) counts as blocking.
+# A time slice of at least `SLOW_MS` (two heartbeat intervals) does not stop the app, but it is
+# charged to the app, and may cause a warning.
+SLOW_MS = const(100)
 # During a time.sleep of at least this length, the node keeps running. During a shorter sleep it
 # usually does not, so that the sleep ends on time.
 SERVING_MS = const(20)

@@ -278,7 +278,8 @@ class Peers:
         `_verify` ignores an unknown peer's echoes up to `_forgotten_seq`. So raise that limit to
         the highest `seq` of ours that this peer may have echoed.
         """
-        # Our `seq` normally equals our clock. It is higher after a burst, or if the clock stops.
+        # Each frame needs a higher `seq` than the last. So our `seq` runs ahead of our clock if we
+        # send several frames in one millisecond.
         last_seq = max(clock_ms, self.codec.seq)
         # The peer can have echoed only what we had sent before its newest frame. Our estimate of
         # that frame's time may be early by up to _CLIENT_AGE_MAX_MS.

@@ -484,6 +484,7 @@ class BrokerConnection:
         replica = self._replica
         leader = self._replica.raft.leader
         nodes = self._members()
+        # `_publish_state` records each state in `_health`, by node id. The leader's topic uses 0.
         self._publish_state(0, "leader", replica.name_of(leader) or str(leader or "none"))
         for node in nodes:
             if not self._client.has_space():
@@ -492,9 +493,10 @@ class BrokerConnection:
             if health["reachable"]:
                 health["role"] = "leader" if node == leader else "follower"
             state_topic = "node/%d" % node
-            is_described = node in self._health
+            is_known = node in self._health
             self._publish_state(node, state_topic, json.dumps(health))
-            if not is_described:
+            if not is_known:
+                # Home Assistant needs a discovery message for a node that it has not seen yet.
                 config = {"dev_cla": "connectivity", "ent_cat": "diagnostic"}
                 config["val_tpl"] = "{{'ON' if value_json.reachable else 'OFF'}}"
                 config["json_attr_t"] = "~/" + state_topic

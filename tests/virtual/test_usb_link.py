@@ -282,9 +282,10 @@ def test_app_that_reads_the_console_keeps_its_input(desk):
     with serial.Serial(desk.port(1)) as port:
         for byte in typed:
             port.write(bytes([byte]))
-            time.sleep(0.097)
+            time.sleep(0.097)  # A person types about ten keys per second.
 
     assert typed.hex() in desk.console(1)
+    # The app also consumes the host's request for the USB link, so the host uses another node.
     assert "seen through node 1" not in desk.run("status")
 
 

@@ -185,7 +185,7 @@ class Scenario:
 
 
 def manual() -> str:
-    """Return the help text: the names and titles of the lessons, then every command."""
+    """Return the help text: the lessons, the words for their 'Shows:', and every command."""
     lines = ["Lessons", ""]
     for path in sorted(LESSONS_FOLDER.glob("*.txt")):
         lines.append(f"{path.stem}: {Scenario(path).title}")
