@@ -5,7 +5,7 @@ import { loadPyodide } from "./pyodide/pyodide.mjs";
 
 const NO_PADDING = { disablePadding: true };
 // {suffix: content type} of the large files. They are stored gzipped, because few servers would compress them.
-const PACKED_TYPES = { wasm: "application/wasm", mjs: "text/javascript" };
+const PACKED_TYPES = { wasm: "application/wasm", mjs: "text/javascript", tar: "application/x-tar" };
 const urlOf = (name) => new URL(name, import.meta.url).href;
 
 /** Load Pyodide and the modules in `archive`, calling `onProgress(bytes loaded)`. Rejects if a download fails. */
@@ -63,7 +63,7 @@ async function load(archive) {
   const python = await loadPyodide({ createPyodideModule });
 
   python.registerJsModule("noble_aes", { turn: runAes });
-  python.unpackArchive(modules, "zip");
+  python.unpackArchive(modules, "tar");
   python.runPython(`
 import sys
 sys.path.insert(0, "")

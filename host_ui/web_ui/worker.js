@@ -4,7 +4,7 @@ import { loadPython } from "./python.js";
 
 const STEP_MS = 8;
 
-const python = await loadPython("raftnow.zip", (loaded) => postMessage({ loaded }));
+const python = await loadPython("raftnow.tar", (loaded) => postMessage({ loaded }));
 const demo = python.runPython(`
 from raftnow.tools.demo.browser_demo import BrowserDemo
 BrowserDemo()

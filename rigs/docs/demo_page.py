@@ -11,8 +11,8 @@ import json
 import shutil
 import subprocess
 import sys
+import tarfile
 import tempfile
-import zipfile
 from collections.abc import Iterator
 from importlib import metadata
 from pathlib import Path
@@ -72,7 +72,7 @@ def packages() -> Iterator[Path]:
 
 
 def pack(archive: Path) -> None:
-    """Write a ZIP `archive` for Pyodide, with the files of BOARD_PACKAGES and PACKAGES."""
+    """Write a gzipped tar `archive` for Pyodide, with the files of BOARD_PACKAGES and PACKAGES."""
     files = {}
     for name in BOARD_PACKAGES:
         path = ROOT / name
@@ -85,10 +85,14 @@ def pack(archive: Path) -> None:
         for file in metadata.files(package) or ():
             files[str(file)] = Path(file.locate())
 
-    with zipfile.ZipFile(archive, "w", zipfile.ZIP_DEFLATED, compresslevel=9) as zip_file:
+    # A tar file is compressed as a whole, so it is smaller than a ZIP file.
+    with tarfile.open(archive, "w:gz") as tar:
         for name, file in files.items():
             if file.suffix in KINDS and file.is_file():
-                zip_file.write(file, name)
+                member = tarfile.TarInfo(name)  # `tar.add` would publish the file's owner.
+                member.size = file.stat().st_size
+                with file.open("rb") as content:
+                    tar.addfile(member, content)
 
 
 def bundle(script: Path, modules: Path) -> None:
@@ -126,7 +130,7 @@ def make(folder: Path) -> int:
         # The page loads none of Pyodide's packages.
         lock["packages"] = {}
         (folder / "pyodide" / "pyodide-lock.json").write_text(json.dumps(lock))
-    pack(folder / "raftnow.zip")
+    pack(folder / "raftnow.tar.packed")
 
     # The compiler does not count, because the page does not download it at the start.
     downloads = (file for file in folder.rglob("*") if file.is_file() and file.name not in COMPILER)
