@@ -154,9 +154,9 @@ def test_blank_boards_form_a_cluster_that_grows_and_survives_an_interrupted_upda
         leader = link.wait_leader(WAIT_S)
         assert link.set(leader, key=2, value=34, timeout_s=WAIT_S).state == "committed"
 
-        # The update of a follower is killed at step 6, while it writes the chip.
+        # The update of a follower is killed at step 7, while it writes the chip.
         broken = next(name for name in voters if name != f"board{leader}")
-        output = bench.run("update", *words, names=[broken], version=2, kill_at=6, code=KILLED)
+        output = bench.run("update", *words, names=[broken], version=2, kill_at=7, code=KILLED)
         assert "writing MicroPython" in output
         assert boards.state(broken) == "off"
         assert link.wait_leader(WAIT_S) == leader
