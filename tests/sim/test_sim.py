@@ -321,7 +321,8 @@ def test_random_wipe_waits_until_a_slow_leader_has_noticed_the_silence(group, se
     world.restart = lambda node_id: None
 
     faults._wipe(follower.id)
-    is_erased = world.run_until_true(lambda: follower.durable.identity != identity, 4000)
+    is_erased = world.run_until_true(lambda: follower.durable.identity != identity, 3000)
 
     assert is_erased
+    assert not leader.raft.is_recently_active(identity)
     assert not has_acked_recently(leader.raft, identity)
