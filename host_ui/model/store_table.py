@@ -35,6 +35,11 @@ class Line(NamedTuple):
     cells: Sequence[Cell]
 
 
+def has_wide_columns(model: Model) -> bool:
+    """Return True if there are so few nodes that each node's column has room for words."""
+    return len(model.nodes) <= WIDE_COLUMNS_MAX
+
+
 def node_heads(model: Model, is_narrow: bool = False) -> list[str]:
     """Return a column header for each node.
 
@@ -42,7 +47,7 @@ def node_heads(model: Model, is_narrow: bool = False) -> list[str]:
     """
     nodes = model.node_ids()
     leader = model.leader()
-    if is_narrow and len(nodes) > WIDE_COLUMNS_MAX:
+    if is_narrow and not has_wide_columns(model):
         return [model.label(node).removeprefix("node ") for node in nodes]
     return [f"♛ {model.label(node)}" if node == leader else model.label(node) for node in nodes]
 
@@ -102,8 +107,7 @@ def _lock_cell(model: Model, node: NodeState, lock: str) -> Cell:
     tip = "free"
     if holder is not None:
         tip = f"held by {model.label(holder)}"
-        is_wide = len(model.nodes) <= WIDE_COLUMNS_MAX
-        text = shorten(model.label(holder), LETTERS_MAX) if is_wide else str(holder)
+        text = shorten(model.label(holder), LETTERS_MAX) if has_wide_columns(model) else str(holder)
     tip = f"{tip}, after entry {node.store.index}"
 
     ground = "field"
@@ -123,8 +127,7 @@ def _value_cell(model: Model, node: NodeState, key: Key, newest: Store, now_ms: 
     tip = f"{value_text(value)}, after entry {node.store.index}"
     # An integer is never shortened, because it would then look like another number.
     if not isinstance(value, int):
-        is_wide = len(model.nodes) <= WIDE_COLUMNS_MAX
-        text = shorten(text, LETTERS_MAX if is_wide else LETTERS_MAX // 2)
+        text = shorten(text, LETTERS_MAX if has_wide_columns(model) else LETTERS_MAX // 2)
 
     # The background highlights a value that has just changed, or that is out of date.
     is_fresh = key in node.changed_ms and now_ms - node.changed_ms[key] < FRESH_MS

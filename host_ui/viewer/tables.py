@@ -20,9 +20,9 @@ from raftnow.host_ui.model.node_state import DISTANT, ROLE_SIGNS, NodeState
 from raftnow.host_ui.model.store_table import (
     NOTHING,
     UNKNOWN,
-    WIDE_COLUMNS_MAX,
     Cell,
     Line,
+    has_wide_columns,
     node_heads,
 )
 from raftnow.host_ui.viewer import theme
@@ -361,7 +361,7 @@ def _fact_cell(model: Model, node: NodeState, tip: str, read: _Read) -> Cell:
     value = read(node)
     text = UNKNOWN if value is None else str(value)
     if read is _role_text:
-        if len(model.nodes) > WIDE_COLUMNS_MAX:
+        if not has_wide_columns(model):
             text = text[0]  # A narrow column shows only the role's sign.
         short = text.replace("pre-candidate", "pre-cand.")
     else:

@@ -14,10 +14,8 @@ from raftnow.tools.app import chips
 from raftnow.tools.boards.reporter import ConsoleReporter
 from raftnow.tools.cluster import settings
 from raftnow.tools.demo.gateway import gateway_settings
-from tests.support.cli import output_of
+from tests.support.cli import DEGRADED, output_of
 from tests.support.demo_cluster import DemoCluster
-
-DEGRADED = 3  # the exit code for a cluster that works, but has a problem
 
 
 class Garden(DemoCluster):

@@ -4,11 +4,11 @@ import pytest
 
 from raftnow.firmware.apps.settings_files import FLASHED
 from raftnow.firmware.store.kvstore import set_command
+from tests.support.cli import DEGRADED
 from tests.support.home import Home
 
 pytestmark = pytest.mark.costly
 
-DEGRADED = 3
 LOCK_OUT_COMMAND = "cluster rotate-secret --stolen"
 
 

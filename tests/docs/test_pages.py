@@ -17,6 +17,7 @@ from raftnow.tools.demo.demo import Demo
 from rigs import __main__ as rigs
 from rigs import libraries
 from tests.docs.documents import python_files
+from tests.support.cli import DEGRADED
 
 DOC_PAGES = sorted(str(path.relative_to(ROOT)) for path in ROOT.glob("docs/*/*.md"))
 PAGES = ["README.md", "CONTRIBUTING.md", *DOC_PAGES]
@@ -27,8 +28,6 @@ NOT_RUN = (
 )
 # These commands read a file, and take no --cluster.
 CLUSTERLESS = {"replay", "check", "export", "play", "lesson"}
-# `raftnow status` exits with this code if a node is off.
-DEGRADED = 3
 
 
 def commands_in_blocks(page):

@@ -5,6 +5,8 @@ from typer.testing import CliRunner, Result
 from raftnow.host_ui.client.errors import UserError
 from raftnow.tools.cli.main import app
 
+DEGRADED = 3  # the exit code for a cluster that works, but has a problem
+
 
 def run_cli(*words: object, on=None, typed: str = "") -> Result:
     """Run `raftnow WORDS`, with the cluster file of `on`, which is a demo or a virtual cluster."""

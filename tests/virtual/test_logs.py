@@ -5,7 +5,7 @@ import re
 import pytest
 
 from rigs.virtual.cluster import VirtualCluster
-from tests.support.cli import run_cli
+from tests.support.cli import DEGRADED, run_cli
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 
@@ -34,8 +34,7 @@ def test_owner_follows_the_output_sees_a_traceback_and_pushes_a_fix(tmp_path):
         assert "node 2: raftnow: node 2, up\n" in shown
         assert "node 2: share 3\nnode 2: share 6\nnode 2: Traceback" in shown
         assert 'node 2:   File "app.py", line 7, in main\nnode 2: ZeroDivisionError' in shown
-        degraded = 3
-        assert "all nodes: app.py line 7: ZeroDivisionError" in raftnow("status", code=degraded)
+        assert "all nodes: app.py line 7: ZeroDivisionError" in raftnow("status", code=DEGRADED)
 
         (tmp_path / "fixed.py").write_text(APP % "(left + 1)")
         raftnow("app", "push", str(tmp_path / "fixed.py"))
