@@ -279,7 +279,7 @@ class Peers:
         the highest `seq` of ours that this peer may have echoed.
         """
         # Each frame needs a higher `seq` than the last. So our `seq` runs ahead of our clock if we
-        # send several frames in one millisecond.
+        # send several frames in one millisecond, or while the clock is stopped.
         last_seq = max(clock_ms, self.codec.seq)
         # The peer can have echoed only what we had sent before its newest frame. Our estimate of
         # that frame's time may be early by up to _CLIENT_AGE_MAX_MS.
@@ -294,7 +294,7 @@ class Peers:
         `message` echoes the frame that we sent at `echoed_ms`, and our clock now reads `clock_ms`.
         The peer sent `message` in between, when its own clock read `message.seq`. For example, if
         we sent at 500, it is now 520 and `seq` is 7130, the peer is 6610 to 6630 ms ahead of us.
-        Its record stores the upper bound, `ahead_ms`, to judge the age of its later frames.
+        Its record stores the upper bound, `ahead_ms`, to compute the age of its later frames.
         """
         age_max_ms = self._age_limit_ms(message)
         if clock_ms - echoed_ms > age_max_ms:
