@@ -6,8 +6,10 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from raftnow.firmware.node.metadata import APP
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.message import COMMITTED, LEASE
+from raftnow.tools.app import packing
 from raftnow.tools.build import ROOT
 from raftnow.tools.sim.checks import invariants
 from raftnow.tools.sim.checks.invariants import Checks
@@ -33,6 +35,31 @@ def test_each_property_is_the_killer_of_a_mutant():
     killers = [Killer.parse(killer) for mutant in catalogue() for killer in mutant.killers]
 
     assert {killer.violates for killer in killers if killer.violates} == documented
+
+
+def test_only_an_app_that_was_committed_may_run_after_a_recovery(app_file):
+    """A node saves the number of its app at once, but its commit index only later."""
+    world = world_with_leader(nodes=3)
+    survivor = world.nodes[world.leader()]
+    app = packing.load(app_file("async def main(cluster): pass"), is_source=True)
+    world.admin.push(app.bundle)
+    assert world.run_until_true(lambda: survivor.apps.running_app == app.number, 5000)
+    world.crash(survivor.id)
+    world.restart(survivor.id)
+    assert not survivor.running.replica.metadata()[APP], "the commit must have been forgotten"
+
+    def check_as_recovered():
+        checks = Checks(world, survivor.config)
+        for node in world.nodes.values():
+            checks.added(node)
+        checks.continue_from(world.checks, survivor.raft)
+        checks.stepped(survivor)
+
+    check_as_recovered()
+
+    survivor.apps.running_app = app.number + 1
+    with pytest.raises(Violation, match="never committed"):
+        check_as_recovered()
 
 
 def test_age_of_a_frame_counts_only_until_it_is_read(monkeypatch):

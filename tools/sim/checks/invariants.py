@@ -145,7 +145,7 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
         # This lists the commit time of each entry, in log order.
         self._committed_us = []
         # The cluster has committed the apps with these numbers.
-        self._apps = {0}
+        self.committed_apps = {0}
         # For each log index, this maps the commands that were applied there to their result codes.
         self._executions = {}
         # This counts how often clients have proposed each command.
@@ -505,7 +505,7 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
 
         if kind == METADATA:
             self.counts["apps"] += 1
-        self._apps.add(self._sessions.metadata[metadata.APP])
+        self.committed_apps.add(self._sessions.metadata[metadata.APP])
 
         before = self.configuration
         after = membership.decode(data) if kind == CONFIGURATION else before
@@ -521,6 +521,9 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
         check.
         """
         self.proposal_counts = older.proposal_counts
+        # A node keeps running its app until it is current again, even if the entry that chose the
+        # app is beyond the recovered commit index.
+        self.committed_apps = set(older.committed_apps)
         self.known_changes = older.known_changes | {(raft.log.last_index, raft.log.last_term)}
         for index in range(1, raft.commit_index + 1):
             self.committed.append(older.committed[index - 1])
@@ -575,7 +578,7 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
                 values = contents(node.running.state_machine)
                 self.fail("store", template, node.id, values, raft.applied_index)
 
-        if node.apps.running_app not in self._apps:
+        if node.apps.running_app not in self.committed_apps:
             template = "node %d runs app %d, which was never committed"
             self.fail("apps", template, node.id, node.apps.running_app)
 
