@@ -116,6 +116,19 @@ def test_asking_for_node_ids_restarts_at_most_one_board(bench, flash, file):
     assert second.virtual.boots == boots
 
 
+def test_choosing_a_collector_restarts_at_most_one_board(bench, flash, file):
+    """Opening the port of an ESP32-CAM restarts that board."""
+    bench.add(Esp32Cam)
+    second = bench.add(Esp32Cam)
+    flash()
+    boots = second.virtual.boots
+
+    output = bench.run("flash", "--role", "collector", "--yes", "--cluster", file, code=1)
+
+    assert second.virtual.boots == boots
+    assert "Which board should become the collector?" in output
+
+
 def test_flash_with_a_name_does_not_suggest_all_boards(bench, file):
     bench.add()
     bench.add()

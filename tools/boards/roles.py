@@ -36,10 +36,9 @@ def port_for_collector(
     if path.exists():
         cluster = ClusterConfig.load(path)
         recorded_ports = locate([board.usb for board in cluster.boards])
-        for port in [port for port in ports if port.name in recorded_ports]:
-            with contextlib.suppress(BoardError):
-                node = cable.identify(port.name, cluster)
-                node_labels[port] = node_label(node, cluster.names.get(node))
+        candidates = [port for port in ports if port.name in recorded_ports]
+        for port, node in cable.find_nodes(candidates, cluster).items():
+            node_labels[port] = node_label(node, cluster.names.get(node))
 
     spare = [port for port in ports if port not in node_labels]
     # If there is only one spare board, choose it without asking. But do ask if the cluster file

@@ -5,7 +5,6 @@ only once. A board that does not tell its node id may be the leader. So before s
 restarts, leadership moves to a node that has been updated already, if there is one.
 """
 
-import contextlib
 from collections.abc import Callable, Iterable
 from typing import Protocol
 
@@ -50,21 +49,12 @@ def usb_targets(
     ports: Iterable[Port], cluster: ClusterConfig, update: Callable[[Port], int]
 ) -> list[UsbTarget]:
     """Return a Target for each of `ports`, with its node id if the port or the board tells it."""
-    node_ids = {board.chip: board.id for board in cluster.boards}
-    targets = []
-    may_ask = True
-    for port in ports:
-        # On native USB, the serial number is the MAC address. Any other number matches no board.
-        node = node_ids.get(port.mac or port.serial_number)
-        if node is None and may_ask:
-            # If the port cannot be opened, the update itself reports why.
-            with contextlib.suppress(BoardError), cable.opened(port.name) as connection:
-                node = connection.wait_for_node(cluster)
-                # If opening this port has restarted its board, the others would probably restart
-                # too, and the cluster would lose its majority.
-                may_ask = not connection.line.was_reset
-        targets.append(UsbTarget(port, node, update))
-    return targets
+    node_by_mac = {board.chip: board.id for board in cluster.boards}
+    # On native USB, the serial number is the MAC address. Any other number matches no board.
+    nodes = {port: node_by_mac.get(port.mac or port.serial_number) for port in ports}
+    unidentified = [port for port, node in nodes.items() if node is None]
+    nodes.update(cable.find_nodes(unidentified, cluster))
+    return [UsbTarget(port, node, update) for port, node in nodes.items()]
 
 
 def update_one_by_one(

@@ -2,7 +2,7 @@
 
 import contextlib
 import time
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from raftnow.firmware.board import usb_tap
 from raftnow.host_ui.client.cluster_config import ClusterConfig
@@ -127,3 +127,19 @@ def identify(port: str, cluster: ClusterConfig) -> int:
         if node := cable.wait_for_node(cluster):
             return node
         raise ports.BoardError(cable.refusal_text(cluster) or cable.silence_text())
+
+
+def find_nodes(candidates: Iterable[ports.Port], cluster: ClusterConfig) -> dict[ports.Port, int]:
+    """Return {port: node id} for those `candidates` at which a node of `cluster` answers.
+
+    Opening a port restarts some boards, such as the ESP32-CAM. The search ends at the first board
+    that restarts, because restarting the others too could cost the cluster its majority.
+    """
+    nodes = {}
+    for port in candidates:
+        with contextlib.suppress(ports.BoardError), opened(port.name) as cable:
+            if node := cable.wait_for_node(cluster):
+                nodes[port] = node
+            if cable.line.was_reset:
+                break
+    return nodes
