@@ -4,8 +4,8 @@
     | header, in clear | whole blocks: AES-128-CBC | AES-CMAC |
 
 The first 16 bytes include the sender, its epoch and its sequence number, so they are unique to the
-frame. Their encryption under a key of its own is the CBC initialization vector. The tag is AES-CMAC
-(RFC 4493), truncated to 8 bytes. docs/design/security.md has the argument.
+frame. Encrypting them with a separate key gives the CBC initialization vector. The tag is AES-CMAC
+(RFC 4493), truncated to 8 bytes. docs/design/security.md explains why this is secure.
 
 A CBC object of `cryptolib` continues its chain from call to call and cannot be reset, so each one
 is used for a single call.
@@ -36,8 +36,8 @@ _INNER_PAD = const(0x36)  # "ipad" in RFC 2104
 _OUTER_PAD = const(0x5C)  # "opad" in RFC 2104
 _CMAC_POLYNOMIAL = const(0x87)  # "const_Rb" in RFC 4493
 _ZEROS = bytes(_BLOCK)
-# `_DISCOVERY` is added to a secret's number to give the key in `seals` of that secret's second
-# _Seal, which is for Discover and Announce frames.
+# Secret number n has two seals in `SecretRing.seals`. The one at n + _DISCOVERY is for Discover and
+# Announce frames, and the one at n is for all other frames.
 _DISCOVERY = const(16)
 
 

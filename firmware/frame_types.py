@@ -1,7 +1,8 @@
 """The frame types that the firmware adds to those of the core (`raft.message`).
 
-Importing this module adds them to the codec's tables. A node does that while it boots. Elsewhere,
-import `Codec` from here: on a board, importing constants loads nothing, because they are inlined.
+Importing this module adds them to the codec's tables. A node does that while it boots. Other code
+should import `Codec` from here, which makes sure that this module is loaded. On a board, importing
+only constants is not enough, because the build inlines them.
 """
 
 from raftnow.raft import wire

@@ -384,7 +384,8 @@ class Router(Protocol):
     def probe(self, network: Network, channel: int, /) -> None:
         """Begin to join `network` on `channel`, without blocking.
 
-        Unless the router answers, call `leave` within 120 ms, or the radio tries other channels.
+        If the router does not answer, call `leave` within 120 ms. After that, the radio would
+        try other channels.
 
         Raises:
             OSError, RuntimeError: The Wi-Fi driver refuses.
@@ -433,7 +434,7 @@ class Router(Protocol):
 class Hardware(Protocol):
     """What `assemble` needs of a board, or of a simulated one.
 
-    Parts keep the objects and bound methods that they need, so no call goes through it at run time.
+    A node's parts keep only the attributes and bound methods that they need, not this object.
     The LED and the watchdog are not here, because they belong to the main loop.
     """
 
@@ -494,7 +495,8 @@ class LogView(Protocol):
 class RaftView(Protocol):
     """What a service or the API may read of the core; raft.state.RaftState describes the members.
 
-    At run time it is the core itself, so it costs nothing. The type checker rejects all else.
+    At run time, the view is the core itself, so it costs nothing. Only the type checker keeps code
+    from using other members.
     """
 
     @property

@@ -87,8 +87,7 @@ class Server:
         Raises:
             OSError: If the port cannot be bound.
         """
-        # aiohttp prints a banner once it is listening. The function passed as `print` calls `ready`
-        # instead.
+        # Once it is listening, aiohttp calls `print` to show a banner. That call runs `ready` here.
         web.run_app(self.app(), host=host, port=port, print=lambda _: ready(), access_log=None)
 
     def app(self) -> web.Application:

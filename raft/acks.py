@@ -3,9 +3,9 @@
 The nodes that an AppendEntries selects (`raft.progress`) reply in consecutive time slots, and so do
 voters in an election. Other nodes reply only to report a gap, or if the leader may lack a majority.
 
-Acks are broadcast, so followers overhear them. A follower that holds the leader's entries of the
-current term, and overhears that they are durable on a majority, commits them without waiting for
-another AppendEntries.
+Acks are broadcast, so followers overhear them. A follower may thus learn that one of its entries is
+durable on a majority. If the entry is of the current term, the follower commits it without waiting
+for another AppendEntries.
 """
 
 from raftnow.raft.membership import MEMBERS_MAX, bit_count
@@ -68,10 +68,10 @@ class AckState:
 
     def cancel_reply(self) -> None:
         """Cancel the pending ack or vote, by resetting all fields that describe it."""
-        # A reply first waits for our write to storage, and then for its time slot.
-        # `due_ms` is the time of that slot, or None if the wait for it has not started.
+        # A reply goes through two phases: it waits for our write to storage, then for its slot.
+        # In the second phase, `due_ms` is the time at which to send it. Otherwise it is None.
         self.due_ms: int | None = None
-        # `wait_ms` holds the length of that wait until the wait starts. Otherwise it is None.
+        # In the first phase, `wait_ms` is how long the second will last. Otherwise it is None.
         self.wait_ms: int | None = None
 
         # `is_requested` is True for an ack that the leader has asked for, or that reports a gap.
@@ -224,7 +224,7 @@ def reply_if_due(raft: "Raft") -> None:
     """Send the pending ack or vote if it is due. Suppress an unsolicited ack that is redundant."""
     ack_state = raft.ack_state
     # Start the wait for our time slot, by turning the duration `wait_ms` into the time `due_ms`.
-    # Unless the wait is 0, it starts only when our write to storage has finished.
+    # A wait starts when our write to storage has finished. Only a wait of 0 starts at once.
     if ack_state.wait_ms is not None and (ack_state.wait_ms == 0 or not raft.unsaved):
         due_ms = raft.now_ms + ack_state.wait_ms
         if ack_state.due_ms is None or due_ms < ack_state.due_ms:
@@ -302,8 +302,8 @@ def on_ack(raft: "Raft", message: "Message") -> None:
         return
     ack_state = raft.ack_state
     if len(ack_state.acks) > MEMBERS_MAX:
-        # Former members have piled up in the table, so empty it. The discarded acks are not
-        # essential, because the leader also sends us its commit index.
+        # `acks` still lists former members, so empty it. Losing the acks is harmless, because the
+        # leader also sends us its commit index.
         ack_state.acks.clear()
     ack_state.acks[message.sender] = max(ack_state.acks.get(message.sender, 0), message.index)
     advance_commit(raft)
@@ -312,10 +312,10 @@ def on_ack(raft: "Raft", message: "Message") -> None:
 def advance_commit(raft: "Raft") -> None:
     """Advance a follower's commit index from overheard acks (overheard commit).
 
-    An entry is committed once it is durable on a majority of the voters, but only within the prefix
-    of our log that matches the leader's. Our own log counts once it is saved, the leader's up to
-    the `durable_index` that it sent, and the others' by their acks in this term. Learners never
-    count. The proof is in docs/design/protocol.md, "Acks in turn, and overheard".
+    An entry is committed once it is durable on a majority of the voters. We apply this rule only to
+    the prefix of our log that matches the leader's. We know what is durable from three sources: our
+    own storage, the `durable_index` that the leader sent, and the other voters' acks in this term.
+    The proof is in docs/design/protocol.md, "Acks in turn, and overheard".
     """
     ack_state = raft.ack_state
     limit = ack_state.matched_index

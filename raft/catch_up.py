@@ -109,9 +109,9 @@ def _has_invalid_entries(raft: "Raft", message: "Message") -> bool:
 def _lacks_committed(raft: "Raft", index: int, term: int) -> bool:
     """Return True if another log, which has `term` at `index`, conflicts with committed entries.
 
-    Terms never decrease along a log. So an entry after our commit index cannot have a lower term
-    than our last committed entry. An entry up to our commit index must have the same term as ours,
-    which we can check only until we compact that entry.
+    There are two cases. After our commit index, `term` must be at least the term of our last
+    committed entry, because terms never decrease along a log. Up to our commit index, `term` must
+    equal the term of our own entry. If we have compacted that entry, we assume no conflict.
     """
     log = raft.log
     if index > raft.commit_index:

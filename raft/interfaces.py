@@ -58,7 +58,7 @@ class StateMachine(Protocol):
     """
 
     output: int
-    """What the last command that was COMMITTED returns to its client: a signed 32-bit integer.
+    """The output of the last COMMITTED command, for its client: a signed 32-bit integer.
 
     The client's session keeps it, so a retried command gets the same output (thesis 6.3).
     """

@@ -5,8 +5,9 @@ but a leader may last only seconds. So while any timer runs, the leader broadcas
 next leader continues from the last report that it received. Time without a leader is not counted.
 Safety does not depend on the timers: they only decide when a change is proposed.
 
-The report also tells a member that the leader does not receive its acks, or only through a relay
-node (firmware.node.relay). And it tells every member who is online.
+The report has two more uses. It tells every member who is online. And a member can see in it
+whether its acks reach the leader directly, through a relay node (firmware.node.relay) or not at
+all.
 
     report   for each running timer: identity u32, kind u8, elapsed ms u32
 """
@@ -107,8 +108,8 @@ def _is_report_outdated(raft: "RaftState") -> bool:
 def send_report(raft: "Raft") -> None:
     """Broadcast the running timers, and schedule the next report in `quorum_ms`. Leader only.
 
-    A follower's timer says for how long it has been silent, heard only through a relay node, or a
-    learner that is caught up.
+    A follower has at most one timer in the report. The timer says for how long the follower has
+    been in one of three states: SILENT, RELAYED or, for a learner, CAUGHT_UP.
     """
     report = raft.timer_report
     report.at_ms = raft.now_ms

@@ -14,9 +14,9 @@ and the next incarnation. So the configuration records the highest incarnation o
 including removed ones. It also records the chip that received that incarnation, so that a duplicate
 id is detected.
 
-Once the configuration is full, a new id takes the slot of a removed one, and gets an incarnation
-above all others. Invariant: no dropped id had an incarnation above the highest that is recorded.
-So no identity is assigned twice.
+Once the configuration is full, it forgets a removed id to make room for each new id. The new id
+may itself have been forgotten earlier, so it gets an incarnation above all recorded ones. No
+forgotten incarnation exceeds the highest recorded one, so no identity is assigned twice.
 """
 
 from struct import pack_into, unpack_from
@@ -62,7 +62,10 @@ _LEARNERS_AT_ONCE = const(3)
 
 
 class ChangePending(Exception):
-    """A change or leadership transfer is in progress, or no entry of this term is committed yet."""
+    """The membership cannot change yet.
+
+    Another change or a leadership transfer is in progress, or no entry of this term is committed.
+    """
 
 
 class MayNotVote(ValueError):
@@ -371,8 +374,8 @@ def adjust_voters(raft: "Raft") -> None:
       member, so that it is reported as missing until a person removes it.
     - If the number of voters is even, or the demotion under the first rule has failed, promote a
       ready learner, even beyond `planned_voters`.
-    - If the number is odd and below `planned_voters`, promote a learner only if two are ready: an
-      even number tolerates no more failures than the odd number below it.
+    - If the number is odd and below `planned_voters`, promote a learner, but only if a second one
+      is ready to follow. Four voters tolerate no more failures than three.
 
     Voters behind relay nodes may need seconds for an election. So a learner in the leader's direct
     range is preferred, and the last rule promotes only such a learner.
@@ -383,8 +386,8 @@ def adjust_voters(raft: "Raft") -> None:
     needs_successor = False
     for peer in configuration.voters:
         if _may_vote(raft, peer) is False and may_change(raft):
-            # This voter must not vote, so try to demote it. If that succeeds, `may_change` becomes
-            # False, and nothing else is changed now. If it fails, a learner must be promoted first.
+            # Try to demote this voter. If that fails, `needs_successor` has a learner promoted
+            # below. If it succeeds, `may_change` becomes False, and we return before that.
             needs_successor = True
             _try_change_role(raft, peer, LEARNER)
 

@@ -6,8 +6,8 @@ that selects the nodes that must reply (docs/design/protocol.md, "Acks in turn, 
     idle voter                  acks every fourth heartbeat
     learner                     acks every eighth heartbeat, because there may be many learners
     new entries, pending read   just enough voters ack to form a majority with the leader
-    leader lease                likewise, within any two heartbeats
-    fallback                    all voters ack if that failed, or if too few are answering
+    leader lease                such a majority acks within any two heartbeats
+    fallback                    all voters ack if entries stay uncommitted, or if too few answer
 """
 
 from raftnow.raft.membership import bit_count
@@ -29,7 +29,7 @@ class Progress:
     It exists for one term, and only while that identity is a member. Invariants:
 
     - `match_index <= log.last_index`. It decreases only when the follower reports that it has lost
-      entries (`raft.catch_up`), which are never of the current term.
+      entries (`raft.catch_up`). It never loses entries of the current term.
     - `catch_up_index <= sent_index`. The follower is behind while `match_index < catch_up_index`.
     - `acked_seq`, `matched_seq` and `last_contact_ms` never decrease.
     - `last_contact_ms <= now_ms`.
@@ -188,7 +188,7 @@ class AckSchedule:
         mask = 0
         if not has_new_entries and raft.commit_index < raft.sent_index and not self.lag_ms:
             # The acks that we requested have not sufficed to commit the entries. So ask every voter
-            # that has not acked them. An overloaded leader (`lag_ms`) spares itself these acks.
+            # that has not acked them. An overloaded leader, whose `lag_ms` is not 0, skips this.
             mask = self._voters_lacking(raft.sent_index)
 
         if now_ms >= self.beat_at_ms:
@@ -198,8 +198,8 @@ class AckSchedule:
             self.beat_at_ms = now_ms + heartbeat_ms
             mask |= self._followers_in_turn(raft, overdue)
             # To keep its lease, the leader needs acks from a majority in any two consecutive
-            # periods. So add voters until the voters asked in this period and in the previous
-            # period form a majority.
+            # periods. So add voters until there is a majority. The voters of the previous period
+            # (`recently_asked`) count towards it, and need not be asked again.
             mask |= self._complete_majority(raft, mask | recently_asked, overdue) & ~recently_asked
 
         # New entries and pending reads need acks from a majority. A leadership transfer needs an

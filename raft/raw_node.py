@@ -150,8 +150,8 @@ class RawNode:
             default, a pseudorandom sequence that differs between nodes.
         restored: The stored `Ready` records of this node, oldest first. The commands that they show
             to be committed are applied at once.
-        random_bytes: Given n, returns n random bytes, which name this start of the node. They must
-            not repeat, so replace `os.urandom` only in a simulation.
+        random_bytes: Given n, returns n random bytes, which distinguish this start of the node
+            from earlier ones. They must not repeat, so replace `os.urandom` only in a simulation.
 
     Raises:
         ValueError: An id or the number of voters is out of range, a record is missing, or the
@@ -594,7 +594,7 @@ class _Checksum:
 
 
 class _Pseudorandom:
-    """A sequence that depends only on the node and its stored term, so that a run repeats."""
+    """A sequence that depends only on the node and its stored term, to make runs repeatable."""
 
     def __init__(self, node_id: int, term: int) -> None:
         self._state = pack("<BI", node_id, term)

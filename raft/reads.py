@@ -12,10 +12,10 @@ may skip the confirmation, because no other leader can have been elected (leader
 A follower has one request in flight per level, which serves all reads that began before it was
 sent. So the leader's work depends on the number of nodes, not on the number of their reads.
 
-A read of the level RENEWAL is a lease read on which a lock depends. It has a frame type of its own,
+A node renews its locks with a special lease read, of the level RENEWAL. It has its own frame type,
 and waits neither for a place in a queue nor for airtime (docs/design/protocol.md, "Priorities").
-Nor does it wait for clients' writes: it observes only the entries of earlier terms, and those that
-the leader has appended on its own, such as the expiry of a lock.
+Nor does it wait for clients' writes. It needs to observe only two kinds of entries: those of
+earlier terms, and those that the leader has appended on its own, such as the expiry of a lock.
 """
 
 from raftnow.raft import message as codes
@@ -73,7 +73,8 @@ class _Read:
 class ReadQueue:
     """The pending reads of one node.
 
-    It holds at most CAPACITY local reads and one renewal, and one request per follower and level.
+    It holds at most CAPACITY local reads, plus one renewal. On the leader, it also holds the
+    followers' requests: at most one per follower and read level.
 
     Attributes:
         renewing_nodes: How many nodes of the cluster renew leases. The lease service sets this.
@@ -230,8 +231,8 @@ class ReadQueue:
                 # The lease proves our leadership, so no acks are needed.
                 read.index = read.unconfirmed_index
                 return
-            # Request acks now. If the leader is throttled, it requests them only for a renewal. Any
-            # other read then waits for the acks of the regular heartbeats.
+            # Request acks now. A throttled leader does so only for a renewal, and lets other reads
+            # wait for the acks of its regular heartbeats.
             if raft.now_ms >= raft.throttled_until_ms or read.level == codes.RENEWAL:
                 progress.request_confirmation(raft)
         if progress.is_confirmed(raft, read.after_seq):

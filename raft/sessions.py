@@ -31,13 +31,15 @@ In the following formats, `open`, `commands` and `metadata` are the data of log 
 `snapshot` is what a snapshot holds. The other lines define parts of those four.
 
     open       client name: src u8, incarnation u16, epoch u32, nonce u32
-    commands   session u32, sequence u32, waiting u8, [fence], then per command: length u8, bytes
+    commands   session id u32, sequence u32, waiting u8, [fence], then per command: length u8, bytes
     fence      field u8, value u32; present if bit 0x80 of `waiting` is set
     metadata   seven fields of u32 below 2**30, initially 0
-    snapshot   metadata, then per session, oldest first: count u8, session
-    session    client name, id u32, oldest u32, used u32, then `count` results from number
-               `oldest` on
-    result     code u8 (0: not applied yet), index u32, output i32
+    snapshot   metadata, then one `session` for each open session, by ascending id
+    session    count u8, client name, id u32, oldest u32, used u32, then `count` times `result`
+    result     code u8 (0: not applied yet), log index u32, output i32
+
+In a `session`, `oldest` is the sequence number of the first result, and the other results follow in
+order. `used` is the log index at which the session was last used.
 """
 
 from struct import pack, pack_into, unpack, unpack_from
@@ -144,9 +146,9 @@ def commands_entry(
     return data
 
 
-# A session is a bytearray, which takes half the heap of an object. It caches only as many results
-# as its client has commands outstanding, and at most WINDOW. Invariants: `id <= used`, and `oldest`
-# never decreases.
+# A session is a bytearray, which takes half the heap of an object. It has the format `session` of
+# the module docstring, without `count`. It caches only as many results as its client has commands
+# outstanding, and at most WINDOW. Invariants: `id <= used`, and `oldest` never decreases.
 
 
 def _last_used(session: bytearray) -> int:
@@ -263,10 +265,12 @@ class Sessions:
 
         Returns:
             (result code, log index, the state machine's output). If no result is cached, the index
-            is 0 and the code gives the reason. The code 0 means that the command has not been
-            applied yet. INDETERMINATE means that the result was discarded, because the client no
-            longer awaits it. NO_SESSION means that the session is not open. In that last case, the
-            third value is a log index after which the session has applied nothing.
+            is 0 and the code gives the reason:
+
+            - 0: The command has not been applied yet.
+            - INDETERMINATE: The result was discarded, because the client no longer awaits it.
+            - NO_SESSION: The session is not open. The third value is then not an output, but a log
+              index. The session has applied nothing after that index.
         """
         session = self._open.get(session_id)
         if session is None:

@@ -67,7 +67,7 @@ def fuzz(
 ) -> None:
     """Run the simulator with many seeds, until an invariant is violated.
 
-    With 100 runs or more, every kind of event must occur in 30 % of the runs.
+    With 100 runs or more, every kind of event must occur in at least 30 % of the runs.
     """
     from rigs.fuzz import campaign
 

@@ -41,8 +41,8 @@ _JOIN_S = 0.005
 _IDLE_US = 10_000
 # If the real-time clock falls behind the host's clock, it catches up by at most this much.
 _LAG_US = 50_000
-# A clock starts at a random time between day 13 and day 51. `_STARTS_US` covers every value of a
-# 30-bit millisecond counter, which wraps every 12.4 days.
+# A clock starts at a random time between day 13 and day 51. A 30-bit millisecond counter wraps
+# every 12.4 days, so such a counter can start at any of its values.
 _STARTS_US = range(1 << 40, 1 << 42)
 # At simulated time 0, `time.time_ns` returns the start of the year 2026.
 _UNIX_NS = 1_767_225_600 * 10**9
@@ -193,8 +193,8 @@ class _RealTimeClock(Clock):
     def _advance(self, next_us: float, readers: Sequence, writers: Sequence) -> None:
         """Sleep in real time until `next_us` or until a file is ready, and update `now_us`."""
         next_us = int(min(next_us, self.now_us + _IDLE_US))
-        # A clock that has fallen behind real time makes up at most _LAG_US, and stays behind by the
-        # rest.
+        # If this clock lags behind real time, it may catch up by at most _LAG_US. Any further lag
+        # becomes permanent: `_real_us` subtracts it from now on.
         lag_us = self._real_us() - self.now_us
         self._behind_us += max(0, lag_us - _LAG_US)
 

@@ -161,7 +161,7 @@ class MemoryBroker(MemoryNetwork):
 
     def unacked_writes(self) -> int:
         """Return the number of writes that the node has read but not yet acknowledged."""
-        # Each write has a topic that ends in "/set".
+        # Subtract the writes that the node has not read yet. Their topics end in "/set".
         return len(self._unacked) - self._connection().count_unread(b"/set")
 
     def disconnect(self, reason: int) -> None:

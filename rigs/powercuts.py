@@ -173,7 +173,8 @@ class JournalUser:
         try:
             self._act()
         except OSError as error:
-            # A snapshot in transit must give up its flash when the journal needs the space.
+            # The spool keeps a snapshot on flash during a transfer. The storage must drop that
+            # snapshot before it reports that the flash is full.
             if error.errno == FULL and self._spool.size:
                 raise DataLost("the spool has taken the journal's space")
             raise
@@ -208,7 +209,7 @@ class JournalUser:
         elif action == "transfer":
             self._transfer()
         else:
-            # A "truncate" with nothing to truncate also ends up here. Erasing needs no sync.
+            # This also covers a "truncate" with nothing to truncate. An erase needs no sync.
             self._journal.storage.background_erase()
             return
 
@@ -444,15 +445,14 @@ class PowerCutChecker:
         self._restart(self._states, weak, _FURTHER_CUTS)
 
     def check_corruption(self) -> None:
-        """Check that the journal detects corruption, and that a new node can then start on the
-        flash.
+        """Check that the journal detects corruption, and that a new node can reuse the flash.
 
         Raises:
             DataLost: One of these checks failed.
         """
-        # Recovery must return the last state, or an empty state if the journal's only sector was
-        # damaged. An empty state is safe: a mark in NVS tells the node that it has lost its
-        # journal.
+        # Unless recovery raises JournalDamaged, it must return the last state or an empty one. The
+        # state is empty if the journal's only sector was damaged. That is safe: a mark in NVS tells
+        # the node that it has lost its journal.
         acceptable = (self._states[-1], summarize(Recovered()))
         for _ in range(_DAMAGES):
             self._trial[:] = self._image

@@ -205,8 +205,8 @@ class _Tables:
         if kind != "function":
             # In a staticmethod or classmethod, the field points to the wrapped function.
             return self._is_positional(field)
-        # With a fixed number of arguments, the field is the function's address. Otherwise it is a
-        # signature, whose lowest bit says that the function takes keywords.
+        # If the function has a fixed number of arguments, the field is the address of its code.
+        # Otherwise it is a signature, whose lowest bit is set if the function takes keywords.
         has_fixed_arguments = field >= _CODE
         takes_keywords = not has_fixed_arguments and field & 1
         return not takes_keywords
@@ -214,7 +214,7 @@ class _Tables:
 
 def text() -> str:
     """Return the contents of tools/app/subset.txt."""
-    # An owner is a module or class, as (category, name). It maps to the names that it contains.
+    # This maps each module or class to the names in it. A key looks like (subset.MODULE, "time").
     owners: dict[tuple[str, str], set[str]] = defaultdict(set)
     frozen = set()
     for kind in images.KINDS.values():
@@ -225,7 +225,7 @@ def text() -> str:
 
     built_in = sorted(name for category, name in owners if category == subset.MODULE)
     emulator = Emulator()
-    # `uasyncio` and its like are Python modules, which forward to the module without the prefix.
+    # Some frozen modules are only aliases. For example, `uasyncio` forwards to `asyncio`.
     aliases = {"u" + name for name in frozen} & frozen
     frozen -= aliases
     aliases |= {"u" + name for name in built_in if _can_import(emulator, "u" + name)}

@@ -23,8 +23,7 @@ FOLDERS = ("raft", "firmware", "collector")  # folders with code for boards
 # Boards do not get these files. Only type checkers need the interfaces, and only programs that use
 # the Raft core as a library need RawNode.
 HOST_ONLY = ("interfaces.py", "raw_node.py")
-# `_LIBRARY` names a file that only exports RawNode, which boards lack, so boards get an empty file
-# instead.
+# This file only exports RawNode. Boards lack RawNode, so they get an empty file instead.
 _LIBRARY = "/raftnow/raft/__init__.py"
 
 # This is the optimization level of mpy-cross. Any higher level removes assertions, which are the
@@ -37,12 +36,10 @@ _LITERALS = (int, str, bytes, tuple)
 # or `__module__` and `__qualname__` in a class. Only packages need these names; tracebacks and
 # `type(x).__name__` work without them.
 _FORGET_NAMES = "locals().clear()"
-# `_MEASURE_SCRIPT` is the script that `raftnow measure` runs on a board that has been flashed
-# before.
+# `raftnow measure` runs this script on a board that already has the firmware.
 _MEASURE_SCRIPT = pathlib.Path(__file__).parent / "boards" / "measure_on_board.py"
-# If a module must keep at least this many constants by name, they are looked up by the
-# `__getattr__` in _TABLE. If there are fewer, they stay global variables, because a few variables
-# take less heap than that function.
+# Some constants must stay accessible by name after inlining. If a module has at least this many, it
+# provides them through the `__getattr__` in _TABLE. Fewer take less heap as global variables.
 _TABLE_MIN = 4
 _TABLE = """
 def __getattr__(name):
@@ -151,7 +148,8 @@ def _inlined(sources: tuple[tuple[str, bytes], ...], mentioned: frozenset[str]) 
                         namespace[name] = value
         return namespace
 
-    # A constant also stays defined in its module if any module looks it up by name at run time.
+    # Inlining removes the definition of each constant that is not in `kept`. Keep the constants
+    # that some module looks up by name at run time.
     kept = set(mentioned)
     for path, tree in trees.items():
         _check_names(path, tree, constants(path))
@@ -166,7 +164,7 @@ def _inlined(sources: tuple[tuple[str, bytes], ...], mentioned: frozenset[str]) 
 def _runtime_lookups(tree: ast.Module, constants: dict) -> Iterator[str]:
     """Yield the names that a module may look up in other modules at run time.
 
-    Only an import at the top level is inlined, not one inside a function.
+    Examples are the names imported inside a function, because only top-level imports are inlined.
     """
     for node in ast.walk(tree):
         match node:
@@ -229,7 +227,7 @@ def _bindings(scope: ast.AST) -> Iterator[tuple[str, int]]:
 def _check_names(path: str, tree: ast.Module, constants: dict) -> None:
     """Raise ValueError if the module binds the name of one of its `constants` a second time.
 
-    `_inline` ignores scopes, so it would replace that variable with the constant's value too.
+    `_inline` ignores scopes, so it would also replace a local variable that has a constant's name.
     """
     inlined = {name for name, value in constants.items() if isinstance(value, _LITERALS)}
     modules = {name for name, value in constants.items() if isinstance(value, SimpleNamespace)}

@@ -73,7 +73,7 @@ def throw(task: "asyncio.Task", error: BaseException) -> None:
 
 
 def _innermost(task: "Any") -> "Any":
-    """Return the last in the chain of tasks that `task` awaits, or else `task` itself."""
+    """Follow the chain of tasks that await each other from `task`, and return the last one."""
     while isinstance(task.data, asyncio.Task):
         task = task.data
     return task
@@ -101,7 +101,10 @@ def replace_functions(create: "Callable | None" = None, run: "Callable | None" =
 
 
 def requeue_current_task() -> None:
-    """Put back the task that an interrupted event loop may have taken from its queue."""
+    """Queue the current task again after an interrupt of the event loop.
+
+    The loop takes a task from its queue before it runs it, so an interrupt can lose that task.
+    """
     task = _core.cur_task
     if task is None or task.done():
         return

@@ -1,4 +1,4 @@
-"""What is behind the `cluster` of one run of an app: its pending calls, its watchers and its locks.
+"""The state behind an app's `cluster` object: the pending calls, watchers and locks of one run.
 
 The app sees only firmware.api.cluster. The code that runs the app uses the Backend directly.
 """
@@ -53,8 +53,8 @@ class Backend:
     Attributes:
         replica: The node's replica.
         before_call: Raises if the app is out of memory. Call it before the node imports or
-            allocates anything for the app. The new objects could otherwise occupy memory that Wi-Fi
-            needs.
+            allocates anything for the app. Without that check, the new objects could take memory
+            that Wi-Fi needs.
         calls: How many writes and reads await their result.
         leases: The lease service, once the app has used a lock or an ephemeral key.
         locks: The locks that the app awaits or holds.

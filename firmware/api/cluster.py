@@ -183,7 +183,8 @@ class Cluster(StoreApi):
         The new time replaces the one that was set before, whatever its source.
 
         There is one exception. If this node does not know the time yet, the new time is only a
-        fallback. Another node may be out of range and already have a time, and that time then wins.
+        fallback. If another node turns out to have a time already, for example when it comes back
+        into range, that node's time wins.
 
         Args:
             seconds: The Unix time. On a board, that is `time.mktime(utc) + 946_684_800`.

@@ -34,7 +34,7 @@ LEAVE_MS = MARGIN_MS // 2
 
 
 def default_ttl_ms(settings: "Settings") -> int:
-    """Return the TTL that lets a holder outlast an election, given the raft.settings.Settings."""
+    """Return a TTL that is long enough for a holder to keep its lock through an election."""
     return MARGIN_MS + settings.quorum_ms
 
 
@@ -48,8 +48,9 @@ def lock_key(name: str) -> bytes:
 def holder_of(leases: "Leases", key: bytes, ignored: "LockClaim | None" = None) -> int:
     """Return the id of the node that holds the lock `key` according to the local store, or 0.
 
-    `key` is encoded. If this node owns the lock's lease but has no claim for it, the lock counts as
-    free, because the node is about to release that lease. The claim `ignored` is treated as absent.
+    `key` is encoded. A task that awaits or holds a lock has a claim on it. If the store names this
+    node as the holder, but no claim matches, the node is about to release the lock, so return 0.
+    The claim `ignored` does not count as a match.
     """
     lease = leases.replica.state_machine.lease(key)
     if not lease:
@@ -62,7 +63,10 @@ def holder_of(leases: "Leases", key: bytes, ignored: "LockClaim | None" = None) 
 
 
 class _Lost(asyncio.CancelledError):
-    """The cancellation of a lost lock's body. CPython uses this class only in time.sleep."""
+    """Raised in a task whose lock is lost, to cancel the body of its `async with`.
+
+    On CPython, the task gets a plain CancelledError instead, unless it is blocked in time.sleep.
+    """
 
 
 class LockState:
@@ -205,9 +209,9 @@ class LockState:
             lost_ms = self._leases.valid_until_ms(self._claim)
             if now_ms < lost_ms:
                 return False
-            # The task has LEAVE_MS from the loss to leave its `async with` block, plus CHECK_MS. If
-            # a pause of the node has used up LEAVE_MS, the task still gets CHECK_MS from now,
-            # because leaving is faster than a forced restart.
+            # The deadline is normally LEAVE_MS + CHECK_MS after the loss. If the node notices the
+            # loss late, the task still gets CHECK_MS from now: letting it leave the block is faster
+            # than restarting the board.
             self._leave_ms = max(lost_ms + LEAVE_MS, now_ms) + CHECK_MS
         return True
 

@@ -17,7 +17,7 @@ _VALUE = b"\xfe"
 
 
 class Watcher:
-    """Yields (key, value) for each watched key that differs from what it has yielded last.
+    """Yields (key, value) for each watched key that has changed since it was last yielded.
 
     Nothing is queued for a watcher, and the node keeps no reference to it. So a slow reader costs
     no memory, and `break` needs no clean-up. Cancelling the wait for a pair does not lose the pair.
@@ -49,9 +49,9 @@ class Watcher:
 
     async def __anext__(self) -> "tuple[str, Any]":
         while True:
-            # Examine one key per turn of the event loop. `_follow` waits until the store's revision
-            # differs from its argument. While keys remain to be examined, the argument is 0. No
-            # store has that revision, so `_follow` then only lets the other tasks run.
+            # Between two searches, wait for the store to change. During a search, only let the
+            # other tasks run before each key: no store has revision 0, so `_follow(0)` does not
+            # wait for a change.
             store = await self._follow(self._revision if self._keys is None else 0)
             if self._keys is None:
                 self._keys = self._candidates(store, self._revision)

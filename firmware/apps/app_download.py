@@ -20,8 +20,6 @@ _MISSING = const(0xFF)
 class Download:
     """A download in progress of app `number`, which has `total` bytes.
 
-    `_slots` has a byte for each chunk: the chunk's position in the file, or _MISSING.
-
     Raises:
         OSError: The flash is full, or the app is too large.
     """
@@ -124,6 +122,7 @@ class Download:
             pass
         self._files.remove(_NEW)
         if self._uses_reserve:
-            # Run all steps of `keep_reserve` at once, or the running app could take the space.
+            # Reserve the space for downloads again. Run all steps at once, because the running app
+            # could take the space between two steps.
             for _ in self._files.keep_reserve():
                 pass

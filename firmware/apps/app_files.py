@@ -4,13 +4,15 @@ The number is derived from the SHA-256 of the bundle of modules that `raftnow ap
 
     "lamp 1234:5e1f.. rooms 567:09c3.." newline | lamp.mpy, which has `main` | rooms.mpy | files
 
-Each module has a name, like "microdot/__init__" in a package, and a size. If a digest follows, a
-board that has frozen code with that digest runs it instead (docs/design/decisions.md).
-Simulated nodes get source files. Each of the app's other files follows with a line of its own:
+The header line gives each module's name, such as "microdot/__init__", its size, and optionally a
+digest. If a board's image has frozen code with that digest, the board runs that code instead
+(docs/design/decisions.md). Simulated nodes get source files.
+
+The app's other files follow the modules. Each has a header line of its own:
 
     "5 9c1185a5c5e9fc54 www/index.html" newline | its 5 bytes
 
-The second word is its stamp: the beginning of the SHA-256 of its contents (app_unpack).
+The second word is the file's stamp: the beginning of the SHA-256 of its contents (app_unpack).
 
 Chunks are stored in their order of arrival, so that none is buffered in memory or written twice:
 
@@ -66,7 +68,7 @@ def count_chunks(total: int) -> int:
 
 
 def loaded_bytes(size: int) -> int:
-    """Return about how much heap a module takes that is imported from `size` bytes of .mpy data."""
+    """Estimate the heap that a module takes once imported, given the `size` of its .mpy file."""
     return size * 3 // 2
 
 
@@ -93,7 +95,7 @@ def is_intact(files: "Files", number: int) -> bool:
     """Return True if app `number` exists and is intact; delete it if damaged. Takes ~100 ms."""
     if number not in numbers(files):
         return False
-    # `in` runs the generator up to its result, which is the last value that it yields.
+    # `verify` yields None after each chunk, and finally True or False. `in` runs all these steps.
     if True in verify(files, PREFIX + str(number), number):
         return True
     remove(files, number)
@@ -175,7 +177,7 @@ class AppFileSystem:
     Attributes:
         names: The names of all modules.
         frozen: The digests of the frozen code that the app uses.
-        heap_bytes: About how much heap the other modules take once they are imported.
+        heap_bytes: About how much heap the non-frozen modules take once they are imported.
         files_at: The offset at which the modules end, and the other files begin.
 
     Raises:

@@ -1,9 +1,8 @@
-"""Writing the files of an app's bundle (app_files) to the file system. Only such apps load this.
+"""Unpacking an app's data files, such as web pages, from its bundle (app_files). Loaded on demand.
 
 A file is written if it is missing, or if the bundle's version differs from the version that this
 node last unpacked. So an app's own changes to a file stay, until a push or a rollback changes that
-file. A file that came with an earlier app, and that this app lacks, is deleted unless an app has
-changed it.
+file. Files left over from earlier apps are deleted, unless an app has changed them.
 
 The record, UNPACKED_FILES, has a line "stamp path" for each file that was written. Invariant: such
 a file is either missing, or was unpacked from the version with that stamp. A power cut at any step
@@ -23,8 +22,8 @@ if TYPE_CHECKING:
 
     from raftnow.firmware.interfaces import Files
 
-# `_CHANGED` follows a file's stamp in the record of unpacked files if an app has changed that file.
-# Such a file is kept.
+# If an app has changed a leftover file, the record has this mark after the file's stamp. Such a
+# file is kept.
 _CHANGED = "+"
 # A file is first written under this temporary name. The temporary file is already in the
 # destination folder, because a move between folders is unsafe: if the power fails during the move,
@@ -180,7 +179,7 @@ def _write(files: "Files", path: str, chunks: "Iterable[bytes]") -> "Iterator[No
     try:
         for data in chunks:
             file.write(data)
-            # This is true if the write has reached or crossed a block boundary.
+            # Yield if this write has reached or crossed a block boundary.
             if file.tell() % _BLOCK < len(data):
                 yield
         file.close()

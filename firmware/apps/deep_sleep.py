@@ -33,8 +33,7 @@ class DeepSleep:
         self.request = request
         self._replica = replica
         self._apps = apps
-        # `_read_ms` is the time at which the linearizable read, which is started below, ended. It
-        # is None while the read is pending.
+        # When the linearizable read ended, or None while it is pending. It is started below.
         self._read_ms: int | None = None
         # This is the highest number of chunks that a download has saved. Only a new maximum counts
         # as progress and keeps the node awake. Otherwise a download that keeps starting over would
@@ -83,7 +82,7 @@ class DeepSleep:
         raft = self._replica.raft
         if raft.identity in raft.configuration.voters:
             return "a voter must not deep-sleep, as the quorum needs it: use asyncio.sleep"
-        # The crash count is normally reset after some uptime. A node that sleeps never stays up
+        # The crash count is normally reset after some uptime. A node that sleeps may not stay up
         # that long, so reset the count now.
         crashes.forget()
         try:

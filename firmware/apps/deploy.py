@@ -10,9 +10,9 @@ its peers:
      | --- POLL: missing? -> |                     | <---- APP_CHUNK --------- |  broadcast
      | ---- ADMIN_RUN -----> |  leader
 
-A node accepts chunks of only one app at a time, the wanted app. Only a client's chunk can change
-which app that is. This module is loaded only while in use. It treats a bundle of settings
-(firmware.apps.settings_rollout) like any app.
+A node accepts chunks of only one app at a time, the wanted app. A client's chunk can make it want
+another app, but a peer's chunk cannot. This module is loaded only while in use. It treats a bundle
+of settings (firmware.apps.settings_rollout) like any app.
 
 Changing a file can block a node for a heartbeat period or two. So a few chunks wait in memory, and
 deferred jobs (firmware.node.replica) write them. Further chunks are dropped, and sent again.
@@ -98,7 +98,7 @@ class Deployment:
         # The pause after a damaged download, so that retries do not wear out the flash.
         self._backoff_ms = 0
         self._tries = 0  # requests since the last answer
-        self._peer_position = 0  # This position selects the peer to ask.
+        self._peer_position = 0  # the index of the peer to ask, modulo the number of peers
         # The prefetch is abandoned at this time. The value is 0 if there is no prefetch.
         self._prefetch_end_ms = 0
         write_files(self._find_apps())
@@ -118,8 +118,8 @@ class Deployment:
         The node must keep it while a push is unfinished, while a lack of space has to be reported,
         and while a peer may request another chunk.
         """
-        # A new Deployment misses a peer's first request, because it must first list the apps in
-        # flash. The peer may take _RARELY_MS to ask again, so wait for twice that time.
+        # A peer's requests can be _RARELY_MS apart, so stay for twice that time. Otherwise each
+        # request could meet a new Deployment, which cannot answer until it has listed its apps.
         is_used = now_ms - max(self._pushed_ms, self._asked_ms) < 2 * _RARELY_MS
         return self._wanted in (0, self._running()) and not (is_used or self._insufficient_kb)
 
@@ -260,9 +260,9 @@ class Deployment:
     def remove_old(self) -> "Iterator[None]":
         """Delete apps that are no longer needed, one in each step of this generator.
 
-        Keep the running app, those that the cluster may run or roll back to, and the most recently
-        wanted one, which its client may not have activated yet. Delete nothing while this node does
-        not know the cluster's current app.
+        Keep the running app, and those that the cluster may run or roll back to. Also keep the most
+        recently wanted app, because its client may be about to activate it. Delete nothing while
+        this node does not know the cluster's current app.
         """
         while self._raft.is_current():
             metadata = self._replica.metadata()

@@ -64,9 +64,9 @@ class Platform(Protocol):
         ...
 
     def classify(self, error: BaseException) -> str | None:
-        """Return the violation if the platform raised `error` to stop the app, otherwise None.
+        """If the platform raised `error` to stop the app, return what the app did wrong, else None.
 
-        Some errors, such as Ctrl-C, must end the whole firmware. This method also arranges that.
+        For some errors, such as Ctrl-C, this method also arranges for the whole firmware to end.
         """
         ...
 

@@ -1,8 +1,10 @@
-"""The leaving rule: a lock's body must have left before another node can enter the lock.
+"""The leaving rule: a task must leave a lock's `async with` before another node can enter the lock.
 
-firmware.api.lock cancels the body of a lost lock. If the body still does not leave in time, or an
-interrupt may have cut its `finally` block short, these functions restart the node in a way that
-releases its pins. In all of them, `run` is the app's current Run, and `policy` does the restart.
+When a lock is lost, firmware.api.lock cancels its task. That is not enough if the task does not
+leave in time, or if an interrupt may have cut its `finally` block short. These functions then
+restart the node in a way that releases its pins.
+
+In all of them, `run` is the app's current Run, and `policy` does the restart.
 """
 
 import asyncio
@@ -23,7 +25,8 @@ LOCK_OVERDUE = (
     "did not leave the lock %r in time:"
     " look for a blocking call, a bare `except:` or a slow `finally`"
 )
-# `watch` is called at this interval. It thus runs at least twice in half of a lock's MARGIN_MS.
+# `watch` is called at this interval. It may take two calls to end a stuck app, and both must fit
+# into half of a lock's MARGIN_MS.
 WATCH_MS = const(100)
 # While one task waits on a socket, no other task can switch an output off. So while the app holds a
 # lock, a socket without a timeout waits at most this long.
@@ -126,7 +129,7 @@ def _end_interrupted(run: "Run", policy: "RestartPolicy") -> None:
     try:
         frames = [] if run.interrupt is None else run.platform.traceback(run.interrupt)
         # Only `check_in_sleep` interrupts with a CancelledError. So the app was in time.sleep, and
-        # has not blocked the node.
+        # has not blocked the node. It therefore gets a backoff only if it has also failed.
         if isinstance(run.interrupt, asyncio.CancelledError):
             _end_by_force(run, policy, lock, frames)
         if violation == LOCK_OVERDUE:

@@ -37,8 +37,8 @@ class RestartPolicy:
         apps: The node's AppManager, which shows errors to clients and votes for a rollback.
         platform: The board or simulated node.
         crashes: The node's crash counter.
-        is_replaced: Returns True once the node must switch to another app. Clients would blame
-            the new app for an error, so errors are then only logged.
+        is_replaced: Returns True once the node must switch to another app. From then on, errors are
+            only logged, because clients would blame them on the new app.
 
     Attributes:
         modules: The names of the app's modules, starting with the one that has `main`.
@@ -170,12 +170,13 @@ class RestartPolicy:
 
     def on_boot(self) -> int:
         """If the app has caused this boot, report that. Return the delay until it starts (ms)."""
-        # First assume that the app has called machine.reset. If it has not, `backoff_s` is 0.
+        # An app can cause a boot in two ways. One is machine.reset, which leaves the backoff in the
+        # crash counter. After any other boot, `take_app_reset` returns 0.
         action = _RETRY
         backoff_s = self._crashes.take_app_reset()
         text = "%s has called machine.reset" % self.file
 
-        # If the boot follows a forced restart, RTC memory holds a note with the details.
+        # The other way is a forced restart, which leaves a note in RTC memory.
         memory = self._platform.rtc_memory()
         if memory.startswith(_NOTE):
             self._platform.rtc_memory(b"")

@@ -1,5 +1,8 @@
 """One run of an app: its tasks, its limits on memory and time, and how it is cancelled.
 
+The app and its node take turns. Each turn of the app is a time slice, during which the node is
+blocked. A violation is a broken limit, for which the platform interrupts the app with an exception.
+
 firmware.apps.runner decides when a run begins and when it must stop.
 """
 
@@ -28,8 +31,8 @@ OUT_OF_MEMORY = "ran out of memory"
 
 # This is the longest time slice that an app may take. It allows for a socket timeout of 5 s.
 BLOCKED_MS = const(8000)
-# A time slice of at least `SLOW_MS` (two heartbeat intervals) does not stop the app, but it is
-# charged to the app, and may cause a warning.
+# A time slice of at least `SLOW_MS` (two heartbeat intervals) counts as blocking. It shortens the
+# limit for the next slices (`Run.charge`), and may cause a warning.
 SLOW_MS = const(100)
 # During a time.sleep of at least this length, the node keeps running. During a shorter sleep it
 # usually does not, so that the sleep ends on time.
@@ -48,8 +51,7 @@ _CALL_BYTES = const(512)  # One new task or one pending call takes at most this 
 _CANCEL_BYTES = const(224)
 _COVERED_TASKS = const(10)
 _STOPPING_MS = const(800)  # While an app is being stopped, a time slice may last this long.
-# This limits the ratio of the time for which an app blocks its node to the time in which the node
-# gets to run.
+# In the long run, an app may block its node for this many ms per ms in which the node gets to run.
 _BLOCKED_RATIO = const(3)
 # Once the app's time slice has lasted this long, the node runs even during a short sleep.
 _OVERDUE_MS = const(30)
@@ -85,9 +87,10 @@ class Run:
         violation: The violation for which the platform raised that exception, otherwise None.
         interrupt: The first exception that the platform raised to stop the app, or None.
         interrupted: (lock, violation, ms) if the app was interrupted while it held a lock, or None.
-        cancel_ms: While a cancellation is due, the time before which a time.sleep must end to be
-            left alone. Otherwise None.
-        is_out_of_memory: True once the node lacks memory until this run has ended.
+        cancel_ms: None unless a task in time.sleep is due to be cancelled. A sleep that ends before
+            this time may still finish. A longer one is interrupted.
+        is_out_of_memory: True once the app has used too much memory. The node is then short of
+            memory until this run ends.
         wlan: The app's firmware.apps.wlan.GuardedWlan, once it has used `network.WLAN`.
         strays: Watches the tasks that the app has started inside a lock, once there is one.
     """
@@ -173,7 +176,7 @@ class Run:
         """Fail the app if it has left the node too little memory. This collects the garbage."""
         if self.is_out_of_memory:
             return
-        # The result is negative if the app has taken part of the memory reserved for the node.
+        # `free_bytes` is negative if the app has taken part of the memory reserved for the node.
         free_bytes = self.platform.free_memory()
         if free_bytes >= 0 and len(self._tasks) > _COVERED_TASKS:
             # Cancelling a task takes memory, and the node's reserve is enough for only
@@ -251,8 +254,8 @@ class Run:
 
     def charge(self, began_ms: int, took_ms: int) -> None:
         """Record a time slice that has blocked the node, which shortens `allowed_ms` for a time."""
-        # For each _BLOCKED_RATIO ms of blocking, the app owes the node 1 ms of running time. The
-        # moment at which all is repaid moves later by the slice itself, and by this new debt.
+        # For each _BLOCKED_RATIO ms of blocking, the app owes the node 1 ms of running time.
+        # Nothing is repaid during the slice itself, so one of 900 ms adds 900 + 300 ms.
         self._repaid_ms = max(self._repaid_ms, began_ms) + took_ms + took_ms // _BLOCKED_RATIO
 
     def is_late(self, now_ms: int) -> bool:
@@ -262,8 +265,8 @@ class Run:
     def cancel_if_late(self, now_ms: int) -> None:
         """Raise CancelledError in a sleeping task if the app's grace period is over.
 
-        Call this before the time slice ends: an app that keeps catching the exception then exceeds
-        its slice, and is stopped as BLOCKED.
+        A sleep normally ends the time slice, so call this first. If the app keeps catching the
+        exception, its slice then goes on until the app is stopped as BLOCKED.
         """
         if self.is_late(now_ms) and self.backend.held_lock() is None:
             raise asyncio.CancelledError

@@ -19,11 +19,12 @@ app is stopped first. The details are in `run`, `lock_guard`, `restart_policy` a
     the app cannot be loaded, --> DISABLED --ten minutes have passed--> RETIRED
     or keeps crashing the node
 
-Before each run, an app passes through UNPACKING and UNPACKED if it has files to be written, or an
-earlier app has left some to be deleted.
-Between two runs, a diverged store leads to SUSPENDED, which lasts until the repair restarts the
-node. From any state, a new app leads to RETIRED. That state is final: a run that is still going on
-is stopped, and then a new Runner takes over.
+The diagram omits three cases:
+
+- If files must be written or deleted before a run, the app passes through UNPACKING and UNPACKED.
+- Between two runs, a diverged store leads to SUSPENDED, until the store's repair restarts the node.
+- From any state, a new app leads to RETIRED. That state is final: the current run, if any, is
+  stopped, and then a new Runner takes over.
 
 This module neither uses hardware nor drives the event loop. An `interfaces.Platform` does both
 (firmware.board.board_runner, tools.sim.board.app_platform), in this order:
@@ -39,8 +40,8 @@ This module neither uses hardware nor drives the event loop. An `interfaces.Plat
 Meanwhile it calls `watch_locks` from a timer. Before the firmware ends, it calls `halt`,
 continues the inner loop, and calls `confirm_stopped`.
 
-If a task calls time.sleep and `must_serve`, the platform ends the time slice. It alternates
-between node steps and `check_sleep` until the time is over, and then begins a new slice
+If a task calls time.sleep and `run.must_serve` returns True, the platform ends the time slice. It
+alternates between node steps and `check_sleep` until the sleep is over, and then begins a new slice
 (docs/design/decisions.md).
 """
 
@@ -271,7 +272,7 @@ class Runner:
         self.run.cancel_sleep_if_due(must_stop, now_ms, end_ms)
 
     def guard_wlan(self, new_wlan: "Any", sleep_ms: "Callable[[int], object]") -> type:
-        """Return what the app gets instead of the chip's class `new_wlan`."""
+        """Return the class that the app sees as `network.WLAN`. `new_wlan` is the real class."""
         assert self.run is not None
         if self.run.wlan is None:
             from raftnow.firmware.apps.wlan import guarded_station
@@ -328,7 +329,7 @@ class Runner:
         self.run.error = crash
 
     def confirm_stopped(self) -> None:
-        """End the app by force if stopping it has failed, for example for lack of memory."""
+        """After `halt`, restart the node unless the app has left all its locks by itself."""
         assert self.run is not None
         lock_guard.confirm_left(self.run, self._policy)
 

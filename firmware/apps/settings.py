@@ -1,9 +1,10 @@
 """Selection of the pushed settings that this node runs with.
 
-Their number is in the cluster metadata, like that of the app; 0 stands for the flashed settings.
-This module has only what must always be loaded. The change itself is in
-firmware.apps.settings_rollout. The leader begins, ends and rolls back their trial like an app's, in
-firmware.apps.trial_and_rollback.
+Pushed settings arrive as a numbered bundle, like an app. The cluster metadata holds the current
+number, where 0 stands for the flashed settings.
+
+This module has only what must always be loaded. firmware.apps.settings_rollout switches a node to
+new settings. In firmware.apps.trial_and_rollback, the leader runs their trial, as it does an app's.
 """
 
 from struct import pack
@@ -118,9 +119,9 @@ class SettingsManager:
             return b""
 
     def _pass_turn(self, sender: int, turn: int) -> None:
-        """As leader, accept `turn` if it has the next serial number.
+        """As leader, store `turn` in the metadata field TURN if its serial number is the next one.
 
-        So if several nodes ask for the turn at once, only one of them gets it.
+        Nodes that ask for the turn at the same time send the same serial number, so only one wins.
         """
         serial = self._replica.metadata()[TURN] >> SERIAL_SHIFT
         if turn >> SERIAL_SHIFT == (serial + 1) & SERIAL_MASK:

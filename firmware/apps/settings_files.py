@@ -9,8 +9,8 @@ SETTINGS_FILE. That file overrides the PUSHED settings of the flashed config, if
 higher. The flashed config is never changed.
 
 Sealed JSON has an IV of 16 bytes, and whole blocks of AES-128-CBC. The IV is the truncated
-HMAC-SHA256 of the plaintext, so it is also the tag. Frames are encrypted anyway, but hosts show and
-record them decrypted, and the settings include passwords.
+HMAC-SHA256 of the plaintext, so it is also the tag. The JSON is sealed because it includes
+passwords. The encryption of frames is not enough, as hosts show and record frames decrypted.
 
 Boards load this module only at boot and for a client's poll, and then unload it.
 """
@@ -144,7 +144,7 @@ def give_up(files: "Files", numbers: "Integers") -> bool:
 def _count_boot(numbers: "Integers") -> None:
     """Use up one of the trial's boots. Raises ValueError if none is left.
 
-    This ends a trial whose settings cause brownouts, which do not count as crashes.
+    Bad settings can cause brownouts, which do not count as crashes. This limit ends such a trial.
     """
     boots = numbers.get(nvs.TRIAL_BOOTS)
     if not (boots and numbers.set(nvs.TRIAL_BOOTS, boots - 1)):

@@ -1,4 +1,4 @@
-"""A node's part in a change of the settings. It needs no host once the leader has begun it.
+"""A node's part in a change of the settings. Once begun, the change needs no host.
 
 Settings take effect at a restart, and could cut a node off. So each node gives them a trial:
 
@@ -10,9 +10,9 @@ Settings take effect at a restart, and could cut a node off. So each node gives 
        voter must also be heard by a learner or a client.
     5. It releases the turn.
 
-After a failure, the node makes the leader roll back if the push is ON_TRIAL
-(firmware.apps.trial_and_rollback). Otherwise the node tries again while it has boots left, because
-the cause may have been an outage.
+If the settings fail while the cluster metadata marks them as ON_TRIAL, the node makes the leader
+roll them back (firmware.apps.trial_and_rollback). If they fail later, the cause may have been an
+outage, so the node tries them again, for up to TRIAL_BOOTS_MAX boots in all.
 
 Each durable step changes one persistent integer, so a power cut leaves the old settings or the new
 ones. This module is loaded only during a change.
@@ -75,9 +75,8 @@ class Rollout:
         self._number = number
         trial = numbers.get(nvs.TRIAL)
         self._is_on_trial = trial > 0 and trial == number
-        # `_failed` is the bundle number of settings that have failed on this node, or 0. A failure
-        # normally negates the number in nvs.TRIAL. That write fails if NVS is full, so the number
-        # may still be positive.
+        # The bundle number of the settings that have failed on this node, or 0. A failure negates
+        # nvs.TRIAL, unless NVS is too full for that write. `abs` covers both cases.
         self._failed = 0 if self._is_on_trial else abs(trial)
         self._may_retry = trial < 0 and numbers.get(nvs.TRIAL_BOOTS) > 0
         self._turn = None  # the last value of the metadata's TURN
@@ -119,8 +118,8 @@ class Rollout:
         """Return True once a learner acks or a client polls, or False at `end_ms`.
 
         A cluster's only voter completes a read without its radio, so the read does not prove that
-        the radio works. A poll does prove it: a client's frames are accepted only after the client
-        has answered this node's challenge.
+        the radio works. A poll proves that it works in both directions, because a client's frames
+        are accepted only after the client has answered this node's challenge.
         """
         replica = self._replica
         raft = self._raft
@@ -167,8 +166,8 @@ class Rollout:
             # This node no longer needs its turn, so release it.
             self._pass_turn(metadata, NOBODY)
         elif is_settled:
-            # This node needs no change, so it is done. The exception is a leader while another node
-            # has the turn, because the leader may have to take that turn away.
+            # This node is done. But a leader keeps watching while another node has the turn,
+            # because it may have to take that turn away.
             return not (is_leader and holder)
         elif not (self._is_known(wanted) or self._apps.deployment().holds(wanted)):
             # Download the bundle with the settings. A node downloads one bundle at a time, so a
@@ -183,7 +182,7 @@ class Rollout:
         return False
 
     def _is_known(self, number: int) -> bool:
-        """Return True for the flashed settings, and for those that this node had before."""
+        """Return True if settings `number` are known to work: the flashed or the previous ones."""
         return number in (0, self._numbers.get(nvs.PREVIOUS_SETTINGS))
 
     def _switch(self, metadata: tuple) -> "Iterator[int]":

@@ -1,7 +1,7 @@
 """The warning about a task that outlives the lock in which it was started.
 
 Such a task may drive an output while another node holds the lock. It is not cancelled, because it
-may as well be harmless. Only an app that starts a task while it holds a lock loads this module.
+may also be harmless. Only an app that starts a task while it holds a lock loads this module.
 """
 
 import asyncio
@@ -23,7 +23,7 @@ _WARN_MS_AT = const(4)  # the position of `warn_ms` in an item of `_watched`
 
 
 class StrayTasks:
-    """The tasks that the bodies of locks have started, in one run of an app."""
+    """The tasks that were started inside an `async with` of a lock, in one run of an app."""
 
     def __init__(self, backend: "Backend", platform: "Platform") -> None:
         self._backend = backend
@@ -48,7 +48,8 @@ class StrayTasks:
             if task.done() or self._has_warned:
                 del self._watched[position]
             elif warn_ms is None:
-                # Start the grace period once the lock has been left, even if it was entered again.
+                # Start the grace period once the lock has been left. A new token means that it was
+                # left and entered again.
                 if lock.task is None or lock.token != token:
                     self._watched[position][_WARN_MS_AT] = now_ms + _GRACE_MS
             elif now_ms >= warn_ms:

@@ -8,7 +8,7 @@ and has all chunks (firmware.apps.deploy). The app runner reads `running_app`, a
                                       -> give_up: a vote for a rollback
 
 Trial rule: a push begins ON_TRIAL, and only then can failures roll it back. The leader ends the
-trial after a limited time, so it also ends if nodes sleep, are off, or keep failing.
+trial after a limited time. It does not wait for nodes that sleep, are off, or keep failing.
 """
 
 from struct import pack
@@ -96,8 +96,8 @@ class AppManager:
         self._status = status
         self.files = files
         self._numbers = numbers
-        # The Deployment is created on demand and freed when idle, because it and its module take 1
-        # KB of heap.
+        # The Deployment is created on demand and freed when idle, because it and its module take
+        # 1 KB of heap.
         self._deployment = None
         self._file_error = b""  # the last error of the file system
         self.running_app = numbers.get(nvs.APP)
@@ -111,8 +111,8 @@ class AppManager:
         # At this time, the node next reports that the app fails. None means that no report is
         # planned.
         self._report_ms: int | None = None
-        # Voters prefetch the cluster's previous app. `_previous_app` is the number of the app whose
-        # prefetch has ended, successfully or not. It starts as 0 unless that app is in flash.
+        # Voters prefetch the cluster's previous app whenever its number differs from
+        # `_previous_app`. So start with that number if the app is already in flash, else with 0.
         self._previous_app = replica.metadata()[PREVIOUS_APP] % ON_TRIAL
         if not (self._previous_app and self._is_voter() and self._is_intact(self._previous_app)):
             self._previous_app = 0
@@ -123,7 +123,7 @@ class AppManager:
         self._failed_nodes = []
         # Until this time, the node does not take over from a leader, because its app has blocked.
         self._unfit_until_ms = 0
-        # This position selects the voter that was last asked to take over as leader.
+        # Which of the other voters was last asked to take over as leader, as a list index.
         self._relief_position = 0
         replica.route(frame_types.APP_CHUNK, FROM_NODES | FROM_CLIENTS, self.on_app_chunk)
         replica.route(frame_types.CHUNK_REQUEST, FROM_NODES, self._on_chunk_request)
@@ -359,8 +359,8 @@ class AppManager:
         if number == current:
             return
 
-        # `previous` is the target of a rollback. Normally `current` takes its place, but not if the
-        # current app is failing its own trial on this node.
+        # Choose the new rollback target, `previous`. Normally that is `current`. But if the current
+        # app is still on trial and has failed on this node, keep the older target.
         is_current_failing = field == APP and previous & ON_TRIAL and self._error
         if number == previous % ON_TRIAL:
             # The user is going back. Begin no trial, so that no rollback can undo that decision.

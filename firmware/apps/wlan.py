@@ -62,7 +62,10 @@ def guarded_station(
 
 
 class GuardedWlan:
-    """The guard of the chip's interface `wlan`. `ap` is the guard of the access point."""
+    """A wrapper of the chip's interface `wlan`, which is either the station or the access point.
+
+    `ap` is the access point's wrapper, so `self is self._ap` tells the two apart.
+    """
 
     def __init__(
         self,

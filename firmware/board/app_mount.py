@@ -33,7 +33,7 @@ def mount(files: "Files", number: int, free_bytes: int) -> tuple[list[str], bool
         MemoryError: The modules that are not frozen need more heap than `free_bytes`.
         OSError, ValueError: The bundle is missing or damaged.
     """
-    # The package `index` lists the digests of the frozen code. An image may lack this package.
+    # Import the package of frozen app code, for its list of digests. An image may lack the package.
     try:
         index = __import__(app_files.FROZEN)
         del sys.modules[app_files.FROZEN]

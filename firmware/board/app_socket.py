@@ -37,13 +37,14 @@ __all__ = (
     "socket",
 )
 
-# firmware.board.board_runner resets these for each run of an app.
+# `backend` is the running app's Backend. `loaded` caches the module `waiting_socket`.
+# firmware.board.board_runner resets both for each run of an app.
 backend: "Any" = None
 loaded: "Any" = None
 
 
 def __getattr__(name: str) -> "Any":
-    """Look up `name` in the original module, but `socket` and `getaddrinfo` in `waiting_socket`."""
+    """Take `socket` and `getaddrinfo` from `waiting_socket`, and other names from the original."""
     global loaded
     if name not in ("socket", "getaddrinfo"):
         return getattr(original, name)

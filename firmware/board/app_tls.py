@@ -1,4 +1,4 @@
-"""The module `tls` as an app and `ssl` see it, with the class in firmware.board.tls_context."""
+"""The module `tls` as an app and `ssl` see it. `SSLContext` comes from `tls_context`."""
 
 # ruff: noqa: F822
 # pyright: reportUnsupportedDunderAll=false

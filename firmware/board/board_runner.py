@@ -50,7 +50,7 @@ _FIRMWARE_MODULES = ("asyncio", "raftnow")  # These stay loaded when an app is u
 # The originals of the functions that are replaced while an app runs.
 _power_functions: dict = {name: getattr(machine, name, None) for name in POWER_FUNCTIONS}
 
-# An app imports these modules as `espnow`, `socket` and `tls`. So `sys.modules` need not also list
+# An app imports these modules as `_espnow`, `socket` and `tls`. So `sys.modules` need not also list
 # them under their real names, which would only take heap.
 unload("board.app_espnow")
 unload("board.app_socket")
@@ -63,8 +63,9 @@ unload("apps.runner")
 class BoardPlatform:
     """The platform that runs the current app alongside the node on a board.
 
-    Call `run_tasks` and then `finish_run`, for as long as `start_run` returns True. The caller runs
-    that loop itself, because each nested call takes 400 bytes of stack that the app's sleeps need.
+    Call `run_tasks` and then `finish_run`, for as long as `start_run` returns True. That loop is
+    not a method, because one more nested call would take 400 bytes of stack. Stack is scarce when
+    the node runs inside an app's time.sleep.
 
     Args:
         node: The firmware.board.loop.MainLoop.
@@ -309,9 +310,8 @@ class BoardPlatform:
         """
         if not stopper.has_heap_grown():
             return
-        # The heap has grown by a new area, which can be given back only if it is empty. The event
-        # loop and the record of the lowest free heap may have been allocated there, so discard
-        # both.
+        # Discard the objects that may have been allocated in the new area: the event loop, the
+        # record of the lowest free heap, and the app's cancelled writes.
         asyncio.new_event_loop()
         self._node.garbage.forget_lowest()
         self._node.driver.replica.drop_cancelled()
@@ -331,8 +331,8 @@ class BoardPlatform:
     # The Platform interface.
 
     def load(self, number: int) -> tuple[list[str], bool]:
-        # If no app was pushed and the user has put an /app.py on the board, that file is the app.
-        # This default result describes it: the one module "app", and no files to unpack.
+        # The default describes a plain /app.py: one module, and no files to unpack. It applies if
+        # that file exists and no app was pushed (`number` is 0).
         loaded = ["app"], False
         if number or "app.py" not in os.listdir("/"):
             from raftnow.firmware.board.app_mount import mount
@@ -494,7 +494,7 @@ def _patch_modules(
     """
     for name, function in power_functions.items():
         setattr(machine, name, function)
-    sys.modules["umachine"] = machine  # This legacy name would bypass the wrapper.
+    sys.modules["umachine"] = machine  # Otherwise this legacy name would bypass the wrapper.
     sys.modules["time"] = time_module
     sys.modules["utime"] = time_module
     sys.modules["network"] = network
@@ -508,7 +508,8 @@ def _replace_networking(run: "Run") -> None:
     sys.modules["usocket"] = app_socket
     sys.modules["tls"] = app_tls
     app_socket.backend = run.backend
-    # A leftover timer of the previous app may have loaded `waiting_socket` without a backend.
+    # Clear the cached module, so that it is loaded again with this backend. A leftover timer of the
+    # previous app may have filled the cache between two runs, when there was no backend.
     app_socket.loaded = None
     asyncio.start_server = _start_server
 

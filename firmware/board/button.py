@@ -1,4 +1,4 @@
-"""The button that asks for safe mode. Only boot.py needs this module, so it is unloaded then."""
+"""The button that asks for safe mode. This module is needed only at boot, and then unloaded."""
 
 import json
 import os

@@ -3,7 +3,7 @@
 After 2**30 ms, the time no longer fits in a small integer, so arithmetic on it allocates. That is
 garbage, not a leak: an idle follower allocates about 50% more. We accept this cost. With a wrapping
 time, every deadline in the core would need ticks arithmetic, and a single plain comparison could
-break a lease; a scheduled restart would interrupt the app.
+break a lease. Restarting the board every 12 days instead would interrupt the app.
 """
 
 import time

@@ -57,7 +57,7 @@ class Crashes:
     def crashed(self) -> bool:
         """Record a crash. Return False if the count could not be saved."""
         self.set("running", 0)
-        # firmware.services.restarts reports this count to clients.
+        # firmware.services.restarts reports "restarts" to clients. "crashes" leads to safe mode.
         self.set("restarts", self.get("restarts") + 1)
         return self.set("crashes", self.get("crashes") + 1)
 
@@ -96,12 +96,12 @@ class Crashes:
             self.crashed()
             return "the chip was reset, or has panicked"
 
-        # There was no crash. But a power failure also counts as a restart in the report to clients.
+        # There was no crash. But "restarts", the count that clients see, includes power failures.
         if cause == _POWER_ON:
             self.set("restarts", self.get("restarts") + 1)
         else:
-            # This count is normally cleared after some uptime, which a node that deep-sleeps never
-            # reaches. So clear it here.
+            # This is usually a wake-up from deep sleep. "restarts" is normally cleared after some
+            # uptime, but a node that sleeps may not stay up that long. So clear it here.
             self.set("restarts", 0)
         self.record_clean_stop()
         return None

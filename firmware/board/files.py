@@ -1,11 +1,11 @@
 """A board's file system, with flash space reserved for the next app.
 
-An app may fill the flash, but the app that fixes this is deployed by radio and needs space too. So
+A faulty app may fill the flash, and leave no space for deploying its replacement by radio. So
 a few placeholder files reserve one block each. If the flash is full, a download deletes one
 whenever it needs a block, and uses that block at once, before the running app can.
 
-The reserve, the apps and the crash log each have a folder, because littlefs blocks the chip longer
-the more files the changed folder has: compacting one of 15 files takes 11,000 reads.
+The reserve, the apps and the crash log each have their own folder. A change to a folder with many
+files blocks the chip for longer: littlefs needs 11,000 reads to compact a folder of 15 files.
 All our files and folders have names that begin with "raftnow-", which no app uses by accident.
 """
 

@@ -26,9 +26,9 @@ if TYPE_CHECKING:
     from raftnow.firmware.config import Config
     from raftnow.firmware.interfaces import Router
 
-# `_ROUTER_BYTES` is the least memory that `grow_heap` leaves to Wi-Fi on a node that uses a router.
-# An active gateway was measured to use 19 KB. Normally Wi-Fi gets a third of ESP-IDF's free memory.
-# On an ESP32 that is 32 KB, and a full send queue needs 10 KB.
+# `grow_heap` normally leaves Wi-Fi a third of ESP-IDF's free memory, which is 32 KB on an ESP32. On
+# a node that uses a router, it leaves at least this much. For comparison, a full send queue needs
+# 10 KB, and an active gateway was measured to use 19 KB.
 _ROUTER_BYTES = const(40_500)
 # The most bytes that `grow_heap` adds. With PSRAM, the heap could otherwise have megabytes, and a
 # garbage collection would take long enough to disturb elections.

@@ -20,10 +20,9 @@ _DEAF_MS = 60_000
 # at the lowest free address, so this limit keeps the top of the heap free in one block. `make ram`
 # measures that block.
 GARBAGE_MAX = 18_000
-# `_BLOCK_BYTES` is the size of the block that `garbage_max` aims to keep free, unless half the free
-# heap is smaller. So when little heap is free, `garbage_max` returns less than GARBAGE_MAX. The
-# extra collections cost time. Without them, long-lived objects would fragment the heap until no gap
-# holds 500 bytes.
+# When little heap is free, `garbage_max` lowers that limit, to keep a free block of this size. If
+# half the free heap is less than this, it keeps that half free. The extra collections cost time.
+# Without them, long-lived objects would fragment the heap until no gap holds 500 bytes.
 _BLOCK_BYTES = 10_000
 # An app must leave this much heap free: for gaps that are too small to use, and for what the node
 # allocates until the next measurement. With 4 KB, the heap of a busy gateway overflowed.
@@ -76,8 +75,8 @@ class Watchdog:
 class RadioCheck:
     """A detector for faults of `radio`.
 
-    A receiver that has failed cannot be told from a board that is alone. So silence restarts only
-    ESP-NOW: the board keeps its app, and what it knows of the time.
+    If nothing is received, the receiver may have failed, or the board may just be alone. So silence
+    restarts only ESP-NOW and not the board, which would lose its running app and its time of day.
     """
 
     def __init__(self, radio: "CheckedRadio") -> None:
@@ -122,7 +121,8 @@ class IdleGc:
         anchor: The result of firmware.board.hardware.grow_heap, which must stay alive.
 
     Attributes:
-        lent_bytes: The tap's heap. It counts as free, as the tap closes when the app needs it.
+        lent_bytes: The heap that the USB tap (firmware.board.usb_tap) is using. It counts as free,
+            because the tap closes when the app needs the memory.
     """
 
     lent_bytes = 0

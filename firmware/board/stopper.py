@@ -1,8 +1,8 @@
 """Stopping an app that blocks the board for too long, or has taken memory that Wi-Fi needs.
 
-A timer checks the app, even while it sleeps or computes, and sends it a Ctrl-C, so the traceback
-shows where the app was. The Ctrl-C comes from the second console (firmware.board.console). If
-the app catches it, another one is sent. The same timer watches the app's locks.
+A timer checks the app, even while it sleeps or computes. To stop the app, the timer sends it a
+Ctrl-C through the second console (firmware.board.console). The traceback then shows where the app
+was. If the app catches the Ctrl-C, another one is sent. The same timer watches the app's locks.
 """
 
 import gc
@@ -100,10 +100,9 @@ class Stopper:
         self._stuck_checks = 0
         self._runner = runner
         self._began_ms = 0
-        # When `is_heap_full` was last called in this time slice, and when its next measurement is
-        # due.
+        # When `is_heap_full` was last called, or when the time slice began if that was later.
         self._called_ticks = time.ticks_ms()
-        self._measure_ticks = self._called_ticks
+        self._measure_ticks = self._called_ticks  # when `is_heap_full` must measure again
         # This memory is freed when the app must stop.
         self._rescue_memory: bytearray | None = bytearray(_RESCUE_BYTES)
         self._feed = feed
@@ -188,8 +187,8 @@ class Stopper:
         if not may_have_filled and time.ticks_diff(now, self._measure_ticks) < 0:
             return False
 
-        # The heap is full if less than a minimum is unused. Garbage counts as used, but causes no
-        # false alarm: it is collected before it takes that minimum (see `garbage_max`).
+        # The heap counts as full when its unused part falls below the `min` here. Garbage alone
+        # does not bring it that low, because it is collected earlier (see `garbage_max`).
         spare_bytes = unused_heap() - min(RESERVE_BYTES, gc.threshold())
         # Measure again when an app that grows quickly could have used up the spare bytes.
         self._measure_ticks = time.ticks_add(now, spare_bytes // _GROWTH_PER_MS)

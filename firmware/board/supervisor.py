@@ -42,7 +42,7 @@ console = Console(Files(), clock.now_ms)
 
 
 class Restart(BaseException):
-    """Raised by `restart`, with its arguments, so that the app is stopped on the way to `run`."""
+    """Carries the arguments of `restart` up to `run`. The app is stopped as the stack unwinds."""
 
 
 def needs_safe_mode() -> bool:

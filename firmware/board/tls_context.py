@@ -1,7 +1,8 @@
 """`tls.SSLContext` as an app and the module `ssl` see it: it encrypts the chip's own socket.
 
-The node does not run while that socket waits, so TLS blocks the node. The stack has no space for a
-step of the node inside a call of mbedTLS, and a cancellation must not unwind that library.
+Unlike a `waiting_socket`, that socket blocks the node while it waits. There are two reasons not to
+run the node inside a call of mbedTLS: the stack is too small, and cancelling the app there would
+raise an exception through that C library.
 """
 
 TYPE_CHECKING = False
@@ -10,7 +11,7 @@ if TYPE_CHECKING:
 
 
 class SSLContext:
-    """A proxy for the chip's class. Setting `verify_mode` on a subclass would have no effect."""
+    """A proxy for the chip's class. It is no subclass, as that would ignore `verify_mode`."""
 
     original: "Any" = None  # The module firmware.board.app_tls sets this to the chip's class.
 
@@ -24,7 +25,7 @@ class SSLContext:
         setattr(self._context, name, value)
 
     def wrap_socket(self, sock: "Any", **options: object) -> "Any":
-        """Wrap `sock` in TLS. A `waiting_socket` is replaced by the chip's socket inside it."""
+        """Wrap `sock` in TLS. If it is a `waiting_socket`, wrap the chip's socket instead."""
         if hasattr(sock, "hand_over"):
             sock = sock.hand_over()
         return self._context.wrap_socket(sock, **options)

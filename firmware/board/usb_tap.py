@@ -1,11 +1,11 @@
-"""The tap, which lends a node's radio to a host on its console: the node's end of the USB link.
+"""The tap: the node's end of the USB link, through which a host shares the node's radio.
 
-Frames that the node receives or sends are copied to the host. The host's frames go to the air and
-to the node, which authenticates them like any other, so the tap holds no key. This module is loaded
-only while a host is there. The host's end is host_ui/client/usb/line.py, and the format is in
-docs/reference/wire-protocol.md.
+Frames that the node receives or sends are copied to the host. The host's frames are broadcast, and
+also passed to the node. The node authenticates them like any other frame, so the tap needs no key.
+This module is loaded only while a host is connected. The host's end is host_ui/client/usb/line.py,
+and the format is in docs/reference/wire-protocol.md.
 
-A console has no flow control, and a node must never wait for it:
+The link uses MicroPython's console, which has no flow control. Yet a node must never wait for it:
 
 - The host sends a KNOCK after every few bytes, and the node acknowledges each. So the host never
   sends more than the console can hold.
@@ -146,7 +146,7 @@ class Tap:
         # Start with just an END. The bytearray keeps its capacity, so it never has to grow.
         self._backlog[:] = END
         self._knocks = 0  # This counts the KNOCKs that are not acknowledged yet.
-        self._credit = _CREDIT_BYTES
+        self._credit = _CREDIT_BYTES  # the bytes that may still be written without another KNOCK
         self._dropped = 0
         # `_senders` is a bit mask of the senders that `_is_urgent` has seen since the last STATE
         # record. The first frame from each sender after that record counts as urgent.
@@ -256,8 +256,8 @@ class Tap:
         busy_ms = max(0, self._empty_ms - now_ms)
         # Estimate the FIFO's free space from the time that it still needs to drain.
         room = _WRITE_MAX - _FRAMING_BYTES - busy_ms * _BYTES_PER_MS
-        # Wait if only a tiny part of the backlog fits, or if the credit of bytes that the host's
-        # last KNOCK has granted is used up.
+        # Wait if only a tiny part of the backlog fits. Also wait if the credit is used up: the
+        # host's next KNOCK renews it.
         if room < min(len(self._backlog), _CHUNK_MIN) or self._credit <= 0:
             return
 

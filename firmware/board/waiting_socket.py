@@ -1,9 +1,10 @@
 """Sockets as an app and its libraries see them. The node runs while they wait.
 
-The chip's socket never blocks here. A wait is a series of the app's sleeps, and so follows their
-rules: the wait is cancelled if a lock is lost, and where the node cannot run, the locks are still
-watched. This module nests few calls, because each call between a library and the sleep takes 400
-bytes of an ESP32's stack.
+The chip's socket is non-blocking here. To wait, a method polls it, and calls the app's time.sleep
+between polls. So the rules for a sleep apply: the wait is cancelled if a lock is lost, and the
+locks are watched even where the node cannot run.
+
+This module avoids helper functions, because each nested call takes 400 bytes of an ESP32's stack.
 """
 
 import io
@@ -32,7 +33,8 @@ _READABLE = const(1)
 _WRITABLE = const(4)
 _FAILED = const(16)
 
-# With this flag, lwIP never asks DNS, even for an invalid address like "10.0.0.256".
+# This flag keeps lwIP, the chip's IP stack, from making a blocking DNS query. It would otherwise
+# take an invalid address like "10.0.0.256" for a name.
 _AI_NUMERICHOST = const(4)
 _EAI_FAIL = const(-202)  # An ESP32 raises this error code for a name that it cannot resolve.
 _ALL = const((1 << 30) - 1)  # As a size, the largest small integer means "no limit".

@@ -1,7 +1,8 @@
 """The Wi-Fi driver, made to look for the router on one channel at a time.
 
 ESP-NOW shares the radio. A plain `connect(name, password)` scans all channels, so the node would
-receive no frames for 2.3 s. But `connect()` begins on the configured channel, and stays for 120 ms.
+receive no frames for 2.3 s. Without arguments, `connect()` spends its first 120 ms on the
+configured channel. Ending the attempt within that time thus searches only that channel.
 """
 
 import gc

@@ -34,7 +34,7 @@ class Config:
 
     The attributes up to `rate` exist in both roles. A collector also has `collector`, and a node
     has all the others. The setting `button` (a GPIO) is only validated here:
-    firmware.board.supervisor reads it.
+    firmware.board.button reads it.
 
     Args:
         values: The parsed JSON of the config file.
@@ -50,7 +50,7 @@ class Config:
         rate: One of firmware.config.values.RATES.
         collector: A firmware.config.collector.CollectorSettings.
         faults: True if clients may inject faults.
-        relay: False if the node must neither relay frames nor ask for that.
+        relay: False if the node must neither relay frames nor ask another node to relay them.
         app_wifi: True if the app joins a Wi-Fi network, for which the node must leave memory.
         id: The node id (1..223).
         name: The node's name, or "" if it has none.
@@ -61,14 +61,14 @@ class Config:
         generation: The cluster's generation (firmware.node.recovery).
         initial_configuration: The Configuration that bootstraps a new cluster. It is empty on a
             node that joins an existing one.
-        bytes_max: The capacity of a new store. A node with a journal keeps the one that it has.
+        bytes_max: The capacity of a new store. An existing store keeps its capacity.
         ephemeral_s: How long this node's ephemeral keys outlive its contact with the leader.
         zone_rules: The time zone, encoded for firmware.services.time_of_day. Empty means UTC.
         gateway: A firmware.config.gateway.GatewaySettings, or None if this node cannot be the
             MQTT gateway.
         gateway_nodes: The ids of the nodes that may be the gateway. Empty means any node.
         settings: The core's raft.settings.Settings.
-        stamp: (revision, digest, usb_digest), by which a host tells which settings these are.
+        stamp: (revision, digest, usb_digest), which identifies these settings to a host.
         pushed: The number of the pushed settings in use (firmware.apps.settings_files), or 0.
 
     Raises:

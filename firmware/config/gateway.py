@@ -20,7 +20,7 @@ class GatewaySettings:
             exclude    present if the key is hidden
             component  the type of its entity, or "" for none. By default, the value decides
             sensor     present if that entity is unavailable without the key
-            like       a value of the type that a new key gets. With False, a missing key is off
+            like       an example value, whose type a new key gets. If False, a missing key is off
             ttl        the seconds after which a write expires
             omit       the names of the gateway's own options to leave out, separated by spaces
             options    the end of the discovery message, as JSON text: a dict takes far more heap

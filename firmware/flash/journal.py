@@ -57,9 +57,10 @@ class Journal:
         storage: The firmware.interfaces.JournalStorage that holds the records.
         generation: The cluster's generation, as read by `recover`. It is written along with the
             next identity record.
-        bytes_max: The capacity of the store to which the entries are applied.
-        lease_grant_ms: The longest lease grant that the node has ever been able to give. Both are
-            read by `recover`, are 0 if unknown, and are written along with the next epoch.
+        bytes_max: The capacity of the store to which the entries are applied, or 0 if unknown.
+            `recover` reads it, and `epoch` writes it.
+        lease_grant_ms: The longest lease grant that the node has ever been able to give, or 0 if
+            unknown. It is read and written together with `bytes_max`.
         keep_alive: None, or a function that is called before each record, so that a leader can
             send heartbeats during a long write. It must not use the journal.
     """

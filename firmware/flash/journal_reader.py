@@ -240,7 +240,7 @@ def _install_snapshot(recovered: "Recovered", snapshot: "Snapshot") -> None:
     Later entries stay only if the log has the snapshot's last entry (Figure 13, steps 6 and 7).
     """
     base_index = 0 if recovered.snapshot is None else recovered.snapshot.index
-    # The snapshot covers this many entries. The count is 0 if the same snapshot was written twice.
+    # The snapshot covers `entries[:position]`. That is empty if a snapshot was written twice.
     position = snapshot.index - base_index
     entries = recovered.entries
     if 0 < position <= len(entries):

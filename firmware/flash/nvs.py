@@ -16,6 +16,6 @@ TRIAL_BOOTS = "trial boots"
 RESTARTS = "restarts"
 # CRASHES counts consecutive crashes. Two of them disable the app.
 CRASHES = "crashes"
-# `DIVERGED` is the name under which a node whose store has diverged saves its incarnation. The node
-# negates the number once it has decided to discard its journal.
+# DIVERGED holds the node's incarnation if its store has diverged from the other nodes' stores. The
+# node negates the number once it has decided to discard its journal.
 DIVERGED = "diverged"

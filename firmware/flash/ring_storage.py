@@ -68,9 +68,9 @@ _RESERVE = const(3)
 _GROWTH_MAX = const(6)
 # Up to this many bytes of records are programmed together.
 _RUN_MAX = const(512)
-# `_NUMBER_SKIP` is how many serial numbers are skipped if a sector is unreadable at boot, because
-# that sector may have the highest number. The gap is larger than all the numbers that can have been
-# used since the newest readable sector was opened, even by incomplete chains.
+# A sector that is unreadable at boot may have the highest serial number, which must not be reused.
+# So this many numbers are skipped. Fewer sectors than that can have been opened since the newest
+# readable one, even if incomplete chains are counted.
 _NUMBER_SKIP = const(1000)
 _ENOSPC = const(28)
 _EIO = const(5)
@@ -178,7 +178,8 @@ class RingStorage(WearCounters):
 
         self._newest, previous, before = opened[number]
         self._number = number
-        # A sector is closed only after its successor was opened, so the newest is never closed.
+        # A sector is closed only after its successor was opened. So if the newest sector that we
+        # found is closed, its successor has been lost.
         if self._has_mark(self._newest, _CLOSED):
             raise JournalDamaged("the sector after number %d of the journal is missing" % number)
 
@@ -186,7 +187,7 @@ class RingStorage(WearCounters):
         self._invalidate_torn(torn)
         self._write_header(self._newest, number, previous, before)
         self._mark(opened[chain[0]][_POSITION], _COMPLETE)
-        # Close the last sector of the replaced chain, and all of this chain except its newest.
+        # Close the last sector of the replaced chain, and every sector of this chain but the last.
         older = [n for n in opened if n < chain[0]]
         if older:
             self._mark(opened[max(older)][_POSITION], _CLOSED)
@@ -594,7 +595,7 @@ class RingStorage(WearCounters):
         try:
             self._program(sector, 0, _INVALID_HEADER)
         except OSError:
-            pass  # Later sectors get higher numbers, so this one is ignored.
+            pass  # The header may stay valid, but sectors with higher numbers will supersede it.
 
     def _is_blank(self, sector: int, at: int) -> bool:
         """Return True if `sector` is erased from offset `at` to its end."""

@@ -3,9 +3,10 @@
 Queueing and transmission delay a heartbeat, but it never arrives early. So a follower synchronises
 to the least delayed of the last few. A new leader continues from its own estimate.
 
-Cluster time is not the time of day. A leader that knows none begins a time base, which is named by
-its term. Every HELLO carries the sender's time and its base, and the older base wins. A node that
-has restarted exchanges HELLOs before it can be elected, so the time lasts as long as one node does.
+Cluster time is not the time of day. If a new leader has no cluster time yet, it starts one from its
+own clock. Such a start is called a time base, and is identified by the leader's term. Every HELLO
+carries the sender's time and time base, and the older base wins. A restarted node exchanges HELLOs
+before it can be elected. So cluster time continues as long as one node keeps running.
 """
 
 from raftnow.raft.message import const
@@ -60,8 +61,8 @@ class ClusterClock:
         # By our clock, the heartbeat took `delay_ms` to arrive.
         delay_ms = difference(self.at(now_ms), leader_ms)
         if not self.base_term:
-            # This node has no cluster time yet, so it adopts the leader's. That time base began in
-            # `term`, or else the leader's HELLO would already have brought it.
+            # This node has no cluster time yet, so it adopts the leader's. That time base must
+            # have begun in `term`: we would have learned an older one from the leader's HELLO.
             self.base_term = term
             self._set_back(delay_ms)
         elif -_JUMP_MS < delay_ms < _JUMP_MS:

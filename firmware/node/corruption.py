@@ -4,10 +4,11 @@ As in etcd, the leader compares digests of the stores at the same applied index.
 its sender's latest checkpoint: an index, and the digest after that entry. Nodes take a checkpoint
 at the same indexes without being told: at each multiple of CHECK_ENTRIES, and when writes pause.
 
-    healthy --the leader: most voters differ--> diverged --`raftnow cluster repair`--> rejoins
+If a node's digest differs from those of most voters, the leader tells the node that it has
+diverged. The node stays in that state, also across restarts, until `raftnow cluster repair` is run.
 
-A diverged node keeps its data, also across restarts, but nothing may rely on them: it stops its
-app, gives a client only stale reads, sends no snapshot, and gives up its vote. Its log is valid.
+A diverged node's log is still valid. It also keeps its store, but nothing may rely on that: the
+node stops its app, gives a client only stale reads, sends no snapshot, and gives up its vote.
 """
 
 from raftnow.firmware.flash import nvs
@@ -144,7 +145,11 @@ class CorruptionCheck:
             self._numbers.set(nvs.DIVERGED, codes.incarnation_of(self._raft.identity))
 
     def repair(self) -> None:
-        """Restart as a new member, which gets its data from the leader, as soon as that is safe."""
+        """Schedule a restart that repairs the store. It happens as soon as it is safe.
+
+        The node then rejoins as a new member, and gets its data from the leader. A sole voter has
+        no other node to copy from, so it keeps its journal and trusts its store again.
+        """
         raft = self._raft
         if not codes.incarnation_of(raft.identity):
             # This node is already joining. Do not overwrite nvs.DIVERGED, which may mark its old

@@ -198,7 +198,7 @@ class Driver:
         proposals.collect_results()
         self.persistence.note_applied()
         if proposals.has_pending():
-            # An applied entry may have opened our session, so that commands can now be sent.
+            # An applied entry may have opened our session. Request a tick to send the commands.
             self.replica.wake()
 
     def _after_entry(self, index: int, entry: "Entry", code: int | None) -> None:
@@ -236,7 +236,7 @@ class Driver:
             self._keep_alive()
 
     def _await_ack_slot(self) -> bool:
-        """Sleep until the time slot of our ack, if that is too close for another step.
+        """Sleep until the time slot of our ack, if another step would make us miss that slot.
 
         Return True if the slot has come, so that the caller must send the ack now.
         """

@@ -98,8 +98,9 @@ class Joining:
         self._tries = 0
         # This counts the recent HELLOs of other nodes that are waiting to be admitted.
         self._rivals = 0
+        # A node that has not joined repeats its HELLO at this time.
         self._hello_at_ms = 0
-        # If a leader is in range, the next HELLO is sent at this time.
+        # If a leader is in range, the HELLO is brought forward to this time.
         self._retry_ms = 0
         self._ask_at_ms = 0
         # A leader records here the nodes that it has admitted. Each id maps to the tuple (assigned
@@ -243,11 +244,11 @@ class Joining:
         self._peers.schedule_hello(now_ms)
         random_below = self.raft.random_below
         if self.state == frame_types.LOST:
-            # The leader admits one node at a time, so the more rivals are waiting, the longer the
-            # random back-off. The next HELLO is sent at `_retry_ms` if a leader is heard (see
-            # `on_leader`), and otherwise after `wait_ms`.
+            # If we hear a leader, `on_leader` brings the next HELLO forward to this time. It has a
+            # random delay that grows with the number of rivals, as they are admitted one by one.
             self._retry_ms = now_ms + _HELLO_MIN_MS + random_below(1 + _HELLO_MIN_MS * self._rivals)
             self._rivals //= 2  # Halving lets old HELLOs fade from the count.
+            # Without a leader, nobody can admit us. So the regular HELLOs are as rare as possible.
             wait_ms = _HELLO_MAX_MS
         else:
             # The wait doubles after every _TRIES_PER_DOUBLING HELLOs.
@@ -293,13 +294,13 @@ class Joining:
             self._peers.schedule_hello(now_ms)
             self._bootstrap_until_ms = now_ms + raft.settings.bootstrap_ms
             self._adopt(codes.incarnation_of(raft.identity))
-            # If another node starts only after the first election, it becomes LOST. So this node
-            # delays its campaign, to give the others time to start. It may still vote meanwhile.
+            # A node that starts after the first election becomes LOST. So we delay our campaign, to
+            # give the other nodes time to start. We may still vote meanwhile.
             raft.postpone_election(self._bootstrap_until_ms)
         if self.state != frame_types.READY:
             return
 
-        # The bootstrap ends when an election has begun, its time is up, or all voters are ready.
+        # The bootstrap ends with the first election, after a timeout, or when all voters are ready.
         others_ready = list(self._initial_states.values()).count(frame_types.READY)
         has_election_begun = raft.term > 0 or raft.log.last_index > 0
         if has_election_begun or now_ms >= self._bootstrap_until_ms:

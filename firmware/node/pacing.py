@@ -55,8 +55,8 @@ class Pacing:
     def note_late_request(self, now_ms: int, is_dropped: bool) -> None:
         """Record that a request has waited too long in the leader's receive buffer.
 
-        _LATE_MAX late requests in one period mean overload. So does a single request that was so
-        late that it `is_dropped`.
+        _LATE_MAX late requests in one period mean overload. `is_dropped` says that the request was
+        too late to be handled. One such request is enough to mean overload.
         """
         self._late_requests += _LATE_MAX if is_dropped else 1
         # Pacing begins at once. After that, `tick` adjusts it once per period.

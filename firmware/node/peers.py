@@ -10,9 +10,10 @@ received, and may ask their senders to respond.
         | <-- HELLO at 500 on ours: echo 7100, respond -- |
         | -- HELLO at 7130: echo 500 -------------------> |  verified from now on
 
-A frame cannot be echoed before it was sent. So the peer's clock is at most 6630 ms ahead of ours,
-which bounds the age of every frame that it sends. A frame is accepted if it is newer than the last
-one, and at most `age_max_ms` old, or 2 s if its sender or receiver is a client.
+The peer sent its HELLO after we had sent ours. So its clock is at most 7130 - 500 = 6630 ms ahead
+of ours. With that offset, we can compute the greatest possible age of each later frame. A frame is
+accepted if it is newer than the last one, and at most `age_max_ms` old. The limit is 2 s if its
+sender or receiver is a client.
 
 So a peer is verified when it echoes a recent frame of ours. On a link that works in only one
 direction, that takes a relay node (firmware.node.relay).
@@ -23,8 +24,8 @@ burst of _BURST, then one every _INTERVAL_MS.
     payload of a HELLO   id u8, epoch u24, asks u8, seq u32 for each echo;
                          then, if the sender has a name, the byte 255 and the name in UTF-8
 
-`asks` is 1 if the echoed node must respond, otherwise 0. With `seq` 0, an entry echoes no frame and
-is only a challenge; epoch 0 then matches any epoch.
+`asks` is 1 if the echoed node must respond, otherwise 0. An echo that asks is called a challenge.
+A pure challenge has `seq` 0, and echoes no frame. If its epoch is 0 too, it matches any epoch.
 """
 
 from struct import pack, unpack_from
@@ -314,13 +315,13 @@ class Peers:
             # A higher epoch is a later one, unless the sender has no identity (incarnation 0): such
             # a node draws its epoch at random when it boots.
             is_later_boot = message.epoch > peer[_EPOCH] and message.incarnation > 0
-            # The epoch is also later if the recorded epoch had fallen silent well before we sent
-            # the echoed frame.
+            # Timing can also prove a later boot: the peer's last frame of the recorded epoch was
+            # sent well before `echoed_ms`, whereas this frame was sent after `echoed_ms`.
             if not is_later_boot and echoed_ms <= _newest_sent_ms(peer) + age_max_ms:
                 return  # The frame may be from an earlier boot.
 
-        # Write a new record, unless the old one is recent and its bound lies in the range that this
-        # frame proves (6610 to 6630 in the example).
+        # Keep the old record if it is recent, and this frame confirms its _AHEAD_MS: in the
+        # example, that must be 6610 to 6630. Otherwise write a new record.
         peer = self._peer_of(message)
         is_bound_in_range = (
             peer is not None and message.seq - clock_ms <= peer[_AHEAD_MS] <= ahead_ms
@@ -427,7 +428,8 @@ class Peers:
             # because a caller that sends before `due_ms` could otherwise raise it forever.
             spent_ms = max(0, self._refilled_ms - now_ms) + _INTERVAL_MS
             self._refilled_ms = now_ms + min(spent_ms, _BURST * _INTERVAL_MS)
-        # A successful handshake refunds its charge, so a high charge means unanswered challenges.
+        # Each successful handshake moves `_refilled_ms` back again. So if that time is far ahead,
+        # our challenges have gone unanswered.
         is_unanswered = self._refilled_ms - now_ms > (_TRIES - 1) * _INTERVAL_MS
 
         hello.data = b"".join(

@@ -114,7 +114,8 @@ class Persistence:
         """Erase one sector although the node is busy, so that no write waits for several erases.
 
         Erases are at least a heartbeat period apart, and none begins while no leader is known. A
-        leader erases only just after a heartbeat, which leaves it most of an election timeout.
+        leader erases only just after a heartbeat, when the followers' election timers have the most
+        time left.
         """
         raft = self._raft
         now_ms = self._replica.now_ms()

@@ -1,4 +1,7 @@
-"""The check of a later generation (firmware.node.recovery), which is loaded when one is heard."""
+"""The check whether a later generation of our cluster has a leader (firmware.node.recovery).
+
+This module is loaded only when a frame of such a generation arrives.
+"""
 
 from raftnow.firmware import frame_types
 from raftnow.firmware.node.peers import Peers
@@ -24,8 +27,8 @@ HAS_LEADER = const(2)
 class Probe:
     """A challenge-response check of whether a later generation has a leader now.
 
-    Its frames may be replays, so they count only after their sender has answered our challenge. The
-    arguments are the node's parts of the same names.
+    That generation's frames may be replays, so they count only after their sender has answered our
+    challenge. The arguments are this node's own codec, radio and chip id.
     """
 
     def __init__(self, codec: "Codec", radio: "NodeRadio", chip: int) -> None:

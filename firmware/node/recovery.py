@@ -5,8 +5,8 @@
 other nodes are admitted as learners, with identities that have never been used.
 
 The lost nodes may come back after all, and would continue the old generation. So every node listens
-for later generations of its cluster. As soon as it has proof that one has a leader, it discards its
-own data and joins that generation (docs/design/decisions.md).
+for later generations of its cluster. Once a node has proof that such a generation has a leader, it
+discards its own data and joins that generation (docs/design/decisions.md).
 """
 
 from raftnow.firmware.auth import cluster_hash, network_name
@@ -33,8 +33,8 @@ class MustRejoin(Exception):
 class LaterGenerations:
     """A detector for a recovery of cluster `name` that happened without this node.
 
-    `on_asked(now_ms)` is called while a challenge awaits its response on the present channel. The
-    other arguments are the node's parts of the same names.
+    `on_asked(now_ms)` is called while we wait for the answer to a challenge, so that the node stays
+    on its radio channel. The other arguments are this node's own chip id, core, codec and so on.
     """
 
     def __init__(

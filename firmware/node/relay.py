@@ -47,8 +47,8 @@ _VOTES = (codes.VOTE_REQUEST, codes.VOTE)
 class Relay:
     """One node's part in relaying: it passes frames and time to the roles.
 
-    While the leader is in range and nobody relays, it is called only every other heartbeat. It is
-    not a Service: it only reacts to frames, so frames also run its timers.
+    While the leader is in range and nobody relays, the transport calls this class only every other
+    heartbeat. The class is not a Service, and has no `tick`: its timers run when a frame arrives.
 
     Args:
         replica: The node's replica.
@@ -220,8 +220,8 @@ class Repeater:
         # Wait a random time, or two relay nodes that cannot sense each other would send together.
         radio.sleep_us(self._raft.random_below(1000 * self._raft.settings.slot_ms))
         frame[TYPE_AT] += COPY
-        # A slice allocates memory. No slice is needed if the buffer is exactly as long as the
-        # frame, which is always the case on a board.
+        # Avoid the slice if possible, because it allocates memory. On a board, the buffer is always
+        # exactly as long as the frame.
         radio.send(frame if len(frame) == length else memoryview(frame)[:length])
         frame[TYPE_AT] -= COPY
 
@@ -237,13 +237,12 @@ class StuckElection:
         self._raft = raft
         self._joining = joining
         self._repeater = repeater
-        # `_stuck_ms` is the time from which the election counts as stuck. The value is 0 while
-        # there is a leader.
+        # The election counts as stuck from this time on. The value is 0 while there is a leader.
         self._stuck_ms = 0
         # `_turn_ms` is the time at which the node decides again whether to relay.
         self._turn_ms = 0
-        # If this node wins with relayed votes, it postpones stepping down for lack of acks until
-        # `_grace_until_ms` (see `review`).
+        # A node that wins with relayed votes gets no acks from its far voters at first. Until this
+        # time, that does not make it step down (see `review`).
         self._grace_until_ms = 0
 
     def is_stuck(self, now_ms: int) -> bool:
@@ -299,9 +298,9 @@ class StuckElection:
         """Stop relaying unasked, because a leader has been elected."""
         raft = self._raft
         # From now on, each far node chooses a relay node and asks it. Copies that nobody has asked
-        # for would mislead that choice, so this node stops relaying. The exception is a node
-        # without an identity: the leader cannot admit it without the far voters. Such a node must
-        # keep relaying unasked, because it sends no acks and so is never chosen.
+        # for would mislead that choice, so this node stops relaying.
+        # A node without an identity must continue. It sends no acks, so no far node would choose
+        # it. Yet the leader needs the far voters in order to admit it.
         has_identity = raft.identity != raft.id  # With incarnation 0, `identity` equals `id`.
         if self.is_stuck(now_ms) and has_identity:
             self._repeater.relays.pop(raft.id, None)

@@ -40,12 +40,11 @@ LEADER_CHANGE = const(4)  # The term or the known leader has changed.
 UNKNOWN_PEER = const(8)  # `raft.unknown_peer` has been set
 
 IDLE_MS = const(60_000)  # A service without work returns `now_ms + IDLE_MS`.
-# `_YIELD_PAUSE_MS` is the first pause between the attempts of `yield_leadership`. It pauses because
-# a failed leadership transfer can cost an election.
+# `yield_leadership` pauses between its attempts, because a failed transfer can cost an election.
+# This is the length of the first pause.
 _YIELD_PAUSE_MS = const(6000)
 _YIELD_DOUBLINGS_MAX = const(9)  # The pause grows to 51 minutes.
-# The pause is reset to _YIELD_PAUSE_MS if no attempt is made for `_YIELD_FORGOTTEN_MS` after a
-# pause has ended.
+# If a pause has been over for this long without a new attempt, the doubling starts afresh.
 _YIELD_FORGOTTEN_MS = const(60_000)
 # The time of an event that never happened. The clock starts at 0, so 0 would look recent at boot.
 _NEVER_MS = const(-1_000_000)
@@ -81,12 +80,12 @@ class Replica:
     is_diverged = False
     in_sync_until_ms = 0
     logs_polled_ms = 0
-    # These fields measure how stale the store may be. Every entry that the leader had at the time
-    # `_committed_ms` is committed on this node. At the later time `_awaited_ms`, the leader's log
-    # ended at `_awaited_index`. When this node commits that index, `_committed_ms` advances to
-    # `_awaited_ms`.
+    # This node has committed every entry that the leader had at this time. So the time tells how
+    # stale the store may be.
     _committed_ms = _NEVER_MS
+    # This time will be the next value of `_committed_ms`, once we have committed `_awaited_index`.
     _awaited_ms = _NEVER_MS
+    # The leader's log ended at this index at the time `_awaited_ms`.
     _awaited_index = 0
     admits_read: "Callable[[int], bool] | None" = None
 
@@ -327,9 +326,9 @@ class Replica:
     def note_leaders_index(self, last_index: int, now_ms: int) -> None:
         """Note that the leader's log now ends at `last_index`, to measure the store's staleness.
 
-        If this node has committed that index, `_committed_ms` becomes `now_ms`. Otherwise it
-        advances in a later call, once the awaited index is committed. The transport calls this
-        method for each AppendEntries.
+        If this node has committed `last_index`, its store is up to date as of `now_ms`. If not, the
+        index and the time are kept for a later call, unless an earlier index is still awaited. The
+        transport calls this method for each AppendEntries.
         """
         commit_index = self._core.commit_index
         if commit_index >= last_index:
@@ -380,8 +379,8 @@ class Replica:
         """Start a read of the state machine.
 
         Args:
-            done: `done(code)` is called exactly once. If `code` is COMMITTED, the state machine is
-                at least as recent as this call, but only during `done`
+            done: `done(code)` is called exactly once. If `code` is COMMITTED, read the state
+                machine inside `done`. It then has every write that was committed before this call
                 (raft.reads.ReadQueue.begin).
             level: The consistency level, LINEARIZABLE or LEASE. RENEWAL is only for key leases.
         """

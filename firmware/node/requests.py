@@ -30,8 +30,9 @@ _NEW_ROLES = {
 class Requests:
     """Answers each request, or passes it to the service that has registered for it.
 
-    The arguments are the node's parts of the same names, and `read_log` of its Hardware. `inject`
-    starts the fault of a FAULT and returns a result code. It is None if faults are disabled.
+    The first four arguments are parts of the node, and `read_log` is `Hardware.read_log`.
+    `inject(message)` starts the fault that a FAULT frame asks for, and returns a result code.
+    `inject` is None if fault injection is disabled.
     """
 
     def __init__(
@@ -70,9 +71,9 @@ class Requests:
 
     def _on_read(self, message: "Message") -> None:
         """Handle a follower's Read or Renew frame, which asks for a read index."""
-        # A follower's key lease is renewed only once the follower has applied an entry of the
-        # leader's term (key lease rule). So both must agree on the term. Drop a request from
-        # another term; the follower will ask again.
+        # Drop a request from another term; the follower will ask again. Renewals need this check:
+        # a follower's key lease counts as renewed only once the follower has applied an entry of
+        # the leader's term (key lease rule). So both must agree on that term.
         if message.term == self._raft.term:
             admits_read = self._replica.admits_read
             if admits_read is None or admits_read(message.sender):

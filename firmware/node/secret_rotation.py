@@ -1,8 +1,9 @@
 """Secret rotation. `raftnow cluster rotate-secret` installs the next secret on each board by USB.
 
 A node that has both secrets sends with the old one until it receives an authentic frame under the
-next one, which shows that all nodes have it. The node then deletes the old secret, and its own
-frames make the others do the same. The secret itself is never sent by radio.
+next one. The first such frame is sent only once all nodes have the next secret. The receiver then
+deletes the old secret, and its own frames make the others do the same. The secret itself is never
+sent by radio.
 """
 
 from binascii import crc32

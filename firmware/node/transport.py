@@ -74,12 +74,13 @@ _UNHANDLED = (codes.RESULT, frame_types.RELAY_REQUEST)
 class Transport:
     """The receiver and sender of one node's frames. The arguments are the node's parts.
 
-    It is also a Service, whose timer ends the epoch in which it numbers its frames.
+    It is also a Service. Its timer begins a new epoch before the sequence numbers run out.
 
     Attributes:
         drops: The number of dropped frames for each of counts.TRANSPORT_DROP_REASONS.
         polled_ms: When the radio was last polled.
-        awake_until_ms: Until when the entry for an overheard Forward is expected.
+        awake_until_ms: The node stays awake until this time. It has overheard a Forward, and
+            expects the leader to broadcast the new entry.
         on_accepted: None, or a function that sees each authentic, fresh message, for a checker.
     """
 
@@ -168,8 +169,8 @@ class Transport:
                 self.polled_ms = now_ms
                 break
             if now_ms - self.polled_ms >= self._stall_ms:
-                # Overload is measured as the time since `_caught_up_ms`. Leave out this long gap
-                # between polls, in which a flash operation or the app stalled the node.
+                # A flash operation or the app has stalled the node. That is no overload, so the gap
+                # must not count as lag. The lag is measured from `_caught_up_ms`, so move that on.
                 self._caught_up_ms += now_ms - self.polled_ms
             self.polled_ms = now_ms
             if self._receive(length, now_ms):
@@ -444,7 +445,7 @@ class Transport:
             if codec.clock(now_ms) < EPOCH_MS + _TRANSFER_MS:
                 self._replica.yield_leadership("epoch")
                 return now_ms + raft.settings.heartbeat_ms
-            # No successor has taken over in time, so step down. Withholding votes has that effect.
+            # No successor has taken over in time. `withhold_votes` makes a leader step down.
             raft.withhold_votes(now_ms)
 
         self._persistence.save_epoch(codec.epoch + 1)

@@ -8,10 +8,11 @@
       +--------------------------------------------------------------------------------------+
                           the relay node has not been needed for a while
 
-An overheard ack shows that there is a leader. A node is *served* if it receives that leader's
-AppendEntries, and has no sign that the leader does not hear it. So the next heartbeat ends most
-searches. If a search lasts an election timeout, the node asks the sender of an ack to relay, and
-then one sender after the other, with growing pauses.
+A node is *served* if it receives the leader's AppendEntries, and the leader seems to hear it too.
+
+An overheard ack shows that there is a leader, and starts a search for a relay node. Usually the
+next heartbeat arrives and ends the search. If a search lasts an election timeout, the node asks the
+sender of an ack to relay. If that does not help, it asks other senders, with growing pauses.
 """
 
 from raftnow.firmware import frame_types
@@ -103,7 +104,7 @@ class Uplink:
         self._census = census
 
         # Choosing a relay node.
-        # `_choose_ms` is the time from which the search has lasted long enough for a choice.
+        # The current search may choose a relay node from this time on.
         self._choose_ms = 0
         # This becomes True when the leader is heard directly during the current search.
         self._is_leader_near = False
@@ -124,10 +125,9 @@ class Uplink:
         self._report_ms = 0  # The last report that we have examined arrived at this time.
         # This many reports in a row have said that the leader does not receive our acks.
         self._unheard = 0
-        # `_term` is the term of the leader from which we expect an identity.
+        # A node without an identity waits to be admitted by the leader of this term.
         self._term = 0
-        # `_admit_by_ms` is the time by which the leader of `_term` should have assigned the
-        # identity.
+        # If that leader hears us, it should have admitted us by this time.
         self._admit_by_ms = 0
 
         # The next fields tell whether the leader is in range, but too busy with handshakes to hear
@@ -171,13 +171,13 @@ class Uplink:
         """Handle an AppendEntries: end the search, and note whether a relay node was needed."""
         # Without an identity, the incarnation is 0, so `identity` equals `id`.
         has_identity = self._raft.identity != self._raft.id
-        # The search for a relay node goes on if the leader seems not to hear us: it keeps reporting
-        # us as silent (`_unheard`), or it fails to give us an identity.
+        # End the search, unless the leader seems not to hear us. There are two signs of that: it
+        # keeps reporting us as silent (`_unheard`), or it fails to give us an identity.
         if self._unheard < _UNHEARD_LIMIT:
             if has_identity or not self._is_ignored(append, now_ms):
                 self._end_search()
 
-        # Keep the relay node for as long as many AppendEntries arrive only as copies.
+        # Keep the relay node while AppendEntries frames often arrive only as copies.
         if is_copy:
             self._copy_score += _COPY_SCORE
         elif self._copy_score > 0:

@@ -9,14 +9,14 @@ node that was offline in the meantime finds no leader, and scans for the others:
 
 If replies disagree, the one with the higher commit index wins, so scattered nodes converge.
 
-A collector whose router has changed channel cannot follow the cluster, so it sends ANNOUNCE on the
-router's channel. Followers visit other channels periodically, more often if a collector is missing,
-and report the collector's channel to the leader.
+A collector that has joined a router must stay on the router's channel. If that channel changes, the
+cluster has to move there. The collector sends ANNOUNCE, and followers visit other channels to find
+it, more often while it is missing. A follower that finds it reports its channel to the leader.
 
 A node does not scan while it has lent its radio to Wi-Fi (firmware.wifi.station).
 
-DISCOVER and ANNOUNCE use the discovery key, which collectors also hold (firmware.auth). So they
-must not verify a peer for other frames, and have a separate `Peers`.
+DISCOVER and ANNOUNCE use the discovery key, which collectors also hold (firmware.auth). A handshake
+with that key must not count for other frame types, so this service has its own `Peers`.
 """
 
 from raftnow.firmware import frame_types
@@ -121,20 +121,21 @@ class Channels:
         # The first channel to visit depends on the id, so that nodes spread out. It also depends on
         # the epoch, so that a node that keeps restarting still visits all channels.
         self._scan_position = _VISITS * (raft.id + raft.epoch % CHANNELS)
-        # When a visit is extended, its `_scan_position` is recorded here.
+        # The `_scan_position` of the last visit that was extended, so that none is extended twice.
         self._extended_position = 0
         # During a visit, this is when the visit ends. Otherwise, it is when the next visit begins.
         self._visit_ms = now_ms + first_ms
         self.collector_ms = None  # when a collector was last seen on our channel
         replica.hello_handlers.append(self.postpone_scan)
-        # If a DISCOVER is to be answered at `_answer_ms`, this holds its echo.
+        # The payload of the ANNOUNCE that is due at `_answer_ms`, or None. It echoes the DISCOVER
+        # that it answers (firmware.node.peers).
         self._pending_echo = None
         self._answer_ms = 0
         # `_requested_channel` is the channel to which this node asks the leader to move the
         # cluster. 0 means that there is no request.
         self._requested_channel = 0
-        self._report_until_ms = 0
-        self._report_ms = 0
+        self._report_until_ms = 0  # when the node gives up on that request
+        self._report_ms = 0  # when it next sends the request
         replica.route(frame_types.DISCOVER, FROM_NODES, self.on_frame)
         replica.route(frame_types.ANNOUNCE, FROM_NODES, self.on_frame)
         replica.on_admin(admin.ADMIN_MOVE, self._on_move_request)
@@ -298,7 +299,7 @@ class Channels:
         return pause_ms + self._raft.random_below(pause_ms // 4)
 
     def _discover(self, now_ms: int) -> None:
-        """Broadcast a DISCOVER, which carries the queued echoes and challenges."""
+        """Broadcast a DISCOVER, with the pending handshake data of firmware.node.peers."""
         self._peers.fill(self._send(frame_types.DISCOVER, b""), now_ms)
 
     def _send(self, kind: int, data: bytes) -> "Message":

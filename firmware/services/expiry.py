@@ -4,13 +4,14 @@
     every node  starts the timer when it applies that write, so an election does not restart it
     the leader  deletes the timer, and with it the key, by a compare-and-set
 
-A node that boots or installs a snapshot must restart its timers. To limit the delay, the leader
-writes a *checkpoint* now and then: a compare-and-set that subtracts the elapsed time from the TTL.
+A node that boots or installs a snapshot must restart its timers. That delays the expiry. To limit
+the delay, the leader writes a *checkpoint* now and then: a compare-and-set that subtracts the
+elapsed time from the TTL.
 
 Invariant: no timer ends early. Once a timer's TTL has passed since any node applied that timer, it
 is safe to delete the key (docs/design/protocol.md, "Keys that expire").
 
-A timer is a stamp of 8 bytes that no other write has, and the TTL in quarters of a second as u32.
+A timer consists of an 8-byte stamp, unique to the write, and the TTL in quarters of a second (u32).
 """
 
 from struct import pack, unpack_from
@@ -34,8 +35,8 @@ _CHECKPOINT = const(300 * UNITS_PER_S)  # the longest time between two checkpoin
 # All timers restart when the node boots or installs a snapshot. If a timer starts within
 # `_RESTART_MS` after such an event, it is assumed to be a restarted timer, not a new one.
 _RESTART_MS = const(10_000)
-# `_FIRST_VISIT_MS` is how long the leader waits after the timers restart before it visits them. The
-# wait gives a checkpoint some elapsed time to subtract from a timer.
+# The leader writes an early checkpoint for a restarted timer, but only this long after the restart.
+# Before that, there would be hardly any elapsed time to subtract.
 _FIRST_VISIT_MS = const(3000)
 # Installing a snapshot restarts all timers. One tick starts at most this many of them, so that it
 # stays short.
@@ -65,8 +66,8 @@ def ttl_of(timer: bytes) -> int:
 class Expiry:
     """One node's part in the expiry of keys. It needs one integer per key: the store's `deadlines`.
 
-    A deadline of 0 marks a timer that this node has yet to start.
     A deadline is when the timer ends, or when its next checkpoint is due if that is earlier.
+    A deadline of 0 marks a timer that this node has yet to start.
     """
 
     due_ms = 0
@@ -122,8 +123,8 @@ class Expiry:
         The time is in quarters of a second, and includes a margin for a clock that runs fast.
         """
         duration = min(ttl_of(timer), _CHECKPOINT)
-        # The margin is half of `drift_percent`, which spans from the slowest clock to the fastest.
-        # So divide by 200 instead of 100. Adding 199 rounds up.
+        # `drift_percent` is the gap between the slowest and the fastest clock, so one clock is fast
+        # by at most half of it. Hence 200 instead of 100. Adding 199 rounds up.
         return duration + (duration * self._replica.raft.settings.drift_percent + 199) // 200
 
     def _tick_leader(self, now_ms: int) -> int:
@@ -145,8 +146,8 @@ class Expiry:
             self._count_down(deadlines.index(earliest), now_ms)
         elif self._unvisited and now_ms >= self._restarted_ms + _FIRST_VISIT_MS:
             # Once per term, visit each timer, and write a checkpoint if that timer was restarted.
-            # Adding the square of the term makes the visits begin at varying timers, so that all
-            # are visited even if every term is short.
+            # A short term may end before all timers are visited. So `term * term` varies the timer
+            # at which the visits begin.
             self._unvisited -= 1
             self._count_down((self._unvisited + term * term) % len(deadlines), now_ms)
         elif not self._unvisited:

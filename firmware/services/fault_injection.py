@@ -5,7 +5,7 @@ and drops frames. Each fault expires after its duration, even if the client has 
 restart clears all faults. Frames that control faults are never dropped in either direction, so a
 client can always heal the node.
 
-The payload of a FAULT (raft.wire) is: amount u16, duration in seconds u16, then node ids.
+The payload of a FAULT frame is: amount u16, duration in seconds u16, then node ids.
 """
 
 from struct import pack, unpack_from

@@ -63,8 +63,7 @@ class LockClaim:
     lease = b""
     token = 0
     is_full = False
-    # When a read finds `lease` in the store, the applied index is recorded here. Until then, it is
-    # 0.
+    # The applied index at the latest read that found `lease` in the store, or 0 before the first.
     index = 0
     renewed_ms = 0  # when that read began
     # The node tries to acquire the lock at this time. The value is None while the lock is not free.
@@ -77,10 +76,9 @@ class LockClaim:
 
 
 class Leases:
-    """One node's part in all leases: it keeps its own, and as the leader expires the others.
+    """One node's part in all leases: it renews its own, and as the leader expires the others.
 
-    A lease of this node that its app does not claim, such as one from before a restart, is
-    released.
+    The node releases its own leases if its app no longer claims them, for example after a restart.
 
     Attributes:
         held: {encoded key: lease}, as in the store at the last tick.
@@ -174,7 +172,7 @@ class Leases:
             return self._expire(key, lease, now_ms) if self._leader_term else now_ms + IDLE_MS
 
         due_ms = self._renewed_ms + ttl_ms_of(lease) // _RENEWALS
-        # The lease of the app's ephemeral keys is always kept. Any other needs a claim to a lock.
+        # Keep the lease of the app's ephemeral keys. Keep any other lease only if it has a claim.
         if lease != self._app_lease:
             for claim in self.claims:
                 if claim.lease == lease:
@@ -193,9 +191,9 @@ class Leases:
     def _is_ours(self, key: bytes, lease: bytes) -> bool:
         """Return True if this node must renew or release `lease`.
 
-        That includes the leases of ephemeral keys (prefix OWNER_OF) from this node's earlier
-        incarnations. But an earlier incarnation's lock must be left to expire, because that
-        incarnation may be another board that still holds it.
+        Normally the owner must be this node's current identity. The lease of an ephemeral key
+        (prefix OWNER_OF) may also be from an earlier incarnation of this node id. A lock's lease
+        may not: that incarnation could be another board that still holds the lock.
         """
         owner = owner_of(lease)
         raft = self._raft

@@ -1,13 +1,15 @@
 """The time of day, which the nodes keep in RAM and pass on to each other.
 
-A *setting* is what a source has said: "it is now this Unix time". A node keeps the most recent one
-that it knows of, and counts its *age* on its own clock. Their sum is the time. Neither is ever
-written to flash or to the log, or read from the RTC, because nobody could tell for how long the
-node was off: the time is unknown rather than wrong. It needs no quorum, and Raft never uses it.
+Here, a *setting* records one occasion on which the time was set: who set it, and to what Unix time.
+A node keeps the most recent setting that it knows of, and measures its *age* on its own clock. The
+current time is that Unix time plus the age. It needs no quorum, and Raft never uses it.
 
-What an app sets while its node lacks the time is a *fallback*: the node may just be out of range of
-the nodes that know the time. A fallback has the serial number 0. It yields to any regular setting,
-and to an earlier fallback.
+The time is not saved to flash or to the log, nor read back from the RTC. A node cannot tell how
+long it was off, and an unknown time is better than a wrong one.
+
+If an app sets the time on a node that has none, the setting is only a *fallback*, because nodes out
+of range may know better. A fallback has the serial number 0. It yields to any regular setting, and
+to an earlier fallback.
 
 The leader broadcasts its setting. As in the Trickle algorithm (RFC 6206), another node sends its
 own setting only if it has heard neither the same setting nor a newer one for a while.
@@ -209,8 +211,8 @@ class TimeOfDay:
         latest_ms = raft.now_ms - age_ms - (message.seq - encoded_ms)
         transit_ms = raft.settings.election_max_ms
         if setting == self._setting:
-            # Keep our `_set_at_ms` if it lies within the possible range, and otherwise move it to
-            # the nearer end. Always adopting `latest_ms` would let the transit times add up.
+            # Clamp our `_set_at_ms` to that range. Always adopting `latest_ms` would let the
+            # transit times add up as nodes pass the setting on.
             at_ms = min(max(self._set_at_ms, latest_ms - transit_ms), latest_ms)
             # While there is a leader, only the leader's frames may cause such a correction.
             if at_ms != self._set_at_ms and raft.leader in (message.src, codes.NOBODY):

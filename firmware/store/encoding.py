@@ -3,7 +3,8 @@
 A user's key is 1 to 32 bytes of UTF-8. The firmware keeps its own data in reserved keys. These
 begin with a byte from `RESERVED` to 0xFE, which UTF-8 never uses. No key contains 0xFF.
 
-There are three kinds of reserved keys, told apart by that first byte. Each has a value of 12 bytes:
+Three of those first bytes are in use, and a key that begins with another of them is invalid. Each
+reserved key has a value of 12 bytes:
 
 - `TTL_OF` + key holds the timer of a key that expires (firmware/services/expiry.py).
 - `LOCK` + name holds the lease of a lock, which names its owner (firmware/services/leases.py).
@@ -192,9 +193,10 @@ def value_end(data: "Bytes", at: int) -> int:
 def key_end(data: "Bytes", at: int) -> int:
     """Return the offset after the key of the record at `at`. Raise ValueError if malformed."""
     if at + 1 < len(data):
-        # A record begins with the key's length. The key's UTF-8 name is `data[begin:end]`: it
-        # follows the length directly, or in a reserved key after one more byte.
+        # A record begins with the key's length.
         end = at + 1 + data[at]
+        # `data[begin:end]` must be UTF-8, so skip the first byte of a reserved key. Of the reserved
+        # bytes, only 0xF7 (TTL_OF) to 0xF9 (OWNER_OF) are in use. Any other fails the UTF-8 check.
         begin = at + 2 if _RESERVED_BYTE <= data[at + 1] <= OWNER_OF[0] else at + 1
         if 1 <= end - begin <= KEY_MAX_BYTES and end <= len(data) and _is_utf8(data[begin:end]):
             return end
@@ -256,7 +258,7 @@ def record_sizes(parts: "Iterable[Bytes]", size_max: int) -> bytearray | None:
             if end > size or end - at > _RECORD_MAX:
                 break
 
-            # The value of a reserved key must be a lease.
+            # The value of a reserved key must have the format of a lease, which timers share.
             if data[at + 1] >= _RESERVED_BYTE and not is_lease(data[key_end(data, at) : end]):
                 raise ValueError("record %d is not a lease" % len(sizes))
             append(end - at)

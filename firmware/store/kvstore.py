@@ -249,9 +249,9 @@ class KeyValueStore:
     The store is its own snapshot: one buffer of sorted records, with an index. Both are allocated
     once. It keeps no object per key, because those would fragment the heap.
 
-    The index has the size of each record, but the offset only of every eighth: a write must correct
-    all later offsets. Invariant: `_starts[n] == sum(_sizes[: n * _GROUP])` for each n up to
-    `len(_sizes) // _GROUP`.
+    The index has two parts. `_sizes` holds the size of each record. `_starts` holds the offset of
+    only every eighth record, so that a write has few offsets to correct. Invariant:
+    `_starts[n] == sum(_sizes[: n * _GROUP])` for each n up to `len(_sizes) // _GROUP`.
 
     Args:
         bytes_max: The capacity in bytes, at most 65535 - LOCK_BYTES. It must be the same on all
@@ -261,12 +261,12 @@ class KeyValueStore:
         keys_max: The capacity in keys, a ninth of `bytes_max`.
         buffer: The snapshot itself. Only read it, and keep no memoryview of it.
         change_log: The keys that changed most recently.
-        deadlines: An integer for each timer, in key order, which is not replicated. The store sets
-            it to 0 when the timer changes; firmware.services.expiry does the rest. `restore`
-            replaces it with a new list of zeros.
+        deadlines: A local deadline for each timer, in key order. The list is not replicated.
+            firmware.services.expiry computes the deadlines. The store only resets one to 0 when
+            its timer changes, and `restore` replaces the list with a new list of zeros.
         output: The sum that the last command produced if it was an ADD, otherwise 0.
-        on_reshape: None, or a function to call just before a key is created, deleted or given a
-            value of another type, with the encoded key. After `restore`, it is called with None.
+        on_reshape: None, or a function that takes an encoded key. It is called just before that key
+            is created, deleted or given a value of another type. After `restore`, it gets None.
     """
 
     on_reshape: "Callable[[bytes | None], object] | None" = None
@@ -319,7 +319,8 @@ class KeyValueStore:
         if at == len(self.buffer):
             return None
         key = key_at(self.buffer, at)
-        # RESERVED sorts above all UTF-8, so this tests for an ordinary key that has the prefix.
+        # RESERVED sorts above all UTF-8. So the ordinary keys with the prefix are exactly those
+        # from `first` up to `first + RESERVED`.
         return str(key, "utf-8") if key < first + RESERVED else None
 
     def records(self, first: bytes, end: bytes, size: int) -> tuple[bytes, bytes]:
@@ -613,7 +614,7 @@ class KeyValueStore:
 
         `parts` is the snapshot's data, split at any offsets. It is iterated twice.
 
-        Only the lengths of the records and the leases are checked. The keys and values were
+        Only the leases, and the length of each record, are checked. The keys and values were
         validated when they were written, and a checksum protects the snapshot. Validating them
         again would take a board 100 ms. A faulty snapshot can therefore bring in invalid records.
         `apply` and `leases` must tolerate those, because they run at every boot.

@@ -3,9 +3,10 @@
 The client sends a query, and the node replies with a few pages. The node keeps no state, and copies
 only what it sends. docs/reference/wire-protocol.md, "Reading the store", has the formats.
 
-Invariant: the client's copy of each key from `first` up to `cursor` is right, unless that key has
-changed after `revision`. Pages raise `revision` to the store's, and then `cursor` to `end`. The
-copy is then the state of the range at one moment.
+A query asks for the keys from `first` up to `end`. It also says what the client already has: the
+keys below `cursor`, with all their changes up to `revision`. The pages first bring those keys up to
+date, and then continue from `cursor`. Once the cursor reaches `end`, the client has the state of
+the whole range at one moment.
 """
 
 from struct import pack, unpack_from

@@ -51,7 +51,7 @@ def parse_text(text: str, current: "Value | None" = None) -> "Value":
     elif value is None or isinstance(value, bytes):
         wanted = "a number"
     elif isinstance(current, float):
-        # Convert an integer from its text: `float` of a huge int would raise OverflowError.
+        # If the text is an integer, convert `word`: a huge `value` would raise OverflowError.
         return float(word if type(value) is int else value)
     elif isinstance(value, float):
         # The key holds an integer. Keep that type if the text is a whole number, such as 21.0.
@@ -59,7 +59,7 @@ def parse_text(text: str, current: "Value | None" = None) -> "Value":
         if not fraction.strip("0") and _is_integer(digits):
             # Convert the digits, not the float: a board's float has only 24 bits of precision.
             return int(digits)
-        # A string such as "1e3" is an integer too. Trust its float only below 2**24.
+        # A text such as "1e3" is an integer too, but a board's float is exact only below 2**24.
         is_exact_integer = abs(value) < 1 << 24 and value % 1 == 0
         return int(value) if is_exact_integer else value
     else:
@@ -89,7 +89,7 @@ def _literal(word: str) -> "int | float | bytes | None":
 
     # Check the syntax here: float() also accepts "nan" and "1_0", and differs between interpreters.
     mantissa, has_exponent, exponent = word.partition("e")
-    # Without its point, the mantissa must be an integer. That test alone would accept ".-5".
+    # Without its point, the mantissa must be an integer. Also reject a misplaced sign: ".-5".
     if not _is_integer(mantissa.replace(".", "", 1)) or mantissa[:2] in (".-", ".+"):
         return None
     if has_exponent and not _is_integer(exponent):

@@ -1,6 +1,7 @@
 """A resolver that never blocks, for the gateway and for apps: DNS (RFC 1035) and mDNS (RFC 6762).
 
-Without an answer, MicroPython's `getaddrinfo` waits for 7 s in C, where not even a timer runs.
+MicroPython's `getaddrinfo` is unsuitable: if no server answers, it blocks even timers for 7 s.
+
 Each request carries a random number that the response must repeat. That rejects late responses, and
 forged ones from anybody who cannot see the request.
 """

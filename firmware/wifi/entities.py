@@ -3,19 +3,21 @@
 docs/how-to/home-assistant.md lists the topics. Discovery messages use Home Assistant's
 abbreviations, and end with the options that the host has prepared (host_ui.client.entities).
 
-The entity of an ephemeral key outlives the key, and is unavailable while its topic is empty. A key
-that expires counts as ephemeral here, unless the settings give it an entity that can set it again.
+Home Assistant shows a key as an *entity*. Its *component* is its kind, such as "switch".
 
-The entity of a counter with the component "event" gets one event per increment, which is not
-retained. Increments that were committed before this connection began get none.
+When an ephemeral key is deleted, its entity stays, and is shown as unavailable. The same goes for a
+key that expires, unless the settings make it a control with which the user can set it again.
+
+A counter with the component "event" causes one event per increment. Events are not retained, and
+there are none for increments that were committed before this connection began.
 
 A board has no memory for a copy of what it has published. It notes only the keys whose entity must
 change. When it connects, or loses track of those keys, it *resyncs*: it publishes everything again,
 and corrects the retained values and markers that the broker resends.
 
-A *marker* is a short retained message that stands for an entity, because discovery messages are too
-long to read back. Each discovery message is published after its marker and cleared before it. So
-any gateway finds all entities of its predecessors, whatever their settings were.
+A gateway must also find the entities that earlier gateways have created, perhaps with other
+settings. Discovery messages are too long to read back, so each entity has a *marker*: a short
+retained message. The marker is published first and cleared last, so no entity lacks one.
 
 A command is acknowledged to the broker only after it is committed, so if this node fails first, the
 broker redelivers it to the next gateway. Commands are executed one at a time, in order of arrival.
@@ -237,9 +239,9 @@ class BrokerConnection:
                 value = False  # A missing boolean key is shown as off.
             return section, component, value
 
-        # A key with an owner is ephemeral. So is a key with a TTL, unless the settings make it a
-        # control, such as a switch. A control must stay available, so that the user can set the key
-        # again.
+        # A key goes into the section _EPHEMERAL if the store has a lease or a timer (TTL) for it.
+        # A timer does not count if the settings make the key a control, such as a switch. A control
+        # must stay available after the key expires, so that the user can set it again.
         lease = store.lease(OWNER_OF + key.encode())
         if not lease and store.deadlines and ("sensor" in entry or not is_named):
             lease = store.lease(TTL_OF + key.encode())
@@ -385,8 +387,8 @@ class BrokerConnection:
         section, component, value = self._entity(key)
         must_announce = must_announce or key in self._reshaped
 
-        # If the key has left its section, clear its old topic. If its component has changed, also
-        # remove its old entity. A deleted ephemeral key keeps its entity.
+        # If the key has left its section, clear its old topic. Its old component is not recorded,
+        # so withdraw all that it may have had. But a deleted ephemeral key keeps its entity.
         old_section = self._reshaped.pop(key, None)
         if old_section is not None and old_section != section:
             self._publish_value(old_section, key, None)
@@ -402,10 +404,10 @@ class BrokerConnection:
             self._publish_events(key, value)
 
     def _publish_events(self, key: str, count: "Any") -> None:
-        """Publish an event for each new increment of a counter, as far as the batch has space."""
+        """Publish an event for each new increment of a counter, while the client has space."""
         published = self._counts[key] or 0
         self._counts[key] = count
-        # Any other change than a small increase, such as a reset, is adopted without events.
+        # Only a small increase causes events. A reset or a large jump just updates `_counts`.
         if type(count) is int and type(published) is int and 0 < count - published <= _EVENTS_MAX:
             topic = "%sstore/%s/event" % (self._base, level(key))
             while published < count and self._client.has_space():
@@ -413,7 +415,7 @@ class BrokerConnection:
                 event = '{"event_type": "press", "count": %d}' % published
                 self._client.publish(topic, event, retain=False)
             self._counts[key] = published
-            # If the batch has filled up, queue the key again for the remaining events.
+            # If the MQTT client's batch is full, queue the key again for the remaining events.
             if published < count and key not in self._dirty:
                 self._dirty.append(key)
 
@@ -471,7 +473,7 @@ class BrokerConnection:
         )
 
     def _withdraw(self, key: str, component: str) -> None:
-        """Remove the entity that `key` may have as a `component`."""
+        """Remove the entity of `key` with this `component`, if there is one."""
         self._publish_discovery(component, "store_" + identifier(key), config="")
         self._publish_marker(key, component, "")
 

@@ -57,7 +57,7 @@ class GatewayWriter:
     last write instead of overtaking it.
 
     Attributes:
-        appointment: The appointment that fences the writes.
+        appointment: This gateway's appointment. A write fails once there is a newer one.
         result: The result code of the last write, or None while it is in flight.
     """
 
@@ -264,9 +264,9 @@ class Gateway(Appointer):
             if not (yield from self._wait(stream.is_open, _CONNECT_MS)):
                 raise OSError("no answer")
             connection = BrokerConnection(replica, self._settings, stream, self.writer)
-            # A new appointment makes a pending command fail as FENCED. This loop ends before
-            # `connection` can see that result. So the command stays unacknowledged, and the broker
-            # delivers it to the next gateway.
+            # Stop polling as soon as the appointment changes. A pending command then fails as
+            # FENCED, and another poll would acknowledge it. It must stay unacknowledged, so that
+            # the broker delivers it to the next gateway.
             while self.appointment() == appointment and self.is_appointed():
                 connection.poll(replica.now_ms())
                 if connection.is_online and self.own_report != ACTIVE:

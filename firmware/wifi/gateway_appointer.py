@@ -71,7 +71,7 @@ _BROKER_MS = const(60_000)  # Replace a gateway that cannot connect to the broke
 
 
 class Appointer:
-    """The leader's side of the gateway. It is all that a node loads if it may not be the gateway.
+    """The leader's side of the gateway. A node that cannot be the gateway loads only this part.
 
     Args:
         replica: The node's replica.
@@ -102,11 +102,11 @@ class Appointer:
         self._reported_ms = 0  # when the appointee last reported
         # The appointee was last active at this time. It starts as the time of the appointment.
         self._active_ms = 0
-        # This holds the appointee's last report. If there is no appointee, it holds the reason.
+        # The appointee's last report. While there is no appointee, a report that says why not.
         self._report = CONNECTING
         # The last appointee, if it was dismissed although it was reachable and had Wi-Fi.
         self._failed_node = codes.NOBODY
-        self._unjoined_ms = 0  # when this node was last seen outside the Wi-Fi
+        self._unjoined_ms = 0  # the last time at which this node had not joined the Wi-Fi
         replica.on_poll(admin.GATEWAY_STATUS, self.status)
         replica.on_admin(admin.ADMIN_GATEWAY_REPORT, self._on_report)
 
@@ -199,7 +199,8 @@ class Appointer:
         else:
             self._report = CONNECTING
 
-        # For a while, do not choose the gateway that has just failed.
+        # For a while, do not choose the gateway that has just failed. Its dismissal counts as an
+        # appointment of NOBODY, so `_appointed_ms` is the time of that dismissal.
         if self._failed_node in joined and now_ms - self._appointed_ms < _OTHERS_FIRST_MS:
             joined.remove(self._failed_node)
 

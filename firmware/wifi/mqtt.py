@@ -286,7 +286,8 @@ class MqttClient:
         Raises ValueError if the packet is too long. So `_in` never exceeds _PACKET_MAX by more than
         one read from the stream.
         """
-        # The body's size follows the first byte. `begin` is 0 until that size has fully arrived.
+        # A packet is one byte for its kind, a length field, and the body. `begin` is the body's
+        # offset, or 0 if the length field is incomplete.
         size, begin = read_length(self._in, 1)
         if size > _PACKET_MAX - begin:
             raise ValueError("packet too long")

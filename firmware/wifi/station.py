@@ -10,9 +10,12 @@
 Each state leads to IDLE once the router is no longer wanted.
 
 A probe asks for the router on one channel. On the cluster's channel, a node misses no frame, so any
-node may probe and join there. Every other slot, followers probe one of the other channels, and tell
-the leader if the router answers (firmware.wifi.wifi_reports). The slots follow the cluster
-time. So all nodes are away together, and the gaps of a far node and its relay node do not add up.
+node may probe and join there.
+
+Time is divided into slots, with at most one probe each. In every second slot, a follower probes one
+of the other channels, and tells the leader if the router answers (firmware.wifi.wifi_reports). The
+slots follow the cluster time, so all followers are away together. Otherwise a distant node would
+miss frames twice: while it is away itself, and while its relay node is away.
 """
 
 from raftnow.firmware.config.values import CHANNELS
@@ -135,8 +138,8 @@ class Station:
     def want(self, network: "Network | None") -> None:
         """Join `network` for the app, and keep retrying. None means that the app needs no Wi-Fi."""
         self.wanted = network
-        # Restart the search if the network has changed. If the gateway's settings name a network,
-        # the node always uses that one instead.
+        # Restart the search if the app names a new network. But a node that may be the gateway
+        # ignores the app's choice, and always joins `gateway_network`.
         if network and network != self._network and not self.gateway_network:
             self._network = network
             self.leave()
@@ -225,6 +228,7 @@ class Station:
 
         # In odd slots, probe another channel if that is allowed. These probes cycle through all
         # channels except the cluster's. (`channel % CHANNELS + 1` is the next one in that cycle.)
+        # A probe begins near the start of a slot, so round to the nearest start.
         slot = (replica.cluster_clock.at(now_ms) + _SLOT_MS // 2) // _SLOT_MS
         if self._may_leave_channel(now_ms) and slot % 2:
             if self._other_channel == channel:
@@ -241,8 +245,9 @@ class Station:
     def _may_leave_channel(self, now_ms: int) -> bool:
         """Return True if this node may probe another channel than the cluster's.
 
-        A leader must stay on the cluster's channel, unless it is the only voter. So if no other
-        node searches, the leader transfers its leadership after a while.
+        A leader must stay on the cluster's channel, unless it is the only voter. If no other node
+        searches, this method therefore transfers the leadership after a while, so that the node
+        can search as a follower.
         """
         raft = self.replica.raft
         searches_alone = raft.role == codes.LEADER and len(self._reports.fresh()) <= 1
@@ -272,8 +277,8 @@ class Station:
         home = self.channels.home
         channel = self.router.answering_channel()
         if channel or self._channel != home:
-            # The node may have missed heartbeats: either a router has answered, and the driver may
-            # have blocked the CPU to derive the Wi-Fi key, or the radio is on another channel.
+            # The node may have missed heartbeats. That happens on another channel, and also when a
+            # router answers, because the driver may then block the CPU to derive the Wi-Fi key.
             replica.postpone_election(replica.now_ms())
         if channel and self.failure in (LOST, NOT_FOUND):
             self.failure = 0

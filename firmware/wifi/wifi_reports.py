@@ -37,7 +37,7 @@ WRONG_PASSWORD = (15, 202, 204)
 
 FRESH_MS = const(5000)  # A report stays valid for this long, and so does the leader's answer to it.
 # While the router is off, all nodes search, and their reports could overload the leader. So a
-# SEARCHING report's interval and lifetime are multiplied by this factor.
+# SEARCHING report is repeated less often by this factor, and stays valid that much longer.
 SEARCH_FACTOR = const(5)
 
 

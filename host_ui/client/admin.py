@@ -121,9 +121,9 @@ def repair(link: Link, node: int, timeout_s: float) -> None:
     The only voter of a cluster has no node to copy from, so it keeps its data and trusts it again.
 
     Raises:
-        LinkError: If `node` is not a member, or is not repaired within `timeout_s`. Also if the
-            leader that it would copy has diverged, or if another node has diverged and `node` has
-            not.
+        LinkError: If `node` is not a member, or is not repaired within `timeout_s`. The repair
+            is also rejected if `node` would copy from a diverged leader, or if only other nodes
+            have diverged.
     """
     _check_member(link, node)
     leader = link.wait_leader(timeout_s)

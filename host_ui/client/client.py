@@ -70,8 +70,8 @@ COLLECTOR_SILENT_MS = 5000
 COMMAND_TIMEOUT_MS = 5000
 # A leader that is in radio range sends at least one frame within this time.
 LEADER_SILENCE_MAX_MS = 250
-# `FIRST_REQUEST_MAX` is the upper bound of the random number from which request numbers count up.
-# It leaves at least half of the range for counting.
+# Request numbers count up from a random start. This limit on the start leaves at least half of the
+# range for counting.
 FIRST_REQUEST_MAX = 1 << 29
 # The secret number is stored in the low 4 bits of a frame's first byte (raft.wire).
 _SECRET_NUMBERS = 16
@@ -332,7 +332,7 @@ class Client:
         return self._start(node, now_ms, words, target=target, operation=operation)
 
     def set_time(self, unix_s: float, now_ms: int) -> Command:
-        """Tell the leader, or else the node that was seen last, that it is now `unix_s`.
+        """Send the current time, `unix_s`, to the leader, or else to the node that was seen last.
 
         Raises:
             ValueError: The time is out of range, or no node has been seen.
@@ -521,7 +521,7 @@ class Client:
             # the number that the sender of `frame` has just used.
             self.codec.secrets.secret_number = frame[0] % _SECRET_NUMBERS
 
-        # An AppendEntries reveals the leader, so its sender is noted even if it is dropped below.
+        # An AppendEntries reveals the leader, so note its sender even if the frame is dropped.
         if message.type == APPEND:
             self._last_appender = (message.sender, message.epoch, message.term)
         received.reason = self._handshake.drop_reason(message, now_ms)
@@ -569,7 +569,8 @@ class Client:
     ) -> None:
         """Handle a fresh frame from the node `sender`, according to the frame's type.
 
-        APPEND and ACK are overheard, and show how far the nodes are. STATUS and RESULT are replies.
+        APPEND and ACK are overheard, and show how much of the log is committed. STATUS and RESULT
+        are replies to a client.
         """
         if message.type == APPEND:
             sender.reported = (message.commit_index, None)  # An APPEND has no digest of the store.

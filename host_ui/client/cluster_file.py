@@ -10,9 +10,9 @@ from tomlkit.items import Table
 
 from raftnow.host_ui.client import cluster_schema
 
-# The values in this template are placeholders. A section's comments stand below its header. If they
-# stood above it, tomlkit would append new settings of the previous section between the comments and
-# the header.
+# The values in this template are placeholders. Keep each section's comments below its header.
+# tomlkit treats a comment above a header as part of the previous section, so it would insert new
+# settings between the comment and the header.
 _TEMPLATE = """\
 # The settings of a raftnow cluster: see docs/reference/cluster-toml.md.
 # This file has the cluster's secret, so keep it private, and back it up.

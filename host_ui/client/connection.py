@@ -28,7 +28,7 @@ TICK_S = 0.01
 RETRY_MS = 100
 # A read that does not advance for this long moves to another node.
 FAILOVER_MS = 1500
-# `watch` confirms its local copy of the store with a linearizable read this often.
+# `watch` confirms its copy of the store with a linearizable read, this many times per timeout.
 _CONFIRMATIONS_PER_TIMEOUT = 5
 _OWN_CLOCK = "use the host's own clock"
 # These attributes of `cluster` exist only in an app. Each maps to the advice that a script gets if
@@ -143,7 +143,7 @@ class Connection(StoreApi):
             Unavailable: There is no quorum.
         """
         key = lock_key(name)
-        only_this_key = (key, key + b"\0")  # a range of keys, without its end
+        only_this_key = (key, key + b"\0")  # the range (start, end), which excludes `end`
         reading = await self._fetch(only_this_key, STALE if stale else LINEARIZABLE)
         store = store_of(reading.mirror.snapshot())
         node = lock_holders(store).get(name)
@@ -219,13 +219,13 @@ class Connection(StoreApi):
             write = await self._write_once(command, end_ms)
             if write.state == STATE_INDETERMINATE:
                 raise Indeterminate(write.reason.removeprefix("indeterminate: "))
-            # The write is tried again only if it is known to have changed nothing: no node has
-            # answered (code 0), the node was busy, or it had no leader.
+            # Every result is final, except for three that have changed nothing and are retried: no
+            # node has answered (code 0), the node was busy, or it had no leader.
             if write.code not in (0, BUSY, NO_LEADER):
                 self.last_write = write
                 return write.code, write.output
-            # Give up after half of the timeout. A later attempt might run out of time, and the
-            # caller would then no longer know that nothing has changed.
+            # Give up after half of the timeout, while it is certain that nothing has changed. A
+            # later attempt might run out of time, which would make the write indeterminate.
             remaining_ms = end_ms - self._link.now_ms()
             if remaining_ms < self._timeout_ms / 2:
                 raise self._unavailable(write.reason.removeprefix("rejected: "))
@@ -256,8 +256,9 @@ class Connection(StoreApi):
         failed: dict[int, int] = {}
         while self._link.now_ms() < end_ms:
             node = self._node or self._best_node(failed)
-            # A node serves stale reads even if its store has diverged, so a follower is first asked
-            # about that. A node that the caller chose, or that is the last resort, is read anyway.
+            # A node serves stale reads even if its store has diverged, so first ask a follower
+            # whether it has. Skip the question if there is no alternative: the caller chose this
+            # node, or it is the best one although it has already failed.
             is_follower = node != self._link.leader()
             is_avoidable = node != self._node and node not in failed
             if level == STALE and is_follower and is_avoidable:

@@ -134,9 +134,9 @@ COMPONENTS = {
 }
 # If a key's entry has no `component`, the type of its value selects one of these components.
 _DEFAULT_COMPONENTS = ("number", "switch", "text")
-# Options are abbreviated to save heap on the gateway. A user's option replaces a default only if
-# both have the same name. So every option for which the gateway or a Role has a default must be
-# listed here.
+# Options are abbreviated to save heap on the gateway. The defaults of the gateway and of each Role
+# use the short names too. List every option that has such a default here. Otherwise the user's
+# option would keep its long name, and would not replace the default.
 ABBREVIATIONS = {
     "command_template": "cmd_tpl",
     "device": "dev",
@@ -186,7 +186,8 @@ def expand(entities: dict[str, Any]) -> dict[str, dict]:
             # An empty component means that the key is not an entity of its own.
             entries[key].setdefault("component", "")
             if role.like is not None:
-                # The key gets the entity's ttl, and the type of the sample value `role.like`.
+                # `role.like` is a sample value that gives the key its type: 0 means an integer.
+                # The key also inherits the entity's ttl.
                 fields = {"like": role.like} | _pick(declared, "ttl")
                 _merge_fields(entries[key], fields, name, option)
     return entries
@@ -254,7 +255,8 @@ def _gateway_entry(name: str, declared: dict[str, Any]) -> dict:
     for option in declared.keys() - roles.keys() - {"component", "exclude", "ttl"}:
         options[ABBREVIATIONS.get(option, option)] = declared[option]
 
-    # The gateway must leave out its defaults for the options that are replaced or unused.
+    # The gateway adds default options of its own. "omit" lists the defaults that it must leave out,
+    # because `options` replaces them or the entity does not use them.
     unused_topics = {"stat_t", "cmd_t"} - set(own_topics)
     omitted = (options.keys() | unused_topics) & set(_GATEWAY_DEFAULTS)
     if omitted:
@@ -312,7 +314,8 @@ def _add_own_key(
 def _sample_value(words: list) -> bool | int | str:
     """Return False, 0 or "", as a sample of the type that can hold each of `words`.
 
-    A gateway must publish the words unchanged. So "7" may become an int, but "07" stays a string.
+    The gateway must be able to turn a stored value back into exactly the same word. So "7" may be
+    stored as an int, but "07" stays a string.
     """
     texts = {str(word) for word in words}
     if texts <= {"ON", "OFF", "PRESS"}:

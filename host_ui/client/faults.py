@@ -360,8 +360,8 @@ class FaultInjector:
             senders, receivers = fault.groups
             return [(node, senders) for node in receivers]
         if fault.kind == "partition":
-            # The fault may name nodes that are down now. They are included, because they may come
-            # back during the partition.
+            # The fault may name nodes that this client has not seen, because they are down. Include
+            # them, since they may come back during the partition.
             known = sorted({*all_nodes, *fault.nodes})
             targets = []
             for group in fault.groups:

@@ -36,7 +36,8 @@ def describe(cluster: ClusterConfig, status: tuple | None) -> dict | None:
     """
     if status is None:
         return None
-    # If `kind` is ACTIVE, `number` says for how many seconds. Otherwise it is an error code.
+    # `active` is the gateway's node id. If `kind` is ACTIVE, `number` is the time in seconds since
+    # the gateway became active. Otherwise `number` is an error code.
     active, channel, kind, number = status
     label = node_label(active, cluster.names.get(active))
     settings = {"wifi": "?", "broker": "?", "user": ""} | cluster.gateway

@@ -22,8 +22,8 @@ ROUND_MS = 600
 POLL_MS = 50
 # A node that has been silent for this long is not polled.
 SILENT_MS = 3000
-# `_CRASH_WAITS_MS` is added to the due time of each poll for a crash log when the polls are ranked.
-# That gives priority to polls for output, which a node soon overwrites.
+# Polls for output have priority, because a node soon overwrites its output. So when several polls
+# are due, a poll for a crash log is treated as if it were due this much later.
 _CRASH_WAITS_MS = 500
 # A node is polled more often for this long after its boot.
 _YOUNG_S = 3
@@ -132,7 +132,8 @@ class _OutputReader(_Reader):
 
     def take(self, piece: LogPiece, boot: tuple | None, now_ms: int) -> Iterator[Line]:
         """Add a `piece` of output, yield the lines that it completes, and plan the next poll."""
-        # A node begins a new epoch when it restarts, but also after many days of running.
+        # `boot` includes the node's epoch, which changes at a restart, but also after many days of
+        # running. The uptime tells the two cases apart, because only a restart resets it.
         has_new_epoch = self.boot not in (None, boot)
         had_long_uptime = self._node_s >= _LONG_UPTIME_S
         has_kept_running = had_long_uptime and piece.now_s >= self._node_s
@@ -156,7 +157,7 @@ class _OutputReader(_Reader):
         yield from self._pop_timed_lines(piece.now_s, now_ms)
 
         # The backlog is the output that the node held at the first poll. Count how many of those
-        # bytes are still to be read.
+        # bytes are still to be read. Note that `piece.left` includes the piece itself.
         if self._backlog_bytes is None:
             backlog_bytes = piece.left - len(piece.data)
         else:
@@ -164,7 +165,8 @@ class _OutputReader(_Reader):
         self._backlog_bytes = backlog_bytes
         completes_backlog = backlog_bytes <= 0 and not self.is_complete
 
-        # At the end of the output or of the backlog, also yield the lines that have no time yet.
+        # A line normally waits in `_text` for the time marker that follows it. At the end of the
+        # output or of the backlog, the waiting lines are yielded without one.
         is_at_end = piece.left == len(piece.data)
         if is_at_end and self._text:
             self._text += b"\n"  # The node may never finish its last line.
@@ -334,7 +336,7 @@ class LogFollower:
         query = pack(QUERY, reader.log, reader.position)
         reader.reading = self._client.read(reader.node, now_ms, STALE, LOGS, query=query)
 
-        # To keep the average rate, the pause is shortened by as much as this poll was late.
+        # Keep the average rate: if this poll was 10 ms late, the next pause is 10 ms shorter.
         late_by_ms = now_ms - self._next_poll_at_ms
         pause_ms = max(0, POLL_MS - late_by_ms)
         self._next_poll_at_ms = now_ms + pause_ms

@@ -115,7 +115,7 @@ class Push:
                 missing = status.missing
             else:
                 # The node does not know of this app yet. Send only the first chunk, which announces
-                # the app, because the node may already have the others.
+                # the app. The node may then find that it already has the other chunks.
                 missing = {0}
             needed_offsets |= missing
             if missing:
@@ -124,8 +124,8 @@ class Push:
                 self.holds.append(node)
         self._readings = []
 
-        # If the nodes that answer have the whole app but are no majority, try the silent nodes
-        # again.
+        # A majority must hold the app. If all nodes that answer have it, but they are too few, try
+        # the silent nodes again.
         has_majority = 2 * len(self.holds) > self._node_count
         if not needed_offsets and self.silent and not has_majority:
             return self._retry_silent_nodes()

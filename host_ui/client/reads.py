@@ -55,15 +55,14 @@ CHUNK_MS = 150
 # Background polls pause during a read of many pages. They resume if that read makes no progress for
 # this long.
 PAGES_MS = 500
-# Each node is polled at this interval, because its acks do not carry its role, vote and uptime.
+# Each node is polled at this interval for its role, vote and uptime, which its acks do not carry.
 EVERY_MS = 2000
 # Even if a node's store has changed, two polls of the node are at least this far apart.
 AGAIN_MS = 300
 # Background polls may take this share of the airtime.
 AIRTIME_SHARE = 0.02
 REACHABLE_MS = 1000  # A node counts as reachable for this long after its last frame.
-# `TURNS` lists the parts of a node's state that polls ask for in rotation, while the copy of the
-# node's store is up to date.
+# While the copy of a node's store is up to date, polls ask for these other parts in rotation.
 TURNS = (APP_STATUS, MEMBERS, WEAR)
 
 # These are the reasons to poll a node, the most urgent first.
@@ -230,7 +229,8 @@ class ClientReads:
         message.dst = reading.node
         message.request = reading.request
         message.part = reading.part
-        # Only the first response needs the consistency level: later ones are at least as recent.
+        # Only the first response must meet the consistency level. The rest may be read as STALE,
+        # because the same node's later responses are at least as recent.
         message.level = STALE if is_begun else reading.level
         length = self._send(message, now_ms)
 
@@ -263,7 +263,8 @@ class ClientReads:
         for reading in list(self._pending.values()):
             if now_ms - reading.advanced_ms >= timeout_ms:
                 reading.reason = f"no answer from {self._label(reading.node)}, nothing was read"
-                # A node can answer without advancing the read, if its replies are full of changes.
+                # A read can time out although the node answers. Changes to keys that were already
+                # read may fill every reply, so that the read never reaches new keys.
                 has_answered_lately = reading.boot and reading.copies < PROMPT_COPIES
                 if has_answered_lately:
                     reading.reason = (
@@ -346,7 +347,7 @@ class ClientReads:
         if message.offset == 0:
             peer.answer_length = length  # The next poll expects an answer of the same length.
         elif reading.is_poll and reading.part == STORE:
-            # The background poll has paid only for the first page of its answer.
+            # `_send_poll` has charged the airtime budget for only the first page of the answer.
             self._charge_airtime(length, now_ms)
         # A STATUS tells the state of the node's store, as an ACK does.
         peer.reported = message.applied_index, message.digest

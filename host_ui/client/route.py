@@ -42,8 +42,8 @@ class Route:
         self._port = port
         self._cluster = cluster if cluster and cluster.has_usb else None
         self._server: UsbServer | None = None
-        # `_usb_ms` is the time at which the USB link last had a node. At first it is the time when
-        # the link was started.
+        # The USB timeouts count from `_usb_ms`. It is set when the USB link starts, and renewed for
+        # as long as a node answers on that link.
         self._usb_ms = 0
         self._find_at_ms = 0
 

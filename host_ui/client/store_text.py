@@ -279,8 +279,8 @@ def _read_integer(name: str, text: str) -> int:
     """Parse `text` as an integer, or raise a ValueError that calls the operand `name`."""
     # Text that cannot be parsed falls through to the clearer error below.
     with contextlib.suppress(ValueError):
-        # Parse the text twice. Without a second argument, `parse_text` guesses the type, which
-        # exposes a word like "true". With the sample value 0, it must produce a number.
+        # The first call lets `parse_text` guess the type, to catch a word like "true". The second
+        # call passes the sample value 0, which asks for a number.
         is_boolean = type(parse_text(text)) is bool
         number = parse_text(text, 0)
         if type(number) is int and not is_boolean:
@@ -330,7 +330,8 @@ def editable_text(value: Value) -> str:
     If the text is submitted unchanged for the same key, `read_values` parses it to the same value.
     """
     assert value is not None
-    # A string needs quotes if it is empty, or if it has quotes of its own that would be removed.
+    # Quote an empty string. Also quote a string that is itself in quotes, because parsing removes
+    # the outer pair.
     needs_quotes = isinstance(value, str) and (not value or _unquote(value) is not None)
     return json.dumps(value, ensure_ascii=False) if needs_quotes else format_text(value)
 

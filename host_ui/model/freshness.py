@@ -29,9 +29,10 @@ class Freshness:
 
     def __init__(self) -> None:
         self.is_behind = False
-        # `_current_ms` is the time up to which the store is known to have every committed write.
+        # The store is known to contain every write that was committed before this time.
         self._current_ms: int | None = None
-        # The goal is a pair of a time and the commit index at that time.
+        # This is (a past time, the commit index at that time). `tick` waits for the store to reach
+        # that index.
         self._goal: tuple[int, int] | None = None
         self._reading: Reading | None = None
 

@@ -37,8 +37,8 @@ class Journeys:
         if way in self._arrivals:
             return None
 
-        # A mark leaves its sender only after all marks travelling to that sender have arrived,
-        # because one of those frames may have caused this frame.
+        # Show causes before effects: a mark does not leave a node until all marks on their way to
+        # that node have arrived.
         leaves_ms = mark.at_ms
         for (_, sender, addressee), arrives_ms in self._arrivals.items():
             is_incoming = sender != mark.src and addressee in (mark.src, None)

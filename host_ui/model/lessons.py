@@ -133,8 +133,8 @@ class Lesson:
 
     def _pause_at(self, number: int) -> None:
         """Pause playback at the item `number`, and at exactly that item's time."""
-        # Go to the item before, then step forward. That sets the playback time even if playback is
-        # already at the item.
+        # Stepping onto an item sets the playback time. Playback may already be at this item, so
+        # first go to the one before it.
         item_before = number - 1
         self._player.step(item_before - self._player.number)
         self._player.step(1)

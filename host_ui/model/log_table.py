@@ -102,8 +102,8 @@ def _observed_entry(model: Model, node: NodeState, index: int) -> tuple[int, int
     """Return (index, term, state) of the node's entry at `index`, or None if none is known."""
     if node.log is None or index < _first_known_index(model, node.log):
         return None
-    # Entries before `log.first` were not observed. After the check above, such an entry is known to
-    # be committed and to have the term found at `log.first`. So `log.first` is looked up instead.
+    # `index` may be before `log.first`, the oldest observed entry. `_first_known_index` allows that
+    # only if both entries are committed and have the same term, so `log.first` can stand in for it.
     observed = max(index, node.log.first)
     term = node.log.term_at(observed)
     if term is None:

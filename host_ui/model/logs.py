@@ -71,8 +71,8 @@ class ObservedLog:
     def with_segment(self, segment: "ObservedLog") -> "ObservedLog":
         """Merge a leader's `segment` into this log, and return the result.
 
-        Call this once the node's real log is known to contain the segment. Both are stored as runs
-        of entries with the same term, each run as (its first index, the term).
+        Call this only when the node's real log is known to contain the segment. In `runs`, each
+        pair (first index, term) stands for consecutive entries with the same term.
         """
         runs = list(segment.runs)
         last = segment.last
@@ -87,8 +87,8 @@ class ObservedLog:
         if self.term_at(first) == first_term:
             runs = [*self._runs_up_to(first), *runs[1:]]
         elif self.last < first and self.term_at(self.last) == first_term:
-            # The segment begins after this log ends. Terms never decrease, so any entries in
-            # between have that term too.
+            # The segment begins after this log ends, but in the same term. Terms never decrease, so
+            # any entries in between have that term too.
             runs = [*self.runs, *runs[1:]]
 
         # Keep the entries after the segment, unless the segment conflicts with this log.

@@ -137,8 +137,8 @@ class NodeActions:
         The evidence is that voters on different sides follow the same leader. With real boards,
         that is the only sign that another host has ended the partition.
         """
-        # Both sides may still name the same leader if the partition lets some frames pass, or if it
-        # is new. That would not prove that it has healed.
+        # A shared leader proves nothing if the partition lets some frames pass, or if the nodes
+        # have not had time to notice it.
         is_total_partition = fault.kind == "partition" and fault.amount >= 100
         if not is_total_partition or age_ms < NOTICED_MS:
             return False

@@ -213,7 +213,7 @@ def _addressee(model: Model, message: Message) -> int | None:
 def _accept_if_newest(model: Model, node: NodeState, message: Message, now_ms: int) -> bool:
     """Return True if this is the node's newest frame. Also detect gaps and restarts."""
     if node.incarnation is not None and message.incarnation != node.incarnation:
-        # Incarnations only increase. A lower one is a replay, unless the node was silent.
+        # A lower incarnation is treated as a replay, unless the known incarnation has gone silent.
         if message.incarnation < node.incarnation and not node.silent:
             return False
         # A change from incarnation 0 means that the node has just joined. Any other change means
@@ -354,7 +354,8 @@ def _record_match(model: Model, node: NodeState, index: int, term: int) -> None:
     if entry_term is None:
         return  # This host has not observed the leader's entry at `index`.
 
-    # There is nothing to add if the node's observed log has that entry and reaches as far back.
+    # There is nothing to add if the node's observed log already has that entry, and begins no later
+    # than the leader's observed log.
     log = node.log
     is_already_known = (
         log is not None and log.first <= leader.log.first and log.term_at(index) == entry_term
@@ -422,7 +423,8 @@ def _record_heap(model: Model, node: NodeState, heap: int, now_ms: int) -> None:
     """Record the field `heap` of a frame, and warn once when the memory has become low."""
     was_low = node.is_low_on_memory
 
-    # Each of the two bytes holds a number of KB plus 1, or 0 if the number is unknown.
+    # The low byte is the free memory now, and the high byte is its minimum so far. Each holds the
+    # number of KB plus 1, so that 0 can mean unknown.
     lowest, free = divmod(heap, 256)
     if free and lowest:
         node.free_kb = free - 1
@@ -467,7 +469,7 @@ def _record_store(node: NodeState, store: Store, now_ms: int) -> None:
     if node.store is not None:
         old = node.store.values
         new = store.values
-        # Forget the keys that were already deleted in the old store.
+        # A deleted key keeps its entry in `changed_ms` until the next call, which removes it here.
         for key in node.changed_ms.keys() - old.keys():
             del node.changed_ms[key]
         if store is not node.store:
@@ -534,7 +536,8 @@ def _mark_distant_nodes(model: Model, leader: NodeState, table: dict, now_ms: in
         return
 
     for node in model.nodes.values():
-        # The node must have been silent for this host ever since the previous table.
+        # Compare the same period, from the previous table until now. A node is distant if the
+        # leader received its frames in that period, while this host considered it silent.
         seen_ms = max(node.last_seen_ms, model.unverified_ms.get(node.node_id, node.last_seen_ms))
         was_silent = node.silent and seen_ms + SILENT_MS <= before.at_ms
         reaches_leader = table.get(node.node_id) != before.links.get(node.node_id)

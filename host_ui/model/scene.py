@@ -33,7 +33,7 @@ from raftnow.raft.settings import Settings
 # It is normal to see two leaders just after an election. They indicate a partition only if both
 # remain for this long.
 APART_MS = 1000
-REPLACED_MS = 300  # A replaced leader counts as silent after this long without a frame.
+REPLACED_MS = 300  # A replaced leader counts as gone after this long without a frame.
 ELECTION = Settings()  # the nodes' default timeouts
 
 # These are the styles in which a node is drawn. Its symbol and its role's name give the same
@@ -225,7 +225,7 @@ class SceneBuilder:
         self._now_ms = 0.0
         # This maps a node id to the time at which the node lost power.
         self._off_since_ms: dict[int, float] = {}
-        # This is the last time at which all nodes followed one leader.
+        # The wait of APART_MS for inferring a partition counts from this time.
         self._undivided_ms = 0.0
 
     def show(self, model: Model, now_ms: float, parts: dict | None = None) -> Scene:
@@ -295,7 +295,7 @@ class SceneBuilder:
         for leader, group in model.groups().items():
             votes, voters = self._count_voters(model, group)
             if 2 * votes > voters and self._may_be_out_of_range(model, leader):
-                # The summary continues the headline: "Node 3 leads", "say the others".
+                # The headline and the summary form one sentence: "Node 3 leads, say the others".
                 summary = "say the others: this host does not receive it"
                 return _leader_headline(model, leader), summary
 
@@ -336,7 +336,7 @@ class SceneBuilder:
                 self._off_since_ms |= dict.fromkeys(fault.nodes, at_ms)
             elif fault.kind == "partition" and fault.amount == 100 and not sides:
                 sides = [list(group) for group in fault.groups]
-        # A simulation reports None as the parts of a node that is off.
+        # In a simulation, `parts[node_id]` is None while that node is off.
         self._off_since_ms |= {node_id: now_ms for node_id in parts if parts[node_id] is None}
 
         # Without an injected partition, infer one if there are several leaders for over APART_MS.
@@ -353,7 +353,7 @@ class SceneBuilder:
         self.groups = sides
 
     def is_gone(self, node: NodeState) -> bool:
-        """Return True if `node` is off, or its frames reach neither this host nor the leader."""
+        """Return True if `node` is off, or if its frames reach neither this host nor the leader."""
         if node.is_off is not None:
             return node.is_off  # A simulator has reported the node's true state.
 
@@ -364,7 +364,8 @@ class SceneBuilder:
         if node.silent:
             return not node.is_distant
 
-        # A leader that was replaced has no known role, and counts as gone after a shorter silence.
+        # When a new leader appears, the old leader's role becomes None. It has probably died, so it
+        # counts as gone after only REPLACED_MS without a frame.
         return node.role is None and self._now_ms - node.last_seen_ms > REPLACED_MS
 
     def _build_card(
@@ -375,7 +376,7 @@ class SceneBuilder:
         parts = simulated.get(node.node_id) or []
         style = FOLLOWS
         sign = ROLE_SIGNS[None]
-        term = None  # The term is shown only for a node whose frames reach this host.
+        term = None  # This is set only for a node whose frames reach this host.
         if is_asleep(parts):
             word = ASLEEP
             parts = parts[:-1]  # The last part is only the marker of deep sleep.

@@ -56,7 +56,7 @@ _NO_STORE = Cell(UNKNOWN, "this node has not sent its store yet", "dim", "field"
 
 
 def store_table(model: Model, now_ms: float) -> list[Line]:
-    """Return the rows: one for each of `model.keys()`, then one per lock; a column per node.
+    """Return one row per key, followed by one row per lock. Each row has a cell for each node.
 
     A value that differs from the most up-to-date store is marked by a symbol and a colour.
     """

@@ -313,7 +313,7 @@ class Replay(History):
         self._unread = recording.lines()
 
     def read(self, seconds: float | None = None) -> bool:
-        """Read on in the recording, for at most `seconds`. Return True once all of it is read."""
+        """Continue reading the recording for at most `seconds`. Return True at its end."""
         until = None if seconds is None else time.perf_counter() + seconds
         for line, item in self._unread:
             self._append(line, item)

@@ -84,8 +84,7 @@ class TraceChecker:
     leaders: dict[int, Fact[int]] = field(default_factory=dict)
     # This maps (term, voter) to the candidate that got the vote.
     votes: dict[tuple[int, int], Fact[int]] = field(default_factory=dict)
-    # This maps an entry's (index, term) to the term of the preceding entry, followed by the entry's
-    # own kind and data.
+    # This maps an entry's (index, term) to (term of the preceding entry, kind, data).
     entries: dict[tuple[int, int], Fact[tuple[int, int, bytes]]] = field(default_factory=dict)
     # This maps (a leader's term, an index) to the term of the entry that the leader holds at that
     # index.
@@ -292,8 +291,8 @@ class TraceChecker:
         key = term, source.who
         known = self.votes.get(key)
         if known is not None:
-            # A STATUS names only the id of the candidate, not its incarnation. If either vote is
-            # such a bare id, equal ids count as the same vote.
+            # A candidate is normally one number that combines its id and its incarnation. But a
+            # STATUS reports only the id. If either vote lacks the incarnation, compare the ids.
             lacks_incarnation = known.value <= _ID_MASK or candidate <= _ID_MASK
             is_same_id = (known.value & _ID_MASK) == (candidate & _ID_MASK)
             if lacks_incarnation and is_same_id:
@@ -380,7 +379,7 @@ class TraceChecker:
                 self._record_committed(at, held.value, term, source)
 
     def _record_committed(self, index: int, entry_term: int, term: int, source: Source) -> None:
-        """Record that the entry of `entry_term` at `index` was committed no later than `term`."""
+        """Record that entry `index`, created in `entry_term`, was committed in or before `term`."""
         known = self.committed.get(index)
         if known is None:
             self.committed[index] = Commit(entry_term, term, source)
@@ -392,7 +391,8 @@ class TraceChecker:
             )
             return
         elif term < known.term:
-            # The entry was committed earlier than was known, so more leaders must have it.
+            # The commit dates from an earlier term than recorded, so the check below now covers
+            # more leaders.
             self.committed[index] = Commit(entry_term, term, source)
         else:
             return  # This commit is already known.

@@ -99,10 +99,9 @@ class Docks:
         # This maps the name of each panel to the action that toggles it.
         self.actions = {}
         self.buttons = []  # the same actions as buttons
-        # These panels have already been given their preferred width.
+        # These panels have already been given their default size.
         self._fitted = set()
-        # The keys are the panels that `offer` has opened. The value is True if the panel was closed
-        # before.
+        # For each panel that `offer` is showing, this says whether to close the panel afterwards.
         self._offered: dict[str, bool] = {}
         # This maps each dock to the height that it was last given.
         self._heights = {}

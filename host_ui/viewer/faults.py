@@ -94,8 +94,8 @@ class FaultBanner(Banner):
             if fault.kind in LASTING:
                 end_ms = at_ms + fault.lasts_ms
                 left_s = math.ceil((end_ms - now_ms) / 1000)
-                # Only the time left should be shown. A fault's text omits the duration if it is the
-                # default, so the text is taken from a copy with the default duration.
+                # Show the time left instead of the total duration, such as "for 5 s". Resetting the
+                # duration to its default makes `str` leave it out.
                 description = str(replace(fault, lasts_s=LASTS_S))
                 texts.append(f"{description}: {left_s} s left")
         # The scene may have detected a partition that this host did not inject.

@@ -10,7 +10,7 @@ from raftnow.host_ui.model.timeline import Live
 from raftnow.host_ui.viewer.recordings import save_alarm
 from raftnow.host_ui.viewer.status import StatusMonitor
 
-# At first, connection errors are not shown for this long.
+# Connection errors are hidden for this long after the window opens.
 OPENING_MS = 1500
 
 

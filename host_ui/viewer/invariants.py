@@ -40,7 +40,7 @@ class InvariantBanner(Banner):
             text = f"✘ violated: {', '.join(checker.broken)}"
         self.summary.setText(text)
 
-        # The checker keeps only some of the alarms that it has counted.
+        # `alarm_count` counts every alarm, but `alarms` keeps only the newest ones.
         undismissed = min(checker.alarm_count - self._dismissed, len(checker.alarms))
         # The oldest undismissed alarm is shown, because it is usually the cause of the others.
         self._alarm = checker.alarms[-undismissed] if undismissed > 0 else None

@@ -22,7 +22,7 @@ MARKS_MAX = 600  # If there are more marks, the oldest are dropped.
 BROADCAST_SHARE = 0.85  # The mark of a broadcast travels only this share of the way.
 STANDS_AT = 0.5  # If animation is off, a mark stands still at this fraction of its path.
 REACH = 4.5  # the radius of a mark in px
-# `FADING` is the fraction at the end of a mark's path over which the mark fades out.
+# A mark fades out over this final fraction of its path.
 FADING = 0.25
 
 
@@ -122,7 +122,7 @@ class MovingMarks:
             path = receiver.center() - sender.center()
             start = _share_inside(sender, path, radius)
             end = 1 - _share_inside(receiver, path, radius)
-            # `flown` runs from 0 at `start` to 1 at `end`. Without motion, it is fixed.
+            # `flown` runs from 0 at `start` to 1 at `end`. With animation off, it is fixed.
             flown = progress if self.motion else STANDS_AT
             if mark.dst is None:
                 # A broadcast flies only part of the way.
@@ -150,6 +150,6 @@ def _share_inside(box: QRectF, path: QPointF, radius: float) -> float:
     # Measure the path in box widths or box heights, whichever gives the larger number.
     length_in_boxes = max(abs(path.x()) / width, abs(path.y()) / height)
     if length_in_boxes < 1:
-        return 0.5  # On such a short path, each of the two boxes gets one half.
-    # The edge is half a box away from the centre. On a path of 2 boxes, that is a quarter.
+        return 0.5  # The box reaches past the middle of the path, so the result is capped.
+    # The edge is half a box away from the centre. If the path is 2 boxes long, the result is 0.25.
     return 0.5 / length_in_boxes

@@ -229,8 +229,8 @@ def _full_width(part: dict, metrics: QFontMetricsF) -> float:
 def _rows(parts: list[dict]) -> list[list[dict]]:
     """Split `parts` into rows.
 
-    If the controls of the user's own hardware do not fit in one row, they are arranged in a square,
-    like a keypad. Such controls are recognized by their negative pin numbers.
+    A part with a negative pin number is a control of the user's own hardware. If there are too many
+    of these for one row, they are arranged in a square, like a keypad.
     """
     own_controls = [part for part in parts if part["pin"] < 0]
     if len(own_controls) <= ROW_MAX:

@@ -92,7 +92,8 @@ class TimeChart(QWidget):
         interval_s = min((s for s in TICKS_S if s >= interval_min_s), default=TICKS_S[-1])
         interval_ms = 1000 * interval_s
 
-        # Each label marks a multiple of the interval in Unix time, which is `wall_ms` ahead.
+        # The labels fall on multiples of the interval in Unix time. Adding `wall_ms` converts the
+        # history's time to Unix time.
         first_unix_ms = math.ceil((first_ms + wall_ms) / interval_ms) * interval_ms
         last_unix_ms = int(last_ms + wall_ms)
 

@@ -91,7 +91,7 @@ class TopologyView(QWidget):
         self.boxes: dict[int, QRectF] = {}
         self.switches: dict[int, QRectF] = {}
         self.selected = None  # id of the selected node
-        # Marks are not clickable at full speed, where a user could only hit them by accident.
+        # At full speed, marks are not clickable, because a click would hit one only by accident.
         self.are_marks_clickable = False
         # `past` is the notice that is shown while the view is in the past.
         self.past: str | None = None
@@ -224,7 +224,7 @@ class TopologyView(QWidget):
         self, card_width: float, card_height: float, ring_width: float, ring_height: float
     ) -> float:
         """Return the largest zoom that suits the view, and at which no two cards touch."""
-        # The cards grow with a view that is larger than ZOOM_AT_PX, but each must fit in the ring.
+        # In a view larger than ZOOM_AT_PX, the cards are enlarged. Each must still fit in the ring.
         shorter_side = min(self.width(), self.height())
         wanted = max(1, shorter_side / ZOOM_AT_PX)
         zoom = min(wanted, ring_width / card_width, ring_height / card_height)
@@ -512,7 +512,10 @@ class TopologyView(QWidget):
 def _zoom_that_separates(distance: float, ring_px: float, card_px: float) -> float:
     """Return the largest zoom that leaves a gap between two cards on one axis.
 
-    Their places differ by `distance`, from 0 to 1. `card_px` is a card's size at zoom 1.
+    Args:
+        distance: How far apart the cards are on this axis. 1 means at opposite ends of the ring.
+        ring_px: The space that the ring has on this axis.
+        card_px: The size of a card on this axis, at zoom 1.
     """
     if distance == 0:
         return 0.0  # No zoom separates the cards on this axis.

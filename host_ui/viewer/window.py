@@ -60,7 +60,8 @@ TEXT_MS = 100  # Texts and tables are updated less often than the topology view.
 READ_S = 0.008  # time budget for loading a recording in each repaint
 # The window has this size in px, if the screen is large enough.
 SIZE = 1366, 820
-# This many px are allowed for the borders and the title bar, whose real size is only known later.
+# The borders and the title bar are assumed to add this width and height, in px. Their real size is
+# known only later.
 FRAME = 4, 48
 FOLDER = "recordings"
 # Each pair is (widget class, keys). While such a widget has the focus, it receives those keys, and
@@ -273,7 +274,8 @@ class Window(QMainWindow):
 
         if feed is not None:
             self.error_banner.show_text("<br>".join(map(escape, feed.problems())))
-            # Only the demo opens this panel by itself, because real boards print at every boot.
+            # In the demo, the Output panel opens as soon as a node prints. With real boards it does
+            # not, because they print at every boot.
             self.docks.offer("output", feed.history.output.has_printed and self.demo is not None)
         is_recording = not player.is_history_growing and self.lesson is None
         self.docks.offer("timeline", is_past or is_recording)

@@ -131,7 +131,7 @@ class Presenter:
             "time": self._time_state(),
             "lesson": self._lesson_state(self._lesson) if self._lesson else None,
             "notices": self._take_notices(),
-            # If the page has sent more commands than this, it still waits for a result.
+            # This counts the finished commands. If the page has sent more, a result is pending.
             "finished": self._executed - len(self._commands),
         }
 

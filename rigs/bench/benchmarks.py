@@ -29,9 +29,10 @@ def _measure_airtime(writes: int, nodes: int, loss: float) -> dict:
     cluster.warm_up()
     idle_us = cluster.measure_airtime_us(lambda: cluster.world.run(_IDLE_MS))
 
-    # Measure one write only to record the lengths of its frames, which `frame_airtime_us` needs.
+    # `frame_airtime_us` needs the lengths of a write's frames. This call records them.
     cluster.measure_airtime_us(lambda: cluster.write(cluster.leader()))
-    # At the least, a write takes one AppendEntries and the acks that complete a majority.
+    # The floor is the least airtime that a write can take: one AppendEntries, and enough acks for a
+    # majority. The leader is part of that majority, but sends no ack.
     acks = cluster.world.nodes[cluster.leader()].raft.configuration.majority - 1
     floor_us = cluster.frame_airtime_us(APPEND) + acks * cluster.frame_airtime_us(ACK)
 

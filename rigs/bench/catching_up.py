@@ -48,7 +48,7 @@ def _mass_return(seed: int) -> dict:
         next_write_ms = world.now_ms + _WRITE_MS
         if catch_up_s is None and world.run_until_true(have_caught_up, _WRITE_MS):
             catch_up_s = (world.now_ms - began_ms) / 1000
-            # The time limit no longer applies. Keep writing until `_WATCH_MS` after power-on.
+            # All have caught up. Stop writing once the nodes have been on for `_WATCH_MS`.
             duration_ms = _WATCH_MS
         world.run_until(next_write_ms)
     return _result_row(cluster, writes, catch_up_s)
@@ -74,8 +74,8 @@ def _loaded_catch_up(seed: int, tasks: int) -> dict:
     _write_until_compacted(cluster)
     writers = [node.id for node in world.alive()]
 
-    # `return_ms` depends on the seed, so that the runs restart the follower at different points
-    # between two compactions of the log.
+    # The follower restarts at `return_ms`. That time varies with the seed, so that each run hits a
+    # different point in the cycle of log compactions.
     return_ms = world.now_ms + 1000 + 400 * seed
     first_write = len(world.history.proposals)
     world.at(round(1000 * return_ms), world.restart, follower)

@@ -118,6 +118,5 @@ def draw(plot: Plot, rows: list[dict]) -> str:
             chart.add(
                 legend.format(group), [(scale * row[plot.x], row[column]) for row in group_rows]
             )
-    # Strip the SVG's comments, which contain today's date, and its script, which serves only
-    # tooltips.
+    # Strip the SVG's comments, because they contain today's date. Also strip the tooltip script.
     return re.sub(r"<!--.*?-->|<script.*?</script>", "", chart.render(is_unicode=True)) + "\n"

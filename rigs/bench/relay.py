@@ -123,8 +123,8 @@ def relaying(starts: int = 20, topologies: Sequence[str] = tuple(TOPOLOGIES)) ->
 def _measure(name: str, seeds: range) -> dict:
     """Return the row of the benchmark `relaying` for the topology `name`."""
     topology = TOPOLOGIES[name]
-    served = 0
-    relayed = 0
+    served = 0  # the runs in which all nodes are served
+    relayed = 0  # those of them that use a relay node
     # `writes_ms[n]` collects the latencies of the writes that pass through n relay nodes.
     writes_ms = [[] for _ in range(topology.nodes)]
     recoveries_ms = []

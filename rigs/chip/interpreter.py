@@ -43,9 +43,9 @@ _PATH = 0x10010000
 _HEAP = 0x10011000
 # When the heap grows, its new areas are placed from this address on, _BLOCK bytes apart.
 _AREAS = 0x10200000
-_RETURN = 0x40080000  # Functions that we call return to this address.
-_COLLECTED = 0x40080100  # A garbage collection that we watch returns to this address.
-_WRITTEN = 0x40080200  # A write to the console that we watch returns to this address.
+_RETURN = 0x40080000  # the return address for `_call`
+_COLLECTED = 0x40080100  # the return address of a watched garbage collection
+_WRITTEN = 0x40080200  # the return address of a watched write to the console
 _PERIPHERALS = 0x60000000  # The peripherals' registers are ordinary memory here.
 _BLOCK = 0x100000  # Memory is mapped in blocks of this size.
 # The emulator writes much more slowly to executable memory. So only the memory from this address up
@@ -67,7 +67,7 @@ _JAL = 0x6F  # the RISC-V opcode of a jump
 def _block_states(byte: int) -> str:
     """Decode a byte of the allocation table: "." for each free block, and "#" for a used one.
 
-    The table has two bits for each block of the heap, which are 0 if the block is free.
+    The byte describes four blocks of the heap, with two bits each. A free block has both bits 0.
     """
     return "".join("#" if (byte >> shift) & 0b11 else "." for shift in (0, 2, 4, 6))
 
@@ -220,7 +220,7 @@ class OfficialInterpreter:
         self._cpu.hook_add(unicorn.UC_HOOK_MEM_WRITE, on_write, begin=at, end=at)
 
     def spare_stack_bytes(self) -> int:
-        """Return how many bytes the stack, at its deepest, stayed short of MicroPython's limit."""
+        """Return the bytes between the stack's peak usage and MicroPython's stack limit."""
         stack = bytes(self._cpu.mem_read(_STACK - _STACK_SIZE, _STACK_SIZE))
         # The stack starts as zeros and grows downwards, so its leading zeros were never used.
         unused_bytes = len(stack) - len(stack.lstrip(b"\0"))
@@ -297,9 +297,7 @@ class OfficialInterpreter:
         return cpu.reg_read(riscv.UC_RISCV_REG_A0)
 
     def _map(self, address: int, size: int) -> None:
-        """Make sure that `size` bytes of memory exist at `address`. Memory is added in whole
-        blocks.
-        """
+        """Make sure that `size` bytes of memory exist at `address`, by mapping whole blocks."""
         first_block = address // _BLOCK
         last_block = (address + size - 1) // _BLOCK
         blocks = set(range(first_block, last_block + 1))
@@ -310,8 +308,8 @@ class OfficialInterpreter:
     def _replace_chip_functions(self) -> None:
         """Replace the functions that need the chip."""
         for number, (at, code) in enumerate(LIBRARY.items(), 1):
-            # An entry of the ROM's jump table has space only for a jump, so the code goes
-            # elsewhere. The code of function n is placed n * 4 KB after its entry.
+            # `at` is the function's entry in the ROM's jump table, which has space only for a jump.
+            # The code itself goes 4 KB further on for the first function, 8 KB for the second, etc.
             distance = number * 4096
             self.put(at, _encode_jump(distance))
             self.put(at + distance, bytes.fromhex(code))

@@ -124,11 +124,9 @@ class MeasuredChip(OfficialInterpreter):
         self._counted = (0, 0, 0)
         # The totals at the last `_account_collections`: (collections, instructions, cache misses).
         self._counted_collections = (0, 0, 0)
-        # This counts the marks: the calls with which the chip reports that a kind of work begins or
-        # ends.
+        # The number of marks so far. With a mark, the chip reports that some work begins or ends.
         self._marks = 0
-        # `_mark_instructions` is the number of instructions that a mark itself takes. They are
-        # subtracted from the work.
+        # The instructions that one mark takes, or None until `_on_calibrated` has measured them.
         self._mark_instructions: float | None = None
         self._writers = 0
         # This many writes have been answered, but have not yet returned to the app.
@@ -222,7 +220,7 @@ class MeasuredChip(OfficialInterpreter):
             now - before for now, before in zip(counted, self._counted, strict=True)
         )
         self._counted = counted
-        # A mark is part of the measurement, so its own instructions are not charged to the work.
+        # The real firmware makes no marks, so a mark's own instructions do not count.
         if is_mark and self._mark_instructions is not None:
             instructions -= self._mark_instructions
 
@@ -297,7 +295,10 @@ class MeasuredChip(OfficialInterpreter):
         return model.cost_name(kind, frame_type, self._is_leader)
 
     def _mark(self, argument: int) -> None:
-        """Decode a mark (see on_chip.py), and update the stack of unfinished work."""
+        """Handle a mark, with which the chip reports that a kind of work begins or ends.
+
+        This updates the stack of unfinished work. on_chip.py describes the bits of `argument`.
+        """
         self._account(is_mark=True)
         self._marks += 1
         if self._marks == 1:
@@ -372,7 +373,7 @@ class MeasuredChip(OfficialInterpreter):
         self._waits = 0
 
     def _on_returned(self, _: int) -> None:
-        """Note that the app's `set` has returned, which completes a sample of "return"."""
+        """Note that the app's `set` has returned. This ends a sample of the work named "return"."""
         self._account()
         self._pending_results = max(0, self._pending_results - 1)
         # If another result is still on its way to the app, the next sample begins at once.

@@ -59,7 +59,8 @@ class Partition:
     """A flash partition in the shared memory, with the interface of esp32.Partition."""
 
     def __init__(self, number: int) -> None:
-        # The shared memory is divided into slots of one partition each. Slot 0 holds the variables.
+        # The shared memory is divided into slots, each the size of a partition. Slot 0 holds the
+        # shared variables, so partition 0 is in slot 1.
         self._at = SHARED_AT + (number + 1) * _SECTOR * _SECTORS
 
     def _bytes(self, sector: int, offset: int, size: int) -> bytearray:

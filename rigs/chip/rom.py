@@ -39,7 +39,7 @@ def _divide(dividend: int, divisor: int) -> int:
 
 
 def _compare(unordered: int, left: float, right: float) -> int:
-    """Return -1, 0 or 1 if `left` is below, equal to or above `right`, and `unordered` for NaN."""
+    """Return the sign of `left - right` as -1, 0 or 1. If either is NaN, return `unordered`."""
     if math.isnan(left) or math.isnan(right):
         return unordered
     if left == right:

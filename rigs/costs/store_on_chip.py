@@ -46,7 +46,7 @@ def full_node(key_of: "Any") -> Raft:
     members = Configuration([(node_id, 1, VOTER, node_id) for node_id in range(1, 6)])
     raft = Raft(1, 1, members, KeyValueStore(), NO_SPOOL, Settings(), lambda n: 0)
 
-    # Open every session for the first client id, 0xE0, and give each session one result.
+    # Fill the session table, with one result in each session. 0xE0 is the lowest id of a client.
     for number in range(1, SESSIONS_MAX + 1):
         raft.sessions.apply(number, OPEN_SESSION, client_name(0xE0, number, 1))
         command = delete_command("none")

@@ -15,9 +15,10 @@ def generate(mhz: int = model.MHZ, on_progress: Callable[[str], object] = print)
 
     Returns:
         The JSON report: overall figures of the emulated node, such as its idle load, and the
-        policies that it followed. If a kind of work never occurred, `ok` is False, `missing` names
-        it, and the table is not written: tools.sim.timing.probes must then be adapted to the
-        firmware.
+        policies that it followed.
+
+        If a kind of work never occurred, the table is not written. Then `ok` is False, and
+        `missing` names that work. To fix this, adapt tools.sim.timing.probes to the firmware.
     """
     workload = Everyday(mhz, on_progress)
     samples = workload.chip.samples

@@ -237,7 +237,8 @@ class LocksAndRelaying(Everyday):
         self._on_progress("as a relay node")
         far = self._peer()
         near = [node.mac for node in world.alive() if node is not far]
-        # The chip sends as OUTSIDER, so it becomes the only link between `far` and the others.
+        # OUTSIDER is the chip's address on the simulated radio. It is in both groups, so the chip
+        # is the only link between `far` and the other peers.
         world.air.partition([[OUTSIDER, *near], [OUTSIDER, far.mac]])
         yield lambda: "copy" in chip.samples
         yield from self._peer_writes(5, batch=1)

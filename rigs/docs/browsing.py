@@ -95,8 +95,8 @@ def serving(cluster_file: pathlib.Path, port: int) -> Iterator[str]:
 
 def wait_for_leader(page: "Page", other_than: int = 0) -> int:
     """Wait until `page` shows a leader that is not node `other_than`, and return its id."""
-    # The title starts like "Node 3 leads", and must not contain `old`. To accept any leader, `old`
-    # is "none", which no such title contains.
+    # Wait for a title like "Node 3 leads" that does not contain `old`. If any leader will do, `old`
+    # is "none", which excludes no title.
     page.wait_for_function(
         "old => /^Node [0-9]+ leads/.test(title.textContent) && !title.textContent.includes(old)",
         arg=other_than or "none",

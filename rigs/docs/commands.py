@@ -27,7 +27,7 @@ def parts() -> dict[str, str]:
         commands = {name: root.get_command(None, name) for name in names}
         for name, command in _runnable_commands(commands):
             rows = _parameter_rows(command)
-            # A command that has its own help text for --cluster keeps that row.
+            # Drop the common row for --cluster. A row with a different help text stays.
             if cluster_row in rows:
                 rows.remove(cluster_row)
             elif cluster_label not in dict(rows):

@@ -230,7 +230,7 @@ def partition_cluster(window: Window) -> None:
     window.faults.inject(f"partition {leader} {companion} / {' '.join(majority)}")
     wait(lambda: model.leader() not in (None, leader), "the next leader")
     pause(1000)
-    # Only the lamps of the majority follow this press.
+    # This button press switches only the lamps of the majority.
     press(window)
 
 

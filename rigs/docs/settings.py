@@ -23,7 +23,7 @@ _Checks = dict[str, tuple[str, object]]
 
 def parts() -> dict[str, str]:
     """Return {name: Markdown} for the generated parts of docs/reference/cluster-toml.md."""
-    # Let the firmware validate a sample cluster, which reveals each setting's limits and default.
+    # To learn each setting's limits and default, watch the firmware validate a sample cluster.
     cluster = ClusterConfig.create("garden", [1])
     node_checks = _record_checks(lambda: config.Config(cluster.node_config(1)))
     collector_checks = _record_checks(lambda: config.Config(cluster.collector_config()))

@@ -141,6 +141,7 @@ class StateSpace:
         nodes, frames, spent, _, _ = state
         usage = zip(KINDS, spent, self.budget, strict=True)
         within_budget = [kind for kind, used, limit in usage if used < limit]
+        # A node is "new" while it is still in its initial state.
         new_nodes = [node_id for node_id in NODES if nodes[node_id - 1] == _BLANK_NODE]
         deliveries = self._frame_actions(frames, new_nodes, within_budget)
         return deliveries + self._node_actions(nodes, new_nodes, within_budget)
@@ -148,7 +149,10 @@ class StateSpace:
     def _frame_actions(
         self, frames: tuple, new_nodes: list[int], within_budget: list[str]
     ) -> list[Action]:
-        """Return the actions that deliver or duplicate one of the `frames` in flight."""
+        """Return the actions that deliver or duplicate one of the `frames` in flight.
+
+        `new_nodes` are the ids of the nodes that are still in their initial state.
+        """
         actions = []
         for at, frame in enumerate(frames):
             # The frames are sorted, so equal frames are neighbours. One action covers them all.
@@ -202,7 +206,7 @@ class StateSpace:
         if kind in KINDS:
             spent = self._spend(spent, kind)
 
-        # The target is the id of the node that acts, or (receiver's id, frame) for a frame.
+        # For "deliver" and "duplicate", `target` is (receiver's id, frame). Otherwise, it is an id.
         node_id = target
         if kind in ("deliver", "duplicate"):
             node_id, _ = target
@@ -268,7 +272,8 @@ class StateSpace:
             self._durable = durable
             unpack(core, packed, durable)
         progress = leader.followers[identity(follower.id, 1)]
-        # Worst case: the follower has answered every frame, and the last retransmission was lost.
+        # Start from the worst case: the follower has acked the latest AppendEntries, and the leader
+        # has already retransmitted since then, but that retransmission was lost.
         progress.acked_seq = self._seq
         progress.matched_seq = self._seq
         progress.retransmit_seq = self._seq
@@ -287,7 +292,7 @@ class StateSpace:
                 f"progress: leader {leader.id} does not bring node {follower.id} up to date"
                 f" in {_EXCHANGES} exchanges"
             )
-        # Empty the leader's outbox, because these frames do not belong to the next state.
+        # The cores are reused for other states, so leave no frames in the leader's outbox.
         self._finish_step(leader)
         self._seq = 1
 
@@ -313,8 +318,8 @@ class StateSpace:
         for name, value in zip(_FIELDS[message.type], values, strict=True):
             setattr(message, name, value)
         message.lease_grant_ms = 0
-        # A real leader may ask only some nodes to ack. The search still covers that case, because
-        # it has the same effect as asking all nodes and losing some of the acks.
+        # Here every node is asked to ack, whereas a real leader may ask only some. No case is
+        # missed: not asking a node has the same effect as losing its ack.
         message.ack_mask = _ALL
         message.entries = list(entries)
 
@@ -539,7 +544,7 @@ class _StepChecker(SafetyChecks):
         _, (durable_term, _, _) = nodes[node_id - 1]
         self.check_step(node_id, self._cores[node_id], seen, durable_term)
 
-        # `check_step` only adds to the history, so an equal length means that nothing has changed.
+        # `check_step` can only add to the history. So rebuild a tuple only if it has to grow.
         if len(self.leaders) > len(leaders):
             leaders = tuple(sorted(self.leaders.items()))
         if len(self.committed) > len(committed):

@@ -112,7 +112,7 @@ def _expand(budget: tuple[tuple[str, int], ...], states: list[bytes]) -> list[tu
     Returns:
         For each state, a tuple of:
         - the state itself;
-        - whether it counts for `full_paths`, which takes a leader, a crash and two proposals;
+        - whether the path to it has an election, a crash and two proposals (for `full_paths`);
         - a list of ((index of the action, index of the successor), successor);
         - its first failure as (index of the action, violation), or None if nothing failed.
           The index is None if the state itself has failed `check_progress`.

@@ -98,8 +98,8 @@ _LAST = _PREFIX + "z"
 _TICKET = _PREFIX + "ticket"
 _SUM = _PREFIX + "sum"
 _KEYS = _FIRST, _LAST, _SUM
-# These keys sort between _FIRST and _LAST. There are enough of them that `items` lets other tasks
-# run after it has read _FIRST and before it reads _LAST.
+# `items` lets other tasks run after every few keys. These keys sort between _FIRST and _LAST, so
+# that such a pause falls between the reads of those two.
 _FILLERS = {f"{_PREFIX}f{n}": n for n in range(16)}
 # Each exception stands for one result code. The apps cause no other rejection.
 _CODES = {Unavailable: codes.NO_LEADER, StoreFull: FULL, Rejected: NOT_AN_INTEGER}
@@ -131,7 +131,7 @@ class _ApiApp:
         self.backend = Backend(recording_replica(node.world, node))
         self.cluster = Cluster(self.backend)
 
-        # Each watcher has the arguments of `_watch`: (key, prefix, slowness_s).
+        # Each tuple holds the arguments of one `_watch` task: (key, prefix, slowness_s).
         self._watchers = [(_FIRST, "", 0), (None, _PREFIX, 0), (None, "", 0.3)]
         self._callers = [self._loop.create_task(self._call_at_random()) for _ in range(2)]
         self._tasks = self._callers + [
@@ -314,8 +314,8 @@ class _ApiApp:
             del self._waiting[key, prefix]
             changed_key, value = pair
             known[changed_key] = value
-            # A slow watcher uses `wait_for` with a timeout, which returns the pair a few turns
-            # late. So only the pairs of the other watchers are recorded as reads.
+            # Only a fast watcher's pair is recorded as a read. A slow watcher gets its pair a few
+            # turns late, because its `wait_for` has a timeout.
             if not slowness_s:
                 self._record_read(self._world.now_us, changed_key, [pair], codes.STALE)
             elif self._random.random() < 0.1:
@@ -394,8 +394,8 @@ class _ApiHolder:
     async def _write_while_held(self, cluster: Cluster, lock: Any) -> None:
         """Keep making fenced writes of the lock's token, until a write raises LockLost.
 
-        This task goes on after its holder has left the lock. A write that begins then must raise
-        LockLost.
+        This task keeps running after the holder has released the lock. A write that begins after
+        the release must raise LockLost.
         """
         while True:
             began_inside = self.token == lock.token
@@ -464,10 +464,10 @@ class ApiNode(SimulatedNode):
         self._carry_over_an_old_read()
 
     def _carry_over_an_old_read(self) -> None:
-        """Make the history check verify that this boot has not lost what the previous boot read.
+        """Make the history check detect a node whose store is older after a restart than before.
 
-        Take the previous boot's last read of all keys that is old enough to have reached flash, and
-        record a copy as a read of this boot. The check then fails if this boot sees an older state.
+        For that, copy one read of the previous boot into the history of this boot. It is the last
+        read of all keys whose values have had time to reach flash.
         """
         previous_boot = (self.id, self.boots - 1)
         durable_us = self._stepped_us - _FRESH_US
@@ -556,13 +556,15 @@ class ApiNode(SimulatedNode):
         return now_ms
 
     def _may_jump(self, old_base_term: int, base_term: int) -> bool:
-        """Return True if the cluster clock may jump between readings with these time bases."""
+        """Return True if the cluster clock may have jumped between two readings.
+
+        The arguments are the clock's `base_term` at the previous reading and at this one.
+        """
         was_unsynchronized = not old_base_term
         if was_unsynchronized or self.run.clocks_differ:
             return True
-        # The clock may jump only to an older time base. So `base_term` must be below the base of
-        # the last reading, or below the base of a recent leader that the clock may have followed
-        # since.
+        # A jump is allowed only to a lower `base_term`. But the jump need not have started from
+        # `old_base_term`: between the readings, the clock may have followed any recent leader.
         since_us = self.world.now_us - 1000 * _CLOCK_SETTLES_MS
         recent_terms = [term for term, led_us in self.run.led_us.items() if led_us > since_us]
         return base_term < max([old_base_term, *recent_terms])
@@ -581,7 +583,7 @@ class ApiRun(Observer[ApiNode]):
         time_checker: The check of the time of day.
     """
 
-    expired = ()  # This lists the long timers that have expired. The phase is too short for any.
+    expired = ()  # No long timer of the firmware expires in this short phase.
 
     def __init__(self, seed: int, **options: Any) -> None:
         self.are_apps_calling = True
@@ -590,7 +592,7 @@ class ApiRun(Observer[ApiNode]):
         self.writes: list[Write] = []
         self.tickets: list[int] = []
         self.leaders: set[int] = set()
-        # This maps the term of each time base to the last time at which a leader had that base.
+        # This maps each `base_term` of the cluster clock to when a leader last used it.
         self.led_us: dict[int, int] = {}
         self._fenced = None  # the value of _FENCED at the last turn
         options["settings"] = options["settings"] | {"ephemeral_s": _EPHEMERAL_S}
@@ -618,9 +620,7 @@ class ApiRun(Observer[ApiNode]):
             node.start_task(node.holder.run(node.cluster))
 
     def _turn(self) -> None:
-        """Run the checks, and give each app one turn of its event loop. This repeats every
-        _TURN_US.
-        """
+        """Every _TURN_US, run the checks, and give each app one turn of its event loop."""
         self.world.after(_TURN_US, self._turn)
         self._check_fence()
         for node in self.world.nodes.values():
@@ -637,7 +637,8 @@ class ApiRun(Observer[ApiNode]):
     def _check_fence(self) -> None:
         """Check that no earlier holder of the lock has written to _FENCED since the last turn.
 
-        Tasks enter the lock only during a turn, so the highest token has not changed since then.
+        Tasks enter the lock only during a turn. So `checks.token`, the highest token so far, was
+        already the highest when the write happened.
         """
         before = self._fenced
         self._fenced = self.world.checks.store.get(_FENCED)
@@ -694,7 +695,7 @@ class ApiRun(Observer[ApiNode]):
             return
 
         leaders = [node for node in dispensable if node.id == self.world.leader()]
-        # In half of the runs, the leader is the only candidate, provided that it is dispensable.
+        # Half of the runs pick any dispensable node. The others prefer a dispensable leader.
         candidates = self.world.random.choice((dispensable, leaders or dispensable))
         alone = self.world.random.choice(candidates)
         rest = [node for node in self.world.nodes.values() if node is not alone]
@@ -743,8 +744,8 @@ class ApiRun(Observer[ApiNode]):
 
         # Cut the node off. It must lose its quorum, and its key must expire.
         isolate(self.world, alone.id)
-        # The node's frames are also held back. Otherwise a frame that is replayed at once could
-        # cross the partition.
+        # Also hold back the node's frames. Otherwise a prompt replay of a frame could carry it
+        # across the partition.
         self.world.links.hold_back(alone.id, 60_000)
         cut_ms = self.world.now_ms
         self.world.run(_QUORUM_MS)

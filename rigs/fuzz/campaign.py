@@ -28,7 +28,7 @@ KINDS = (
     "locks",
     "committed",
 )
-LEAST_PRESENT = 0.3  # Each of KINDS must occur in this share of the runs.
+LEAST_PRESENT = 0.3  # Each of KINDS must occur in at least this share of the runs.
 _COVERAGE_RUNS = 100  # Smaller campaigns skip the coverage check.
 _COVERAGE_TIMER_RUNS = 1000  # Campaigns of this size must see each timer expire.
 # In a campaign with this many household runs, each action of the owner must succeed at least once.

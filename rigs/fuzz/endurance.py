@@ -213,7 +213,7 @@ class Endurance:
     def _all_follow(self) -> bool:
         """Return True if there is a leader and every node that it can reach follows it."""
         leader = self.world.leader()
-        # `_cut_link` is (sender, receiver), and frames still pass in the other direction.
+        # `_cut_link` is (sender, receiver), so it exempts a node only if the leader is the sender.
         return leader is not None and all(
             node.raft.leader == leader or (leader, node.id) == self._cut_link
             for node in self.world.alive()
@@ -253,7 +253,7 @@ class Endurance:
         ]
         previous_voters = self._voters
         self._voters = set(self._configuration().voters)
-        # Short runs shorten the membership timers, so those timers count only in long runs.
+        # "promotion" and "replacement" count only in long runs, as short runs shorten those timers.
         is_long = self._seconds >= LONG_S
         has_expired = {
             "epoch": any(node.running.transport.codec.epoch > node.boot_epoch for node in nodes),

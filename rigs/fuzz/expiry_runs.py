@@ -31,7 +31,7 @@ _LAST_TTL_S = 3
 _ELECTION_MS = 700  # the time between two leadership transfers
 # A call waits this long for a quorum.
 _CALL_S = 3
-_OUTAGE_MS = 1200 * _CALL_S  # An outage of this length makes a call time out.
+_OUTAGE_MS = 1200 * _CALL_S  # 1.2 times `_CALL_S`, so that a call times out
 _LOCK = "tried"
 
 
@@ -49,8 +49,7 @@ class ExpiryRun(ApiRun):
     def __init__(self, seed: int, **options: Any) -> None:
         self._random = Random(f"{seed}/expiry")
         self._recipe = recipe()
-        # This maps each node id to the boot in which this run's tasks were last added to the node's
-        # app.
+        # This maps each node id to its boot count when `_turn` last started the node's tasks.
         self._boots: dict[int, int] = {}
         # This maps each key to the time at which its latest successful write was called. The time
         # is a pair of `now_us` and `real_us`.
@@ -103,7 +102,7 @@ class ExpiryRun(ApiRun):
     async def _check_for_early_expiry(self, cluster: Cluster) -> None:
         """Keep reading, and check that no key disappears before its TTL has passed."""
         while self.are_apps_calling:
-            # Take a copy, because the read is only sure to see writes that ended before it began.
+            # Check only the writes that have ended by now. The read need not see later ones.
             written = dict(self._written)
             with contextlib.suppress(Error):
                 # The names of all keys with a TTL begin with "t".
@@ -156,8 +155,8 @@ class ExpiryRun(ApiRun):
         retry = self._recipe["retry"]
         count_event = self._recipe["count_event"]
         key = f"n{cluster.node.id}"
-        # The first event may raise the count by 2, because the last event before a power cut may be
-        # committed late.
+        # A power cut may have interrupted an event of the previous boot. If that event is committed
+        # late, the count rises by 2 during the first event of this boot.
         allowed_increases = (1, 2)
         count = await retry(cluster.get, key, 0)
         while self.are_apps_calling:
@@ -237,7 +236,7 @@ class ExpiryRun(ApiRun):
 
         # Give t1 and t2 a TTL each, but overwrite t1 without one. Then only t2 may expire.
         self._on_any_node(lambda cluster: cluster.set("t1", 1, ttl=1))
-        # This write removes the TTL of t1 again, unless it fails because the store is full.
+        # The overwrite can fail if the store is full.
         error = self._on_any_node(lambda cluster: cluster.set("t1", 1))
         is_t1_permanent = error is None
         self._on_any_node(lambda cluster: cluster.set("t2", 1, ttl=_LAST_TTL_S))

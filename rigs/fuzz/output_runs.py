@@ -28,7 +28,7 @@ _TROUBLE_S = 3  # the mean time between two faults of the holder
 _CUT_OFF_MS = 3000
 _STARTS_MS = 1500  # A pushed app usually has a holder after this time.
 _CALM_APPS = 3
-# These apps keep running their lock's block after the lock is lost, until the firmware ends them by
+# These apps stay inside their `async with` after the lock is lost, until the firmware ends them by
 # force. That is the hard case, so they are drawn more often.
 _STAYING = (
     "bare except",
@@ -44,7 +44,7 @@ _STAYING = (
 class OutputRun(Observer[AppNode]):
     """Apps that compete for one lock, and the last phase of their run. It takes World's options."""
 
-    expired = ()  # This lists the long timers that have expired. The phase is too short for any.
+    expired = ()  # No long timer of the firmware expires in this short phase.
 
     def __init__(self, seed: int, **options: Any) -> None:
         self._random = Random(f"{seed}/outputs")

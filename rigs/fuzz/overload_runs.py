@@ -54,8 +54,7 @@ class Overload(HealthyRun):
     def __init__(self, world: World, seconds: float, only: str = "") -> None:
         random = Random(f"{world.seed}/overload")
         super().__init__(world, seconds, random)
-        # This serial number identifies the present load. A task ends when its own load has been
-        # replaced.
+        # `_change_load` increments this number. A task ends when it sees the number change.
         self._load = 0
         self._writes = 0
         # These nodes are off or have yet to catch up.
@@ -87,7 +86,7 @@ class Overload(HealthyRun):
         for kind, call in (("writers", self._write), ("readers", self._read)):
             nodes = random.sample(self._world.alive(), random.randint(1, len(self._world.alive())))
             tasks_per_node = random.choice((1, 2, 8))
-            # The draws come first, so that they do not depend on which kinds the run has.
+            # Skip only after the random draws, so that omitting a kind does not shift later draws.
             if kind not in self.kinds:
                 continue
             for node in (nodes * tasks_per_node)[:tasks_max]:
@@ -127,8 +126,8 @@ class Overload(HealthyRun):
         if not node.alive or node.boots != boots:
             return
 
-        # A busy read is not a failure, because an app's API would repeat it. Under "excess" load,
-        # any request may fail.
+        # A read that returns BUSY has not failed, because the app API would retry it. Under
+        # "excess" load, any request may fail.
         is_busy_read = request.code == BUSY and call == self._read
         if not request.code:
             self._later(

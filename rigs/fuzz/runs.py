@@ -141,7 +141,7 @@ class FaultRun:
 def _small_limits(seed: int, nodes: int) -> dict:
     """Return small log limits, so that most runs take many snapshots, some in several chunks."""
     random = Random(f"{seed}/limits")
-    # A third of the runs plan for two voters fewer.
+    # In a third of the runs, `planned_voters` is based on `nodes - 2` instead of `nodes`.
     voter_counts = (nodes, nodes, max(1, nodes - 2))
     return {
         "snapshot_entries": random.choice((4, 8, 16, 64)),

@@ -200,7 +200,7 @@ def _shrink_household(
     while untried and time.monotonic() < until_s:
         word = untried.pop()
         fewer = [other for other in kept if other != word]
-        # An empty `only` would keep everything. "0" keeps nothing, because there is no step 0.
+        # If no word is left, pass "0", which matches no step. An empty string would keep all steps.
         attempt = play(",".join(fewer) or "0")
         if not attempt["ok"] and attempt["violation"]["property"] == violated:
             result = attempt
@@ -260,7 +260,8 @@ def _smaller_candidates(scenario: _Failure) -> Iterator[dict[str, Any]]:
         # Go backwards, because later commands depend on earlier ones.
         start = length_before
         while start > 0:
-            # An adopted variant may have lost more than its block: it ends at the violation.
+            # `start` may now lie beyond the list, because adopting a variant also drops all actions
+            # after the violation.
             end = min(start, len(scenario.actions))
             start = max(0, end - size)
             yield {"actions": scenario.actions[:start] + scenario.actions[start + size :]}

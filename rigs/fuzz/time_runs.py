@@ -25,7 +25,8 @@ _HANDOVER_S = 0.3
 _CLOSE_S = 1
 # The clocks of nodes that are in contact with the leader differ by at most this much.
 _AGREE_S = 1
-# This extra error is allowed, because in a burst of frames a node's `seq` runs ahead of its clock.
+# A frame's `seq` also serves as its timestamp. In a burst of frames, `seq` runs ahead of the
+# sender's clock, so this much extra error is allowed.
 _BURST_S = 0.05
 
 
@@ -68,7 +69,7 @@ class TimeChecker:
     async def set_time(self, cluster: Cluster, random: Random) -> None:
         """Set the time to noon of a random day, unless that day has been used before.
 
-        Each setting has its own day, so a node's date shows which setting the node follows.
+        No two calls use the same day, so a node's date shows which call its time comes from.
         """
         day = random.randrange(_DAYS)
         if day not in self._settings:
@@ -91,7 +92,7 @@ class TimeChecker:
                 raise self._world.violation("api time", f"node {node.id} has lost the time")
             return
 
-        # The day that the node shows identifies the setting that it follows.
+        # A "setting" is one call of `set_time`. Each has its own day, so the date identifies it.
         setting = self._settings.get((unix_s - FIRST_S) // _DAY_S)
         if setting is None:
             facts = f"node {node.id} has the time {unix_s}, which nobody has set"
@@ -104,7 +105,8 @@ class TimeChecker:
         elapsed_s = self._now_s() - setting.at_s
         shown_elapsed_s = unix_s - setting.unix_s
         error_s = shown_elapsed_s - elapsed_s
-        # At worst, the time has been passed on to every other node, and again after each boot.
+        # In a handover, one node passes the time to another. At worst, the time has gone through
+        # all nodes in a chain, with one more handover for each restart.
         restarts = self._total_boots() - setting.boots
         handovers = len(self._world.nodes) - 1 + restarts
         drift_s = self._drift_s(setting) + _BURST_S
@@ -136,8 +138,8 @@ class TimeChecker:
 
         day = (times[0] - FIRST_S) // _DAY_S
         setting = self._settings[day]
-        # Handovers and drift blur the ages of both settings. So the nodes cannot tell which is the
-        # later one if the two were made less than `close_s` apart.
+        # The nodes know the age of a setting only roughly, because of handovers and drift. So if
+        # two settings were made less than `close_s` apart, either may win.
         close_s = _CLOSE_S + _HANDOVER_S * len(clusters) + 2 * self._drift_s(setting)
         return setting.rank(bonus_s=close_s) >= self._kept.rank()
 

@@ -86,12 +86,12 @@ class Killer:
         try:
             return attempt()
         except Exception as error:
-            # If the mutant's code no longer fits the firmware, the error is not due to its bug.
+            # An outdated mutant fails because it no longer fits the firmware. That is no detection.
             if outdated := _OUTDATED.search(traceback.format_exc()):
                 return False, outdated[0]
             text, _, _ = str(error).partition("\n")
             violated = getattr(error.__cause__, "property", "")
-            # Any other error counts, unless the catalogue names a property to be violated.
+            # If the catalogue names a property, only its violation counts. If not, any error does.
             is_detected = not self.violates or violated == self.violates
             return is_detected, f"{type(error).__name__}: {text[:160]}"
 

@@ -72,8 +72,8 @@ class EmulatedBoard(MeasuredChip):
         on_send: Callable[[bytes], object],
     ) -> None:
         self._frozen = frozen
-        # The first area is enlarged by what the fakes take, so that the firmware has as much heap
-        # as on a board.
+        # The fake hardware modules take heap. Enlarge the heap's first area by that amount, so that
+        # the firmware has as much left as on a board.
         first_bytes = FIRST_AREA_BYTES + round(_FAKES_BYTES * _TABLES)
         super().__init__(node, MHZ, first_bytes, on_time, on_send)
         self._second_bytes = second_area_bytes(uses_router)
@@ -101,9 +101,8 @@ class EmulatedBoard(MeasuredChip):
         # Before the radio has started, the firmware cannot yet choose the second area's size.
         if not self._read_flag(_HAS_RADIO_AT):
             return 0
-        # Offer exactly the size that the second area has on a real board. If more were offered,
-        # MicroPython would make the second area at least as large as the first. That would be too
-        # large, because the first area is enlarged here for the fakes.
+        # Offer no more than the second area takes on a real board. Otherwise MicroPython would make
+        # it at least as large as the first area, which `__init__` has enlarged.
         return self._second_bytes
 
     def _on_lent(self, size: int) -> None:

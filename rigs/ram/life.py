@@ -235,7 +235,8 @@ class _Life(Workload):
             self._fill_store()
 
         bundle, self._frozen = _build(case)
-        # The app's bundle and its use of Wi-Fi count towards `app_bytes`. The app holds the rest.
+        # The app is to use `app_bytes` in total. Its bundle and Wi-Fi take a part of that, and the
+        # app allocates the rest as ballast.
         wlan_bytes = _WLAN_BYTES if case.app_wifi else 0
         self._held_bytes = max(0, case.app_bytes - len(bundle) - wlan_bytes)
         world.admin.push(bundle)
@@ -444,8 +445,8 @@ class _Life(Workload):
         entries_until_compaction = (
             follower.config.settings.snapshot_entries + follower.config.settings.keep_entries
         )
-        # After this many entries, the followers have compacted their logs. So has the leader,
-        # because it does not postpone compaction for a silent node.
+        # Wait until all running nodes have compacted their logs. That includes the leader, which
+        # does not postpone compaction for a silent follower.
         yield lambda: self._peer().raft.applied_index > last_index + entries_until_compaction
 
         # The peers stop writing, so that the board can catch up and take over the leadership.
@@ -486,7 +487,7 @@ class BusyLife(_Life):
         collections.clear()
         self.chip.allocations.clear()
         yield from self._set("held", self._held_bytes)
-        # Only a leader sends snapshots, and a gateway would transfer its leadership at once.
+        # Sending a snapshot needs the board as leader, but a gateway gives up that role at once.
         if not self._case.is_gateway:
             yield from self._send_snapshot()
         yield from self._receive_snapshot()

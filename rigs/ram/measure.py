@@ -86,8 +86,8 @@ _SPARE_STACK_BYTES = 1500
 NAMES = (*CASES, *_OVERLOADS, "sleep", "basics", "entities", "link", "sockets")
 
 # An operation on the store should take about 5 ms. The limit is higher, because the measurement
-# starts with an empty flash cache. Cache misses then cost a write 4 ms, compared with 3 ms on a
-# running node.
+# starts with an empty flash cache. A write then spends 4 ms on cache misses, instead of the usual
+# 3 ms.
 _STORE_MS = 6.5
 _STORE_OPERATIONS = ("get", "next_key", "items", "records", "set", "add", "delete", "pack")
 # No figure may exceed its limit in these two tables.
@@ -115,9 +115,9 @@ def measure(on_progress: Callable[[str], None] = print, names: Sequence[str] = N
 
     Returns:
         The JSON report. It holds the figures of each measurement under its name, including the
-        saved figures of measurements that were not run again. `missed` maps each figure that
-        misses its limit to the distance from the limit, or to an error. `ok` is true if `missed`
-        is empty.
+        saved figures of measurements that were not run again. `missed` says which figures miss
+        their limits, and by how much. It also holds the errors of failed measurements. `ok` is true
+        if `missed` is empty.
 
     Raises:
         UserError: There is no such measurement.
@@ -160,8 +160,8 @@ def _missed_limits(name: str, figures: dict) -> dict:
     elif name == "sleep":
         distances = {"spare_stack_bytes": _SPARE_STACK_BYTES - figures["spare_stack_bytes"]}
     elif name in CASES:
-        # The largest free block must hold _LARGE_BLOCK. Under load, a node that may use a router
-        # cannot meet that limit, so there the block only has to hold the node's largest allocation.
+        # `block` is the size that the largest free block must have, normally _LARGE_BLOCK. A busy
+        # node that uses a router cannot reach that. It only needs room for its largest allocation.
         block = figures["largest_allocation_bytes"] if CASES[name].uses_router else _LARGE_BLOCK
         distances = {"largest_block_bytes": block - figures["largest_block_bytes"]}
         # Demand at least 1 KB to spare, because otherwise the timing decides whether the app fits.

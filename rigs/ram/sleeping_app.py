@@ -17,7 +17,7 @@ def stack_use() -> int:
 def sleep_deeply(ms: int) -> None:
     own_bytes = micropython.stack_use()
     call_bytes = stack_use() - own_bytes
-    # Recurse if that leaves room for the sleep. Calling a bound method takes up to 64 bytes more.
+    # Recurse while two more calls fit: this function, and the sleep (up to 64 bytes larger).
     if own_bytes + 2 * call_bytes + 64 <= STACK_BYTES:
         sleep_deeply(ms)
     else:

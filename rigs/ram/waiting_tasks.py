@@ -58,8 +58,8 @@ async def main() -> None:
     idle = used()
     start.set()
     await asyncio.sleep(0)
-    # Send the commands before measuring, because a sent command has more attributes and so takes
-    # more heap.
+    # Send the commands before measuring. Sending adds attributes to each command, and those take
+    # heap too.
     replica.proposals.tick()
     assert raft.outbox.waiting
     raft.outbox.forget(FORWARD)

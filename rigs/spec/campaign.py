@@ -66,7 +66,7 @@ def run(parts: Sequence[str], seed: int, save: bool, progress: Progress) -> dict
             row = searches.search(bounds, set(), seed)
         counterexample = row.pop("counterexample")
         states.append(row["states"])
-        # The docs give the states and the time only for a search that finds no violation.
+        # After a violation, drop the state count and the time, because the docs do not show them.
         if counterexample:
             row = {"bounds": row["bounds"], "violated": row["violated"]}
         if part == "controls":

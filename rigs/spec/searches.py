@@ -89,7 +89,7 @@ class RaftBounds:
             options = f"-simulate num={self.behaviours} -depth {_STEPS} -seed {seed}"
             return tlc.run("Sampled", constants, config, definitions, options.split())
 
-        # The voters that no step names are interchangeable.
+        # Voters are interchangeable, unless they appear in `opening` or `only`.
         interchangeable = voters - {node for _, node in opening + only}
         definitions += f"Symmetry == Permutations({tlc.literal(interchangeable)})"
         config += " INIT BoundedInit NEXT BoundedNext VIEW View"

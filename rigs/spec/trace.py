@@ -119,7 +119,7 @@ class CoreTracer:
         """Record a Restart, before the core starts."""
         if not self.voters:
             self.voters = list(raft.configuration.voters)
-        # A node that has a term at its first start was given a prepared journal.
+        # If the term is above 0 at a node's first start, the scenario has preloaded its journal.
         if raft.identity not in self._last and raft.term:
             terms = [raft.log.term_at(index) for index in range(1, raft.log.last_index + 1)]
             self._note(raft, "Preload", terms=terms)

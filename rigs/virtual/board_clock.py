@@ -179,7 +179,7 @@ class BoardClock:
         The wait may end early, for example because of a timer callback or Ctrl-C.
         """
         with self._waiting:
-            # Skip the wait if such a callback or Ctrl-C may already be pending.
+            # Skip the wait if a timer callback or Ctrl-C may already be pending.
             if not self._is_signalled:
                 for file, mask in (events or {}).items():
                     self._epoll.register(file, mask)
@@ -202,8 +202,8 @@ class BoardClock:
         while True:
             signal.sigwait([signal.SIGPROF])
             with self._waiting:
-                # A sleep restarts the timer. So if the timer is running, the board has slept since
-                # the signal, and no time is charged for computing.
+                # Charge the slice only if the timer is still expired. If it runs again, the board
+                # has slept since the signal, and that sleep has begun a new slice.
                 left_s, _ = signal.getitimer(signal.ITIMER_PROF)
                 if not left_s:
                     self._wait(self._now_us + self._slice_us, is_computing=True)

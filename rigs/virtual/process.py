@@ -34,8 +34,8 @@ _REBOOT_US = 200_000
 _RETRY_US = 1000
 # `_HEAP` sets a heap size that has room for both the heap of a chip and the fake modules.
 _HEAP = "heapsize=1M"
-# `_START` is the command that starts a board. It leaves the REPL with the globals of boot.py and
-# main.py, and no others.
+# `_START` is the command that starts a board. It defines no global name, so the REPL sees only the
+# globals of boot.py and main.py.
 _START = "__import__('startup').main(globals())"
 # MicroPython's prompt in raw mode, and in normal mode.
 _IS_RAW = b"raw REPL"
@@ -276,8 +276,8 @@ class VirtualBoard:
             self.port.write(b"")
         if self.process is not None:
             self._take_turn()
-        # Loading the interpreter and the fakes takes no simulated time, because a chip loads
-        # neither.
+        # While the process loads the interpreter and the fakes, give it turns without advancing the
+        # clock. A real chip spends no time on that.
         while self.process is not None and self._is_booting and self._is_computing:
             self._take_turn()
 
@@ -323,7 +323,7 @@ class VirtualBoard:
         if self._is_booting or not self._has_pending_input():
             return False
 
-        # Ctrl-C becomes an interrupt only while interruptible code runs. Otherwise it is input.
+        # Ctrl-C interrupts only if code is running and allows it. Otherwise it is ordinary input.
         now_us = self._clock.now_us
         if not (self._can_interrupt and self._is_running_code()):
             self._interrupts_at = NEVER

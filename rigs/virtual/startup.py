@@ -24,7 +24,7 @@ import vfs
 
 _CTRL_C = 3
 _BLOCK = 4096
-# An app's `main` was measured to begin this many bytes deeper in the stack here than on an ESP32.
+# When an app's `main` begins, the measured stack use is 5808 bytes here, and 3536 on an ESP32.
 # Each further call takes the same 400 bytes on both.
 _HOST_STACK = 5808 - 3536
 _BALLAST_PIECE = 1024
@@ -127,9 +127,9 @@ def install(settings: dict) -> object:
 
     reserve_names()
     gc.collect()
-    # Allocate ballast until only _chip.HEAP bytes are free. Small pieces fill the gaps that loading
-    # the fakes has left, so that the free memory is contiguous. A piece takes more heap than its
-    # length, so each round asks for only half of the excess.
+    # Allocate ballast until only _chip.HEAP bytes are free. The pieces are small, so they fill the
+    # gaps between the fakes' objects and leave the free memory contiguous. Each piece has some
+    # overhead, so a round allocates only half of the excess, to avoid overshooting.
     while (count := (gc.mem_free() - _chip.HEAP) // (2 * _BALLAST_PIECE)) > 0:
         for _ in range(count):
             _chip.ballast = _chip.ballast, bytes(_BALLAST_PIECE)

@@ -69,8 +69,8 @@ RESERVED = ["cluster.toml", "Cluster.TOML~", "boot.py", "app.py", "app.mpy", "ra
 def test_secret_and_the_files_of_the_firmware_are_never_sent(folder, root, indent):
     """A file is normally sent if the app's code names it or its folder. This app names both.
 
-    Two files hold the secret: "copy" is an indented copy of the cluster file, and "link" is a
-    link to the cluster file.
+    The RESERVED files, which belong to the firmware, must be left out all the same. So must "copy"
+    and "link", which hold the secret: they are a copy of the cluster file and a link to it.
     """
     names = [folder + name for name in (*RESERVED, "copy", "link", "page")]
     paths = [root + name for name in (*names, folder, "main.py")]
@@ -127,7 +127,7 @@ def test_restart_keeps_the_saved_files_of_a_node_and_restores_deleted_ones(tmp_p
     first, second = sim.nodes
     assert first.output == ["0 back ['gone']"]
     assert second.output[1:] == ["1 back ['gone']"]
-    # At each start the app also writes "lost", but does not flush it.
+    # Both starts have logged "flushed ". The text "lost" is missing, because it was not flushed.
     assert second.files["log"] == b"flushed flushed "
 
 

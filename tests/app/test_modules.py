@@ -92,7 +92,7 @@ def test_simulated_nodes_reject_an_mpy_file_unless_it_has_its_source(tmp_path):
     [
         (b"M\x06\x2b\x1f", None),  # xtensawin
         (b"M\x06\x2f\x1f", None),  # rv32imc
-        # Bytecode does not depend on the sub-version.
+        # Version 6.1 is accepted here, because the minor version matters only for native code.
         (b"M\x06\x01\x1f", None),
         (b"M\x05\x02\x1f", "it has .mpy version 5.2, and boards need 6.3"),
         (b"M\x06\x2a\x1f", "it has .mpy version 6.2, and boards need 6.3"),

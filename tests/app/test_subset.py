@@ -18,8 +18,8 @@ from tests.support.cli import run_cli
 
 SECTIONS = snippets.load()
 ALL_SNIPPETS = [*sum(SECTIONS.values(), []), *(each.snippet for each in snippets.DIFFERENCES)]
-# The import is inside `try`, so the app check only warns about problems in `cases`. No snippet is
-# therefore rejected before it runs.
+# The app check must not reject a snippet before it runs. So `cases` is imported inside `try`,
+# where the check only warns about problems.
 SNIPPET_RUNNER = """\
 try:
     import cases

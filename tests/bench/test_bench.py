@@ -146,8 +146,8 @@ def calls_per_write(writes):
     answered = []
 
     def count_call(frame, event, _):
-        # Calls inside AES are not counted, because a board has AES built in, and on a host their
-        # number depends on a cache.
+        # Skip the calls inside the host's AES code. A board has AES built in, so it does not make
+        # them. Their number also varies with the state of a cache.
         if event == "call" and "_cryptolib" not in frame.f_code.co_filename:
             called.append(1)
 
@@ -208,7 +208,8 @@ def test_two_nodes_share_the_chunks_of_a_snapshot():
 def test_chain_of_five_nodes_needs_relaying_and_a_dead_relay_node_is_replaced():
     chain, dense = relay.relaying(starts=2, topologies=("5 in a row", "5, two to each side"))
 
-    # These columns count the starts after which every node could write, with and without relaying.
+    # Each cluster is started twice. "served" counts the starts after which every node could write.
+    # "unrelayed" is the same count without relaying.
     assert chain["served"] == dense["served"] == 2
     assert chain["unrelayed"] == 0
 
@@ -276,8 +277,9 @@ def test_writes_stay_within_the_airtime_limit():
     assert row["airtime_share"] < 0.30 * burst_factor + tolerance
     assert row["elections"] == 0
 
-    # Two slow clusters follow. One sends at 1 Mbit/s. The other has four ESP32-C6 boards, which
-    # always send at that rate, and one faster node, which assumes that all are as fast as itself.
+    # The limit also holds in two slow clusters. In the first, all nodes send at 1 Mbit/s (FAR).
+    # In the second, only nodes 1 to 4 do, as an ESP32-C6 would. Node 5 sends faster, and wrongly
+    # assumes that the others do too.
     slow_tolerance = 0.06
     for limit_percent, settings in ((10, {"rate": FAR}), (30, {"slow": (1, 2, 3, 4)})):
         cluster = BenchCluster(5, airtime_percent=limit_percent, **settings)

@@ -226,8 +226,7 @@ class Bench(contextlib.ExitStack):
             file.seek(start)
             file.write(application)
         self.boards.flash(name, modules)
-        # The injected failure affects only our firmware. The official image has none of our
-        # modules.
+        # The injected failure spares the official image, for which `modules` is empty.
         return self.failure if modules else None
 
     def _modules_in(self, application: bytes, official: bytes) -> dict[str, bytes] | None:

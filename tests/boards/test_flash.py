@@ -340,7 +340,7 @@ def test_unknown_custom_image_is_replaced_only_after_confirmation(monkeypatch, s
 
     is_current = ImageWriter(NO_FILE, reporter).is_current(board, identity, {})
 
-    # The reporter was asked and agreed, so the image is due to be replaced.
+    # The fake user has agreed to replace the image, so it does not count as current.
     assert not is_current
     assert re.search("with SPIRAM.*--image.*Replace", reporter.lines[0])
 
@@ -623,7 +623,10 @@ def test_update_never_erases_a_journal(other_layout, small_image, file, monkeypa
 def test_flash_erases_a_file_system_only_if_it_cannot_be_mounted(
     reporter, other_layout, small_image, tmp_path, is_stale
 ):
-    """Plain esptool leaves a stale file system when it writes our image over another layout."""
+    """Someone has used plain esptool to write our image over one with other partitions.
+
+    That leaves stale data where our file system belongs.
+    """
     port, board = other_layout
     board._write(*images.get(ESP32, small_image).table)
     if not is_stale:
@@ -817,7 +820,8 @@ def test_concurrent_runs_create_one_cluster(boards, file):
     cluster = ClusterConfig.load(file)
     assert [(board.id, board.is_ready) for board in cluster.boards] == [(1, True), (2, True)]
 
-    # Node 2 was provisioned first, so it founds the cluster, and node 1 has to join.
+    # Node 2 was provisioned first, so it is the only initial voter. Node 1 has to join, so its
+    # config lists no voters.
     voters = [config_at(port)["voters"] for port in connected_ports]
     assert cluster.nodes == [2]
     assert voters == [[], [2]]

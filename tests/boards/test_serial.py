@@ -84,7 +84,7 @@ def test_a_boot_message_is_seen_although_the_port_was_reopened_too_late(boards, 
     # Open the port by a path that stays valid after the board has been unplugged.
     with SerialBoard(str(boards.log("board").with_name("port"))) as board:
         board.restart()
-        # Consume the boot message, as if nobody had received it.
+        # Discard the boot message, as if it had been printed while the port was closed.
         board.wait_for(BOOT_MESSAGE, WAIT_S)
 
         # Native USB disconnects during a reset.

@@ -197,7 +197,8 @@ def test_image_stays_on_a_board_that_is_not_seen_to_crash(bench, flash, output, 
 
     assert advice in error
     assert "bug report" not in error
-    # small_freeze puts this text into our image, and the official image lacks it.
+    # The board ends up with our image, not the official one. Only ours has this text, which
+    # small_freeze adds.
     assert b"app: {}" in board.flash.data[partitions.APPLICATION.address :]
 
 

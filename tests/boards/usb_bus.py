@@ -130,7 +130,7 @@ class BusSerial(serial.SerialBase):
         device = next((one for one in self._bus.devices if one.info.device == self.port), None)
         if device is None:
             raise serial.SerialException(errno.ENOENT, "could not open port")
-        # A new port is listed a moment before the user has permission to open it.
+        # A new port is listed at once, but the permission to open it follows a moment later.
         if time.monotonic() < device.usable_s:
             raise serial.SerialException(errno.EACCES, "could not open port")
         if device.is_open:

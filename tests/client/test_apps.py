@@ -226,7 +226,7 @@ def test_push_needs_no_learner_that_is_asleep(testbed):
 
 @pytest.mark.costly
 def test_write_latency_during_a_push_is_bounded_by_one_erase(make_testbed):
-    """All nodes erase at the same time, because the same chunk starts a sector on each."""
+    """The same chunk makes every node erase a sector, so the delays overlap and do not add up."""
     testbed = make_testbed()
     push = testbed.push(bundle_of(b"a"))
     writes = []
@@ -340,7 +340,7 @@ def test_replayed_and_forged_chunks_install_no_app(testbed):
     for number in testbed.nodes:
         # Delete the old app, so that its file would reappear if the chunks were accepted.
         app_files.remove(testbed[number].files, number_of(OLD))
-        # After a restart, the node knows no peers.
+        # Restart the node, so that it forgets which frames it has already seen.
         testbed.boot(number)
         for frame in (*old_chunks, forged):
             testbed[number].radio.inbox.append(frame)

@@ -364,7 +364,8 @@ def test_commands_in_flight_are_limited_to_the_session_window(client, node):
     client.tick(now_ms=260)
     # The sequence number follows the four bytes of the session.
     sequence_numbers = {message.data[4] for message in sent(client) if message.type == FORWARD}
-    # Command 1 opened the session, and command 2 has finished. The next WINDOW commands are sent.
+    # Sequence number 1 opened the session, and number 2 is `commands[0]`, which has finished. So
+    # the window now starts at number 3.
     assert max(sequence_numbers) == 2 + WINDOW
 
 

@@ -115,8 +115,7 @@ def load(tmp_path_factory):
     file = tmp_path_factory.mktemp("schema") / "cluster.toml"
 
     def load(changes):
-        # Apply `changes` to a valid file. Each `path` is the sequence of keys that leads to a
-        # value.
+        # A `path` such as ("gateway", "nodes") stands for values["gateway"]["nodes"].
         values = copy.deepcopy(VALID)
         for path, value in changes.items():
             table = values

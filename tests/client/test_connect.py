@@ -77,7 +77,11 @@ async def test_script_has_the_store_api_of_an_app(cluster, demo):
 @pytest.mark.parametrize("node", [None, 2])
 @pytest.mark.costly(fast_cases=1)
 def test_script_that_has_lost_its_session_during_a_pause_writes_exactly_once(demo, node):
-    """The write's first copy is lost, so the script cannot tell which copy was rejected."""
+    """The write is lost once, and its retransmission is rejected because the session is gone.
+
+    The client may retry only if it knows that the first transmission was not applied. For that,
+    it needs a recent commit index (see `_was_never_applied`).
+    """
 
     async def script(cluster):
         assert await cluster.add("n") == 1

@@ -57,7 +57,7 @@ def test_each_option_replaces_the_default_of_the_gateway(has_all):
         # `decode_entry` expands the abbreviated names. It takes JSON without the opening brace.
         options = decode_entry({"options": json.dumps(config)[1:]})
         assert all(options[option] == ["mine"] for option in COMPONENTS[component].options.split())
-        # Home Assistant would replace a final "~" with the base topic.
+        # No value may end in "~", because Home Assistant would replace that with the base topic.
         assert not [value for value in config.values() if str(value).endswith("~")]
         del unchecked[component]
 
@@ -107,7 +107,7 @@ def test_entity_follows_a_key_that_is_ephemeral_or_expires():
     heating_with_ttl = HEATING.replace(" }", ", ttl = 60 }")
     home = start_home(heating_with_ttl)
     config = discovery_messages(home)["climate/heating"]
-    # The wildcard matches both the topic under store/ and the topic under ephemeral/.
+    # A key is published under store/ or under ephemeral/. MQTT's wildcard "+" matches both.
     assert (config["curr_temp_t"], config["temp_stat_t"]) == ("~/+/temp%2Fhall", "~/+/goal")
 
     home.set("temp/hall", 19, AS_EPHEMERAL)
@@ -165,7 +165,7 @@ def test_key_that_contains_a_node_name_belongs_to_the_device_of_that_node():
     node = json.loads(
         home.broker.retained["homeassistant/binary_sensor/raftnow_demo/node_1/config"]
     )
-    # The node's name is dropped from the names of its entities.
+    # An entity's name leaves out the node's name: "t/shed" becomes "t".
     assert devices["t"] == devices["door/open"] == node["dev"]
     assert node["dev"]["name"] == "shed"
     # "sheds" is not the node's name, so that key belongs to the device of the cluster.

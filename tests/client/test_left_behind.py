@@ -75,15 +75,14 @@ def test_watch_raises_within_its_timeout_only_if_it_is_behind(demo, situation):
                 async for _, value in watcher:
                     seen.append(value)
 
-            # An error is due just after the 5 s timeout. If the client is still current, watch for
-            # well beyond that: it must get the new value, and no error.
+            # A client that is behind gets its error just after the 5 s timeout. A current client
+            # must get the new value, and no error even after 8 s.
             following = asyncio.create_task(follow())
             await cluster.sleep(5.1 if situation in BEHIND else 8)
             if situation in CURRENT:
                 assert seen == [1]
                 assert not following.done()
                 return
-            # A client that is behind gets an error instead.
             assert following.done()
             assert isinstance(following.exception(), raftnow.Unavailable)
 
@@ -100,7 +99,7 @@ def test_script_that_blocks_is_not_told_that_its_watch_is_behind(demo):
         async with raftnow.connect(demo.cluster.path, timeout=5) as cluster:
             watcher = cluster.watch(0)
             await anext(watcher)
-            # The network stays healthy, but the script blocks for longer than its 5 s timeout.
+            # "healthy" cuts no link. But the script blocks for longer than its 5 s timeout.
             cut_and_write(demo, "healthy")
             demo.sleep(8)
 

@@ -66,12 +66,11 @@ def test_clock_keeps_running_while_the_host_is_suspended(monkeypatch):
 def test_queued_frames_are_not_backdated_before_the_last_poll():
     """Three frames are read at 5000 ms, and dated back by the collector's timestamps.
 
-    The newest frame keeps its time. A frame with 1000 ticks less gets the time 4000 ms.
+    The newest frame stays at 5000 ms. A frame that is 1000 ticks older moves to 4000 ms.
     """
     last_poll_ms = 3210
     for collector_ticks, expected_ms in (
-        # By its timestamp, the first frame is older than the last poll, so it gets the time of that
-        # poll.
+        # The first frame would move to 3200 ms, but that is before the last poll.
         ((100, 900, 1900), (last_poll_ms, 4000, 5000)),
         # The collector's clock restarted at 0.
         ((9000, 50, 60), (last_poll_ms, 4990, 5000)),
@@ -135,7 +134,8 @@ def test_write_whose_response_is_lost_is_reported_as_indeterminate(cluster, link
     monkeypatch.setattr(link_module, "COLLECTOR_SILENT_MS", 300)
 
     def go_down_after_a_forward(datagram):
-        # This hook returns None, so the write itself gets through. Its response does not.
+        # The write gets through, because this hook returns None ("not lost"). The network then
+        # goes down, so the response is lost.
         cluster.network.is_down = is_forward(datagram)
 
     assert link.set(node=None, key=0, value=1, timeout_s=5).state == requests.DONE

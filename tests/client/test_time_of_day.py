@@ -13,8 +13,8 @@ from raftnow.firmware.services.time_of_day import END_S, FIRST_S, TimeOfDay
 from raftnow.host_ui.client.cluster_config import ClusterConfig, ClusterError
 from raftnow.host_ui.client.time_of_day import encode_zone, host_zone_name
 
-# These zones cover the southern hemisphere, odd offsets, half an hour of daylight saving time, and
-# changes for Ramadan.
+# These zones include unusual cases: the southern hemisphere, offsets that are not whole hours,
+# a daylight saving shift of 30 minutes, and clock changes for Ramadan.
 ZONES = """
     UTC Europe/Berlin Europe/Dublin America/St_Johns America/Santiago America/Nuuk Asia/Kathmandu
     Australia/Lord_Howe Pacific/Chatham Pacific/Kiritimati Etc/GMT+12 Africa/Casablanca Asia/Gaza
@@ -29,8 +29,8 @@ def test_local_time_of_a_node_matches_zoneinfo(name):
     zone = ZoneInfo(name)
     moments = [FIRST_S, END_S - 1, *random.Random(name).sample(range(FIRST_S, END_S), 500)]
 
-    # Also test the last second before each transition, and the first second after it. Each rule
-    # but the last ends with a transition. The first two bytes of a rule are its duration.
+    # Also test the second before and the second after each change of the UTC offset. Such a
+    # transition lies between any two rules. A rule starts with its duration, in two bytes.
     rule_bytes = 3
     transition_s = FIRST_S
     for at in range(0, len(rules) - rule_bytes, rule_bytes):

@@ -128,7 +128,10 @@ def test_interrupted_restore_resumes(demo):
 
 @pytest.mark.parametrize("is_last_round_undone", [False, True])
 def test_restore_checks_the_store_after_its_last_round(demo, is_last_round_undone):
-    """Another client undoes the write of each round, except perhaps the last."""
+    """`restore` retries for several rounds while another client keeps undoing its write.
+
+    It must succeed even if only the write of its last round survives.
+    """
     undos_left = backup.ROUNDS if is_last_round_undone else backup.ROUNDS - 1
 
     def undo():
@@ -485,7 +488,8 @@ def test_backup_of_one_cluster_is_restored_on_another(tmp_path):
 
 def test_recovery_requires_the_node_with_the_most_up_to_date_log(tmp_path):
     cluster = ClusterConfig("garden", b"k" * 32, [1, 2, 3])
-    # Node 2 is the only survivor of three voters. Its last entry and its chip are arbitrary.
+    # Node 2 is the only survivor of three voters. The other numbers in `logs` and `seed` do not
+    # matter here.
     survivors = recovery.Survivors(logs={2: (7, 12)}, seed=(2, 1, 99), voters=[1, 2, 3])
     assert survivors.missing == [1, 3]
 

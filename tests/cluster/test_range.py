@@ -59,8 +59,8 @@ def test_topology_view_crosses_out_a_silent_node_only_if_the_leader_misses_it_to
         # The host stops hearing nodes 3 and 4, but only node 4 is really off.
         demo.live.radio.unheard.add(3)
         demo.world.nodes[4].kill()
-        # Wait for three rounds of neighbour tables, because the first may still list node 4 as
-        # heard.
+        # The view learns from the leader's neighbour table which nodes the leader hears. Wait for
+        # three updates of that table, because the first may still list node 4.
         nodes = nodes_after(7)
         assert nodes[3].style != GONE
         assert nodes[3].word == "far from host"

@@ -69,7 +69,7 @@ def test_second_demo_needs_another_port_and_gets_its_own_cluster_file(demo):
 
 
 def test_cli_controls_power_even_if_all_nodes_are_off(demo):
-    """`simulated.state.nodes` lists the parts of each node, or None if the node is off."""
+    """`simulated.state.nodes` maps a node to its hardware parts, or to None while it is off."""
     with Link.to(demo.cluster) as link:
         simulated = SimulationControl(link)
         first = link.wait_leader(WAIT_S)
@@ -118,7 +118,8 @@ def test_heal_ends_the_faults_of_other_clients_and_their_views_show_that(demo):
         presenter.execute(["fault", "mute 2 1%"])
         wait(lambda: model.followers() == [2, 3] and active_faults(model, link.now_ms()))
 
-        # Ask for the faults at a fixed time, so that the mute cannot vanish by merely expiring.
+        # The last check uses this time. With the current time, it would also pass once the mute
+        # had simply expired.
         before_heal_ms = link.now_ms()
         # The command line is another client. Its `heal` must end both faults in this viewer too.
         output_of("fault", "heal", on=demo)

@@ -147,7 +147,8 @@ def test_each_example_starts_in_place_of_the_first_one(name):
         runs_an_app = node.platform.chip is not None
         assert runs_an_app == (name != NO_APP)
     assert all(part["name"] for parts in live.parts().values() for part in parts)
-    # No key of an earlier example remains: "lamp" belongs to FIRST, and "0" to NO_APP.
+    # The store has only the keys of the new example. So "lamp" exists only if that example is
+    # FIRST, and "0" only if it is NO_APP.
     for store in world.stores().values():
         assert EXAMPLES[name].values.items() <= store.items()
         assert ("lamp" in store) == (name == FIRST)

@@ -17,8 +17,7 @@ from rigs.docs import tables
 from tests.docs.documents import DOCUMENTS, python_files
 from tests.support.demo_cluster import DemoCluster
 
-# `TESTED_ELSEWHERE` is the page that test_real_project.py tests, because its code needs a
-# third-party driver.
+# The code on this page needs a third-party driver, so test_real_project.py tests it.
 TESTED_ELSEWHERE = "a-real-project.md"
 PAGES = [page for page in DOCUMENTS if python_files(page) and page.name != TESTED_ELSEWHERE]
 # Each documented app that has no test of its own sets one of these keys.
@@ -79,7 +78,7 @@ def test_example_cluster_file_is_valid(tmp_path):
 
 
 def test_test_vector_follows_from_the_documented_steps():
-    """This is a second implementation of the page, which uses none of our code."""
+    """Seal a frame as wire-protocol.md describes, using none of raftnow's own code."""
     block = tables.WIRE_PROTOCOL.read_text().split("network name    garden\n")[1].split("```")[0]
     # Each entry has a name in 16 columns, and hex data that may continue on indented lines.
     vector = {

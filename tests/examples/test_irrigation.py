@@ -104,7 +104,8 @@ def test_leader_death_at_six_skips_irrigation_only_if_the_leader_had_claimed_the
                 until_six_s = 1
                 sim.run(until_six_s + delay_ms / 1000)
             else:
-                # The delay begins when the first claim has reached the leader's log.
+                # A node claims the day by writing the key "watered". The delay begins when the
+                # first such write reaches the leader's log.
                 log = sim.leader._node.raft.log
                 sim.run_until(lambda log=log, before=log.last_index: log.last_index > before)
                 sim.run(delay_ms / 1000)

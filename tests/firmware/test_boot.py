@@ -65,7 +65,7 @@ def test_imports_search_the_file_system_only_for_the_app_and_the_repl(tmp_path):
 
     for app, is_button_held, searched in (
         (flashed, False, []),
-        # An app that is a plain source file is the only module that the boot has to search for.
+        # Here the app is a plain source file, so it has to be searched for. No other module is.
         ({"app.py": APP}, False, ["app.py"]),
         # Holding the button starts safe mode.
         (flashed, True, []),
@@ -79,5 +79,6 @@ def test_imports_search_the_file_system_only_for_the_app_and_the_repl(tmp_path):
         before_the_app, _, _ = output.partition("the app begins")
         assert re.findall(r"searches (\S+)", before_the_app) == searched
         assert ("safe mode" if is_button_held else "a module from a file") in output
-        # boot.py must restore `sys.path` just as main.py does, because mpremote runs only boot.py.
+        # `sys.path` is printed after boot.py and after main.py. Each of them must restore it,
+        # because mpremote runs only boot.py.
         assert output.count(".py ['', '.frozen', '/lib']") == 2

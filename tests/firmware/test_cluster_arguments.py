@@ -61,8 +61,8 @@ def test_no_argument_makes_the_loop_of_the_node_raise(name):
 
     nodes = Nodes()
 
-    # Each argument may also be valid. Otherwise the first argument would nearly always be rejected,
-    # and the checks of the others would not run.
+    # Each argument is either valid or arbitrary. With only arbitrary values, the first argument
+    # would nearly always be rejected, and the checks of the others would not run.
     mixed_arguments = st.tuples(*[st.just(value) | ANYTHING for value in valid])
 
     @settings(max_examples=60, deadline=None, database=None)

@@ -24,8 +24,7 @@ LEAD_MS = 1000
 # Some tests keep whole flash chips in memory.
 HEAP_BYTES = 4 << 20
 ARGUMENTS_AT = 0x20000000
-# `SLOW` names the portable tests that are left out because each takes 6 seconds or more in the
-# emulated processor.
+# These portable tests are left out, because each takes 6 seconds or more in the emulator.
 SLOW = {
     "acks",
     "cluster",
@@ -47,10 +46,10 @@ SLOW = {
     "settings",
     "snapshot",
 }
-# `FILES` names the portable tests that need files or sockets, which the emulator lacks.
+# These portable tests need files or sockets, which the emulator lacks.
 FILES = {"gateway", "gateway_entities", "gateway_faults", "crashes"}
-# `FLOATS` names the portable tests that need floats, for which the emulator lacks the chip's ROM
-# functions.
+# These portable tests need floats. Floats use functions in the chip's ROM, which the emulator
+# lacks.
 FLOATS = {"cluster_arguments"}
 
 # `STAND_INS` lists the modules of the simulator and the rigs that the portable tests import.
@@ -80,8 +79,8 @@ __import__(sys.argv[0])
 def application(has_library):
     """Return the official application with the firmware and the portable tests frozen in.
 
-    The result would be too big for a real chip. `has_library` adds the unchanged source of raft/,
-    which the tests of `RawNode` need, because the firmware's build leaves that class out.
+    The result would be too big for a real chip. `has_library` adds the unchanged source of raft/.
+    The tests of `RawNode` need it, because the firmware's build leaves that class out.
     """
     paths = list(PORTABLE.rglob("*.py"))
     if has_library:
@@ -95,8 +94,9 @@ def run(module, *arguments):
     """Run a module of tests/portable with arguments, and return its output."""
     text = json.dumps(["tests.portable." + module, *arguments]).encode()
     image = application(has_library="raft.test_raw_node" in arguments)
-    # The chip's clock starts shortly before it wraps. The arguments follow their length byte.
+    # The chip's clock starts shortly before it wraps.
     with OfficialInterpreter(image, HEAP_BYTES, WRAP_MS - LEAD_MS) as python:
+        # START reads one length byte, and then that many bytes of JSON.
         python.put(ARGUMENTS_AT, bytes([len(text)]) + text)
         return python.run("start", limit_s=200)
 

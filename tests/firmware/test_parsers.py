@@ -366,8 +366,8 @@ def test_the_store_survives_every_command_and_snapshot(data):
     # Any reachable state must be restorable.
     KeyValueStore().restore([store.snapshot()])
 
-    # A snapshot that may be damaged is either restored exactly, or rejected without changing the
-    # store.
+    # This snapshot may be damaged. `restore` must either load it exactly, or reject it and leave
+    # the store unchanged.
     snapshot_data = data.draw(valid_or_damaged(st.just(store.snapshot())))
     before = restored.snapshot()
 

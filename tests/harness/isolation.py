@@ -50,9 +50,10 @@ def pytest_configure():
     os.environ.pop(seeding.SEED_FILE, None)
     seeding.use_seed(_seed_of("collection"))
 
-    # Three defaults of Hypothesis would make tests unrepeatable. It has deadlines in real time. It
-    # retries the failures of earlier runs. And it takes example values from the constants in all
-    # modules that any test has imported.
+    # Three defaults of Hypothesis would make tests unrepeatable:
+    # - It has deadlines in real time.
+    # - It retries the failures of earlier runs.
+    # - It draws examples from the constants of all imported modules, which vary with earlier tests.
     hypothesis.settings.register_profile(
         "repeatable",
         hypothesis.settings.get_profile("default"),

@@ -60,8 +60,8 @@ def test_constant_keeps_its_name_only_if_it_is_looked_up_at_run_time(root):
 
     built = build.inlined_sources(root, scripts=[b"print(a.SCRIPTED)"])
 
-    # An import inside a function, an attribute access and a script each need the name at run time.
-    # Only INLINED loses its definition.
+    # Only INLINED loses its definition. The other three names are still looked up at run time: by
+    # an import inside a function, as an attribute, and by a script.
     assert built["/raftnow/raft/a.py"] == b"IMPORTED = 1\nATTRIBUTE = 2\nSCRIPTED = 3\n\n"
 
 

@@ -21,8 +21,7 @@ pytestmark = pytest.mark.needs("images")
 
 TABLE_AT = 0x7000  # the offset of the partition table in an image for the ESP32
 PAGE_BYTES = 64 * 1024
-# `HEADROOM` is how many bytes of the application's partition must stay free, because an application
-# can grow by a whole flash page at once.
+# An application can grow by a whole flash page at once, so its partition must keep that much free.
 HEADROOM = PAGE_BYTES
 XTENSA = ("ESP32", "ESP32-S2", "ESP32-S3")
 

@@ -181,6 +181,6 @@ def test_only_the_edited_module_of_the_weather_station_is_loaded_into_the_heap(t
 
     estimate = Footprint(tmp_path).module_bytes(packing.digests(flashed).values())
     assert 0 < bytes_after - bytes_before < estimate["station"]
-    # The estimate for the edited module is too high, because its identifiers are already in the
-    # image and take no heap.
+    # The estimate may be up to 30% too high. It counts the identifiers of the edited module, but
+    # those are already in the image and take no heap.
     assert bytes_after <= sum(estimate.values()) <= 1.3 * bytes_after

@@ -14,7 +14,8 @@ def test_mark_departs_only_after_earlier_marks_have_reached_its_sender():
     hops = [(FORWARD, 2, 1), (APPEND, 1, None), (ACK, 2, 1), (ACK, 3, 1), (RESULT, 2, 200)]
     delays = [journeys.schedule(Mark(0, *hop, seq=0, term=1, is_notable=True)) for hop in hops]
 
-    # Both ACKs wait for the APPEND. The RESULT for the client 200 waits for the ACKs.
+    # A mark is a frame as the viewer animates it. The APPEND waits for the FORWARD, and both ACKs
+    # wait for the APPEND. The RESULT, which goes to client 200, waits for the ACKs.
     assert delays == [0, HOP_MS, 2 * HOP_MS, 2 * HOP_MS, 3 * HOP_MS]
 
 

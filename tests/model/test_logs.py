@@ -29,7 +29,8 @@ def apply_append_entries(log, prev, entries):
 def test_observed_log_never_contradicts_the_real_log(seed):
     """Even when some segments are missed, no wrong term is inferred.
 
-    `real_log` and `leader_log` are lists of terms. Log index 1 is at list position 0.
+    `real_log` is a follower's log, and `observed` is what an observer of the frames infers about
+    it. `real_log` and `leader_log` are lists of terms, with log index 1 at list position 0.
     """
     rng = Rng(seed)
     real_log = []
@@ -38,7 +39,7 @@ def test_observed_log_never_contradicts_the_real_log(seed):
     term = 0
 
     for _ in range(60):
-        # A new leader has the node's log, or a prefix of that log.
+        # Sometimes a new leader takes over. It starts with `real_log`, or with a prefix of it.
         if rng.one_in(6) or not term:
             term += 1 + rng.below(2)
             kept = rng.below(len(real_log) + 1) if rng.one_in(2) else len(real_log)
@@ -74,8 +75,8 @@ def test_a_gap_within_a_term_is_filled():
     log = ObservedLog.segment(3, 1, [1, 2]).with_segment(ObservedLog.segment(9, 2))
 
     assert terms(log) == [None, None, 1, 1, 2, 2, 2, 2, 2]
-    # The entries between the log and the segment may be of term 2 or 3, so only the segment is
-    # kept.
+    # The log ends at index 9 in term 2, and this segment starts at index 12 in term 3. The terms
+    # in the gap are unknown, so only the segment is kept.
     assert log.with_segment(ObservedLog.segment(12, 3)).first == 12
 
 

@@ -117,7 +117,7 @@ def test_corruption_loses_only_the_affected_lines(items, tmp_path):
     # The step is a prime, so that the cuts fall on many different places within the lines.
     for cut in range(len(HEADER), len(whole), 97):
         path.write_bytes(whole[:cut])
-        # A line that lacks only its newline is complete. The header line is not an item.
+        # The + 1 also counts a line that has lost only its newline. The - 1 is for the header.
         complete_lines = whole[: cut + 1].count(b"\n")
         assert load_history(path).count == complete_lines - 1
 

@@ -211,7 +211,7 @@ class Network:
     def flush(self, node_id):
         """Do the driver's work for one member: persist, send, apply."""
         member = self.members[node_id]
-        # Here, a vote never waits for its time slot. An ack waits only with `scheduled_acks`.
+        # Send a vote at once. Send an ack at once too, unless acks are to wait for their slots.
         if member.raft.ack_state.vote or not self.scheduled_acks:
             self.answer(node_id)
         # Applying an entry can cause more work, so repeat until nothing more is applied.

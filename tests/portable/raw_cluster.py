@@ -158,7 +158,7 @@ class RandomRun(Cluster):
         self.start(node_id)
 
     def propose(self, node_id):
-        """Propose a unique command, and check that it is ordered after all that were applied."""
+        """Propose a unique command. Check that it is ordered after all commands applied so far."""
         command = b"%d" % len(self.results)
         history = self.histories[node_id]
         applied_before = len(self.longest)
@@ -254,8 +254,8 @@ class RandomRun(Cluster):
             if node_id not in self.nodes:
                 self.start(node_id)
         self.run(4000)
-        # A request may still be pending only if its node has crashed since. A restarted node is a
-        # new object, so the crashed node is not in `self.nodes`.
+        # No running node may have a pending request. Requests that were lost in a crash do not
+        # count here: they refer to the node's old object, which the restart has replaced.
         assert not any(node in self.nodes.values() for node in self.pending.values())
 
         status = self.leader().status()

@@ -91,10 +91,9 @@ def test_make_target_installs_everything_that_its_command_imports(target):
         if installed.isdisjoint(map(canonicalize_name, packages))
     ]
 
-    # None of these targets installs zensical, so it must be listed. This guards against an empty
-    # `missing`.
+    # Check that `missing` is not empty by mistake: none of these targets installs zensical.
     assert "zensical" in missing
-    # Import the command's modules while everything that the target does not install is blocked.
+    # The command's module must import even while all the `missing` modules are blocked.
     run_python("-c", IMPORT_WITHOUT, IMPORTS[target], *missing)
 
 

@@ -23,8 +23,7 @@ def test_published_results_are_for_the_current_bounds_and_controls():
     def published_searches(part):
         """Return {name: (bounds, guard)} for the saved searches of `part`.
 
-        `guard` is the row's "without" field, which names a guard that the search switches off. It
-        is None if the row has no such field.
+        `guard` names the guard that the search has switched off, or is None.
         """
         return {name: (row["bounds"], row.get("without")) for name, row in saved[part].items()}
 

@@ -19,7 +19,8 @@ from tests.support.worlds import settled_world, write
 
 SECRET = bytes.fromhex(SECRET_HEX)
 
-JOIN_US = 2_500_000  # The official image scans for up to 1.4 s, and then needs 1.1 s.
+# To join a router, the official MicroPython image scans for up to 1.4 s, and connects in 1.1 s.
+JOIN_US = 2_500_000
 
 
 class FakeCollector:
@@ -114,10 +115,10 @@ def test_admin_request_moves_all_nodes_without_an_election():
 
 @pytest.mark.parametrize("is_free", [False, True])
 def test_collector_with_the_next_secret_makes_a_recovered_cluster_switch(is_free):
-    """The node switches to its next secret, although a recovery has moved it to generation 2.
+    """The collector must reach the node without knowing its generation.
 
-    Until the switch, the collector cannot decrypt the node's frames to learn its generation. The
-    node in turn ignores frames for generation 1.
+    A recovery has moved the node to generation 2, so it ignores frames for generation 1. The
+    collector has only the next secret, so it cannot read the generation from the node's frames.
     """
     world = World(1, 1, is_checked=False)
     node = world.nodes[world.run_until_true(world.leader, 5000)]

@@ -131,8 +131,7 @@ def test_short_outage_of_a_relay_node_causes_no_election():
     for _ in range(4):
         # Laying out the row again also restores the links that the previous round has cut.
         world.links.row()
-        # A gap between the leader's frames extends a node's election timeout. Wait until the
-        # previous outage has lost that effect.
+        # The previous outage has extended the election timeouts. Wait until they are normal again.
         world.run(6010)
         world.links.cut(2, 3)
         world.run(200)
@@ -407,7 +406,8 @@ def test_few_of_ten_nodes_relay_at_a_time_without_a_majority(members, voters, er
     majority = voters // 2 + 1
     for node_id in range(1, majority + 1):
         world.crash(node_id)
-    # An erased node does not know the size of the cluster, so more relay nodes are allowed below.
+    # An erased node may underestimate the size of the cluster, and then relays more often.
+    # The limit on `mean_relay_nodes` allows for that.
     for node_id in erased:
         world.wipe(node_id)
         world.restart(node_id)

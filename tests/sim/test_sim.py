@@ -136,8 +136,8 @@ def test_profile_can_be_chosen():
 def test_leader_is_elected_within_two_timeouts_after_a_power_cycle(seed):
     """Time is counted from the boot of the node that completes a majority.
 
-    One timeout is not enough, because a restarted node votes only after any lease that it may have
-    granted has expired (restart vote delay rule).
+    One timeout is not enough. A node may have granted a lease before its restart, so it does not
+    vote until that lease would have expired (restart vote delay rule).
     """
     world = world_with_leader(seed)
     for node_id in world.nodes:
@@ -226,9 +226,10 @@ def test_unknown_kind_of_fault_is_rejected():
 def test_replayed_requests_do_not_starve_writes(kind, mhz, apart_ms):
     """An attacker replays frames from a leadership transfer or a channel scan.
 
-    Regression: this used to block a third or more of all writes. The cases that simulate a chip's
-    processing time replay only 50 frames per second, because authenticating 250 would take all of
-    that time (docs/design/security.md).
+    Regression: this used to block a third or more of all writes.
+
+    The cases that simulate a chip's processing time replay only 50 frames per second. At 250, the
+    chip would do nothing but authenticate them (docs/design/security.md).
     """
     cluster = BenchCluster(5, seed=3, mhz=mhz)
     world = cluster.world
@@ -308,7 +309,7 @@ def test_wiped_node_rejoins_quickly():
 @pytest.mark.parametrize("seed", range(3))
 @pytest.mark.parametrize("group", ["voters", "learners"])
 def test_random_wipe_waits_until_a_slow_leader_has_noticed_the_silence(group, seed):
-    """Until then, the leader could change the voters so that its quorum needs that node."""
+    """A leader that still sees the wiped node as active could make its quorum depend on it."""
     slow_timers = {"election_min_ms": 600, "election_max_ms": 1200, "heartbeat_ms": 200}
     world = World(seed, 4, voters=3, settings=slow_timers)
     world.run(10_000)
@@ -317,7 +318,7 @@ def test_random_wipe_waits_until_a_slow_leader_has_noticed_the_silence(group, se
     follower = next(node for node in world.alive() if node.durable.identity in identities)
     identity = follower.durable.identity
     faults = RandomFaults(world, seconds=5, only="duplicates")
-    # The follower must stay off, although the faults restart dead nodes.
+    # RandomFaults restarts dead nodes. Disable that, so that the follower stays off.
     world.restart = lambda node_id: None
 
     faults._wipe(follower.id)

@@ -29,7 +29,8 @@ class RandomFrames:
         kind = fields["type"]
         for name, code, _ in wire.HEADER_FIELDS + wire.FIELDS[kind]:
             if name not in fields and name not in self._head:
-                # Mostly draw a small value, as an exhausted term or sequence number stops a node.
+                # Use the field's full range only rarely. A node stops working once a term or a
+                # sequence number has reached its maximum.
                 if rng.one_in(8):
                     _, _, lowest, highest = wire.FORMATS[code]
                     fields[name] = rng.number(lowest, highest)

@@ -120,7 +120,8 @@ class RandomRecording:
         prev = self._sent
         prev_term = 0
         if prev:
-            # The store only supplies changing values, so it need not wait for the commit.
+            # Apply the entry without waiting for its commit. The recording only needs a store that
+            # keeps changing.
             _, _, sent_command = self._log[prev]
             self._store.apply(sent_command)
             prev_term, _, _ = self._log[prev - 1]

@@ -12,8 +12,9 @@ from raftnow.tools.sim.world import World
 # With these settings, a node fails its trial at once.
 INVALID = {"txpower": 99}
 _TRIAL_END_MS = 125_000 + LIVENESS_MS
-# The slowest case is a sole voter whose frames nobody receives. It fails the trial of the last
-# push. If it had not confirmed the previous settings, it then fails each trial of those as well.
+# This timeout covers the slowest case, a sole voter whose frames nobody receives. That node fails
+# one trial of the newest settings, and returns to the previous ones. If those are still
+# unconfirmed, they fail too, in up to TRIAL_BOOTS_MAX trials.
 _SETTLED_MS = TURN_MS + (1 + TRIAL_BOOTS_MAX) * TRIAL_MS + LIVENESS_MS
 
 
@@ -40,7 +41,7 @@ def revision_of(node: SimulatedNode) -> int:
     """Return the revision with which `node` has booted.
 
     Raises:
-        Violation: The node has only some of the settings by which `marks_of` marks that revision.
+        Violation: The node has only a part of that revision's settings (see `marks_of`).
     """
     config = node.config
     revision = node.config.stamp[0]
@@ -57,8 +58,8 @@ def revision_of(node: SimulatedNode) -> int:
 def demand_equal_settings(world: World) -> None:
     """Run until all nodes have the cluster's settings, and none is on trial. Raises Violation.
 
-    There is one exception. A node may keep other settings if the cluster's settings have failed on
-    it, the cluster can no longer roll them back, and the node will not try them again.
+    A node is excused if the cluster's settings have failed on it for good. That means that the
+    cluster can no longer roll them back, and that the node will not try them again.
     """
 
     def is_settled(node: SimulatedNode) -> bool:
@@ -71,14 +72,13 @@ def demand_equal_settings(world: World) -> None:
         may_roll_back = metadata[PREVIOUS_SETTINGS] & ON_TRIAL
         may_try_again = numbers.get(nvs.TRIAL_BOOTS)
 
-        # A negative `trial` means that the settings identified by `-trial` have failed on this
-        # node.
+        # `trial` is n while this node tries settings number n, and -n once they have failed.
         has_failed = trial != 0 and metadata[SETTINGS] == -trial
         is_excused = has_failed and not may_roll_back and not may_try_again
 
         has_settings = node.config.pushed == metadata[SETTINGS]
         is_on_trial = trial > 0
-        # The low byte holds the id of the node whose turn it is, or 0 if there is none.
+        # The nodes take turns to restart. The low byte says whose turn it is, or is 0 for nobody.
         node_in_turn = metadata[TURN] & 0xFF
         return (has_settings or is_excused) and not is_on_trial and not node_in_turn
 
@@ -119,8 +119,8 @@ def demand_no_rollback(world: World, field: int) -> None:
         world.admin.touch(node.id, lambda raft, send=send: send(raft.leader, ADMIN_FAILS, current))
     world.run(500)
 
-    # After a rollback, both fields would name the previous push. If they did so before, a rollback
-    # cannot be seen.
+    # A rollback turns (current, previous) into (previous, previous). So it can be detected only if
+    # the two numbers differ.
     rolled_back = previous, previous
     if current != previous and rolled_back in pushes():
         raise world.violation("trial rule", "the nodes have rolled back a push that was proven")

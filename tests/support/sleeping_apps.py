@@ -98,8 +98,8 @@ MEASURES_WHILE_LEAVING = (_WITH_SENSOR % "pass").replace(
     "  pump.off()", "  pump.off(); asyncio.create_task(sensor(750)); await asyncio.sleep(0.02)"
 )
 
-# This app tries each way to sleep. The core's clock tells it whether the node has run meanwhile,
-# because that clock advances only when the node runs.
+# This app tries each way to sleep, and checks whether the node has kept running meanwhile. For that
+# it reads the Raft core's clock, which advances only when the node runs.
 SPELLINGS = """
 from time import *
 from time import sleep as imported

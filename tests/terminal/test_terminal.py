@@ -281,7 +281,7 @@ def test_watch_shows_the_terminal_ui_until_a_quit_key(demo, key):
         if select.select([controller], [], [], 0.2)[0]:
             shown += os.read(controller, 65536)
 
-    # Keep reading after the key, or a full terminal would block the child.
+    # Press the key, and keep reading. The child would block if its output filled the buffer.
     os.write(controller, key)
     while child.poll() is None and time.monotonic() < end:
         if select.select([controller], [], [], 0.2)[0]:

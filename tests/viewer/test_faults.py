@@ -143,7 +143,7 @@ def test_nodes_keep_their_positions_when_the_leader_dies(window, qtbot, cluster,
         before = now
         qtbot.wait(500)
 
-    # The power controls are a mock here, so even after an injected kill the node is still on.
+    # The window's power controls are a mock, so the test itself kills the node in both cases.
     if is_injected:
         window.faults.inject("kill 1")
     cluster.kill(1)
@@ -181,7 +181,7 @@ def test_partition_groups_are_drawn_apart(window, qtbot, cluster):
     qtbot.waitUntil(lambda: topology.scene.groups == [])
     assert window.now_ms() - healed_ms < 5000
 
-    # A partition that this host did not inject is inferred from the leader that each node follows.
+    # The viewer also infers a partition when nodes follow different leaders, here 1 and 3.
     # Node 5 follows nobody, and is drawn with the second group.
     window.history.model.groups = lambda: {1: [1, 2], 3: [3, 4]}
     qtbot.waitUntil(lambda: topology.scene.groups == [[1, 2], [3, 4, 5]])

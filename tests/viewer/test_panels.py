@@ -299,8 +299,8 @@ def test_a_button_opens_its_panel_in_place_of_the_others_in_its_group(window, qt
 def test_plot_shows_the_values_of_the_clicked_key_over_a_time_axis(window, qtbot):
     window.docks.show("plot")
     curve = window.panels.plot.curve
-    # The plot follows the key that was clicked last, so the 7 of key 3 disappears. Each step of
-    # the curve is (start, end, value).
+    # Set key 3 to 7, and then key 2 to 34 and to -5. The plot shows only the key that was clicked
+    # last. Each step of its curve is (start, end, value).
     for row, value in ((3, 7), (2, 34), (2, -5)):
         window.panels.store.cellClicked.emit(row, 0)
         submit(window, qtbot, "set", row, value)

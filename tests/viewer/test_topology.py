@@ -114,8 +114,9 @@ def test_group_title_counts_live_voters(is_dead, title):
     leader_by_node = {1: 1, 2: 2, 3: 2, 4: 1, 5: 1}
     for node, leader in leader_by_node.items():
         model.nodes[node] = NodeState(node, 0, leader=leader, votes=node < 4, role=FOLLOWER)
-    # A split is shown only after it has lasted for a while. {3: None} means that node 3 is off.
+    # Build the scene twice, because a partition is shown only after it has lasted for a while.
     for now_ms in (0, 1500):
+        # {3: None} means that node 3 is off.
         scene = builder.show(model, now_ms, {3: None} if is_dead else {})
 
     assert scene.titles == ["1 of 3 votes: no majority", title]

@@ -249,7 +249,7 @@ def test_viewer_keeps_up_with_a_flood_of_frames(open_window, qtbot):
         junk_datagram = datagram_header + time_rssi_and_mac + bytes([len(frame)]) + frame
 
         received = []
-        # The listener gets the frames of the nodes, but not those of the viewer.
+        # `received` collects only the frames that the nodes send.
         cluster.world.add_listener(received.append)
         paints_before = window.topology.painted
         frames_before = window.link.client.frames

@@ -100,8 +100,8 @@ async def main(cluster):
     raise ValueError("lost")
 """
     with ClusterWithApp(source) as running:
-        # After its first boot, the node first writes the files that reserve flash space, and only
-        # then the crash log. Waiting for several failures of the app gives it time for both.
+        # A new node writes its crash log only after the files that reserve flash space. Give it
+        # time for both, by waiting until the app has failed several times.
         running.wait_for(1, "restarts in 4 s")
         with running.link() as link:
             # To answer this read, the node must import a module.

@@ -22,8 +22,8 @@ from tests.support.cli import run_cli
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 
-# `HEAVY_CODE` is a patch that makes apps seem far larger. Without it, any app that the radio can
-# carry would fit, because a virtual board's heap is three times a chip's.
+# A virtual board has three times the heap of a real chip, so every pushed app would fit. This patch
+# makes apps seem far larger.
 HEAVY_CODE = """
 from raftnow.firmware.apps import app_files
 app_files.loaded_bytes = lambda size: 200 * size
@@ -58,7 +58,7 @@ class FlashableCluster(VirtualCluster):
 
 
 def write_app(folder: Path, versions: dict[str, int]) -> Path:
-    """Write an app that has these {module: version}, and prints the versions that it imports."""
+    """Write an app from `versions`, {module: version}. The app prints what it has imported."""
     main = MAIN % sorted(versions.items())
     for name in MODULES:
         main += IMPORT % {"name": name, "module": name.replace("/__init__", "").replace("/", ".")}

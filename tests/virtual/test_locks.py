@@ -98,7 +98,7 @@ def test_never_two_outputs_on_when_the_holder_is_killed_cut_off_blocked_or_repla
         pumps.await_holder(other_than=cut_off)
         pumps.boards.air.heal()
 
-        # While this key is set, each holder blocks its node.
+        # While "block" is 1, any app that gets the lock blocks its node's event loop.
         output_of("set", "block", "1", on=pumps)
         wait_until(lambda: len(pumps.blocked_nodes()) > 1)
 

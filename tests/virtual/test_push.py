@@ -189,7 +189,7 @@ def test_push_succeeds_although_an_earlier_one_has_died(site, monkeypatch, victi
     monkeypatch.setattr(apps, "ERROR_WAIT_S", 0.2)
     send = Client._send
     killed_exit_code = 9
-    # This list holds the frame type of each send that is left before the victim dies.
+    # A countdown: with [APP_CHUNK] * 5, the victim dies once the client has sent five chunks.
     sends_until_death = []
 
     def kill_victim():

@@ -275,7 +275,7 @@ def test_a_board_without_a_button_runs(boards, pin):
 
 def test_ctrl_c_and_power_cuts_are_not_crashes(boards):
     add_board(boards)
-    # Repeat often enough to reach safe mode, if either kind of stop counted as a crash.
+    # If either kind of stop counted as a crash, this many rounds would end in safe mode.
     for _ in range(CRASHES_MAX + 1):
         # `log_offset` makes each wait ignore the console output from before.
         log_offset = boards.log("board").stat().st_size if boards.boots("board") else 0

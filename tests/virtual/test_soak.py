@@ -58,7 +58,7 @@ def test_short_soak_passes(monkeypatch):
 def test_the_soak_finds_nodes_that_forget_their_log(tmp_path, monkeypatch):
     root = mutated_firmware("entries are not persisted", tmp_path)
     monkeypatch.setattr(soak, "schedule", lambda *_: [(0, "blackout"), (0, "heal")])
-    # Without clients, the log stays too short for a snapshot, which would save the write and hide
+    # Run no clients. Their writes would trigger a snapshot, which saves the store and so hides
     # the bug.
     monkeypatch.setattr(soak, "CLIENTS_A_LINK", 0)
     progress = []

@@ -315,7 +315,8 @@ def test_error_in_a_handler_closes_only_its_connection(network):
     time.sleep(0.5)
     assert "restarts" not in network.console(until="ValueError")
 
-    # The server still works. An error in a task that a handler has started does restart the app.
+    # The server still works. This request makes the handler start a task that fails. Unlike the
+    # handler's own error, that failure restarts the app.
     client = network.connect(network.free_port)
     client.send(b"GET /valve\n")
     assert when_ready(lambda: client.recv(9)) == b"/valve"

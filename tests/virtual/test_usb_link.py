@@ -113,7 +113,7 @@ def test_watching_restarts_no_board_and_causes_no_election(desk, random):
     links = []
 
     for value in range(20):
-        # In turn, one or two random boards are plugged in. "1-2" is the name of a USB socket.
+        # Plug in one or two random boards. The USB sockets are called "1-1", "1-2" and "1-3".
         plugged_in = random.sample([1, 2, 3], 1 + value % 2)
         desk.sockets = {board: f"1-{board}" for board in plugged_in}
         links.append(desk.link())
@@ -167,8 +167,8 @@ def test_write_commits_soon_after_the_linked_board_is_lost(desk, random):
             idle(link, random.uniform(2, 3))
             lost = linked_node(link)
 
-            # Each round loses the linked node. The six rounds cover a leader and a follower, each
-            # by unplugging and by a power cut.
+            # Each round loses the linked node, either by unplugging or by a power cut. In one
+            # round of each kind, that node is made the leader first.
             must_lead = value in (0, 3)
             is_unplugged = value in (1, 3, 5)
             if must_lead:

@@ -48,7 +48,7 @@ class Target(NamedTuple):
 
     @classmethod
     def of(cls, cluster: ClusterConfig, node: int) -> "Target":
-        """Return the Target for `node`, as `raftnow flash` last saw its board."""
+        """Return the Target for `node`, from what `raftnow flash` recorded about its board."""
         board = next((board for board in cluster.boards if board.id == node), None)
         model = board.model if board else ""
         frozen = board.frozen.split() if board else ()

@@ -74,9 +74,9 @@ MODELS = {
     "ESP32-C5": Model(152),
     "ESP32-C6": Model(222, has_tls=True),
 }
-# `PSRAM` models a chip with PSRAM as an S3 with only 133 KB more heap. On an emulated S3, an app
-# gained at least that much. PSRAM has megabytes, but a garbage collection of so large a heap is
-# slow enough to disturb elections.
+# PSRAM has megabytes, but collecting the garbage of so large a heap would disturb elections. So a
+# chip with PSRAM counts as an S3 with only 133 KB more heap. On an emulated S3, an app gained at
+# least that much.
 PSRAM = Model(MODELS["ESP32-S3"].heap_kb + 133, has_tls=True)
 
 

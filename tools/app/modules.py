@@ -37,7 +37,7 @@ _ARCHITECTURES = {10: "xtensawin", 11: "rv32imc"}  # the processors of the ESP32
 _NEVER_TRUE = ("TYPE_CHECKING", "typing.TYPE_CHECKING", "__name__ == '__main__'")
 _FUNCTIONS = {ast.FunctionDef, ast.AsyncFunctionDef}
 _ADD_MODULE = "make the app a folder with that module in it or in its lib/, and name the folder"
-# Each key is a module of the image. It imports the module of the app that the value names.
+# Some modules of the image import a module of the app: `webrepl` imports the app's `webrepl_cfg`.
 _IMPORTED_BY_THE_IMAGE = {"webrepl": "webrepl_cfg"}
 
 
@@ -345,7 +345,8 @@ def _import_root(name: str, folder: Path) -> Path | None:
             _reject_board_name(name, own)
         return folder
 
-    # A board's module wins over a copy in `lib`, unless the copy is a package with more modules.
+    # If a board has the module, a copy in `lib` is ignored. The exception is a package that adds
+    # modules to the board's version.
     if _is_on_board(name) and not _extends_the_image(folder / _LIB / name):
         return None
     return folder / _LIB
@@ -443,9 +444,10 @@ def _from_imports(
 
 
 def _lazy_imports(package: str, names: set[str], folder: Path | None) -> Iterator[_Import]:
-    """Yield the modules that `package` may load when one of its `names` is first used.
+    """Yield the modules that `package` may import on demand, when the app uses one of `names`.
 
-    As in MicroPython's asyncio, the package's `__getattr__` finds them in a dict of {name: module}.
+    Some packages, such as MicroPython's asyncio, keep a dict of {name: module}. When a name is
+    first used, the package's `__getattr__` looks it up there, and imports its module.
     """
     modules = _resolve(package, folder)
     if not modules:

@@ -74,7 +74,8 @@ class Module:
         Return a number for a static qstr, which is built into MicroPython. Otherwise return the
         text.
         """
-        # The lowest bit says whether the rest is the number of a static qstr, or a length.
+        # If the lowest bit is set, `number` identifies a static qstr (a string that is built into
+        # MicroPython). Otherwise it is the length of the text that follows.
         number, is_static = divmod(read_number(self._file), 2)
         if is_static:
             return number

@@ -108,8 +108,9 @@ def _walk(node: ast.AST, reach: Reach, function_reach: Reach) -> Iterator[tuple[
         for child in children:
             if isinstance(child, ast.AST):
                 yield from _walk(child, child_reach, function_reach)
-            # After `if condition: return`, the rest of the block is in effect an `else` branch, so
-            # it gets at most the Reach of a branch. A `try` that may leave is treated alike.
+            # After `if condition: return`, the rest of the block is in effect an `else` branch.
+            # So limit its Reach as if it were inside the `if`. The same goes for a `try` that
+            # contains a jump such as `return`.
             if isinstance(child, ast.If | ast.Try) and _may_leave(child):
                 child_reach = min(child_reach, _max_reach(child, "body", function_reach))
 
@@ -124,8 +125,9 @@ def _max_reach(node: ast.AST, field: str, function_reach: Reach) -> Reach:
     # The operands of `and` and `or` run conditionally, like the branches of an `if`.
     if isinstance(node, ast.BoolOp) or (isinstance(node, ast.If | ast.IfExp) and field != "test"):
         test = node if isinstance(node, ast.BoolOp) else node.test
-        # A branch that tests the platform is guarded. Any other branch has the same Reach as a
-        # function's body: CERTAIN in an app, and POSSIBLE in a library.
+        # A branch is GUARDED if its condition tests the platform. Any other branch is treated like
+        # a function's body, which may also never run: it is CERTAIN in an app's own code, and
+        # POSSIBLE in a library.
         return Reach.GUARDED if _TESTS_PLATFORM.search(ast.unparse(test)) else function_reach
     if isinstance(node, ast.Try) and field != "finalbody":
         caught = _caught_exceptions(node)
@@ -174,7 +176,7 @@ class _Scope:
                 self._exempt.add(node.value)
 
     def problems(self, node: ast.AST) -> Iterator[tuple[str, Reach]]:
-        """Yield (problem with `node`, how certainly a board fails if it runs `node`)."""
+        """Yield (message, certainty) for each reason why `node` may fail on a board."""
         # Check that a board has each (module or class, name) to which `node` refers.
         references = [self._resolve(node)]
         if isinstance(node, ast.ImportFrom) and (module := _imported_from(node)):
@@ -213,9 +215,9 @@ class _Scope:
                 yield why, Reach.POSSIBLE
 
     def _useless_guards(self, node: ast.Try) -> Iterator[tuple[str, Reach]]:
-        """Yield a problem for each import in `node` that would escape its `except ImportError`.
+        """Yield a problem for each failing import that `except ImportError` would not catch.
 
-        Importing a missing name from some of a board's modules raises AttributeError instead.
+        With some of a board's modules, `from module import missing_name` raises AttributeError.
         """
         caught = _caught_exceptions(node)
         if "ImportError" not in caught or caught & {"AttributeError", *_CATCH_ALL}:

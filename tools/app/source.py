@@ -196,14 +196,15 @@ def _misplaced_awaits(tree: ast.Module, parents: dict) -> Iterator[tuple[ast.exp
 
 
 def _is_cluster(node: ast.expr, functions: list) -> bool:
-    """Return whether `node`, inside `functions` (innermost first), is the app's Cluster.
+    """Return whether the expression `node` refers to the app's Cluster.
 
-    It must be the first parameter of `main`, or a parameter called `cluster`, and not be rebound.
+    It does if it names the first parameter of `main`, or another function's parameter `cluster`,
+    and nothing assigns to that name. `functions` are the functions around `node`, innermost first.
     """
     if not isinstance(node, ast.Name):
         return False
 
-    # The innermost function that assigns the name, or has it as a parameter, gives it its meaning.
+    # Look the name up as Python does, from the innermost function outwards.
     for function in functions:
         if _is_assigned(node.id, function):
             return False

@@ -194,9 +194,9 @@ class Chip:
     def _reset(self) -> None:
         """Leave the bootloader.
 
-        A reset by native USB does not sample the BOOT pin again, so a chip on native USB is reset
-        by its watchdog instead (esptool's manual, "Leaving Download Mode in USB-Serial/JTAG Mode").
-        esptool has no watchdog reset for an ESP32-C6.
+        A reset over native USB does not read the BOOT pin again, so the chip could stay in the
+        bootloader. Such a chip is reset by its watchdog instead (esptool's manual, "Leaving
+        Download Mode in USB-Serial/JTAG Mode"). esptool has no watchdog reset for an ESP32-C6.
         """
         esp: Any = self._esp  # Only the classes of some chips have the register below.
         if not (esp.uses_usb_jtag_serial() or esp.uses_usb_otg()):

@@ -91,7 +91,8 @@ def _exclude_stolen(cluster: ClusterConfig, stolen: list[BoardEntry]) -> Cluster
         # An earlier run has made a new secret, and no stolen board has received it.
         return cluster
 
-    # A thief may also have the next secret of an unfinished rotation, so skip past that secret.
+    # If a rotation is unfinished, a thief may know its `next_secret` too. So complete that rotation
+    # in the file, and begin another one with a fresh secret.
     if cluster.next_secret:
         cluster = cluster.with_next_secret()
     cluster.begin_secret_rotation()

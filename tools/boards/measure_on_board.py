@@ -144,8 +144,8 @@ class _Stopwatch:
     def mark(self, move: int, kind: "str | None", frame_type: int, size: int) -> None:
         """Charge the time since the last mark to the innermost piece of work, and update the stack.
 
-        `move` says whether a piece of work begins (_ENTER), ends (_LEAVE), is replaced by another
-        (_SWITCH), or only gets its name. The other arguments describe the new piece of work.
+        Pieces of work nest, like function calls. `move` says whether one begins (_ENTER), ends
+        (_LEAVE), or is replaced by another (_SWITCH). The other arguments describe the new piece.
         """
         # Each item of the stack is [key in `samples`, time so far in us]. Work without a `kind` has
         # the key None, and is not recorded.
@@ -160,7 +160,7 @@ class _Stopwatch:
         if move in (_ENTER, _SWITCH):
             stack.append([key, 0])
         elif move != _LEAVE:
-            # The move is probes.LABEL, which only names the innermost work.
+            # The fourth move is probes.LABEL: the innermost piece continues, under a new key.
             stack[-1][0] = key
         self._since_us = time.ticks_us()
 

@@ -48,7 +48,7 @@ class UsbTarget:
 def usb_targets(
     ports: Iterable[Port], cluster: ClusterConfig, update: Callable[[Port], int]
 ) -> list[UsbTarget]:
-    """Return a Target for each of `ports`, with its node id if the port or the board tells it."""
+    """Return a Target for each of `ports`, with its board's node id if that can be found."""
     node_by_mac = {board.chip: board.id for board in cluster.boards}
     # On native USB, the serial number is the MAC address. Any other number matches no board.
     nodes = {port: node_by_mac.get(port.mac or port.serial_number) for port in ports}
@@ -98,8 +98,8 @@ def update_one_by_one(
         if successors and leader not in updated:
             _transfer_leadership(link, leader, successors, on_progress)
 
-        # Record the state before the restart, to tell later when the node is back and has caught
-        # up.
+        # The node will count as back once it reports a later boot, and has applied all that is
+        # committed now.
         boots_before = {node: seen.boot for node, seen in link.client.nodes.items()}
         committed = link.read(link.wait_leader(LEADER_S), READ_S).applied_index
         node = board.install()

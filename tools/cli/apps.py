@@ -96,8 +96,8 @@ def push(
 def deploy(link: Link, app: PackedApp, members: dict[int, int]) -> list[int]:
     """Send `app` and activate it. Return the members that have it.
 
-    The activation fails if the old app is blocking the leader. A new leader may have missed the
-    transfer, so each retry sends the app again.
+    The activation fails if the old app is blocking the leader, so it is retried. Each retry sends
+    the app again, because the cluster may now have another leader, which missed the app.
     """
     tries_left = DEPLOY_TRIES
     while True:
@@ -170,8 +170,8 @@ def await_switch(link: Link, members: dict[int, int], holders: list[int], number
     for _ in range(POLLS):
         # Give the new app time to start, or to fail.
         link.run(lambda: False, ERROR_WAIT_S)
-        # Keep the last error of a node that no longer answers, because its failed app may be
-        # blocking the node again.
+        # If a node has reported an error and then stops answering, keep that report. Its app may
+        # have restarted, and be blocking the node.
         had_error = {node: report for node, report in reports.items() if report and report.error}
         latest = read_app_statuses(link, list(members))
         reports = {node: report or had_error.get(node) for node, report in latest.items()}

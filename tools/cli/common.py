@@ -22,8 +22,8 @@ def find_cluster(named: str) -> str:
     """Return the path of the cluster file to use: `named`, the running demo's, or the nearest.
 
     A running demo takes precedence over the nearest file, so that experiments do not change real
-    boards. If both exist and there is no terminal, the command fails instead. Otherwise, opening
-    the demo would silently redirect the commands of a script.
+    boards. But opening the demo must not silently redirect a script's commands. So if both exist
+    and there is no terminal, the command fails.
     """
     if named:
         return named

@@ -64,8 +64,8 @@ def fault(
         link.run(lambda: all(command.finished for command in commands), WAIT_S)
 
     for command in commands:
-        # With several commands, prefix each result with its command. A command that carries a
-        # fault needs no prefix, because its result already names the node.
+        # With several commands, say which one each result belongs to. If `command.fault` is set,
+        # that is needless, because the result's text already names the node.
         needs_prefix = len(commands) > 1 and command.fault is None
         echo(f"{command.words}: {command.text}" if needs_prefix else command.text)
     raise typer.Exit(0 if all(command.state == "committed" for command in commands) else 1)

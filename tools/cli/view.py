@@ -64,7 +64,7 @@ def _parse_names(option: str, text: str, earlier: list[str]) -> list[str]:
         if re.fullmatch(r"-?[0-9]{1,9}", text):
             count = int(text)
             if count < 0:
-                check_size(count)  # This raises, even if the total below would be valid.
+                check_size(count)  # This raises. The sum below could hide a negative count.
             check_size(len(earlier) + count)
             return [""] * count
 

@@ -208,7 +208,7 @@ def restore(link: Link, wanted: Values, on_progress: Callable[[], object]) -> No
         LinkError: The cluster is unreachable or has no leader.
         UserError: The store could not be read, or still differs after ROUNDS rounds.
     """
-    # If every write succeeds and the store still differs, someone else must be changing it.
+    # `why` explains a store that still differs in the end. A failed write replaces this default.
     why = "another client is writing the same keys"
     rounds_left = ROUNDS
     while todo := _remaining_changes(link, wanted):

@@ -24,8 +24,8 @@ LOUD_DBM = -70
 # A link's RSSI should exceed the rate's minimum by this margin, because the signal varies as people
 # and doors move.
 SPARE_DB = 10
-# The report warns if the cluster uses more than this share of the airtime. A cluster's budget is 30
-# % (raft.settings).
+# The report warns if the cluster uses more than this share of the airtime. A cluster's budget is
+# 30 % (raft.settings).
 AIRTIME_HIGH = 0.25
 SEPARATE_CHANNELS = (1, 6, 11)  # These Wi-Fi channels do not overlap.
 

@@ -37,8 +37,9 @@ def remove_node(path: str | PathLike, node: str, confirm: Callable[[str], None])
     if report["leader"] is None:
         raise UserError("there is no leader, so nothing was changed: see 'raftnow status'")
 
-    # A new board may be waiting to take over this id, and its frames already carry the id. In that
-    # case, do not require the node to be silent, and keep its section in the cluster file.
+    # A new board may be waiting to take over this id. Its frames carry the id, so the node does not
+    # look silent even if the old board is off. The new board also needs the node's section in the
+    # cluster file, so that section stays.
     has_successor = any(waiting["id"] == node_id for waiting in report["waiting"])
     if has_successor:
         confirm(f"A new board waits for the id {node_id}. Remove the old one from the cluster?")

@@ -174,8 +174,8 @@ def _add_differences(push_plan: Plan, link: Link, cluster: ClusterConfig, node: 
     if enables_wifi:
         push_plan.with_less_heap.append(node)
 
-    # Separate the changes that need USB. If a digest differs but no change can be named, show a
-    # general description instead.
+    # Split the changes into those that can be pushed and those that need USB. If a group's digest
+    # differs although the group is empty, list the general description `unknown`.
     changes = dict(_differences(old, new))
     usb_changes = [changes.pop(name) for name in USB_ONLY if name in changes]
     if needs_push:
@@ -311,8 +311,8 @@ def _activate(link: Link, packed: packing.PackedApp, push_plan: Plan) -> None:
 def _is_committed(link: Link, number: int, push_plan: Plan) -> bool:
     """Poll the nodes a few times, and return True once the switch to new settings is committed.
 
-    `number` identifies these settings. A node desires or tries new settings only after the commit,
-    so one node that reports either is proof enough.
+    `number` identifies these settings. It appears in a node's `desired` or `trial` only after the
+    commit, so a single node's report is proof enough.
     """
     for _ in range(TRIES):
         reports = read_reports(link, push_plan.reports, POLL_S).values()
@@ -419,8 +419,8 @@ def await_gateway(link: Link, cluster: ClusterConfig) -> dict | None:
         if leader := link.leader():
             reply = link.read(leader, POLL_S, STALE, GATEWAY_STATUS).values_as(tuple)
         if state := gateway_status.describe(cluster, reply or None):
-            # A single good report may date from before the gateway's restart. So wait for two good
-            # reports in a row, with a growing `since_s`. "what" is the problem, if there is one.
+            # A report is good if it names no problem in "what". But a single good report may date
+            # from before the gateway's restart. So wait for two in a row, with a growing `since_s`.
             if last and not last["what"] and not state["what"]:
                 if state["since_s"] > last["since_s"]:
                     return state

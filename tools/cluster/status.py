@@ -443,7 +443,8 @@ def _classify_voters(
         return reported_leader in (leader, None) and not _is_refused(node, agreed)
 
     voters = [node for node in nodes if node["member"] == "voter"]
-    # A node without an identity has the incarnation 0, and cannot vote.
+    # Incarnation 0 means that a node has no identity yet, for example because it was erased. Such a
+    # node cannot vote, so it does not count as reachable.
     unidentified = {node.node_id for node in model.nodes.values() if node.incarnation == 0}
     reachable = [node for node in voters if not node["silent"] and node["id"] not in unidentified]
     return _Voters(voters, reachable, [node for node in reachable if is_following(node)])

@@ -203,8 +203,8 @@ def _elect_with_old_entries(controls: BugControls) -> None:
     """Make the buggy node a leader that has to replicate many entries of an earlier term.
 
     The old leader reaches only the buggy node, and appends more entries than fit in one frame.
-    Then it is isolated. The buggy node has the longest log of the remaining majority, so only it
-    can win the election. It then sends the old entries frame by frame.
+    Then the old leader is isolated, and a bare majority remains. The buggy node has the longest log
+    there, so only it can win the election. As leader, it sends the old entries frame by frame.
     """
     leader = controls.ensure_bug_free_leader()
     others = [node for node in controls.nodes if node not in (leader, NODE)]

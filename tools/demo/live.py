@@ -35,7 +35,7 @@ SPEED_MAX = 10.0
 # simulated time therefore falls behind.
 STEP_MAX_MS = 50
 _RETRY_MS = 500
-# `_STOPS_MS` is the time within which an app stops and its last write is committed.
+# Within this time, a replaced app has stopped, and its last write is committed.
 _STOPS_MS = 100
 
 
@@ -229,7 +229,7 @@ class LiveCluster(Observer[DemoNode]):
             self.world.after(1000 * _STOPS_MS, self._clear_store, name)
 
     def _clear_store(self, name: str) -> None:
-        """Delete the keys that the example `name` lacks, and then write its initial values.
+        """Delete all keys except the example's initial keys, and then write its initial values.
 
         Nothing is deleted if there is no leader.
         """
@@ -242,9 +242,9 @@ class LiveCluster(Observer[DemoNode]):
     def _write_first_values(self, name: str, codes: Sequence[int] = ()) -> None:
         """Write the example's initial values, unless one of their keys exists already.
 
-        This method schedules itself again until the values are written. `codes` holds the result
-        code of the previous attempt, if any. If that attempt was committed, the method stops, even
-        if a user has deleted the values since.
+        This method schedules itself again until the values are written. `codes` is a list with the
+        result code of the previous attempt, or is empty if there is no result. Checking it keeps
+        the method from writing the values again after a user has deleted them.
         """
         values = EXAMPLES[name].values
         leader = self.world.leader()

@@ -207,8 +207,9 @@ class Interpreter:
     def _find_type(self, name: str) -> int:
         """Return the address of the built-in type `name`.
 
-        The builtins table stores a type's name followed by its address. A type object starts with
-        the address of `type`, flags, and the qstr of its name.
+        The builtins table has pairs of (name, address), so search the image for the name. The word
+        after a match must point to a type object, which starts with three fields: the address of
+        `type`, flags, and the qstr of its own name.
         """
         application = self._application
         number = self.strings.index(name)
@@ -228,13 +229,13 @@ class Interpreter:
     def _find_modules(self) -> tuple[int, int, dict[str, int]]:
         """Return (address of the module list, address of the name list, {name: address}).
 
-        The name list directly follows the module list. A module starts with a pointer to its qstr
-        table, whose first entry is its name.
+        The name list is found by its text. The module list lies directly before it, and has one
+        pointer per name. A match is genuine if each pointer leads to a module of that name.
         """
         matches = []
         for match in re.finditer(rb"(?:[\w/]+\.py\0)+\0", self._application.constants):
-            # The list of names begins at a multiple of 4. Any matched bytes before that are the end
-            # of the preceding pointer.
+            # The list of names begins at a multiple of 4. The match may begin earlier, if the last
+            # bytes of the preceding pointer happen to look like letters.
             start = _round_up(match.start(), 4)
             name_list = match[0][start - match.start() :].removesuffix(b"\0\0")
             names = name_list.decode().split("\0")
@@ -297,8 +298,8 @@ def _redirect(image: Application, old: int, new: int) -> None:
 
 def _encode_load(address: int, register: int) -> tuple[bytes, bytes]:
     """Encode the RISC-V `lui` (upper 20 bits) and `addi` (signed rest) that load `address`."""
-    # `addi` treats its 12 bits as signed. If their sign bit 0x800 is set, the upper part must be
-    # one higher: 0x1800 is loaded as 0x2000 - 0x800. Adding 0x800 carries in exactly that case.
+    # `addi` adds a signed 12-bit number, from -0x800 to 0x7FF. So round the address to the nearest
+    # multiple of 0x1000 for `lui`. For example, 0x1900 is loaded as 0x2000 - 0x700.
     high = (address + 0x800) & 0xFFFFF000
     low = address & 0xFFF
     destination = register << 7

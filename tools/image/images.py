@@ -167,7 +167,7 @@ def _load_official(kind: Kind) -> bytes:
     if is_cached(kind):
         return path.read_bytes()
 
-    # A download can succeed with the wrong data, such as a captive portal's page.
+    # This reason applies if the download succeeds with wrong data, such as a captive portal's page.
     why = "the checksum does not match"
     try:
         with urllib.request.urlopen(URL + path.name, timeout=30) as answer:

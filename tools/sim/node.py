@@ -273,6 +273,7 @@ class SimulatedNode:
         radio.channel = self.identity.channel() or self.config.channel
         radio.rate = self.config.rate
 
+        # With `epoch_left_ms`, pretend that the node has already run for most of an epoch.
         epoch_age_ms = 0 if self.epoch_left_ms is None else EPOCH_MS - self.epoch_left_ms
         clock.shift(epoch_age_ms)
         journal = partial(WatchedJournal, durable=self.durable, on_write=self._on_write)
@@ -298,8 +299,8 @@ class SimulatedNode:
         self.clock.restart(self.world.now_us - self.random.randrange(1_000_000))
         self.clock.begin_work(self.world.now_us)
         if self.epoch_left_ms is not None:
-            # Let the epoch begin at this clock reading. The clock then passes COUNTER_LIMIT at
-            # about the time that the epoch ends.
+            # Start the clock one epoch before COUNTER_LIMIT, so that it passes that limit at about
+            # the time when the epoch ends.
             self.clock.shift(COUNTER_LIMIT - EPOCH_MS)
 
     def halt(self) -> None:

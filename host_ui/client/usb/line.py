@@ -7,9 +7,8 @@ from typing import NamedTuple
 
 from raftnow.firmware.board import usb_tap
 
-# `SILENT_MS` is how long the tap may send nothing before it counts as silent. The tap is the part
-# of the firmware that forwards frames over USB. A working tap sends its state three times within
-# `SILENT_MS`.
+# The tap is the part of the firmware that forwards frames over USB. It counts as silent if it sends
+# nothing for this long. A working tap sends its state three times in that period.
 SILENT_MS = 800
 # `_KNOCK_MS` is the interval at which an idle host sends a KNOCK. A KNOCK is a byte that the tap
 # acknowledges, for flow control.
@@ -71,7 +70,7 @@ class Line:
         self._unsent = b""
         self._in_flight = 0  # the number of unacknowledged KNOCKs
         self._knocked_ms = now_ms - _KNOCK_MS  # The first KNOCK is due at once.
-        # This is True if _ECHO_PROBE was sent during the present silence.
+        # This is True if _ECHO_PROBE has been sent since the last record arrived from the node.
         self._has_probed = False
 
     def send(self, frame: bytes) -> bool:
@@ -150,8 +149,8 @@ class Line:
 
             self.heard_ms = now_ms
             self._has_probed = False
-            # A record with the node's state begins with STATE. A record with a frame begins with
-            # the frame's RSSI, or with OWN_FRAME if the node has sent the frame itself.
+            # The first byte is STATE if the record holds the node's state. Otherwise the record
+            # holds a frame, and the byte is its RSSI, or OWN_FRAME if the node itself sent it.
             (kind,) = struct.unpack_from("b", record)
             if kind != usb_tap.STATE:
                 self.frames.append((kind, record[1:]))

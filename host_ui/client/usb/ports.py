@@ -255,8 +255,8 @@ def claimed(name: str) -> Iterator[None]:
         while not (claim := try_claim(name)):
             if time.monotonic() >= end_s:
                 raise BoardError(in_use_text(name))
-            # Holding this second lock signals that the port is wanted. The USB link then releases
-            # the port.
+            # Each port has two lock files: one for the claim, and one that means "wanted". Holding
+            # the second makes the USB link release the port.
             if wanted := _try_want(name):
                 waiting.enter_context(wanted)
             time.sleep(_RETRY_S)

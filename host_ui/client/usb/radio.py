@@ -21,13 +21,12 @@ _CLAIMS_MS = 100
 _SEARCH_MS = 400
 # If opening a port has restarted its board, the board gets this long to boot.
 _BOOT_MS = 3000
-# `_RETRY_MS` is the wait before a port is tried again, if it was opened but its board could not
-# serve as the link.
+# If the board at a port could not serve as the link, the port is opened again after this long.
 _RETRY_MS = 2000
-# The three `_BETTER_` times apply while one node serves as the link, and a better node is sought.
-_BETTER_SEARCH_MS = 1000  # This is longer than an election takes.
-_BETTER_SILENT_MS = 3000
-_BETTER_RETRY_MS = 60_000
+# The next three times apply while one node serves as the link, and a better node is sought.
+_BETTER_SEARCH_MS = 1000  # This replaces _SEARCH_MS, and is longer than an election takes.
+_BETTER_SILENT_MS = 3000  # An unused port is closed after this much silence.
+_BETTER_RETRY_MS = 60_000  # This replaces _RETRY_MS.
 _TICKS_MAX = 0x3FFFFFFF  # A collector's clock wraps to 0 after this value.
 
 
@@ -200,8 +199,8 @@ class UsbRadio:
         """Close the unused cables, except those at which a better node may still answer."""
         others = [cable for cable in self._open_cables if cable is not self.cable]
         for cable in others:
-            # The cable is not needed if its node has answered but was not chosen. Nor is it needed
-            # if the node in use is a follower, which is the best rank.
+            # This cable cannot offer a better node if its node has already answered and was not
+            # chosen. The same holds if the node in use is a follower, which is the best rank.
             if cable.line.node or self._rank == Rank.FOLLOWER:
                 self._close(cable, _Failure(now_ms, text="", was_open=True))
             elif now_ms - cable.line.heard_ms >= _BETTER_SILENT_MS:
@@ -227,8 +226,8 @@ class UsbRadio:
             self._unrecorded = [port.name for port in ports.find() if port.name not in present]
 
         for port in self._present_ports:
-            # A node that may sleep is worth trying only if it would outrank the node in use.
-            # A lower rank is better.
+            # Skip a node that may sleep if the node in use is at least as good. A lower rank is
+            # better.
             may_sleep = present[port] not in awake
             is_needless = may_sleep and self._rank <= Rank.SLEEPER
             if is_needless or not self._may_open(port, now_ms):

@@ -89,7 +89,7 @@ class Ending:
         end_ms = self._world.now_ms + limit_ms
         while not is_done() and self._world.now_ms < end_ms:
             self._world.run(_POLL_MS)
-        # With no time left, `demand` only raises the Violation if `is_done()` is still false.
+        # With a limit of 0, `demand` does not wait. It raises Violation if `is_done()` is false.
         demand(self._world, is_done, f"{what}, after {limit_ms // 1000} s", limit_ms=0)
 
     def _finish_recipes(self) -> None:
@@ -196,8 +196,8 @@ class Ending:
             for holder in self._invariants.holders(lock):
                 self._note(f"node {holder.id}, which holds the {lock}, loses power")
                 holder.kill()
-                # Wait before counting the voters, because the leader may still promote the dead
-                # holder.
+                # The leader may still promote the dead holder to a voter. So wait before
+                # `_can_spare` counts the voters.
                 self._world.run(3000)
                 if not self._can_spare(holder):
                     holder.start()
@@ -346,7 +346,7 @@ class Ending:
         eligible = [node for node in followers if node.config.settings.vote]
         is_one_in_range = any(house.are_in_range(node, leader) for node in eligible)
         wants_voters = leader.config.settings.planned_voters > 1
-        # The number of voters is kept odd, so a single voter needs two candidates.
+        # The number of voters is kept odd, so the leader must promote two followers or none.
         could_promote = wants_voters and is_one_in_range and len(eligible) >= 2
         # With the real timers, the promotions may not be due yet.
         return not could_promote or "real_timers" in house.features

@@ -98,7 +98,7 @@ class Usb:
                 self._board.files.remove(path[1:])
 
         def find_journal(*_: object, **__: object) -> tuple[()]:
-            """Replace `Partition.find`, which a command calls only to erase the journal."""
+            """Stand in for `Partition.find`. A command calls it only to erase the journal."""
             assert self._board.node is None, "a command erases the journal of a node"
             return ()
 
@@ -129,7 +129,7 @@ class Usb:
             node = self._board.node or world.add_node(settings["id"], voters=[])
             node.install(self._board, settings)
             node.is_halted = False
-            # A power cut as long as the boot stands in for the reset.
+            # Simulate the reset as a power cut that lasts as long as a boot.
             node.kill(lasts_s=BOOT_MS / 1000)
 
     def wait_for(self, text: str, timeout_s: float) -> str:

@@ -107,8 +107,8 @@ class HouseNode(AppNode):
 
     def install(self, board: Board, settings: dict) -> None:
         """Make this node run on `board` from its next boot on. `settings` is the board's config."""
-        # A new board gets its own random stream, so that it does not draw the epoch of an earlier
-        # board with this node id.
+        # A new board gets its own random stream. Otherwise it could draw the same epoch as an
+        # earlier board with this node id.
         if board.node is None:
             self.random = Random(f"{self.world.seed}/board {board.mac}")
         self.board = board
@@ -435,8 +435,8 @@ class House(Observer[HouseNode]):
         self.wifi.set_router(channel)
         if channel and random.random() < 0.3:
             broker.reason = 0x88  # The server is unavailable.
-        # Either DNS or the server that the apps call stops answering, too. The channel's parity
-        # merely serves as a coin toss.
+        # Add one more failure: of DNS, or of the server that the apps call. `channel % 2` merely
+        # serves as a coin toss.
         if channel % 2:
             broker.has_internet = False
         else:

@@ -119,8 +119,8 @@ class _Generation(Checks):
     def fail(self, name: str, template: str, *facts: object) -> None:
         """Raise a Violation of the property `name`, unless the run itself has caused it.
 
-        A store that was damaged on purpose may differ and raise the alarm. A node whose repair was
-        requested may raise the alarm too.
+        If the run has damaged a node's store, that store may differ from the others, and the node
+        may report corruption. A node may also report corruption if its repair was requested.
         """
         if name in ("store", "no false alarm"):
             node_id = facts[0]
@@ -227,7 +227,7 @@ class Invariants(Observer[HouseNode]):
         return [node for node in self.world.nodes.values() if node.output_level(apps.LOCKS[lock])]
 
     def output_changed(self, node: HouseNode) -> None:
-        """Check that at most one node has each lock's output on, and count the locks of `node`."""
+        """For each lock, check that at most one node has the lock's output switched on."""
         for lock in apps.LOCKS:
             holders = [holder.id for holder in self.holders(lock)]
             if holders == [node.id]:

@@ -421,7 +421,8 @@ class Owner:
         if self.random.random() < 0.7:
             is_accepted = self._flash(self.random.choice(self._house.boards), str(old))
         else:
-            # If this push succeeds, a later one must be allowed to replace the settings of `old`.
+            # If this push succeeds, a later `flash` with the current file may find "newer settings"
+            # on a board, and ask whether to continue. The owner will answer yes.
             self.host.agreed.append(r"cluster\.toml .* has newer settings")
             push = partial(config_commands.push, yes=True, cluster=str(old))
             is_accepted = self.command("config push --cluster old.toml", push)
@@ -469,8 +470,8 @@ class Owner:
             node.start()
 
         self._house.close_gaps()
-        # If there was only one voter, it is a majority by itself. It runs on as a separate cluster
-        # until it learns of the recovery, so wait for that.
+        # A sole voter that comes back is a majority by itself. It runs as a separate cluster until
+        # it learns of the recovery, so give it time for that.
         if len(voters) == 1:
             self._world.run(_SILENT_MS)
         return is_recovered
@@ -619,8 +620,8 @@ class Owner:
     def must_push_settings(self) -> bool:
         """Return True if the owner has to run `config push` again.
 
-        That is so if the cluster's settings differ from the file's, or if a node has given them up
-        after three failed trials.
+        A push is needed if the cluster's settings differ from the file's. It is also needed if a
+        node has given up the cluster's settings after three failed trials.
         """
         settings = self._world.checks.metadata[SETTINGS]
         if settings != self._settings:
@@ -628,8 +629,7 @@ class Owner:
 
         for board in self._house.boards:
             numbers = board.identity.numbers
-            # When settings fail their trial, a node stores their identifying number with a minus
-            # sign.
+            # If the settings with the number 7 fail their trial, a node stores -7 in nvs.TRIAL.
             has_failed = settings > 0 and numbers.get(nvs.TRIAL) == -settings
             has_tries_left = numbers.get(nvs.TRIAL_BOOTS) != 0
             if has_failed and not has_tries_left:

@@ -38,8 +38,8 @@ _FAULT_SHARE = 0.4  # This share of the steps is a fault, and the rest are the o
 def _choose_steps(random: Random, seconds: float, words: list[str]) -> dict[int, str]:
     """Draw the steps of a run, and return {step number: name of a fault or action}.
 
-    `words` come from `--only`. If they name faults or actions, the steps are drawn from those
-    alone. Otherwise, if there are any words, only the steps whose numbers they list are kept.
+    `words` come from `--only`. If they name faults or actions, as in "power,erase", all steps are
+    drawn from those. Other words select steps by number: "2,5" keeps only the steps 2 and 5.
     """
     named = [word for word in words if word in FAULTS + ACTIONS]
     steps = {}

@@ -33,7 +33,7 @@ rtc = None
 # This dict has the key "offset_us" once the RTC has been set. Unlike on a chip, a reset loses it.
 rtc_time = {}
 supervisor = None
-# If the router has moved to another channel, `router` is an open file that holds the new channel.
+# `router` is an open file. It is empty until the router changes channel, and then holds the number.
 router = None
 link = None
 # This many bytes are in use before the firmware starts.
@@ -94,7 +94,10 @@ def set_pad(pin: int, output: float | None, pull: int) -> None:
 
 
 def read_pin(pin: int) -> int:
-    """Return the level at `pin`. An input has its pull resistor's level; a press inverts it."""
+    """Return the level at `pin`.
+
+    An input has the level of its pull resistor, or the opposite level while its button is pressed.
+    """
     output_at_boot = 1 if pin in settings.get("high_pins", ()) else None
     output, pull = pads.get(pin, (output_at_boot, 0))
     if output is None:
@@ -157,7 +160,7 @@ def memory_left() -> int:
 
 
 def heap_free() -> int:
-    """Return what gc.mem_free() would on a chip.
+    """Return the value that gc.mem_free() would have on a chip.
 
     That is the free part of the heap, plus the memory that the heap could still take from ESP-IDF.
     """

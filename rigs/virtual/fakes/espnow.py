@@ -119,7 +119,8 @@ class _PeersTable(dict):
     def write(self, word: int) -> None:
         """Set the dict's header word.
 
-        On a real chip, changing the length would corrupt the heap, so this fake panics.
+        The word holds the dict's length and its read-only flag. If the length is changed, this
+        fake panics, because that would corrupt a real chip's heap.
         """
         if word >> _LENGTH_SHIFT != len(self):
             _chip.panic()
@@ -353,7 +354,7 @@ class _ESPNow(io.IOBase):
             self._dropped += 1
             return
         ms = time._host_to_ms(arrive_us) & 0xFFFFFFFF
-        # Long frames arrive truncated, and `_finish_frame` pads them to their full length.
+        # `_chip.link` truncates long frames. `_finish_frame` pads them by `missing` bytes.
         missing = airlink.FRAME_HEADER + length - len(frame)
         # The v1 length field has 8 bits, so a longer v2 frame corrupts the buffer.
         length &= 0xFFFF if _V2 else 0xFF
@@ -424,7 +425,7 @@ class _ESPNow(io.IOBase):
         if not network.driver.is_active(network.STA_IF):
             raise _error("IF")
         self._broadcasts += 1
-        # With the option `leak_after`, the driver's queue is used up for good after some frames.
+        # Imitate a leak in the driver: after `leak_after` frames, its queue has no free slots.
         has_leaked = _LEAK_AFTER > 0 and self._broadcasts > _LEAK_AFTER
         size = _SENDING + len(message)
         queue_slots = 0 if has_leaked else min(_QUEUE_MAX, self._memory_left() // size)

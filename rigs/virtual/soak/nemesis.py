@@ -128,8 +128,8 @@ class Nemesis:
         """Switch all boards on. Removed nodes rejoin by themselves, and other faults expire."""
         self.is_healed = True
         for node in self._nodes:
-            # Count only boards that were switched off. A board whose process exited by itself is
-            # "dead" instead, so `resets` counts its next boot.
+            # Only the start of a board that is "off" counts as planned. A "dead" board has exited
+            # by itself, so `resets` must count its next boot as a crash.
             if self._demo.boards.state(self._demo.board(node)) == "off":
                 self._switched_on += 1
             self._demo.start(node)

@@ -28,9 +28,9 @@ SETTLE_S = 60
 # After the last fault, pending requests get this long to finish.
 DRAIN_S = 30
 STEP_S = 0.01
-# `FLASH` sets how long flash operations take. They must take some time, or no power cut could
-# interrupt one. But these times are shorter than a real chip's: if a bug allows two leaders for
-# just a moment, only a write that finishes within that moment exposes it.
+# Flash operations must take some time, or no power cut could interrupt one. But they are faster
+# here than on a real chip. A bug may allow two leaders for just a moment, and a write must finish
+# within that moment to expose the bug.
 FLASH: dict = {"program_us": 200, "erase_us": 4000}
 # `promote_ms` is so short that removed and demoted nodes are voters again before the next faults.
 SETTINGS = {"promote_ms": 2000}

@@ -7,15 +7,15 @@ import os
 import random
 import sys
 
-# This environment variable names a file that holds the seed, followed by one byte for each child
-# process so far.
+# This environment variable names the file that holds the seed. Each child process appends a byte
+# to that file, and so gets a seed of its own.
 SEED_FILE = "RAFTNOW_TEST_SEED_FILE"
 # These modules draw random bytes only on behalf of their callers.
 _WRAPPER_MODULES = (__name__, "random", "secrets", "uuid")
 
 _seed = b""
-# Each module draws from a stream of its own. Otherwise a library that draws once, when it is
-# imported, would change the numbers of whichever test imports it first.
+# Each module draws from a stream of its own. Some libraries draw a number at import. With a shared
+# stream, that would shift the numbers of the first test that imports such a library.
 _streams: dict[str, random.Random] = {}
 _real_seed = random.Random.seed
 

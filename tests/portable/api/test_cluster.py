@@ -462,7 +462,7 @@ def test_clock_pauses_instead_of_stepping_back_a_little():
     nodes.isolate(node_id)
     before_ms = nodes[node_id].clock_ms()
 
-    # The clock goes back only after several heartbeats have carried an earlier time.
+    # The cluster time goes back only after several heartbeats have carried an earlier time.
     for _ in range(8):
         clock = nodes.testbed[node_id].driver.replica.cluster_clock
         clock.on_heartbeat(leader_ms=before_ms - 100, term=1, now_ms=nodes.testbed.now_ms)

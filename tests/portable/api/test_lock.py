@@ -82,10 +82,10 @@ def test_cancellation_from_outside_stays_a_cancellation_and_frees_the_lock():
 
 
 def errors_of_a_holder(body, steps):
-    """Return the types of the exceptions that a holder raises after its lease has run out.
+    """Let a lock's lease run out during `body`. Return the types of the holder's exceptions.
 
-    The `steps` happen before the holder runs again: "cancel" cancels its task from outside,
-    and "lose" lets its node notice the expiry.
+    The holder is the task that holds the lock. `steps` lists what happens before it runs again:
+    "cancel" cancels it from outside, and "lose" lets its node notice the expiry.
     """
     nodes = Nodes()
     raised = []
@@ -185,7 +185,7 @@ def test_bad_arguments_raise():
 
 def test_full_store_has_space_for_five_locks_with_the_longest_names():
     async def enter(count):
-        """Hold `count` nested locks, and rewrite the store's `values` in the innermost."""
+        """Hold `count` nested locks, and write `values` again while all of them are held."""
         if count:
             longest_name = "%32d" % count
             async with nodes[1].lock(longest_name):

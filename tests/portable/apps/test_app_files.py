@@ -92,7 +92,7 @@ def download_app(bundle, rng):
 
 
 def test_chunks_may_arrive_in_any_order_with_little_flash_wear():
-    """At most the blocks of the app and four more are erased."""
+    """A download may erase as many flash blocks as the app occupies, plus four."""
     rng = Rng(1)
     with AppFolder("apps") as folder:
         numbers = []

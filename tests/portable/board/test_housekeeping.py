@@ -125,8 +125,7 @@ def test_garbage_is_collected_in_quiet_moments_before_the_threshold_is_reached()
         idle_gc.collect_if_quiet(received, lambda is_quiet=is_quiet: is_quiet)
 
     assert heap.size - lowest_free < GARBAGE_MAX
-    # There are about 1000 quiet moments, but only at every second one is there enough garbage to
-    # collect.
+    # There are about 1000 quiet moments. Only every second one finds enough garbage to collect.
     assert heap.collections == 500
 
 
@@ -179,7 +178,7 @@ def test_no_garbage_is_collected_while_busy_or_if_there_is_little():
     """The first IdleGc is never quiet. The second is always quiet, but sees no frames."""
     heap = Heap(120_000)
     idle_gc = IdleGc(heap.collect, heap.free)
-    # Stop before 512 frames. A heap measurement is then due, which even a busy node soon makes.
+    # Stay below 512 frames. Beyond that, even a busy node soon collects, to measure its free heap.
     for received in range(512):
         idle_gc.collect_if_quiet(received, lambda: False)
 

@@ -125,7 +125,7 @@ def test_a_damaged_journal_can_be_reset():
 
 
 def test_a_flipped_bit_in_an_acknowledged_record_is_damage():
-    """Only a record's first byte, its mark, tolerates a flip: the majority of its bits counts."""
+    """The exception is a record's first byte, the mark. It is read by a majority of its bits."""
     for backend in backends():
         records = write_all_kinds(backend)
         for mark_at, end in records:

@@ -406,7 +406,7 @@ def test_a_half_erased_sector_is_not_taken_for_an_erased_one():
 
 
 def test_a_missing_page_is_damage_not_a_torn_record():
-    """As with a torn record, the mark is missing. But here, further records follow."""
+    """A record's mark is missing, as if it were torn. But no records could follow a torn one."""
     chip, journal = journal_with_terms_below(60)
     at = journal.storage._newest * SECTOR + RECORDS_AT + 10 * RECORD_SIZE
 
@@ -425,8 +425,7 @@ def test_missing_marks_are_completed_at_the_next_start():
     # The rewritten journal spans two sectors.
     first, second = journal.storage._chain
 
-    # A fully programmed mark is 0. Each `torn` value is a mark that is missing or partly
-    # programmed.
+    # A mark is 0 when fully programmed, and 0xFF when missing. In between, it is partly programmed.
     for sector, at, torn in (
         (replaced, CLOSED_MARK_AT, 0xFF),
         (first, COMPLETE_MARK_AT, 0x07),
@@ -440,7 +439,7 @@ def test_missing_marks_are_completed_at_the_next_start():
 
 
 def test_incomplete_rewrite_is_erased_newest_sector_first():
-    """A power cut during the cleanup thus leaves no sector without its predecessors."""
+    """If a power cut interrupts this cleanup, each remaining sector still has its predecessors."""
     chip, journal = journal_with_identity()
     write_terms(journal, range(1, 10))
     # Power is lost before the rewrite is complete.
@@ -551,7 +550,7 @@ def test_spool_survives_a_compaction_and_leaves_nothing_behind():
 
 
 def test_spool_does_not_return_to_a_sector_with_a_stuck_bit():
-    """While a node waits for a snapshot, its journal stays in the same sector."""
+    """A second attempt must use another sector, even though the journal has not moved on."""
     chip, journal = journal_with_terms_below(2, StuckBit)
     storage = journal.storage
     data = bytes(100)

@@ -251,8 +251,8 @@ def test_overloaded_leader_drops_proposals():
     write = commands_entry(session, 1, 1, set_command(0, 5))
     poll = testbed.client_sends(POLL, leader.number)
 
-    # Overload the leader with more frames per step than it can read (32). It drops proposals once
-    # it has been behind for 100 ms.
+    # The leader reads at most 32 frames per step, so 40 overload it. After 100 ms of overload, it
+    # drops proposals.
     for _ in range(110):
         testbed.now_ms += 1
         leader.radio.inbox = [poll] * 40

@@ -95,7 +95,7 @@ def test_a_collector_begins_new_epochs_too():
     radio = FakeRadio(lambda view: epochs.add(view[EPOCH_AT]))
     finder = ChannelFinder((1,), SECRET, 0, radio, bytes, 0, lambda _: None, lambda _: None)
 
-    # The loop counts steps, because a `range` on the chip cannot reach 2**31.
+    # The loop counts steps instead of milliseconds: a `range` on the chip cannot reach 2**31.
     step_ms = EPOCH_MARGIN_MS // 4
     for step in range(2 * END_MS // step_ms):
         finder.tick(step * step_ms)

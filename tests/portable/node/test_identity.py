@@ -380,7 +380,7 @@ def test_node_with_an_older_image_of_its_flash_reports_no_write_that_was_not_app
         # Run until the node's frame numbers exceed those of its last boot.
         testbed.run(3000 * value)
         answers = node.propose(set_command("k", value))
-        # This unrelated write runs the cluster long enough for the proposal to commit.
+        # While the testbed waits for this unrelated write, the proposal has time to commit too.
         testbed.write(value)
 
         assert answers == [COMMITTED]
@@ -410,7 +410,7 @@ def test_boards_can_be_replaced_for_ever_and_no_identity_is_used_twice():
     # The oldest removed member has been dropped to make room.
     assert first not in testbed.members()
 
-    # The first board returns with its old journal.
+    # That member's board returns with its old journal, and must get a new identity.
     testbed.boot(100 + first)
     testbed.run(3000)
     assert testbed.role_of(first) == LEARNER

@@ -63,7 +63,7 @@ def test_replayed_hello_does_not_count_as_a_new_node():
 
 
 def test_hellos_back_off():
-    """The backoff is capped: otherwise its integer would occupy 25 KB after a month."""
+    """The doubling must stop. After a month, it would produce an integer that occupies 25 KB."""
     testbed = Testbed(**QUICK)
     testbed.boot(2)
     testbed.run(1000)

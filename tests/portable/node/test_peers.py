@@ -119,7 +119,7 @@ def test_an_erased_node_may_have_any_epoch():
 
 
 def test_nodes_stay_verified_while_their_clocks_drift():
-    """An active peer is verified again in time. A silent one expires after ten minutes."""
+    """A verification expires after ten minutes. It is renewed in time if the peer is active."""
     for ppm in (-100, 100):
         pair = Pair()
         pair.peers.drop_reason(pair.hello(at_ms=1, received_ms=1), now_ms=1)
@@ -164,7 +164,7 @@ def test_replays_do_not_prevent_peer_verification():
     pair.peers.fill(hello, now_ms=112)
 
     peer_codec = Codec(cluster=1, secrets=None, src=2, incarnation=1, epoch=1)
-    # Of the frames in the peer's current epoch (1), the Hello echoes the newest. `True` means that
+    # The Hello echoes the newest frame of the peer's current epoch, which is 1. `True` means that
     # the Hello asks for an echo in return.
     assert find_echo(hello, peer_codec) == (101 + pair.ahead_ms, True)
 
@@ -486,12 +486,12 @@ def test_replayed_frames_do_not_count_as_cluster_airtime():
 def test_replayed_hellos_trigger_few_hellos():
     """The Hellos are from the first boot of five nodes, and request a reply from every node."""
     testbed = Testbed(5)
-    # Boot all nodes twice, so that the first Hellos are from an earlier epoch.
+    # Boot all nodes twice, so that the Hellos of the first boot belong to an old epoch.
     for _ in range(2):
         testbed.start_all(ms=1000)
     recorded = testbed.recorded(HELLO)
 
-    # The first round uses up the burst allowance.
+    # Replay the Hellos in two rounds. The first only uses up the burst that each node may send.
     for _ in range(2):
         testbed.frames = []
         for number in range(100):

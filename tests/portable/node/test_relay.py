@@ -79,7 +79,7 @@ def test_replayed_requests_neither_prolong_nor_restart_relaying():
 
 
 def test_forged_headers_do_not_put_a_majority_in_range():
-    """The far node hears only the middle one, and forgeries that name the other three."""
+    """Only `middle` is in range of `far`. Forged frames claim to come from the other three."""
     testbed = bootstrapped_testbed(5)
     far = testbed.follower()
     middle = testbed.follower_except(far)

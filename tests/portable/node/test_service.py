@@ -65,7 +65,8 @@ def test_a_new_service_has_a_timer_a_frame_type_a_status_part_and_an_operation()
         testbed.run(950)
         # The node must ignore this PING, because it comes from a client.
         testbed.client_sends(PING, 1, index=99)
-        # Node 2 tells node 1 to forget node 3. Node 1 then reports only the last ping of node 2.
+        # Node 2 tells node 1 to forget node 3. Node 1 then reports only one number: that of the
+        # last ping from node 2.
         testbed[2].driver.replica.send_admin(1, FORGET, 3)
         testbed.run(5)
         reports = [bytes(status.data) for status in testbed.poll(1, part=PINGS_HEARD)]

@@ -188,8 +188,8 @@ def test_overheard_commit_stops_at_matched_prefix():
     """The follower's stale entries at these indexes differ from the acknowledged ones."""
     network, raft = with_follower(entries=3, durable_index=0)
     raft.become_follower(term=2, leader=NOBODY)
-    # Give entry 3 the current term. The only remaining obstacle to its commit is that the entry is
-    # not known to match the leader's log.
+    # Give entry 3 (position 2 in these lists) the current term. Now only one thing prevents its
+    # commit: it is not known to match the leader's log.
     raft.log._terms[2] = 2
     raft.log._data[2] = b"unmatched"
 
@@ -346,7 +346,10 @@ def test_entries_request_acks_from_a_rotating_majority():
 
 
 def test_new_leader_sends_first_entries_immediately_and_requests_all_acks():
-    """A minimal majority might include the dead leader, and clients have already waited."""
+    """Clients have already waited for the election, so nothing may delay these entries.
+
+    If the new leader asked only a bare majority for acks, it might pick the dead former leader.
+    """
     network = Network(5, scheduled_acks=True)
     network.win_election(2, 4, 5)
     masks = []
@@ -495,7 +498,7 @@ def test_retransmission_is_repeated_only_for_a_newer_gap_report():
 
 
 def test_deposed_leader_does_not_report_unwritten_entries_as_durable():
-    """The next leader may replace the entries of this step before they are on flash."""
+    """A new leader may replace the old leader's latest entries before they reach its flash."""
     for deposed in (False, True):
         network = idle_network()
         leader = network[1]

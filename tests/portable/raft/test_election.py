@@ -392,7 +392,7 @@ def test_election_timeout_grows_on_a_lossy_link():
 
     assert timeout_after([50, 150, 50]) == usual_ms, "two lost heartbeats are tolerated"
 
-    # After four losses, the timeout grows by more than their gap, but not without limit.
+    # Four lost heartbeats leave a gap of 250 ms. The timeout grows by more, but not without limit.
     extension_ms = timeout_after([50, 250, 50]) - usual_ms
     election_max_ms = 300
     assert 250 < extension_ms <= 3 * election_max_ms

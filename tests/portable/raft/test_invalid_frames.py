@@ -66,8 +66,8 @@ def test_leader_that_lacks_committed_entries_is_rejected():
     now_ms = network.now_ms
     committed = [(1, NOOP, b""), (1, COMMAND, set_command(0, 5))]
 
-    # Each message claims term 0 for some index. That is impossible, because an entry of term 1 is
-    # committed at or before that index.
+    # Each message claims that some entry has term 0. That is impossible: entry 1 is committed with
+    # term 1, and the terms in a log never decrease.
     for prev_index, prev_term, entries in (
         (1, 0, []),
         (2, 0, []),
@@ -183,7 +183,8 @@ def test_log_of_a_correct_leader_always_fits_a_follower():
     while network[1].log.size <= 1024 - 16:
         network[1].propose(bytes(16))
     for _ in range(4):
-        # A leader stops after two uncommitted bursts. Make it forget them, as a new leader would.
+        # A leader sends no more entries while two bursts of them are uncommitted. Make it forget
+        # those bursts, as if it were newly elected.
         network[1].earlier_sent_index = 0
         network.run_heartbeats(1, rounds=1)
     assert network[1].log.last_index - network[1].log.base_index > 60

@@ -91,8 +91,8 @@ def grants_vote(network, now_ms, flags):
 
 
 def test_lease_lasts_for_the_grant_minus_clock_drift():
-    """Thesis 6.4.1, minus 1 ms for clock granularity: the lease must end before the grant."""
-    # The default grant is 150 ms. So each lease is 149 ms less `drift` percent, rounded down.
+    """The lease must end before the grant (thesis 6.4.1). Clock granularity costs another 1 ms."""
+    # The default grant is 150 ms. Subtract 1 ms, then `drift` percent, and round down.
     for drift, lease_ms in ((0, 149), (2, 146), (10, 134), (50, 74)):
         assert Settings(drift_percent=drift).lease_ms == lease_ms
 
@@ -103,7 +103,7 @@ def test_lease_lasts_for_the_grant_minus_clock_drift():
 
 
 def test_lease_starts_when_heartbeat_is_sent_not_when_ack_arrives():
-    """etcd-io/raft #166: the follower's grant may have started immediately."""
+    """etcd-io/raft #166: the follower's grant may have started the moment the heartbeat left."""
     network = with_expired_lease()
     sent_ms = network.now_ms
     frames = send_heartbeat(network)
@@ -292,7 +292,10 @@ def test_lease_grant_starts_when_heartbeat_is_received():
 
 
 def test_restarted_voter_withholds_votes_for_the_longest_lease_grant():
-    """Restart vote delay rule: grants are not durable. Covers pre-votes and transfers too."""
+    """Restart vote delay rule: a node forgets its lease grant when it restarts.
+
+    The delay also applies to pre-votes, and to votes in a leadership transfer.
+    """
     for flags in (0, PRE_VOTE, TRANSFER):
         network = with_expired_lease()
         collect_acks(network, send_heartbeat(network), 2)

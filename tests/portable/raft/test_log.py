@@ -34,7 +34,7 @@ def test_up_to_date_compares_last_term_then_length():
 def test_find_conflict_by_term_returns_last_index_that_may_match():
     log = log_of(1, 1, 2, 2, 5, 5)
 
-    # The result is the last index up to the given one whose term is at most the given term.
+    # The search goes back from `index`, and stops at the first entry whose term is at most `term`.
     assert log.find_conflict_by_term(index=6, term=5) == 6
     assert log.find_conflict_by_term(index=6, term=4) == 4
     assert log.find_conflict_by_term(index=9, term=1) == 2

@@ -50,7 +50,10 @@ def voter_history(network):
 
 
 def test_first_log_entry_is_the_initial_configuration():
-    """A node that joins later has only the log. The entry records the chip ids seen so far."""
+    """A node that joins later can learn the initial members only from the log.
+
+    The entry also records the chip ids that the leader has seen so far.
+    """
     network = Network()
     for node_id in network.node_ids:
         network[node_id].configuration = Configuration([(m, 1, VOTER, 0) for m in network.node_ids])
@@ -622,7 +625,7 @@ def rotate_leadership(network, ids, duration_ms, restart=False):
     return leader
 
 
-# Both timers are longer than the time for which `rotate_leadership` leaves a node in charge.
+# Both timers are longer than the 2 s for which each node leads in `rotate_leadership`.
 SLOW = Settings(promote_ms=5000, replace_ms=10_000)
 
 
@@ -641,8 +644,8 @@ def test_a_dead_voter_is_replaced_although_leaders_keep_changing_and_restarting(
 def about_to_replace_a_voter():
     """Return a network that is about to replace voter 3 with learner 4.
 
-    The leader has reported 3 as silent for longer than `replace_ms`, and 4 will be ready in less
-    than a second.
+    The leader has reported node 3 as silent for longer than `replace_ms`. Node 4 will be ready for
+    its promotion in less than a second.
     """
     network = with_leader(3, SLOW)
     network.isolate(3)
@@ -706,8 +709,7 @@ def test_timers_that_the_leader_no_longer_reports_are_not_inherited():
     network.run_heartbeats(1, rounds=2 * SLOW.replace_ms // 50)
     network.heal()
     network.run_heartbeats(1, rounds=4)
-    # When its last member timer stops, the leader sends only one report of that. Pretend that this
-    # report was lost.
+    # The leader sends a single report that the silence has ended. Pretend that it was lost.
     network[1].timer_report.data = b""
     network.run_heartbeats(1, rounds=400)
 

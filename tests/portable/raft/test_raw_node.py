@@ -251,8 +251,7 @@ def test_new_node_joins_as_a_learner_and_can_then_vote_and_lead():
     cluster = Cluster(ids=(1, 2, 3, 4))
 
     cluster.run(500)
-    # Only the leader changes members, a new node cannot begin as a voter, and the role must be
-    # valid.
+    # Only the leader can change members. A new node cannot begin as a voter. A role must be valid.
     raises(NotLeader, cluster.nodes[4].change_member, 4, LEARNER)
     raises(ValueError, cluster.leader().change_member, 4, VOTER)
     raises(ValueError, cluster.leader().change_member, 4, "voter")
@@ -300,8 +299,8 @@ def test_callbacks_run_only_in_advance_and_may_make_the_next_request():
     cluster.run(1000)
     assert codes == [COMMITTED] * 6
 
-    # The queue holds 32 proposals, so the 33rd is rejected. Even that callback runs only in
-    # `advance`.
+    # The queue holds 32 proposals, so the 33rd is rejected at once. Even so, its callback does not
+    # run before `advance`.
     for _ in range(33):
         node.propose(b"many", done)
     assert codes[6:] == []
@@ -314,7 +313,7 @@ def test_calls_in_the_wrong_order_raise():
     node = RawNode(1, [1], History())
     raises(RuntimeError, node.advance)
 
-    # `ready` may be repeated, but all other calls must then wait for `advance`.
+    # Between `ready` and `advance`, the node accepts no input. Calling `ready` again is allowed.
     first = node.ready()
     second = node.ready()
     assert first.hard_state == second.hard_state == (0, 0, 0, 1)

@@ -109,7 +109,7 @@ def test_overdue_reads_share_one_retry_rate():
     for _ in range(0, 1000, 10):
         network.run(10)
 
-    # All the reads together have sent one request, and then one retry every RESEND_MS.
+    # The reads share one request, which is repeated every RESEND_MS.
     assert len(received) == 1 + 1000 // RESEND_MS
 
 

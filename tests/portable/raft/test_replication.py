@@ -307,9 +307,10 @@ def test_at_most_two_bursts_of_entries_are_uncommitted():
 
 
 def test_new_configuration_is_sent_even_if_two_bursts_are_uncommitted():
-    """The leader's ack masks use the slots of the new configuration as soon as it is appended.
+    """A follower needs the leader's newest configuration to tell whether it is asked to ack.
 
-    A voter cannot find its own bit in those masks until it has received that configuration.
+    A node's bit in an ack mask is its slot in the configuration. The leader uses the new slots as
+    soon as it has appended a configuration.
     """
     # The voters are 5, 6 and 7, so that a lower id can join later.
     network = Network(0)

@@ -129,11 +129,11 @@ def test_output_of_the_first_copy_is_kept_and_survives_a_snapshot():
     sessions = table_with(ALICE)
     outputs = (-(1 << 31), 0, (1 << 31) - 1)
 
-    # The first copies are applied out of order. The client still awaits all results.
+    # Apply three commands for the first time, out of order. The client still awaits all results.
     for sequence in (3, 1, 2):
         sessions.state_machine.output = outputs[sequence - 1]
         apply_command(sessions, index=2, session=1, sequence=sequence, waiting=sequence - 1)
-    # If a repeat were applied too, it would have the output 99.
+    # Repeat the three commands. If one were applied again, its output would become 99.
     sessions.state_machine.output = 99
     for sequence in (3, 1, 2):
         apply_command(sessions, index=3, session=1, sequence=sequence, waiting=sequence - 1)
@@ -364,7 +364,7 @@ def test_a_damaged_snapshot_is_rejected_and_changes_nothing():
     for sequence in (1, 2):
         apply_command(sessions, 2 + sequence, session=1, sequence=sequence, waiting=sequence - 1)
     snapshot_data = snapshot_of(sessions)
-    # Data that ends just before a session is a valid, smaller table.
+    # A cut just before Alice's or Bob's session leaves a valid table with fewer sessions.
     alice_size = SESSION_SIZE + 2 * RESULT_SIZE
     valid_sizes = (METADATA_SIZE, METADATA_SIZE + alice_size)
 

@@ -102,8 +102,8 @@ def test_sole_voter_accepts_proposals_again_once_its_full_log_has_been_sent():
 def test_restarted_node_catches_up_under_sustained_large_writes():
     """The leader must not keep discarding the entries that the restarted node needs next.
 
-    Pending entries keep the logs full here. A leader that reacted by compacting after every few
-    applied entries would never let the node catch up.
+    Here, pending entries keep the leader's log full. If that made the leader compact after every
+    few applied entries, the node would never catch up.
     """
     testbed = Testbed().start_all(ms=1200)
     leader = testbed.leader()
@@ -150,7 +150,7 @@ def test_outgoing_snapshot_is_freed_once_the_log_no_longer_continues_it():
 
 
 def test_cluster_recovers_with_a_long_log_since_the_last_snapshot():
-    """After a power cut of all nodes, none of these entries is known to be committed."""
+    """After a power cut of all nodes, no node knows which of its log entries are committed."""
     network = with_leader(3, Settings(window=50, snapshot_entries=1000, log_bytes=20_000))
 
     for i in range(650):
@@ -193,7 +193,7 @@ def test_one_transfer_serves_all_followers_that_need_it():
     # Each chunk is sent once, although three followers need it.
     assert count_chunks(network, rounds=40) == chunks
     assert_converged(network)
-    # The three have installed the snapshot, and no follower keeps any chunks.
+    # Nodes 5, 6 and 7 have installed the snapshot, and no follower keeps any chunks.
     assert all(network[node_id].snapshot.index > 20 for node_id in (5, 6, 7))
     assert not any(network[node_id].spool.size for node_id in range(2, 8))
 
@@ -212,7 +212,7 @@ def test_next_follower_is_served_if_the_receiver_goes_silent():
 
 
 def test_next_follower_is_served_if_the_receiver_answers_but_makes_no_progress():
-    """On a weak link, heartbeats and acks may arrive, but no frame as long as a chunk."""
+    """On a weak link, the short heartbeats and acks may arrive while all chunks are lost."""
     network = with_lagging_nodes(size=300, n=5, behind=(4, 5))
     begin_transfer(network)
     receiver = id_of(network[1].outgoing.receiver)

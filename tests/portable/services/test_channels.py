@@ -148,8 +148,8 @@ def test_node_reports_the_collector_channel_to_the_leader():
 def test_a_node_that_has_begun_a_new_epoch_finds_a_collector():
     node = ChannelNode()
     for channel in (6, 4):
-        # Each round has its own epoch. The waits differ, so that the two echoes carry different
-        # clock values.
+        # The node's frame clock restarts with each epoch. Wait 6 s in the first and 4 s in the
+        # second, so that the two echoes carry different clock values.
         node.run(1000 * channel)
         node.announce(channel, node.visit(), src=NOBODY)
         node.raft.leader = 2

@@ -116,7 +116,7 @@ def test_unsorted_snapshot_does_not_stop_the_leader():
     testbed = start_cluster(n=1)
     other = KeyValueStore()
     other.apply(with_ttl(set_command("k", 1), 1, STAMP))
-    # The snapshot is the key's record of three bytes, followed by that of its timer.
+    # The snapshot has two records: three bytes for the key, and the rest for its timer.
     record = other.snapshot()[:3]
     timer = other.snapshot()[3:]
     write(testbed, set_command("k", 1), ttl=1)
@@ -129,7 +129,7 @@ def test_unsorted_snapshot_does_not_stop_the_leader():
 
 def test_elections_do_not_delay_the_expiry():
     testbed = start_cluster()
-    # A timer that starts within 10 s of a boot gets an early checkpoint. Wait, to avoid that.
+    # For 10 s after a boot, a node takes any new timer for a restarted one. Wait that time out.
     testbed.run(10_000)
     write(testbed, set_command("k", 1), ttl=3)
 
@@ -159,7 +159,7 @@ def test_key_expires_although_each_node_restarts_more_often_than_its_ttl():
 
 def test_key_expires_although_each_leader_has_just_installed_a_snapshot():
     testbed = start_cluster(step_ms=20, snapshot_entries=2, keep_entries=0)
-    # A timer that starts within 10 s of a boot gets an early checkpoint. Wait, to avoid that.
+    # For 10 s after a boot, a node takes any new timer for a restarted one. Wait that time out.
     testbed.run(10_000)
     write(testbed, set_command("k", 1), ttl=12)
     began_ms = testbed.now_ms

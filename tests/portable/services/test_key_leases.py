@@ -91,7 +91,8 @@ def test_holder_leaves_well_before_the_expiry_despite_a_late_response():
 
     # The holder has given up. Measure how much later the leader appends the expiry.
     expiry_ms = testbed.until(lambda: held.leader.raft.log.last_index != index)
-    # That gap must cover the time between the holder's checks, a pause of the holder, and drift.
+    # That gap must cover three things: the interval at which the holder checks its lock (CHECK_MS),
+    # a stall of the holder (MARGIN_MS), and clock drift.
     drift_ms = 4000 * 2 // 100  # 2 % of the TTL
     spare_ms = expiry_ms - (CHECK_MS + MARGIN_MS + drift_ms)
     assert 0 <= spare_ms <= 10, spare_ms

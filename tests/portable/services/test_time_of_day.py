@@ -113,8 +113,7 @@ def test_time_that_was_set_last_wins_after_a_partition_even_if_it_turns_the_cloc
     # once here, so that the next `set_time` is not a fallback.
     nodes.set_time(alone, NOON)
     nodes.isolate(alone)
-    # Set the time repeatedly, so that the leader's side of the partition has the higher serial
-    # number.
+    # Each `set_time` increments a serial number. Give the leader's side the higher one.
     for _ in range(4):
         nodes.set_time(nodes.leader(), NOON)
     nodes.run(1500)
@@ -145,7 +144,8 @@ def test_fallback_time_does_not_override_the_time_of_other_nodes():
 
         nodes.set_time(alone, NOON - HOUR)
         nodes.testbed.heal()
-        # Keep the others' time from `alone` for a while, so that they get to hear its fallback.
+        # For a while, `alone` receives no time broadcasts. It thus keeps its fallback time long
+        # enough for the others to hear it.
         nodes.testbed.drop = lambda message, to, alone=alone: (
             to == alone and is_time_broadcast(message)
         )

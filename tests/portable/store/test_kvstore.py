@@ -292,7 +292,8 @@ def test_the_longest_command_fits_into_every_frame():
     assert "at most %d" % COMMAND_MAX in str(raises(ValueError, cas_command, name, text, text))
     assert cas_command(name, 1, text) == update_command({name: text}, {name: 1})
 
-    # Besides its two strings, a cas has two operations, the key "k", and four length bytes.
+    # `space` is what remains for the expected and the new string. The rest of this command takes
+    # 2 bytes for its operations, 1 for the key "k", and 4 for lengths.
     space = COMMAND_MAX - 2 - 1 - 4
     assert len(cas_command("k", "e" * (space - 60), "v" * 60)) == COMMAND_MAX
     raises(ValueError, cas_command, "k", "e" * (space - 60), "v" * 61)
@@ -327,8 +328,8 @@ def test_a_bad_command_changes_nothing():
         b"\x01\x01k\xfd\x81" + bytes(129),  # too long a value
         set_command("k", 1) + set_command("k", 2),  # the same key twice
         set_command("k", 1) + set_command("a", 2),  # keys in descending order
-        # These commands misuse the empty key, which means "the previous key" only directly after an
-        # expectation.
+        # An empty key means "the previous key", but only directly after an expectation. Here, it
+        # follows a clause that sets a value.
         set_command("k", 1) + b"\x01\x00\x82",
         cas_command("k", 1, 2) + b"\x01\x00\x82",
         # An add must be the only clause of its command.

@@ -34,7 +34,7 @@ def test_page_reports_only_the_revision_up_to_which_it_has_sent_the_changes():
     store = store_with({})
     before = store.revision
 
-    # Each change fills a page, and there is one more change than a reply has pages.
+    # Each change fills a page. A reply has at most PAGES_MAX pages, so the last change is left out.
     for key in range(pages.PAGES_MAX + 1):
         store.apply(set_command("%032d" % key, bytes(128)))
     # The query covers all keys, and its cursor is at the end, so it asks only for changes.

@@ -471,7 +471,7 @@ def test_gateway_publishes_new_keys_that_take_the_space_of_deleted_ones():
     replace_all_keys("old")
     testbed.until(lambda: all(retained_values("old")))
 
-    # The gateway goes through the keys in order, so it meets the new ones first.
+    # The gateway goes through the keys in alphabetical order, so it meets "new" before "old".
     replace_all_keys("new")
     testbed.until(lambda: all(retained_values("new")))
     testbed.until(lambda: not any(retained_values("old")), ms=2000)
@@ -581,8 +581,8 @@ def test_invalid_writes_are_rejected_without_effect():
     testbed = GatewayTestbed()
     testbed.broker.published.clear()
 
-    # Only the first write is valid. It makes key 1 a number with the value 0. The next two values
-    # are not numbers, and the last two keys are wrongly escaped and too long.
+    # Only the first write is valid, and makes key 1 a number. The values "warm" and "" are not
+    # numbers. The key "%zz" is wrongly escaped, and the last key is too long.
     for key, text in (("1", "0"), ("1", "warm"), ("1", ""), ("%zz", "1"), ("x" * 40, "1")):
         testbed.request_write(key, text)
     testbed.until(lambda: len(testbed.results()) == 5)

@@ -113,7 +113,7 @@ def test_changes_are_published_during_a_resync_which_ends_although_keys_come_and
         retained_number = int(home.broker.retained.get(BASE + "store/lamp", 0))
         assert number - retained_number <= 10, "a change is at most a second late"
 
-        # "sensor99" never changes and is the last key in order, so it marks the end of a resync.
+        # Count the finished resyncs. Only a resync publishes "sensor99", and that key comes last.
         published += home.broker.published.count((BASE + "store/sensor99", "1"))
         home.broker.published.clear()
 
@@ -218,15 +218,18 @@ def check_broker(home: Home, entities: dict, must_stay: dict, may_stay: dict) ->
 
 
 def allow_for_new_gateway(before: dict, entities: dict, must_stay: dict, may_stay: dict) -> None:
-    """Update the arguments of `check_broker` for a gateway whose settings replace `before`."""
+    """Update `must_stay` and `may_stay` (see `check_broker`) when a new gateway takes over.
+
+    The old gateway had the settings `before`, and the new one has the settings `entities`.
+    """
     for key in KEYS:
         is_changed = options_of(key, entities) != options_of(key, before)
         if key in entities or is_changed:
             # The new settings decide on this key's entity, so the old entity need not stay.
             must_stay.pop(key, None)
         if entities.get(key, {}).get("component") in SENSORS:
-            # The gateway cannot tell a configured sensor without a value from a sensor whose
-            # ephemeral key is gone, so the entity may stay.
+            # To the gateway, a configured sensor without a value looks like one whose ephemeral
+            # key is gone. So one entity may stay.
             may_stay.setdefault(key, 1)
         if key in may_stay and is_changed:
             # One more entity may stay if the settings change back before the resync ends.
@@ -234,7 +237,10 @@ def allow_for_new_gateway(before: dict, entities: dict, must_stay: dict, may_sta
 
 
 def note_ephemeral_keys(home: Home, entities: dict, must_stay: dict, may_stay: dict) -> None:
-    """Update the arguments of `check_broker` for the keys that are published now."""
+    """Record which of the current entities may or must remain once their keys are gone.
+
+    This updates `must_stay` and `may_stay`, which `check_broker` describes.
+    """
     for key in KEYS:
         entity = expected_entity(home, key, entities)
         if entity is None:
@@ -242,8 +248,9 @@ def note_ephemeral_keys(home: Home, entities: dict, must_stay: dict, may_stay: d
 
         component, topic, _ = entity
         if topic.startswith("ephemeral"):
-            # The entity must outlive its key, unless the settings list that key by name.
+            # At most one entity may outlive this key.
             may_stay[key] = 1
+            # The current entity even has to, unless the settings list the key by name.
             if component and key not in entities:
                 must_stay[key] = (component, topic)
         else:

@@ -348,8 +348,7 @@ def test_oversized_packet_is_not_buffered():
 
 def test_random_bytes_from_the_broker_only_end_the_connection():
     rng = Rng(1)
-    # Each prefix is the start of a packet, so that the random bytes after it get deeper into the
-    # parser.
+    # Random bytes get deeper into the parser if they follow the start of a packet.
     starts = (
         b"",
         b"\0\0",  # a reserved packet type
@@ -458,8 +457,7 @@ def test_next_gateway_reports_that_the_broker_has_dropped_commands():
     testbed.run(500)
     assert testbed.results() == [], "the session has survived"
 
-    # The broker now refuses the gateway for so long that the session expires, with its queued
-    # command.
+    # The broker now refuses the gateway until the MQTT session expires. The queued command is lost.
     testbed.broker.reason = SERVER_UNAVAILABLE
     testbed.broker.disconnect(SERVER_SHUTTING_DOWN)
     testbed.request_write("lamp", "ON")

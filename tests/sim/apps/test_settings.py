@@ -408,9 +408,10 @@ def test_node_whose_nvs_is_full_rolls_all_back_without_a_restart():
 def test_power_cut_in_any_write_leaves_old_or_new_settings(case, cuts_all):
     """`Board.boot` checks that no boot mixes the settings of two revisions.
 
-    The power fails at the victim's first operation, in the next run at its second, and so on.
-    In two cases the leader's new settings are invalid, so all nodes must end with the old ones:
-    in "goes back" the victim is a follower, and in "fails" it is the leader.
+    The first run cuts the power at the victim's first operation, the next at its second, and so on.
+    The victim is the leader in the cases "leader" and "fails", and otherwise a follower.
+    In "goes back" and "fails", the leader's new settings are invalid, so all nodes must end with
+    the old ones.
     """
     for operation in count(1):
         site = Site()

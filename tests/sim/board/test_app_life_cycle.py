@@ -188,12 +188,13 @@ def test_tasks_and_calls_never_take_more_than_is_free(monkeypatch, seed):
     spare_bytes = []
 
     def free_memory(platform):
-        """Return the free bytes, and record how many would remain if the tasks were cancelled."""
+        """Return the free bytes. Record them in `spare_bytes`, less what cancelling would need."""
         run = platform._runner.run
         started = len(run._tasks) if run else 0
         calls = run.backend.calls if run else 0
         free_bytes = heap_bytes - calls * call_bytes - started * task_bytes
-        # This test charges 160 bytes to cancel each task beyond the tenth. A node sets aside more.
+        # Cancelling tasks needs memory too. Assume 160 bytes for each task beyond the tenth, which
+        # is less than a node reserves for this.
         bytes_to_cancel_tasks = 160 * max(0, started - 10)
         spare_bytes.append(free_bytes - bytes_to_cancel_tasks)
         return free_bytes

@@ -142,8 +142,8 @@ def test_handlers_do_not_nest_and_at_most_eight_wait(output):
     await asyncio.sleep(0.1)
     print(len(calls))
     """
-    # The handler's first call causes 20 edges. None of them is handled during that call, and only 8
-    # afterwards.
+    # The handler's first call causes 20 edges. Only 8 of them are queued, and they are handled
+    # after that call has returned. This makes 9 calls in all.
     assert output(app, wire) == ["1", "9"]
 
 
@@ -337,8 +337,8 @@ def test_timer_ends_a_deep_sleep_and_a_power_cut_erases_the_rtc(simulate):
         sim.run(0.05)
         # Each boot prints its reset cause, wake reason and RTC memory, and then the two clocks.
         after_power_on = ["1 0 b''", "0 0"]
-        # The RTC counts the 3 s of sleep and a boot of 0.7 s. The ticks, which the app prints in
-        # tenths of a second, count only the boot.
+        # After the sleep, the RTC has advanced by 3.7 s: 3 s of sleep and 0.7 s of booting. The
+        # ticks have restarted, so they show only those 7 tenths of a second.
         after_sleep = ["4 4 b'kept'", f"{int(awake_s + 3.7)} 7"]
         assert node.output == after_power_on + after_sleep + after_power_on
 

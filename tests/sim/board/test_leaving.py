@@ -19,9 +19,9 @@ ENDINGS = {
     "restarted": lambda node: node.reset(),
     "crashed": lambda node: node.reset("after an error", is_crash=True),
 }
-# The names of the lock bodies in BODIES whose app enters the lock in the ordinary way.
+# The cases of BODIES in which the app enters the lock in the ordinary way.
 ENTERING = [name for name in BODIES if not name.startswith("enters")]
-# The bodies of ENTERING that keep waiting, instead of ending their app after two seconds.
+# The cases of ENTERING in which the app keeps waiting, instead of ending after two seconds.
 WAITING = [name for name in ENTERING if "asyncio.sleep(2)" not in BODIES[name]]
 
 

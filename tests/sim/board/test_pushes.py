@@ -52,7 +52,7 @@ def test_far_battery_node_stays_awake_only_while_its_download_advances(has_space
     sleeper = world.nodes[4]
     assert world.run_until_true(lambda: sleeper.is_asleep, 20_000)
 
-    # While the sleeper is off, push a large app, and leave the sleeper only a lossy link to node 3.
+    # Push a large app while the sleeper is off. It will then reach only node 3, over a lossy link.
     sleeper.kill()
     if not has_space:
         sleeper.files.put("log", bytes(990 * 1024))

@@ -38,7 +38,10 @@ def test_each_property_is_the_killer_of_a_mutant():
 
 
 def test_only_an_app_that_was_committed_may_run_after_a_recovery(app_file):
-    """A node saves the number of its app at once, but its commit index only later."""
+    """After a restart, a node may run an app without remembering that it was committed.
+
+    That is because it saves the number of its app at once, but its commit index only later.
+    """
     world = world_with_leader(nodes=3)
     survivor = world.nodes[world.leader()]
     app = packing.load(app_file("async def main(cluster): pass"), is_source=True)

@@ -68,7 +68,7 @@ def broadcast(air, src, now_us=0):
         (0, 1, 192 + 8 * 43),
         (250, 5.5, 192 + 427),  # 2344 bits / 5.5 = 426.2
         # With OFDM, a frame of n bytes has 16 + 8 n + 6 bits. They are sent in symbols of 4 us,
-        # each with 4 bits per Mbit/s. The preamble adds 20 us, and the signal extension 6 us.
+        # so at 6 Mbit/s a symbol has 24 bits. The preamble adds 20 us, the signal extension 6 us.
         (250, 6, 20 + 4 * 99 + 6),  # 2366 bits / 24 = 98.6 symbols
         (250, 54, 20 + 4 * 11 + 6),  # 2366 bits / 216 = 10.95 symbols
         (250, 0.25, 4 * (192 + 8 * 293)),

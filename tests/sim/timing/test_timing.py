@@ -87,8 +87,8 @@ def test_costs_are_interpolated_between_measured_sizes():
     sizes = 50, 100, 200, 600
 
     counts = [table.counts("pack", frame_type=0, is_leader=True, size=size) for size in sizes]
-    # Below the first point, a count is constant. Above the last, the count of snapshot work such as
-    # "pack" is proportional to the size.
+    # Sizes below 100 get the counts of the first point. Above 300, the counts grow in proportion to
+    # the size, because "pack" is snapshot work.
     assert [misses for _, misses, _ in counts] == [10, 10, 30, 100]
 
     # Acks have no measurement, so they cost as much as an AppendEntries. Only snapshot work is

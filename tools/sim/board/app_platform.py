@@ -115,12 +115,12 @@ class SimulatedPlatform:
         self._sources: dict[str, bytes] = {}
         # If the app may sleep, each of its time slices runs in a thread, which can be paused.
         self._can_pause = False
-        # `_app_thread` runs the current time slice. Between steps, it exists only if the app
-        # sleeps.
+        # This thread runs the current time slice. It outlasts a step only if a task is in
+        # time.sleep.
         self._app_thread: PausableCall | None = None
         # These pin and timer handlers are scheduled, and have not run yet.
         self._handlers: dict[Callable, asyncio.TimerHandle] = {}
-        # The app's tasks have already seen this value of `_node_state`.
+        # This was the result of `_node_state` when the app's tasks last ran.
         self._seen_node_state: tuple = ()
         self._idle_until_us = 0
         self._has_warned_of_stack = False  # Each run of an app gets one warning.
@@ -179,8 +179,8 @@ class SimulatedPlatform:
             builtin_app: The built-in app, as in World.own_app.
         """
         if self._app_thread:
-            # A task is in time.sleep, so the other tasks cannot see the node's state in this step.
-            # The empty state matches no real one, which gets them another step after the sleep.
+            # A task is in time.sleep, which keeps the other tasks from running in this step. Record
+            # that they have seen nothing, so that `is_idle` is False after the sleep.
             self._seen_node_state = ()
         else:
             self._seen_node_state = self._node_state(builtin_app)
@@ -192,7 +192,7 @@ class SimulatedPlatform:
         if not is_running:
             return
 
-        # If a task is in time.sleep, its time slice is unfinished, and resumes without `supervise`.
+        # Call `supervise` only between time slices. If `_app_thread` exists, a slice is unfinished.
         should_continue = self._app_thread or runner.supervise()
         if should_continue:
             self._run_time_slice(runner)
@@ -352,9 +352,9 @@ class SimulatedPlatform:
     def _sleep_ms(self, ms: int, library_calls: int = 0) -> None:
         """Implement time.sleep_ms as a board does.
 
-        During a long sleep, the app's thread pauses so that the node can run. A short sleep blocks
-        the node instead. A long sleep also blocks it if the thread cannot pause, for example in a
-        handler. `library_calls` is as in `stack.is_too_deep`.
+        A short sleep blocks the node. During a long sleep, the app's thread pauses so that the node
+        can run. Where pausing is impossible, as in a handler, a long sleep blocks the node too.
+        `library_calls` is as in `stack.is_too_deep`.
         """
         chip = self._chip
         runner = self._runner

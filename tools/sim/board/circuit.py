@@ -69,8 +69,8 @@ class Circuit:
     def level(self, pin: int) -> int:
         """Return the digital level at `pin`.
 
-        The chip's own output decides first, then a function that drives the pin, and last the pull
-        resistor. A pressed button inverts the pull resistor's level.
+        If the pin is an output, the chip sets the level. Otherwise the pin's function in `drivers`
+        does. Failing that, the pull resistor sets the level, and a pressed button inverts it.
         """
         output, pull = self.pads.get(pin, _UNUSED)
         if output is not None:

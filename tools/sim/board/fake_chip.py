@@ -558,7 +558,7 @@ class Modules:
 
 @lru_cache(maxsize=64)
 def _compile_app(source: bytes, file: str) -> CodeType:
-    """Compile a module of an app, with a checkpoint in each `except` and `finally` block."""
+    """Compile an app's module. Each `except` and `finally` block calls `FakeChip.checkpoint`."""
     tree = stdlib.Checks().visit(parse(source, file))
     for node in ast.walk(tree):
         blocks = []

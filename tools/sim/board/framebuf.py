@@ -53,8 +53,9 @@ class _Canvas:
         self.format = format
         self.bits = _BITS[format]
         self.mask = (1 << self.bits) - 1
-        # Each row starts at a byte boundary. MONO_VLSB is different: each byte is a column of eight
-        # pixels, so eight rows share `stride` bytes.
+        # `stride` is the distance between rows, in pixels. Round it up to whole bytes. In the
+        # format MONO_VLSB, each byte is a column of eight pixels, so a row of bytes has `stride`
+        # bytes, and holds eight rows of pixels.
         self.row_bytes = stride if format == MONO_VLSB else math.ceil(stride * self.bits / 8)
         last_offset, _ = self._locate(width - 1, height - 1)
         self.size = last_offset + math.ceil(self.bits / 8)
@@ -139,13 +140,12 @@ def _arc(a: int, b: int) -> list[tuple[int, int]]:
     x = a
     y = 0
     error = 0
-    # `error` is b²x² + a²y² - a²b². A step along y adds 2y + 1 to y², and a step inwards adds
-    # 1 - 2x to x². The slope is 1 where b²x equals a²y.
+    # `error` is b²x² + a²y² - a²b², which is 0 on the ellipse. The slope is 1 where b²x = a²y.
     while b * b * x >= a * a * y:
         points.append((x, y))
-        error += a * a * (2 * y + 1)
+        error += a * a * (2 * y + 1)  # (y + 1)² - y² = 2y + 1
         y += 1
-        inward_error = error + b * b * (1 - 2 * x)
+        inward_error = error + b * b * (1 - 2 * x)  # (x - 1)² - x² = 1 - 2x
         is_inward_closer = -inward_error < error
         if is_inward_closer:
             error = inward_error

@@ -18,8 +18,7 @@ from raftnow.firmware.wifi.dns import DNS_TRIES, TRY_MS
 from raftnow.tools.sim.board.filesystem import errno, os_error
 from raftnow.tools.sim.medium.memory_router import MemoryRouter
 
-# `_FOREVER_US` is practically infinite, so a wait of that length ends only when the node stops its
-# app.
+# This is practically infinite: such a wait ends only when the node stops its app.
 _FOREVER_US = 1 << 40
 # Asking a name server and then a time server takes this long.
 _ROUND_TRIPS_MS = 50

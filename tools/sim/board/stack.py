@@ -32,8 +32,8 @@ def is_too_deep(app_files: Collection[str], library_calls: int) -> bool:
         library_calls: The number of extra calls on a board's stack. They are inside a library that
             the simulator replaces with a fake.
     """
-    # The loop counts `main`, although MAIN_BYTES already includes it, and it misses `sleep_ms`.
-    # These two errors cancel out.
+    # The loop counts one call too many (`main`, which MAIN_BYTES already includes) and one too few
+    # (`sleep_ms`). So the total is right.
     calls = library_calls
     for frame, _ in walk_stack(inspect.currentframe()):
         code = frame.f_code

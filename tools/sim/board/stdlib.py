@@ -73,8 +73,8 @@ def why_absent(owner: str, name: str) -> str | None:
     if name not in subset.names_in(owner) and not is_opaque:
         return None
 
-    # The message suggests what to fake. A single name of a module can be faked, but for a method
-    # the user must fake the whole class.
+    # Boards have the name, or may have it, so suggest that the user supplies a fake. A module's
+    # function can be faked alone, but a method only with its whole class.
     path = f"{owner}.{name}"
     fake_path = path if subset.module_named(owner) else owner
     return why_not_simulated(path, fake_path)

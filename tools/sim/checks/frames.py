@@ -79,8 +79,8 @@ class FrameChecks(Observer[SimulatedNode]):
         self._reads += 1
 
     def sending(self, node: SimulatedNode, frame: bytes) -> None:
-        # Receivers derive a frame's age from its `seq`. In a burst, `seq` runs ahead of the clock,
-        # so frames look newer than they are. Record the largest lead as a tolerance.
+        # A frame's `seq` also serves as its send time in ms. In a burst, `seq` runs ahead of the
+        # clock, so frames look newer than they are. `_check_age` tolerates the largest such lead.
         codec = node.running.transport.codec
         lead_ms = codec.seq - codec.clock(codec.now_ms)
         self._seq_lead_us = max(self._seq_lead_us, 1000 * lead_ms)
@@ -143,8 +143,10 @@ class FrameChecks(Observer[SimulatedNode]):
     def _check_relaying(self, node: SimulatedNode, frame: bytes) -> None:
         """Check that `node` is allowed to relay `frame`.
 
-        The node must have just accepted the frame, and must recently have been asked to relay or
-        have seen a stuck election. It may relay an election's frames only in a stuck election.
+        There are three rules:
+        - The node has just accepted the frame.
+        - A vote or a vote request is relayed only while the election is stuck.
+        - The node has recently been asked to relay. A vote request in a stuck election counts too.
         """
         self._checks.counts["relayed"] += 1
         if self._accepted.pop(node.id, None) != frame:

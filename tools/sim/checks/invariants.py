@@ -86,7 +86,8 @@ from raftnow.tools.sim.observer import Observer, Proposal, SimulatedRead
 
 # A restart may undo only the entries that the node applied in its last _RESTART_LOSS_MS of running.
 _RESTART_LOSS_MS = 5000
-# The limit of the freshness rule is this multiple of the longest election timeout: 4 s for 300 ms.
+# A node that claims to be up to date may lag by this many times the longest election timeout (the
+# freshness rule). With a timeout of 300 ms, that is 4 s.
 _FRESH_TIMEOUTS = 4000 / 300
 
 
@@ -118,7 +119,7 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
         # These results are checked after the current event.
         self._answers: list[Proposal] = []
         self.token = 0  # the highest fencing token so far
-        # `clocks_wrong_until_us` is the time at which the last clock jump ends.
+        # After a clock jump, the clocks count as wrong until this time. See `clock_jumped`.
         self.clocks_wrong_until_us = -inf
         # A command is added to this list at the moment when it first takes effect.
         self.applied: list[Applied] = []
@@ -248,7 +249,7 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
         self._check(node)
 
     def clock_jumped(self, ms: float) -> None:
-        """Regard the clocks as wrong for as long as the jump was, whichever its direction."""
+        """After a jump of `ms`, forwards or backwards, regard the clocks as wrong for that long."""
         ends_us = self.world.now_us + 1000 * abs(ms)
         self.clocks_wrong_until_us = max(self.clocks_wrong_until_us, ends_us)
 
@@ -410,8 +411,8 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
     def _check_compaction(self, node: SimulatedNode, log: Log, seen: _SeenNode) -> None:
         """Check the base of `log`, which is its last compacted entry, and update `seen`.
 
-        The base must be a committed entry with the right term, or lie within the node's earlier
-        log. The snapshot's contents are checked elsewhere, by their digest.
+        If the checker knows that the base is committed, its term must match. Otherwise, the base
+        must at least have been in the node's log. The snapshot's contents are checked elsewhere.
         """
         base = log.base_index
         commit_index = len(self.committed)
@@ -424,9 +425,9 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
             template = "node %d has a snapshot up to entry %d of term %d, but %d are committed"
             self.fail("state machine safety", template, node.id, base, log.base_term, commit_index)
         if base != seen.base_index:
-            # The node has compacted its log. Copy the compacted entries into `seen` from the list
-            # of committed entries. A compacted entry that is not in that list yet was in the node's
-            # log before this event, so `seen` has it already.
+            # `seen.entries` mirrors the node's whole log, including the compacted part. Fill that
+            # part from the committed entries. If the base lies beyond them, the check above has
+            # shown that `seen` already has the rest.
             seen.base_index = base
             end = min(base, commit_index)
             seen.entries[:end] = self.committed[:end]
@@ -516,13 +517,13 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
     def continue_from(self, older: "Checks", raft: Raft) -> None:
         """Take over from `older`, the checker that was in use before a cluster recovery.
 
-        `raft` is the core from which the cluster was recovered. Only its committed entries are
-        kept. Its last entry changes all voters at once, so that entry is exempt from the membership
-        check.
+        `raft` is the core from which the cluster was recovered. The new checker keeps only the
+        entries that this core has committed. The last entry in the core's log replaces all voters
+        at once, so it is exempt from the membership check.
         """
         self.proposal_counts = older.proposal_counts
-        # A node keeps running its app until it is current again, even if the entry that chose the
-        # app is beyond the recovered commit index.
+        # The recovery may drop the entry that chose the running app. Still allow that app, because
+        # each node keeps running it until the node has caught up.
         self.committed_apps = set(older.committed_apps)
         self.known_changes = older.known_changes | {(raft.log.last_index, raft.log.last_term)}
         for index in range(1, raft.commit_index + 1):

@@ -238,7 +238,7 @@ def _outgrows_capacity(before: Values, after: Values, bytes_max: int) -> bool:
 
 def _may_change(store: Values, command: bytes, changes: Values) -> bool:
     """Return False if `command` changes an ephemeral key, but is not from the key's owner."""
-    # Only these two kinds of command carry a lease. The empty lease is older than any other.
+    # Only these two kinds of command carry a lease. Others get b"", which compares as the oldest.
     lease = command[1 : 1 + LEASE_SIZE] if command[0] in (AS_OWNER, AS_EPHEMERAL) else b""
     for key in changes:
         owner_lease = store.get(_OWNER_OF + key)
@@ -262,8 +262,9 @@ def _side_effects(store: Values, command: bytes, key: str, value: Any) -> Values
     """Return what else changes when `command` sets `key` to `value`. None deletes a key."""
     header = command[1 : 1 + LEASE_SIZE]
     if key.startswith(_LEASE_PREFIXES):
-        # Here `key` is a prefix and a name: it stores a lock, or the owner or timer of an ordinary
-        # key. Deleting an owner or a timer deletes that ordinary key too.
+        # This is an internal key. Its first character says what it holds: a lock, an owner or a
+        # timer. An owner or a timer belongs to the ordinary key `key[1:]`, and deleting it deletes
+        # that key too.
         has_ended = value is None and key in store
         if has_ended and not key.startswith(_LOCK):
             leased_key = key[1:]
@@ -350,9 +351,9 @@ def _check_reads(history: OperationHistory, states: list[Values]) -> None:
     `states[n]` is the store after n applied writes.
     """
     apply_times_us = [applied.at_us for applied in history.applied]
-    # Within one boot of a node, a read never sees an older state than an earlier read did. `floors`
-    # has a list for each boot, with a pair for each read: (its return time, the index of the oldest
-    # state that later reads may see).
+    # Within one boot of a node, a read must not see an older state than an earlier read did. So
+    # each read sets a floor: the lowest index into `states` that later reads may see. `floors` is
+    # {boot: [(a read's return time, the floor from then on), ...]}.
     floors = defaultdict(lambda: [(-inf, 0)])
     for read in sorted(history.reads, key=attrgetter("returned_us")):
         boot_floors = floors[read.boot]

@@ -155,13 +155,15 @@ class SafetyChecks:
         old_tail = seen.entries[first - 1 :]
         del seen.entries[first - 1 :]
         prev_term = log.term_at(first - 1) or 0
+
         for index in range(first, log.last_index + 1):
             entry = log.entry(index)
             term, kind, _ = entry
             known = (entry, prev_term)
             if term <= durable_term:
-                # Record an entry only once its term is on the node's flash. Until then, no other
-                # node has received the entry, and a power cut may remove it without a trace.
+                # Compare with the first entry that any node had at this index and term. Do so only
+                # once the term is on the node's flash. Until then, no other node has received the
+                # entry, and a power cut may remove it without a trace.
                 known = self.entries.setdefault((index, term), known)
             if known != (entry, prev_term):
                 template = "node %d holds %s after term %d at index %d, elsewhere it is %s after %d"

@@ -58,8 +58,7 @@ _EDITS = (
     "drift_percent=10",
 )
 _JUMP_MAX_MS = 1500
-# `_SILENT_US` is the time after which a leader with the default timers knows that a voter is
-# silent.
+# With the default timers, a leader notices within this time that a voter has gone silent.
 _SILENT_US = 400_000
 # An old leader is tested for stale reads for this long. The time covers its lease and the following
 # election.
@@ -205,7 +204,7 @@ class RandomFaults:
         self._every(_interpolate(15_000, 5000, strength), self._crash_all)
 
     def kind_slow_flash(self, strength: float) -> None:
-        """Slow down flash writes, some by up to 3 s as for sector erases.
+        """Slow down flash writes. A few stall for up to 3 s, as if a sector had to be erased.
 
         Frames that arrive meanwhile are queued, and are all handled before the next write.
         """
@@ -622,7 +621,8 @@ class RandomFaults:
         if world.nodes[node_id].alive or world.nodes[node_id].boots != boots:
             return  # The node has restarted since `_wipe` crashed it.
         if self._is_reachable_for_a_leader(node_id):
-            # A leader notices the silence later if its timers are long, or the node is a learner.
+            # A leader has not noticed yet that the node is off, so try again later. This happens if
+            # the leader's timers are long, or if the node is a learner.
             self._later_unless_ended(_SILENT_US, self._wipe_if_dead, node_id, boots)
             return
 

@@ -22,7 +22,7 @@ class NodeClock:
         self.elapsed_us = 0
         self.stale_us: int | None = None
         self._world = world
-        # The clock advances by `_rate` microseconds in a million of the world's.
+        # In each second of the world's time, this clock advances by `_rate` microseconds.
         self._rate = _MILLION + drift_ppm
         self._zero_us = 0
         # The clock never reads less than this, so a jump back stops it instead of reversing it.

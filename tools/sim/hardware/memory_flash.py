@@ -192,7 +192,8 @@ def apply_interrupted(
     """Apply an operation that is interrupted by a power cut.
 
     The effect is chosen at random: nothing, everything, a part, random bits, or all but a few bits,
-    which become `weak`. A chip writes bursts in order; its erase order is unknown.
+    which become `weak`. A partial write keeps the first bytes, because a chip writes in order. A
+    partial erase hits any range, because the order of erasing is unknown.
     """
     at, data = operation
     effect = rng.below(_EFFECTS)
@@ -246,7 +247,8 @@ def _apply_with_weak_bits(
         # Favour the first bytes, because they decide how the bytes after them are interpreted.
         i = rng.below(min(size, rng.pick((32, SECTOR))))
         changed_bits = old[i] ^ image[at + i]
-        # Store all changed bits as 1. A read clears the weak ones among them at random.
+        # Set the changed bits to 1, which undoes a write to this byte. `readblocks` then turns each
+        # weak bit into 0 at random.
         image[at + i] |= changed_bits
         chosen_bits = (1 << rng.below(8)) | (1 << rng.below(8))
         weak[at + i] = changed_bits & chosen_bits

@@ -22,8 +22,7 @@ CALL_MS = 3  # `connect`, `disconnect` and setting the channel take 2 to 5 ms.
 # When a router first answers, the driver derives the key from the password. That blocks the next
 # call for this long.
 KEY_MS = 235
-# `JOIN_MS` is the time from the router's answer until `isconnected()` becomes true, if DHCP takes
-# no time.
+# `isconnected()` becomes true this long after the router's answer, plus the time that DHCP takes.
 JOIN_MS = 1100
 LOSS_MS = 8500  # The driver notices a lost router after this time.
 _ANSWER_MS = 17
@@ -95,9 +94,9 @@ class WifiDriver:
         self.scans = 0
         self.derived_ms: float | None = None
         self._key = ""
-        # `_answered` is the network that answered last.
+        # This is the (SSID, password) of the last attempt that a router answered.
         self._answered: tuple[str, str] | None = None
-        # `_derived` is the network whose key the driver has already derived.
+        # The driver has already derived the encryption key for this (SSID, password).
         self._derived: tuple[str, str] | None = None
         self._reconnects = -1
         self._first_channel = 1
@@ -246,8 +245,8 @@ class WifiDriver:
         """Advance a connection: it gets an address, is rejected, or loses its router."""
         router = self._access_point()
         if self._silent_since_ms is not None:
-            # The router has gone missing. The connection ends after LOSS_MS, or as soon as the
-            # router is back, because we assume that it has forgotten its stations.
+            # The router has gone missing. The connection ends after LOSS_MS. It also ends if the
+            # router comes back sooner, because we assume that the router has forgotten its clients.
             if router is not None or now_ms - self._silent_since_ms >= LOSS_MS:
                 self._fail(STAT_BEACON_TIMEOUT, now_ms)
         elif router is None:

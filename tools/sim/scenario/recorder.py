@@ -109,7 +109,8 @@ def report_of(world: World, node: SimulatedNode) -> Report:
     new_report = partial(Report, now_ms, node.id, state.term, id_of(state.vote))
     if not node.alive:
         if durable.base and durable.terms:
-            # A DurableView lacks the snapshot's term, so the report begins at the next entry.
+            # A report normally begins with the term of the snapshot's last entry. A DurableView
+            # lacks that term, so begin one entry later.
             first_index = durable.base + 1
             terms = list(durable.terms)
         else:

@@ -53,8 +53,8 @@ def run_line(runner: "ScenarioRunner", line: str) -> list[str]:
 
     node_ids = None if runner.created_world is None else list(runner.created_world.nodes)
     command, argument_lists = find(COMMANDS[name], line, node_ids)
-    # Find the object whose method the command is. For an action, that is the world or one of its
-    # parts. For any other command, it is the runner.
+    # `command` is an unbound method, so find its `self`. For an action, that is the world or one of
+    # its parts. For any other command, it is the runner.
     target = _ACTIONS[command](runner.world) if command in _ACTIONS else runner
     printed = []
     for arguments in argument_lists:
@@ -435,7 +435,7 @@ class ScenarioRunner(ScenarioOutput):
         """`play back Ack 3 -> 1`: replay the last Ack from node 3 to node 1. `play back all * * ->
         *`: replay all frames to all nodes.
         """
-        # `which` is empty, or holds the slice for a word such as `all`.
+        # An optional word such as `all` arrives in `which`, as a slice of the matching frames.
         *which, kind, src, dst = selector
         check_kind(kind)
         matching = [sent for sent in self._frames if sent.fits(kind) and src in (None, sent.src)]

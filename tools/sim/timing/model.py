@@ -264,9 +264,8 @@ class Processor:
 
     def notices_us(self, at_us: int) -> int:
         """Return the time at which the waiting loop notices an event that happens at `at_us`."""
-        # Round up to the node's next poll. Nodes must not all poll at the same instant, so each has
-        # an offset of its id times 3819 us. That number divides a tick in the golden ratio, which
-        # spreads the offsets evenly.
+        # Round up to the node's next poll. Each node polls at its own offset, so that they do not
+        # all poll at once. Multiples of 3819 us (the golden section of a tick) are evenly spread.
         phase_us = self._driver.raft.id * 3819
         until_next_poll_us = (phase_us - at_us) % self._poll_us
         return at_us + until_next_poll_us

@@ -111,7 +111,8 @@ class _TimedFile:
 
     def read(self, size: int = -1) -> bytes:
         data = self._file.read(size)
-        # The cost is counted in reads of 32 bytes: four for each cacheful of data, plus one.
+        # `charge_read` counts in reads of 32 bytes. Each _CACHE bytes of data cost as much as four
+        # such reads, and the call itself costs one more.
         requested_bytes = max(size, len(data))
         self._files.charge_read(requested_bytes * 4 // _CACHE + 1)
         return data

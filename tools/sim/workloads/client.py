@@ -65,7 +65,7 @@ class SimulatedClient:
         self._result_timeout_ms = result_timeout_ms
         self._workload = Workload(world.nodes[1].config.new_state_machine())
         self._value = client_id << _COUNTER_BITS
-        # One client in three restarts itself now and then: before 30% of its random writes.
+        # Two clients in three never restart. The third restarts before 30 % of its random writes.
         self._restart_probability = random.choice((0.0, 0.0, 0.3))
         self._request = 0
         self._proposal: Proposal | None = None  # the write in flight
@@ -138,14 +138,14 @@ class SimulatedClient:
         return self.random.choice(list(self.world.nodes))
 
     def _overhear(self, frame: bytes) -> None:
-        """Handle a node's Hello, or its frame for this client. The share `loss` is missed."""
+        """Handle a node's Hello, or its frame for this client. Miss it with probability `loss`."""
         is_relevant = frame[DST_AT] == self.me or frame[TYPE_AT] == HELLO
         if not is_relevant or self.random.random() < self.loss:
             return
         message = self.world.message_of(frame)
         if message is None:
             return
-        # This call also carries out the handshake, so it must see more than just the results.
+        # `drop_reason` also carries out the handshake, so call it for every type of message.
         drop_reason = self._handshake.drop_reason(message, self._now_ms)
         if drop_reason is not None or message.type != RESULT:
             return

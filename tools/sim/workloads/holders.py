@@ -124,8 +124,8 @@ class _Retention(Observer[SimulatedNode]):
             # A shorter TTL may also run out while the Wi-Fi driver blocks a node.
             off |= self._blocked_by_wifi(since_us)
 
-        # The node should have kept its lock if no fault has hit the node, the leaders and some
-        # majority of the voters.
+        # Renewing the lock takes a group of nodes: this node, the leaders, and any majority of the
+        # voters. If one such group had power and lossless links, the lock should have been kept.
         for majority in combinations(map(id_of, configuration.voters), configuration.majority):
             group = sorted({node.id, *majority, *leaders})
             links = permutations([world.nodes[node_id].mac for node_id in group], 2)
@@ -244,8 +244,9 @@ class Holder:
     def _check_mutual_exclusion(self) -> None:
         """Check mutual exclusion, now that this holder has entered the lock.
 
-        Its fencing token must be higher than all earlier ones. Another holder may still be inside
-        the lock only if it has not found its lease valid for _GRACE_US, as after a long pause.
+        Its fencing token must be higher than all earlier ones, and no other holder may be inside
+        the lock. A holder whose lease was last seen valid over _GRACE_US ago is excused: its node
+        may have been paused, so that it could not leave.
         """
         world = self._world
         checks = self._world.checks
@@ -261,7 +262,6 @@ class Holder:
         for other in world.holders:
             if not isinstance(other, Holder) or other is self or other.key != self.key:
                 continue
-            # Another holder counts only if it found its lease valid within the last _GRACE_US.
             if other.token and world.real_us < other.valid_us + _GRACE_US:
                 template = "node %d enters while node %d holds the lock"
                 checks.fail(MUTUAL_EXCLUSION, template, self.node.id, other.node.id)

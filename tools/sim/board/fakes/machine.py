@@ -82,8 +82,8 @@ def wake_reason() -> int:
 def unique_id() -> bytes:
     """Return the chip's id.
 
-    The ESP32-C6 and C5 truncate their 8-byte address to 6 bytes, so all chips of a batch have the
-    same id (esp-idf #18062).
+    Normally this is the MAC address. An ESP32-C6 or C5 returns the first 6 bytes of an 8-byte
+    address instead, so all chips of a batch have the same id (esp-idf #18062).
     """
     mac = _chip.link.mac
     if _chip.settings.get("has_eui64"):

@@ -48,7 +48,8 @@ def ticks_add(ticks: int, delta: int) -> int:
 
 def ticks_diff(end: int, start: int) -> int:
     """Return `end - start` with its sign, even if the ticks have wrapped around in between."""
-    # The mask alone gives a result from 0 up. Shifting by _HALF and back centres that range on 0.
+    # A masked value is never negative. Adding _HALF before the mask, and subtracting it afterwards,
+    # gives a result from -_HALF to _HALF - 1.
     return ((end - start + _HALF) & _MASK) - _HALF
 
 
