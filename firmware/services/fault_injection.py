@@ -2,8 +2,8 @@
 
 It is enabled only on nodes with `faults` in their config. `FaultyRadio` wraps the node's radio
 and drops frames. Each fault expires after its duration, even if the client has gone away, and a
-restart clears all faults. Frames that control faults are never dropped in either direction, so a
-client can always heal the node.
+restart clears all faults. A client can always heal the node, because no fault drops its handshake,
+its FAULT frame or the reply. So even a muted node sends its HELLOs.
 
 The payload of a FAULT frame is: amount u16, duration in seconds u16, then node ids.
 """
@@ -148,11 +148,12 @@ class FaultyRadio:
         kind = frame[TYPE_AT]
         dst = frame[DST_AT]
         is_for_client = codes.FIRST_CLIENT_ID <= dst < codes.EVERYONE
-        # Never drop the replies that a client needs to heal this node.
-        if is_for_client and kind in (frame_types.HELLO, codes.RESULT):
+        # Never drop what a client needs to heal this node: its RESULT, and any HELLO. Even a
+        # broadcast HELLO may carry the client's handshake, together with those of other peers.
+        if is_for_client and kind == codes.RESULT:
             # A requested pause or restart may happen once its RESULT is sent (see `receive`).
-            self._answered = self._deferred_action is not None and kind == codes.RESULT
-        elif self._is_lost(self._mute):
+            self._answered = self._deferred_action is not None
+        elif kind != frame_types.HELLO and self._is_lost(self._mute):
             return True
         return self._radio.send(frame)
 

@@ -1,6 +1,7 @@
 """Fault injection: the syntax, and that nodes clear faults on their own."""
 
 import os
+import random
 
 import pytest
 
@@ -10,6 +11,7 @@ from rigs.clock import run_python
 from rigs.virtual.cluster import VirtualCluster
 from tests.harness.waiting import WAIT_S
 from tests.support.cli import output_of
+from tests.support.demo_cluster import DemoCluster
 
 EXAMPLES = {
     "mute 3 for 10 s": Fault("mute", ((3,),), 100, 10),
@@ -114,6 +116,35 @@ def test_fault_that_the_client_cannot_inject_is_explained():
     for text, why in (("kill 3", "simulated nodes"), ("transfer 3", "needs a leader")):
         with pytest.raises(FaultError, match=why):
             FaultInjector(RecordingClient()).do(parse(text), 0)
+
+
+@pytest.mark.parametrize("kinds", ["mute", "deafen", "mute deafen"])
+def test_new_client_heals_a_node_whose_peers_have_restarted(kinds):
+    """Such a node broadcasts its handshake with the client, because its peers need one too."""
+    victim, *others = random.sample(range(1, 6), 5)
+    restarted = others[: random.randint(1, len(others))]
+    with DemoCluster(5) as demo:
+        for kind in kinds.split():
+            output_of("fault", kind, victim, on=demo)
+        output_of("fault", "reboot", *restarted, on=demo)
+        demo.sleep(random.uniform(0, 10))
+
+        output = output_of("fault", "heal", on=demo)
+        demo.sleep(5)
+
+        assert f"node {victim}: done" in output
+        assert "5 of 5 voters reachable" in output_of("status", on=demo)
+
+
+def test_heal_reaches_a_silent_node_and_skips_a_dead_one():
+    with DemoCluster(3) as demo:
+        output_of("fault", "mute", 3, on=demo)
+        output_of("fault", "deafen", 3, on=demo)
+        demo.kill(2)
+
+        output = output_of("fault", "heal", on=demo)
+
+    assert output.splitlines() == ["node 1: done", "node 3: done"]
 
 
 # A client that injects a fault and is killed immediately afterwards.

@@ -14,6 +14,8 @@ group = typer.Typer()
 WAIT_S = 10
 # After the first node has answered, the command waits this long for the others.
 DISCOVER_S = 0.3
+# A plain "heal" waits this long for the silent nodes, which may simply be off.
+SILENT_S = 2
 
 
 @group.command(context_settings={"ignore_unknown_options": True})
@@ -55,6 +57,8 @@ def fault(
                 # Discover the other nodes. A muted node shows itself only in a handshake.
                 link.call_nodes()
                 link.run(lambda: False, DISCOVER_S)
+            if wanted == Fault("heal"):
+                _heal_silent_nodes(link, injector)
             commands = injector.do(wanted, link.now_ms())
         except FaultError as error:
             fail(error)
@@ -69,6 +73,18 @@ def fault(
         needs_prefix = len(commands) > 1 and command.fault is None
         echo(f"{command.words}: {command.text}" if needs_prefix else command.text)
     raise typer.Exit(0 if all(command.state == "committed" for command in commands) else 1)
+
+
+def _heal_silent_nodes(link: Link, injector: FaultInjector) -> None:
+    """Try to heal the nodes of the cluster file that `link` has not seen.
+
+    A plain "heal" goes only to the nodes that have been seen. It could miss a deafened node,
+    because such a node answers no poll.
+    """
+    silent = sorted(link.listed_nodes - link.client.nodes.keys())
+    if silent:
+        commands = injector.do(Fault("heal", (tuple(silent),)), link.now_ms())
+        link.run(lambda: all(command.finished for command in commands), SILENT_S)
 
 
 def _await_power_change(link: Link, simulated: SimulationControl, fault: Fault) -> None:
