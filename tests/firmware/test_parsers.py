@@ -67,19 +67,24 @@ def field_values(code):
 
 
 @st.composite
-def some_frame(draw, **strategies):
-    """Draw an authentic frame of any type. `strategies` says how to draw particular fields."""
+def some_plaintext(draw, **strategies):
+    """Draw an unsealed frame of any type. `strategies` says how to draw particular fields."""
     kind = draw(st.sampled_from(sorted(TYPE_NAMES)))
     # The first three header fields are not drawn here: version, type and cluster.
     table = wire.HEADER_FIELDS[3:] + wire.FIELDS[kind]
     fields = {name: draw(strategies.get(name, field_values(code))) for name, code, _ in table}
     # A type that carries no data gets up to four stray bytes.
     longest = wire.COMMAND_MAX if kind in (*wire.WITH_ENTRIES, *wire.WITH_BYTES) else 4
-    return FRAMES.build({"type": kind, **fields}, draw(st.binary(max_size=longest)))
+    return FRAMES.plaintext({"type": kind, **fields}, draw(st.binary(max_size=longest)))
+
+
+def some_frame(**strategies):
+    """Return a strategy for authentic frames. `strategies` is that of `some_plaintext`."""
+    return some_plaintext(**strategies).map(FRAMES.pad_and_seal)
 
 
 # Frames that are damaged before they are sealed, so that their tags are valid.
-resealed = damaged(some_frame().map(lambda frame: frame[: -wire.TAG_SIZE])).map(FRAMES.pad_and_seal)
+resealed = damaged(some_plaintext()).map(FRAMES.pad_and_seal)
 
 
 @given(st.one_of(valid_or_damaged(some_frame()), resealed))

@@ -46,6 +46,10 @@ class RandomFrames:
 
     def build(self, fields, tail=b""):
         """Return the frame with these fields and this tail; all other fields are 0."""
+        return self.pad_and_seal(self.plaintext(fields, tail))
+
+    def plaintext(self, fields, tail):
+        """Return the content of the frame that `build` makes, before it is padded and sealed."""
         fields = {**self._head, **fields}
         body = b""
         for name, code, _ in wire.HEADER_FIELDS + wire.FIELDS[fields["type"]]:
@@ -53,7 +57,7 @@ class RandomFrames:
             # The modulo turns a negative value into its two's complement.
             unsigned = fields.get(name, 0) % 256**size
             body += unsigned.to_bytes(size, "little")
-        return self.pad_and_seal(body + tail)
+        return body + tail
 
     def pad_and_seal(self, content):
         """Truncate `content` (header, body, tail) to the frame size, pad it and seal it."""

@@ -12,6 +12,7 @@ import pytest
 
 from raftnow.host_ui.client.link import Link
 from raftnow.raft.message import EVERYONE
+from raftnow.raft.wire import TAG_SIZE
 from raftnow.tools.build import modules
 from raftnow.tools.sim.medium.air import airtime_us
 from rigs.clock import Thread
@@ -209,15 +210,21 @@ def test_a_foreign_board_at_full_rate_does_no_harm():
     """The board sends random bytes, frames with a wrong length or tag, and a replayed frame."""
     received = []
     with VirtualCluster("intruder", nodes=3) as demo:
-        with Link.to(demo.cluster, lambda overheard: received.append(overheard.frame)) as link:
+        with Link.to(demo.cluster, received.append) as link:
             link.wait_leader(WAIT_S)
             link.run(lambda: False, 1)
             term, leader = link.client.leader
 
-            # Byte 5 of a frame is its destination.
-            broadcasts = [frame for frame in received if frame[5] == EVERYONE]
-            real = broadcasts[-1]
-            wrong_tag = real[:-8] + bytes(8)
+            broadcasts = [
+                heard.frame
+                for heard in received
+                if heard.message and heard.message.src == leader and heard.message.dst == EVERYONE
+            ]
+            # The client has decrypted the frame. Seal it again, to get the bytes that were sent.
+            sealed = bytearray(broadcasts[-1])
+            link.client.codec.secrets.seal(sealed, len(sealed) - TAG_SIZE)
+            real = bytes(sealed)
+            wrong_tag = real[:-TAG_SIZE] + bytes(TAG_SIZE)
             too_short = real[:20]
             too_long = bytes(300)
             frames = 5 * [wrong_tag, os.urandom(100), too_short, real] + [too_long]
@@ -229,3 +236,5 @@ def test_a_foreign_board_at_full_rate_does_no_harm():
             assert link.client.leader == (term, leader)
             assert set(written) == {"committed"}
             assert link.client.wrong_secret_frames > 50, "the collector has received them too"
+            replays = [heard for heard in received if heard.reason == "replay"]
+            assert len(replays) > 10, "the replayed frame must be authentic"
