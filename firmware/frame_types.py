@@ -89,7 +89,7 @@ wire.add_frame_types(
             ("index", "I", "src's commit index for that channel; from a collector: 0"),
         ),
         APP_CHUNK: (
-            ("digest", "I", "app number: 30 bits of its SHA-256"),
+            ("digest", "I", "app number: 29 bits of its SHA-256"),
             ("total", "H", "total size of the app, bytes"),
             ("offset", "H", "offset of this chunk"),
         ),

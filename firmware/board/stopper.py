@@ -32,8 +32,8 @@ _CTRL_C_DELAY_MS = const(400)  # A Ctrl-C is delivered within this time.
 # many timer checks, the node is restarted.
 _STUCK_CHECKS_MAX = const(7)
 # If ESP-IDF has fewer free bytes than this, the heap may have grown: a new heap area takes almost
-# all the memory that `hardware.grow_heap` has left to Wi-Fi. For comparison, queued frames need 10
-# KB, and an active gateway needs 13 KB.
+# all the memory that `hardware.grow_heap` has left to Wi-Fi. For comparison, a full send queue
+# needs 10 KB.
 _WIFI_NEEDS = const(12_000)
 # On a board with plenty of memory, such as PSRAM, the heap grows by at least this many bytes.
 _AREA_MIN = const(50_000)

@@ -36,10 +36,10 @@ ADMIN_ARGUMENTS = {
     admin.ADMIN_FAILS: "number of the app or the settings",
     admin.ADMIN_GATEWAY_REPORT: "the sender's gateway state",
     admin.ADMIN_CONFIGURE: "number of the settings",
-    admin.ADMIN_TURN: "node id or 0, plus 256 times the next serial number of the turn",
-    admin.ADMIN_WIFI_REPORT: "that state, plus 8 times the WLAN status or the router's channel",
+    admin.ADMIN_TURN: "low byte: node id, or 0 for none; higher bits: the last turn's number + 1",
+    admin.ADMIN_WIFI_REPORT: "low 3 bits: the state; higher bits: WLAN status or router's channel",
     admin.ADMIN_RESTART_APP: "0",
-    admin.ADMIN_RESTART: "the epoch of the node: in another one, it ignores the request",
+    admin.ADMIN_RESTART: "the node's current epoch, so that a repeated request has no effect",
     admin.ADMIN_DIVERGED: "applied index of the checkpoint",
     admin.ADMIN_REPAIR: "node id",
     admin.ADMIN_PACE: "mean gap between two requests of a node, ms",
@@ -60,7 +60,7 @@ PART_TEXTS = {
     admin.LOGS: "a piece of the node's output or crash log",
     admin.SETTINGS_STATUS: "the numbers and digests of the node's settings",
     admin.SETTINGS_VALUES: "those settings, encrypted once more; empty if they cannot be read",
-    admin.RESTARTS: "one byte: the crashes and power cuts since the node was last up for long",
+    admin.RESTARTS: "one byte: the number of recent crashes and power cuts",
 }
 
 # Every code that a RESULT frame can carry.

@@ -42,7 +42,8 @@ from raftnow.tools.sim.checks.safety import SafetyChecks, Seen
 from raftnow.tools.sim.hardware.memory_storage import MemorySpool
 
 NODES = (1, 2, 3)
-# At most this many frames are in flight at once. Beyond that, the oldest are lost.
+# At most this many frames are in flight at once. Beyond that, frames of earlier steps are lost.
+# A state does not record their age, so those to the lowest node id are lost first.
 FRAMES_MAX = 4
 # One step has at most this many rounds of saving, sending and applying.
 _ROUNDS = 4
