@@ -46,7 +46,7 @@ class AccessPoint:
             channel = 1
         wlan = self._wlan
         settings = self._settings
-        self.visit(channel)
+        self.visit(channel)  # Stop the access point, so that the channel can change.
         wlan.active(True)
         if settings.password:
             security = network.AUTH_WPA2_PSK
@@ -93,12 +93,14 @@ class WifiStation:
 
     def poll(self, now_ms: int) -> None:
         """Detect a new connection or channel. The Wi-Fi driver reconnects automatically."""
+        # `_is_away` means that the station has left the router on purpose, for a scan.
         if self._is_away or now_ms < self._due_ms:
             return
         self._due_ms = now_ms + _POLL_MS
         ssid = self._settings.ssid
-        is_connected = self._wlan.isconnected()
-        if is_connected:
+        # `self.is_connected` keeps the previous state until the end of this method.
+        is_connected_now = self._wlan.isconnected()
+        if is_connected_now:
             if not self.is_connected:
                 # The Wi-Fi driver enables power saving each time it connects. A sleeping radio
                 # misses frames, so disable power saving again.
@@ -110,4 +112,4 @@ class WifiStation:
         elif now_ms >= self._log_ms:
             self._log_ms = now_ms + _LOG_MS
             print("raftnow: not in the network %s: status %s" % (ssid, self._wlan.status()))
-        self.is_connected = is_connected
+        self.is_connected = is_connected_now

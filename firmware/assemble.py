@@ -141,8 +141,8 @@ def _new_wifi(
     A node that cannot be the gateway must still appoint one when it leads. So it gets an Appointer
     instead of a Gateway.
     """
-    gateway = config.gateway
-    nodes = config.gateway_nodes
+    gateway = config.gateway  # the gateway's settings, if this node can be the gateway
+    nodes = config.gateway_nodes  # the ids of the nodes that can be the gateway; empty for any
     if not (config.app_wifi or gateway or nodes):
         return None, None
     from raftnow.firmware.wifi.wifi_reports import WifiReports

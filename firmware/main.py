@@ -20,6 +20,7 @@ def start() -> "Started":
     return start(collect)
 
 
+# boot.py, which shares these globals, sets `safe_mode` if the board must stay at the REPL.
 if not globals().get("safe_mode"):
     from raftnow.firmware.board import supervisor
 

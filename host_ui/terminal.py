@@ -120,6 +120,7 @@ class Terminal(App):
             self.set_timer(self._seconds, self.exit)
 
     def _poll(self) -> None:
+        """Show the new events. While the display is paused, collect them in `_events` instead."""
         self._events += self._watching.poll()
         if not self._paused:
             self._log_events(self._events)
@@ -167,7 +168,7 @@ class Terminal(App):
 
     def _highlight(self, row: int) -> None:
         """Mark the row of the selected node."""
-        if self._table.cursor_type != "row":
+        if self._table.cursor_type != "row":  # The table has no cursor until the first call.
             self._table.cursor_type = "row"
             # The nodes have turned out to be simulated, so more keyboard shortcuts are available.
             self.refresh_bindings()
@@ -196,6 +197,7 @@ class Terminal(App):
 
     def on_data_table_row_highlighted(self, _event: DataTable.RowHighlighted) -> None:
         """Select the node on which the user has clicked."""
+        # `_columns` describes the whole layout, rows included. It is None until the first `_show`.
         if self._table.has_focus and self._columns:
             nodes, _, _, _ = self._columns
             self._selected = nodes[self._table.cursor_row]
@@ -380,6 +382,7 @@ def _row(model: Model, node_id: int, keys: list[Key], parts: list[dict] | None) 
 
 
 def _value_cell(model: Model, node_id: int, key: Key) -> Text:
+    """Return the cell for the node's value of `key`, or a dot if its store is unknown."""
     node = model.nodes[node_id]
     if node.store is None:
         return Text("·", "dim")

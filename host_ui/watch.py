@@ -68,7 +68,8 @@ def watch(
         return
 
     with suppress_interruption(), Watch(cluster, record, with_output) as watching:
-        while not seconds or watching.link.now_ms() - watching.started_ms < seconds * 1000:
+        runs_forever = not seconds
+        while runs_forever or watching.link.now_ms() - watching.started_ms < seconds * 1000:
             for event in watching.poll():
                 echo(
                     format_event(event, watching.started_ms, watching.live.model.label), sys.stdout

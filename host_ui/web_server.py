@@ -43,7 +43,7 @@ class PasswordCheck:
 
     def __init__(self, password: str) -> None:
         self._password = password
-        self._due_s = 0.0  # the earliest time of the next attempt
+        self._next_check_s = 0.0  # the earliest time of the next attempt
         self._turn = asyncio.Lock()  # This lock serves its waiters in the order of their arrival.
         # An attempt first takes the lock of its address. So at most one attempt per address waits
         # for `_turn`.
@@ -57,10 +57,10 @@ class PasswordCheck:
         # Each address may queue only one attempt for `_turn`, so it cannot crowd out the others.
         queue = self._queues.setdefault(address, asyncio.Lock())
         async with queue, self._turn:
-            await asyncio.sleep(self._due_s - time.monotonic())
+            await asyncio.sleep(self._next_check_s - time.monotonic())
             if _matches_secret(candidate, self._password):
                 return True
-            self._due_s = time.monotonic() + GUESS_S
+            self._next_check_s = time.monotonic() + GUESS_S
             return False
 
 
@@ -77,7 +77,7 @@ class Server:
         self._watch = Watch(cluster)
         self._password = password
         # A browser gets this session cookie once it has authenticated.
-        self._ticket = secrets.token_urlsafe()
+        self._session_cookie = secrets.token_urlsafe()
         self._check = PasswordCheck(password)
         self._pages = 0
 
@@ -129,7 +129,7 @@ class Server:
 
     async def _knows_password(self, request: web.Request) -> bool:
         """Return whether `request` has the session cookie, or the password with any user name."""
-        if _matches_secret(request.cookies.get(COOKIE, ""), self._ticket):
+        if _matches_secret(request.cookies.get(COOKIE, ""), self._session_cookie):
             return True
 
         scheme, _, credentials = request.headers.get("Authorization", "").partition(" ")
@@ -155,7 +155,7 @@ class Server:
         response.headers["Content-Security-Policy"] = "frame-ancestors 'none'"
         # The cookie is needed because browsers send no basic authentication with a WebSocket.
         if self._password:
-            response.set_cookie(COOKIE, self._ticket, httponly=True, samesite="Strict")
+            response.set_cookie(COOKIE, self._session_cookie, httponly=True, samesite="Strict")
         return response
 
     async def _serve_source(self, _request: web.Request) -> web.Response:
@@ -205,7 +205,7 @@ def is_own_host(host: str) -> bool:
     """
     name, _, port = host.rpartition(":")
     if not port.isdigit():
-        name = host
+        name = host  # The header has no port.
 
     # `ip_address` raises ValueError for anything but an address. IPv6 comes in brackets.
     with contextlib.suppress(ValueError):
@@ -220,7 +220,7 @@ def execute(presenter: Presenter, text: str) -> None:
     try:
         command = json.loads(text)
     except (ValueError, RecursionError):
-        command = None
+        command = None  # The presenter reports None as a malformed command.
     presenter.execute(command)
 
 

@@ -123,8 +123,8 @@ def accept_append(raft: "Raft", message: "Message", index: int, has_new_entries:
         _schedule_ack(raft, message, True)
     elif (
         has_new_entries
-        and message.ack_mask
-        and ack_state.due_ms is None
+        and message.ack_mask  # The frame requests acks from other nodes.
+        and ack_state.due_ms is None  # No reply of ours is waiting for its time slot.
         and raft.identity in raft.configuration.voters  # Only voters' acks commit entries.
     ):
         ack_state.pending_index = ack_state.matched_index
@@ -180,7 +180,7 @@ def _schedule_ack(raft: "Raft", message: "Message", is_requested: bool) -> None:
     if is_requested and not ack_state.is_requested:
         # The requested ack replaces any unsolicited ack that was scheduled.
         ack_state.due_ms = None
-    # One ack answers all frames so far, so keep the shortest wait.
+    # One ack answers all frames so far, so keep the shortest wait. None means that none is set.
     if ack_state.wait_ms is None or wait_ms < ack_state.wait_ms:
         ack_state.wait_ms = wait_ms
     if is_requested:
@@ -231,9 +231,10 @@ def reply_if_due(raft: "Raft") -> None:
             ack_state.due_ms = due_ms
         ack_state.wait_ms = None
     if ack_state.due_ms is None or raft.now_ms < ack_state.due_ms:
-        return
+        return  # No reply is waiting for its time slot, or the slot has not begun.
 
     if ack_state.vote is not None:
+        # The pending reply is a vote, not an ack.
         candidate, incarnation, flags = ack_state.vote
         answer = raft.outbox.add(VOTE, candidate, raft.term)
         answer.dst_incarnation = incarnation
@@ -282,6 +283,7 @@ def schedule_vote(raft: "Raft", request: "Message", flags: int) -> None:
     """
     ack_state = raft.ack_state
     voters = raft.configuration.voters
+    # The previous leader is this term's leader if we know one, or else that of an earlier term.
     previous_leader = ack_state.last_leader if ack_state.leader == NOBODY else ack_state.leader
     # Count the voters that reply before us. Which voter starts rotates with the frame's count.
     position = 0

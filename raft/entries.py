@@ -97,6 +97,7 @@ def read(payload: memoryview, term: int, entries: "list[Entry]") -> str | None:
             return "body"
         kind = head & _KIND_BITS
         data = bytes(payload[at : at + size])
+        # METADATA is the highest valid kind.
         if kind > METADATA or (kind == CONFIGURATION and not is_configuration(data)):
             return "body"
         entries.append((term, kind, data))

@@ -49,6 +49,7 @@ def silence_ms(raft: "Raft", peer: int) -> int:
     Until it has acked this leader, its silence under earlier leaders is included.
     """
     follower = raft.followers[peer]
+    # `acked_seq` is 0 until the follower has acked this leader.
     inherited_ms = 0 if follower.acked_seq else follower.inherited_silence_ms
     return raft.now_ms - follower.last_contact_ms + inherited_ms
 
@@ -120,7 +121,7 @@ def send_report(raft: "Raft") -> None:
     for peer in raft.followers:
         silent_ms = silence_ms(raft, peer)
         follower = raft.followers[peer]
-        caught_up_ms = follower.caught_up_ms
+        caught_up_ms = follower.caught_up_ms  # when it caught up, or None if it is not caught up
         if silent_ms > raft.settings.absent_ms:
             report.data += _encode_timer(peer, SILENT, silent_ms)
         elif raft.now_ms - follower.last_direct_ms > raft.settings.quorum_ms:

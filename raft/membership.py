@@ -134,7 +134,7 @@ class Configuration:
         A full configuration drops the record of a removed member to make room for a new id.
         """
         incarnation, _, _ = self.find(member)
-        return len(self.members) >= MEMBERS_MAX and incarnation == 0
+        return len(self.members) >= MEMBERS_MAX and incarnation == 0  # 0 means not recorded.
 
     def next_incarnation(self, member: int) -> int:
         """Return an incarnation that the id `member` has never had."""
@@ -211,9 +211,9 @@ def find_newest(raft: "RaftState", index: int) -> tuple[int, Configuration]:
     """Find the configuration in effect at log index `index`.
 
     Returns:
-        The index and configuration of the newest CONFIGURATION entry at or below `index`. If the
-        log has no such entry after the snapshot, the snapshot's index and configuration. Before the
-        first snapshot, these are 0 and the initial configuration.
+        (entry index, configuration) of the newest CONFIGURATION entry at or below `index`. If the
+        log has no such entry after the snapshot, the result is (the snapshot's index, its
+        configuration). Before the first snapshot, that is (0, the initial configuration).
     """
     log = raft.log
     while index > raft.snapshot.index:
@@ -238,6 +238,7 @@ def may_campaign(raft: "Raft") -> bool:
         return True
     if raft.commit_index >= raft.configuration_index:
         return False  # The configuration in which we are no voter is committed.
+    # The newest configuration is uncommitted, so the voters of the previous one may campaign too.
     _, previous = find_newest(raft, raft.configuration_index - 1)
     return raft.identity in previous.voters
 
@@ -337,7 +338,7 @@ def has_acked_recently(raft: "Raft", peer: int) -> bool:
     """Return True if identity `peer` has recently acked this leader in its current term."""
     follower = raft.followers.get(peer)
     if follower is None or not follower.acked_seq:
-        return False
+        return False  # It is not our follower, or has not acked yet.
     # A learner is asked for an ack half as often as a voter, so it may be silent for longer.
     if peer in raft.configuration.learners:
         return raft.now_ms - follower.last_contact_ms < 2 * raft.settings.election_max_ms
@@ -386,8 +387,9 @@ def adjust_voters(raft: "Raft") -> None:
     needs_successor = False
     for peer in configuration.voters:
         if _may_vote(raft, peer) is False and may_change(raft):
-            # Try to demote this voter. If that fails, `needs_successor` has a learner promoted
-            # below. If it succeeds, `may_change` becomes False, and we return before that.
+            # This voter may no longer vote (None would mean unknown), so try to demote it. On
+            # success, `may_change` becomes False, and we return right after this loop. On failure,
+            # `needs_successor` makes the last step promote a learner.
             needs_successor = True
             _try_change_role(raft, peer, LEARNER)
 
@@ -437,7 +439,7 @@ def _is_promotable(raft: "Raft", peer: int) -> bool:
     """Return True if the learner with identity `peer` can be promoted (see `adjust_voters`)."""
     follower = raft.followers[peer]
     if not follower.may_vote or follower.caught_up_ms is None or follower.is_behind():
-        return False
+        return False  # It has not said that it may vote, or is not caught up.
     has_kept_up = raft.now_ms - follower.caught_up_ms >= raft.settings.promote_ms
     return has_kept_up and has_acked_recently(raft, peer)
 

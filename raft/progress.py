@@ -103,6 +103,7 @@ class Progress:
     def note_installed(self, index: int) -> None:
         """Record that the follower has installed the snapshot that ends at `index`."""
         self.match_index = max(self.match_index, index)
+        # The attempt has succeeded, so reset the backoff of `try_snapshot`.
         self._snapshot_at_ms = 0
         self._snapshot_pause_ms = 0
 
@@ -287,6 +288,7 @@ def request_confirmation(raft: "Raft") -> None:
     raft.ack_schedule.confirm_seq = max(raft.ack_schedule.confirm_seq, raft.append_seq)
     # A sole voter is a majority by itself, and so needs no acks.
     if not is_confirmed(raft, raft.append_seq):
+        # If the previous frame's send time is unknown, the 0 treats it as long ago.
         due_ms = (raft.sent_at_ms(raft.append_seq) or 0) + raft.settings.slot_ms
         raft.send_within(max(0, due_ms - raft.now_ms))
 

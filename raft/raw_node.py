@@ -224,7 +224,7 @@ class RawNode:
         raft = self._raft
         message = Message()
         if self._codec.decode(frame, len(frame), message) is not None or message.src == raft.id:
-            return
+            return  # `decode` has returned a reason to drop the frame, or the frame is our own.
 
         raft.step(message, raft.now_ms)
         if self._state_machine.error is not None:
@@ -315,7 +315,7 @@ class RawNode:
             raise ValueError("the role must be LEARNER, VOTER or REMOVED, not %r" % (role,))
         self._check_leader()
         if role is LEARNER and raft.configuration.role_of(node_id) == codes.REMOVED:
-            self._add_learner(node_id)
+            self._add_learner(node_id)  # The node is not a member: a new id also counts as REMOVED.
             return
         follower = raft.followers.get(codes.identity(node_id, _INCARNATION))
         if role is VOTER and follower is not None and follower.may_vote is None:
@@ -382,6 +382,7 @@ class RawNode:
             self._saved_hard_state = self._hard_state()
             raft.saved()
         elif raft.ready() is not None or self._saved_hard_state is None:
+            # There are unsaved changes, or this new node has not stored its first record.
             raise RuntimeError("persist what ready() returns before you call advance()")
 
         if raft.applied_index < raft.commit_index:
@@ -409,7 +410,8 @@ class RawNode:
         due_ms = raft.now_ms if has_work else raft.deadline_ms()
         if self._proposals.has_pending() or self._reads.has_pending():
             due_ms = min(due_ms, raft.now_ms + _RETRY_MS)
-        # Never return a past time. Adding the origin converts to the caller's clock.
+        # Never return a past time. Adding the origin converts to the caller's clock. (The origin is
+        # None before the first `tick` or `step`.)
         return (self._origin_ms or 0) + max(due_ms, raft.now_ms)
 
     def status(self) -> Status:
@@ -475,6 +477,7 @@ def _first_configuration(node_id: int, voters: set[int]) -> membership.Configura
         raise ValueError("a cluster begins with 1 to %d voters" % membership.VOTERS_MAX)
     if not all(codes.NOBODY < member < codes.FIRST_CLIENT_ID for member in voters | {node_id}):
         raise ValueError("nodes have the ids 1 to %d" % (codes.FIRST_CLIENT_ID - 1))
+    # A member is (id, incarnation, role, chip). A chip of 0 means unknown.
     return membership.Configuration([(voter, _INCARNATION, codes.VOTER, 0) for voter in voters])
 
 

@@ -135,6 +135,7 @@ class ReadQueue:
             level = codes.RENEWAL
 
         requester = (message.src, message.incarnation, message.epoch, message.request)
+        # Look for this follower's previous request of this level. Local reads have no `requester`.
         for read in self._reads:
             if read.level != level or read.requester is None:
                 continue
@@ -180,7 +181,7 @@ class ReadQueue:
         """Advance one read, and return True if it is finished."""
         raft = self.raft
 
-        # Obtain the read index.
+        # Obtain the read index. Until it is known, `read.index` is None.
         if read.index is not None and read.term < raft.term and read.index > raft.applied_index:
             # The new leader's log may end before the old read index, so request a new index.
             read.index = None
@@ -188,7 +189,8 @@ class ReadQueue:
             if raft.role == codes.LEADER:
                 self._confirm(read)
             elif read.requester is not None:
-                return True  # We are no longer the leader; the follower will ask the next one.
+                # This is a follower's request, but we no longer lead. It will ask the next leader.
+                return True
             elif raft.leader != codes.NOBODY:
                 self._ask_leader(read)
 
@@ -263,6 +265,7 @@ class ReadQueue:
         elif not self._begin_request(read.level):
             return  # An earlier request must be answered first.
 
+        # Schedule the next retry for all reads that share this request, and send it.
         for pending in self._reads:
             if pending.request == read.request:
                 pending.resend_at_ms = raft.now_ms + wait_ms
@@ -280,7 +283,7 @@ class ReadQueue:
         leader = self.raft.leader
         waiting = [read for read in self._reads if read.level == level and read.index is None]
         if any(read.leader == leader for read in waiting):
-            return False
+            return False  # One of them has asked this leader already, and has no read index yet.
         self._request += 1
         for read in waiting:
             read.request = self._request

@@ -11,21 +11,20 @@ in the log again, the node returns the cached result instead of applying the com
 A session's id is the index of the log entry that opened it. So ids are never reused, and a command
 of an old session cannot be mistaken for a command of a newer one.
 
-A fence makes the commands of its entry conditional. It names a field of the cluster metadata, and a
-value. The commands are applied only if the field has that value at this point of the log. Otherwise
-their result code is `FENCED`. For example, a fence stops the writes of a replaced gateway.
+An entry can have a fence: a condition that one field of the cluster metadata has a given value.
+If the condition is false when the entry is applied, its commands are rejected with code `FENCED`.
+For example, a fence stops the writes of a gateway that has been replaced.
 
 The session table is part of the replicated state, and of snapshots. When the table is full, a new
 session evicts the least recently used one.
 
 The client of an evicted session may repeat a command in a new session only if that command was
-never applied. The order of eviction can prove this. For example, suppose that another session is
-still open although it was last used at index 50. The evicted session was the least recently used,
-so its last use was before index 50. If the evicted client first sent a command after index 50, that
-command was therefore never applied.
+never applied. The order of eviction can prove this. Suppose that a session that is still open was
+last used at index 50. Then the evicted session was last used before index 50, or it would not have
+been evicted first. So a command that its client first sent after index 50 was never applied.
 
-Both the table and the cluster metadata are determined by the log alone. The core does not interpret
-the metadata's fields.
+The session table and the cluster metadata are computed from the log alone, so all nodes agree on
+them. The Raft core stores the metadata's fields, but does not interpret them.
 
 In the following formats, `open`, `commands` and `metadata` are the data of log entries, and
 `snapshot` is what a snapshot holds. The other lines define parts of those four.
@@ -122,6 +121,7 @@ def metadata_fence(field: int, value: int) -> bytes:
 
 def commands_offset(data: bytes) -> int:
     """Return the offset of the first command in the data of a SESSION_COMMAND entry."""
+    # The flag is in `waiting`, the last byte of the head.
     has_fence = len(data) >= HEAD_SIZE and data[HEAD_SIZE - 1] & _HAS_FENCE
     return HEAD_SIZE + _FENCE_SIZE if has_fence else HEAD_SIZE
 
@@ -176,7 +176,8 @@ def _discard_results(session: bytearray, oldest: int) -> None:
 def _cached_result(session: bytearray, at: int) -> tuple[int, int, int]:
     """Return the (result code, log index, output) at offset `at`. See `Sessions.result`."""
     if at < _RESULTS_AT:
-        return INDETERMINATE, 0, 0
+        return INDETERMINATE, 0, 0  # The result has been discarded.
+    # Beyond the last cached result, return the code 0, which means "not applied yet".
     return unpack_from("<BIi", session, at) if at < len(session) else (0, 0, 0)
 
 
@@ -249,7 +250,7 @@ class Sessions:
             at = begin + data[at]
             result_at = _result_offset(session, sequence)
             code, _, _ = _cached_result(session, result_at)
-            if code == 0:  # The command is not a duplicate.
+            if code == 0:  # The command has not been applied yet, so it is not a duplicate.
                 code = FENCED if is_fenced else self.state_machine.apply(data[begin:at])
                 output = self.state_machine.output if code == COMMITTED else 0
                 _cache_result(session, result_at, code, index, output)

@@ -116,7 +116,7 @@ class SimulationNode:
         return [tuple(colour) for colour in strip.get("colours", ())]
 
     def display(self) -> list[str]:
-        """Return the rows of the node's SSD1306 display, with `#` for a lit pixel and else a space.
+        """Return the rows of the node's SSD1306 display. A lit pixel is `#`, a dark one a space.
 
         The list is empty if the node is off or has never written to a display.
         """
@@ -146,7 +146,7 @@ class SimulationNode:
         return default if value is None else value
 
     def time(self) -> int | None:
-        """Return what `cluster.time()` is on this node, or None if it is off."""
+        """Return the result of `cluster.time()` on this node, or None if the node is off."""
         unix_ms = self._node.time_of_day.unix_ms() if self.alive else None
         return None if unix_ms is None else unix_ms // 1000
 
@@ -165,7 +165,7 @@ class SimulationNode:
     def click(self, pin: int | str, seconds: float = CLICK_MS / 1000) -> None:
         """Press the button at `pin`, run the simulation for `seconds`, and release the button.
 
-        The default, `CLICK_MS / 1000`, is 0.15 s.
+        By default, the button is held for 0.15 s.
         """
         self.press(pin)
         self._simulation.run(seconds)
@@ -175,7 +175,8 @@ class SimulationNode:
         """Set the input at `pin`: 0 to 1 for an ADC, degrees Celsius for a DHT or a DS18X20.
 
         Raises:
-            ValueError: There is no control of that name, or `Board.drive` controls the pin.
+            ValueError: `pin` is a name that no slider or button has, or the pin already gets its
+                value from `Board.drive`.
         """
         circuit = self._node.circuit
         controls = {control["name"]: number for number, control in circuit.controls.items()}
@@ -296,7 +297,8 @@ class Simulation:
 
     Simulated time passes only in `run`, `run_until`, `chaos`, `set`, `delete` and a node's `click`,
     and in `set_time` if the nodes have not booted yet.
-    These methods raise `SimulationFailure` in the following cases:
+
+    While time passes, these methods raise `SimulationFailure` in the following cases:
 
     - The app raises an exception, blocks its node, or does not leave a lock in time.
     - A condition that you have passed to `always` is false.
@@ -470,7 +472,7 @@ class Simulation:
         self._write(command, timeout)
 
     def delete(self, key: str | int, timeout: float = 5) -> None:
-        """Delete `key`. This runs and raises as `set` does."""
+        """Delete `key`, and run until that is committed. The errors are those of `set`."""
         self._write(delete_command(key), timeout)
 
     def _write(self, command: bytes, timeout: float) -> None:
@@ -544,7 +546,7 @@ class Simulation:
     def always(self, condition: Callable[[], object]) -> None:
         """Require `condition()` to be true now, and whenever a pin, a store or the power changes.
 
-        The condition must only read the simulation's state.
+        The condition may read the simulation's state, but must not change it.
         """
         _check_callable(condition)
         self._watcher.conditions.append(condition)
@@ -654,7 +656,10 @@ class Simulation:
         self._world.network.silent_servers.add(host)
 
     def server_on(self, host: str) -> None:
-        """Undo `server_off`. Like any simulated server, `host` then refuses connections at once."""
+        """Undo `server_off`, so that an attempt to connect to `host` no longer times out.
+
+        The attempt fails at once instead, because simulated servers refuse all connections.
+        """
         self._world.network.silent_servers.discard(host)
 
     def heal(self) -> None:

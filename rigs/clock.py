@@ -141,6 +141,7 @@ class Clock:
 
     def _find_due(self) -> None:
         """Advance the time if every participant is blocked. Then queue those that can run."""
+        # Each item is (participant, its deadline in us, the files that it waits to read).
         waits = [(task, *task.waits_for()) for task in self._waiting]
         next_us = min((due_us for _, due_us, _ in waits), default=NEVER)
         readers = [file for _, _, files in waits for file in files]
@@ -149,7 +150,8 @@ class Clock:
         ]
 
         readable, writable, _ = _real_select(readers, writers, (), 0)
-        if not (readable or writable) and next_us > self.now_us:
+        are_all_blocked = not (readable or writable) and next_us > self.now_us
+        if are_all_blocked:
             self._advance(next_us, readers, writers)
 
         for task, due_us, files in waits:
@@ -182,6 +184,7 @@ class _RealTimeClock(Clock):
         self.now_us = self._real_us()
 
     def run(self) -> None:
+        """Run the tasks as they become due. `lock` is free only while `_advance` sleeps."""
         with self.lock:
             while self.is_running:
                 self._find_due()
@@ -210,6 +213,7 @@ class _RealTimeClock(Clock):
         self.now_us = max(self.now_us, woke_us)
 
     def _real_us(self) -> int:
+        """Return the host's time, minus the lag that this clock will not make up."""
         return _real_time.monotonic_ns() // 1000 - self._behind_us
 
 
@@ -238,6 +242,7 @@ class _ChildClock(Clock):
             self._epoll.unregister(file)
 
     def _read_time(self) -> None:
+        """Block until the parent process sends its time, and set `now_us` to it."""
         (now_us,) = _TIME.unpack(os.read(self._channel, _TIME.size))
         self.now_us = int(now_us)
 
@@ -393,6 +398,7 @@ class Thread(threading.Thread):
         super().start()
 
     def run(self) -> None:
+        """Wait for the first turn, run the target, and then pass the turn to another thread."""
         self._clock.take_turn(self._first_turn)
         self._clock.remove(self._first_turn)
         try:

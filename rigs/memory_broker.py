@@ -79,6 +79,7 @@ class _Datagrams:
         return True
 
     def write(self, data: bytes) -> int:
+        """Send a datagram. Its responses replace any that have not been read."""
         self._responses = self._broker.serve_udp(self._to, bytes(data))
         return len(data)
 
@@ -125,8 +126,8 @@ class MemoryBroker(MemoryNetwork):
         # This lists the unacknowledged messages, each as (packet id, topic, payload).
         self._unacked = []
         self._packet_id = 0
-        # `_expires_ms` is the time at which the session ends, unless the client is connected.
-        self._expires_ms = -1
+        # `_session_end_ms` is the time at which the session ends, unless the client is connected.
+        self._session_end_ms = -1
 
     def connect(self, router: object, host: str, port: int, is_udp: bool) -> "_Datagrams | _Stream":
         return _Datagrams(self, host, port) if is_udp else _Stream(self)
@@ -161,8 +162,9 @@ class MemoryBroker(MemoryNetwork):
 
     def unacked_writes(self) -> int:
         """Return the number of writes that the node has read but not yet acknowledged."""
-        # Subtract the writes that the node has not read yet. Their topics end in "/set".
-        return len(self._unacked) - self._connection().count_unread(b"/set")
+        # The topic of each write ends in "/set".
+        unread_writes = self._connection().count_unread(b"/set")
+        return len(self._unacked) - unread_writes
 
     def disconnect(self, reason: int) -> None:
         self.disconnects.append(reason)
@@ -171,7 +173,7 @@ class MemoryBroker(MemoryNetwork):
 
     def drop_connection(self) -> None:
         """End the connection. Its session remains until it expires."""
-        self._expires_ms = self.clock() + 1000 * self._connection().session_expiry_s
+        self._session_end_ms = self.clock() + 1000 * self._connection().session_expiry_s
         self.connection = None
 
     def check_keep_alive(self, stream: "_Stream") -> None:
@@ -189,8 +191,9 @@ class MemoryBroker(MemoryNetwork):
             stream.send_packet(_CONNACK, bytes([0, self.reason, 0]))
             return
 
-        has_session = self.connection is not None or self.clock() < self._expires_ms
+        has_session = self.connection is not None or self.clock() < self._session_end_ms
         if self.connection is not None:
+            # The previous client is still connected.
             self.connection.send_packet(_DISCONNECT, bytes([_TAKEN_OVER]))
         if not has_session:
             self._unacked = []

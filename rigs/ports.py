@@ -13,6 +13,6 @@ def free_udp_port() -> int:
 
 def _free_port(kind: socket.SocketKind) -> int:
     with socket.socket(socket.AF_INET, kind) as probe:
-        probe.bind(("127.0.0.1", 0))
+        probe.bind(("127.0.0.1", 0))  # With port 0, the system chooses a free port.
         _, port = probe.getsockname()
         return port

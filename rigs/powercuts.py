@@ -175,7 +175,7 @@ class JournalUser:
         except OSError as error:
             # The spool keeps a snapshot on flash during a transfer. The storage must drop that
             # snapshot before it reports that the flash is full.
-            if error.errno == FULL and self._spool.size:
+            if error.errno == FULL and self._spool.size > 0:
                 raise DataLost("the spool has taken the journal's space")
             raise
 
@@ -209,7 +209,7 @@ class JournalUser:
         elif action == "transfer":
             self._transfer()
         else:
-            # This also covers a "truncate" with nothing to truncate. An erase needs no sync.
+            # The action is "erase", or "truncate" with nothing to truncate. An erase needs no sync.
             self._journal.storage.background_erase()
             return
 
@@ -240,6 +240,7 @@ class JournalUser:
         self._journal.hard_state(self.state.term, self.state.vote)
 
     def _append(self) -> None:
+        """Append an entry of random size, without a sync. An empty entry is a NOOP."""
         state = self.state
         size = self._rng.pick((0, 1, 20, 20, COMMAND_MAX))
         entry = (state.term, COMMAND if size else NOOP, self._rng.bytes(1) * size)
@@ -294,17 +295,19 @@ class JournalUser:
         for _ in range(chunk_count):
             offset = self._missing.pop(rng.below(len(self._missing)))
             spool.write(offset, self._in_transit[offset : offset + _CHUNK])
+        # The storage empties the spool if the flash has no space for it.
         is_transfer_dropped = not spool.size
         if self._missing or is_transfer_dropped:
             return
 
         if spool.read(0, spool.size) != self._in_transit:
             raise DataLost("the spool has changed its data")
-        if rng.below(2):
+        acts_as_leader = rng.below(2)
+        if acts_as_leader:
             # A leader keeps the spooled snapshot for further followers.
             return
 
-        # A follower installs the snapshot in place of its log.
+        # A follower installs the snapshot in place of its log. Any index beyond the log will do.
         spool.reset(0)
         state = self.state
         state.snapshot = Snapshot(self._last_index() + 5, state.term, [self._in_transit[:1500]])
@@ -392,6 +395,7 @@ def record_run(make_storage: MakeStorage, seed: int) -> tuple[set[int], list[tup
     chip.bad = bad
     open_storage = partial(make_storage, chip)
 
+    # The first boot must find an empty journal.
     recorder(_STATE, summarize(Recovered()))
     use_journal(open_storage, rng, recorder, recorder.states, rng.below(_PAST_ACTIONS))
     # The actions so far only age the flash. Power cuts are tried from the checkpoint on.
@@ -424,9 +428,9 @@ class PowerCutChecker:
         """
         if kind == _CHECKPOINT:
             self._is_past_checkpoint = True
-        elif kind != _OPERATION:
+        elif kind in (_STATE, _SYNCED):
             update_states(self._states, kind, value)
-        else:
+        elif kind == _OPERATION:
             if self._is_past_checkpoint:
                 self.operations += 1
                 self._cut_before_operation()
@@ -440,7 +444,7 @@ class PowerCutChecker:
     def _cut_during(self, operation: tuple) -> None:
         """Interrupt `operation` on a copy of the flash, and check the restart from that copy."""
         self._trial[:] = self._image
-        weak = {}
+        weak = {}  # `apply_interrupted` adds the cells that it leaves half written.
         apply_interrupted(self._trial, operation, self._rng, weak)
         self._restart(self._states, weak, _FURTHER_CUTS)
 
@@ -491,7 +495,8 @@ class PowerCutChecker:
             JournalUser(self._make_storage(chip), rng, recorder, states)
             return
 
-        use_journal(partial(self._make_storage, chip), rng, recorder, states, 1 + rng.below(3))
+        action_count = 1 + rng.below(3)
+        use_journal(partial(self._make_storage, chip), rng, recorder, states, action_count)
 
         # Replay the new events up to a random operation, which the next power cut interrupts.
         operations = [value for kind, value in recorder.events if kind == _OPERATION]
@@ -501,10 +506,11 @@ class PowerCutChecker:
         for kind, value in recorder.events:
             if kind != _OPERATION:
                 update_states(states, kind, value)
-            elif left_to_complete:
+            elif left_to_complete > 0:
                 left_to_complete -= 1
                 apply_operation(self._trial, value, base_weak)
             else:
+                # The power fails during this operation.
                 apply_interrupted(self._trial, value, rng, base_weak)
                 break
         self._restart(states, base_weak, further_cuts - 1)

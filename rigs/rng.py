@@ -85,5 +85,6 @@ class Rng:
             elif mutation == "repeat":
                 data = data[:at] + data[at:end] + data[at:]
             else:
+                # The mutation is "replace", or there is no byte at `at` to set or to flip.
                 data = data[:at] + self.bytes(self.below(9)) + data[end:]
         return bytes(data)

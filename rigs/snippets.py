@@ -102,6 +102,7 @@ DIFFERENCES = [
 
 def load() -> dict[str, list[str]]:
     """Return {expected outcome: snippets}, from the sections of snippets.txt."""
+    # A section begins with a line "== outcome: ...". Empty lines separate its snippets.
     _, *sections = Path(__file__).with_suffix(".txt").read_text("utf-8").split("\n== ")
     by_outcome = {}
     for section in sections:

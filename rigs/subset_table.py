@@ -129,6 +129,7 @@ class _Tables:
 
     def _module_names(self, dictionary: int) -> Iterator[str]:
         """Yield each name under which the module with this dictionary can be imported."""
+        # The image's tables of modules have entries of two words: a name, and a module's address.
         for module in self._containers(dictionary, _DICTIONARY_AT):
             for entry in self._containers(module, _VALUE_AT):
                 (key,) = self._image.read(entry, "<I")
@@ -202,7 +203,7 @@ class _Tables:
             return False
         # Read the object's first field, which follows the pointer to its type.
         (field,) = self._image.read(word + 4, "<I")
-        if kind != "function":
+        if kind in ("staticmethod", "classmethod"):
             # In a staticmethod or classmethod, the field points to the wrapped function.
             return self._is_positional(field)
         # If the function has a fixed number of arguments, the field is the address of its code.

@@ -61,6 +61,7 @@ def pytest_runtest_setup(item):
 
 def _fail_if_skipped_in_ci(report):
     """In CI, which has everything installed, turn a skip into a failure. Return the report."""
+    # pytest also reports an expected failure (xfail) as skipped. Such a report has `wasxfail`.
     if report.skipped and os.environ.get("CI") and not hasattr(report, "wasxfail"):
         report.outcome = "failed"
         _, _, reason = report.longrepr

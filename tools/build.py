@@ -104,6 +104,7 @@ def inlined_sources(
     # Boards lack the RawNode that `_LIBRARY` exports, so they get an empty file.
     sources[_LIBRARY] = b""
     text = b"\n".join([_MEASURE_SCRIPT.read_bytes(), *scripts]).decode()
+    # Any word in upper case may be the name of a constant.
     mentioned = frozenset(re.findall(r"\b[A-Z][A-Z0-9_]*\b", text))
     return dict(_inlined(tuple(sources.items()), mentioned))
 
@@ -235,12 +236,12 @@ def _check_names(path: str, tree: ast.Module, constants: dict) -> None:
         inlined |= {module + "." + name for name in vars(constants[module]) if name.isupper()}
 
     # The first top-level binding of a constant is its definition. Any further binding is a clash.
-    undefined = set(constants)
+    not_yet_defined = set(constants)
     for statement in tree.body:
         is_definition = isinstance(statement, ast.ImportFrom) or _defined_constant(statement)
         for name, line in _bindings(statement):
-            if is_definition and name in undefined:
-                undefined.remove(name)
+            if is_definition and name in not_yet_defined:
+                not_yet_defined.remove(name)
                 continue
             # A variable may share its name with an imported module, such as `message`. That is a
             # clash only if the statement also uses a constant of that module, like `message.HELLO`.
@@ -268,7 +269,7 @@ def _inline(path: str, source: bytes, tree: ast.Module, constants: dict, kept: s
 
     def visit(node: ast.AST) -> None:
         """Add an edit for each constant under `node`, and add all other names to `used`."""
-        value = None
+        value = None  # If `node` names a constant, this becomes its value.
         match node:
             case ast.Name(id=name, ctx=ast.Load()):
                 value = constants.get(name)
@@ -287,9 +288,9 @@ def _inline(path: str, source: bytes, tree: ast.Module, constants: dict, kept: s
     for node in tree.body:
         name = _defined_constant(node)
         if name is None or name not in constants:
-            visit(node)
+            visit(node)  # This statement defines none of `constants`, but it may use some.
         elif name not in kept or name == "TYPE_CHECKING":
-            edits.append((node, ""))
+            edits.append((node, ""))  # Delete the definition.
         else:
             kept_definitions[name] = node
 

@@ -52,8 +52,8 @@ async def connect(
             await cluster.set("lamp", True)
 
     Args:
-        cluster_file: The cluster file. By default cluster.toml in the current folder or its nearest
-            ancestor. A running demo does not change that default.
+        cluster_file: The path of the cluster file. By default, cluster.toml is looked for in the
+            current folder and then in the folders above it, even while a demo is running.
         demo: Connect to the running demo instead.
         timeout: How many seconds to wait for the cluster, when connecting and in each later call.
         node: The id or name of the only node to use. By default, calls go to the leader, and to

@@ -36,6 +36,7 @@ class _Call(asyncio.Event):
             replica.read(self)
         else:
             self.pending = replica.propose(command, self)
+        # A busy replica calls `self` back at once, which sets `result` to (code, output).
         if self.result and self.result[0] == codes.BUSY and replica.now_ms() < deadline_ms:
             self.result = None
             return False
@@ -119,8 +120,8 @@ class Backend:
         """Forget a call whose task was cancelled, so that its write is not sent again."""
         self.calls -= 1
         # The list is changed in place, because the heap may have no space for a copy.
-        for position, waiting in enumerate(self._backlog):
-            if waiting[0] is call:
+        for position, queued in enumerate(self._backlog):
+            if queued[0] is call:  # `queued` is (call, command, deadline_ms).
                 del self._backlog[position]
                 break
         if call.pending is not None:
@@ -130,8 +131,10 @@ class Backend:
         """Wait until the store's revision differs from `revision`, and return the store."""
         store = self.replica.state_machine
         if store.revision != revision:
-            await asyncio.sleep(0)
+            await asyncio.sleep(0)  # It differs already, so only let the other tasks run.
         else:
+            # `wake_tasks` wakes all watchers when the store moves on from `_watched_revision`. That
+            # is 0 until the first watcher waits.
             if not self._watched_revision:
                 self._watched_revision = revision
             await self._changed.wait()
@@ -154,6 +157,7 @@ class Backend:
         revision = self._watched_revision  # This is 0 if no watcher has to be woken.
         if revision and revision != self.replica.state_machine.revision:
             self._watched_revision = 0
+            # Wake the tasks that wait now, and clear the event for their next wait.
             self._changed.set()
             self._changed.clear()
 
@@ -181,6 +185,7 @@ class Backend:
         cleaning up, do nothing and return False: a second cancellation could interrupt that task.
         """
         for lock in self.locks:
+            # `lock.task` is set until the task has left its `async with` block.
             if lock.task is not None and lock.is_cancelled:
                 return False
         self.is_stopping = True

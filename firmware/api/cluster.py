@@ -49,8 +49,8 @@ class Node:
     def name(self) -> str:
         """The node's name, as in `raftnow flash --name shed`; by default "node3" for id 3.
 
-        This node's own name is always known. After a boot, this node uses the default name for each
-        other node until it has been in contact with that node.
+        The local node always knows its own name. After a boot, it shows another member under the
+        default name until the two have been in contact.
         """
         return self._replica.name_of(self._id) or "node%d" % self._id
 
@@ -61,14 +61,13 @@ class Node:
 
     @property
     def online(self) -> bool:
-        """True if the node answers the leader, as far as this node knows.
+        """True if this member answers the leader, as far as the local node knows.
 
-        A node always sees itself as online. The leader regards a node as offline after 1.5 s
-        without an answer, and tells the other nodes every 1.5 s. So the value can be out of date
-        for up to 4 s, or longer if those reports are lost. It can be out of date for just as long
-        after an election, or after this node boots. A node that has had no leader for 1.5 s regards
-        all others as offline. If the setting `rate` is `farthest`, all these times are four times
-        as long.
+        The leader marks a member as offline after 1.5 s without an answer, and reports who is
+        online every 1.5 s. So the value can lag by up to 4 s, or longer if reports are lost. The
+        same lag follows an election, or a boot of the local node. The local node always sees itself
+        as online. After 1.5 s without a leader, it sees all others as offline. If the setting
+        `rate` is `farthest`, all these times are four times as long.
         """
         return self._replica.is_online(self._id)
 
@@ -180,11 +179,10 @@ class Cluster(StoreApi):
         """Set the time of day, for example from a clock chip or a GPS receiver.
 
         This node has the new time at once, and passes it on to the others, even without a quorum.
-        The new time replaces the one that was set before, whatever its source.
 
-        There is one exception. If this node does not know the time yet, the new time is only a
-        fallback. If another node turns out to have a time already, for example when it comes back
-        into range, that node's time wins.
+        If this node already knew the time, the new time replaces the old one, whatever its source.
+        If it did not, the new time is only a fallback: a time that another node already has wins
+        over it, for example when that node comes back into range.
 
         Args:
             seconds: The Unix time. On a board, that is `time.mktime(utc) + 946_684_800`.
@@ -220,8 +218,8 @@ class Cluster(StoreApi):
                 Each new leader restarts that wait. The default is long enough for a holder to keep
                 its lock through an election: 2 s, or 6.5 s if the setting `rate` is `farthest`.
             timeout: How many seconds to wait for the lock, or None for no limit. It does not limit
-                how long the lock is held. With 0, the node makes one attempt if the lock is free.
-                That attempt can still wait up to 3 s for a quorum.
+                how long the lock is held. With 0, the node gives up if the lock is taken, and makes
+                one attempt if it is free. That attempt can still wait up to 3 s for a quorum.
 
         Raises:
             asyncio.TimeoutError: From `async with`: the lock was not acquired within `timeout`.
@@ -249,7 +247,7 @@ class Cluster(StoreApi):
         from raftnow.firmware.api.lock import holder_of, lock_key
 
         key = lock_key(name)
-        await self._read(None, "", stale)
+        await self._read(None, "", stale)  # Unless `stale`, wait until our store is up to date.
         node_id = holder_of(self._backend.load_leases(), key)
         return self._node(node_id) if node_id else None
 
@@ -265,9 +263,9 @@ class Cluster(StoreApi):
                 unless it is written again. None means no expiry, and cancels an earlier `ttl`.
             ephemeral: Tie the key to this app on this node. The key is deleted when the app is
                 stopped, or when the leader has not heard the node for 5 s (the setting
-                `ephemeral_s`). An election restarts those 5 s. The key stays deleted when the node
-                returns. While the key exists, it stays ephemeral, and only this app can change it.
-                An ephemeral key cannot also have a `ttl`.
+                `ephemeral_s`). An election restarts those 5 s. A deleted key does not come back
+                when the node does. Only this app can change the key, and writing it again without
+                `ephemeral` does not make it permanent. An ephemeral key cannot also have a `ttl`.
 
         Raises:
             Unavailable: There is no quorum. Nothing was changed.
@@ -300,7 +298,7 @@ class Cluster(StoreApi):
 
         Args:
             changes: The new value of each key, or None to delete it.
-            expect: The value that each of these keys must have, as for `cas`.
+            expect: Keys to check first, each with the value that it must have, as for `cas`.
             ttl: The seconds after which the new values expire, or None for never. The keys are then
                 deleted one by one, not atomically.
             lock: A lock that this app holds. The write then cannot take effect once the lock has
@@ -342,6 +340,7 @@ class Cluster(StoreApi):
 
             command = self._replica.find_or_add(Expiry).expiring(command, ttl)
         elif self._backend.leases is not None:
+            # The app has used leases, so the command may touch one of its ephemeral keys.
             command = self._backend.leases.as_owner(command)
         return self._backend.call(command)
 
@@ -351,6 +350,7 @@ class Cluster(StoreApi):
             await asyncio.sleep(0)
         else:
             self._backend.before_call()
+            # A call without a command is a linearizable read. It returns (result code, output).
             raise_unless_committed((await self._backend.call(None))[0])
         # The store may have applied more writes since the read was confirmed. Those writes were
         # committed during this call, so the read is still linearizable.

@@ -129,7 +129,7 @@ class LockState:
         self._began_ms = self._leases.replica.now_ms()
         try:
             while not self._leases.enter(claim):
-                if claim.is_full:
+                if claim.is_full:  # The store has no space for the lock, so raise StoreFull.
                     raise_unless_committed(FULL)
                 self._acquired.clear()
                 await self._acquired.wait()
@@ -144,7 +144,7 @@ class LockState:
         self._leave_ms = None
         self.is_cancelled = False
         self.task = task
-        if hasattr(task, "uncancel"):
+        if hasattr(task, "uncancel"):  # Only CPython counts cancellations. `leave` needs the count.
             self._cancelling = task.cancelling()
         return lock
 
@@ -178,7 +178,7 @@ class LockState:
     def _has_timed_out(self) -> bool:
         """Return True if the wait for the lock must end."""
         if self._timeout is None or self.task is not None:
-            return False
+            return False  # The wait has no limit, or the task holds the lock already.
         replica = self._leases.replica
         waited_ms = replica.now_ms() - self._began_ms
         if waited_ms < 1000 * self._timeout:
@@ -204,7 +204,7 @@ class LockState:
         """
         if self.task is None:
             return False
-        if self._leave_ms is None:
+        if self._leave_ms is None:  # No earlier call has found the lock lost.
             assert self._claim is not None
             lost_ms = self._leases.valid_until_ms(self._claim)
             if now_ms < lost_ms:
@@ -217,12 +217,13 @@ class LockState:
 
     def is_overdue(self, now_ms: int) -> bool:
         """Return True if the lock is lost, and its task has missed the deadline for leaving."""
+        # If `is_lost` returns True, it has set `_leave_ms`. The `or 0` is only for type checkers.
         return self.is_lost(now_ms) and now_ms >= (self._leave_ms or 0)
 
     def check(self) -> None:
         """End a wait that has timed out, or cancel the holding task if the lock is lost."""
         if self._has_timed_out():
-            self._acquired.set()
+            self._acquired.set()  # This only wakes `enter`, which then notices the timeout.
         # The task is cancelled only once, because a second cancellation could cut its `finally`
         # blocks short. An app that is being stopped counts as cancelled already.
         is_cancelled = self.is_cancelled or self._backend.is_stopping
@@ -238,7 +239,7 @@ class LockState:
     def guard(self, command: bytes) -> bytes:
         """Wrap `command`, so that the store applies it only if this lock is still held."""
         if self._claim is None or not self._claim.token:
-            raise_unless_committed(NOT_HELD)
+            raise_unless_committed(NOT_HELD)  # The lock is not acquired, so raise LockLost.
         assert self._claim is not None
         return while_held(self._key, self._claim.lease, command)
 

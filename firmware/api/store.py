@@ -141,7 +141,7 @@ class StoreApi:
 
         Args:
             changes: The new value of each key, or None to delete it.
-            expect: The value that each of these keys must have, as for `cas`.
+            expect: Keys to check first, each with the value that it must have, as for `cas`.
             ttl: The seconds after which the new values expire, or None for never. The keys are then
                 deleted one by one, not atomically.
 

@@ -49,9 +49,9 @@ class Watcher:
 
     async def __anext__(self) -> "tuple[str, Any]":
         while True:
-            # Between two searches, wait for the store to change. During a search, only let the
-            # other tasks run before each key: no store has revision 0, so `_follow(0)` does not
-            # wait for a change.
+            # Each change of the store starts a search for the changed keys. Between two searches,
+            # `_keys` is None, and we wait for the next change. During a search, `_follow(0)` only
+            # lets the other tasks run, because the store's revision always differs from 0.
             store = await self._follow(self._revision if self._keys is None else 0)
             if self._keys is None:
                 self._keys = self._candidates(store, self._revision)
@@ -84,6 +84,8 @@ class Watcher:
         while at:
             at = yielded.rfind(_KEY, 0, at)
             yield str(yielded[at + 1 : yielded.find(_VALUE, at)], "utf-8")
+
+        # Continue with the keys that are in the store now.
         key = store.next_key("", self._prefix)
         while key is not None:
             yield key

@@ -39,6 +39,7 @@ class Download:
 
     def wanted(self, start: int = 0) -> int:
         """Return the offset of the first missing chunk from `start` on, or a negative number."""
+        # `find` returns -1 if no chunk is missing, which makes the result negative.
         number = bytes(self._slots).find(bytes([_MISSING]), start // APP_CHUNK_MAX)
         return number * APP_CHUNK_MAX
 
@@ -110,6 +111,7 @@ class Download:
             except OSError as error:
                 if error.errno != FULL:
                     raise
+                # Free one block and try again. This raises OSError once the reserve is used up.
                 self._files.release_reserve()
                 self._uses_reserve = True
 

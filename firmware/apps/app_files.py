@@ -222,6 +222,7 @@ class AppFileSystem:
         """Tell `import` whether `path` is a module's file or a package's folder."""
         if path in self._spans:
             return (_IS_FILE, 0, 0, 0, 0, 0, 0, 0, 0, 0)
+        # It is a folder if any module lies below it.
         path += "/"
         for file in self._spans:
             if file.startswith(path):

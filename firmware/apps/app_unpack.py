@@ -45,7 +45,7 @@ def unpack(files: "Files", number: int | None) -> "Iterator[None]":
         OSError: The flash is full, or the app has put a file where a folder must be.
         ValueError, IndexError: The stored app is damaged.
     """
-    record = _read_record(files)
+    record = _read_record(files)  # {path: stamp} of the files that were unpacked earlier
     # These files came with earlier apps and may be deleted. A file that an app has changed is kept.
     leftovers = [path for path in record if not record[path].endswith(_CHANGED)]
     if number is None:
@@ -109,7 +109,7 @@ def _delete_unchanged(files: "Files", paths: list[str], record: dict[str, str]) 
             files.remove(path)
             del record[path]
         else:
-            record[path] += _CHANGED
+            record[path] += _CHANGED  # An app has changed the file, so keep it.
         yield
     try:
         yield from _write(files, PREFIX + _TEMPORARY, _record_lines(record))
@@ -125,7 +125,7 @@ def _delete_unchanged(files: "Files", paths: list[str], record: dict[str, str]) 
 def _has_stamp(files: "Files", path: str, stamp: str) -> "Generator[None, None, bool]":
     """Return True if the file's contents still match `stamp`. Yield after each block."""
     if files.size(path) > _PUSHED_BYTES_MAX:
-        return False
+        return False  # No bundle holds so large a file, so there is no need to hash it.
     digest = sha256()
     file = files.open(path, "rb")
     try:
@@ -154,6 +154,7 @@ def _replace(
 
     Both are first written under temporary names, so a full flash leaves the old versions intact.
     """
+    # Create the missing parent folders. Afterwards, `folder` is the one that holds `path`.
     folder = ""
     for name in path.split("/")[:-1]:
         if files.make_folder(folder + name):
@@ -164,7 +165,7 @@ def _replace(
 
     # Remove the old file before the record changes. Otherwise a power cut could leave a file whose
     # recorded stamp belongs to another version.
-    if _read(files, path, size=0) is not None:
+    if _read(files, path, size=0) is not None:  # The old file exists.
         files.remove(path)
         yield
     files.rename(PREFIX + _TEMPORARY, UNPACKED_FILES)

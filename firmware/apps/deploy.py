@@ -121,6 +121,7 @@ class Deployment:
         # A peer's requests can be _RARELY_MS apart, so stay for twice that time. Otherwise each
         # request could meet a new Deployment, which cannot answer until it has listed its apps.
         is_used = now_ms - max(self._pushed_ms, self._asked_ms) < 2 * _RARELY_MS
+        # A push is unfinished if the node wants an app that it does not run. 0 means no app.
         return self._wanted in (0, self._running()) and not (is_used or self._insufficient_kb)
 
     def tick(self, missing: int, now_ms: int) -> int:
@@ -143,12 +144,13 @@ class Deployment:
         Return True if this must be called again, or False once the app is complete or the prefetch
         has timed out.
         """
-        if not self._prefetch_end_ms:
+        if not self._prefetch_end_ms:  # This is the first call of a prefetch.
             self._prefetch_end_ms = now_ms + _PREFETCH_MS
         is_needed = not self.holds(number) and now_ms < self._prefetch_end_ms
         if self._is_saving or is_needed:
             awaits_other_app = self._wanted != number and not self.holds(self._wanted)
             if not awaits_other_app:
+                # `tick` requests the next chunk when that is due. 0 means that no app is missing.
                 self.tick(0 if self.holds(number) else number, now_ms)
             return True
 
@@ -210,7 +212,7 @@ class Deployment:
                 yield from self._verify(download)
         except OSError as error:
             print("raftnow: app %d cannot be saved: %s" % (self._wanted, error))
-            self._want(0)
+            self._want(0)  # Want no app, which discards the download.
             self._due_ms = self._raft.now_ms + _RARELY_MS
             if error.args[0] not in (FULL, EINVAL):  # EINVAL means that the app is too large.
                 raise
@@ -222,9 +224,9 @@ class Deployment:
         """Make space for the wanted app, and return its Download."""
         yield from self.remove_old()
         free_kb = self._files.free_kb()
-        is_short = free_kb < total // 1024 + SPARE_KB
-        self._insufficient_kb = free_kb if is_short else 0
-        if is_short:
+        lacks_space = free_kb < total // 1024 + SPARE_KB
+        self._insufficient_kb = free_kb if lacks_space else 0  # `progress` reports this to clients.
+        if lacks_space:
             raise OSError(FULL, "not enough free flash")
         yield
         self._download = Download(self._files, self._wanted, total)
@@ -238,7 +240,7 @@ class Deployment:
             if is_valid:
                 self._complete_apps.append(self._wanted)
                 self._backoff_ms = 0
-            elif is_valid is not None:
+            elif is_valid is not None:  # The app is damaged.
                 self._backoff_ms = min(2 * self._backoff_ms + _BACKOFF_MIN_MS, _BACKOFF_MAX_MS)
                 self._due_ms = self._raft.now_ms + self._backoff_ms
                 self._peer_position += 1  # That peer's copy may be damaged, so ask another.
@@ -266,6 +268,7 @@ class Deployment:
         """
         while self._raft.is_current():
             metadata = self._replica.metadata()
+            # The most recently wanted app is the last one in `_complete_apps`.
             kept = self._complete_apps[-1:] + [self._running(), metadata[APP], metadata[SETTINGS]]
             # The modulo strips the flag ON_TRIAL from the numbers.
             kept += [metadata[PREVIOUS_APP] % ON_TRIAL, metadata[PREVIOUS_SETTINGS] % ON_TRIAL]

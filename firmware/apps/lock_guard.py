@@ -44,8 +44,9 @@ def check(run: "Run", policy: "RestartPolicy", now_ms: int) -> None:
     if lock.task.done():
         text = "%s has a task that ended inside the lock %r: use `async with`"
         policy.force_restart(text, policy.file, lock.name)
-    # `suspended_at` may resume the task, and the task could then block. So record the violation
-    # first.
+
+    # The task is alive, but has not left the lock in time. Record that violation first, because
+    # `suspended_at` may resume the task, and the task could then block.
     run.on_interrupt(LOCK_OVERDUE, now_ms)
     _end_by_force(run, policy, lock, run.platform.suspended_at(lock.task))
 
@@ -74,7 +75,7 @@ def watch(run: "Run", policy: "RestartPolicy", now_ms: int) -> bool:
     The interrupt runs the app's `finally` blocks, and its traceback shows the blocking line.
     Normally `check` then restarts the node. Otherwise the next call of this function does.
     """
-    if run.interrupted is not None:
+    if run.interrupted is not None:  # The app has already been interrupted inside a lock.
         _, _, interrupted_ms = run.interrupted
         # Restart the node, unless the interrupt has only just happened.
         if now_ms - interrupted_ms >= WATCH_MS // 2:
@@ -94,6 +95,7 @@ def confirm_left(run: "Run", policy: "RestartPolicy") -> None:
     if run.interrupted is None:
         lock = run.backend.held_lock()
     else:
+        # The app was interrupted inside this lock, so its `finally` block may have been cut short.
         lock, _, _ = run.interrupted
     if lock is not None:
         _end_by_force(run, policy, lock, ())

@@ -81,8 +81,8 @@ class RestartPolicy:
         """Log and report a failed run. Return the ms until the next run, or None for no restart.
 
         Args:
-            error: The run's `error`.
-            violation: Its `violation`.
+            error: The exception that has ended the run.
+            violation: The rule that the app has broken, such as OUT_OF_MEMORY, or None.
             free_bytes: The heap that was free for the app when the run began.
         """
         is_outage = isinstance(error, OUTAGES)
@@ -139,6 +139,7 @@ class RestartPolicy:
 
     def reset_node(self) -> None:
         """Reset the chip for an app that has called machine.reset. This counts as a failure."""
+        # Save the backoff (s) for the next boot. If another app will run then, it needs none.
         self._crashes.record_app_reset(0 if self._is_replaced() else self._backoff_ms // 1000)
         self._platform.reset()
 

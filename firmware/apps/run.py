@@ -165,6 +165,8 @@ class Run:
         """
         if self.is_out_of_memory:
             raise asyncio.CancelledError
+        # Measuring the heap is slow. The last measurement found room for `_load_max` tasks and
+        # calls, so measure again only at that number, or if the heap is full.
         load = len(self._tasks) + self.backend.calls
         if load >= self._load_max or self.platform.is_heap_full():
             self.check_memory()
@@ -246,7 +248,7 @@ class Run:
         letting the node take a single step between two long calls.
         """
         if self._was_interrupted or self._deadline_ms is not None:
-            return _STOPPING_MS
+            return _STOPPING_MS  # The app has been interrupted or cancelled.
         # Each ms of running time that the app still owes the node stands for _BLOCKED_RATIO ms of
         # recent blocking (see `charge`). Subtract that blocking from the full limit.
         owed_ms = max(0, self._repaid_ms - began_ms)
@@ -265,8 +267,9 @@ class Run:
     def cancel_if_late(self, now_ms: int) -> None:
         """Raise CancelledError in a sleeping task if the app's grace period is over.
 
-        A sleep normally ends the time slice, so call this first. If the app keeps catching the
-        exception, its slice then goes on until the app is stopped as BLOCKED.
+        Call this before the sleep ends the time slice. An app that keeps catching the exception
+        then stays in one slice, until it is stopped as BLOCKED. While the app holds a lock, this
+        does nothing, because firmware.apps.lock_guard handles that case.
         """
         if self.is_late(now_ms) and self.backend.held_lock() is None:
             raise asyncio.CancelledError
@@ -281,6 +284,7 @@ class Run:
         sleeper = asyncio.current_task()
         lost_locks = self.backend.lost_locks(now_ms)
         own_locks = [lock for lock in lost_locks if awaits(lock.task, sleeper)]
+        # `_deadline_ms` is set once the whole app has been cancelled.
         is_leaving = self._deadline_ms is not None or any([lock.is_cancelled for lock in own_locks])
         # Let the sleep continue if the task is already cancelled, or has no reason to be cancelled.
         if is_leaving or not (must_stop or lost_locks):
@@ -319,6 +323,7 @@ class Run:
 
     def needs_polling(self) -> bool:
         """Return True if the app needs frequent time slices even while none of its tasks is due."""
+        # The app is ending if it has failed, or has been cancelled, which sets `_deadline_ms`.
         is_ending = self.error is not None or self._deadline_ms is not None
         return is_ending or self.backend.needs_polling()
 
@@ -332,7 +337,7 @@ class Run:
         If a task calls this from inside time.sleep, it is passed as `sleeper`. The caller must then
         cancel that task itself.
         """
-        if self._deadline_ms is None:
+        if self._deadline_ms is None:  # The app has not been cancelled yet.
             if not self.backend.begin_stopping():
                 return True  # A task is still cleaning up after a lost lock, so try again later.
             # An app that is out of memory gets no grace period, because the node cannot send until
@@ -341,7 +346,7 @@ class Run:
             self._cancel(sleeper)
         elif self.backend.held_lock() is not None:
             return True
-        elif now_ms >= self._deadline_ms:
+        elif now_ms >= self._deadline_ms:  # The grace period is over.
             self._forced_turns += 1
             self._cancel()
         if self._forced_turns > _FORCED_TURNS:

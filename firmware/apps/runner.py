@@ -179,6 +179,7 @@ class Runner:
         Return the app's Run if it has started, or else None.
         """
         now_ms = self._replica.now_ms()
+        # `_until_ms` is the time at which the current state times out.
         if self._replica.is_diverged and self._state != _SUSPENDED:
             self._enter(_SUSPENDED)
             text = "%s is stopped, because this node's store has diverged"
@@ -186,7 +187,7 @@ class Runner:
         elif self._state == _BEFORE_SLEEP and self._sleep.is_due(now_ms):
             self._begin_sleep()
         elif self._state == _DISABLED and now_ms >= self._until_ms:
-            self.retire()
+            self.retire()  # The pause is over. A new Runner will load the app again.
         elif self._state == _WAITING and now_ms >= self._until_ms and self._must_unpack():
             self._enter(_UNPACKING)
             self._replica.defer(self._unpack())
@@ -214,7 +215,7 @@ class Runner:
             if not self.is_replaced():
                 text = "the files of %s cannot be written: %s"
                 self._disable(text % (self._policy.file, describe(error)))
-        if self._state == _UNPACKING:
+        if self._state == _UNPACKING:  # The app has not been disabled, suspended or retired.
             self._enter(_UNPACKED)
 
     def _begin_sleep(self) -> None:
@@ -232,7 +233,7 @@ class Runner:
     def supervise(self) -> bool:
         """Check the app before each of its time slices. Return False when `finish` is due."""
         now_ms = self._replica.now_ms()
-        self.run.cancel_ms = None
+        self.run.cancel_ms = None  # Between two slices, there is no time.sleep to cancel.
         if self._must_stop():
             return self.run.wind_down(now_ms)
         self._note_progress(now_ms)
@@ -252,6 +253,7 @@ class Runner:
             self._warned_ms = None
             self._apps.started(self._policy.modules[0])  # This clears the warning for clients.
         if self._state == _RUNNING and now_ms >= self._until_ms:
+            # The app has run for _STABLE_MS without a failure.
             self._enter(_STABLE)
             self._policy.reset_backoff()
             self._apps.mark_stable()

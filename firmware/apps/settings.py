@@ -71,9 +71,9 @@ class SettingsManager:
     def tick(self, now_ms: int) -> int:
         """Begin or continue a change of the settings, and return the next deadline (ms)."""
         replica = self._replica
-        if self._rollout is None:
+        if self._rollout is None:  # No change is in progress. Begin one if it is needed.
             # Nodes take turns to restart with new settings. A node might fail before it releases
-            # its turn, so the leader watches for a timeout.
+            # its turn, so the leader watches for a timeout. The id in TURN is 0 if nobody has it.
             must_watch = replica.metadata()[TURN] & ID_MASK and replica.raft.role == LEADER
             if not (must_watch or self.is_outdated()):
                 return now_ms + IDLE_MS
@@ -83,6 +83,9 @@ class SettingsManager:
             rollout = Rollout(replica, self._apps, self._numbers, self._restart, self._number)
             self._rollout = rollout.run()
             self._settled = _UNSETTLED
+
+        # The generator yields the ms until its next step. At its end, it returns the number of the
+        # settings that it has dealt with.
         try:
             return now_ms + next(self._rollout)
         except StopIteration as end:
@@ -94,11 +97,13 @@ class SettingsManager:
         """Return True while this node has work left in a change of the settings."""
         metadata = self._replica.metadata()
         has_turn = metadata[TURN] & ID_MASK == self._replica.raft.id
+        # `_settled` is the number of the settings that this node has finished dealing with.
         return metadata[SETTINGS] != self._settled or has_turn
 
     def is_trying(self) -> bool:
         """Return True while this node has yet to confirm the settings with which it has booted."""
         trial = self._numbers.get(nvs.TRIAL)
+        # `trial` is the number of the settings on trial. It is 0 for none, and negative if failed.
         return trial > 0 and trial == self._number
 
     def status(self) -> bytes:

@@ -146,8 +146,9 @@ def _count_boot(numbers: "Integers") -> None:
 
     Bad settings can cause brownouts, which do not count as crashes. This limit ends such a trial.
     """
-    boots = numbers.get(nvs.TRIAL_BOOTS)
-    if not (boots and numbers.set(nvs.TRIAL_BOOTS, boots - 1)):
+    boots_left = numbers.get(nvs.TRIAL_BOOTS)
+    # `set` returns False if NVS is full. A boot that cannot be counted ends the trial too.
+    if not (boots_left and numbers.set(nvs.TRIAL_BOOTS, boots_left - 1)):
         raise ValueError("the board keeps restarting with them")
 
 
@@ -169,7 +170,7 @@ def _extract(flashed: dict, files: "Files", number: int, confirmed: int) -> None
     own = {}
     # Decrypt the bundle only if it is newer than the flashed config. A board that was flashed later
     # needs nothing from the bundle, and may have a newer secret.
-    revision = int(head.split()[1])
+    revision = int(head.split()[1])  # `head` is like b"settings 7".
     if revision > flashed.get("revision", 0):
         for node_ids, values in unseal(newest_secret(flashed), sealed):
             if flashed["id"] in node_ids:

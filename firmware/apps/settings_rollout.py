@@ -91,6 +91,7 @@ class Rollout:
             if self._raft.is_current():
                 metadata = self._replica.metadata()
                 if metadata[TURN] != self._turn:
+                    # The turn to restart has changed hands. `_advance` times its waits from here.
                     self._turn = metadata[TURN]
                     self._turn_ms = self._replica.now_ms()
                 if (yield from self._advance(metadata)):
@@ -109,7 +110,8 @@ class Rollout:
             numbers.set(nvs.TRIAL, 0)
             print("raftnow: the new settings work")
         else:
-            # Crashes during the trial do not count against the app.
+            # Negating the number marks the settings as failed. Crashes during their trial do not
+            # count against the app.
             numbers.set(nvs.CRASHES, 0)
             numbers.set(nvs.TRIAL, -self._number)
             yield from self._reboot("the new settings have left this node without radio contact")
@@ -123,13 +125,13 @@ class Rollout:
         """
         replica = self._replica
         raft = self._raft
-        status = replica.status_encoders[admin.SETTINGS_STATUS]
+        encode_status = replica.status_encoders[admin.SETTINGS_STATUS]
         is_heard = False
 
         def on_poll() -> bytes:
             nonlocal is_heard
             is_heard = True
-            return status()
+            return encode_status()
 
         # Replace the poll handler during the wait, in order to notice a client's poll.
         replica.on_poll(admin.SETTINGS_STATUS, on_poll)
@@ -140,7 +142,7 @@ class Rollout:
             yield _STEP_MS
             if raft.now_ms > trusted_ms and any(map(raft.is_recently_active, raft.followers)):
                 is_heard = True
-        replica.on_poll(admin.SETTINGS_STATUS, status)
+        replica.on_poll(admin.SETTINGS_STATUS, encode_status)
         return is_heard
 
     def _advance(self, metadata: tuple) -> "Generator[int, None, bool]":
@@ -149,7 +151,8 @@ class Rollout:
         now_ms = self._replica.now_ms()
         wanted = metadata[SETTINGS]
         holder = metadata[TURN] & ID_MASK  # the node whose turn it is to restart, or 0
-        waited_ms = now_ms - self._turn_ms
+        waited_ms = now_ms - self._turn_ms  # since the turn last changed hands
+        # This node runs with the settings `_number`. The settings `_failed` have failed on it.
         has_failed = wanted > 0 and wanted == self._failed and wanted != self._number
         # The node is settled if it has given up on the wanted settings, or already runs with them.
         is_settled = (has_failed and not self._may_retry) or wanted == self._number
@@ -175,6 +178,7 @@ class Rollout:
             if not self._apps.is_outdated():
                 self._apps.deployment().tick(wanted, now_ms)
         elif holder == raft.id:
+            # This node has both the settings and the turn, so restart with them.
             yield from self._switch(metadata)
         elif not holder and (waited_ms >= _LEADER_DELAY_MS or not is_leader):
             # No node has the turn, so ask for it. A leader lets the other nodes go first.
@@ -182,7 +186,7 @@ class Rollout:
         return False
 
     def _is_known(self, number: int) -> bool:
-        """Return True if settings `number` are known to work: the flashed or the previous ones."""
+        """Return True if settings `number` are known to work: the flashed (0) or previous ones."""
         return number in (0, self._numbers.get(nvs.PREVIOUS_SETTINGS))
 
     def _switch(self, metadata: tuple) -> "Iterator[int]":

@@ -45,9 +45,9 @@ class StrayTasks:
         # Walk the list backwards, because entries are deleted on the way.
         for position in range(len(self._watched) - 1, -1, -1):
             task, origin, lock, token, warn_ms = self._watched[position]
-            if task.done() or self._has_warned:
+            if task.done() or self._has_warned:  # A run gets only one warning.
                 del self._watched[position]
-            elif warn_ms is None:
+            elif warn_ms is None:  # The grace period has not begun.
                 # Start the grace period once the lock has been left. A new token means that it was
                 # left and entered again.
                 if lock.task is None or lock.token != token:

@@ -183,7 +183,7 @@ class AppManager:
             # A leader can go back to the previous app only if it has that app's file. Any voter may
             # become leader, so every voter downloads the file.
             if self.deployment().prefetch(previous, now_ms):
-                return min(due_ms, now_ms + _JOBS_MS)
+                return min(due_ms, now_ms + _JOBS_MS)  # That download is still running.
             self._previous_app = previous
 
         # Let the deployment work, and free it once it is idle.
@@ -230,8 +230,8 @@ class AppManager:
         self._previous_app = self.running_app
         self.running_app = app
         self._since_ms = now_ms
-        self._report_ms = None
-        self._unfit_until_ms = 0
+        self._report_ms = None  # Stop voting for a rollback.
+        self._unfit_until_ms = 0  # Forget that the old app may have blocked this node.
         self.write_files(self.deployment().remove_old())
 
     def _on_restart(self, sender: int, argument: int) -> None:
@@ -248,7 +248,7 @@ class AppManager:
         """Record that `module` is running without errors. An empty name means no app."""
         self._module = module
         if self._error:
-            self.failed("")
+            self.failed("")  # This clears the error, and tells the clients.
 
     def failed(self, text: str) -> None:
         """Record the app's error `text`, truncated to fit in a frame. An empty text clears it.
@@ -291,14 +291,15 @@ class AppManager:
 
     def mark_stable(self) -> None:
         """Record that the app has run for a minute without failing, so its push is not to blame."""
-        self.started(self._module)
-        self._report_ms = None
+        self.started(self._module)  # This clears the app's last error.
+        self._report_ms = None  # Stop voting for a rollback.
         self._numbers.set(nvs.GOOD_APP, self.running_app)
 
     def give_up(self) -> None:
         """Vote for a rollback, which happens if most nodes vote for it during the app's trial."""
+        # Do not vote against the flashed app (0), or an app that has proved stable on this node.
         if self.running_app and self._numbers.get(nvs.GOOD_APP) != self.running_app:
-            self._report_ms = 0
+            self._report_ms = 0  # The vote is due at once. `_report_failure` sends it.
             self._replica.schedule(self)
 
     def note_blocking(self) -> bool:
@@ -309,10 +310,12 @@ class AppManager:
         """
         raft = self._replica.raft
         now_ms = self._replica.now_ms()
+        # Each incident makes this node unfit to lead for a time. Another in that time is a repeat.
         is_repeated = now_ms < self._unfit_until_ms
         self._unfit_until_ms = now_ms + (_BLOCKED_AGAIN_MS if is_repeated else _BLOCKED_ONCE_MS)
         other_voters = [peer for peer in raft.configuration.voters if peer != raft.identity]
         if is_repeated and raft.role == codes.LEADER and other_voters:
+            # Ask the other voters in rotation, one per incident.
             self._relief_position = (self._relief_position + 1) % len(other_voters)
             self._replica.send_admin(
                 codes.id_of(other_voters[self._relief_position]), admin.ADMIN_RELIEVE, 0
@@ -332,6 +335,7 @@ class AppManager:
     def _report_failure(self, now_ms: int) -> int:
         """Repeat a vote for a rollback while the trial lasts. Return the next deadline (ms)."""
         replica = self._replica
+        # `_report_ms` is when the next vote is due, or None if this node wants no rollback.
         if self._report_ms is None or not replica.metadata()[PREVIOUS_APP] & ON_TRIAL:
             return now_ms + _RARELY_MS
         if now_ms >= self._report_ms:
@@ -355,7 +359,7 @@ class AppManager:
             raise Busy()
         metadata = self._replica.metadata()
         current = metadata[field]
-        previous = metadata[field + _PREVIOUS]
+        previous = metadata[field + _PREVIOUS]  # a number, plus the flag ON_TRIAL during a trial
         if number == current:
             return
 
@@ -417,6 +421,7 @@ class AppManager:
             self._trial = None
             return now_ms + _RARELY_MS
 
+        # The timer restarts whenever one of these values changes.
         trial = raft.term, metadata[APP], metadata[SETTINGS], metadata[TURN]
         if trial != self._trial:
             self._trial = trial

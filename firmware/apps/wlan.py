@@ -104,8 +104,9 @@ class GuardedWlan:
         # `is_on` is a tuple that holds the optional argument. Act only if it asks for a change.
         if is_on and bool(is_on[0]) != self._is_active:
             if self is not self._ap:
+                # This is the station. Whether it is switched on or off, it is left disconnected.
                 self.disconnect()
-            elif self._is_active:
+            elif self._is_active:  # Switch the access point off.
                 self._wlan.active(False)
             else:
                 # Switch the access point on, with the cluster's channel and the deferred settings.
@@ -125,7 +126,7 @@ class GuardedWlan:
     def connect(self, ssid: "Any" = None, key: "Any" = None, *, bssid: object = None) -> None:
         """Ask the node to join the network, and return. The node retries until `disconnect`."""
         station = self._require_station()
-        if ssid is not None:
+        if ssid is not None:  # Without `ssid`, the network of the last call is used again.
             if not isinstance(ssid, str):
                 ssid = str(ssid, "utf8")
             if not key:
@@ -183,11 +184,13 @@ class GuardedWlan:
         A change that would cut the node off from its cluster raises OSError. The parameters in
         _SET_BY_THE_NODE are ignored.
         """
+        # `config("ssid")` gets a value. `_deferred` has those that the driver has yet to receive.
         if names and names[0] in self._deferred:
             return self._deferred[names[0]]
         if names:
             return self._wlan.config(*names, **values)
 
+        # `config(ssid=...)` sets values.
         station = self._station
         channel = station.channels.home if station else self._wlan.config("channel")
         if values.pop("channel", channel) != channel:

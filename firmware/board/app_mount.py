@@ -26,8 +26,8 @@ def mount(files: "Files", number: int, free_bytes: int) -> tuple[list[str], bool
     lists are added to `sys.path`, so it can never import a module of another app.
 
     Returns:
-        The names of the modules, and a flag. The flag is True if the bundle also contains data
-        files, which must be unpacked before the app starts.
+        (module names, has_files). `has_files` is True if the bundle also contains data files, which
+        must be unpacked before the app starts.
 
     Raises:
         MemoryError: The modules that are not frozen need more heap than `free_bytes`.
@@ -48,7 +48,7 @@ def mount(files: "Files", number: int, free_bytes: int) -> tuple[list[str], bool
         sys.path.insert(0, _FOLDER)
     else:
         folder.umount()  # This closes the bundle.
-        if folder.heap_bytes:
+        if folder.heap_bytes:  # Some modules are not frozen, and they do not fit.
             text = "%s.py needs USB ('raftnow flash --app'): %d KB are not frozen, %d KB are free"
             raise MemoryError(text % (folder.names[0], folder.heap_bytes >> 10, free_bytes >> 10))
     for digest in folder.frozen:

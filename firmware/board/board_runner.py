@@ -109,9 +109,9 @@ class BoardPlatform:
 
     def finish_run(self) -> None:
         """Unload the app, which has terminated."""
+        # Unloading the app and logging its error will block the node, so send the heartbeat first.
+        # But the node cannot send if the heap has grown into the memory that Wi-Fi needs.
         if not stopper.has_heap_grown():
-            # Unloading the app and logging its error will block the node, so the heartbeat goes out
-            # first.
             self._node.driver.send_heartbeat()
         self._runner.finish()
         self._return_memory_to_wifi()
@@ -144,6 +144,7 @@ class BoardPlatform:
         finally:
             self._runner.confirm_stopped()
             watch.close()
+            # Restore the original functions and modules, which `open` has replaced.
             asyncio_internals.replace_functions()
             _patch_modules(_power_functions, time, app_network.original)
             _restore_networking()
@@ -164,6 +165,7 @@ class BoardPlatform:
         """Repair the event loop after `error` has ended it. Re-raise unless the app caused it."""
         main_task.close()
         asyncio_internals.requeue_current_task()
+        # The app is the cause only if its time slice is running, or it is being interrupted.
         if not (self._stopper.is_running or self._stopper.is_interrupting):
             raise error  # This is an error in the node, a restart, or the user's Ctrl-C.
         # The interrupt was meant for the app, but has arrived between two tasks.
@@ -278,6 +280,7 @@ class BoardPlatform:
                 if left_ms <= TICK_MS:
                     return max(0, left_ms)
         finally:
+            # The app continues in a new time slice. `_end_slice` has left its folder, so go back.
             self._stopper.begin_slice()
             os.chdir(folder)
 
@@ -358,6 +361,7 @@ class BoardPlatform:
         # The exception handler is removed, because it would keep the run in memory.
         asyncio.new_event_loop().set_exception_handler(None)
         asyncio_internals.forget_last_error()
+        # Unload the modules that the app has imported. `_modules` were loaded before it began.
         for name in _app_modules() - self._modules:
             del sys.modules[name]
         # Attach the node's console again. The app may have replaced it. MicroPython also detaches
@@ -367,6 +371,7 @@ class BoardPlatform:
 
     def free_memory(self) -> int:
         free_bytes = self._node.measure_heap()
+        # Schedule the next measurement, sooner if little heap is free.
         pause_ms = _MEASURE_MS if free_bytes > RESERVE_BYTES else _MEASURE_LOW_MS
         self._measure_ms = time.ticks_add(time.ticks_ms(), pause_ms)
         if stopper.has_heap_grown():
@@ -401,7 +406,7 @@ class BoardPlatform:
     def classify(self, error: BaseException) -> str | None:
         if not isinstance(error, KeyboardInterrupt):
             return None
-        asyncio_internals.reset_sleep()
+        asyncio_internals.reset_sleep()  # The interrupt may have cut an asyncio.sleep short.
         violation = self._stopper.acknowledge()
         # A Ctrl-C that the stopper has not sent comes from the user, and ends the firmware.
         if violation is None and stopper.is_ctrl_c(error):

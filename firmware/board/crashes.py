@@ -62,7 +62,10 @@ class Crashes:
         return self.set("crashes", self.get("crashes") + 1)
 
     def record_app_reset(self, backoff_s: int) -> None:
-        """Record that the app resets the chip. If saving fails, the reset counts as a crash."""
+        """Record that the app resets the chip, and save `backoff_s` for `take_app_reset`.
+
+        If saving fails, no clean stop is recorded, so the next boot counts the reset as a crash.
+        """
         if self.set("backoff", backoff_s):
             self.record_clean_stop()
 

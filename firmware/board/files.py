@@ -69,7 +69,10 @@ class Files:
         return min(block_bytes * free_blocks // 1024 + self.reserve_kb(), 0xFFFF)
 
     def keep_reserve(self) -> "Iterator[int]":
-        """Refill the reserve while there is space. Each step yields the blocks it has added."""
+        """Write the reserve's missing placeholder files, in short steps. Stop if the flash is full.
+
+        Each step yields the number of blocks that it has added to the reserve: 0 or 1.
+        """
         try:
             for folder in (APP_FOLDER, crashes.FOLDER, _RESERVE):  # A folder needs space too.
                 if self.make_folder(folder):

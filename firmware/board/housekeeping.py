@@ -66,7 +66,8 @@ class Watchdog:
         self._due_ms = due_ms
         self.feed()
 
-        # Once the node has run for long enough, reset its count of crashes. This happens only once.
+        # Once the node has run for long enough, reset its count of crashes. The callback is then
+        # set to None, which means that this has been done.
         if self._forget_crashes is not None and now_ms >= self._healthy_at_ms:
             self._forget_crashes()
             self._forget_crashes = None
@@ -97,6 +98,7 @@ class RadioCheck:
             self._received = radio.received
             self._received_ms = now_ms
         elif self._received and now_ms - self._received_ms >= _DEAF_MS:
+            # The radio has received frames since boot, but none for _DEAF_MS.
             self._received_ms = now_ms
             radio.restart_espnow()
         return None
@@ -137,7 +139,10 @@ class IdleGc:
         self.measure(0)
 
     def free(self) -> tuple[int, int] | None:
-        """Return the result of the latest measurement, and the lowest since `forget_lowest`."""
+        """Return (latest, lowest) of the measurements of the bytes that are free for the app.
+
+        Only measurements since `forget_lowest` count. Returns None if there has been none.
+        """
         return self._free
 
     def forget_lowest(self) -> None:
@@ -147,8 +152,9 @@ class IdleGc:
     def collect_if_quiet(self, frames: int, is_quiet: "Callable[[], bool]") -> bool:
         """Collect garbage if that is due and the node is quiet. Return True if it was collected.
 
-        `frames` counts the frames since boot. Some collections also measure the heap. Once such a
-        measurement is overdue, it is made even if the node is busy.
+        Time is counted in `frames`, the frames sent and received since boot. A collection is due
+        at the count `_collect_at`. From `_measure_at` on, it also measures the heap. After
+        _OVERDUE_FRAMES more, it no longer waits for the node to be quiet.
         """
         if frames < self._collect_at:
             return False

@@ -68,4 +68,4 @@ class Led:
 
     def off(self) -> None:
         """Switch the LED off at shutdown."""
-        self._switch(self._is_low)
+        self._switch(self._is_low)  # An active-low LED is off at the high level (True).

@@ -83,7 +83,8 @@ def start(collect: "Callable[[Config], object]") -> "Started":
     except ConfigError as error:
         trial = numbers.get(nvs.TRIAL)
         # Settings on trial may be the cause, for example with an LED at a GPIO that the chip lacks.
-        # So mark those settings as failed, and restart without them.
+        # `trial` is positive during a trial. Negate it, which marks those settings as failed, and
+        # restart without them.
         if trial > 0 and numbers.set(nvs.TRIAL, -trial):
             supervisor.restart("the new settings cannot be used: %s" % error)
         return None, "config: %s" % error
@@ -138,6 +139,7 @@ def _main_loop(node: "MainLoop") -> "Callable[[], None]":
                         platform.finish_run()
                     del platform  # Free this platform's memory before the next app is loaded.
                 else:
+                    # There is no app, pushed or local. Run only the node, until an app is pushed.
                     apps.started("")
                     node.run(apps.running_app)
                 is_boot = False

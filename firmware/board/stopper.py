@@ -170,6 +170,8 @@ class Stopper:
             self._interrupts = 0
             self._stuck_checks = 0
         elif self._earlier_violation is None and self.is_heap_full():
+            # The app is not being stopped yet, but the heap looks full. This call measures the
+            # heap, and fails the app if too little is free.
             self._runner.run.check_memory()
         return violation
 
@@ -179,7 +181,8 @@ class Stopper:
         Call this before the node allocates. With a full heap, the node's objects would land in a
         new heap area, which could then never be returned to Wi-Fi.
 
-        The heap is measured only if the app has had enough time to fill it.
+        To save time, the heap is measured only in two cases: _FILLS_MS have passed since the last
+        call or the start of the time slice, or the periodic measurement (`_measure_ticks`) is due.
         """
         now = time.ticks_ms()
         may_have_filled = time.ticks_diff(now, self._called_ticks) >= _FILLS_MS
@@ -231,16 +234,17 @@ class Stopper:
         # Interrupt the app, or restart the node if the app keeps catching the interrupts.
         self._interrupts += 1
         if self._interrupts > INTERRUPTS_MAX:
-            self._rescue_memory = None
+            self._rescue_memory = None  # Release this reserve, as stopping the app takes memory.
             self._runner.stop_by_force(self._violation)
         self._runner.run.on_interrupt(self._violation, now_ms)
-        self.begin_slice()
+        self.begin_slice()  # The time until the next interrupt counts from now.
         self.is_interrupting = True
         send_ctrl_c()
 
     def _check_memory(self) -> None:
-        # An app that is already being stopped is not checked, because it may hold its memory until
-        # it terminates.
+        """Record the violation OUT_OF_MEMORY if the heap has grown."""
+        # After an earlier violation, the app is already being stopped. It is then not checked,
+        # because it may hold its memory until it terminates.
         if self._earlier_violation is None and has_heap_grown():
             # Collect and check again, as the new area may have been needed for a moment only.
             gc.collect()
@@ -268,7 +272,7 @@ def is_in_handler() -> bool:
     # MicroPython runs one scheduled function at each branch or loop, so this many rounds empty its
     # queue.
     for _ in range(_SCHEDULER_DEPTH):
-        if not _probes:
+        if not _probes:  # The probe has run.
             return False
     return True
 

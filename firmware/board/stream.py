@@ -61,7 +61,7 @@ class Stream:
     def write(self, data: "Buffer") -> int:
         """Send as much of `data` as possible, and return the number of bytes sent."""
         try:
-            if self._group is not None:
+            if self._group is not None:  # A multicast socket is not connected to its destination.
                 return self._socket.sendto(data, self._group)  # type: ignore[wrong in the stubs]
             return self._socket.send(data)
         except OSError as error:

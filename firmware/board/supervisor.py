@@ -58,7 +58,8 @@ def needs_safe_mode() -> bool:
     if is_held():
         why = "the BOOT button is held"
     elif get_crashes().limit_reached():
-        # Pushed settings may have caused the crashes. If so, dropping them avoids safe mode.
+        # Pushed settings may have caused the crashes. If any are in use, `give_up` drops them and
+        # returns True. The board then tries again instead of entering safe mode.
         from raftnow.firmware.apps.settings_files import give_up
 
         unload("apps.settings_files")
@@ -77,8 +78,8 @@ def run(start: "Callable") -> None:
     """Run the firmware. If it raises, log and count the crash, and restart the board.
 
     Args:
-        start: Initialises the board. It returns (run, None), where `run()` never returns, or (None,
-            reason) if the board must stay at the REPL.
+        start: Initialises the board. It returns (main_loop, None), where `main_loop()` never
+            returns, or (None, reason) if the board must stay at the REPL.
     """
     get_crashes().record_start()
     path = sys.path[:]
@@ -87,9 +88,9 @@ def run(start: "Callable") -> None:
         # them first, which takes almost half of the boot. BoardPlatform.load restores them for an
         # app.
         sys.path[:] = [folder for folder in path if folder not in ("", "/lib")]
-        run, why = start()
-        if run is not None:
-            run()
+        main_loop, why = start()
+        if main_loop is not None:
+            main_loop()
             why = "the firmware has ended"
         log(why)
     except KeyboardInterrupt:
@@ -98,7 +99,7 @@ def run(start: "Callable") -> None:
         why, is_crash = request.args
         _reset(why, is_crash)
     except BaseException as error:
-        _crash(error)
+        _crash(error)  # This restarts the board after a pause, unless Ctrl-C ends that pause.
         why = "stopped from the keyboard after a crash"
 
     # Clean up for the REPL. Ctrl-C is disabled meanwhile, because a host may send it twice.
@@ -204,7 +205,7 @@ def _log_in_steps(text: str, write_details: "Callable[[Any], object] | None") ->
     """Write a crash log entry that begins with the boot count, the uptime and the reset cause."""
     cause = machine.reset_cause()
     if not 0 <= cause < len(crashes.CAUSES):
-        cause = 0
+        cause = 0  # CAUSES[0] is "unknown".
     facts = (get_crashes().starts(), clock.now_ms(), crashes.CAUSES[cause], text)
     try:
         yield from crashes.write(Files(), "start %d, %d ms, after %s: %s" % facts, write_details)

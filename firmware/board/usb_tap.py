@@ -175,7 +175,7 @@ class Tap:
 
         if now_ms >= self._state_ms:
             self._state_ms = now_ms + _STATE_MS
-            self._senders = 0
+            self._senders = 0  # Each sender's next frame is urgent again (see `_is_urgent`).
             self._queue(self._state_record())
         if self._backlog or self._knocks:
             self._flush()
@@ -230,7 +230,7 @@ class Tap:
 
     def _is_urgent(self, frame: "Any") -> bool:
         """Return True if a client waits for `frame`, or its sender would look silent without it."""
-        if FIRST_CLIENT_ID <= frame[DST_AT] < EVERYONE:
+        if FIRST_CLIENT_ID <= frame[DST_AT] < EVERYONE:  # The frame is addressed to a client.
             return True
         # A client also waits for the response to a handshake and for the report of a failed app,
         # although both are addressed to everyone.

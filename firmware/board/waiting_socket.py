@@ -75,7 +75,7 @@ def _look_up(name: str) -> str:
         router = Router(app_network.original.WLAN(0))
     lookup = resolve(replica, router, name, os.urandom(2))
     try:
-        while True:
+        while True:  # `lookup` is a generator, which yields while it waits and returns the address.
             next(lookup)
             app_time.sleep_ms(SERVING_MS)
     except StopIteration as result:
@@ -116,7 +116,7 @@ class socket(io.IOBase):
             self._raw.close()
         else:
             return -EINVAL
-        return 0
+        return 0  # The poll has found no event, or the close has succeeded.
 
     def settimeout(self, seconds: float | None) -> None:
         self._timeout_s = seconds
@@ -135,17 +135,20 @@ class socket(io.IOBase):
             self._raw.connect(_resolved(address))
             return
         except OSError as error:
+            # With a non-blocking socket (timeout 0), the app handles EINPROGRESS itself.
             if error.errno != EINPROGRESS or self._timeout_s == 0:
                 raise
 
         # The connection attempt has begun. It has succeeded once the socket is writable.
         # An ESP32 reports a failure only if the poll asks for failures.
         events = _WRITABLE | _FAILED
+        # The poll returns 0 until an event occurs. `or None` makes `_wait` retry in that case.
         ready = self._wait(clock.now_ms(), events, lambda: self.ioctl(_POLL, events) or None)
         if ready != _WRITABLE:
             raise OSError(ECONNRESET)
 
     def accept(self) -> tuple:
+        # None switches off the time limit that `_wait` applies while the app holds a lock.
         accepted, address = self._wait(None, _READABLE, self._raw.accept)
         return socket(_accepted=accepted), address
 
@@ -160,12 +163,12 @@ class socket(io.IOBase):
         return self._wait(clock.now_ms(), _READABLE, self._raw.recvfrom, size, flags)
 
     def read(self, size: int | None = -1) -> bytes | None:
-        if self._timeout_s == 0:
+        if self._timeout_s == 0:  # non-blocking, or after `hand_over`
             return self._raw.read(size)
         called_ms = clock.now_ms()
         data = b""
         while len(data) != size:
-            missing = -1 if size is None or size < 0 else size - len(data)
+            missing = -1 if size is None or size < 0 else size - len(data)  # -1: no limit
             more = self._wait(called_ms, _READABLE, self._raw.read, missing)
             if not more:
                 break
@@ -173,12 +176,12 @@ class socket(io.IOBase):
         return data
 
     def readline(self, size: int = -1) -> bytes | None:
-        if self._timeout_s == 0:
+        if self._timeout_s == 0:  # non-blocking, or after `hand_over`
             return self._raw.readline(size)
         called_ms = clock.now_ms()
         line = b""
         while len(line) != size and not line.endswith(b"\n"):
-            missing = -1 if size < 0 else size - len(line)
+            missing = -1 if size < 0 else size - len(line)  # -1: no limit
             more = self._wait(called_ms, _READABLE, self._raw.readline, missing)
             if not more:
                 break
@@ -186,7 +189,7 @@ class socket(io.IOBase):
         return line
 
     def readinto(self, buffer: "Any", size: int = _ALL) -> int | None:
-        if self._timeout_s == 0:
+        if self._timeout_s == 0:  # non-blocking, or after `hand_over`
             return self._raw.readinto(buffer, size)
         called_ms = clock.now_ms()
         # `size` is in bytes, but `buffer` may be an array of larger items.
@@ -205,7 +208,7 @@ class socket(io.IOBase):
 
     def write(self, data: "Any", *part: int) -> int | None:
         """Write `data`. As for any stream, `part` is a size, or an offset and a size."""
-        if self._timeout_s == 0:
+        if self._timeout_s == 0:  # non-blocking, or after `hand_over`
             return self._raw.write(data, *part)
         called_ms = clock.now_ms()
         at = part[0] if len(part) == 2 else 0
@@ -221,7 +224,7 @@ class socket(io.IOBase):
         return self._raw.send(data) if self._timeout_s == 0 else self.write(data)
 
     def sendall(self, data: "Any") -> None:
-        if self._timeout_s == 0:
+        if self._timeout_s == 0:  # non-blocking, or after `hand_over`
             self._raw.sendall(data)
         else:
             self.write(data)
@@ -238,7 +241,7 @@ class socket(io.IOBase):
                 timeout fails SOCKET_WAIT_MS after this time. None switches that limit off.
             events: The events after which another attempt is worthwhile.
         """
-        if self._timeout_s == 0:
+        if self._timeout_s == 0:  # non-blocking, or after `hand_over`
             return attempt(*arguments)
         # This sleep gives the node a chance to run even if the socket never has to wait.
         app_time.sleep_ms(0)
@@ -265,6 +268,7 @@ class socket(io.IOBase):
 
     def hand_over(self) -> "Any":
         """Return the chip's socket, with the app's timeout. All later calls go straight to it."""
+        # Replace our `settimeout` with that of the chip's socket, for the next line and the app.
         self.settimeout = self._raw.settimeout
         self.settimeout(self._timeout_s)
         # With a timeout of 0, this wrapper passes each call on, and never waits itself.

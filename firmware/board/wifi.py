@@ -38,8 +38,9 @@ class Router:
         wlan.connect()  # With arguments, this call would forget the channel.
 
     def answering_channel(self) -> int:
+        """Return the channel on which a router has answered, or 0 if none has."""
         try:
-            # The driver has a signal strength only if a router has answered.
+            # Asking for the signal strength raises OSError unless a router has answered.
             self.wlan.status("rssi")
         except OSError:
             return 0
@@ -56,6 +57,7 @@ class Router:
         self.wlan.config(pm=self.wlan.PM_NONE)
 
     def leave(self, channel: int) -> bool:
+        """Disconnect, and tune to `channel`. Return True if that has changed the channel."""
         try:
             was_away = self.wlan.config("channel") != channel
             self.wlan.disconnect()

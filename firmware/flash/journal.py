@@ -175,7 +175,7 @@ class Journal:
     def _flush_entries(self) -> None:
         """Append the open record of entries, if there is one."""
         end = self._end
-        if end:
+        if end:  # An `_end` of 0 means that no record is open.
             self._end = 0
             self._append(ENTRIES, end - HEAD)
 
@@ -198,6 +198,7 @@ class Journal:
 
     def needs_compaction(self) -> bool:
         """Return True if it is time to `rewrite` the journal, with or without a new snapshot."""
+        # `rewrite` needs the owner's identity, which an empty journal does not have yet.
         return self._identity is not None and self.storage.needs_compaction()
 
     def rewrite(
@@ -229,7 +230,7 @@ class Journal:
         """Begin a new journal, which replaces the old one when `storage.finish` is called."""
         self.storage.begin()
         self._sequence = 0
-        self._end = 0
+        self._end = 0  # Drop the open record of entries, if there is one.
 
     def _write_chunk(self, snapshot: "Snapshot", offset: int) -> None:
         """Write the record with the chunk of `snapshot` that begins at `offset`."""

@@ -94,7 +94,7 @@ class Recovery:
         while True:
             torn_at = self._read_part(recovered)
             previous_sequence = storage.next_part()
-            if previous_sequence is None:
+            if previous_sequence is None:  # That was the last part.
                 break
             if previous_sequence != self.sequence:
                 raise JournalDamaged("records are missing before %s" % storage.location(0))
@@ -110,7 +110,7 @@ class Recovery:
             if not head:
                 return None
             size = self._read_record(head, recovered, at)
-            if not size:
+            if not size:  # The record is torn.
                 return at
             at += size
 
@@ -118,7 +118,8 @@ class Recovery:
         """Replay the record at offset `at` with header `head`. Return its size, or 0 if torn."""
         storage = self.storage
 
-        # Read the payload and the CRC, but only if the header's length can be trusted.
+        # Read the payload and the CRC into `rest`, which stays empty if the header's length cannot
+        # be trusted. `is_short` means that the storage's current part ends within the record.
         is_short = len(head) < HEAD
         rest = b""
         if not is_short:

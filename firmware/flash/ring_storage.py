@@ -152,7 +152,7 @@ class RingStorage(WearCounters):
 
         # Try each chain, newest first. Stop at a chain that is complete or that lacks a sector.
         chain = []
-        missing = 0
+        missing = 0  # the number of a sector that the chain lacks, or 0 if it lacks none
         while opened:
             number = max(opened)
             chain, missing = _chain_to(number, opened)
@@ -168,7 +168,7 @@ class RingStorage(WearCounters):
         if missing:
             raise JournalDamaged("sector number %d of the journal is missing" % missing)
         if not chain:
-            if orphan >= 0:
+            if orphan >= 0:  # The sector `orphan` has records, but no valid header.
                 raise JournalDamaged("sector %d of the journal has lost its header" % orphan)
             # The journal is empty.
             self._invalidate_torn(torn)
@@ -176,6 +176,7 @@ class RingStorage(WearCounters):
             self._erase_ahead()
             return
 
+        # `chain` is complete, and `number` is the serial number of its newest sector.
         self._newest, previous, before = opened[number]
         self._number = number
         # A sector is closed only after its successor was opened. So if the newest sector that we
@@ -208,16 +209,17 @@ class RingStorage(WearCounters):
         """Read all sector headers.
 
         Returns:
-            (opened, orphan, torn). `opened` maps the serial number of each opened sector to its
-            position and its header fields `previous` and `before`. `orphan` is the position of a
-            sector that has records but no valid header, or -1 if there is none. `torn` lists the
-            positions of the sectors whose header is torn.
+            (opened, orphan, torn):
+            opened: {serial number: (position, previous, before)} for each opened sector.
+                `previous` and `before` are fields of its header.
+            orphan: The position of a sector that has records but no valid header, or -1 if none.
+            torn: The positions of the sectors whose header is torn.
         """
         opened = {}
         orphan = -1
         torn = []
         head = self._view[:_RECORDS]
-        self.dirty = self.sectors
+        self.dirty = self.sectors  # Every sector begins in the state _DIRTY.
         for sector in range(self.sectors):
             try:
                 self._flash.readblocks(sector, head, 0)
@@ -324,7 +326,7 @@ class RingStorage(WearCounters):
     def is_torn(self, at: int, is_short: bool) -> bool:
         """Return True if a power cut explains the invalid record at offset `at` of this part.
 
-        `is_short` means that the part ends within the record.
+        `is_short` means that the part ends within the record. This backend does not need it.
         """
         at += _RECORDS
         # A power cut tears only the last write, of at most _RUN_MAX bytes. A record gets its mark
@@ -351,7 +353,7 @@ class RingStorage(WearCounters):
             self._program(self._newest, begin, bytes(min(_INVALIDATING_ZEROS, SECTOR - begin)))
         except OSError:
             pass  # If one bit cannot be programmed, the other zeros suffice.
-        self._write_at = SECTOR
+        self._write_at = SECTOR  # Treat the sector as full, so that `append` opens a new one.
 
     # Writing.
 
@@ -359,6 +361,7 @@ class RingStorage(WearCounters):
         """Buffer `record` until `sync`. Open the next sector if the current one has no room."""
         super().append(record, sequence)
         size = len(record)
+        # `_run` is the buffer. Write it out first if the record would overflow it or the sector.
         if self._run_size + size > _RUN_MAX or self._write_at + size > SECTOR:
             self.sync()
         if self._write_at + size > SECTOR:
@@ -381,7 +384,8 @@ class RingStorage(WearCounters):
         at = self._write_at - self._run_size
         self._program(self._newest, at, self._run_view[: self._run_size])
 
-        # Program all marks with one write, from a buffer that is blank except for the marks.
+        # Program all marks with one write. For that, reuse the buffer `_run`: fill it with 0xFF,
+        # and put a mark (0) at the start of each record.
         end = self._starts[-1] + 1
         for begin in range(0, end, len(_BLANK)):
             size = min(len(_BLANK), end - begin)
@@ -404,7 +408,7 @@ class RingStorage(WearCounters):
         self._replaced = self._newest
         self._rewriting = True
         self._chain = []
-        self._write_at = SECTOR
+        self._write_at = SECTOR  # Treat the sector as full, so that `append` opens a new one.
 
     def finish(self) -> None:
         """Atomically and durably replace the old chain with the new one.
@@ -471,7 +475,7 @@ class RingStorage(WearCounters):
         """Return an erased sector. If none is ready, erase one now, which delays the write."""
         while not self.ready:
             if not self.dirty:
-                self.spool.reset(0)  # The journal takes back the spool's sectors.
+                self.spool.reset(0)  # Take back the spool's sectors, if any. They become dirty.
             if not self.dirty:
                 raise OSError(_ENOSPC)
             self.forced += 1
@@ -664,10 +668,12 @@ def _chain_to(number: int, opened: dict) -> tuple[list[int], int]:
     """Follow the chain back from the sector with `number`. `opened` comes from `_scan`.
 
     Returns:
-        The chain's sector numbers, oldest first, and the number of a missing sector or else 0.
+        (chain, missing):
+        chain: The serial numbers of the sectors found, oldest first.
+        missing: The serial number at which the chain breaks off, or 0 if it is whole.
     """
     chain = []
-    while number:
+    while number:  # The first sector of a chain links to 0.
         if number not in opened:
             return chain, number
         chain.insert(0, number)

@@ -47,7 +47,7 @@ class ClusterClock:
         return (now_ms + self._offset_ms) & _MASK
 
     def on_elected(self, term: int) -> None:
-        """Begin a time base, unless there is one."""
+        """As the new leader of `term`, start cluster time from our own clock if we have none."""
         if not self.base_term:
             self.base_term = term
 
@@ -66,6 +66,7 @@ class ClusterClock:
             self.base_term = term
             self._set_back(delay_ms)
         elif -_JUMP_MS < delay_ms < _JUMP_MS:
+            # Track the least delay of the `_beats` heartbeats since the clock was last set.
             self._least_delay_ms = min(self._least_delay_ms, delay_ms) if self._beats else delay_ms
             self._beats += 1
             # A heartbeat cannot arrive before it was sent. If it seems to, our clock is behind and
@@ -74,7 +75,7 @@ class ClusterClock:
             if delay_ms <= 0 or self._beats == _BEATS:
                 self._set_back(self._least_delay_ms)
         else:
-            return False
+            return False  # The two clocks differ by _JUMP_MS or more.
         return True
 
     def on_hello(self, time_ms: int, base_term: int, is_from_leader: bool, now_ms: int) -> None:
@@ -101,4 +102,4 @@ class ClusterClock:
     def _set_back(self, time_ms: int) -> None:
         """Set the clock back by `time_ms`, or forward if that is negative."""
         self._offset_ms -= time_ms
-        self._beats = 0
+        self._beats = 0  # The delays of earlier heartbeats were measured with the old offset.

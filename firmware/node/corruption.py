@@ -81,7 +81,7 @@ class CorruptionCheck:
             self.mark_diverged()
 
     def checkpoint(self) -> None:
-        """Take a checkpoint at the applied index."""
+        """Record the store's digest at the applied index, and begin a new round of comparisons."""
         raft = self._raft
         self.index = raft.applied_index
         self.digest = self._replica.state_machine.digest()
@@ -171,6 +171,6 @@ class CorruptionCheck:
             # The store of a sole voter is the cluster's store, so it counts as correct.
             self._numbers.set(nvs.DIVERGED, 0)
         else:
-            return
-        self._repair_ms = 0
+            return  # This node is still one of several voters. `tick` will try again.
+        self._repair_ms = 0  # The repair is no longer pending.
         self._restart("to repair its store")

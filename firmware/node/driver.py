@@ -232,7 +232,7 @@ class Driver:
         raft = self.raft
         sent_ms = raft.sent_at_ms(raft.append_seq) or 0
         if raft.role == codes.LEADER and self._clock_ms() - sent_ms > _FRESH_MS:
-            raft.schedule_send(0)
+            raft.schedule_send(0)  # Make a heartbeat due now, so that `_keep_alive` sends it.
             self._keep_alive()
 
     def _await_ack_slot(self) -> bool:
@@ -259,6 +259,7 @@ class Driver:
             self._due_ms = raft.deadline_ms()
         else:
             self._due_ms = raft.now_ms + IDLE_MS
+        # `_retry_ms` is the time of the next retry, or 0 if none is scheduled.
         if self._retry_ms and self.replica.has_pending():
             self._due_ms = min(self._due_ms, self._retry_ms)
         else:

@@ -168,6 +168,7 @@ class Joining:
 
     def on_leader(self) -> None:
         """Send a HELLO soon, because a leader that can admit this node is in range."""
+        # `_retry_ms` is the earliest time at which we may repeat our last HELLO.
         self._hello_at_ms = min(self._hello_at_ms, self._retry_ms)
         self._replica.schedule(self, self._hello_at_ms)
 
@@ -230,11 +231,12 @@ class Joining:
             # responded, we lack a peer's name, or the leader's cluster time is far from ours.
             self._ask_at_ms = now_ms + _ASK_MS
             self._peers.ask(raft.unknown_peer, now_ms)
-            raft.note_unknown_peer(codes.NOBODY)
+            raft.note_unknown_peer(codes.NOBODY)  # Clear the field.
         if self.state == frame_types.READY:
             self._check_bootstrap(now_ms)
         if self.state != frame_types.JOINED and now_ms >= self._hello_at_ms:
             self._repeat_hello(now_ms)
+        # The calls above only schedule a HELLO, by setting `_peers.due_ms`. It is sent here.
         if self._peers.due_ms is not None and now_ms >= self._peers.due_ms:
             self._send_hello(now_ms)
         return self._deadline_ms(now_ms)
@@ -251,13 +253,14 @@ class Joining:
             # Without a leader, nobody can admit us. So the regular HELLOs are as rare as possible.
             wait_ms = _HELLO_MAX_MS
         else:
-            # The wait doubles after every _TRIES_PER_DOUBLING HELLOs.
+            # This node is NEW or READY. The wait doubles after every _TRIES_PER_DOUBLING HELLOs.
             wait_ms = min(_HELLO_MIN_MS << (self._tries // _TRIES_PER_DOUBLING), _HELLO_MAX_MS)
         self._tries = min(self._tries + 1, _TRIES_MAX)
         self._hello_at_ms = now_ms + wait_ms + random_below(_JITTER_MS)
 
     def _deadline_ms(self, now_ms: int) -> int:
         """Return the earliest time at which `tick` has work."""
+        # `_peers.due_ms` is the time of the scheduled HELLO, or None if there is none.
         due_ms = now_ms + IDLE_MS if self._peers.due_ms is None else self._peers.due_ms
         if self.raft.unknown_peer != codes.NOBODY:
             due_ms = min(due_ms, self._ask_at_ms)

@@ -61,7 +61,7 @@ class Neighbours:
         # The statistics describe the direct link, so a relayed copy counts as a missed frame.
         if is_copy:
             stats[_MISSED] += 1
-        elif stats[_RECEIVED] == 0:
+        elif stats[_RECEIVED] == 0:  # The first direct frame starts the average.
             stats[_RSSI_SUM] = rssi * _RSSI_FRAMES
             stats[_RECEIVED] = 1
         else:

@@ -59,7 +59,8 @@ class Pacing:
         too late to be handled. One such request is enough to mean overload.
         """
         self._late_requests += _LATE_MAX if is_dropped else 1
-        # Pacing begins at once. After that, `tick` adjusts it once per period.
+        # While pacing is off (`_demanded_ms` is 0), an overload makes `tick` run at once, to start
+        # it. Otherwise `tick` runs once per period.
         is_first_overload = self._late_requests >= _LATE_MAX and not self._demanded_ms
         self._replica.schedule(self, now_ms if is_first_overload else now_ms + _PERIOD_MS)
 
@@ -77,7 +78,7 @@ class Pacing:
         self._late_requests = 0
         self._demanded_ms = gap_ms
         self._raft.expect_late_acks(gap_ms)
-        if not gap_ms:
+        if not gap_ms:  # Pacing is off.
             return now_ms + IDLE_MS
         self._replica.send_admin(EVERYONE, ADMIN_PACE, gap_ms)
         return now_ms + _PERIOD_MS
@@ -87,11 +88,11 @@ class Pacing:
         raft = self._raft
         if id_of(sender) == raft.leader:
             self._gap_ms = min(gap_ms, _GAP_MAX_MS)
-            self._until_ms = raft.now_ms + _VALID_MS
+            self._until_ms = raft.now_ms + _VALID_MS  # The demand expires at this time.
 
     def note_request(self, now_ms: int) -> None:
         """After sending a Forward or a Read, delay the next one if the leader demands a gap."""
-        if now_ms < self._until_ms:
+        if now_ms < self._until_ms:  # The leader's demand has not expired yet.
             # Draw 0.5 to 1.5 times the demanded gap, so that the followers do not send together.
             gap_ms = self._gap_ms // 2 + self._raft.random_below(self._gap_ms + 1)
             # If the previous request's gap has not ended, this gap begins after it, but at most
@@ -105,5 +106,5 @@ class Pacing:
         Each report costs the leader a retransmission. So while the leader is overloaded, the next
         unsolicited report must wait.
         """
-        if now_ms < self._until_ms:
+        if now_ms < self._until_ms:  # The leader still demands pacing, so it is overloaded.
             self._raft.postpone_gap_reports(2 * self._gap_ms)

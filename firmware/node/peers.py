@@ -112,8 +112,9 @@ def find_echo(hello: "Message", codec: "Codec") -> tuple[int, int] | None:
     """Find the echo in `hello` that is addressed to the id and current epoch of `codec`.
 
     Returns:
-        (seq, asks), or None if there is no such echo. `seq` identifies the echoed frame, and `asks`
-        is 1 if we must respond. A pure challenge asks without echoing a frame, so its `seq` is 0.
+        None if there is no such echo, otherwise (seq, asks):
+        seq: The `seq` of our frame that is echoed, or 0 for a pure challenge, which echoes none.
+        asks: 1 if we must respond, otherwise 0.
     """
     own_echo = None
     for src, epoch, asks, seq in _unpack(hello.data):
@@ -241,7 +242,7 @@ class Peers:
         Return the sender's record if the frame is accepted, otherwise None.
         """
         echoed_seq, is_asked = find_echo(message, self.codec) or (0, 0)
-        if echoed_seq:
+        if echoed_seq:  # 0 means that none of our frames is echoed.
             self._verify(message, echoed_seq, self.codec.clock(now_ms))
         peer = self._peer_of(message)
         is_fresh = self._accept(message, peer, now_ms)
@@ -334,7 +335,7 @@ class Peers:
 
         # The peer is verified, so cancel the challenges that are queued for it.
         self._echoes.pop((message.src, message.epoch), None)
-        self._echoes.pop((message.src, 0), None)
+        self._echoes.pop((message.src, 0), None)  # `ask` queues its challenge under epoch 0.
         if not self._echoes and not self._is_hello_forced:
             # Our next HELLO has nothing left to say, so cancel that too.
             self.due_ms = None
@@ -348,7 +349,8 @@ class Peers:
 
     def ask(self, member: int, now_ms: int) -> None:
         """Ask the node with id `member` for a HELLO."""
-        # Queue a challenge that echoes no frame.
+        # Queue a challenge that matches any epoch and echoes no frame. The arguments after `member`
+        # are epoch=0, seq=0, asks=True and is_exempt=False.
         self._add_echo(member, 0, 0, True, False)
         self._schedule(max(now_ms, self._ask_ms), is_exempt=False)
 
@@ -438,7 +440,7 @@ class Peers:
         if len(echoes) == 1 and not self._is_hello_forced:  # A forced HELLO is for all nodes.
             # The HELLO concerns only one peer. If either side is a client, address the HELLO to
             # that peer, so that other nodes can skip it.
-            only_src = hello.data[0]
+            only_src = hello.data[0]  # An echo begins with the peer's id.
             if only_src >= codes.FIRST_CLIENT_ID or self.codec.src >= codes.FIRST_CLIENT_ID:
                 hello.dst = only_src
 
@@ -457,4 +459,5 @@ class Peers:
             if asks and not is_unanswered:
                 self._add_echo(src, epoch, seq=0, asks=True, is_exempt=False)
                 self._schedule(self._ask_ms, is_exempt=False)
+        # Leave out the pure challenges: they have `seq` 0, and echo no frame.
         return [sender for sender in echoes if echoes[sender][_SEQ]]

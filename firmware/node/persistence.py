@@ -58,7 +58,8 @@ class Persistence:
             journal.snapshot(ready.snapshot)
         for index in range(ready.first_index, raft.log.last_index + 1):
             journal.entry(index, raft.log.entry(index), raft.applied_index)
-            self._applied_due_ms = None  # The entry's record includes the applied index.
+            # The entry's record includes the applied index, so cancel that index's own write.
+            self._applied_due_ms = None
         journal.sync()
         raft.saved()
         self._note_save(began_ms)
@@ -78,6 +79,7 @@ class Persistence:
             snapshot = raft.pack_snapshot()
             journal.rewrite(raft.term, raft.vote, snapshot, raft.log, raft.applied_index)
             raft.saved()
+            # The new journal includes the applied index, so cancel that index's own write.
             self._applied_due_ms = None
             self._note_save(began_ms)
         else:
@@ -92,7 +94,7 @@ class Persistence:
 
     def note_applied(self) -> None:
         """Persist the applied index soon, because it has advanced."""
-        if self._applied_due_ms is None:
+        if self._applied_due_ms is None:  # No write is scheduled yet.
             self._applied_due_ms = self._raft.now_ms + _APPLIED_DELAY_MS
             self._replica.schedule(self, self._applied_due_ms)
 
@@ -107,7 +109,7 @@ class Persistence:
             self._applied_due_ms = None
             self.journal.applied(self._raft.applied_index)
             self.journal.sync()
-            self._raft.set_time(self._replica.now_ms())
+            self._raft.set_time(self._replica.now_ms())  # The write has taken time.
         return now_ms + IDLE_MS if self._applied_due_ms is None else self._applied_due_ms
 
     def erase_now(self) -> None:
@@ -129,13 +131,14 @@ class Persistence:
         self._erase_at_ms = self._replica.now_ms() + raft.settings.heartbeat_ms
 
     def save_identity(self, incarnation: int) -> None:
-        """Make `incarnation` this node's identity, durably. A lost node gets a new journal."""
+        """Make `incarnation` this node's identity, durably."""
         raft = self._raft
         journal = self.journal
         if self.lost is None:
             journal.identity(raft.id, incarnation, self._identity.chip)
             journal.sync()
         else:
+            # The node has no identity so far (`lost` says why), so it begins a new journal.
             journal.reset(raft.id, incarnation, self._identity.chip)
             self.lost = None
             self.save_epoch(raft.epoch)
@@ -143,6 +146,6 @@ class Persistence:
 
     def save_epoch(self, epoch: int) -> None:
         """Make `epoch` durable before a frame uses it, unless this node has no identity."""
-        if self.lost is None:
+        if self.lost is None:  # The node has an identity.
             self.journal.epoch(epoch)
             self.journal.sync()

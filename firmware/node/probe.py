@@ -37,7 +37,7 @@ class Probe:
         self._radio = radio
         self._out = memoryview(bytearray(FRAME_MAX))
         self._chip = chip
-        self._peers = Peers(self._codec, _AGE_MAX_MS, lambda n: 0)
+        self._peers = Peers(self._codec, _AGE_MAX_MS, lambda n: 0)  # Its HELLOs have no jitter.
         self._has_withheld_votes = False
         self._message = codes.Message()
 
@@ -60,7 +60,8 @@ class Probe:
         shows_leader = message.type in (codes.APPEND, codes.ACK)
         if self._peers.drop_reason(message, now_ms) is None and shows_leader:
             return HAS_LEADER
-        # The frame may be a replay until its sender has answered our HELLO.
+        # If the sender is unverified, `drop_reason` has scheduled a HELLO that challenges it. Send
+        # that HELLO once it is due.
         if self._peers.due_ms is not None and now_ms >= self._peers.due_ms:
             self._send_hello(now_ms)
 

@@ -79,6 +79,7 @@ class LaterGenerations:
         if answer == ASKED:
             self._on_asked(now_ms)
         if answer == HAS_LEADER:
+            # Move to that generation without data or identity (incarnation 0).
             self._journal.generation += 1 + self._hashes.index(cluster)
             self._journal.reset(self._codec.src, 0, self._chip)
             raise MustRejoin("its cluster was recovered without this node")

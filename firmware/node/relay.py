@@ -122,7 +122,7 @@ class Relay:
 
         # Ask every role whether it needs the frame, even after one has said yes. The calls to
         # `wants` and `wants_request` also update timers.
-        if self._raft.id in self.repeater.relays:
+        if self._raft.id in self.repeater.relays:  # This node is a relay node.
             self.is_needed = True
         if self.uplink.wants(frame, self.is_copy, now_ms):
             self.is_needed = True
@@ -174,7 +174,7 @@ class Relay:
         if is_served and now_ms >= self.census.until_ms:
             self.alert_ms = self._review_ms
         else:
-            self.alert_ms = 0
+            self.alert_ms = 0  # Inspect every frame.
 
 
 class Repeater:
@@ -211,6 +211,7 @@ class Repeater:
             for node_id in list(self.relays):
                 if now_ms >= self.relays[node_id]:
                     del self.relays[node_id]
+        # The airtime budget allows for one copy of each frame per relay node.
         self._airtime.copies = len(self.relays)
 
     def send_copy(self, length: int) -> None:
@@ -247,12 +248,14 @@ class StuckElection:
 
     def is_stuck(self, now_ms: int) -> bool:
         """Return True if campaigns have gone on for long without a leader."""
+        # `_stuck_ms` is when the election begins to count as stuck, or 0 if no election was heard.
         return 0 < self._stuck_ms <= now_ms
 
     def wants_request(self, now_ms: int) -> bool:
         """Note that a RequestVote has arrived, and return True if that frame must be verified.
 
-        The first request starts the timer after which the election counts as stuck.
+        The first request starts the timer after which the election counts as stuck. The timer
+        expires at `_stuck_ms`, which is 0 until it is started.
         """
         if self._repeater.is_enabled and not self._stuck_ms:
             self._stuck_ms = now_ms + HOLD_BEATS * self._raft.settings.heartbeat_ms
@@ -266,10 +269,10 @@ class StuckElection:
                 # If this node wins, its far voters need time to find relay nodes (see `review`).
                 self._grace_until_ms = now_ms + NEED_BEATS * raft.settings.heartbeat_ms
         elif self.is_stuck(now_ms) and now_ms >= self._turn_ms:
-            # The decision, whether yes or no, stands until `_turn_ms`.
+            # This is a RequestVote. The decision, whether yes or no, stands until `_turn_ms`.
             self._turn_ms = now_ms + HOLD_BEATS * raft.settings.heartbeat_ms
             if self._should_relay(message):
-                self._repeater.relays[raft.id] = self._turn_ms
+                self._repeater.relays[raft.id] = self._turn_ms  # Relay until then.
 
     def _should_relay(self, request: "Message") -> bool:
         """Return True if this node is to relay unasked for the next HOLD_BEATS heartbeats.
@@ -283,7 +286,7 @@ class StuckElection:
             # Count the new nodes too: they are not in the configuration, but load the channel.
             for node_id in self._joining.waiting_ids:
                 incarnation, _, _ = configuration.find(node_id)
-                if incarnation == 0:
+                if incarnation == 0:  # The configuration does not list this id.
                     node_count += 1
         else:
             # A node that has not joined has no configuration. It estimates the cluster's size from
@@ -304,7 +307,7 @@ class StuckElection:
         has_identity = raft.identity != raft.id  # With incarnation 0, `identity` equals `id`.
         if self.is_stuck(now_ms) and has_identity:
             self._repeater.relays.pop(raft.id, None)
-        self._stuck_ms = 0
+        self._stuck_ms = 0  # The election is over.
 
     def review(self, now_ms: int) -> None:
         """Note that there is a leader, so the election is no longer stuck."""
@@ -373,5 +376,6 @@ class Census:
         # This node would get its own vote, and one for each bit in `_in_range`.
         if is_running and 1 + bit_count(self._in_range) < self._raft.configuration.majority:
             self.ack_flags = codes.OUT_OF_RANGE
+        # Start the next round, with no voter counted.
         self._in_range = 0
         self._round_end_ms = now_ms + self._raft.settings.quorum_ms

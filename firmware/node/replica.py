@@ -184,6 +184,7 @@ class Replica:
 
     def tick_services(self, now_ms: int) -> None:
         """Tick the services that are due. Only the driver calls this."""
+        # The loop also recomputes the earliest deadline, and the events that any service awaits.
         self.due_ms = now_ms + IDLE_MS
         self._awaited_events = 0
         for service in self._services:
@@ -219,7 +220,8 @@ class Replica:
         self._applied_index = raft.applied_index
         for add_if_needed in self.on_demand:
             if add_if_needed(self):
-                # Change a copy, because the loop is reading the list.
+                # The service exists now, so forget its function. Change a copy of the list,
+                # because the loop is reading the original.
                 self.on_demand = self.on_demand[:]
                 self.on_demand.remove(add_if_needed)
 
@@ -334,6 +336,7 @@ class Replica:
         if commit_index >= last_index:
             self._committed_ms = now_ms
         elif commit_index >= self._awaited_index:
+            # The index noted earlier is committed, so the store is up to date as of that note.
             self._committed_ms = self._awaited_ms
         else:
             return  # The index that was noted earlier is still uncommitted.
@@ -372,8 +375,8 @@ class Replica:
 
     def drop_cancelled(self) -> None:
         """Forget the cancelled proposals at once, instead of in the next step."""
-        self._for_update()
-        self.proposals.tick()
+        self._for_update()  # This call only wakes the driver.
+        self.proposals.tick()  # A cancelled proposal counts as timed out, so a tick drops it.
 
     def read(self, done: "Callable[[int], object]", level: int = LINEARIZABLE) -> None:
         """Start a read of the state machine.
@@ -416,15 +419,16 @@ class Replica:
         """
         raft = self._core
         now_ms = self.now_ms()
-        next_ms, attempts = self._yields.get(reason, (0, 0))
-        if raft.role != LEADER or raft.transfer_to != NOBODY or now_ms < next_ms:
+        pause_end_ms, attempts = self._yields.get(reason, (0, 0))
+        # `transfer_to` is NOBODY unless a transfer is under way.
+        if raft.role != LEADER or raft.transfer_to != NOBODY or now_ms < pause_end_ms:
             return
         raft.transfer_to_successor()
         if raft.transfer_to == NOBODY:
             return  # there is no successor
         self.wake()
 
-        if now_ms - next_ms > _YIELD_FORGOTTEN_MS:
+        if now_ms - pause_end_ms > _YIELD_FORGOTTEN_MS:
             attempts = 0  # The last attempt was long ago, so begin again with the shortest pause.
         pause_ms = _YIELD_PAUSE_MS << min(attempts, _YIELD_DOUBLINGS_MAX)
         self._yields[reason] = (now_ms + pause_ms, attempts + 1)

@@ -86,7 +86,7 @@ class Requests:
         the request, which is not executed again.
         """
         requester = (message.src, message.incarnation, message.epoch, message.request)
-        if requester == self._accepted:
+        if requester == self._accepted:  # a retransmission of the last accepted request
             code = codes.ACCEPTED
         elif message.type == frame_types.FAULT:
             code = admin.NO_FAULTS if self._inject is None else self._inject(message)
@@ -101,6 +101,7 @@ class Requests:
     def _execute(self, operation: int, sender: int, argument: int) -> int:
         """Execute an admin request, and return its result code."""
         raft = self._raft
+        # Role changes and transfers are built in. For other operations, services register handlers.
         handler = self._replica.operations.get(operation)
         if handler is None and operation not in _NEW_ROLES and operation != admin.ADMIN_TRANSFER:
             return admin.BAD_ADMIN_REQUEST
@@ -112,7 +113,7 @@ class Requests:
                 handler(sender, argument)
             elif operation in _NEW_ROLES:
                 membership.change_role(raft, argument, _NEW_ROLES[operation])
-            else:
+            else:  # ADMIN_TRANSFER
                 raft.transfer(argument)
         except (membership.ChangePending, Busy):
             return admin.NOT_NOW

@@ -51,6 +51,7 @@ def restore(
         return raft, frame_types.LOST, lost_reason
 
     initial = config.initial_configuration
+    # A node that has joined finds its incarnation in the journal, and a new node in the config.
     incarnation, _, _ = initial.find(config.id)
     if stored.identity is not None:
         _, incarnation, _ = stored.identity
@@ -99,14 +100,15 @@ def _why_lost(
             return "the journal is empty, but this node has joined before"
         if max(generation, config.generation) > 1 or role != codes.VOTER:
             return "it joins an existing cluster"
-        if chip not in (0, identity.chip):
+        if chip not in (0, identity.chip):  # 0 means that the configuration names no chip.
             return "another chip has this id in the initial configuration"
         return None
 
     node_id, incarnation, chip = stored.identity
     if node_id != config.id or chip != identity.chip:
         return "the journal belongs to another node"
-    # When a repair begins, the node writes its negated incarnation to nvs.DIVERGED.
+    # A node whose store has diverged writes its incarnation to nvs.DIVERGED. When the repair
+    # begins, it negates that value.
     if incarnation > 0 and incarnation == -identity.numbers.get(nvs.DIVERGED):
         return "its store is being repaired"
     if predates_recovery:
@@ -137,7 +139,7 @@ def _keep_settings(
     The recorded lease grant never shrinks, and a member keeps the capacity of its store.
     """
     journal.lease_grant_ms = max(journal.lease_grant_ms, config.settings.lease_grant_ms)
-    if not is_member or not journal.bytes_max:
+    if not is_member or not journal.bytes_max:  # 0 means that no capacity is recorded yet.
         journal.bytes_max = config.bytes_max
     elif journal.bytes_max != config.bytes_max:
         # Keep the store's capacity as the journal records it, and ignore the config. With a

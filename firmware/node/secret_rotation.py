@@ -44,6 +44,7 @@ class RotatingSecretRing(SecretRing):
     def open(self, frame: "Buffer", end: int, secret_number: int) -> memoryview | None:
         """Open a frame as SecretRing does, and switch if it is authentic under the next secret."""
         plaintext = super().open(frame, end, secret_number)
+        # The ring holds at most two secrets, so one that is not the current secret is the next.
         if plaintext is not None and secret_number != self.secret_number:
             self._numbers.set(_SWITCHED, self._checksum)
             self._switch()

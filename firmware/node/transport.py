@@ -164,7 +164,7 @@ class Transport:
             # between the two calls would give a new frame an old time. An expired lease could then
             # still look valid (leader lease rule).
             now_ms = self._replica.now_ms()
-            if not length:
+            if not length:  # The receive queue is empty.
                 self._caught_up_ms = now_ms
                 self.polled_ms = now_ms
                 break
@@ -296,7 +296,7 @@ class Transport:
             return self._replica.node_routes.get(message.type)
         if message.src == codes.NOBODY:  # a collector
             return None
-        return self._replica.client_routes.get(message.type)
+        return self._replica.client_routes.get(message.type)  # All other ids belong to clients.
 
     def _drop_reason(self, message: "Message", now_ms: int) -> str | None:
         """Return why an authentic frame is dropped (counts.TRANSPORT_DROP_REASONS), or None."""
@@ -378,6 +378,7 @@ class Transport:
 
     def _note_leader(self, message: "Message") -> None:
         """Record what a message from the current leader says about the link, time and lag."""
+        # An RSSI of 0 in our acks says that we do not hear the leader directly.
         self._leader_rssi = 0 if self.relay.is_copy else self.radio.rssi
         if message.type == codes.APPEND:
             raft = self._raft
@@ -416,7 +417,7 @@ class Transport:
         elif kind == codes.APPEND:
             message.time_ms = self._replica.cluster_clock.at(now_ms)
             self._replica.note_leaders_index(message.durable_index, now_ms)
-        elif kind in _PACED:
+        elif kind in _PACED:  # a Forward or a Read
             self.pacing.note_request(now_ms)
         elif kind == codes.SNAPSHOT and self._replica.is_diverged:
             return  # Our snapshot would spread the damage.
@@ -440,6 +441,8 @@ class Transport:
         # The codec's clock counts the ms since the epoch began.
         if codec.clock(now_ms) < EPOCH_MS:
             return now_ms + min(IDLE_MS, EPOCH_MS - codec.clock(now_ms))
+
+        # The epoch is over. The code below changes the core, so its timers must run.
         self._replica.wake()
         if raft.role == codes.LEADER:
             if codec.clock(now_ms) < EPOCH_MS + _TRANSFER_MS:

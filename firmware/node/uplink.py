@@ -211,7 +211,7 @@ class Uplink:
         self._tries = min(self._tries + 1, _BACKOFF_MAX)
         self._retry_ms = now_ms + (settings.election_max_ms << self._tries)
         self._need_until_ms = now_ms + HOLD_BEATS * settings.heartbeat_ms
-        self._unheard = 0
+        self._unheard = 0  # The leader's reports that we are silent predate this relay node.
         self._census.extend(HOLD_BEATS, now_ms, needs_relay=True)
         self._ask(now_ms)
 
@@ -226,7 +226,7 @@ class Uplink:
             if own_echo is None:
                 return
             echoed_seq, _ = own_echo
-            if echoed_seq:
+            if echoed_seq:  # 0 would mean that no frame is echoed.
                 self._unheard = 0
 
     def review(self, has_leader: bool, now_ms: int) -> bool:
@@ -261,6 +261,7 @@ class Uplink:
         return is_served
 
     def _end_search(self) -> None:
+        """Stop searching, and keep the relay node `via` if one was chosen."""
         self._state = _DIRECT if self.via == codes.NOBODY else _RELAYED
 
     def _rank(self, ack: "Message") -> int:
@@ -280,6 +281,7 @@ class Uplink:
         """Broadcast a request that node `via` relay frames, and schedule the next request."""
         self._ask_ms = now_ms + _ASK_BEATS * self._raft.settings.heartbeat_ms
         self._replica.send(frame_types.RELAY_REQUEST, codes.EVERYONE).via = self.via
+        # A node does not receive its own broadcast, so do here what the receivers do.
         self._repeater.on_request(self.via, now_ms)
         self._census.extend(HOLD_BEATS, now_ms)
 
@@ -299,7 +301,7 @@ class Uplink:
                         # search for a relay node of our own.
                         unheard = _UNHEARD_LIMIT
             elif peer == raft.identity and kind != member_timers.CAUGHT_UP:
-                unheard = self._unheard + 1
+                unheard = self._unheard + 1  # The kind is SILENT.
         self._unheard = unheard
 
     def _is_ignored(self, append: "Message", now_ms: int) -> bool:

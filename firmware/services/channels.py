@@ -155,6 +155,7 @@ class Channels:
             # next visit forward to that time.
             self._visit_ms = self._leader_seen_ms + _LOST_MS
 
+        # If a move is planned, it goes to channel `_next_home` at `_move_ms`.
         if self._next_home and now_ms >= self._move_ms - _SKEW_MS:
             # Nodes switch at slightly different times, and miss heartbeats meanwhile, so postpone
             # the election. Do so on every tick, because each heartbeat resets the election timer.
@@ -162,6 +163,7 @@ class Channels:
         if self._next_home and now_ms >= self._move_ms:
             self._change_home(self._next_home, now_ms)
         if self._pending_echo is not None and now_ms >= self._answer_ms:
+            # Our reply to a DISCOVER is due.
             self._send(frame_types.ANNOUNCE, self._pending_echo)
             self._pending_echo = None
         if self._requested_channel and now_ms >= self._report_ms:
@@ -186,22 +188,24 @@ class Channels:
         self._home_index = raft.applied_index
         channel = self._replica.metadata()[metadata.CHANNEL]
         if not 1 <= channel <= CHANNELS or channel == self.home:
-            self._next_home = 0
+            self._next_home = 0  # No move is planned.
         elif channel != self._next_home:
             self._next_home = channel
             self._move_ms = now_ms + _MOVE_MS
 
     def _change_home(self, channel: int, now_ms: int) -> None:
-        """Tune to `channel`, and save it as the home channel. This ends any scan."""
+        """Tune to `channel`, and save it as the home channel."""
         self.home = channel
+        # End any planned move, any request for a move, and any scan.
         self._next_home = 0
         self._requested_channel = 0
         self._visits_left = 0
         self._moved_ms = now_ms
+        # Wait _LOST_MS for a leader on the new channel before scanning again.
         self._leader_seen_ms = now_ms
         self._visit_ms = now_ms + _LOST_MS
         if self._recall is not None:
-            self._recall()
+            self._recall()  # The radio is lent to Wi-Fi, so take it back.
         self._radio.tune(channel)
         self._save_channel(channel)
 
@@ -213,14 +217,14 @@ class Channels:
         Returns:
             False if the radio is needed for a visit or a move.
         """
-        if self._visits_left or self._next_home:
+        if self._visits_left or self._next_home:  # A scan is running, or a move is planned.
             return False
-        self._recall = recall
+        self._recall = recall  # The radio counts as lent while this is set.
         return True
 
     def return_radio(self) -> None:
         """Take the radio back, and stay on the home channel for a while before the next visit."""
-        self._recall = None
+        self._recall = None  # The radio is no longer lent.
         self._visit_ms = max(self._visit_ms, self._replica.now_ms() + _LENT_MS)
 
     # Scanning.
@@ -274,7 +278,7 @@ class Channels:
             self._visit_ms = now_ms + _VISIT_MS
             self._discover(now_ms)
         else:
-            # The radio cannot leave its channel, so the scan ends at the next tick.
+            # The radio cannot leave its channel, so make this the last visit, and end it now.
             self._visits_left = 1
             self._visit_ms = now_ms
 
@@ -284,6 +288,7 @@ class Channels:
         Its election timer must not expire meanwhile, and no move may be pending. Replication must
         be idle, or the frames that the node misses would have to be retransmitted.
         """
+        # `_next_home` is the target of a pending move, or 0.
         if self._next_home or self._replica.is_replicating():
             return False
         return raft.election_at_ms - now_ms >= _VISIT_MS + 2 * raft.settings.heartbeat_ms
@@ -293,6 +298,7 @@ class Channels:
 
         Visits are more frequent if a collector has recently disappeared from the home channel.
         """
+        # `collector_ms` is when a collector was last seen. If none ever was, none is missing.
         since_ms = FORGOTTEN_MS if self.collector_ms is None else now_ms - self.collector_ms
         is_collector_missing = _MISSED_MS <= since_ms < FORGOTTEN_MS
         pause_ms = _SCAN_OFTEN_MS if is_collector_missing else _SCAN_MS
@@ -338,7 +344,7 @@ class Channels:
             if peers.drop_reason(message, now_ms, may_challenge) is None:
                 self._on_announce(message, message.channel, now_ms)
             if peers.due_ms is not None and now_ms >= peers.due_ms and not self._visits_left:
-                # The DISCOVER carries the challenge that verifies the sender.
+                # A challenge is due, and no scan is running. Send the challenge in a DISCOVER.
                 self._discover(now_ms)
 
     def postpone_scan(self, now_ms: int) -> None:
@@ -346,8 +352,8 @@ class Channels:
 
         A node that is joining knows no leader, so it would otherwise scan and miss those responses.
         """
-        if not self._visits_left:
-            self._leader_seen_ms = now_ms
+        if not self._visits_left:  # The node is on its home channel.
+            self._leader_seen_ms = now_ms  # A scan begins _LOST_MS after this time.
 
     def extend_visit(self, now_ms: int) -> None:
         """Stay longer on the visited channel, at most once per visit.
@@ -355,6 +361,7 @@ class Channels:
         This gives a later generation of the cluster time to answer our challenge
         (firmware.node.recovery).
         """
+        # `_visits_left` is 0 on the home channel, and `_scan_position` identifies the visit.
         if self._visits_left and self._extended_position != self._scan_position:
             self._extended_position = self._scan_position
             self._visit_ms = now_ms + _VISIT_LONG_MS
@@ -381,15 +388,17 @@ class Channels:
         if message.src == codes.NOBODY:
             if channel == self.home:
                 self.collector_ms = now_ms
-                if not self._visits_left:
+                if not self._visits_left:  # No scan is running.
                     # Look for the collector on other channels as soon as it counts as missing.
                     self._visit_ms = min(self._visit_ms, now_ms + _MISSED_MS)
             else:
+                # `tick` sends the request at once, and repeats it for up to _REPORT_MS.
                 self._requested_channel = channel
                 self._report_until_ms = now_ms + _REPORT_MS
                 self._report_ms = now_ms
                 if self._visits_left:
-                    # End the scan now, because the request must be sent on the home channel.
+                    # A scan is running, but the request must be sent on the home channel. So make
+                    # this the last visit, and end it now.
                     self._visits_left = 1
                     self._visit_ms = now_ms
             return
@@ -406,8 +415,8 @@ class Channels:
         self._report_ms = now_ms + _REPORT_EVERY_MS
         is_granted = self._requested_channel in (self.home, self._next_home)
         if is_granted or now_ms >= self._report_until_ms:
-            self._requested_channel = 0
-        elif not self._visits_left:  # The leader can hear us only on the home channel.
+            self._requested_channel = 0  # Stop asking.
+        elif not self._visits_left:  # No scan is running, so we are on the leader's channel.
             self._replica.send_admin(raft.leader, admin.ADMIN_MOVE, self._requested_channel)
 
     def _on_move_request(self, sender: int, channel: int) -> None:

@@ -88,6 +88,7 @@ class Expiry:
         raft = self._replica.raft
         self._serial += 1
         # The stamp is the node's epoch as u24, its id as u8, and a serial number as u32.
+        # `struct` has no u24, so the slice drops the high byte of a u32.
         return with_ttl(command, ttl, pack(">IBI", raft.epoch, raft.id, self._serial)[1:])
 
     def tick(self, now_ms: int) -> int:
@@ -133,13 +134,13 @@ class Expiry:
         term = self._replica.raft.term
         if term != self._term:
             self._term = term
-            self._unvisited = len(deadlines)
+            self._unvisited = len(deadlines)  # the number of timers still to visit in this term
 
         # The filter skips the deadline 0, which marks a timer that has not started.
         earliest = min(filter(None, deadlines), default=0)
-        if not earliest:
+        if not earliest:  # No timer is running.
             return now_ms + IDLE_MS
-        if self._is_proposing:
+        if self._is_proposing:  # Propose one change at a time.
             return now_ms + _RETRY_MS
 
         if now_ms >= earliest * _UNIT_MS:
@@ -151,7 +152,7 @@ class Expiry:
             self._unvisited -= 1
             self._count_down((self._unvisited + term * term) % len(deadlines), now_ms)
         elif not self._unvisited:
-            return earliest * _UNIT_MS
+            return earliest * _UNIT_MS  # Nothing is left to do until the earliest deadline.
         return now_ms + _RETRY_MS
 
     def _count_down(self, position: int, now_ms: int) -> None:

@@ -81,7 +81,7 @@ class FaultyRadio:
         until_ms = self._clock_ms() + 1000 * min(lasts_s, LASTS_MAX_S)
         operation = message.operation
         if operation == HEAL:
-            self._mute = (0, 0)
+            self._mute = (0, 0)  # (percent to drop, until ms)
             self._deaf.clear()
         elif operation == MUTE:
             self._mute = (amount, until_ms)
@@ -104,6 +104,7 @@ class FaultyRadio:
         return codes.ACCEPTED
 
     def _reboot(self) -> None:
+        """Give the radio time to send the reply, and then restart."""
         self._sleep_ms(_ANSWER_MS)
         self._restart("requested by a client")
 
@@ -128,6 +129,7 @@ class FaultyRadio:
                 action()
         while True:
             length = self._radio.receive()
+            # `_deaf` holds the DEAFEN faults. They apply only to frames with a complete header.
             if length < HEADER_SIZE or not self._deaf or self._is_received():
                 return length
 

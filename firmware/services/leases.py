@@ -127,13 +127,13 @@ class Leases:
     def tick(self, now_ms: int) -> int:
         """Acquire, renew, release and expire leases as needed. Return the next deadline (ms)."""
         raft = self._raft
-        term = raft.term if raft.role == codes.LEADER else 0
+        term = raft.term if raft.role == codes.LEADER else 0  # 0 means that we do not lead.
         if term != self._leader_term:
             # A new leader does not know when the old leader last renewed each lease. So every lease
             # gets a full TTL from now.
             self._leader_term = term
-            self._expiry_index = 0
-            self._next_ms = 0
+            self._expiry_index = 0  # No expiry has been appended in this term.
+            self._next_ms = 0  # Examine all leases and claims below.
             self._contact_ms.clear()
         if self._store.revision != self._revision:
             self._follow_store()
@@ -168,7 +168,7 @@ class Leases:
     def _maintain(self, key: bytes, lease: bytes, now_ms: int) -> int:
         """Expire, release or renew `lease` if that is due. Return its next deadline (ms)."""
         if not self._is_ours(key, lease):
-            # Only the leader expires the leases of other nodes.
+            # Only the leader expires other nodes' leases. `_leader_term` is 0 unless we lead.
             return self._expire(key, lease, now_ms) if self._leader_term else now_ms + IDLE_MS
 
         due_ms = self._renewed_ms + ttl_ms_of(lease) // _RENEWALS
@@ -177,7 +177,8 @@ class Leases:
             for claim in self.claims:
                 if claim.lease == lease:
                     if not claim.index:
-                        # The app cannot enter the lock until a read has confirmed the lease.
+                        # No read has confirmed the lease yet, so the app cannot enter the lock.
+                        # A renewal is such a read, so renew now.
                         due_ms = now_ms
                     break
             else:
@@ -247,25 +248,27 @@ class Leases:
         """Give up `claim`, whether or not its lock was acquired."""
         if claim in self.claims:
             self.claims.remove(claim)
-            claim.index = 0
+            claim.index = 0  # The lease counts as unconfirmed, so `is_valid` returns False.
             self._wake()
 
     def release_all(self) -> None:
         """Give up all locks and ephemeral keys."""
         while self.claims:
             self.release(self.claims[0])
+        # Forget the lease of the ephemeral keys. `_maintain` then finds it unused, and deletes it.
         self._app_lease = b""
         self._wake()
 
     def as_ephemeral(self, command: bytes) -> bytes:
         """Return `command` with the header that makes its keys ephemeral."""
+        # All ephemeral keys share one lease. Create it on first use, or if our identity is new.
         if not self._app_lease or owner_of(self._app_lease) != self._raft.identity:
             self._app_lease = self._new_lease(1000 * self.replica.ephemeral_s)
         return kvstore.with_header(kvstore.AS_EPHEMERAL, self._app_lease, command)
 
     def as_owner(self, command: bytes) -> bytes:
         """Return `command`, with a header if it changes one of the app's ephemeral keys."""
-        if self._app_lease:
+        if self._app_lease:  # Without that lease, the app has no ephemeral keys.
             self._follow_store()
             for op, key, _ in kvstore.parse(command) or ():
                 if op != kvstore.EXPECT and self.held.get(OWNER_OF + key) == self._app_lease:
@@ -296,11 +299,12 @@ class Leases:
             claim.try_ms = None
             return now_ms + IDLE_MS
         if claim.try_ms is None:
-            # A random delay keeps the fastest node from always getting the lock.
+            # The lock is free, and no try is scheduled yet. A random delay keeps the fastest node
+            # from always getting the lock.
             claim.try_ms = now_ms + self._raft.random_below(_SPREAD_MS)
         if now_ms >= claim.try_ms and not self._is_proposing:
             claim.lease = self._new_lease(claim.ttl_ms)
-            claim.index = 0
+            claim.index = 0  # No read has confirmed the new lease.
             self._propose(kvstore.swap_command(claim.key, None, claim.lease), claim)
         return claim.try_ms
 
@@ -324,7 +328,7 @@ class Leases:
             # The response may be delayed, so the new TTL is measured from now, when the read
             # begins.
             self._is_renewing = True
-            self._read_code = 0
+            self._read_code = 0  # The read has no result yet.
             self._read_ms = now_ms
             self.replica.read(self.on_renewed, codes.RENEWAL)
 
@@ -344,7 +348,7 @@ class Leases:
         is_current = raft.log.term_at(raft.applied_index) == raft.term
         if self._read_code == codes.COMMITTED and is_current:
             self._is_renewing = False
-            self._read_code = 0
+            self._read_code = 0  # Accept each renewal only once.
             self._renewed_ms = self._read_ms
             self._follow_store()
             for claim in self.claims:
@@ -377,7 +381,7 @@ class Leases:
         """Append the expiry of another node's `lease` if it is due. Return its due time (ms)."""
         # The TTL runs from the last renewal, or from now if this leader has not seen the lease yet.
         due_ms = self._contact_ms.setdefault(lease, now_ms) + ttl_ms_of(lease) + 1
-        if now_ms >= due_ms and self._expiries_left:
+        if now_ms >= due_ms and self._expiries_left:  # Each tick may expire only a few leases.
             self._expiries_left -= 1
             try:
                 self._expiry_index = self.replica.append(kvstore.swap_command(key, lease, None))

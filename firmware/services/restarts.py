@@ -56,6 +56,7 @@ class Restarts:
         """Restart if that is due. After STABLE_MS of uptime, reset the count of restarts."""
         if now_ms - self._replica.started_ms >= STABLE_MS:
             self._numbers.set(nvs.RESTARTS, 0)
+        # `_restart_ms` is the time of a requested restart, or 0 if there is no request.
         if 0 < self._restart_ms <= now_ms:
             self._restart_ms = 0
             self._restart("requested by a client")

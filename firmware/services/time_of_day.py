@@ -154,7 +154,7 @@ class TimeOfDay:
         """Set the time of day: `ago_ms` ago, it was FIRST_S + `seconds` according to `source`."""
         now_ms = self._replica.now_ms()
         source = codes.id_of(source)
-        if self._setting:
+        if self._setting:  # The node already knows a time.
             # Take the next serial number. After _SERIAL_MAX comes 1.
             serial = unpack_from(SETTING, self._setting)[0] % _SERIAL_MAX + 1
         else:
@@ -168,13 +168,14 @@ class TimeOfDay:
 
     def _on_hello(self, now_ms: int) -> None:
         """As leader, send the time soon, because the node that was just heard may lack it."""
+        # `_setting` is empty while this node does not know the time itself.
         if self._setting and self._replica.raft.role == codes.LEADER:
             self._send_ms = min(self._send_ms, now_ms + _SOON_MS)
             self._replica.schedule(self, self._send_ms)
 
     def tick(self, now_ms: int) -> int:
         """Send the time if that is due, and return when it is next due (ms)."""
-        if not self._setting:
+        if not self._setting:  # The time is unknown.
             return now_ms + IDLE_MS
         if now_ms >= self._send_ms:
             raft = self._replica.raft
@@ -219,6 +220,7 @@ class TimeOfDay:
                 self._adopt(setting, at_ms)
         else:
             # If the ages are too close to order the two settings, the higher serial number wins.
+            # If this node knows no time, its setting is b"", which loses the same comparison.
             if not self._setting or abs(latest_ms - self._set_at_ms) < 3 * transit_ms:
                 wins = setting > self._setting
             elif setting.startswith(_FALLBACK):

@@ -3,7 +3,7 @@
 A user's key is 1 to 32 bytes of UTF-8. The firmware keeps its own data in reserved keys. These
 begin with a byte from `RESERVED` to 0xFE, which UTF-8 never uses. No key contains 0xFF.
 
-Three of those first bytes are in use, and a key that begins with another of them is invalid. Each
+Only 0xF7 to 0xF9 are in use so far, and a key that begins with 0xFA to 0xFE is invalid. Each
 reserved key has a value of 12 bytes:
 
 - `TTL_OF` + key holds the timer of a key that expires (firmware/services/expiry.py).
@@ -137,7 +137,7 @@ def decode_value(data: "Bytes", at: int = 0) -> "Value | None":
         return str(data[at + 1 : at + 1 + tag], "utf-8")
     if tag < _FALSE:  # The tag holds a small integer.
         return tag - _ZERO
-    if tag <= _TRUE:
+    if tag <= _TRUE:  # The tag is _FALSE or _TRUE.
         return tag == _TRUE
     if tag == _INTEGER:
         return unpack_from("<i", data, at + 1)[0]
@@ -180,7 +180,7 @@ def value_end(data: "Bytes", at: int) -> int:
             # `data[at]` is the length, and that many bytes must follow it.
             if at < size and data[at] <= VALUE_MAX_BYTES and at + data[at] < size:
                 return at + 1 + data[at]
-        elif at + 4 <= size:
+        elif at + 4 <= size:  # The other valid tags, _INTEGER and _FLOAT, need four more bytes.
             # A small integer must use its one-byte form. Each value then has only one encoding, so
             # equal stores have equal snapshots.
             if tag == _INTEGER and not 0 <= unpack_from("<i", data, at)[0] <= _SMALL_MAX:
@@ -243,7 +243,7 @@ def record_sizes(parts: "Iterable[Bytes]", size_max: int) -> bytearray | None:
         while at < size:
             end = at + 2 + data[at]  # Skip the key's length, the key, and the value's tag.
             if end > size:
-                break
+                break  # The tag is in the next part.
 
             # Skip the rest of the value, whose size depends on the tag.
             tag = data[end - 1]
@@ -256,7 +256,7 @@ def record_sizes(parts: "Iterable[Bytes]", size_max: int) -> bytearray | None:
                     break  # The length is in the next part.
                 end += 1 + data[end]
             if end > size or end - at > _RECORD_MAX:
-                break
+                break  # The record stays in `rest`, because it is incomplete or too long.
 
             # The value of a reserved key must have the format of a lease, which timers share.
             if data[at + 1] >= _RESERVED_BYTE and not is_lease(data[key_end(data, at) : end]):
@@ -288,6 +288,7 @@ def _as_integer(data: "Bytes") -> int | None:
     if data[0] == _FLOAT:
         value = unpack_from("<f", data, 1)[0]
         return None if value % 1 else int(value)
+    # Do not decode a string: one from a faulty snapshot may not be UTF-8.
     value = None if is_string(data) else decode_value(data)
     return int(value) if isinstance(value, (int, bool)) else None
 

@@ -17,15 +17,15 @@ Two kinds of values are stored under reserved keys. A lease names the owner of a
 ephemeral key, and a timer says when a key expires. To change a reserved key directly, a command
 must be a single compare-and-set. A key is always deleted together with its lease or timer.
 
-Only the owner may change an ephemeral key. So a command that changes such a key begins with a
-header. The header is one of the operations below, followed by the writer's lease. That lease must
-be the key's current lease, or a newer lease of the same node id:
+Only the owner may change an ephemeral key. To prove its ownership, the writer includes its lease in
+the command. That must be the key's current lease, or a newer lease of the same node id. The command
+begins with a header, which is one of these operations followed by the lease:
 
     4  AS_OWNER      the command may change the ephemeral keys of this lease
     5  AS_EPHEMERAL  likewise, and the keys that it sets become ephemeral, with this lease
 
-Changing a key normally removes its timer, so the key becomes permanent. To make its keys expire
-instead, a command begins with this operation, followed by a timer:
+Changing a key normally removes its timer, so the key becomes permanent. To set keys that expire,
+begin the command with this operation, followed by a timer:
 
     6  WITH_TTL      the keys that it sets get this timer
 """
@@ -327,7 +327,8 @@ class KeyValueStore:
         """Copy at most `size` bytes of the records with `first <= encoded key < end`.
 
         Returns:
-            The records, and the key to continue with, which is `end` if none was left out.
+            (records, next_key). `next_key` is the key of the first record that did not fit, or
+            `end` if all of them fit.
         """
         buffer = self.buffer
         sizes = self._sizes
@@ -458,9 +459,9 @@ class KeyValueStore:
                 growth = len(record) - old_size
                 writes.append((growth, key, position, at, old_size, record))
                 size += growth
-                if not old_size:
+                if not old_size:  # The key is created.
                     count += 1
-                if not record:
+                if not record:  # The key is deleted.
                     count -= 1
 
         # Locks may have filled the store beyond its capacity. A write that does not grow the store
@@ -492,7 +493,7 @@ class KeyValueStore:
 
         The write replaces the `size` bytes at offset `at` with `record`.
         """
-        if not size or not record:
+        if not size or not record:  # The key is created or deleted.
             return True
         value_at = 1 + record[0]  # Skip the key's length and the key.
         old = self.buffer[at + value_at : at + size]
@@ -507,6 +508,8 @@ class KeyValueStore:
         Returns:
             False if `command` changes an ephemeral key without carrying a lease that permits it.
         """
+        # A command's first byte says whether a header follows, and if it is a lease or a timer.
+        # Without a lease, `lease` is b"", which compares as older than any real lease.
         header = bytes(command[1 : 1 + LEASE_SIZE])
         lease = header if AS_OWNER <= command[0] <= AS_EPHEMERAL else b""
         has_owners = self.has_leases(OWNER_OF)
@@ -528,7 +531,7 @@ class KeyValueStore:
                 # A key that is set with a TTL gets a timer. Any other change removes its timer.
                 if value != ABSENT and command[0] == WITH_TTL:
                     clauses.append((SET, TTL_OF + key, encode_value(header)))
-                elif self.deadlines:
+                elif self.deadlines:  # The store has timers, so this key may have one.
                     clauses.append((SET, TTL_OF + key, ABSENT))
             elif op == SET and key[0] != LOCK[0] and value == ABSENT and self.lease(key):
                 # Deleting a timer or an owner's lease also deletes the key that it belongs to.
@@ -637,13 +640,13 @@ class KeyValueStore:
             size = sum(sizes[group * _GROUP : (group + 1) * _GROUP])
             self._starts[group + 1] = self._starts[group] + size
 
-        # Each timer needs a deadline. The timers sort directly before the locks.
+        # Each timer gets the deadline 0, for "not started". Timers sort directly before the locks.
         first_timer, _ = self._find(TTL_OF)
         first_lock, _ = self._find(LOCK)
         self.deadlines = [0] * (first_lock - first_timer)
         self.change_log.reset()
         if self.on_reshape is not None:
-            self.on_reshape(None)
+            self.on_reshape(None)  # Any key may have changed.
 
     def digest(self) -> int:
         """Return a 30-bit hash of the contents. Equal states have equal digests."""

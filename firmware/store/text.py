@@ -49,7 +49,7 @@ def parse_text(text: str, current: "Value | None" = None) -> "Value":
             return bool(value)
         wanted = "true or false"
     elif value is None or isinstance(value, bytes):
-        wanted = "a number"
+        wanted = "a number"  # From this branch on, the key holds an integer or a float.
     elif isinstance(current, float):
         # If the text is an integer, convert `word`: a huge `value` would raise OverflowError.
         return float(word if type(value) is int else value)
@@ -63,7 +63,7 @@ def parse_text(text: str, current: "Value | None" = None) -> "Value":
         is_exact_integer = abs(value) < 1 << 24 and value % 1 == 0
         return int(value) if is_exact_integer else value
     else:
-        return int(value)
+        return int(value)  # The key holds an integer, and the text is an integer or a boolean.
     template = "must be %s, like the current value (%s): for another type, delete the key first"
     raise ValueError(template % (wanted, format_text(current)))
 
@@ -83,6 +83,7 @@ def _literal(word: str) -> "int | float | bytes | None":
         return int(word)
     if word.startswith(HEX):
         digits = word[len(HEX) :]
+        # `strip` leaves something only if a character is not a hex digit.
         if len(digits) % 2 or digits.strip("0123456789abcdef"):
             return None
         return unhexlify(digits)

@@ -190,6 +190,7 @@ class BrokerConnection:
             return
 
         if not self.is_online:
+            # The client has space for the first time, so the broker has accepted the connection.
             self.is_online = True
             client.subscribe({self._base + "store/+/set": COMMAND_OPTIONS, _BIRTH: STATE_OPTIONS})
         elif self._needs_resync and now_ms >= self._resync_ms and self._is_background_idle():
@@ -235,7 +236,7 @@ class BrokerConnection:
             return _STORE, component, value
         if value is None:
             section = _EPHEMERAL if "sensor" in entry else _STORE
-            if entry.get("like") is False:
+            if entry.get("like") is False:  # "like" is an example value, which gives the type.
                 value = False  # A missing boolean key is shown as off.
             return section, component, value
 
@@ -254,7 +255,7 @@ class BrokerConnection:
         The entity of an ephemeral key should also exist after the key is gone.
         """
         current_section, current_component, _ = self._entity(key)
-        if current_section is None:
+        if current_section is None:  # The key is gone or excluded.
             return section == _EPHEMERAL and component in self._components(key)
         return current_section == section and current_component == component
 
@@ -270,10 +271,10 @@ class BrokerConnection:
             if key is None or key in self._reshaped:
                 return
             if len(self._reshaped) < _RESHAPED_MAX:
-                self._reshaped[key] = self._entity(key)[0]
+                self._reshaped[key] = self._entity(key)[0]  # its section before the change
                 return
         self._needs_resync = True
-        self._resync_ms = 0
+        self._resync_ms = 0  # Skip the pause between resyncs.
 
     def _key_of_record(self, encoded_key: bytes) -> str | None:
         """Return the key that a store record belongs to, or None for a lock or an excluded key.
@@ -285,7 +286,7 @@ class BrokerConnection:
             # The record of a lease or a timer is named by one reserved byte plus the key. Strip
             # that byte.
             encoded_key = encoded_key[1:]
-        if encoded_key >= RESERVED:
+        if encoded_key >= RESERVED:  # a lock
             return None
         key = str(encoded_key, "utf-8")
         if not key or "exclude" in entry_of(key, self._entities):
@@ -313,10 +314,10 @@ class BrokerConnection:
                 warning = "no gateway was connected: commands may be lost"
                 client.publish(base + "result", warning, retain=False)
             self._revision = self._replica.state_machine.revision
-        self._cursor = ""
+        self._cursor = ""  # Begin a pass over the store: "" sorts before every key.
         self._is_resync = True
         self._needs_pass = False
-        self._health = {}
+        self._health = {}  # Forget the nodes' published states, so that they are published again.
 
     def _is_background_idle(self) -> bool:
         """Return True if no pass over the store is running, and no stale topic is queued."""
@@ -326,7 +327,9 @@ class BrokerConnection:
         """Publish one pending update: a changed value, a changed entity, or background work."""
         if not self._dirty:
             self._collect_changes()
+        # `_cursor` is the last key that a pass over the store has visited, or None between passes.
         if self._needs_pass and self._cursor is None:
+            # Changes were missed, so begin a pass that publishes all values.
             self._cursor = ""
             self._is_resync = False
             self._needs_pass = False
@@ -396,11 +399,11 @@ class BrokerConnection:
             for other_component in self._components(key) - {component}:
                 self._withdraw(key, other_component)
 
-        if section is not None:
+        if section is not None:  # The key is shown.
             self._publish_value(section, key, value)
             if must_announce and component:
                 self._announce(key, section, component, value)
-        if key in self._counts:
+        if key in self._counts:  # The key is the counter of an event entity.
             self._publish_events(key, value)
 
     def _publish_events(self, key: str, count: "Any") -> None:
@@ -421,7 +424,7 @@ class BrokerConnection:
 
     def _correct_stale(self, section: str, key: "Any", component: str | None) -> None:
         """Correct an item of `_stale`. The store may have changed since it was found."""
-        if section == "node":
+        if section == "node":  # `key` is a node id.
             if key not in self._members():
                 self._withdraw_node(key)
             return
@@ -437,6 +440,7 @@ class BrokerConnection:
         self._publish_key(key, must_announce=component is not None)
 
     def _publish_value(self, section: str, key: str, value: "Value | None") -> None:
+        """Publish `value` to the key's topic in `section`. None clears the topic."""
         topic = "%s%s/%s" % (self._base, section, level(key))
         self._client.publish(topic, _payload(value))
 
@@ -455,6 +459,7 @@ class BrokerConnection:
             config["max"] = _STATE_MAX if isinstance(value, bytes) else VALUE_MAX_BYTES
 
         words = key.split("/")
+        # If the key names no node, `node` is 0, which stands for the cluster's device.
         node = min([node for node in self._members() if self._node_name(node) in words], default=0)
         # Home Assistant puts the device's name before the entity's name, so do not repeat it.
         if node:
@@ -576,6 +581,7 @@ class BrokerConnection:
         Any client of the broker can publish anything here, and can add subscriptions to our
         session. `packet_id` is the packet id to acknowledge, or 0.
         """
+        # `text` is None if the payload is too long, or is not UTF-8.
         try:
             text = str(data, "utf-8") if len(data) <= _TEXT_MAX else None
         except ValueError:
@@ -616,7 +622,7 @@ class BrokerConnection:
         """
         try:
             key = key_of(levels[-1])
-            encode_key(key)
+            encode_key(key)  # This call only validates the key.
         except ValueError:
             return None
         # A gateway escapes each key in only one way, so another spelling is not its topic.
@@ -631,7 +637,7 @@ class BrokerConnection:
                 return None
             is_current = self._should_exist(section, key, component)
         elif len(levels) > 2:
-            return None
+            return None  # A gateway retains no other topic with that many levels.
         elif levels[0] == "node" and is_decimal(key) and key[0] != "0":
             # The topic is a node's state, "node/ID".
             node = int(key)
@@ -668,15 +674,16 @@ class BrokerConnection:
                 name, text, _, _ = self._commands[0]
                 self._propose(name, text)
         elif result in RETRYABLE and now_ms - self._commands[0][_ARRIVAL_MS] < _LATE_MS:
+            # The write failed for a temporary reason, or its result is unknown. Propose it again.
             self._is_proposed = False
             self._retry_ms = now_ms + _RETRY_MS
         else:
-            self._finish(RESULT_TEXTS[result])
+            self._finish(RESULT_TEXTS[result])  # The result is final, or it is too late to retry.
 
     def _propose(self, name: str, text: str | None) -> None:
         """Propose the value `text` for the key with the topic level `name`, or report an error."""
         try:
-            if text is None:
+            if text is None:  # `_on_message` has found the command invalid.
                 template = "a key has at most %d bytes, and a value %d, in UTF-8"
                 raise ValueError(template % (KEY_MAX_BYTES, VALUE_MAX_BYTES))
             key = key_of(name)

@@ -67,8 +67,8 @@ class GatewayWriter:
         self.result: int | None = codes.COMMITTED
 
     def write(self, command: bytes) -> None:
-        """Propose `command`. Call this only while `result` is not None."""
-        self.result = None
+        """Propose `command`. Call this only after the previous write has got its `result`."""
+        self.result = None  # The write is in flight.
         self.replica.propose(command, self._on_result, metadata_fence(GATEWAY, self.appointment))
 
     def _on_result(self, code: int, index: int, term: int, output: int) -> None:
@@ -112,14 +112,15 @@ class Gateway(Appointer):
 
     def tick(self, now_ms: int) -> int:
         """Advance the gateway without blocking, and return when to do that again (ms)."""
+        # `_task` is the generator `run` while this node acts as the gateway, and otherwise None.
         if self._task is not None:
             self._advance(self._task, now_ms)
         if self._sntp is not None:
-            next(self._sntp)
+            next(self._sntp)  # Advance the generator that sets the time of day.
         if now_ms >= self._review_ms:
             self._review(now_ms)
         if self._task is None:
-            self.wakes_on = 0
+            self.wakes_on = 0  # Only the timer wakes an idle gateway.
             return self._review_ms
         self.wakes_on = APPLIED
         # Count the pause from the end of this tick, so that even a long tick leaves time for other
@@ -134,7 +135,7 @@ class Gateway(Appointer):
         raft = self.replica.raft
         if self.replica.is_current():
             self._current_ms = now_ms
-        self._review_ms = super().tick(now_ms)
+        self._review_ms = super().tick(now_ms)  # On the leader, this appoints the gateway.
 
         # Join the Wi-Fi if this node is the gateway, or if there is none and it might be chosen. A
         # node that has been cut off from the cluster for _CUT_OFF_MS cannot be the gateway.
@@ -145,8 +146,9 @@ class Gateway(Appointer):
             station.serves_gateway = wants_router
             self.replica.schedule(station)
 
-        if self._task is None:
+        if self._task is None:  # The gateway is not running on this node.
             if not self.is_appointed():
+                # Stop reporting, and forget any pause after a failure.
                 self.own_report = None
                 self.retry_at_ms = 0
             elif station.state != JOINED:
@@ -175,7 +177,7 @@ class Gateway(Appointer):
         report = kind + number * NUMBER
         if report != self.own_report:
             self.own_report = report
-            self._report_due_ms = 0
+            self._report_due_ms = 0  # The next review sends it.
             text = _STATES[kind].format(number)
             if kind == REJECTED and number in NO_MQTT_5:
                 text = "finds a broker without MQTT 5: update the broker"
@@ -194,7 +196,7 @@ class Gateway(Appointer):
             print("raftnow: MQTT gateway:", repr(error))
             self.set_report(FAILED)
             self.retry_at_ms = now_ms + _RETRY_MS
-        self._task = None
+        self._task = None  # In all three cases, the task has ended.
 
     def run(self) -> "Generator[None, None, None]":
         """Act as the gateway while this node is appointed.
@@ -237,6 +239,7 @@ class Gateway(Appointer):
         return True
 
     def _start_sntp(self) -> None:
+        """If an NTP server is configured, create the generator that sets the time of day."""
         server = self._settings.ntp_server
         if server:
             # The imported module stays loaded. Collect garbage first, so that the module does not

@@ -170,7 +170,7 @@ class Appointer:
             try:
                 self.replica.set_metadata({GATEWAY: chosen + number * NUMBER})
             except Busy:
-                pass
+                pass  # The next review tries again.
 
     def _choose(self, candidates: list[int], now_ms: int) -> int:
         """Return one of the `candidates` that has joined the Wi-Fi, or NOBODY.
@@ -179,7 +179,7 @@ class Appointer:
         """
         raft = self.replica.raft
         joined = []
-        failure = 0
+        failure = 0  # the most informative Wi-Fi failure so far, or 0 if there is none
         for node_id, report in self._reports.fresh().items():
             state = report % STATES
             node_failure = report // STATES
@@ -206,7 +206,7 @@ class Appointer:
 
         # Do not choose the leader itself if a follower has joined the Wi-Fi, or may soon join it.
         if raft.id not in joined:
-            self._unjoined_ms = now_ms
+            self._unjoined_ms = now_ms  # The wait for a follower counts from the last such time.
         elif len(candidates) > 1:
             if len(joined) > 1 or now_ms - self._unjoined_ms < _FOLLOWERS_FIRST_MS:
                 joined.remove(raft.id)
@@ -235,7 +235,7 @@ class Appointer:
 
     def status(self) -> bytes:
         """Return the leader's answer to a POLL for GATEWAY_STATUS (see `read_status`)."""
-        if self.appointee is None:
+        if self.appointee is None:  # This node does not lead, or has only just been elected.
             return b""
         return pack(_STATUS, self.appointee, self._channels.home, self._report)
 

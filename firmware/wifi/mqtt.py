@@ -152,7 +152,7 @@ class MqttClient:
             _encode_string(topic) + b"\0" + text.encode(),
             rest.encode(),
         )
-        self._is_growing = True
+        self._is_growing = True  # More may follow, so the next poll ends only a full batch.
         # The packet is written at once, because queueing a whole batch would take 2 KB of heap.
         self._write()
 
@@ -171,10 +171,12 @@ class MqttClient:
 
     def has_space(self) -> bool:
         """Return True if the broker has received the last batch, and the next is not full."""
+        # A ping ends each batch, and `_unanswered` counts the pings that await their response.
         return self._is_connected and not self._unanswered and self._batch_size < _BATCH_BYTES
 
     def is_flushed(self) -> bool:
         """Return True if the broker has processed every packet so far."""
+        # That holds if every ping has been answered, and nothing was queued after the last one.
         return not self._unanswered and not self._batch_size
 
     def poll(self, now_ms: int, can_receive: bool = True) -> tuple[str, bytes, int] | None:
@@ -193,7 +195,7 @@ class MqttClient:
         """
         if self._is_connected:
             self._ping_if_due(now_ms)
-        self._is_growing = False
+        self._is_growing = False  # `publish` sets this again if the batch keeps growing.
         self._write()
         message = None
         # Each received message may add a response to `_out`. So stop receiving while `_out` is
@@ -265,9 +267,10 @@ class MqttClient:
                 reason = body[0]
             if reason or kind == _DISCONNECT:
                 raise BrokerRejected(reason)
+            # The packet is a CONNACK with the reason 0, which means success.
             self._is_connected = True
             self.has_session = body[0] == 1
-            self._unanswered = 0
+            self._unanswered = 0  # The CONNECT was counted as an unanswered ping.
         elif kind == _SUBACK:
             # After the packet id and the properties, each topic filter has one reason code.
             properties_size, at = read_length(body, 2)

@@ -114,7 +114,9 @@ class Station:
         self.failure = 0
         self._network: Network = ("", "")  # the last network that the app has wanted
         self._wanted_ms = -_STAY_MS  # when the app last wanted it
-        self._until_ms = 0  # when the present state ends
+        # The deadline of the current state. At this time, SEARCHING begins a probe, PROBING and
+        # JOINING time out, and JOINED ends if the node has no leader.
+        self._until_ms = 0
         self._channel = 0  # the channel of the last probe
         self._home = 0  # the cluster's channel at that time
         # The next channel to probe besides the cluster's. The factor 5 spreads the nodes over the
@@ -181,6 +183,9 @@ class Station:
             print("raftnow: Wi-Fi:", repr(error))
             self.leave()
             self._schedule_probe(_PAUSE_MAX_MS)
+
+        # Poll again soon, at the latest at the current state's deadline (`_until_ms`). The state
+        # is not reported during a probe.
         if self.state == PROBING:
             return min(self._until_ms, now_ms + _PROBE_POLL_MS)
         self._report(now_ms)
@@ -191,6 +196,7 @@ class Station:
     def _advance(self, now_ms: int) -> None:
         """Do the work of the current state, or become IDLE if nobody wants the router any more."""
         if not self.serves_gateway and now_ms - self._wanted_ms >= _STAY_MS:
+            # The gateway does not need the router, and the app has not wanted it for _STAY_MS.
             self.leave()
             self.state = IDLE
             self.failure = 0
@@ -203,7 +209,9 @@ class Station:
         elif self.state != SEARCHING:  # The state is JOINING or JOINED.
             self._check_connection(now_ms)
         elif now_ms >= self._until_ms:
-            self._schedule_probe(0)  # If the probe cannot begin now, try again in the next slot.
+            # The state is SEARCHING, and the next probe is due. `_begin_probe` may decline, so
+            # first schedule another try for the next slot.
+            self._schedule_probe(0)
             self._begin_probe(now_ms)
 
     def _schedule_probe(self, pause_ms: int) -> None:
@@ -240,6 +248,7 @@ class Station:
         self.state = PROBING
         self._channel = channel
         self.router.probe(self.gateway_network or self._network, channel)
+        # Set the probe's timeout. On a passively scanned channel, it must wait for a beacon.
         self._until_ms = replica.now_ms() + (_PROBE_MS if channel < _FIRST_PASSIVE else _BEACON_MS)
 
     def _may_leave_channel(self, now_ms: int) -> bool:
@@ -251,6 +260,7 @@ class Station:
         """
         raft = self.replica.raft
         searches_alone = raft.role == codes.LEADER and len(self._reports.fresh()) <= 1
+        # Keep restarting the transfer timer, until a leader that searches alone gets no answer.
         if not searches_alone or not self._misses:
             self._transfer_ms = now_ms + _TRANSFER_MS
         elif now_ms >= self._transfer_ms:
@@ -275,7 +285,7 @@ class Station:
         """
         replica = self.replica
         home = self.channels.home
-        channel = self.router.answering_channel()
+        channel = self.router.answering_channel()  # 0 if the router has not answered
         if channel or self._channel != home:
             # The node may have missed heartbeats. That happens on another channel, and also when a
             # router answers, because the driver may then block the CPU to derive the Wi-Fi key.
@@ -294,10 +304,11 @@ class Station:
             # The router is on another channel, so tell the leader. The next probe away from the
             # cluster uses that channel again, which repeats the report until the cluster moves.
             self._other_channel = channel
-            self._misses = _HOME_PROBES
+            self._misses = _HOME_PROBES  # Skip the initial probes on the cluster's channel.
             report = ELSEWHERE + STATES * channel
             replica.send_admin(replica.raft.leader, admin.ADMIN_WIFI_REPORT, report)
         elif now_ms >= self._until_ms:
+            # The probe has timed out without an answer.
             self.leave()
             self._misses += 1
             if now_ms - self._found_ms < FRESH_MS:
@@ -331,9 +342,10 @@ class Station:
             elif now_ms >= self._until_ms:
                 self._fail(NO_ADDRESS)
         elif has_leader:
-            # Stay in the Wi-Fi until the node has had no leader for _ALONE_JOINED_MS.
+            # The state is JOINED. As long as there is a leader, keep postponing the time to leave.
             self._until_ms = now_ms + _ALONE_JOINED_MS
         elif now_ms >= self._until_ms:
+            # The node has been JOINED without a leader for too long. It must look for its cluster.
             self.leave()
 
     def _fail(self, failure: int) -> None:

@@ -66,7 +66,7 @@ def request(link: Link, operation: int, target: int, timeout_s: float) -> None:
         link.wait_result(command, timeout_s)
         if not command.is_transient or link.passed_s() >= end_s:
             break
-        link.run(lambda: False, RETRY_S)
+        _pause_before_retry(link)
 
     if command.state != DONE:
         raise LinkError(command.text)
@@ -95,6 +95,7 @@ def restart(link: Link, node: int, timeout_s: float) -> None:
     nodes = link.client.nodes
     label = link.client.label(node)
     link.wait_node(timeout_s)
+    # Only the `boot` that comes with the answer matters here. The members are not used.
     reading = link.read(node, timeout_s, STALE, MEMBERS)
     if reading.boot is None:
         raise LinkError(f"{label} does not answer, and was not restarted: is it on?")
@@ -153,7 +154,12 @@ def repair(link: Link, node: int, timeout_s: float) -> None:
                 " voters have a majority without it, and their leader has not diverged:"
                 " see 'raftnow status'"
             )
-        link.run(lambda: False, RETRY_S)
+        _pause_before_retry(link)
+
+
+def _pause_before_retry(link: Link) -> None:
+    """Wait for `RETRY_S` seconds, while the link keeps receiving frames."""
+    link.run(lambda: False, RETRY_S)
 
 
 def _check_member(link: Link, node: int) -> None:

@@ -175,7 +175,7 @@ class Client:
             cluster_hash(cluster), SecretRing(secret), self._draw_id(()), incarnation, epoch
         )
 
-        self._secret = b""
+        self._secret = b""  # No secret yet: `use_secret` sets it below.
         self.subscription = Subscription(secret, random_bytes(protocol.NAME_SIZE))
         self.use_secret(secret)
         self.codec.secrets.secret_number = secret_number
@@ -343,7 +343,7 @@ class Client:
         if not last_seen_ms:
             raise ValueError("no node is reachable, so the time was not set")
         # Use the node that was seen last, unless the leader has been seen recently.
-        node = max(last_seen_ms, key=lambda node: last_seen_ms[node])
+        node = max(last_seen_ms, key=lambda seen: last_seen_ms[seen])
         if self.leader:
             _, leader = self.leader
             if now_ms - last_seen_ms[leader] < LEADER_SILENCE_MAX_MS:
@@ -445,9 +445,10 @@ class Client:
         """
         is_first_attempt = command.node is None
         if is_first_attempt:
-            has_leader = now_ms - self._leader_alive_ms < REACHABLE_MS
-            if not has_leader:
+            leader_exists = now_ms - self._leader_alive_ms < REACHABLE_MS
+            if not leader_exists:
                 return None
+            # `self.leader` is None if the client has so far only overheard the followers' ACKs.
             if self.leader:
                 _, leader = self.leader
                 if now_ms - self.nodes[leader].last_seen_ms < REACHABLE_MS:
@@ -479,12 +480,15 @@ class Client:
 
     def _send(self, message: Message, now_ms: int) -> int:
         """Send a frame through the collector, and return its length in bytes."""
-        if self.codec.clock(now_ms) >= EPOCH_MS:
+        epoch_is_over = self.codec.clock(now_ms) >= EPOCH_MS
+        if epoch_is_over:
             self.codec.begin_epoch(now_ms)
         self.codec.now_ms = now_ms
         length = self.codec.encode(message, self._buf)
         frame = bytes(self._buf[:length])
         self._outgoing.append(self.subscription.send(frame))
+
+        # `received()` also reports the client's own frames.
         plaintext = decrypted_frame(self.codec.secrets, frame)
         self._received.append(ReceivedFrame(now_ms, plaintext, message, ours=True))
         return length
@@ -526,7 +530,7 @@ class Client:
             self._last_appender = (message.sender, message.epoch, message.term)
         received.reason = self._handshake.drop_reason(message, now_ms)
         if received.reason is not None:
-            received.message = None
+            received.message = None  # This marks the recorded frame as dropped.
         elif is_from_node:
             self._on_node_frame(received, message, now_ms)
 
@@ -536,7 +540,8 @@ class Client:
         if message.type == HELLO:
             self.names[message.src] = name_in(message)
         sender = self._reads.on_frame(message, now_ms)
-        if (message.sender, message.epoch, message.term) == self._last_appender:
+        sent_last_append = (message.sender, message.epoch, message.term) == self._last_appender
+        if sent_last_append:
             # Only the leader of a term sends AppendEntries (§5.2). So this sender is the leader,
             # even if its AppendEntries arrived before the handshake and was dropped.
             self._note_leader(message, now_ms)
@@ -586,8 +591,11 @@ class Client:
                 # Ignore a result that is addressed to the same id in another incarnation or epoch.
                 addressee = (message.dst_incarnation, message.dst_epoch)
                 is_ours = addressee == (self.codec.incarnation, self.codec.epoch)
+                if not is_ours:
+                    return
                 # A result either rejects a read or answers a command.
-                if is_ours and not self._reads.on_rejection(message):
+                was_for_read = self._reads.on_rejection(message)
+                if not was_for_read:
                     self._commands.on_result(message, now_ms)
 
     def _note_commit(self, index: int, now_ms: int) -> None:

@@ -121,7 +121,8 @@ def _label_board(section: object, node: int) -> None:
     if not isinstance(section, Table):
         return
     old_comment = section.trivia.comment
-    if not old_comment or re.fullmatch(r"# node \d+|# the collector", old_comment):
+    is_by_user = old_comment and not re.fullmatch(r"# node \d+|# the collector", old_comment)
+    if not is_by_user:
         section.comment(f"node {node}" if node else "the collector")
 
 

@@ -61,7 +61,7 @@ class Member:
         id: The node's number, from 1 to 223.
         name: Its name; by default "node3" for id 3.
         voter: True if it counts towards the quorum, False if it is a learner.
-        online: True if it has answered this host, within 1.5 s.
+        online: True if the node answered within 1.5 s when `nodes` or `holder` tried to reach it.
     """
 
     id: int
@@ -238,10 +238,12 @@ class Connection(StoreApi):
         try:
             await self._wait(lambda: write.finished)
         finally:
+            # If this task is cancelled, stop retransmitting. A finished write is not affected.
             self._client.cancel(write, self._link.now_ms())
         return write
 
     async def _read(self, key: str | None, prefix: str, stale: bool) -> KeyValueStore:
+        """Read `key`, or if it is None, the keys that begin with `prefix`, into a new store."""
         reading = await self._fetch(key_range(key, prefix), STALE if stale else LINEARIZABLE)
         self._read_node = reading.node
         return store_of(reading.mirror.snapshot())
@@ -263,7 +265,8 @@ class Connection(StoreApi):
             is_avoidable = node != self._node and node not in failed
             if level == STALE and is_follower and is_avoidable:
                 corruption = await self._read_once(node, ALL_KEYS, STALE, CORRUPTION)
-                if corruption.values:
+                has_diverged = corruption.values
+                if has_diverged:
                     failed[node] = self._link.now_ms()  # A diverged node is the last choice.
                     continue
             reading = await self._read_once(node, keys, level, part)
@@ -326,6 +329,7 @@ class Connection(StoreApi):
         Raises Unavailable if no quorum has confirmed the copy within the timeout.
         """
         if self._copy_task is None:
+            # This is the first watcher. Start the copy, and count the timeout from now.
             self._confirmed_ms = self._link.now_ms()
             self._copy_task = asyncio.create_task(self._keep_copy())
         copy_task = self._copy_task

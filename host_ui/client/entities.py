@@ -221,7 +221,7 @@ def _pick(table: dict, *names: str) -> dict:
 
 
 def _roles(declared: dict[str, Any]) -> dict[str, Role]:
-    """Return {option: role} for those options of an entity whose value is a key of the store."""
+    """Return {option: role} for each option that names a key, such as a light's `brightness`."""
     if "component" not in declared or declared.get("exclude"):
         return {}
     return {
@@ -245,7 +245,8 @@ def _gateway_entry(name: str, declared: dict[str, Any]) -> dict:
     own_topics = ("stat_t", "cmd_t")
     if "component" in declared:
         own_role = COMPONENTS[declared["component"]].own
-        if own_role is None or "cmd_t" in options:
+        other_key_takes_commands = "cmd_t" in options  # such as a cover's `position`
+        if own_role is None or other_key_takes_commands:
             own_topics = ()  # The entity uses only the keys that its options name.
         else:
             own_topics = (own_role.state, *own_role.commands)
@@ -327,8 +328,10 @@ def _sample_value(words: list) -> bool | int | str:
 
 def _inherited_entry(key: str, entries: dict[str, dict]) -> dict:
     """Return the entry for a key that has none of its own, from the prefix that matches the key."""
-    entry = entry_of(key, entries)
-    return dict(entry) if "component" in entry else _pick(entry, "ttl")
+    prefix_entry = entry_of(key, entries)
+    if "component" in prefix_entry:
+        return dict(prefix_entry)  # The prefix makes the key an entity of its own.
+    return _pick(prefix_entry, "ttl")
 
 
 def _merge_fields(entry: dict, wanted: dict, name: str, option: str) -> None:
@@ -351,7 +354,7 @@ def _check_entry(name: str, declared: object) -> None:
     """Raise EntityError unless `declared` is a valid table for the key or prefix `name`."""
     if not isinstance(declared, dict):
         raise EntityError('must be a table, like { component = "switch" }', name)
-    _check_key(name, name)
+    _check_key(name, name)  # `name` is both the key to check and the path of the error.
     if "*" in name[:-1]:
         raise EntityError('is no prefix: write * only at the end, as in "temp/*"', name)
     if not isinstance(declared.get("exclude", False), bool):
@@ -363,6 +366,7 @@ def _check_entry(name: str, declared: object) -> None:
             raise EntityError("must be " + choice, name, "component")
         _check_component(name, declared, COMPONENTS[declared["component"]])
     elif declared and not declared.get("exclude") and not name.endswith("*"):
+        # The entry gives options for a single key, but no component.
         problem = "needs a component, so that its entity can exist before the key does: "
         raise EntityError(problem + choice, name)
 

@@ -178,7 +178,7 @@ class Fault:
         separator = " to " if self.kind == "cut" else " / "
         groups = [" ".join(map(str, group)) for group in self.groups]
         words = [self.kind, separator.join(groups)]
-        if self.kind in LASTING and self.amount != 100:
+        if self.kind in LASTING and self.amount != 100:  # The default, 100 %, is left out.
             words.append(f"{self.amount}%")
         elif self.kind in TIMED and self.amount:
             words.append(f"{self.amount} ms")
@@ -235,7 +235,8 @@ def parse(text: str, names: Mapping[int, str] | None = None) -> Fault:
 
     if amount is None:
         amount = _default_amount(kind)
-    groups = tuple(map(tuple, groups)) if groups != [[]] else ()
+    has_no_groups = groups == [[]]  # as in a plain "heal"
+    groups = () if has_no_groups else tuple(map(tuple, groups))
     return Fault(kind, groups, amount, lasts_s)
 
 
@@ -306,7 +307,7 @@ class FaultInjector:
             return []
         if kind in ADMIN_OPERATIONS:
             return self._ask_leader(fault, now_ms)
-        if kind == "reboot" and not self._power:
+        if kind == "reboot" and not self._power:  # Real boards have no power switch.
             return [self._restart(node, now_ms) for node in fault.nodes]
 
         # The nodes apply all other faults themselves. A plain "heal" also heals a simulated radio.
@@ -332,7 +333,7 @@ class FaultInjector:
         for node in fault.nodes:
             if fault.lasts_s is None:
                 kill_or_start(node)
-            else:
+            else:  # Of the two, only a kill can have a duration.
                 kill_or_start(node, fault.lasts_s)
 
     def _ask_leader(self, fault: Fault, now_ms: int) -> list[Command]:
@@ -366,7 +367,7 @@ class FaultInjector:
             targets = []
             for group in fault.groups:
                 others = tuple(node for node in known if node not in group)
-                if others:
+                if others:  # An empty tuple would make the nodes drop all frames.
                     targets += [(node, others) for node in group]
             return targets
         if fault.kind == "heal" and not fault.nodes:

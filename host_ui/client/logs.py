@@ -100,6 +100,7 @@ class _OutputReader(_Reader):
         self._at_ms: int | None = None  # the time of the last line
 
     def skip_to(self, position: int) -> None:
+        """Continue at `position`. Forget any pending poll, and any output that was held back."""
         self.position = position
         self.reading = None
         self._text = b""
@@ -158,7 +159,7 @@ class _OutputReader(_Reader):
 
         # The backlog is the output that the node held at the first poll. Count how many of those
         # bytes are still to be read. Note that `piece.left` includes the piece itself.
-        if self._backlog_bytes is None:
+        if self._backlog_bytes is None:  # This is the first piece.
             backlog_bytes = piece.left - len(piece.data)
         else:
             backlog_bytes = self._backlog_bytes - lost_bytes - len(piece.data)
@@ -197,7 +198,7 @@ class _OutputReader(_Reader):
             # node that prints faster than it can be read would otherwise be polled without a pause.
             round_start_ms = now_ms - now_ms % ROUND_MS
             return round_start_ms + ROUND_MS
-        return now_ms
+        return now_ms  # The node has more output, so poll again at once.
 
     def _pop_timed_lines(self, node_s: int, now_ms: int) -> Iterator[Line]:
         """Remove the time markers from `_text`, and yield the lines that precede them.
@@ -243,7 +244,7 @@ class _CrashLogReader(_Reader):
 
     def take(self, piece: LogPiece, boot: tuple | None, now_ms: int) -> Iterator[Line]:
         """Add a `piece` of a crash log. Once the last piece has arrived, yield all the lines."""
-        self.due_ms = now_ms
+        self.due_ms = now_ms  # If more remains to be read, poll again at once.
         is_skipping_old_content = self.position >= POSITION_MASK
         if piece.end < self.position and not is_skipping_old_content:
             # The crash log has become shorter, so it is a new file. Read it from its start.
@@ -262,7 +263,7 @@ class _CrashLogReader(_Reader):
 
         lines = self._text.decode(errors="replace").splitlines()
         self._text = b""
-        self.boot = boot
+        self.boot = boot  # No poll is due now until the node's `boot` changes.
         self.is_complete = True
         for line in lines:
             if line:
@@ -302,7 +303,8 @@ class LogFollower:
     def _add_readers(self, now_ms: int) -> None:
         """Begin to follow the wanted nodes that the client has newly seen."""
         for node in self._client.nodes:
-            is_wanted = not self._nodes or node in self._nodes
+            follows_all = not self._nodes
+            is_wanted = follows_all or node in self._nodes
             if is_wanted and node not in self._readers:
                 output = _OutputReader(node, now_ms)
                 output.skip_to(self._starts.get(node, 0))

@@ -79,7 +79,8 @@ class Mirror:
             self._records = {}
             self.cursor = range_start
         for key, record in records.items():
-            # Move the cursor just past this key.
+            # Move the cursor just past this key, but not backwards: a page can also hold changes
+            # to keys that were received earlier.
             self.cursor = max(self.cursor, key + b"\0")
             # An empty record means that the key has been deleted.
             if record:

@@ -76,11 +76,14 @@ class Push:
             if now_ms >= self._due_ms:
                 self._send_chunk(now_ms)
         elif not self._readings:
+            # No chunk is left to send, and the nodes have not been asked yet in this round.
             self._readings = [
                 self._client.read(node, now_ms, STALE, APP_STATUS) for node in self._nodes
             ]
         elif all(reading.finished for reading in self._readings):
-            return self._take_answers(now_ms) or bool(self.problem)
+            is_over = self._take_answers(now_ms)
+            has_failed = bool(self.problem)
+            return is_over or has_failed
         return False
 
     def _send_chunk(self, now_ms: int) -> None:
@@ -122,7 +125,7 @@ class Push:
                 self._check_can_finish(node, status)
             else:
                 self.holds.append(node)
-        self._readings = []
+        self._readings = []  # This makes `step` ask the nodes again in the next round.
 
         # A majority must hold the app. If all nodes that answer have it, but they are too few, try
         # the silent nodes again.
@@ -147,6 +150,7 @@ class Push:
         label = self._client.label(node)
         needed_kb = len(self._bundle) // 1024 + SPARE_KB
         has_ignored_app = self._rounds > 0 and status.incoming_app != self._number
+        # A node reports `free_kb` only if an app did not fit. Otherwise it is 0.
         if has_ignored_app and 0 < status.free_kb < needed_kb:
             self.problem = (
                 f"{label} has only {status.free_kb} KB free: delete files there ('mpremote fs rm')"

@@ -117,7 +117,8 @@ class KnownNode:
             One of the reasons from _PARTLY_READ to _PERIODIC, or None if no poll is due.
         """
         waited_ms = now_ms - self.polled_ms
-        if now_ms - self.last_seen_ms < REACHABLE_MS:
+        is_reachable = now_ms - self.last_seen_ms < REACHABLE_MS
+        if is_reachable:
             # `poll.boot` is set once the node has begun to answer.
             is_partly_read = self.poll is not None and not self.poll.finished and self.poll.boot
             if is_partly_read and waited_ms >= CHUNK_MS:
@@ -133,9 +134,9 @@ class KnownNode:
     def _may_have_changed(self) -> bool:
         """Return True if the node's store was never read, or may have changed since the read."""
         if self.known is None:
-            return True
+            return True  # The store was never read.
         if self.reported is None:
-            return False
+            return False  # The node has reported nothing to compare with.
 
         reported_index, reported_digest = self.reported
         known_index, _ = self.known
@@ -219,11 +220,11 @@ class ClientReads:
                 reading.chunks = Chunks()
                 self._pending[reading.request] = reading
             message.data = reading.mirror.query()
-            is_begun = reading.boot is not None
+            has_had_response = reading.boot is not None  # The first page sets `boot`.
         else:
             message.offset = len(reading.chunks.data)
             message.data = reading.query
-            is_begun = message.offset > 0
+            has_had_response = message.offset > 0
 
         message.type = POLL
         message.dst = reading.node
@@ -231,7 +232,7 @@ class ClientReads:
         message.part = reading.part
         # Only the first response must meet the consistency level. The rest may be read as STALE,
         # because the same node's later responses are at least as recent.
-        message.level = STALE if is_begun else reading.level
+        message.level = STALE if has_had_response else reading.level
         length = self._send(message, now_ms)
 
         reading.copies += 1
@@ -265,7 +266,9 @@ class ClientReads:
                 reading.reason = f"no answer from {self._label(reading.node)}, nothing was read"
                 # A read can time out although the node answers. Changes to keys that were already
                 # read may fill every reply, so that the read never reaches new keys.
-                has_answered_lately = reading.boot and reading.copies < PROMPT_COPIES
+                has_answered = reading.boot is not None
+                unanswered_polls = reading.copies
+                has_answered_lately = has_answered and unanswered_polls < PROMPT_COPIES
                 if has_answered_lately:
                     reading.reason = (
                         f"the store changes faster than {self._label(reading.node)} can send it:"
@@ -362,10 +365,12 @@ class ClientReads:
 
     def _on_chunk(self, reading: Reading, message: Message, now_ms: int) -> None:
         """Add a chunk of a part other than the store. Finish the read, or ask for more."""
-        if message.offset != len(reading.chunks.data):
+        is_next_chunk = message.offset == len(reading.chunks.data)
+        if not is_next_chunk:
             return
         whole = reading.chunks.take(message, is_fixed=reading.part == SETTINGS_VALUES)
         if whole is None:
+            # Record the node's answer, and ask for the next chunk.
             reading.boot = (message.incarnation, message.epoch)
             reading.copies = 0
             self._send_poll(reading, now_ms)
@@ -380,7 +385,8 @@ class ClientReads:
         # `moment` identifies the state of the store from which the node made this page.
         moment = (message.applied_index, message.digest)
         # After a restart of the node, the mirror's revision is no longer valid.
-        if mirror.boot not in (None, boot):
+        has_restarted = mirror.boot is not None and mirror.boot != boot
+        if has_restarted:
             self._start_over(reading, moment)
             self._send_poll(reading, now_ms)
             return None
@@ -436,7 +442,7 @@ class ClientReads:
     def _start_over(self, reading: Reading, moment: tuple[int, int]) -> None:
         """Discard what was read. The next poll is a new request at the read's consistency level."""
         reading.mirror = Mirror(reading.mirror.keys)
-        reading.boot = None
+        reading.boot = None  # The node now counts as not having answered yet.
         # Setting `moment` makes `_send_poll` use a new request number.
         reading.chunks.moment = moment
 

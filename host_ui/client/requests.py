@@ -89,7 +89,7 @@ class Command:
 
     @property
     def is_transient(self) -> bool:
-        """True if the rejection is transient: no response, no leader, or a busy leader."""
+        """True if the rejection is transient: no response (0), no leader, or a busy leader."""
         return self.state == STATE_REJECTED and self.code in (0, NO_LEADER, NOT_NOW)
 
     @property
@@ -116,11 +116,11 @@ class Command:
             return f"{self.label}: {result}"
         if self.state == DONE and self.operation == ADMIN_SET_TIME:
             return f"{self.label} has it, and passes it on"
-        if self.state == DONE and self.operation:
+        if self.state == DONE and self.operation:  # any other admin request
             return f"{self.label} begins to {ADMIN_TEXTS[self.operation]}"
-        if self.state == DONE:
+        if self.state == DONE:  # a write
             return f"committed as entry {self.log_index} in {self.elapsed_ms} ms"
-        return self.reason
+        return self.reason  # It was rejected, or is indeterminate.
 
 
 class LogPiece(NamedTuple):
@@ -162,7 +162,8 @@ class Chunks:
         """
         state = (message.epoch,) if is_fixed else (message.applied_index, message.digest)
         moment = (*state, message.total)
-        if message.offset == 0 or moment != self.moment:
+        is_new_transfer = message.offset == 0 or moment != self.moment
+        if is_new_transfer:
             self.data.clear()
             self.moment = moment
 

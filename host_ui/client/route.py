@@ -40,6 +40,7 @@ class Route:
         self.is_usb = False
         self._hosts = hosts
         self._port = port
+        # `_cluster` is None if USB is not to be tried.
         self._cluster = cluster if cluster and cluster.has_usb else None
         self._server: UsbServer | None = None
         # The USB timeouts count from `_usb_ms`. It is set when the USB link starts, and renewed for
@@ -102,20 +103,22 @@ class Route:
         The client last heard a node at `heard_ms`, and has been listening since `listening_ms`.
         """
         if self.usb is None:
+            # The link is not running.
             silent_ms = now_ms - max(heard_ms, listening_ms)
             needs_usb = silent_ms >= _USB_AFTER_MS or not self.may_have_collector
-            if needs_usb and self._cluster:
+            if needs_usb and self._cluster:  # `_cluster` is None unless a node's USB port is known.
                 # A browser has neither threads nor serial ports, and cannot import this module.
                 from raftnow.host_ui.client.usb.server import UsbServer
 
                 self._server = UsbServer(self._cluster)
                 self._usb_ms = now_ms
         elif self.usb.node:
+            # A node answers on the link. Use it, and restart the USB timeouts.
             self.address = self.usb.address
             self.is_usb = True
             self._usb_ms = now_ms
         elif self.address and not self.is_usb and heard_ms > self._usb_ms:
-            # A collector board delivers frames, so the USB link is not needed.
+            # The link has no node, and is not needed: a collector board has delivered a frame.
             self.close()
 
         # Time in which the client was not listening does not count towards the USB timeouts.
@@ -123,6 +126,7 @@ class Route:
 
     def lacks_usb_node(self, now_ms: int) -> bool:
         """Return True if the USB link has had the time to find a node, and has none."""
+        # While the link has a node, each tick sets `_usb_ms` to the current time.
         return self.usb is not None and now_ms - self._usb_ms >= _USB_SEARCH_MS
 
     def has_lost_usb(self, now_ms: int) -> bool:

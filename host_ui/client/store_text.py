@@ -84,6 +84,7 @@ def ephemeral_owners(store: KeyValueStore) -> dict[Key, int]:
 
 def expiring_keys(store: KeyValueStore) -> dict[Key, str]:
     """Return {key: its TTL, like `60 s`} of the keys that were last written with a TTL."""
+    # The store has one deadline per timer. `store.timer(n)` returns the nth timer as (key, value).
     timers = map(store.timer, range(len(store.deadlines)))
     # A timer's key is one reserved byte plus the key that will expire. `key[1:]` drops that byte.
     return {key[1:].decode(): _ttl_text(timer) for key, timer in timers}
@@ -249,7 +250,7 @@ def entry_text(kind: int, data: bytes, names: Mapping[int, str] | None = None) -
 
 def read_key(text: str) -> Key:
     """Parse a key typed by the user. Raises ValueError if it is invalid."""
-    encode_key(text)
+    encode_key(text)  # Encoding the key also checks it.
     return text
 
 

@@ -41,7 +41,7 @@ class Subscription:
         self._ticks_ms = 0
         # `_dropped_total` is the total of dropped frames in the collector's last WELCOME.
         self._dropped_total: int | None = None
-        self._sequence = None
+        self._sequence = None  # the highest sequence number of a FRAMES datagram so far
         self.use_secret(secret)
 
     def use_secret(self, secret: bytes) -> None:
@@ -58,7 +58,8 @@ class Subscription:
         """Return the datagrams to send now to keep the subscription alive."""
         if now_ms < self._due_ms:
             return []
-        self._due_ms = now_ms + (FIRST_EVERY_MS if self.last_seen_ms is None else EVERY_MS)
+        collector_has_answered = self.last_seen_ms is not None
+        self._due_ms = now_ms + (EVERY_MS if collector_has_answered else FIRST_EVERY_MS)
         return [self.subscribe()]
 
     def has_expired(self, now_ms: int) -> bool:
@@ -94,7 +95,8 @@ class Subscription:
         elif kind == protocol.PROVE and self.take_challenge(datagram):
             self._due_ms = now_ms  # Subscribe again at once, to answer the challenge.
             if self.last_seen_ms is not None:
-                # The collector is alive, but the subscription expired while this host slept.
+                # The collector has answered before, and is still alive. Only the subscription is
+                # gone, for example because it expired while this host slept.
                 self.last_seen_ms = now_ms
         return []
 
@@ -140,7 +142,8 @@ class Subscription:
             True if the nonce is new, which means that the collector ignored our earlier datagrams.
         """
         nonce = datagram[-protocol.NONCE_SIZE :]
-        if datagram != protocol.prove(self.name, nonce) or nonce == self._nonce:
+        is_for_us = datagram == protocol.prove(self.name, nonce)
+        if not is_for_us or nonce == self._nonce:
             return False
         self._nonce = nonce
         return True

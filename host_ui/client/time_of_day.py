@@ -70,6 +70,7 @@ def read_time(data: bytes) -> NodeTime | None:
         return NodeTime(unix_s, age_s, "SNTP", None)
     if source >= FIRST_CLIENT_ID:
         return NodeTime(unix_s, age_s, "host", None)
+    # Any other `source` is the id of the node whose app has set the time.
     return NodeTime(unix_s, age_s, "app", source)
 
 
@@ -93,7 +94,7 @@ def host_zone_name() -> str:
     # Reduce a path like ":/usr/share/zoneinfo/Europe/Berlin" to "Europe/Berlin".
     _, _, name = name.removeprefix(":").rpartition("zoneinfo/")
     try:
-        zone_named(name)
+        zone_named(name)  # This only checks that such a zone exists.
     except ConfigError:
         return ""
     return name

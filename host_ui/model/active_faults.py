@@ -33,6 +33,7 @@ def active_faults(model: Model, now_ms: float) -> dict[Fault, int]:
         if (fault := _fault_of(event)) is None:
             continue
         started = {earlier: at_ms for earlier, at_ms in started.items() if not fault.ends(earlier)}
+        # Only a power cut or a network fault counts as active.
         if fault.kind == "kill" or fault.kind in LASTING:
             started[fault] = event.at_ms
     return {fault: at_ms for fault, at_ms in started.items() if now_ms - at_ms < fault.lasts_ms}

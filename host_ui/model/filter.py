@@ -51,7 +51,7 @@ def _compile_word(word: str, names: Iterable[str]) -> _Test:
         is_excluded = _compile_word(word[1:], names)
         return lambda line, field: not is_excluded(line, field)
     match = _WORD.fullmatch(word)
-    if match is None:
+    if match is None:  # The word has no field name, so it is searched for in the whole line.
         return lambda line, field: word.lower() in line.lower()
 
     name = match[1].lower()
@@ -74,12 +74,12 @@ def _compile_word(word: str, names: Iterable[str]) -> _Test:
     return matches_field
 
 
-def _compare(operator: str, present: object, wanted: str) -> bool:
-    """Compare a field's value, `present`, with `wanted`. `operator` is ":", "<" or ">"."""
+def _compare(operator: str, actual: object, wanted: str) -> bool:
+    """Compare a field's `actual` value with `wanted`. `operator` is ":", "<" or ">"."""
     if operator == ":":
-        if isinstance(present, str):
-            return wanted in present.lower()
-        return str(present) == wanted
-    if not isinstance(present, int):
+        if isinstance(actual, str):
+            return wanted in actual.lower()
+        return str(actual) == wanted
+    if not isinstance(actual, int):
         return False
-    return present > int(wanted) if operator == ">" else present < int(wanted)
+    return actual > int(wanted) if operator == ">" else actual < int(wanted)

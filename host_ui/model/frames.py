@@ -71,7 +71,7 @@ def fields(received: ReceivedFrame) -> dict[str, object]:
         "mac": received.mac and received.mac.hex(":"),
     }
     message = received.message
-    if message is None:
+    if message is None:  # The frame was dropped, so only its raw bytes are known.
         return values | {"data": received.frame.hex()}
 
     body = [name for name, _, _ in FIELDS[message.type]]
@@ -81,7 +81,8 @@ def fields(received: ReceivedFrame) -> dict[str, object]:
 
     if message.type in WITH_ENTRIES:
         entries = message.entries
-        values["entry"] = [message.prev_index + 1 + at for at in range(len(entries))]
+        # "entry" lists the log indexes, "entries" the raw entries, and "changes" their meaning.
+        values["entry"] = [message.prev_index + 1 + offset for offset in range(len(entries))]
         values["entries"] = " ".join(f"{term}:{kind}:{data.hex()}" for term, kind, data in entries)
         values["changes"] = "; ".join(entry_text(kind, data) for _, kind, data in entries)
     elif message.type in WITH_BYTES:
@@ -211,12 +212,12 @@ class Search:
 
     def go(self, number: int, has_time: Callable[[], bool]) -> None:
         """Update `found` with the matches up to item `number`, while `has_time()` is true."""
-        searched = self._newest_searched  # the `number` of the previous call
+        searched = self._newest_searched  # the `number` of the previous call, if there was one
         if searched is not None and searched <= number <= searched + self._most:
             # `number` has advanced only a little, so the matches found so far are kept.
             self._add_newer(searched, number)
         else:
-            # `number` has moved back, or far ahead, so the search starts over.
+            # This is the first call, or `number` has moved back or far ahead. Start a new search.
             self.found = []
             self._unsearched = self._history.items_back_from(number)
         self._newest_searched = number

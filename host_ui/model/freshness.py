@@ -30,7 +30,7 @@ class Freshness:
     def __init__(self) -> None:
         self.is_behind = False
         # The store is known to contain every write that was committed before this time.
-        self._current_ms: int | None = None
+        self._current_as_of_ms: int | None = None
         # This is (a past time, the commit index at that time). `tick` waits for the store to reach
         # that index.
         self._goal: tuple[int, int] | None = None
@@ -42,10 +42,10 @@ class Freshness:
         if newest is None:
             # No values are shown, so none can be out of date.
             self.is_behind = False
-            self._current_ms = None
+            self._current_as_of_ms = None
             return
-        if self._current_ms is None:
-            self._current_ms = now_ms
+        if self._current_as_of_ms is None:  # A store has just appeared. Its age counts from now.
+            self._current_as_of_ms = now_ms
 
         # The goal is a past commit index and its time. Once the store reaches that index, it is
         # current as of that time. Comparing with the newest commit index would not work, because
@@ -55,17 +55,18 @@ class Freshness:
         if self._goal is not None:
             goal_ms, goal_index = self._goal
             if newest.index >= goal_index:
-                self._current_ms = max(self._current_ms, goal_ms)
-                self._goal = None
+                self._current_as_of_ms = max(self._current_as_of_ms, goal_ms)
+                self._goal = None  # The next tick chooses a new goal.
 
         # Without the leader's frames, only a read can tell the commit index.
         if model.leader() is None:
             self._read_commit_index(link, model, now_ms)
-        self.is_behind = now_ms - self._current_ms >= BEHIND_MS
+        self.is_behind = now_ms - self._current_as_of_ms >= BEHIND_MS
 
     def _newest_commit(self, model: Model) -> tuple[int, int] | None:
         """Return the latest known (time, commit index at that time), or None."""
         commits = []
+        # There are two sources: the leader's last AppendEntries, and this host's last read.
         if model.beat_ms is not None and model.commit_index is not None:
             commits.append((model.beat_ms, model.commit_index))
         if self._reading is not None and self._reading.state == DONE:
@@ -79,10 +80,11 @@ class Freshness:
         if not nodes or not is_due:
             return
 
-        # Prefer another node if the last read has failed. No node has the id 0.
-        failed_id = 0
+        # Prefer another node if the last read has failed or is still unanswered.
+        failed_id = 0  # No node has this id.
         if self._reading is not None and self._reading.state != DONE:
             link.client.cancel(self._reading, now_ms)
             failed_id = self._reading.node
         node = max(nodes, key=lambda node: (node.node_id != failed_id, node.applied_index or 0))
+        # Only the index of the answer is used, not the list of members that is read.
         self._reading = link.client.read(node.node_id, link.now_ms(), LINEARIZABLE, MEMBERS)

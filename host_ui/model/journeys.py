@@ -20,7 +20,7 @@ class Journeys:
 
     def __init__(self) -> None:
         # This maps (frame type, sender, addressee) to the time in ms at which the last such mark
-        # arrives. The addressee may be None.
+        # arrives. The addressee of a broadcast is None.
         self._arrivals: dict[tuple[int, int, int | None], int] = {}
 
     def schedule(self, mark: Mark) -> int | None:
@@ -32,21 +32,22 @@ class Journeys:
         """
         if not mark.is_notable:
             return None
-        self._arrivals = {way: ms for way, ms in self._arrivals.items() if ms > mark.at_ms}
-        way = (mark.type, mark.src, mark.dst)
-        if way in self._arrivals:
+        # Keep only the marks that are still waiting or moving.
+        self._arrivals = {route: ms for route, ms in self._arrivals.items() if ms > mark.at_ms}
+        route = (mark.type, mark.src, mark.dst)
+        if route in self._arrivals:
             return None
 
         # Show causes before effects: a mark does not leave a node until all marks on their way to
         # that node have arrived.
         leaves_ms = mark.at_ms
         for (_, sender, addressee), arrives_ms in self._arrivals.items():
-            is_incoming = sender != mark.src and addressee in (mark.src, None)
+            is_incoming = sender != mark.src and addressee in (mark.src, None)  # None: a broadcast
             # A result waits for all marks, so that it is not shown before the acks that led to it.
             if is_incoming or mark.type == RESULT:
                 leaves_ms = max(leaves_ms, arrives_ms)
         if leaves_ms - mark.at_ms > DELAY_MAX_MS:
             return None
 
-        self._arrivals[way] = leaves_ms + HOP_MS
+        self._arrivals[route] = leaves_ms + HOP_MS
         return leaves_ms - mark.at_ms

@@ -82,6 +82,7 @@ class Lesson:
     def step(self) -> Step | None:
         """The step at which playback stands; None between two steps."""
         number = self._player.number
+        # After a step, time moves on before the item number does, so both are compared.
         is_there = number in self.steps and self._player.at_ms == self._player.stops[number]
         return self.steps[number] if is_there else None
 
@@ -119,7 +120,7 @@ class Lesson:
         """Return the item number of the last step before the playback position, if any."""
         reached = self._reached_steps()
         if self.step is not None:
-            reached.pop()
+            reached.pop()  # Playback stands exactly at this step, so it is not a previous one.
         return max(reached, default=None)
 
     def back(self) -> None:
@@ -162,7 +163,7 @@ class Lesson:
     def text(self) -> tuple[str, str]:
         """The text to show now: (the verdict on the user's answer, the rest). Both may be empty."""
         step = self.step
-        if step is None:
+        if step is None:  # Playback is between two steps, or past the last one.
             text = "" if self.is_over else "Watch what happens next."
             return "", text
         if step.kind != ANSWER:

@@ -136,7 +136,11 @@ def _make_cell(model: Model, index: int, term: int, state: str, shows: Collectio
     if "terms" in shows:
         text = f"term {term}"
 
-    note = _lesson_note(text, term, state, shows) if shows else _note(text, state, is_conditional)
+    is_lesson = bool(shows)
+    if is_lesson:
+        note = _lesson_note(text, term, state, shows)
+    else:
+        note = _note(text, state, is_conditional)
     return LogCell(
         term=term,
         colour=term_colour(term),
@@ -151,7 +155,7 @@ def _make_cell(model: Model, index: int, term: int, state: str, shows: Collectio
 
 def _note(text: str, state: str, is_conditional: bool) -> str:
     """Return the second line of a cell whose first line is `text`."""
-    if not text:
+    if not text:  # Such a cell is drawn as a small mark.
         return ""
     if state != APPLIED:
         return state
@@ -161,7 +165,7 @@ def _note(text: str, state: str, is_conditional: bool) -> str:
 
 def _lesson_note(text: str, term: int, state: str, shows: Collection[str]) -> str:
     """Return the second line of a lesson's cell whose first line is `text`."""
-    if not text:
+    if not text:  # Such a cell is drawn as a small mark, with room for only a number.
         return str(term)
     if "terms" in shows or "members" in shows:
         return state
@@ -188,6 +192,7 @@ def _clauses(kind: int, data: bytes) -> list[tuple[int, bytes, bytes]]:
 def _changes(clauses: list[tuple[int, bytes, bytes]]) -> Iterator[str]:
     """Yield a short description of each change in `clauses`, except for internal changes."""
     for op, key, encoded in clauses:
+        # A key's first byte tells its kind. Of the reserved kinds, users see only locks.
         is_lock = key[:1] == LOCK
         is_internal = key >= RESERVED and not is_lock
         if op == EXPECT or is_internal:

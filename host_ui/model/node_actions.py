@@ -23,8 +23,8 @@ def is_news(command: Command) -> bool:
     A successful fault or admin request needs no message, because the user sees its effect. Setting
     the time is the exception.
     """
-    is_time = command.fault is None and command.operation == ADMIN_SET_TIME
-    return command.state != DONE or not command.is_admin_request or is_time
+    sets_time = command.fault is None and command.operation == ADMIN_SET_TIME
+    return command.state != DONE or not command.is_admin_request or sets_time
 
 
 class NodeActions:
@@ -68,7 +68,7 @@ class NodeActions:
         }
 
     def _partition_offer(self, node: int, now_ms: int) -> tuple[str, str]:
-        """Return the action that partitions the node from the others, or reconnects it."""
+        """Return (label, fault to inject) for splitting the node off, or for reconnecting it."""
         isolated = self._isolated_nodes(now_ms)
         if node in isolated:
             label = "Reconnect"
@@ -94,7 +94,7 @@ class NodeActions:
         """Inject `fault`, and return its requests. Raises FaultError if that is not possible."""
         commands = self._injector.do(fault, now_ms)
         self._pending_faults[fault] = commands
-        self.tick(now_ms)
+        self.tick(now_ms)  # This adds the note at once if the fault needs no requests.
         return commands
 
     def tick(self, now_ms: int) -> None:

@@ -116,7 +116,8 @@ def _get_or_add_sender(model: Model, message: Message, now_ms: int) -> NodeState
     # node's first accepted frame is a HELLO.
     if message.type == HELLO:
         node.name = name_in(message)
-        if message.bytes_max:
+        carries_settings = bool(message.bytes_max)
+        if carries_settings:
             node.settings = {name: getattr(message, name) for name in AGREED_SETTINGS}
     is_first_frame = node.epoch is None
     if is_first_frame:
@@ -128,7 +129,7 @@ def _update_node(model: Model, node: NodeState, message: Message, received: Rece
     """Record what the newest frame of `node` reveals."""
     _record_contact(model, node, received)
     _record_term(model, node, message.term)
-    before = node.durable_index, node.applied_index
+    indexes_before = node.durable_index, node.applied_index
 
     if message.type == APPEND:
         _on_append(model, node, message, received.at_ms)
@@ -148,9 +149,9 @@ def _update_node(model: Model, node: NodeState, message: Message, received: Rece
         node.via = message.via
         node.via_ms = received.at_ms
     elif received.at_ms - node.via_ms > VIA_MS or node.role == LEADER:
-        node.via = None
+        node.via = None  # The relay request has expired, or the node now leads.
 
-    has_progressed = before != (node.durable_index, node.applied_index)
+    has_progressed = indexes_before != (node.durable_index, node.applied_index)
     _add_mark(model, received, message, has_progressed)
 
 
@@ -165,6 +166,7 @@ def apply_report(model: Model, report: Report) -> None:
         node.last_seen_ms = report.at_ms
         _record_role(model, node, report.role, report.at_ms)
 
+    # `_record_store` finds the changed keys, so it must run before the loop replaces `node.store`.
     if store := report.facts["store"]:
         _record_store(node, store, report.at_ms)
     for name, value in report.facts.items():
@@ -204,7 +206,10 @@ def _is_notable(message: Message, has_progressed: bool) -> bool:
 
 
 def _addressee(model: Model, message: Message) -> int | None:
-    """Return a frame's destination. A broadcast ack counts as addressed to the leader."""
+    """Return a frame's destination, or None for a broadcast.
+
+    The exception is a broadcast ack, which counts as addressed to the leader of its term.
+    """
     if message.dst != EVERYONE:
         return message.dst
     return model.leaders.get(message.term) if message.type == ACK else None
@@ -223,7 +228,7 @@ def _accept_if_newest(model: Model, node: NodeState, message: Message, now_ms: i
             model.add_event(now_ms, REBOOT, node.node_id, text)
         _reset_volatile(node)
         _reset_persistent(node)
-    elif node.epoch is not None:
+    elif node.epoch is not None:  # An earlier frame of the same incarnation has been accepted.
         if (message.epoch, message.seq) <= (node.epoch, node.seq):
             return False  # The frame is a duplicate, or a newer frame has overtaken it.
         if message.epoch != node.epoch:
@@ -261,6 +266,7 @@ def _reset_volatile(node: NodeState) -> None:
     node.wear = None
     node.app = None
     node.app_error = None
+    # Only the durable entries are sure to have survived.
     if node.log is not None and node.durable_index is not None:
         node.log = node.log.up_to(node.durable_index)
 
@@ -369,8 +375,8 @@ def _record_log_end(model: Model, node: NodeState, message: Message) -> None:
     index = message.last_index
     term = message.last_term
     node.last_index = index
-    node_id = model.leader()
-    leader = None if node_id is None else model.nodes[node_id]
+    leader_id = model.leader()
+    leader = None if leader_id is None else model.nodes[leader_id]
     if leader is not None and leader.log is not None and leader.log.term_at(index) == term:
         _record_segment(node, leader.log.up_to(index))
 
@@ -391,16 +397,16 @@ def _advance_commit_index(model: Model, index: int, now_ms: int) -> None:
 
     # After a large jump, only the last COMMITS_MAX entries get an event.
     first = max(before, index - COMMITS_MAX) + 1
-    for at in range(first, index + 1):
-        term = model.committed_term(at)
-        entry = None if term is None else model.entry(at, term)
-        if entry is None:
-            text = f"entry {at} is committed"
+    for entry_index in range(first, index + 1):
+        term = model.committed_term(entry_index)
+        entry = None if term is None else model.entry(entry_index, term)
+        if entry is None:  # This host does not know the entry's content.
+            text = f"entry {entry_index} is committed"
             is_write = False
         else:
             kind, data = entry
             what = entry_text(kind, data, model.names())
-            text = f"{what} (entry {at} of term {term} is committed)"
+            text = f"{what} (entry {entry_index} of term {term} is committed)"
             is_write = kind in (COMMAND, SESSION_COMMAND)
         model.add_event(now_ms, COMMIT, None, text, is_detail=not is_write)
 
@@ -480,6 +486,7 @@ def _record_store(node: NodeState, store: Store, now_ms: int) -> None:
 
 
 def _on_vote_request(model: Model, node: NodeState, message: Message, now_ms: int) -> None:
+    """Record that `node` campaigns, and add an event unless that was known already."""
     if message.flags & PRE_VOTE:
         # PreVote (thesis 9.6): the node has neither incremented its term nor voted yet.
         if node.role not in (PRE_CANDIDATE, CANDIDATE):
@@ -512,12 +519,12 @@ def _on_vote(model: Model, node: NodeState, message: Message, now_ms: int) -> No
 
 def _record_members(model: Model, members: Iterable[tuple]) -> None:
     """Record which nodes are members and voters, from a configuration that a node has sent."""
-    votes = {member: role == VOTER for member, _, role, _ in members if role != REMOVED}
-    # A new node does not know the members yet, and reports none.
-    if votes:
-        model.members = votes
-        for node in model.nodes.values():
-            node.votes = votes.get(node.node_id, False)
+    votes_by_member = {member: role == VOTER for member, _, role, _ in members if role != REMOVED}
+    if not votes_by_member:
+        return  # A new node does not know the members yet, and reports none.
+    model.members = votes_by_member
+    for node in model.nodes.values():
+        node.votes = votes_by_member.get(node.node_id, False)
 
 
 def _mark_distant_nodes(model: Model, leader: NodeState, table: dict, now_ms: int) -> None:
@@ -565,7 +572,7 @@ def _record_app_status(model: Model, node: NodeState, status: AppStatus, now_ms:
 
 def _on_status(model: Model, node: NodeState, message: Message, received: ReceivedFrame) -> None:
     """Record the state that a node reports about itself in a STATUS frame."""
-    if message.role < len(ROLE_NAMES):
+    if message.role < len(ROLE_NAMES):  # An unknown role is ignored.
         _record_role(model, node, message.role, received.at_ms)
     node.leader = message.leader
     node.vote = message.vote

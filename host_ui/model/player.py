@@ -32,7 +32,7 @@ class Player:
         self._cursor = None if live else Cursor(history)  # None while live
         # This is the playback position. It does not apply while the view is live.
         self._at_ms = history.first_ms
-        self._clock_ms = None
+        self._clock_ms = None  # the host's time at the last `advance`
 
     @property
     def live(self) -> bool:
@@ -42,7 +42,9 @@ class Player:
     @property
     def model(self) -> Model:
         """The cluster's state at the playback position."""
-        return self.history.model if self._cursor is None else self._cursor.model
+        if self._cursor is None:  # The player is live.
+            return self.history.model
+        return self._cursor.model
 
     @property
     def at_ms(self) -> float:
@@ -52,7 +54,9 @@ class Player:
     @property
     def number(self) -> int:
         """The number of the last item before the playback position."""
-        return self.history.count if self._cursor is None else self._cursor.number
+        if self._cursor is None:  # The player is live.
+            return self.history.count
+        return self._cursor.number
 
     @property
     def speed(self) -> float:
@@ -115,6 +119,7 @@ class Player:
 
     def step(self, items: int) -> None:
         """Pause, and step forward by `items`, or backward if it is negative."""
+        # A live player has no cursor yet.
         cursor = self._leave_live() if self._cursor is None else self._cursor
         self.playing = False
         cursor.step(items)
@@ -140,8 +145,8 @@ class Player:
         """Seek to the end, and follow it if the history is still growing."""
         if self.is_history_growing:
             self.playing = True
-            self._speed_index = max(self._speed_index, REAL_TIME)
-            self._cursor = None
+            self._speed_index = max(self._speed_index, REAL_TIME)  # End any slow motion.
+            self._cursor = None  # Without a cursor, the player is live.
         else:
             self._seek(self.history.last_ms)
 

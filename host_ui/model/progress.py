@@ -9,10 +9,13 @@ from raftnow.host_ui.model.model import Model
 def write(
     link: Link, model: Model, what: str, key: Key, *texts: str, node: int | None = None
 ) -> requests.Command:
-    """Start a write whose operands the user has typed. Raises ValueError, like `read_values`."""
+    """Start a write whose operands the user has typed as `texts`.
+
+    `what` names the operation, such as "set". Raises ValueError, like `read_values`.
+    """
     newest = model.newest_store()
-    present = newest.values.get(key) if newest else None
-    values = read_values(what, present, *texts, needs_string=link.needs_string(key))
+    current_value = newest.values.get(key) if newest else None
+    values = read_values(what, current_value, *texts, needs_string=link.needs_string(key))
     return link.client.ask(what, node, key, values, link.now_ms())
 
 

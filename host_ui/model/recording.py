@@ -98,6 +98,7 @@ def _json_line(values: dict) -> bytes:
 
 def _item_of(values: dict) -> Item:
     """Build the item that a line's JSON object describes."""
+    # A line does not name its type. Only a note has "text", and only a report has "terms".
     if "text" in values:
         values = {"node": None} | _decode_fields(values, _NOTE_FIELDS)
         return Note(**values)
@@ -133,6 +134,7 @@ class Unpacker:
         if not 0 <= item.at_ms < MS_MAX:
             raise ValueError("the time is out of range")
 
+        # Decode the frame's message, unless the frame was dropped, which `reason` would say.
         if isinstance(item, ReceivedFrame) and item.reason is None:
             message = Message()
             item.reason = self._codec.decode(item.frame, len(item.frame), message)
@@ -236,7 +238,7 @@ class Recording:
     def lines(self) -> Iterator[tuple[bytes, Item]]:
         """Yield (line, item), skipping lines that are corrupt or go back in time."""
         unpacker = Unpacker(self.cluster)
-        since_ms = 0
+        previous_ms = 0
         with open(self.path, "rb") as file:
             file.readline(HEADER_MAX)  # Skip the header.
             for line in file:
@@ -244,8 +246,8 @@ class Recording:
                     item = unpacker.unpack(line)
                 except ValueError:
                     continue
-                if item.at_ms >= since_ms:
-                    since_ms = item.at_ms
+                if item.at_ms >= previous_ms:
+                    previous_ms = item.at_ms
                     yield line, item
 
     def items(self) -> Iterator[Item]:

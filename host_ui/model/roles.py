@@ -35,7 +35,7 @@ class Roles:
         self._event_count = model.event_count
 
         if isinstance(item, Report):
-            if item.role is None:
+            if item.role is None:  # The node has no power.
                 self._record_role(item.node, item.at_ms, self.SILENT, None)
             else:
                 self._record_role(item.node, item.at_ms, item.role, item.term)

@@ -58,7 +58,8 @@ _SIGNS = {
 
 def sign_of(mark: Mark) -> str:
     """Return the frame's symbol in the topology view, one of style.FRAME_SIGNS."""
-    return "entry" if mark.type == APPEND and mark.is_notable else _SIGNS[mark.type]
+    has_entries = mark.type == APPEND and mark.is_notable  # A heartbeat is not notable.
+    return "entry" if has_entries else _SIGNS[mark.type]
 
 
 def word_of(mark: Mark) -> str:
@@ -83,14 +84,15 @@ def route_marks(marks: Iterable[Mark], model: Model) -> Iterator[Mark]:
         if leader is None or not is_relaying:
             yield mark
         elif mark.src == leader:
-            targets = model.node_ids() if mark.dst is None else [mark.dst]
+            is_broadcast = mark.dst is None
+            targets = model.node_ids() if is_broadcast else [mark.dst]
             for src, dst in _hops_from(leader, targets, model):
                 yield replace(mark, src=src, dst=dst, author=mark.src)
         elif mark.dst == leader:
             for src, dst in pairwise([*model.route(mark.src), leader]):
                 yield replace(mark, src=src, dst=dst, author=mark.src)
         else:
-            yield mark
+            yield mark  # Routes are known only to and from the leader.
 
 
 def _hops_from(leader: int, targets: list[int], model: Model) -> list[tuple[int, int]]:
@@ -99,7 +101,7 @@ def _hops_from(leader: int, targets: list[int], model: Model) -> list[tuple[int,
     for target in targets:
         way = [leader, *reversed(model.route(target))]
         hops.update(pairwise(way))
-    return [(src, dst) for src, dst in sorted(hops) if src != dst]
+    return [(src, dst) for src, dst in sorted(hops) if src != dst]  # The leader may be a target.
 
 
 # The user can drag these kinds of parts. Each maps to its minimum and maximum value.
@@ -121,9 +123,9 @@ def label_of(part: dict[str, Any]) -> str:
     """Return the reading to draw beside a part (see SceneNode), or "" if it has none."""
     if part["kind"] == "thermometer":
         return f"{part['value']:.1f}°"
-    if "range" in part:
+    if "range" in part:  # This is a slider that the user has defined.
         return f"{part['value']:.4g}"
-    if part.get("hz") in _AUDIBLE_HZ and part["level"]:
+    if part.get("hz") in _AUDIBLE_HZ and part["level"]:  # A buzzer is sounding.
         return f"{part['hz']} Hz"
     return ""
 
@@ -245,6 +247,7 @@ class SceneBuilder:
 
     def _place_nodes(self, model: Model, parts: dict) -> dict[int, SceneNode]:
         """Return the nodes in the order of their ids, with each group placed on a ring."""
+        # Without a partition, all nodes form one group.
         groups = self.groups if self.groups else [model.node_ids()]
         nodes = {}
         for number, group in enumerate(groups):
@@ -307,7 +310,7 @@ class SceneBuilder:
     def _may_be_out_of_range(self, model: Model, node_id: int) -> bool:
         """Return True if no frames arrive from the node, although it is not known to be off."""
         if node_id in self._off_since_ms:
-            return False
+            return False  # The node is switched off.
         node = model.nodes.get(node_id)
         return node is None or (node.silent and not node.is_off)
 
@@ -335,6 +338,7 @@ class SceneBuilder:
             if fault.kind == "kill":
                 self._off_since_ms |= dict.fromkeys(fault.nodes, at_ms)
             elif fault.kind == "partition" and fault.amount == 100 and not sides:
+                # `amount` is the percentage of frames lost, so this partition is total.
                 sides = [list(group) for group in fault.groups]
         # In a simulation, `parts[node_id]` is None while that node is off.
         self._off_since_ms |= {node_id: now_ms for node_id in parts if parts[node_id] is None}
@@ -386,7 +390,7 @@ class SceneBuilder:
             word = node.reported_state or self._why_gone(node_id)
         elif node.is_distant:
             word = DISTANT
-        else:
+        else:  # The node's frames reach this host.
             style = _STYLES.get(node.role, FOLLOWS)
             sign = ROLE_SIGNS[node.role_name]
             word = node.role_name or ""

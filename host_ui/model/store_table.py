@@ -43,7 +43,7 @@ def has_wide_columns(model: Model) -> bool:
 def node_heads(model: Model, is_narrow: bool = False) -> list[str]:
     """Return a column header for each node.
 
-    If `is_narrow` is true and there are many nodes, the headers leave out the word "node".
+    If `is_narrow` is true and there are many nodes, the headers omit the word "node" and the crown.
     """
     nodes = model.node_ids()
     leader = model.leader()
@@ -110,7 +110,9 @@ def _lock_cell(model: Model, node: NodeState, lock: str) -> Cell:
         text = shorten(model.label(holder), LETTERS_MAX) if has_wide_columns(model) else str(holder)
     tip = f"{tip}, after entry {node.store.index}"
 
-    ground = "field"
+    # Highlight a holder that differs from the one in the newest store. An `outdated` node is not
+    # compared, because this host does not have its present store.
+    ground = "field"  # the plain background
     if not node.outdated and holder != model.lock_holders().get(lock):
         text = f"{text} (old)"
         ground = "differs"

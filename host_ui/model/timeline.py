@@ -120,6 +120,7 @@ class History:
         self.series.take(self.model, item.at_ms, self.first_ms)
 
     def _take_events(self) -> None:
+        """Copy the model's new events to `events`, which keeps more of them than the model does."""
         self.events.extend(self.model.events_after(self._event_count))
         self._event_count = self.model.event_count
 
@@ -134,9 +135,9 @@ class History:
 
     def item(self, number: int) -> Item:
         """Return item `number`, which must not have been evicted."""
-        evicted = self.checkpoints[0].number
+        evicted_count = self.checkpoints[0].number
         # Items are numbered from 1.
-        return self._unpacker.unpack(self._lines[number - evicted - 1])
+        return self._unpacker.unpack(self._lines[number - evicted_count - 1])
 
     def items_back_from(self, number: int) -> Iterator[tuple[int, Item]]:
         """Yield (number, item) backwards, starting at `number`."""
@@ -170,9 +171,8 @@ class Live(History):
         self._writers = []
         self._keep_ms = keep_ms
         self._now_ms = now_ms
-        # `_neighbours_ms` is the earliest time at which the leader's neighbour table may be read
-        # again.
-        self._neighbours_ms = now_ms
+        # This is the earliest time at which the leader's neighbour table may be read again.
+        self._neighbours_due_ms = now_ms
         self._freshness = Freshness()
         # This is True while no node is reachable.
         self._has_lost_contact = False
@@ -219,7 +219,7 @@ class Live(History):
 
     def _note_contact(self, link: Link, now_ms: int) -> None:
         """Add a note when the contact with all nodes is lost, and when it is regained."""
-        diagnosis = link.diagnosis()
+        diagnosis = link.diagnosis()  # why no node is reachable, if that is the case
         if diagnosis and not self._has_lost_contact:
             self._has_lost_contact = True
             self.note(now_ms, None, diagnosis)
@@ -252,8 +252,9 @@ class Live(History):
         """Ask the leader for its neighbour table, to learn whether it hears the silent nodes."""
         leader = self.model.leader()
         is_needed = any(node.silent for node in self.model.nodes.values())
-        if is_needed and leader is not None and now_ms >= self._neighbours_ms:
-            self._neighbours_ms = now_ms + NEIGHBOURS_MS
+        if is_needed and leader is not None and now_ms >= self._neighbours_due_ms:
+            self._neighbours_due_ms = now_ms + NEIGHBOURS_MS
+            # The answer reaches the model like any other frame, so the request is not kept.
             link.client.read(leader, link.now_ms(), STALE, NEIGHBOURS)
 
     def take(self, frames: Iterable[ReceivedFrame]) -> None:
@@ -314,10 +315,10 @@ class Replay(History):
 
     def read(self, seconds: float | None = None) -> bool:
         """Continue reading the recording for at most `seconds`. Return True at its end."""
-        until = None if seconds is None else time.perf_counter() + seconds
+        deadline_s = None if seconds is None else time.perf_counter() + seconds
         for line, item in self._unread:
             self._append(line, item)
-            if until is not None and time.perf_counter() >= until:
+            if deadline_s is not None and time.perf_counter() >= deadline_s:
                 return False
         return True
 

@@ -133,8 +133,8 @@ class TraceChecker:
         self._check_term(message.term, source)
         if message.type in self._HANDLERS:
             self._HANDLERS[message.type](self, message, source)
-        new = self.alarm_count - alarms_before
-        return list(self.alarms)[-new:] if new else ()
+        new_count = self.alarm_count - alarms_before
+        return list(self.alarms)[-new_count:] if new_count else ()
 
     def _check_term(self, term: int, source: Source) -> None:
         """Check that a node's term never decreases, and count missed frames."""
@@ -169,7 +169,7 @@ class TraceChecker:
         """Record what an AppendEntries claims: its sender leads the term, and has these entries."""
         term = message.term
         self._record_leader(term, source)
-        if message.prev_index:
+        if message.prev_index:  # Index 0 is not a real entry.
             self._record_leader_entry(term, message.prev_index, message.prev_term, source)
 
         prev_term = message.prev_term
@@ -182,6 +182,7 @@ class TraceChecker:
         self._record_commit_index(term, message.commit_index, source)
 
     def _on_catch_up(self, message: Message, source: Source) -> None:
+        """Record each entry of a CATCH_UP frame, with the term of the entry before it."""
         prev_term = message.prev_term
         for index, entry in enumerate(message.entries, message.prev_index + 1):
             self._record_entry(index, entry, prev_term, source)
@@ -221,7 +222,7 @@ class TraceChecker:
 
         # The answer to a read must include every entry that was confirmed before the read began.
         required = self.reads.get((message.dst, message.request))
-        if required is not None and message.offset == 0:
+        if required is not None and message.offset == 0:  # Only the first chunk is checked.
             if message.applied_index < required.value:
                 first_claim = Claim(f"confirms entry {required.value} to a client", required.source)
                 text = f"answers a later read with the older entry {message.applied_index}"
@@ -296,7 +297,7 @@ class TraceChecker:
             lacks_incarnation = known.value <= _ID_MASK or candidate <= _ID_MASK
             is_same_id = (known.value & _ID_MASK) == (candidate & _ID_MASK)
             if lacks_incarnation and is_same_id:
-                return
+                return  # This is the vote that is already known.
         self._record_claim(
             VOTES, self.votes, key, candidate, source, lambda who: _vote_text(who, term)
         )
@@ -361,9 +362,9 @@ class TraceChecker:
         self.commits[term] = Fact(index, source)
         _evict_oldest(self.commits)
 
-        first = 1
-        if reported is not None:
-            first = reported.value + 1
+        first_new = 1
+        if reported is not None:  # This leader has advanced its commit index since its last report.
+            first_new = reported.value + 1
             # A leader may advance its commit index only to an entry of its own term (§5.4.2).
             held = self.held.get((term, index))
             if held is not None and held.value != term:
@@ -373,10 +374,10 @@ class TraceChecker:
 
         # Record each newly committed entry that the leader has been seen to hold. After a large
         # jump, look back no further than KEPT entries.
-        for at in range(max(first, index - KEPT), index + 1):
-            held = self.held.get((term, at))
+        for entry_index in range(max(first_new, index - KEPT), index + 1):
+            held = self.held.get((term, entry_index))
             if held is not None:
-                self._record_committed(at, held.value, term, source)
+                self._record_committed(entry_index, held.value, term, source)
 
     def _record_committed(self, index: int, entry_term: int, term: int, source: Source) -> None:
         """Record that entry `index`, created in `entry_term`, was committed in or before `term`."""

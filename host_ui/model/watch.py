@@ -52,12 +52,12 @@ class Watch:
         self.live.follow(self.link, self.link.now_ms())
         if self._with_output:
             output = self.live.output
-            count = self.live.output.count
+            lines_before = self.live.output.count
             output.follow(self.link)
-            for text in output.after(count):
+            for text in output.after(lines_before):
                 self.live.note(self.link.now_ms(), None, text)
 
         model = self.live.model
-        shown = self._shown
+        events_before = self._shown
         self._shown = model.event_count
-        return model.events_after(shown)
+        return model.events_after(events_before)

@@ -64,15 +64,15 @@ def _show(link: Link | None, title: str, seconds: float = 0, **options: Any) -> 
         def close_after(ms: float) -> None:
             QTimer.singleShot(round(min(ms, TIMER_MAX_MS)), app.closeAllWindows)
 
-        for number in (signal.SIGINT, signal.SIGTERM):
+        for signal_number in (signal.SIGINT, signal.SIGTERM):
             # Python may run a signal handler during a paint event, so the handler only schedules
             # the closing.
-            old_handlers[number] = signal.signal(number, lambda *_: close_after(0))
+            old_handlers[signal_number] = signal.signal(signal_number, lambda *_: close_after(0))
         not_null(app.styleHints()).colorSchemeChanged.connect(window.appearance.follow_system)
         window.show()
         if seconds > 0:
             close_after(1000 * seconds)
         return app.exec()
     finally:
-        for number, handler in old_handlers.items():
-            signal.signal(number, handler)
+        for signal_number, handler in old_handlers.items():
+            signal.signal(signal_number, handler)

@@ -28,7 +28,7 @@ class AppDrop:
         self._link = link
         self._load = load
         self._show_text = show_text
-        self._push = None
+        self._push = None  # the upload in progress, if any
         self._name = ""
         self._number = 0
         # `_poll_at_ms` is when to ask the nodes for their app status, or None for no poll.
@@ -75,7 +75,7 @@ class AppDrop:
         if leader is not None:
             self._leader_seen_ms = now_ms
         if self._push is None:
-            return
+            return  # No upload is in progress.
         if leader is None:
             if now_ms - self._leader_seen_ms > LEADER_MS:
                 self._push = None

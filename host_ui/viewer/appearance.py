@@ -26,7 +26,8 @@ class Appearance:
         If the choice is the system's theme, the viewer follows the system again.
         """
         theme.apply(theme.LIGHT if theme.look.name == "dark" else theme.DARK)
-        matches_system = theme.look == theme.resolve()
+        system_theme = theme.resolve()
+        matches_system = theme.look == system_theme
         self._preferences.put("theme", "" if matches_system else theme.look.name)
 
     def follow_system(self) -> None:
@@ -41,7 +42,7 @@ class Appearance:
         font = QApplication.font()
         font.setPointSizeF(default.pointSizeF() * self.percent / 100)
         QApplication.setFont(font)
-        theme.apply(theme.look)
+        theme.apply(theme.look)  # The style sheet depends on the font size.
 
     def enlarge_font(self) -> None:
         self.scale(self.percent + FONT_PERCENT_STEP)

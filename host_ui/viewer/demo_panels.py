@@ -38,7 +38,7 @@ class DemoBanner(Banner):
         for name, action in self.choices.items():
             action.setChecked(name == self.example)
 
-        if self.example is None:
+        if self.example is None:  # The simulation has not reported its state.
             hint = ""
         elif self.example in EXAMPLES:
             hint = EXAMPLES[self.example].hint

@@ -158,6 +158,7 @@ class Docks:
                 self._window.tabifyDockWidget(first, other)
             first.setVisible(group[0] in self._default_panels)
 
+        # Forget the sizes, so that the next `fit` sets them again.
         self._fitted = set()
         self._heights = {}
         self._offered = {}
@@ -169,6 +170,7 @@ class Docks:
             QByteArray.fromHex(self._preferences.get("geometry", "").encode())
         )
         if self._window.restoreState(state, LAYOUT):
+            # The open panels keep their saved sizes, instead of getting the default ones.
             self._fitted = {name for name, dock in self.docks.items() if not dock.isHidden()}
         else:
             self.reset()
@@ -194,10 +196,11 @@ class Docks:
     def _size_new_panels(self, visible: list[str]) -> None:
         """Set each panel to its default size when it is on screen for the first time."""
         resize = self._window.resizeDocks
+        is_first_sizing = not self._fitted
         for name in set(visible) - self._fitted:
             if name in BELOW:
                 resize([self.docks[name]], [BELOW[name]], Qt.Orientation.Vertical)
-            elif not self._fitted:
+            elif is_first_sizing:
                 # The panels on the right share one width, so it is set only at the start.
                 resize([self.docks[name]], [self._width], Qt.Orientation.Horizontal)
         self._fitted.update(visible)
@@ -227,10 +230,12 @@ class Docks:
         A panel that the user had already opened stays open.
         """
         dock = self.docks[name]
-        if is_needed and name not in self._offered:
-            self._offered[name] = dock.isHidden()
+        was_needed = name in self._offered
+        if is_needed and not was_needed:
+            was_closed = dock.isHidden()
+            self._offered[name] = was_closed
             dock.show()
-        elif not is_needed and name in self._offered:
+        elif not is_needed and was_needed:
             was_closed = self._offered.pop(name)
             if was_closed:
                 dock.hide()
@@ -256,7 +261,7 @@ def _share_height(docks: list[QDockWidget]) -> dict[QDockWidget, int]:
         panel = not_null(dock.widget())
         title_height = dock.height() - panel.height()
         if dock is docks[-1]:
-            wanted = total
+            wanted = total  # The lowest dock asks for everything, and so gets all that is spare.
         else:
             needed = title_height + panel.sizeHint().height()
             wanted = min(needed, int(HEIGHT_SHARE_MAX * total))

@@ -30,6 +30,7 @@ class EmptyStoreOffer(Banner):
         """Create each of _KEYS with the value 0."""
         # The update succeeds only if the keys are still missing, so that it cannot overwrite a
         # value that an app has just written.
-        command = update_command(dict.fromkeys(_KEYS, 0), expect=dict.fromkeys(_KEYS))
+        all_missing = dict.fromkeys(_KEYS)  # An expected value of None means a missing key.
+        command = update_command(dict.fromkeys(_KEYS, 0), expect=all_missing)
         self._command = self._link.client.change(None, command, self._link.now_ms())
         self._link.flush()

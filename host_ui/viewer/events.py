@@ -53,6 +53,7 @@ class _Rows(QAbstractListModel):
         self.rows = []
 
     def rowCount(self, parent: QModelIndex = NO_PARENT) -> int:
+        # With a valid `parent`, Qt asks for the children of a row. A list's rows have none.
         return 0 if parent.isValid() else len(self.rows)
 
     def data(
@@ -185,7 +186,7 @@ class Events(FilteredList):
         self._has_details = on
         self.line.clear()
         self.line.setVisible(on)
-        self.show_rows([])
+        self.show_rows([])  # This makes the next `refresh` redraw all rows in the new format.
 
     def refresh(self, model: Model) -> None:
         """Show the events of `model`."""
@@ -207,7 +208,7 @@ class Frames(QSplitter):
 
         def colour(record: _Found) -> str:
             _, received = record
-            if received.reason:
+            if received.reason:  # The frame was dropped.
                 return "bad"
             return "dim" if received.ours else "text"
 
@@ -232,11 +233,12 @@ class Frames(QSplitter):
 
         The search stops after `seconds`, and resumes in the next call.
         """
-        if self._search.filter is not self.list.filter:
+        if self._search.filter is not self.list.filter:  # The filter has been edited.
             self._search = frames.Search(self._history, self.list.filter)
-        until = time.perf_counter() + seconds
-        self._search.go(number, lambda: time.perf_counter() < until)
-        self.list.show_rows(self._search.found[::-1])
+        deadline_s = time.perf_counter() + seconds
+        self._search.go(number, lambda: time.perf_counter() < deadline_s)
+        oldest_first = self._search.found[::-1]
+        self.list.show_rows(oldest_first)
 
     def show_only(self, text: str, number: int) -> None:
         """Apply the filter `text` up to history item `number`, and select a matching frame.

@@ -75,7 +75,7 @@ class FaultBanner(Banner):
         self._simulated = simulated
         # This is True once the user has agreed to inject faults on real boards.
         self._is_confirmed = False
-        self._actions = None
+        self._actions = None  # This stays None in a replay.
         if link is not None and isinstance(player.history, Live):
             self._actions = NodeActions(player.history, link.client, simulated)
 
@@ -86,7 +86,7 @@ class FaultBanner(Banner):
 
     def tick(self, now_ms: int) -> None:
         """Show the active faults."""
-        if self._actions:
+        if self._actions:  # A replay has no actions.
             self._actions.tick(now_ms)
 
         texts = []
@@ -134,6 +134,7 @@ class FaultBanner(Banner):
     def _is_allowed(self, kind: str) -> bool:
         """Return False if the boards would reject a fault of `kind`."""
         config = self._link.reload_config() if self._link else None
+        # Without a cluster file, nothing says that the boards would reject the fault.
         return config is None or config.faults or kind in (*ALWAYS_ALLOWED, *POWER)
 
     def _cut(self, one: int | None, other: int) -> None:
@@ -164,7 +165,7 @@ class FaultBanner(Banner):
         """Apply the action `name`, a key of NodeActions.offers, to the target node."""
         if self.node is None:
             self._show_error("Select a node first: click it, or press its number.")
-        elif self._actions:
+        elif self._actions:  # A replay has no actions.
             _, words = self._offers()[name]
             self.inject(words)
 
@@ -180,7 +181,7 @@ class FaultBanner(Banner):
         names = self._link.client.names if self._link else None
         fault = parse(words, names)
         if not (self._actions and self._link and self._player.live):
-            raise FaultError(IN_THE_PAST)
+            raise FaultError(IN_THE_PAST)  # The window shows a replay, or an earlier time.
         if not self._is_allowed(fault.kind):
             raise FaultError(f"These boards reject faults. {HOW_TO_ALLOW}.")
 
@@ -210,7 +211,7 @@ class FaultBanner(Banner):
 
 
 class FaultDialog(QDialog):
-    """A dialog that lists and explains `faults`, and calls `do(words)` with the selected one.
+    """A dialog that lists and explains `faults`, and calls `inject_or_raise` with the chosen one.
 
     A fault is greyed out unless `is_allowed(its kind)`.
     """

@@ -53,7 +53,7 @@ class Form(QWidget):
         self._link = link
         self._model = model
         self.command = None  # the most recent write
-        self._shown = None
+        self._shown = None  # the (text, colour) that `_show_text` has put into `result`
 
         self.what = QComboBox()
         self.what.addItems(WHAT)
@@ -157,7 +157,7 @@ class Form(QWidget):
         try:
             action()
         except ValueError as error:
-            self.command = None
+            self.command = None  # Otherwise `refresh` would replace the error with the last write.
             self._highlight(self._field_named_in(str(error)))
             self._show_text(f"✕  {error}", "bad")
         self.refresh()

@@ -35,9 +35,12 @@ class InvariantBanner(Banner):
     def refresh(self) -> None:
         """Update the banner and the summary button for the displayed time."""
         checker = self._player.model.checker
-        text = "✔ Safety invariants hold" if checker.frames else "– Nothing is checked yet"
         if checker.broken:
             text = f"✘ violated: {', '.join(checker.broken)}"
+        elif checker.frames:
+            text = "✔ Safety invariants hold"
+        else:
+            text = "– Nothing is checked yet"
         self.summary.setText(text)
 
         # `alarm_count` counts every alarm, but `alarms` keeps only the newest ones.
@@ -69,9 +72,11 @@ class InvariantBanner(Banner):
         """Return an HTML table of all invariants and whether each holds."""
         checker = self._player.model.checker
         rows = ""
-        sign_if_unbroken = "✔" if checker.frames else "–"
+        has_checked_frames = checker.frames > 0
+        sign_if_unbroken = "✔" if has_checked_frames else "–"
         for name, invariant in PROPERTIES.items():
             sign = "✘" if name in checker.broken else sign_if_unbroken
+            # If the invariant is violated, the row describes the violation instead.
             text = checker.broken.get(name, invariant)
             rows += f"<tr><td>{sign}</td><td><b>{name}</b>&nbsp;</td><td>{escape(text)}</td></tr>"
         summary = f"This host has checked {checker.frames} frames, and missed {checker.missed}."

@@ -26,6 +26,7 @@ class Menu(QMenu):
         """
         key = Qt.Key(event.key())
         modifiers = event.modifiers() & ~Qt.KeyboardModifier.KeypadModifier
+        # If an item is highlighted, Space belongs to the menu too.
         if key in NAVIGATION_KEYS or (key == Qt.Key.Key_Space and self.activeAction()):
             return None
 

@@ -85,12 +85,13 @@ class MovingMarks:
     def start(self, marks: Iterable[Mark], receivers: Callable[[int], Iterable[int]]) -> None:
         """Start animating `marks`. A broadcast moves towards each node in `receivers(sender)`."""
         for mark in marks:
-            # With `beats`, every frame is shown at once, even a heartbeat.
+            # If heartbeats are shown, every mark leaves at once. Otherwise, marks go hop by hop.
             delay_ms = 0 if self.beats else self._journeys.schedule(mark)
             if delay_ms is None:
                 continue  # This frame is not shown.
 
             leaves_ms = mark.at_ms + delay_ms
+            # A mark without `dst` is a broadcast.
             targets = receivers(mark.src) if mark.dst is None else (mark.dst,)
             for node in targets:
                 if node != mark.src:
@@ -111,6 +112,7 @@ class MovingMarks:
             self._marks.popleft()
 
         for mark, target, leaves_ms in self._marks:
+            # All clients share one box. `min` maps the id of any client to it.
             sender = boxes.get(min(mark.src, FIRST_CLIENT_ID))
             receiver = boxes.get(min(target, FIRST_CLIENT_ID))
             progress = (now_ms - leaves_ms) / self._lasts_ms

@@ -106,6 +106,7 @@ class Navigation:
         node = model.nodes[model.node_ids()[column]]
         self.select(node.node_id)
 
+        # The form cannot be used while the past is displayed.
         form = self._panels.form if self._player.live else None
         if row >= 0 and form is not None:
             self._open_form()

@@ -11,8 +11,8 @@ class Output(QPlainTextEdit):
     def __init__(self, output: NodeOutput) -> None:
         super().__init__()
         self._output = output
-        self._shown = 0  # `output.count` at the last refresh
-        self._clears = 0  # `output.clears` at the last refresh
+        self._lines_seen = 0  # `output.count` at the last refresh
+        self._clears_seen = 0  # `output.clears` at the last refresh
         self.setReadOnly(True)
         # The minimum height is small, so that the tables get the space that they need first.
         self.setMinimumHeight(40)
@@ -22,10 +22,10 @@ class Output(QPlainTextEdit):
 
     def refresh(self) -> None:
         """Append the new lines. If the output has been cleared meanwhile, clear the panel first."""
-        if self._clears != self._output.clears:
-            self._clears = self._output.clears
+        if self._clears_seen != self._output.clears:
+            self._clears_seen = self._output.clears
             self.clear()
-        lines = self._output.after(self._shown)
-        self._shown = self._output.count
+        lines = self._output.after(self._lines_seen)
+        self._lines_seen = self._output.count
         for line in lines:
             self.appendPlainText(line)

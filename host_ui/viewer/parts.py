@@ -107,9 +107,11 @@ class Parts:
             _draw_lamp(painter, middle, radius, full_colour, brightness)
 
     def _paint_display(self, painter: QPainter, box: QRectF, part: dict) -> None:
+        """Paint a monochrome display. Each of its rows is a hex string with one bit per pixel."""
         bits = bytes.fromhex("".join(part["rows"]))
         size = DISPLAY_WIDTH, len(part["rows"])
-        image = QImage(bits, *size, DISPLAY_WIDTH // 8, QImage.Format.Format_Mono)
+        bytes_per_row = DISPLAY_WIDTH // 8
+        image = QImage(bits, *size, bytes_per_row, QImage.Format.Format_Mono)
         image.setColorTable([QColor("black").rgb(), QColor("white").rgb()])
 
         painter.setPen(QPen(QColor(look.dim), 1.4))
@@ -170,7 +172,7 @@ class Parts:
             self._is_latched = stays and not is_down
             self._touch(node, part["pin"], 1)
         else:
-            self.drag(point)
+            self.drag(point)  # The part is a slider, whose knob jumps to the mouse.
         return True
 
     def drag(self, point: QPointF) -> bool:
@@ -178,6 +180,7 @@ class Parts:
         if self._held is None:
             return False
         box, node, part = self._held
+        # A button has no range, so dragging it changes nothing.
         if limits := range_of(part):
             minimum, maximum = limits
             share = (point.x() - box.left()) / box.width()
@@ -246,6 +249,7 @@ def _split(parts: list[dict], size: int) -> list[list[dict]]:
 
 
 def _height(part: dict) -> int:
+    """Return the height of `part` in px, without its caption. A display's row is 1 px high."""
     return len(part["rows"]) + 2 * BEZEL if part["kind"] == "display" else PART_HEIGHT
 
 

@@ -17,9 +17,9 @@ class Curve(TimeChart):
     """A step plot of `key`, scaled to the lowest and the highest value in view."""
 
     def __init__(self, player: Player) -> None:
-        super().__init__(player, "Plot", 60)
+        super().__init__(player, "Plot", span_s=60)
         self.key: Key | None = None
-        self._left = 0.0
+        self._left = 0.0  # the width in px of the labels on the left
 
     def left_px(self) -> float:
         return self._left
@@ -31,7 +31,7 @@ class Curve(TimeChart):
 
     def refresh(self) -> None:
         """Make space for the labels of the values, and repaint."""
-        labels = [format_text(value) for value in _limits(self.steps())]
+        labels = [format_text(value) for value in _lowest_and_highest(self.steps())]
         widths = [self.fontMetrics().horizontalAdvance(label) for label in labels]
         self._left = max(widths, default=0) + 2 * theme.GAP
         self.update()
@@ -43,7 +43,7 @@ class Curve(TimeChart):
             text = "No number to plot. Write one to the store."
             painter.drawText(self.rect(), Qt.AlignmentFlag.AlignCenter, text)
             return
-        lowest, highest = _limits(steps)
+        lowest, highest = _lowest_and_highest(steps)
 
         def y_of(value: float) -> float:
             """Return the y in px of `value`. A constant curve lies at half height."""
@@ -75,7 +75,7 @@ class Curve(TimeChart):
         painter.strokePath(path, QPen(QColor(look.accent), 2))
 
 
-def _limits(steps: list[tuple[float, float, float]]) -> tuple[float, ...]:
+def _lowest_and_highest(steps: list[tuple[float, float, float]]) -> tuple[float, ...]:
     """Return the lowest and the highest value, or () if there are no steps."""
     values = [value for _, _, value in steps]
     return (min(values), max(values)) if values else ()
@@ -121,5 +121,6 @@ class PlotPanel(QWidget):
         self.curve.refresh()
 
     def _changed_ms(self, key: Key) -> int:
+        """Return the time at which `key` last changed."""
         at_ms, _ = self._points[key][-1]
         return at_ms

@@ -40,14 +40,14 @@ class StatusMonitor:
         self._link = link
         self._simulated = simulated
         self._counts = deque([_Counts()], maxlen=1 + LOSS_S)  # one sample per second
-        self._due_ms = 0
+        self._next_sample_ms = 0
         self._app_error = ""  # an app error that a node has reported
 
     def tick(self, model: Model, now_ms: int) -> None:
         """Once per second, sample the frame counters and pick an app error to show."""
-        if now_ms < self._due_ms:
+        if now_ms < self._next_sample_ms:
             return
-        self._due_ms = now_ms + 1000
+        self._next_sample_ms = now_ms + 1000
 
         nodes = model.nodes.values()
         client = self._link.client
@@ -59,6 +59,7 @@ class StatusMonitor:
         )
 
         errors = {node.node_id: node.app_error for node in nodes}
+        # If there are several errors, show the one whose text sorts first.
         error_text = min(app_error_texts(errors, client.names), default="")
         # Capitalize the text, unless it starts with a node's name.
         is_named = any(name and error_text.startswith(name) for name in client.names.values())
@@ -99,6 +100,7 @@ class StatusMonitor:
             return "This host is too busy for so many nodes: close other programs."
         if recent.lost_datagrams:
             return "Check the network between the collector and this host."
+        # The link to this host has lost nothing, so the frames were probably lost on the radio.
         board = "the node on USB" if self._link.is_usb else "the collector"
         return f"Move {board} closer to the nodes."
 

@@ -49,7 +49,7 @@ class Table(QTableWidget):
         self, name: str, widths: QHeaderView.ResizeMode = QHeaderView.ResizeMode.Stretch
     ) -> None:
         super().__init__()
-        self._shown = None
+        self._shown = None  # what `show_lines` drew last
         self.setAccessibleName(name)
         self.setShowGrid(False)
         self.setCornerButtonEnabled(False)
@@ -127,8 +127,8 @@ class LogTable(Table):
         super().__init__("logs of the nodes", QHeaderView.ResizeMode.Fixed)
         self._shows = shows
         self.cells: list[list[LogCell | None]] = []
-        # Only a lesson passes `shows`, and its rows are taller.
-        self.row_padding = self.fontMetrics().height() * (2.6 if shows else 1.3)
+        is_lesson = bool(shows)
+        self.row_padding = self.fontMetrics().height() * (2.6 if is_lesson else 1.3)
         self.setItemDelegate(_EntryPainter(self))
         follow_end(not_null(self.horizontalScrollBar()))
         not_null(self.horizontalHeader()).setTextElideMode(Qt.TextElideMode.ElideNone)
@@ -166,7 +166,8 @@ class LogTable(Table):
 
         text_px = self.fontMetrics().horizontalAdvance(text)
         note_px = QFontMetrics(self.small_font()).horizontalAdvance(note)
-        return max(text_px, note_px) + 16
+        padding_px = 16
+        return max(text_px, note_px) + padding_px
 
     def sizeHintForColumn(self, column: int) -> int:
         return 0  # `refresh` sets the widths of the columns.
@@ -235,8 +236,9 @@ def _draw_elided(painter: QPainter, box: QRectF, text: str, font: QFont) -> None
 
 
 def _role_text(node: NodeState) -> str | None:
+    """Return a text such as "♛ leader" or "✕ crashed", or None if the role is unknown."""
     if node.is_off:
-        return f"✕ {node.role_name}"
+        return f"✕ {node.role_name}"  # Here, the role name is "crashed" or "removed".
     if node.silent:
         return DISTANT if node.is_distant else "✕ silent"
     if node.role_name is None:
@@ -360,7 +362,8 @@ def _fact_cell(model: Model, node: NodeState, tip: str, read: _Read) -> Cell:
     """Return the cell for `read(node)`, with its text shortened to fit the column."""
     value = read(node)
     text = UNKNOWN if value is None else str(value)
-    if read is _role_text:
+    is_role_row = read is _role_text
+    if is_role_row:
         if not has_wide_columns(model):
             text = text[0]  # A narrow column shows only the role's sign.
         short = text.replace("pre-candidate", "pre-cand.")

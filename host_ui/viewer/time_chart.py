@@ -141,4 +141,5 @@ class TimeChart(QWidget):
         self.update()
 
     def mousePressEvent(self, event: QMouseEvent) -> None:
+        """Ask to move the playback position to the time that was clicked."""
         self.moved.emit(self.ms_at(event.position().x()))

@@ -27,13 +27,14 @@ class Lanes(TimeChart):
     """The nodes' roles over the history of `player`, one lane per node."""
 
     def __init__(self, player: Player) -> None:
-        super().__init__(player, "Timeline", 30)
+        super().__init__(player, "Timeline", span_s=30)
         self._roles = player.history.roles
         self.setMouseTracking(True)
 
     # Geometry.
 
     def left_px(self) -> float:
+        """Return the width of the widest node name, with the leader's crown and a margin."""
         labels = map(self.player.history.model.label, self._roles.lanes)
         widths = (self.fontMetrics().horizontalAdvance(f"♛ {label} ") for label in labels)
         return max(widths, default=0) + theme.MARGIN
@@ -126,7 +127,7 @@ class Lanes(TimeChart):
         return None
 
     def describe(self, point: QPointF) -> str:
-        """Return the tooltip for `point`."""
+        """Return the tooltip for `point`: the node's role at that time, and the events nearby."""
         at_ms = self.ms_at(point.x())
         lines = []
         node = self._node_at(point.y())
@@ -147,7 +148,7 @@ def _pen_for(role: int | None) -> QPen:
         pen = QPen(QColor(look.warn), 6)
     elif role == Roles.SILENT:
         pen = QPen(QColor(look.bad), 1.6, Qt.PenStyle.DotLine)
-    else:
+    else:  # The node is a follower, or its role is unknown.
         pen = QPen(QColor(look.dim), 1.6)
     pen.setCapStyle(Qt.PenCapStyle.FlatCap)
     return pen

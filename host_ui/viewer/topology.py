@@ -77,12 +77,12 @@ class TopologyView(QWidget):
     def __init__(self, model: Model, shows: Collection[str] = ()) -> None:
         super().__init__()
         self._model = model
-        self.moving = MovingMarks(FLIGHT_MS if shows else HOP_MS)
         self._is_lesson = bool(shows)
+        self.moving = MovingMarks(FLIGHT_MS if self._is_lesson else HOP_MS)
         # This many of the model's marks have been started.
         self._started_marks = 0
         self._now_ms = 0.0
-        self._builder = LessonSceneBuilder(shows) if shows else SceneBuilder()
+        self._builder = LessonSceneBuilder(shows) if self._is_lesson else SceneBuilder()
         self.scene: Scene = self._builder.show(model, 0)
         self._parts = Parts(self.touched.emit)
         # These are the sizes of the cards before `_zoom` is applied.
@@ -113,6 +113,7 @@ class TopologyView(QWidget):
         """Draw `model` at the time `now_ms`. See SceneBuilder.show for `parts`."""
         self._now_ms = now_ms
         if model is not self._model:
+            # The player has replaced its model, as in a jump back in time. Restart the marks.
             self._model = model
             self.moving.clear()
             self._started_marks = 0
@@ -162,7 +163,8 @@ class TopologyView(QWidget):
         lines = _lines_of(scene_node)
 
         title_width = bold.horizontalAdvance(f"♛ {scene_node.title}")
-        if scene_node.is_on is not None:
+        has_power_switch = scene_node.is_on is not None
+        if has_power_switch:
             title_width += SWITCH.width() + PAD
         # Leave space for the longest role, so that the card keeps its width in an election.
         longest_role = ["pre-candidate, term 1"] if len(self.scene.nodes) <= CROWD else []
@@ -239,7 +241,8 @@ class TopologyView(QWidget):
         return zoom
 
     def resizeEvent(self, _event: QResizeEvent) -> None:
-        # The cards jump to their new places, because a gliding card could be outside the view.
+        # Forget where the cards were, so that they jump to their new places. A card that glides
+        # there could be outside the view meanwhile.
         self.boxes = {}
         self._arrange()
 
@@ -279,7 +282,8 @@ class TopologyView(QWidget):
         for one, other in self.scene.links:
             painter.drawLine(self.boxes[one].center(), self.boxes[other].center())
         self._paint_groups(painter)
-        if self.moving.beats:
+        shows_heartbeats = self.moving.beats
+        if shows_heartbeats:
             self._paint_legend(painter)
         self._paint_marks(painter)
 
@@ -428,7 +432,8 @@ class TopologyView(QWidget):
         _draw_text(painter, row, LEFT, scene_node.sign, scene_node.colour, bold)
         title = row.adjusted(indent, 0, 0, 0)
         _draw_text(painter, title, LEFT, scene_node.title, "dim" if is_gone else "text", bold)
-        if scene_node.is_on is not None:
+        has_power_switch = scene_node.is_on is not None
+        if has_power_switch:
             middle = QPointF(row.right() - SWITCH.width() / 2, row.center().y())
             self._paint_switch(painter, scene_node, _centred(middle, SWITCH))
         return row
@@ -467,7 +472,8 @@ class TopologyView(QWidget):
                 self.switched.emit(node, not self.scene.nodes[node].is_on)
                 return
             has_shift = bool(event.modifiers() & Qt.KeyboardModifier.ShiftModifier)
-            if self._parts.press(point, stays=has_shift):
+            has_hit_part = self._parts.press(point, stays=has_shift)
+            if has_hit_part:
                 return
 
         if node := self.node_at(point):
@@ -482,7 +488,8 @@ class TopologyView(QWidget):
 
     def mouseMoveEvent(self, event: QMouseEvent) -> None:
         point = event.position()
-        if not self._parts.drag(point):
+        is_holding_part = self._parts.drag(point)
+        if not is_holding_part:
             theme.show_tip(self, event, self._tip_at(point))
 
     def _tip_at(self, point: QPointF) -> str:

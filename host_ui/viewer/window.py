@@ -204,6 +204,7 @@ class Window(QMainWindow):
         self._bar = details_bar(menus.values(), [self.invariants.summary, *self.docks.buttons])
 
         self.lessons = QMenu("Lessons", self)
+        # A window that cannot run scenarios offers no lessons.
         lessons = LESSONS if self._run_scenario else {}
         for number, (name, title) in enumerate(lessons.items(), 1):
             action = not_null(self.lessons.addAction(f"&{number}  {title}"))
@@ -221,6 +222,7 @@ class Window(QMainWindow):
 
     def _restore_preferences(self) -> None:
         self.docks.restore()
+        # A lesson starts without Details, whatever the user has saved.
         has_details = self.lesson is None and self.preferences.get("details", False)
         self._show_details(has_details)
         self.commands.by_name["details"].setChecked(has_details)
@@ -277,8 +279,8 @@ class Window(QMainWindow):
             # In the demo, the Output panel opens as soon as a node prints. With real boards it does
             # not, because they print at every boot.
             self.docks.offer("output", feed.history.output.has_printed and self.demo is not None)
-        is_recording = not player.is_history_growing and self.lesson is None
-        self.docks.offer("timeline", is_past or is_recording)
+        plays_recording = not player.is_history_growing and self.lesson is None
+        self.docks.offer("timeline", is_past or plays_recording)
         self.docks.fit()
 
     # User actions.
@@ -299,6 +301,7 @@ class Window(QMainWindow):
             self.preferences.put("details", on)
         self._bar.setVisible(on)
         self.panels.events.show_details(on)
+        # A lesson shows the heartbeats even without Details.
         self.topology.moving.beats = on or self.lesson is not None
         # The call at startup, before the window is visible, must leave the layout alone.
         if not on and self.isVisible():

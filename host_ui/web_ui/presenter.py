@@ -70,7 +70,7 @@ class Presenter:
         self._executed = 0  # number of commands from the page
         # This many lines of output have been sent already.
         self._sent_lines = 0
-        self._clears = live.output.clears
+        self._clears = live.output.clears  # how often the output had been cleared when last sent
         self._lesson: Lesson | None = None
         self._use_player(Player(live, live=True))
 
@@ -92,6 +92,7 @@ class Presenter:
         now_ms = self._link.now_ms()
         self._actions.tick(now_ms)
         player = self._player
+        # A lesson plays by the host's clock, independently of the cluster's time.
         player.advance(clock_ms() if self._lesson else now_ms)
         if self._lesson:
             self._lesson.hold_at_question()
@@ -100,7 +101,7 @@ class Presenter:
         simulation = self._simulated.state if player.live else None
         parts = simulation.nodes if simulation else None
         scene = self._builder.show(model, player.at_ms, parts)
-        is_new = self._switch_to(model)
+        must_start_over = self._switch_to(model)
         events = self._take_events(model)
         marks = self._take_marks(model)
 
@@ -120,7 +121,7 @@ class Presenter:
             "logs": self._logs(model, shows),
             "store": [node_heads(model, is_narrow=True), store_table(model, player.at_ms)],
             "keys": self._keys(model),
-            "is_new": is_new,
+            "is_new": must_start_over,
             "events": [self._event_state(model, event) for event in events],
             "marks": [self._mark_state(mark) for mark in marks],
             "hop_ms": HOP_MS,
@@ -145,7 +146,7 @@ class Presenter:
             return False
         self._model = model
         self._sent_events = 0
-        self._sent_marks = model.mark_count
+        self._sent_marks = model.mark_count  # Past events are sent again, but past marks are not.
         self._journeys = Journeys()
         return True
 
@@ -170,6 +171,7 @@ class Presenter:
         fields = {
             "printed": output.after(self._sent_lines),
             "has_printed": output.has_printed,
+            # This is True if the output has been cleared since the last view state.
             "is_output_new": self._clears != output.clears,
         }
         self._sent_lines = output.count
@@ -186,7 +188,7 @@ class Presenter:
     def _node_state(self, card: SceneNode, model: Model, now_ms: int) -> dict:
         """Return the part of the view state that describes one node's card."""
         node = model.nodes[card.node_id]
-        offers = {}
+        offers = {}  # the actions that the user may apply to this node
         if self._player.live and self._simulated and card.style != GONE:
             offers = self._actions.offers(card.node_id, is_gone=False, now_ms=now_ms)
         term = "" if node.term is None else f"term {node.term}"

@@ -29,7 +29,8 @@ def _measure_airtime(writes: int, nodes: int, loss: float) -> dict:
     cluster.warm_up()
     idle_us = cluster.measure_airtime_us(lambda: cluster.world.run(_IDLE_MS))
 
-    # `frame_airtime_us` needs the lengths of a write's frames. This call records them.
+    # The result is not used. The call records the lengths of a write's frames, which
+    # `frame_airtime_us` needs below.
     cluster.measure_airtime_us(lambda: cluster.write(cluster.leader()))
     # The floor is the least airtime that a write can take: one AppendEntries, and enough acks for a
     # majority. The leader is part of that majority, but sends no ack.
@@ -113,7 +114,7 @@ def hand_over(
             writer = cluster.followers()[turn % (nodes - 1)]
             if is_transferring:
                 cluster.world.admin.touch(leader, lambda raft: raft.transfer_to_successor())
-                cluster.world.run(1)
+                cluster.world.run(1)  # The write begins 1 ms into the transfer.
 
             began_us = cluster.world.now_us
             cluster.write(writer)

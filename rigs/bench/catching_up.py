@@ -29,7 +29,7 @@ def _mass_return(seed: int) -> dict:
     world = cluster.world
     writer = cluster.followers()[0]
     returning = cluster.followers()[-10:]
-    cluster.write(writer)
+    cluster.write(writer)  # This opens the writer's session before the measurement.
     # Switch ten nodes off, and let them fall behind.
     for node_id in returning:
         world.crash(node_id)
@@ -46,7 +46,8 @@ def _mass_return(seed: int) -> dict:
     while world.now_ms - began_ms < duration_ms:
         writes.append(cluster.propose(writer))
         next_write_ms = world.now_ms + _WRITE_MS
-        if catch_up_s is None and world.run_until_true(have_caught_up, _WRITE_MS):
+        is_catching_up = catch_up_s is None
+        if is_catching_up and world.run_until_true(have_caught_up, _WRITE_MS):
             catch_up_s = (world.now_ms - began_ms) / 1000
             # All have caught up. Stop writing once the nodes have been on for `_WATCH_MS`.
             duration_ms = _WATCH_MS
@@ -117,6 +118,7 @@ def _result_row(cluster: BenchCluster, writes: list, seconds: float | None) -> d
     if seconds is None:
         raise RuntimeError(f"a node has not caught up within {_LIMIT_S} s of its return")
 
+    # Wait until every write has its result.
     cluster.wait(lambda: all(write.took_ms is not None for write in writes))
     times_ms = [write.took_ms for write in writes]
     return {

@@ -35,7 +35,8 @@ def latency(
         for node_id in cluster.proposers(writes):
             role = "leader" if node_id == world.leader() else "follower"
             latencies_ms[role].append(cluster.write(node_id).took_ms)
-            world.run(100 + world.random.randrange(100))
+            pause_ms = 100 + world.random.randrange(100)
+            world.run(pause_ms)
             # The idle load depends on the offset between the heartbeats and the ticks. Each write
             # changes that offset, so the load is measured after each write.
             idle_loads[role].append(cluster.load(node_id, _IDLE_MS))
@@ -91,7 +92,7 @@ def flash_speed() -> list[dict]:
     rows = []
     for flash_mhz in FLASH_MHZ, FAST_FLASH_MHZ:
         (latency_row,) = latency(nodes=(5,), flash_mhz=flash_mhz)
-        (throughput_row,) = throughput((8,), flash_mhz=flash_mhz)
+        (throughput_row,) = throughput(tasks=(8,), flash_mhz=flash_mhz)
         (failover_row,) = failover(losses=(0.05,), flash_mhz=flash_mhz)
         columns = {
             "committed": throughput_row["committed"],
@@ -113,7 +114,7 @@ def full_store(minutes: float = 10, nodes: int = 5) -> list[dict]:
     world = cluster.world
     cluster.warm_up()
     keys = cluster.fill_up()
-    Viewer(cluster.world)
+    Viewer(cluster.world)  # It connects itself to the world, and keeps polling the nodes.
 
     leaders_before = len(world.checks.leaders)
     beats_us = cluster.record_heartbeats()
@@ -150,6 +151,7 @@ def power_up(
     for nodes, voters in sizes:
         runs = [_power_up(nodes, voters, seed) for seed in range(1, starts + 1)]
         worst = {column: max(run[column] for run in runs) for column in runs[0]}
+        # Unlike the other columns, `deposed` is a total over all runs.
         worst["deposed"] = sum(run["deposed"] for run in runs)
         rows.append({"nodes": nodes, "voters": voters, "starts": starts} | worst)
     return rows
@@ -157,13 +159,14 @@ def power_up(
 
 def _power_up(nodes: int, voters: int, seed: int) -> dict[str, float]:
     """Power up a new cluster, cut and restore its power, and return the columns of `power_up`."""
+    # The constructor runs the first power-up, from time 0 until all nodes are up to date.
     cluster = BenchCluster(nodes, seed=seed, voters=voters)
     world = cluster.world
     row: dict[str, float] = {
         "first_leader": round(cluster.first_leader_ms),
         "gathered": round(world.now_ms / 1000, 1),
     }
-    world.run(_WATCH_MS)
+    world.run(_WATCH_MS)  # Watch for needless elections.
 
     for node_id in world.nodes:
         world.crash(node_id)

@@ -105,10 +105,12 @@ class BenchCluster:
             self.world.links.place(node_id, round(x, 1), round(y, 1))
 
     def _members(self) -> Sequence[tuple]:
+        """Return the members in the leader's configuration, or () if there is no leader."""
         leader = self.world.leader()
         return self.world.nodes[leader].raft.configuration.members if leader else ()
 
     def _on_overheard(self, frame: bytes) -> None:
+        """Record when the sender last sent a frame, and the longest frame of each type."""
         self.last_us[frame[SRC_AT]] = self.world.now_us
         kind = frame[TYPE_AT]
         self.lengths[kind] = max(self.lengths.get(kind, 0), len(frame))
@@ -225,7 +227,8 @@ class BenchCluster:
         def replace_finished_writes() -> bool:
             """Replace each finished write with a new one. Return True when it is time to stop."""
             for position, proposal in enumerate(pending):
-                if proposal.took_ms is not None:
+                is_finished = proposal.took_ms is not None
+                if is_finished:
                     if proposal.code == COMMITTED:
                         commits[proposal.node] += 1
                     pending[position] = self.propose(proposal.node)
@@ -255,6 +258,7 @@ class BenchCluster:
     def try_writes(self, node_id: int, commands: list) -> list[Proposal]:
         """As `try_write`, for several commands at once."""
         proposals = [self.propose(node_id, command) for command in commands]
+        # `took_ms` is None until a proposal has its result.
         self.wait(lambda: all(each.took_ms is not None for each in proposals))
         return proposals
 
@@ -274,7 +278,8 @@ class BenchCluster:
         for number in range(count):
             leader = self.world.leader()
             followers = self.followers()
-            if number % 2 == 0 or not followers:
+            is_leaders_turn = number % 2 == 0
+            if is_leaders_turn or not followers:
                 # During an election, a follower stands in for the leader.
                 yield leader or followers[0]
             else:

@@ -77,17 +77,17 @@ class _Pusher:
 
 
 def file_writes(times: int = 64, nodes: int = 5) -> list[dict]:
-    """The longest time in ms between two heartbeats during each of two events: an app of 8 KB is
-    pushed, or the leader logs an exception of its app. The store is full, and three apps write
-    without a pause.
+    """Whether heartbeats stay regular while the leader writes files.
 
-    Both events write files. Now and then a file operation is slow, because the file system
-    (littlefs) compacts a folder. To find the worst case, the benchmark repeats an event until each
-    of the event's file operations has coincided with a compaction. `times` is the number of
-    repetitions.
+    Two events that write files are measured: an app of 8 KB is pushed, or the leader logs an
+    exception of its app. Meanwhile the store is full, and three apps write without a pause.
 
-    `longest_gap` is the gap between heartbeats in the worst repetition, and `median_gap` is the gap
-    in a typical one. The time to import the app is not included.
+    Now and then a file operation is slow, because the file system (littlefs) compacts a folder. To
+    find the worst case, each event is repeated so often that every one of its file operations
+    meets a compaction. `times` is the number of repetitions.
+
+    Each repetition measures the longest time in ms between two heartbeats. `longest_gap` is the
+    worst result, and `median_gap` is the median. The time to import the app is not included.
     """
     cluster = BenchCluster(nodes)
     world = cluster.world
@@ -137,6 +137,7 @@ def router_off(minutes: float = 10.0, nodes: int = 3) -> list[dict]:
         pusher = _Pusher(cluster)
         ttl_ms = default_ttl_ms(world.nodes[1].raft.settings)
         holders = [keep_own_lock(world, node_id, ttl_ms) for node_id in world.nodes]
+        # Wait until a gateway is active, and every node holds its lock.
         cluster.wait(lambda: wifi.has_gateway() and all(holder.token for holder in holders))
         wifi.set_router(ROUTER_OFF)
 
@@ -193,15 +194,15 @@ def wake_up(wakes: int = 100, voters: int = 5) -> list[dict]:
     whether they also moved the cluster to another channel.
     """
     rows = []
-    # The sleeping node has the highest id, which is also the number of nodes.
-    sleeper = voters + 1
+    nodes = voters + 1
+    sleeper = nodes  # The node with the highest id sleeps.
     for missed, moved in ((0, False), (20, False), (0, True)):
-        cluster = BenchCluster(sleeper, voters=voters, planned_voters=voters)
+        cluster = BenchCluster(nodes, voters=voters, planned_voters=voters)
         world = cluster.world
         times_ms = []
         world.configure(sleeper, ["vote=false"])
         for number in range(wakes):
-            world.crash(sleeper)
+            world.crash(sleeper)  # Deep sleep is simulated as a power cut.
             if moved:
                 # Cycle through the distances to all 12 other channels.
                 _move_channel(cluster, distance=1 + number % 12)

@@ -28,6 +28,7 @@ class Contest(BenchCluster):
 
     def holder(self) -> int | None:
         """Return the id of the node that holds the lock, or None."""
+        # A contender has a fencing token only while it holds the lock.
         return next((each.node.id for each in self.world.holders if each.token), None)
 
     def locks_lost(self) -> int:
@@ -86,7 +87,8 @@ def lock_failover(
     lock's time to live (TTL). The first rows have the default TTL.
     """
     rows = []
-    for count, ttl_ms, loss in product(nodes, (None, _SHORT_TTL_MS), losses):
+    ttls_ms = (None, _SHORT_TTL_MS)  # None selects the default TTL.
+    for count, ttl_ms, loss in product(nodes, ttls_ms, losses):
         cluster = Contest(count, loss, ttl_ms)
         row = {"nodes": count, "ttl_ms": cluster.ttl_ms, "loss": loss, "deaths": deaths}
         for role in _ROLES:

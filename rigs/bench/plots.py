@@ -112,6 +112,7 @@ def draw(plot: Plot, rows: list[dict]) -> str:
     chart.uuid = "plot"
     chart.x_labels = sorted({round(scale * row[plot.x]) for row in rows})
     # The rows are grouped by the column `plot.split`. Each group gets a line per plotted column.
+    # Without `split`, all rows fall into one group, 0.
     for group in sorted({row.get(plot.split, 0) for row in rows}):
         group_rows = [row for row in rows if row.get(plot.split, 0) == group]
         for column, legend in plot.columns.items():

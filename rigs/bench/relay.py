@@ -104,11 +104,11 @@ class RowCluster(BenchCluster):
 def relaying(starts: int = 20, topologies: Sequence[str] = tuple(TOPOLOGIES)) -> list[dict]:
     """Whether nodes out of the leader's range can write, and how fast. The nodes stand in a row.
 
-    Each layout is powered up `starts` times. Three columns count how these power-ups went:
+    Each topology is powered up `starts` times. Three columns count power-ups:
 
-    - `served`: after five seconds, every node could commit a write.
-    - `unrelayed`: the same, but with relaying switched off.
-    - `relayed`: some node needed a neighbour, its relay node, to repeat its frames.
+    - `served`: those in which every node could commit a write after five seconds.
+    - `relayed`: the served ones in which a neighbour, a relay node, had to repeat a node's frames.
+    - `unrelayed`: those that were served when the runs were repeated with relaying switched off.
 
     The other columns are median times in ms. They cover only the power-ups that needed a relay
     node:

@@ -99,7 +99,10 @@ def write_documents(
 
 
 def _key_figures(rows: dict[str, list[dict]]) -> str:
-    """Return the README's table, from the `rows` of all benchmarks."""
+    """Return the README's table, from the `rows` of all benchmarks.
+
+    All its numbers come from the benchmark `flash_speed`, which has a row for each flash clock.
+    """
     speeds = rows["flash_speed"]
     figures = (
         ("Write at a follower, median", "latency", "follower_median", "ms"),
@@ -107,8 +110,8 @@ def _key_figures(rows: dict[str, list[dict]]) -> str:
         ("New leader at 5 % frame loss, median", "failover", "failover", "ms"),
     )
     lines = []
-    for text, benchmark, column, unit in figures:
-        link = f"[{text}](docs/reference/benchmarks.md#{benchmark})"
+    for text, linked_benchmark, column, unit in figures:
+        link = f"[{text}](docs/reference/benchmarks.md#{linked_benchmark})"
         lines.append([link, *(f"{speed[column]:.0f} {unit}" for speed in speeds)])
     heads = [f"Flash at {speed['flash_mhz']} MHz" for speed in speeds]
     return markup.table(["Five nodes", *heads], lines)

@@ -68,8 +68,8 @@ def router_outage(
     - `layout` gives the number of nodes. In "two of three", one node is off. In "three in a row",
       one node reaches the leader only through a relay node.
     - `no_quorum` counts how often `has_quorum` is false after a step of a node's main loop.
-    - `log_entries` counts the entries written during the outage. One entry is expected, because the
-      leader dismisses the gateway.
+    - `log_entries` counts the entries written during the outage. One is expected: the entry with
+      which the leader dismisses the active gateway.
 
     The last two columns give the seconds from the router's return until a gateway is active again.
     For `same_channel_s`, the router returns on its old channel. For `other_channel_s`, it returns
@@ -85,6 +85,7 @@ def _measure_outage(layout: str, minutes: float, seed: int) -> dict:
     home = Home(layout, seed=seed, **GATEWAY_SETTINGS)
     world = home.world
     holders = [keep_own_lock(world, node.id, _TTL_MS) for node in world.alive()]
+    # Wait until a gateway is active, and every running node holds its lock.
     home.wait(lambda: home.wifi.has_gateway() and all(holder.token for holder in holders))
 
     leaders_before = len(world.checks.leaders)
@@ -147,17 +148,18 @@ def _fail_over(home: Home) -> float:
     leader_and_relays = {home.leader(), *world.relays().values()}
     victim = next(node for node in world.alive() if node.id not in leader_and_relays)
     holder = Keeper(world, victim, (_TTL_MS,))
-    home.wait(lambda: holder.token)
+    home.wait(lambda: holder.token)  # A Keeper has a token while it holds the lock.
     others = [node for node in world.alive() if node is not victim]
     standby = Keeper(world, world.random.choice(others), (_TTL_MS,))
     world.run(world.random.uniform(200, 1000))
 
     began_ms = world.now_ms
-    if len(others) > 1:
+    others_have_quorum = len(others) > 1
+    if others_have_quorum:
         world.crash(victim.id)
     else:
-        # Without the lock's holder there would be no quorum. So instead of crashing, the holder
-        # only stops renewing its lock.
+        # In the layout "two of three", a crash would stop the cluster. So the holder only stops
+        # renewing its lock: its `tick` is replaced with one that renews nothing.
         victim.leases.tick = lambda now_ms: now_ms + CHECK_MS
     home.wait(lambda: standby.token)
     took_ms = world.now_ms - began_ms

@@ -126,7 +126,8 @@ class OfficialInterpreter:
         """
         self.put(_PATH, module.replace(".", "/").encode() + b".py\0")
         self._printed.clear()
-        if not self._call(functions.RUN_FROZEN, _PATH, 0, limit_s=limit_s):
+        has_succeeded = self._call(functions.RUN_FROZEN, _PATH, 0, limit_s=limit_s)
+        if not has_succeeded:
             raise ProgramError(self.output())
         return self.output()
 
@@ -176,6 +177,7 @@ class OfficialInterpreter:
         def on_end(cpu: Uc, *_: object) -> None:
             """Restore the garbage collector's return address, and report the free memory."""
             cpu.reg_write(riscv.UC_RISCV_REG_RA, callers.pop())
+            # In the map, "#" is a used block. Splitting there leaves the runs of free blocks.
             gap_sizes = [_HEAP_BLOCK * len(gap) for gap in self._heap_map().split("#")]
             on_collection(sum(gap_sizes), max(gap_sizes))
 
@@ -400,20 +402,23 @@ class OfficialInterpreter:
         return round(self._clock_us)
 
     def _start_hash(self, context: int) -> int:
+        """Begin a SHA-256 hash for the C struct at address `context`. Return 0 for success."""
         self._hashes[context] = hashlib.sha256()
         return 0
 
     def _update_hash(self, context: int, data: int, size: int) -> int:
+        """Add the `size` bytes at address `data` to the hash. Return 0 for success."""
         self._hashes[context].update(self._cpu.mem_read(data, size))
         return 0
 
     def _finish_hash(self, context: int, digest: int) -> int:
+        """End the hash, and put its result at address `digest`. Return 0 for success."""
         self.put(digest, self._hashes.pop(context).digest())
         return 0
 
     def _cipher_block(self, context: int, encrypts: int, data: int, out: int) -> int:
         """Encrypt or decrypt the AES block at address `data`, and put the result at `out`."""
-        self.put(out, self._run_aes(context, encrypts, modes.ECB(), data, 16))
+        self.put(out, self._run_aes(context, encrypts, modes.ECB(), data, size=16))
         return 0
 
     def _cipher_chain(
@@ -432,7 +437,8 @@ class OfficialInterpreter:
     def _run_aes(
         self, context: int, encrypts: int, mode: modes.ECB | modes.CBC, data: int, size: int
     ) -> bytes:
-        """Encrypt or decrypt with AES. The context starts with the key size, a flag and the key."""
+        """Return the `size` bytes at address `data`, encrypted or decrypted with AES."""
+        # The C struct at `context` has one byte for the key size, one for a flag, and then the key.
         (key_size,) = self._cpu.mem_read(context, 1)
         key = self._cpu.mem_read(context + 2, key_size)
         cipher = Cipher(algorithms.AES(bytes(key)), mode)

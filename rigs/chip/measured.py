@@ -128,7 +128,7 @@ class MeasuredChip(OfficialInterpreter):
         self._marks = 0
         # The instructions that one mark takes, or None until `_on_calibrated` has measured them.
         self._mark_instructions: float | None = None
-        self._writers = 0
+        self._writers = 0  # the number of the app's concurrent writes
         # This many writes have been answered, but have not yet returned to the app.
         self._pending_results = 0
         # The loop has waited this often since the last answer.
@@ -221,6 +221,7 @@ class MeasuredChip(OfficialInterpreter):
         )
         self._counted = counted
         # The real firmware makes no marks, so a mark's own instructions do not count.
+        # `_mark_instructions` is None until they have been measured.
         if is_mark and self._mark_instructions is not None:
             instructions -= self._mark_instructions
 
@@ -275,9 +276,10 @@ class MeasuredChip(OfficialInterpreter):
     def _poll(self, argument: int) -> None:
         """Wait for a frame or a timeout. Like the real `ipoll`, check only once per tick."""
         self._begin_wait()
-        end_us = self._now_us() + 1000 * _size(argument)
+        timeout_ms = _size(argument)
+        end_us = self._now_us() + 1000 * timeout_ms
         while not self._frames and self._clock_us < end_us:
-            self._wait(1)
+            self._wait(1)  # one tick
 
     def _watch(self, _: int) -> None:
         """Handle a poll of the radio between two steps.
@@ -285,11 +287,12 @@ class MeasuredChip(OfficialInterpreter):
         The poll counts as a wait, and lets the peers catch up.
         """
         self._begin_wait()
-        self._now_us()
+        self._now_us()  # This calls `on_time`, in which the peers run.
 
     # Kinds of work
 
     def _cost_name(self, kind: str | None, frame_type: int = 0) -> str | None:
+        """Return the work's name in the cost table. None stands for work that is not sampled."""
         if kind is None:
             return None
         return model.cost_name(kind, frame_type, self._is_leader)
@@ -312,9 +315,11 @@ class MeasuredChip(OfficialInterpreter):
         work = _Work(self._cost_name(kind, frame_type), _size(argument))
 
         if kind == "step":
+            # A step of the driver begins, which ends the main loop's work before it.
             self.put(_IS_STEPPING, b"\1")
             self._continue_loop(None)
         elif kind == "call":
+            # The app calls `set`. This mark's size is the number of concurrent writes.
             self._writers = work.size
 
         if move == probes.ENTER:
@@ -324,13 +329,14 @@ class MeasuredChip(OfficialInterpreter):
         elif move == probes.LABEL:
             self._stack[-1].name = work.name
             self._stack[-1].size = work.size
-        else:
+        else:  # probes.LEAVE
             self._record_sample(self._stack.pop())
             # When the driver's step has ended, the following work belongs to the main loop.
             has_step_ended = len(self._stack) == 1 and self._read_flag(_IS_STEPPING)
             if has_step_ended:
                 self.put(_IS_STEPPING, b"\0")
-                self._continue_loop("holding" if self._read_flag(_IS_INSIDE) else "loop")
+                app_holds_lock = self._read_flag(_IS_INSIDE)
+                self._continue_loop("holding" if app_holds_lock else "loop")
 
     def _read_flag(self, address: int) -> bool:
         return self.get(address, 1) != b"\0"
@@ -341,6 +347,7 @@ class MeasuredChip(OfficialInterpreter):
         self._stack[-1] = work
 
     def _record_sample(self, work: _Work) -> None:
+        """Record the cost of the finished `work`. Work without a name is not sampled."""
         if work.name is not None:
             self.samples[work.name].append((work.size, *work.cost))
 
@@ -359,12 +366,13 @@ class MeasuredChip(OfficialInterpreter):
         self._account()
         self._waits += 1
         work = self._stack[-1]
+        is_outside_driver = len(self._stack) == 1
         if work.name == self._cost_name("wake"):
             # The loop has only been polling since its last wait, which does not count as work.
             instructions, misses, _ = work.cost
             self.busy_us -= model.duration_us(instructions, misses, self._mhz)
             work.cost = [0, 0, 0]
-        elif len(self._stack) == 1:
+        elif is_outside_driver:
             self._continue_loop("wake")
 
     def _on_answered(self, _: int) -> None:
@@ -378,6 +386,7 @@ class MeasuredChip(OfficialInterpreter):
         self._pending_results = max(0, self._pending_results - 1)
         # If another result is still on its way to the app, the next sample begins at once.
         self._switch(_Work("return" if self._pending_results else None, self._writers))
+        # Only with a single writer is the last answer sure to belong to this write.
         if self._writers == 1:
             self._return_waits.append(self._waits)
 

@@ -105,7 +105,7 @@ class ESPNow(StubESPNow):
 
     def recvinto(self, slot: list, timeout_ms: int) -> int:
         """Put the next frame into `slot`, which is [MAC, data, RSSI, ...], and return its size."""
-        trap(_RECEIVE)
+        trap(_RECEIVE)  # measured.py copies the frame into `inbox`.
         slot[1][:] = inbox
         slot[2] = -60
         self.received += 1
@@ -169,7 +169,7 @@ async def write(cluster: object, start: asyncio.Event) -> None:
     while True:
         await start.wait()
         value += 1
-        mark(probes.SWITCH, "call", 0, shared[_WRITERS])
+        mark(probes.SWITCH, "call", 0, shared[_WRITERS])  # The 0 stands for "no frame type".
         try:
             await cluster.set("written", value)
         except Exception as error:
@@ -220,7 +220,7 @@ def boot() -> None:
     from raftnow.firmware.node import driver
 
     start_driver = driver.Driver.start
-    driver.Driver.start = lambda self: (attach(self), start_driver(self))
+    driver.Driver.start = lambda self: (attach(self), start_driver(self))  # The tuple calls both.
     run, problem = start.start(None)
     assert run, problem
     run()

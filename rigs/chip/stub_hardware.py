@@ -99,6 +99,7 @@ def put_modules(
     # A region is (total size, free bytes, largest free block, lowest number of free bytes).
     heap_info = [(0, idf_bytes or 100_000, idf_bytes, 0)]
     wlan = Fake(PM_NONE=0, active=nothing, disconnect=nothing, isconnected=nothing)
+    # Any query, such as `config("mac")`, returns `mac`. Setting a value does nothing.
     wlan.config = lambda *names, **values: mac if names else None
     sys.modules.update(
         machine=Fake(

@@ -12,7 +12,7 @@ _BOARD_CODE = ("raftnow.raft.", "raftnow.firmware.")
 def python_calls() -> int:
     """Return the number of calls to board code while a small cluster makes some writes."""
     world = World(1, 3, boot_spread_ms=0)
-    world.run(1000)
+    world.run(1000)  # The first election is not counted.
     calls = 0
 
     def count(frame: FrameType, event: str, _: object) -> None:
@@ -27,7 +27,8 @@ def python_calls() -> int:
     sys.setprofile(count)
     try:
         for number in range(10):
-            world.propose(1 + number % 3, set_command("lamp", number))
+            node_id = 1 + number % 3
+            world.propose(node_id, set_command("lamp", number))
             world.run(200)
     finally:
         sys.setprofile(None)

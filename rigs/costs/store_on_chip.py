@@ -30,9 +30,9 @@ _LARGE = 1 << 20
 
 def timed(name: str, function: "Any", *arguments: object) -> "Any":
     """Call `function`, and print `name` as a label. The host times the call."""
-    mark(0)
+    mark(0)  # Start the timing.
     result = function(*arguments)
-    mark(1)
+    mark(1)  # End it.
     print(name)
     return result
 

@@ -19,9 +19,11 @@ class _TimedChip(OfficialInterpreter):
 
     def _sleep(self, argument: int) -> int:
         """Handle a mark of the script: `sleep_ms(0)` starts a timing, and `sleep_ms(1)` ends it."""
-        if argument:
+        is_end_mark = argument != 0
+        if is_end_mark:
             instructions, misses = self._counter.work
             self.times_ms.append(model.duration_us(instructions, misses, model.MHZ) / 1000)
+        # After either mark, count from zero with a cold flash cache.
         self._counter.work[:] = 0, 0
         self._hooks.empty_cache()
         return 0

@@ -106,6 +106,7 @@ class Workload:
         return next((node for node in alive if node.id != leader), alive[0])
 
     def _has_peer_as_leader(self) -> bool:
+        # The world sees only the peers, so it has no leader while the measured node leads.
         return self._world.leader() is not None
 
     def _pause(self, time_ms: int) -> Script:
@@ -123,6 +124,7 @@ class Workload:
 
     def _app_writes(self, writers: int, batches: int) -> Script:
         """Let the measured node's app make `batches` rounds of `writers` concurrent writes."""
+        # The chip appends a sample to this list whenever a write returns.
         returned_writes = self.chip.samples["return"]
         target_count = len(returned_writes) + writers * batches
         self.chip.set_writers(writers)
@@ -218,7 +220,7 @@ class Snapshots(Workload):
         yield self._has_peer_as_leader
         yield from self._peer_writes(2 * self._entries_until_compaction(), batch=1, keys=_KEYS)
         self._is_connected = True
-        yield lambda: "restore" in self.chip.samples
+        yield lambda: "restore" in self.chip.samples  # until it has installed the snapshot
         yield from self._pause(500)
 
     def _entries_until_compaction(self) -> int:
@@ -240,7 +242,7 @@ class LocksAndRelaying(Everyday):
         # OUTSIDER is the chip's address on the simulated radio. It is in both groups, so the chip
         # is the only link between `far` and the other peers.
         world.air.partition([[OUTSIDER, *near], [OUTSIDER, far.mac]])
-        yield lambda: "copy" in chip.samples
+        yield lambda: "copy" in chip.samples  # until it has relayed a frame
         yield from self._peer_writes(5, batch=1)
         yield from self._pause(1000)
         world.links.heal()

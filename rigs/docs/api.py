@@ -182,6 +182,7 @@ def _format_section(kind: str, value: Any) -> str:
         return value + "\n"
     if kind == "returns":
         return f"**Returns:** {value[0].description}\n"
+    # `kind` is "parameters" or "raises". An exception's name is in its `annotation`.
     items = [
         _format_item(each.annotation if kind == "raises" else each.name, each.description)
         for each in value

@@ -35,7 +35,7 @@ SHOTS = {
 
 @contextlib.contextmanager
 def chromium(log: pathlib.Path | None = None) -> Iterator["Browser"]:
-    """Start headless Chromium, which writes its output to `log`. Raises UserError."""
+    """Start headless Chromium, which logs to `log`. Raises UserError if it is not installed."""
     if CHROMIUM is None:
         raise UserError("cannot find Chromium: install it, or set CHROMIUM to its path")
     # This import is local, so that pytest can collect the tests without Playwright installed.

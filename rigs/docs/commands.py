@@ -27,10 +27,11 @@ def parts() -> dict[str, str]:
         commands = {name: root.get_command(None, name) for name in names}
         for name, command in _runnable_commands(commands):
             rows = _parameter_rows(command)
+            takes_cluster_option = cluster_label in dict(rows)
             # Drop the common row for --cluster. A row with a different help text stays.
             if cluster_row in rows:
                 rows.remove(cluster_row)
-            elif cluster_label not in dict(rows):
+            if not takes_cluster_option:
                 without_cluster.append(f"`{name}`")
             blocks += _describe(name, command, rows)
 

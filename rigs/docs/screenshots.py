@@ -103,6 +103,7 @@ def window_of(
 def _open_window(
     look: theme.Theme, size: tuple[int, int], app: dict[str, bytes] | None
 ) -> Iterator[tuple[Demo, Window]]:
+    """Yield the demo and its window once, as the body of `window_of`."""
     demo = Demo(app=app, file=DATA / "screenshots" / "cluster.toml", awaits_client=True)
     if app is None:
         demo.live.run_example(FIRST)

@@ -78,7 +78,7 @@ def _defaults_from_checks(checks: _Checks) -> dict[str, object]:
 
 
 def _record_checks(validate: Callable[[], object]) -> _Checks:
-    """Call `validate`, and record the limits with which the firmware checks each setting."""
+    """Call `validate`, and return {setting: (valid values, default)} for what it checks."""
     checks: _Checks = {}
 
     def pop_int(values: dict, name: str, least: int, most: int, default: int | None = None) -> int:

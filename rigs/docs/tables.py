@@ -57,8 +57,9 @@ def contents_parts() -> dict[str, str]:
     sections = []
     for entry in tomllib.loads((ROOT / "zensical.toml").read_text())["project"]["nav"]:
         for title, pages in entry.items():
-            # The page already lists the tutorial at its top.
-            if isinstance(pages, list) and title != "Tutorial":
+            is_section = isinstance(pages, list)  # Otherwise the entry is a single page.
+            # docs/README.md already lists the tutorial at its top.
+            if is_section and title != "Tutorial":
                 links = _links([ROOT / page for page in pages], _DOCS)
                 sections.append(f"## {title}\n\n{links}")
     return {"contents": "\n".join(sections)}
@@ -224,7 +225,7 @@ def internals_tables() -> dict[str, str]:
         allocation = f"{figures['largest_allocation_bytes']} bytes"
         return f"`{case}`", text, heap, held, f"{figures['spare_kb']} KB", block, allocation
 
-    heap = [
+    heap_rows = [
         heap_row("ordinary", "one of three nodes, with few keys and one task"),
         heap_row("ordinary_wifi", "the same with `app_wifi`"),
         heap_row("ordinary_gateway", "the same, while it is the active gateway"),
@@ -252,7 +253,7 @@ def internals_tables() -> dict[str, str]:
     }
     times = [(text, results["basics"][f"{name}_ms"]) for name, text in operations.items()]
     return {
-        "heap": table((*head, "largest block", "largest allocation"), heap),
+        "heap": table((*head, "largest block", "largest allocation"), heap_rows),
         "store times": table(("with a full store", "ms"), times),
     }
 

@@ -114,7 +114,7 @@ class StateSpace:
             for node_id in NODES
         }
         for core in self.cores.values():
-            core.start(-_LONG)
+            core.start(-_LONG)  # The time is always 0, so the start lies far in the past.
         self._checker = _StepChecker(self.cores)
         self._message = Message()
         # Every ack is delivered as the answer to the AppendEntries with the sequence number `_seq`.
@@ -295,7 +295,7 @@ class StateSpace:
             )
         # The cores are reused for other states, so leave no frames in the leader's outbox.
         self._finish_step(leader)
-        self._seq = 1
+        self._seq = 1  # Restore the value that the search uses.
 
     def _deliver_all(self, sender: Raft, receiver: Raft) -> None:
         """Finish the step of `sender`, and deliver only the frames addressed to `receiver`."""
@@ -327,7 +327,8 @@ class StateSpace:
         if message.type == VOTE_REQUEST:
             # Recent contact with a leader would make the node withhold its vote.
             core.leader_contact_ms = -_LONG
-        if not core.step(message, 0):
+        is_accepted = core.step(message, 0)  # The time is always 0.
+        if not is_accepted:
             raise Broken(f"node {core.id} rejects a frame of another node: {frame}")
 
     def _act(self, core: Raft, kind: str, action: Action, spent: tuple[int, ...]) -> None:
@@ -350,7 +351,8 @@ class StateSpace:
         """Save, send and apply as firmware.node.driver does, and record the power-cut points."""
         outbox = core.outbox
         for _ in range(_ROUNDS):
-            if core.ack_state.wait_ms or core.ack_state.due_ms is not None:
+            is_ack_delayed = core.ack_state.wait_ms or core.ack_state.due_ms is not None
+            if is_ack_delayed:
                 # Send the ack at once. Delayed acks are still covered, because the search also
                 # tries delivering each frame late.
                 core.ack_state.wait_ms = 0
@@ -384,7 +386,7 @@ class StateSpace:
     def _state_after_restart(self, node_id: int, durable: Durable) -> Packed:
         """Return the packed state of a node after a power cut."""
         core = self.cores[node_id]
-        unpack(core, _BLANK, durable)
+        unpack(core, _BLANK, durable)  # With _BLANK, only `durable` is restored.
         return pack(core)
 
     def _spend(self, spent: tuple[int, ...], kind: str) -> tuple[int, ...]:
@@ -491,6 +493,7 @@ def unpack(core: Raft, packed: Packed, durable: Durable) -> None:
 
 
 _NO_ACK_STATE = ((0, NOBODY, 0), ())
+# This is the Packed of a core that has no volatile state yet.
 _BLANK = (0, NOBODY, FOLLOWER, NOBODY, 0, 0, 0, (), (), (), _NO_ACK_STATE)
 _BLANK_NODE = (_BLANK, (0, NOBODY, ()))
 

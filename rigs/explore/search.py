@@ -137,7 +137,8 @@ def _expand(budget: tuple[tuple[str, int], ...], states: list[bytes]) -> list[tu
                     failure = action_index, _describe_violation(error)
 
         _, _, spent, leaders, _ = state
-        is_full_path = bool(leaders) and spent[CRASH] >= 1 and spent[PROPOSE] >= 2
+        has_had_election = bool(leaders)
+        is_full_path = has_had_election and spent[CRASH] >= 1 and spent[PROPOSE] >= 2
         expansions.append((raw, is_full_path, successors, failure))
     return expansions
 

@@ -127,7 +127,7 @@ class _ApiApp:
         # This maps each waiting watcher's (key, prefix) to the values that it has yielded so far.
         self._waiting: dict[tuple, dict] = {}
         # This maps each watcher's (key, prefix) to the store's revision at its last check.
-        self._checked: dict[tuple, int] = {}
+        self._checked_revisions: dict[tuple, int] = {}
         self.backend = Backend(recording_replica(node.world, node))
         self.cluster = Cluster(self.backend)
 
@@ -154,7 +154,7 @@ class _ApiApp:
             self._check_watchers()
             return False
         self._node.clock.begin_work(self._world.now_us)
-        self._loop.run_forever()
+        self._loop.run_forever()  # Despite its name, this returns after one turn.
         for task in self._tasks:
             if task.done() and not task.cancelled():
                 # `result()` raises the task's exception, if it has one.
@@ -164,7 +164,7 @@ class _ApiApp:
     def is_finished(self) -> bool:
         """Return True if all calls have returned, and all watchers have the latest values."""
         latest = self._node.running.state_machine.revision
-        up_to_date_watchers = list(self._checked.values()).count(latest)
+        up_to_date_watchers = list(self._checked_revisions.values()).count(latest)
         have_calls_returned = all(task.done() for task in self._callers)
         return have_calls_returned and up_to_date_watchers == len(self._watchers)
 
@@ -249,6 +249,7 @@ class _ApiApp:
         """
         world = self._world
         run = self._run
+        # The write is indeterminate in the history unless `record_result` completes it.
         position = len(run.writes)
         run.writes.append(Write(client=self._name, command=command, called_us=world.now_us))
 
@@ -306,6 +307,7 @@ class _ApiApp:
         watcher = self.cluster.watch(key, prefix=prefix)
         known = {}
         while True:
+            # While the task waits, `_check_watchers` compares `known` with the store.
             self._waiting[key, prefix] = known
             try:
                 pair = await asyncio.wait_for(anext(watcher), slowness_s or None)
@@ -325,9 +327,9 @@ class _ApiApp:
         """Check that each waiting watcher has yielded the current values of its node's store."""
         store = self._node.running.state_machine
         for (key, prefix), known in self._waiting.items():
-            if self._checked.get((key, prefix)) == store.revision:
+            if self._checked_revisions.get((key, prefix)) == store.revision:
                 continue
-            self._checked[key, prefix] = store.revision
+            self._checked_revisions[key, prefix] = store.revision
             # A key that has left the store must have been yielded with the value None.
             expected = dict.fromkeys(known)
             if key:
@@ -387,7 +389,7 @@ class _ApiHolder:
             self.token = lock.token
             self.node.start_task(self._write_while_held(cluster, lock))
             try:
-                await asyncio.Event().wait()
+                await asyncio.Event().wait()  # Nothing sets this event: wait for a cancellation.
             finally:
                 self.token = 0
 
@@ -428,7 +430,8 @@ class _ApiHolder:
         for holder in world.holders:
             assert isinstance(holder.node, ApiNode)
             is_paused = world.real_us - holder.node.turned_us > 1000 * MARGIN_MS
-            if holder.token and not is_paused:
+            is_inside = bool(holder.token)
+            if is_inside and not is_paused:
                 facts = f"node {self.node.id} enters while node {holder.node.id} is inside"
                 raise world.violation("api lock", facts)
 
@@ -451,15 +454,16 @@ class ApiNode(SimulatedNode):
         self.reads: list[Read] = []
         self.holder: _ApiHolder | None = None
         self.turned_us = 0
-        self._stepped_us = 0
+        self._stepped_us = 0  # the time of its last step, on `World.now_us`
 
     def boot(self) -> None:
         super().boot()
         self.app = _ApiApp(self)
         self._sample: _ClockSample | None = None
-        # A node that has lost its journal may go back to any older state. So its reads are not
-        # compared with its state before the restart.
-        if self.running.persistence.lost is not None:
+        has_lost_journal = self.running.persistence.lost is not None
+        if has_lost_journal:
+            # The node may go back to any older state. With a last step at time 0, no read is old
+            # enough to count as durable, so the call below carries nothing over.
             self._stepped_us = 0
         self._carry_over_an_old_read()
 
@@ -467,7 +471,7 @@ class ApiNode(SimulatedNode):
         """Make the history check detect a node whose store is older after a restart than before.
 
         For that, copy one read of the previous boot into the history of this boot. It is the last
-        read of all keys whose values have had time to reach flash.
+        `items` read (its `key` is None) that is old enough for its values to have reached flash.
         """
         previous_boot = (self.id, self.boots - 1)
         durable_us = self._stepped_us - _FRESH_US
@@ -626,12 +630,12 @@ class ApiRun(Observer[ApiNode]):
         for node in self.world.nodes.values():
             if node.app is not None and node.is_free:
                 if self.world.now_us % _SAMPLE_US == 0:
-                    # Reading the clock also checks it.
-                    node.cluster_ms()
+                    node.cluster_ms()  # called only for its check of the clock
                     node.check_leader()
                     self.time_checker.check(node, node.cluster)
                 node.turned_us = self.world.real_us
-                if node.app.turn():
+                has_run_tasks = node.app.turn()
+                if has_run_tasks:
                     node.wake()
 
     def _check_fence(self) -> None:
@@ -685,13 +689,13 @@ class ApiRun(Observer[ApiNode]):
         # Wait for the holders to end first. A holder that ends releases all leases of its app,
         # which would include the leases that are taken below.
         demand(self.world, lambda: not any(h.is_running for h in holders), "the end of the holders")
-        self._await_correct_views([], LIVENESS_MS)
+        self._await_correct_views(alone=[], limit_ms=LIVENESS_MS)
         voters = [node.id for node in self.world.nodes[1].cluster.nodes if node.voter]
+        # A node is dispensable if the others have a quorum without it.
         dispensable = [
             node for node in self.world.nodes.values() if len(voters) > 2 or node.id not in voters
         ]
         if not dispensable:
-            # No node can be cut off without costing the other nodes their quorum.
             return
 
         leaders = [node for node in dispensable if node.id == self.world.leader()]
@@ -716,14 +720,15 @@ class ApiRun(Observer[ApiNode]):
         new_task = self._enter_lock(new_holder)
 
         self.world.links.heal()
-        self.world.run(500)
+        self.world.run(500)  # time for the old holder's pending write to reach the leader
         old_task.cancel()
         new_task.cancel()
 
     def _enter_lock(self, holder: _ApiHolder) -> asyncio.Task:
         """Start a task that takes the lock. Return the task once it is inside or has failed."""
-        holder.keeps_running = False
+        holder.keeps_running = False  # Otherwise `settle` would wait for a lock holder.
         task = holder.node.start_task(holder.hold(holder.node.cluster, min(TTLS_MS)))
+        # `token` is 0 until the task is inside.
         demand(self.world, lambda: holder.token or task.done(), "a lock holder")
         return task
 
@@ -765,7 +770,7 @@ class ApiRun(Observer[ApiNode]):
         self.world.links.heal()
         self.world.links.give_back(alone.id)
         demand(self.world, lambda: alone.cluster.has_quorum, f"a quorum for node {alone.id}")
-        self._await_correct_views([], _ONLINE_MS)
+        self._await_correct_views(alone=[], limit_ms=_ONLINE_MS)
         if self._result(alone, alone.cluster.get(_EPHEMERAL)) == 1:
             raise self.world.violation("api ephemeral", "the key has come back with its node")
 
@@ -786,7 +791,8 @@ class ApiRun(Observer[ApiNode]):
         end_ms = self.world.now_ms + limit_ms
         while wrong := self._wrong_views(connected):
             followers = connected - {self.world.leader()}
-            grace_ms = LIVENESS_MS if followers.issuperset(wrong) else 0
+            are_only_followers_wrong = followers.issuperset(wrong)
+            grace_ms = LIVENESS_MS if are_only_followers_wrong else 0
             if self.world.now_ms >= end_ms + grace_ms:
                 facts = f"{connected} are connected, but (has_quorum, leader, online) are {wrong}"
                 raise self.world.violation("api nodes", facts)
@@ -818,8 +824,8 @@ class ApiRun(Observer[ApiNode]):
         """Check that the latest setting of the time of day reaches all nodes within _SPREAD_MS."""
 
         def has_spread() -> bool:
-            is_free = all(node.is_free for node in nodes)
-            return is_free and self.time_checker.has_spread([node.cluster for node in nodes])
+            can_apps_run = all(node.is_free for node in nodes)
+            return can_apps_run and self.time_checker.has_spread([node.cluster for node in nodes])
 
         nodes = list(self.world.nodes.values())
         if not self.world.run_until_true(has_spread, _SPREAD_MS):

@@ -144,7 +144,7 @@ def fuzz(
     began_s = time.perf_counter()
     run_seed = partial(run, nodes=nodes, seconds=seconds, profile=profile)
     results = _run_until_violation(run_seed, range(first_seed, first_seed + runs))
-    last = results[-1]
+    last = results[-1]  # Only the last run can have a violation.
 
     sums = {name: round(sum(result[name] for result in results), 3) for name in _SUMS}
     present = {kind: _share_with(kind, results) for kind in KINDS}
@@ -156,9 +156,11 @@ def fuzz(
 
     # Only a campaign that is large enough can be expected to cover everything.
     rare = []
+    has_all_profiles = not profile
+    has_all_sizes = not nodes
     has_few_nodes = 0 < nodes < _COVERAGE_NODES
-    must_cover_events = not profile and runs >= _COVERAGE_RUNS and not has_few_nodes
-    must_cover_timers = runs >= _COVERAGE_TIMER_RUNS and not nodes and seconds >= FAULTS_S
+    must_cover_events = has_all_profiles and runs >= _COVERAGE_RUNS and not has_few_nodes
+    must_cover_timers = runs >= _COVERAGE_TIMER_RUNS and has_all_sizes and seconds >= FAULTS_S
     if last["ok"] and must_cover_events:
         rare += [kind for kind in KINDS if present[kind] < LEAST_PRESENT]
         if must_cover_timers:

@@ -63,7 +63,7 @@ class Endurance:
         self.expired: set[str] = set()
         self._seconds = seconds
         self._random = Random(f"{world.seed}/endurance")
-        # These are the source and the destination of the link that is cut.
+        # These are the source and the destination of the link that is cut, or () if none is.
         self._cut_link = ()
         self._voters = set()  # the voters at the last poll
 
@@ -105,7 +105,7 @@ class Endurance:
         """Restart all nodes. Age some of them, so that their epoch runs out during this phase."""
         world = self.world
         for node_id, node in world.nodes.items():
-            node.epoch_left_ms = None
+            node.epoch_left_ms = None  # Undo any earlier ageing.
             if self._random.random() < 0.4:
                 epoch_left_ms = self._random.randrange(1000 * SHORT_S // 2, 1000 * SHORT_S)
                 world.hardware.age(node_id, epoch_left_ms)
@@ -196,7 +196,8 @@ class Endurance:
         """Replay old frames for a while, and check that they do not trigger too many Hellos."""
         world = self.world
         before = world.checks.counts["hellos"]
-        flood(world, self._random, _FLOOD_MS, self._random.choice((10, 100)))
+        frames_per_s = self._random.choice((10, 100))
+        flood(world, self._random, _FLOOD_MS, frames_per_s)
         world.run(_FLOOD_MS)
         hellos = world.checks.counts["hellos"] - before
         epoch_ages_ms = [
@@ -246,22 +247,24 @@ class Endurance:
     def _note_timers(self) -> None:
         """Infer from the nodes' state which of the TIMERS have expired, and update `expired`."""
         nodes = self.world.alive()
-        ages_ms = [
+        proof_ages_ms = [
             age_ms
             for node in nodes
             for age_ms in node.running.transport.peers.proof_ages_ms(node.clock_ms())
         ]
         previous_voters = self._voters
         self._voters = set(self._configuration().voters)
+        has_gained_voter = bool(self._voters - previous_voters)
+        has_lost_voter = bool(previous_voters - self._voters)
         # "promotion" and "replacement" count only in long runs, as short runs shorten those timers.
         is_long = self._seconds >= LONG_S
         has_expired = {
             "epoch": any(node.running.transport.codec.epoch > node.boot_epoch for node in nodes),
-            "reverification": any(age_ms >= peers.VERIFIED_MS // 2 for age_ms in ages_ms),
-            "verification": any(age_ms >= peers.VERIFIED_MS for age_ms in ages_ms),
+            "reverification": any(age_ms >= peers.VERIFIED_MS // 2 for age_ms in proof_ages_ms),
+            "verification": any(age_ms >= peers.VERIFIED_MS for age_ms in proof_ages_ms),
             "collector": any(map(_has_given_up_collector, nodes)),
-            "promotion": is_long and self._voters - previous_voters,
-            "replacement": is_long and previous_voters - self._voters,
+            "promotion": is_long and has_gained_voter,
+            "replacement": is_long and has_lost_voter,
         }
         self.expired.update(name for name in TIMERS if has_expired[name])
 

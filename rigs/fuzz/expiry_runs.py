@@ -90,7 +90,7 @@ class ExpiryRun(ApiRun):
                     case "cas":
                         old = await cluster.get(key, stale=True)
                         result = await cluster.cas(key, old, value, ttl=ttl)
-                    case _:
+                    case _:  # "update"
                         result = await cluster.update({key: value}, ttl=ttl)
                 # False means that a `cas` has not written anything.
                 if result is not False:
@@ -107,8 +107,8 @@ class ExpiryRun(ApiRun):
             with contextlib.suppress(Error):
                 # The names of all keys with a TTL begin with "t".
                 values = dict(await cluster.items("t"))
-                for key, (called_us, real_us) in written.items():
-                    age_s = (self.world.real_us - real_us) / 1e6
+                for key, (called_us, called_real_us) in written.items():
+                    age_s = (self.world.real_us - called_real_us) / 1e6
                     has_good_clocks = called_us > self.world.checks.clocks_wrong_until_us
                     if key not in values and age_s < _TTLS_S[key] and has_good_clocks:
                         facts = f"{key} is gone {age_s:.3f} s after a write"
@@ -147,7 +147,7 @@ class ExpiryRun(ApiRun):
                     await asyncio.sleep(0.03)
                 if is_overdue and not task.done() and not entered.is_set():
                     raise self.world.violation("api timeout", f"a wait of {timeout} s goes on")
-            task.result()
+            task.result()  # This raises the task's violation, if it found one.
             await asyncio.sleep(self._random.uniform(0, len(self.world.nodes)))
 
     async def _count_events(self, cluster: Cluster) -> None:
@@ -205,7 +205,7 @@ class ExpiryRun(ApiRun):
             with contextlib.suppress(TimeoutError):
                 async with cluster.lock(_LOCK, timeout=0):
                     inside.set()
-                    await asyncio.Event().wait()
+                    await asyncio.Event().wait()  # until the task is cancelled
 
         # One task takes the free lock and keeps it. A second attempt must then fail.
         inside = asyncio.Event()
@@ -272,7 +272,7 @@ class ExpiryRun(ApiRun):
         can_still_send = self._random.random() < 0.5
         cluster = node.cluster
         key = f"n{node.id}"
-        calls = []
+        has_outage_begun = False
 
         def begin_outage() -> None:
             for peer in sorted(self.world.nodes.keys() - {node.id}):
@@ -285,9 +285,10 @@ class ExpiryRun(ApiRun):
 
         async def write(method: Any, *arguments: Any) -> Any:
             """Call the cluster's `method`. The outage begins just before the first such call."""
-            if not calls:
+            nonlocal has_outage_begun
+            if not has_outage_begun:
                 begin_outage()
-            calls.append(arguments)
+                has_outage_begun = True
             return await method(*arguments)
 
         async def measure_increase() -> int:

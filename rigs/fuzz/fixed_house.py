@@ -102,7 +102,8 @@ class FixedHouse:
             if link not in links:
                 world.links.cut(*link)
 
-        world.links.lose(self._random.choice((0, 0.05)))
+        loss_rate = self._random.choice((0, 0.05))
+        world.links.lose(loss_rate)
         self._demand_writes(links, "the move")
         for node_id in world.nodes:
             world.reset(node_id)
@@ -125,12 +126,12 @@ class FixedHouse:
         error message.
         """
         world = self._world
-        until_ms = world.now_ms + _SERVED_MS
+        deadline_ms = world.now_ms + _SERVED_MS
         good_rounds = 0
         while good_rounds < _ROUNDS:
             unserved = self._write_on_all_nodes()
             good_rounds = 0 if unserved else good_rounds + 1
-            if unserved and world.now_ms > until_ms:
+            if unserved and world.now_ms > deadline_ms:
                 raise world.violation(
                     RANGE,
                     f"{_SERVED_MS} ms after {event}, nodes {unserved} cannot write; "

@@ -54,6 +54,6 @@ class HealthyRun:
         if not (world.leader() and world.checks.all_equal()):
             self._later(100, self._await_cluster)
             return
-        self._term = max(world.checks.leaders)
+        self._term = max(world.checks.leaders)  # The keys of `leaders` are terms.
         require_lock_retention(world)
         self._begin()

@@ -66,6 +66,7 @@ class OutputRun(Observer[AppNode]):
         ]
 
     def output_changed(self, node: AppNode) -> None:
+        """Check that at most one output is on. A single one counts as an acquired lock."""
         node_ids = self.nodes_with_output_on()
         if len(node_ids) == 1:
             self.world.checks.counts["locks"] += 1
@@ -124,10 +125,12 @@ class OutputRun(Observer[AppNode]):
         """
         for holder in self.nodes_with_output_on():
             fault = self._random.choice(("isolation", "isolation", "restart", "crash"))
+            should_reset = fault in ("restart", "crash")
+            # Half of the resets come with an isolation.
             if fault == "isolation" or self._random.random() < 0.5:
                 isolate(self.world, holder)
                 self.world.after(1000 * _CUT_OFF_MS, self.world.links.heal)
-            if fault != "isolation" and self.world.nodes[holder].alive:
+            if should_reset and self.world.nodes[holder].alive:
                 self.world.nodes[holder].reset("at random", is_crash=fault == "crash")
 
 

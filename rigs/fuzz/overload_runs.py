@@ -55,7 +55,7 @@ class Overload(HealthyRun):
         random = Random(f"{world.seed}/overload")
         super().__init__(world, seconds, random)
         # `_change_load` increments this number. A task ends when it sees the number change.
-        self._load = 0
+        self._load_number = 0
         self._writes = 0
         # These nodes are off or have yet to catch up.
         self._away: set[int] = set()
@@ -78,7 +78,7 @@ class Overload(HealthyRun):
     def _change_load(self) -> None:
         """Replace all writing and reading tasks with a new random set."""
         random = self._random
-        self._load += 1
+        self._load_number += 1
         tasks_max = _EXCESS_TASKS_MAX if "excess" in self.kinds else _TASKS_MAX
         if "long_values" in self.kinds:
             tasks_max //= 2
@@ -90,12 +90,12 @@ class Overload(HealthyRun):
             if kind not in self.kinds:
                 continue
             for node in (nodes * tasks_per_node)[:tasks_max]:
-                self._repeat(call, node, self._load)
+                self._repeat(call, node, self._load_number)
         self._later(1000 * random.uniform(*_LOAD_S), self._change_load)
 
     def _repeat(self, call: _Call, node: SimulatedNode, load_number: int) -> None:
         """Make a task's next call, unless its node is away or its load has been replaced."""
-        if load_number != self._load or node.id in self._away:
+        if load_number != self._load_number or node.id in self._away:
             return
         request = call(node)
         self._later(
@@ -121,15 +121,17 @@ class Overload(HealthyRun):
         `boots` is the node's boot count at the time of the request. A restart ends the task.
         """
         world = self._world
-        if max(world.checks.leaders) != self._term:
+        newest_leader_term = max(world.checks.leaders)
+        if newest_leader_term != self._term:
             world.checks.fail(SERVICE, "the leader of term %d is replaced", self._term)
         if not node.alive or node.boots != boots:
             return
 
+        is_pending = not request.code
         # A read that returns BUSY has not failed, because the app API would retry it. Under
         # "excess" load, any request may fail.
         is_busy_read = request.code == BUSY and call == self._read
-        if not request.code:
+        if is_pending:
             self._later(
                 _RESULT_POLL_MS, self._await_result, request, call, node, load_number, boots
             )
@@ -165,20 +167,21 @@ class Overload(HealthyRun):
             self._world.restart(node_id)
         self._await_return(leader, self._world.now_ms + LIVENESS_MS)
 
-    def _await_return(self, leader: SimulatedNode, until_ms: float) -> None:
+    def _await_return(self, leader: SimulatedNode, deadline_ms: float) -> None:
         """Poll until each restarted node has caught up, and then schedule the next outage.
 
-        A node must come within two entries of the leader's commit index by `until_ms`.
+        A node must come within two entries of the leader's commit index by `deadline_ms`.
         """
         world = self._world
         for node_id in sorted(self._away):
             node = world.nodes[node_id]
             if node.alive and node.raft.applied_index >= leader.raft.commit_index - 2:
                 self._away.remove(node_id)
-        if not self._away:
+        all_have_caught_up = not self._away
+        if all_have_caught_up:
             self._later(1000 * self._random.uniform(*_OUTAGE_S), self._begin_outage)
-        elif world.now_ms < until_ms:
-            self._later(_POLL_MS, self._await_return, leader, until_ms)
+        elif world.now_ms < deadline_ms:
+            self._later(_POLL_MS, self._await_return, leader, deadline_ms)
         else:
             template = "nodes %s have not caught up %d ms after their return"
             world.checks.fail("liveness", template, sorted(self._away), LIVENESS_MS)

@@ -171,7 +171,7 @@ def plan_run(
 
     Args:
         seed: Determines the run.
-        nodes: The cluster size, or 0.
+        nodes: The cluster size, or 0 to let the seed choose.
         seconds: The duration of the faults, in virtual time.
         only: Comma-separated traits and kinds of faults (see RandomFaults), or "".
         profile: A key of PROFILES, or "".

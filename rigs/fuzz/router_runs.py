@@ -134,7 +134,9 @@ class RouterFaults(HealthyRun, Observer):
         """Crash or isolate one node, often the lock's holder, and schedule the fault's end."""
         world = self._world
         random = self._random
-        holders = [holder.node.id for holder in world.holders[:_CONTENDERS] if holder.token]
+        # The contenders share one lock. Each has a token only while it holds that lock.
+        contenders = world.holders[:_CONTENDERS]
+        holders = [contender.node.id for contender in contenders if contender.token]
         targets_holder = random.choice((True, False))
         candidates = holders if targets_holder and holders else list(world.nodes)
         victim = random.choice(candidates)
@@ -145,6 +147,7 @@ class RouterFaults(HealthyRun, Observer):
         self._later(1000 * random.uniform(*_FAULT_S), self._end_node_fault, victim)
 
     def _end_node_fault(self, victim: int) -> None:
+        """Undo the isolation or the crash, whichever it was, and schedule the next fault."""
         self._world.links.heal()
         self._world.restart(victim)
         self._later(1000 * self._random.uniform(*_FAULT_S), self._begin_node_fault)
@@ -152,12 +155,14 @@ class RouterFaults(HealthyRun, Observer):
     def _check_housekeeping(self) -> None:
         """Check every 100 ms that the leader has stayed, and that no ephemeral key has expired."""
         checks = self._world.checks
+        latest_term = max(checks.leaders)  # The keys of `leaders` are terms.
         if self._may_lose_leader():
             # An election is excused for now, so accept the latest term.
-            self._term = max(checks.leaders)
-        elif max(checks.leaders) != self._term:
+            self._term = latest_term
+        elif latest_term != self._term:
             checks.fail(HOUSEKEEPING, "the leader of term %d is replaced", self._term)
         else:
+            # The term is as expected. Note its leader, which is new after an excused election.
             self._leader = self._world.leader() or self._leader
 
         sensors = {key for key, _ in checks.store.items() if key.startswith("sensor")}
@@ -167,8 +172,7 @@ class RouterFaults(HealthyRun, Observer):
         self._later(100, self._check_housekeeping)
 
     def _may_lose_leader(self) -> bool:
-        """Return True if an election is excusable, because the leader was recently blocked by
-        Wi-Fi.
+        """Return True if Wi-Fi has recently blocked the leader, which excuses an election.
 
         When a node first reaches the router, its Wi-Fi driver derives the network's key from the
         password. The node sends no heartbeats during that computation.

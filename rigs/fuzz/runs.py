@@ -122,6 +122,7 @@ class FaultRun:
             options["timing"] = Timing(setup.mhz, setup.has_partition)
         self.world = setup.new_world(plan.seed, **options, replay=plan.replay)
         if transcript is not None:
+            # The Transcript attaches itself to the world, and appends to the list from then on.
             Transcript(self.world, transcript)
         self.faults = setup.new_faults(self.world, plan.seconds, plan.only)
         self.kinds: list[str] = self.faults.kinds

@@ -160,17 +160,19 @@ def shrink(
         NotShrunk: The run violates no invariant, or a scenario cannot reproduce the violation.
         ValueError: There is no such profile.
     """
-    until_s = time.monotonic() + limit_s
+    deadline_s = time.monotonic() + limit_s
     plan = plan_run(seed, nodes, seconds, profile=profile)
     if plan.profile == "household":
-        return _shrink_household(seed, nodes, seconds, until_s, on_progress)
+        return _shrink_household(seed, nodes, seconds, deadline_s, on_progress)
 
     scenario = _transcribe(plan)
     on_progress(f"{len(scenario.actions)} actions: {scenario.violation}")
-    if not scenario.adopt_if_failing():
+    # Without arguments, `adopt_if_failing` plays the scenario unchanged.
+    is_reproduced = scenario.adopt_if_failing()
+    if not is_reproduced:
         raise NotShrunk(f"seed {seed} violates an invariant, but not when played as a scenario")
     for candidate in _smaller_candidates(scenario):
-        if time.monotonic() > until_s:
+        if time.monotonic() > deadline_s:
             break
         if scenario.adopt_if_failing(**candidate, seeds=_SEEDS):
             on_progress(f"{len(scenario.actions)} actions, at {scenario.violation.at_ms:.0f} ms")
@@ -178,7 +180,7 @@ def shrink(
 
 
 def _shrink_household(
-    seed: int, nodes: int, seconds: float, until_s: float, on_progress: Progress
+    seed: int, nodes: int, seconds: float, deadline_s: float, on_progress: Progress
 ) -> str:
     """Remove steps and features from a failing household run, for as long as it still fails.
 
@@ -195,9 +197,10 @@ def _shrink_household(
 
     # Each word names a feature or a step. Try to leave out one word at a time. Whenever that
     # succeeds, try all remaining words again.
-    kept = [*result["faults"], *map(str, result["steps"])]
+    features = result["faults"]  # A household reports its features in this field.
+    kept = [*features, *map(str, result["steps"])]
     untried = list(kept)
-    while untried and time.monotonic() < until_s:
+    while untried and time.monotonic() < deadline_s:
         word = untried.pop()
         fewer = [other for other in kept if other != word]
         # If no word is left, pass "0", which matches no step. An empty string would keep all steps.
@@ -218,7 +221,7 @@ def _transcribe(plan: Plan) -> _Failure:
     if plan.setup.new_world is not World:
         raise NotShrunk(f"a run of the profile '{plan.profile}' cannot be shrunk: use 'make sim'")
     seed = plan.seed
-    actions = []
+    actions = []  # The run appends each of its actions to this list.
     world = FaultRun(plan, actions).world
     options = {"seed": seed, "boot_spread_ms": BOOT_SPREAD_MS, **plan.world_options()}
     if world.timing is not None:

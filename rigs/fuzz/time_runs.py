@@ -45,7 +45,7 @@ class _Setting(NamedTuple):
         A regular setting beats any fallback. `bonus_s` shifts the comparison of ages in this
         setting's favor.
         """
-        # Of two fallbacks, the older wins. Of two ordinary settings, the newer wins.
+        # Of two fallbacks, the older wins. Of two regular settings, the newer wins.
         precedence_s = -self.at_s if self.is_fallback else self.at_s
         return not self.is_fallback, precedence_s + bonus_s
 
@@ -88,7 +88,8 @@ class TimeChecker:
         unix_s = cluster.time()
         boot = (node.id, node.boots)
         if unix_s is None:
-            if boot in self._followed:
+            knew_time_before = boot in self._followed
+            if knew_time_before:
                 raise self._world.violation("api time", f"node {node.id} has lost the time")
             return
 
@@ -131,9 +132,11 @@ class TimeChecker:
         A setting that ranks higher, or was made at nearly the same time, is accepted too.
         """
         if self._kept is None:
+            # No running node knew the time, so there is nothing to spread.
             return True
         times = [time for cluster in clusters if (time := cluster.time()) is not None]
-        if len(times) < len(clusters) or max(times) - min(times) > _AGREE_S:
+        some_node_lacks_time = len(times) < len(clusters)
+        if some_node_lacks_time or max(times) - min(times) > _AGREE_S:
             return False
 
         day = (times[0] - FIRST_S) // _DAY_S

@@ -114,7 +114,8 @@ def _run_trial(mutant: Mutant | None, killers: Sequence[str]) -> Trial:
     output = process.stdout.decode()
     errors = process.stderr.decode()
     answers = [json.loads(line) for line in output.splitlines() if line.startswith("{")]
-    if len(answers) < len(killers) and not trial.hangs:
+    has_ended_early = len(answers) < len(killers)
+    if has_ended_early and not trial.hangs:
         error_lines = errors.strip().splitlines()
         last = error_lines[-1] if error_lines else "it said nothing"
         name = mutant.name if mutant else "the real core"

@@ -74,6 +74,8 @@ class Killer:
             from rigs import scenarios
 
             return functools.partial(self._play, scenarios.named(self.name))
+
+        # Any other killer is a test in tests/portable.
         modules = _portable_tests().get(self.name, [])
         if len(modules) != 1:
             raise LookupError(f"{self.name} is in {len(modules)} files of tests/portable")
@@ -90,6 +92,7 @@ class Killer:
             if outdated := _OUTDATED.search(traceback.format_exc()):
                 return False, outdated[0]
             text, _, _ = str(error).partition("\n")
+            # If a scenario has violated a property, the Violation is the cause of `error`.
             violated = getattr(error.__cause__, "property", "")
             # If the catalogue names a property, only its violation counts. If not, any error does.
             is_detected = not self.violates or violated == self.violates
@@ -105,6 +108,7 @@ class Killer:
 
     def _play(self, scenario: "Scenario") -> tuple[bool, str]:
         """Play `scenario`, and return (whether it detects a bug, what it saw)."""
+        # `play` returns the scenario's text, with the actual output in place of the expected one.
         if scenario.play() == scenario.text:
             return False, "passes"
         # Different output is not enough if the catalogue demands the violation of a property.
@@ -114,7 +118,10 @@ class Killer:
     def _fuzz(
         self, profile: str, only: str = "", nodes: int | str = 0, seconds: float | str = SEED_S
     ) -> tuple[bool, str]:
-        """Try seeds until a run violates the expected property. Return the same pair as `run`."""
+        """Try seeds until a run violates the expected property.
+
+        Return (whether a run did, what the killer saw).
+        """
         from rigs.fuzz import campaign
 
         other_violations = set()

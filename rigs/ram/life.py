@@ -159,11 +159,13 @@ class IdleLife(Workload):
         """
         yield self._has_peer_as_leader
         self._world.admin.push(packing.load(IDLE_APP).bundle)
+        # The app prints "waits" once it has started.
         yield lambda: "waits" in self.chip.output()
         self.garbage_bytes = 0
         yield from self._measure_idle_garbage()
         yield from self._make_chip_leader()
         yield from self._measure_idle_garbage()
+        # Wait for the next garbage collection.
         self.chip.collections.clear()
         yield lambda: self.chip.collections
         self.free_bytes, _ = self.chip.collections[0]
@@ -191,8 +193,9 @@ class _Life(Workload):
 
     def __init__(self, case: Case, on_progress: Callable[[str], object]) -> None:
         self._case = case
-        self._next_write_ms: float | None = None  # the time of the peers' next write
-        self._due_us = 0
+        # This is the time of the peers' next write, or None while they do not write.
+        self._next_write_ms: float | None = None
+        self._next_advance_us = 0
         # `_next_poll_ms` is the time at which the board's logs are next read.
         self._next_poll_ms = 0.0
         self._polls = 0
@@ -308,9 +311,10 @@ class _Life(Workload):
         """
         # The chip's clock starts at 0, but the peers had already run until `_boot_us`.
         now_us += self._boot_us
-        if now_us < self._due_us:
+        if now_us < self._next_advance_us:
             return
-        self._due_us = now_us + _STEP_US
+        self._next_advance_us = now_us + _STEP_US
+        # `_next_write_ms` is None while the peers do not write.
         if self._next_write_ms is not None and self._world.now_ms >= self._next_write_ms:
             self._write_at_next_peer()
             self._read_logs_if_due()
@@ -348,7 +352,9 @@ class _Life(Workload):
             message.part = LOGS
             message.level = codes.STALE
             message.offset = 0
-            message.data = struct.pack(QUERY, self._polls % 2, 0)
+            which_log = self._polls % 2
+            position = 0
+            message.data = struct.pack(QUERY, which_log, position)
 
         if self._world.now_ms >= self._next_poll_ms:
             self._next_poll_ms = self._world.now_ms + ROUND_MS
@@ -379,15 +385,16 @@ class _Life(Workload):
     # Phases.
 
     def _boot_and_play(self) -> Script:
-        # Wait until the app runs.
+        """Wait until the app runs, start the load, and run the phases in `_play`."""
         yield lambda: self._store.get("alive") and "tasks:" in self.chip.output()
         if self._case.is_gateway:
             yield lambda: "the MQTT gateway is active" in self.chip.output()
 
         yield from self._set("tasks", self._case.tasks)
-        self._next_write_ms = self._world.now_ms
+        self._next_write_ms = self._world.now_ms  # The peers start to write.
         yield from self._keep_writing()
         yield from self._play()
+        # The board must have answered at least one log poll with the app's output.
         yield lambda: self._has_sent_output
         raise Finished
 
@@ -452,7 +459,7 @@ class _Life(Workload):
         # The peers stop writing, so that the board can catch up and take over the leadership.
         self._next_write_ms = None
         yield from self._make_chip_leader()
-        self._next_write_ms = world.now_ms
+        self._next_write_ms = world.now_ms  # The peers write again.
         world.restart(follower.id)
         yield lambda: follower.raft.applied_index > last_index
 
@@ -499,30 +506,30 @@ class BusyLife(_Life):
 
 
 class Overload(_Life):
-    """The app wants too much, in one way after another. It is stopped, and started again.
+    """The app repeatedly allocates too much. Each time, the node stops it and starts it again.
 
     Args:
-        ways: (key of the app, its value), each of which asks for too much. A negative value stands
-            for all of the free heap except that many bytes.
+        overloads: (key, value) pairs, such as ("tasks", 200). Writing the value to the key makes
+            the app allocate too much. A value of -n stands for all the free heap except n bytes.
 
     Attributes:
-        messages: {way: the node's report}.
+        messages: {"key = value": the node's out-of-memory message}.
     """
 
     def __init__(
-        self, case: Case, ways: Sequence[tuple[str, int]], on_progress: Callable[[str], object]
+        self, case: Case, overloads: Sequence[tuple[str, int]], on_progress: Callable[[str], object]
     ) -> None:
-        self._ways = ways
+        self._overloads = overloads
         self.messages: dict[str, str] = {}
         super().__init__(case, on_progress)
 
     def _play(self) -> Script:
         """Make the app run out of memory in several ways, and record each error message.
 
-        Each item of `_ways` is a (key, value) to write, which tells the app what to allocate. A
-        value of -n means all the free heap except n bytes.
+        Each item of `_overloads` is a (key, value) to write, which tells the app what to allocate.
+        A value of -n means all the free heap except n bytes.
         """
-        for key, value in self._ways:
+        for key, value in self._overloads:
             self._on_progress(f"{key} = {value}")
             normal_value = self._store.get(key)
             output_start = len(self.chip.output())

@@ -160,10 +160,11 @@ def _missed_limits(name: str, figures: dict) -> dict:
     elif name == "sleep":
         distances = {"spare_stack_bytes": _SPARE_STACK_BYTES - figures["spare_stack_bytes"]}
     elif name in CASES:
-        # `block` is the size that the largest free block must have, normally _LARGE_BLOCK. A busy
-        # node that uses a router cannot reach that. It only needs room for its largest allocation.
-        block = figures["largest_allocation_bytes"] if CASES[name].uses_router else _LARGE_BLOCK
-        distances = {"largest_block_bytes": block - figures["largest_block_bytes"]}
+        # The largest free block must normally have the size _LARGE_BLOCK. A busy node that uses a
+        # router cannot reach that. It only needs room for its largest allocation.
+        uses_router = CASES[name].uses_router
+        needed_bytes = figures["largest_allocation_bytes"] if uses_router else _LARGE_BLOCK
+        distances = {"largest_block_bytes": needed_bytes - figures["largest_block_bytes"]}
         # Demand at least 1 KB to spare, because otherwise the timing decides whether the app fits.
         distances["spare_kb"] = 1 - figures["spare_kb"]
     return {figure: round(distance, 1) for figure, distance in distances.items() if distance > 0}

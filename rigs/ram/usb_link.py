@@ -102,6 +102,7 @@ class WatchedLife(Workload):
     def _boot_and_play(self) -> Script:
         yield self._has_peer_as_leader
         self._world.admin.push(packing.load(IDLE_APP).bundle)
+        # The app prints "waits" once it has started.
         yield lambda: "waits" in self.chip.output()
         yield from self._pause(_SETTLE_MS)
         yield from self._play()

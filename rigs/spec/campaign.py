@@ -84,8 +84,9 @@ def run(parts: Sequence[str], seed: int, save: bool, progress: Progress) -> dict
 
     for arguments in _planned_searches(parts):
         search(*arguments)
-    if "traces" in parts or not parts:
-        names = [each.path.stem for each in scenarios.load_all()] if parts else SCENARIOS
+    is_default_run = not parts
+    if is_default_run or "traces" in parts:
+        names = SCENARIOS if is_default_run else [each.path.stem for each in scenarios.load_all()]
         results["traces"] = _validate_traces(names, seed, failed)
     if "mutants" in parts:
         results["mutants"] = _validate_mutants(progress)
@@ -101,7 +102,10 @@ def run(parts: Sequence[str], seed: int, save: bool, progress: Progress) -> dict
 def _planned_searches(
     parts: Sequence[str],
 ) -> Iterator[tuple[str, str, searches.Bounds, str, bool]]:
-    """Yield (part, name, bounds, disabled guard or "", whether a violation is expected)."""
+    """Yield (part, name, bounds, disabled guard or "", whether a violation is expected).
+
+    A control repeats a search with one guard disabled, and so must find a violation.
+    """
     for part, group in SEARCHES.items():
         for name, (bounds, control_guard) in group.items():
             if part in (parts or ["quick"]):
@@ -110,7 +114,9 @@ def _planned_searches(
                 yield "controls", name, bounds, control_guard, True
     if "guards" in parts:
         for guard, bounds in (searches.NECESSARY | searches.NOT_SHOWN).items():
-            yield "guards", guard, bounds, guard, guard in searches.NECESSARY
+            must_violate = guard in searches.NECESSARY
+            # The search is named after the guard that it disables.
+            yield "guards", guard, bounds, guard, must_violate
 
 
 def _validate_traces(names: list[str], seed: int, failed: list[str]) -> dict:
@@ -164,7 +170,8 @@ def _validate_mutants(progress: Progress) -> dict:
 def _verdict(row: dict) -> str:
     if row["violated"]:
         return f"`{row['violated']}` is violated"
-    if row["seed"] is None:
+    is_exhaustive = row["seed"] is None  # Only a simulation has a seed.
+    if is_exhaustive:
         return "no violation"
     return f"no violation in a **simulation** (seed {row['seed']})"
 

@@ -84,7 +84,8 @@ class RaftBounds:
         }
         definitions = f"CONSTANTS {', '.join(nodes)}\n"
         config = f"INVARIANTS {_INVARIANTS} {_model_values([*nodes, 'Nobody'])}"
-        if self.behaviours:
+        is_simulation = self.behaviours != 0
+        if is_simulation:
             config += " INIT SampledInit NEXT SampledNext"
             options = f"-simulate num={self.behaviours} -depth {_STEPS} -seed {seed}"
             return tlc.run("Sampled", constants, config, definitions, options.split())

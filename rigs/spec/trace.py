@@ -117,10 +117,12 @@ class CoreTracer:
 
     def _start(self, raft: "Raft", *_: object) -> _Hook:
         """Record a Restart, before the core starts."""
+        # The first node that starts with any voters gives the run's initial voters.
         if not self.voters:
             self.voters = list(raft.configuration.voters)
         # If the term is above 0 at a node's first start, the scenario has preloaded its journal.
-        if raft.identity not in self._last and raft.term:
+        is_first_start = raft.identity not in self._last
+        if is_first_start and raft.term > 0:
             terms = [raft.log.term_at(index) for index in range(1, raft.log.last_index + 1)]
             self._note(raft, "Preload", terms=terms)
         self._note(raft, "Restart")
@@ -135,7 +137,8 @@ class CoreTracer:
         self._message = message
         yield
         matched = raft.ack_state.matched_index
-        if self._matched[raft.identity] < matched <= raft.log.base_index:
+        recorded_matched = self._matched[raft.identity]
+        if recorded_matched < matched <= raft.log.base_index:
             # The node has appended nothing, because its snapshot covers the whole frame.
             self._note_entries(raft, matched, matched)
 
@@ -145,11 +148,11 @@ class CoreTracer:
         Record StepDown if a leader or a candidate gives up its role within the same term.
         """
         term = raft.term
-        role = raft.role
+        was_leader_or_candidate = raft.role in self._roles
         yield
         if raft.term != term:
             self._note(raft, "UpdateTerm")
-        elif role in self._roles:
+        elif was_leader_or_candidate:
             self._note(raft, "StepDown")
 
     def _vote_for(self, raft: "Raft", peer: int) -> _Hook:
@@ -182,16 +185,18 @@ class CoreTracer:
 
     def _install(self, raft: "Raft", snapshot: "Snapshot") -> _Hook:
         """Record an installed snapshot as two actions: accepting its entries, and their commit."""
-        commit_index = raft.commit_index
+        commit_index_before = raft.commit_index
         yield
-        after = self._state(raft)._replace(commit_index=commit_index)
-        self._note_entries(raft, 0, snapshot.index, after)
+        before_commit = self._state(raft)._replace(commit_index=commit_index_before)
+        self._note_entries(raft, 0, snapshot.index, before_commit)
         self._note(raft, "LearnCommit")
 
     def _commit(self, raft: "Raft", *_: object) -> _Hook:
-        commit_index = raft.commit_index
+        """Record LearnCommit if the commit index changes, except while the journal is restored."""
+        commit_index_before = raft.commit_index
         yield
-        if raft.commit_index != commit_index and raft in self._started:
+        is_restoring = raft not in self._started
+        if raft.commit_index != commit_index_before and not is_restoring:
             self._note(raft, "LearnCommit")
 
     def _commit_if_majority(self, raft: "Raft", *_: object) -> _Hook:
@@ -216,6 +221,7 @@ class CoreTracer:
                     self.events.append(event)
             send(message)
 
+        # The hooked function is called with these arguments instead of its own.
         yield (note_and_send,)
 
     def _claim(self, message: "Message") -> dict | None:

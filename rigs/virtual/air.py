@@ -66,6 +66,7 @@ class VirtualAir:
     # --- methods to use through `call` ---
 
     def switch_off(self, mac: bytes) -> None:
+        """Switch a board's radio off. Do nothing if the board has never reported its radio."""
         if mac in self._addresses:
             channel = self._air.stations[mac].medium.channel
             self._air.station(mac, channel, on=False)
@@ -95,6 +96,7 @@ class VirtualAir:
                 frame = airlink.pack_frame(at_us, rssi, sent.sender.mac, payload)
                 self._socket.sendto(frame, self._addresses[receiver])
             if done:
+                # Tell the sender that its radio has sent the frame.
                 self._socket.sendto(airlink.pack_sent(serial), address)
 
     def _handle(self, datagram: bytes, address: tuple) -> None:
@@ -103,11 +105,15 @@ class VirtualAir:
         if kind == airlink.SEND:
             src, serial = airlink.unpack_send(datagram)
             payload = datagram[airlink.SEND_HEADER :]
-            if src in self._addresses and self._air.stations[src].on:
-                self._air.submit(self._clock.now_us, src, len(payload), (address, serial, payload))
+            is_known_board = src in self._addresses
+            if is_known_board and self._air.stations[src].on:
+                # The air hands this token back to `run`, when the frame is due.
+                token = (address, serial, payload)
+                self._air.submit(self._clock.now_us, src, len(payload), token)
         elif kind == airlink.STATE:
             mac, channel, flags = airlink.unpack_state(datagram)
             station = self._air.station(mac, channel, bool(flags & airlink.RADIO))
+            # The default rate is 1 Mbit/s.
             station.rate = airlink.RATES.get(flags >> airlink.RATE_SHIFT, 1)
             self._addresses[mac] = address
         elif kind == airlink.WAKE:

@@ -153,10 +153,11 @@ class BoardClock:
     ) -> int:
         """Poll `files`. This may return 0 before the timeout: MicroPython then calls it again."""
         ready = _libc.poll(files, count, 0)
-        if ready or not timeout_ms:
+        if ready or timeout_ms == 0:
             return ready
         events = {file.fd: file.events for file in files[:count] if file.fd >= 0}
-        self._sleep(math.inf if timeout_ms < 0 else self._now_us + 1000 * timeout_ms, events)
+        waits_forever = timeout_ms < 0
+        self._sleep(math.inf if waits_forever else self._now_us + 1000 * timeout_ms, events)
         return _libc.poll(files, count, 0)
 
     def _read(self, file: int, buffer: int, size: int) -> int:
@@ -191,6 +192,7 @@ class BoardClock:
             self._is_signalled = False
 
     def _begin_slice(self) -> None:
+        """Have SIGPROF sent after `_slice_us` of CPU time. A slice of 0 disables the timer."""
         signal.setitimer(signal.ITIMER_PROF, self._slice_us / 1e6)
 
     def _charge_cpu_time(self) -> None:
@@ -202,10 +204,10 @@ class BoardClock:
         while True:
             signal.sigwait([signal.SIGPROF])
             with self._waiting:
-                # Charge the slice only if the timer is still expired. If it runs again, the board
-                # has slept since the signal, and that sleep has begun a new slice.
                 left_s, _ = signal.getitimer(signal.ITIMER_PROF)
-                if not left_s:
+                # A sleep begins a new slice, which restarts the timer.
+                has_slept_since_signal = left_s > 0
+                if not has_slept_since_signal:
                     self._wait(self._now_us + self._slice_us, is_computing=True)
                     self._begin_slice()
 

@@ -70,7 +70,7 @@ class VirtualBoards:
         self.directory = Path(directory).resolve()
         self.directory.mkdir(parents=True, exist_ok=True)
         try:
-            library()
+            library()  # This call only checks that MicroPython is installed.
         except ImportError as error:
             raise VirtualBoardError(str(error)) from None
 
@@ -250,12 +250,12 @@ class VirtualBoards:
     def wait_for(self, name: str, text: str, timeout_s: float = WAIT_S, start: int = 0) -> str:
         """Wait until the board has printed `text`, and return its output from byte `start` on."""
         log = self.log(name)
-        end = time.monotonic() + timeout_s
+        deadline_s = time.monotonic() + timeout_s
         while True:
             console = log.read_bytes()[start:].decode(errors="replace") if log.exists() else ""
             if text in console:
                 return console
-            if time.monotonic() > end:
+            if time.monotonic() > deadline_s:
                 last_line = console.splitlines()[-1] if console else ""
                 raise VirtualBoardError(
                     f"{name} did not print {text!r} in {timeout_s:g} s;"

@@ -70,6 +70,7 @@ class MqttUser(MqttClient):
         self._base = f"raftnow/{cluster_name}/"
         self._packet_id = 0
         self.payloads = {}
+        # The client has no space for packets until the broker has accepted the connection.
         self.until(self.has_space)
         self.subscribe({self._base + "#": STATE_OPTIONS, "homeassistant/#": STATE_OPTIONS})
 

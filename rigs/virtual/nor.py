@@ -52,7 +52,8 @@ class NorFlash:
             page = bytes(data[at : at + PAGE])
             old = bytearray(len(page))
             self.read(address + at, old)
-            if old != _ERASED[: len(page)]:
+            is_erased = old == _ERASED[: len(page)]
+            if not is_erased:
                 both = int.from_bytes(old, "little") & int.from_bytes(page, "little")
                 page = both.to_bytes(len(page), "little")
             if self.program_us:

@@ -48,13 +48,15 @@ class SerialPort:
 
     def may_have_input(self) -> bool:
         """Return True if a program has the port open, or has left input behind."""
-        return self._events() != select.POLLHUP
+        is_closed_and_empty = self._events() == select.POLLHUP
+        return not is_closed_and_empty
 
     def has_output(self) -> bool:
         """Return True if output is waiting for a slow reader."""
         return bool(self._unread)
 
     def _events(self) -> int:
+        """Return the current poll flags. POLLHUP means that no program has the port open."""
         return sum(events for _, events in self._poll.poll(0))
 
     def read(self) -> bytes:

@@ -38,7 +38,7 @@ _HEAP = "heapsize=1M"
 # globals of boot.py and main.py.
 _START = "__import__('startup').main(globals())"
 # MicroPython's prompt in raw mode, and in normal mode.
-_IS_RAW = b"raw REPL"
+_RAW_PROMPT = b"raw REPL"
 PROMPT = b">>> "
 # Ctrl-C is deferred until the board sleeps, but for at most this long. The fakes are written in
 # Python, so an earlier interrupt could break off a call that is atomic on a chip.
@@ -118,7 +118,7 @@ class VirtualBoard:
         # This is the Wi-Fi state, which survives a soft reset.
         self._wlan = None
         self._cause = "power"
-        self._watchdog_us = NEVER  # the watchdog's timeout
+        self._watchdog_timeout_us = NEVER  # the watchdog's timeout
         # `_watchdog_due` is the time at which the watchdog resets the board.
         self._watchdog_due = NEVER
         # `_reboots_at` is the time at which the board starts again after a reset.
@@ -187,7 +187,7 @@ class VirtualBoard:
         self._wakes_at = self._clock.now_us
         # Every reset except a soft one stops the watchdog.
         if cause != "soft":
-            self._watchdog_us = NEVER
+            self._watchdog_timeout_us = NEVER
         self._feed_watchdog()
 
     def _write_settings(self, cause: str, rtc: Path, supervisor_fd: int) -> Path:
@@ -218,6 +218,7 @@ class VirtualBoard:
         by itself, or "on" during a reset.
         """
         self.state = state
+        # Cancel everything that was scheduled for the board.
         self._watchdog_due = NEVER
         self._reboots_at = NEVER
         self._wakes_at = NEVER
@@ -270,6 +271,7 @@ class VirtualBoard:
         if self._reboots_at <= self._clock.now_us:
             self._reboots_at = NEVER
             self.start(self._cause)
+        # Queue the input that a host has written to the serial port.
         self.type(self.port.read())
         if self.port.has_output():
             # An empty write sends the output that is still waiting.
@@ -316,7 +318,8 @@ class VirtualBoard:
             self._wakes_at = min(self._wakes_at, self._clock.now_us + _RETRY_US)
 
     def _has_pending_input(self) -> bool:
-        return bool(self._typed) or self._interrupts_at != NEVER
+        is_ctrl_c_pending = self._interrupts_at != NEVER
+        return bool(self._typed) or is_ctrl_c_pending
 
     def _forward_input(self) -> bool:
         """Write typed input to the terminal. Return True if Ctrl-C is to be raised now."""
@@ -326,9 +329,10 @@ class VirtualBoard:
         # Ctrl-C interrupts only if code is running and allows it. Otherwise it is ordinary input.
         now_us = self._clock.now_us
         if not (self._can_interrupt and self._is_running_code()):
+            # Cancel any pending interrupt.
             self._interrupts_at = NEVER
         elif _CTRL_C in self._typed:
-            # A Ctrl-C that is already pending keeps its earlier deadline.
+            # Schedule an interrupt. One that is already pending keeps its earlier deadline.
             self._interrupts_at = min(self._interrupts_at, now_us + _INTERRUPT_US)
 
         is_interrupted = self._interrupts_at != NEVER
@@ -347,6 +351,7 @@ class VirtualBoard:
 
     def _is_running_code(self) -> bool:
         """Return whether code is running, as opposed to the REPL waiting for input."""
+        # The REPL clears the terminal's ISIG flag while it waits for input.
         return bool(termios.tcgetattr(self._terminal)[tty.LFLAG] & termios.ISIG)
 
     def _take_timer_call(self) -> tuple[int, int]:
@@ -367,8 +372,8 @@ class VirtualBoard:
                 log.write(text.translate(None, _CONTROLS))
             self.port.write(text)
             # The REPL's prompt shows whether it is in raw mode.
-            if _IS_RAW in text or PROMPT in text:
-                self._is_raw = _IS_RAW in text
+            if _RAW_PROMPT in text or PROMPT in text:
+                self._is_raw = _RAW_PROMPT in text
 
     def _handle_messages(self) -> None:
         """Handle the messages of the fake chip."""
@@ -384,9 +389,10 @@ class VirtualBoard:
         for line in lines:
             message = json.loads(line)
             if "wdt" in message:
-                self._watchdog_us = 1000 * message["wdt"]
+                self._watchdog_timeout_us = 1000 * message["wdt"]
                 self._feed_watchdog()
             elif "interrupts" in message:
+                # The first message of this kind also shows that boot.py is about to run.
                 self._can_interrupt = message["interrupts"]
                 self._is_booting = False
             elif "ctrl_c" in message:
@@ -409,7 +415,7 @@ class VirtualBoard:
 
     def _feed_watchdog(self) -> None:
         """Restart the watchdog's timeout."""
-        self._watchdog_due = self._clock.now_us + self._watchdog_us
+        self._watchdog_due = self._clock.now_us + self._watchdog_timeout_us
 
     def _reset(self, cause: str, asleep_ms: int = 0) -> None:
         """Kill the process, and schedule the next boot.

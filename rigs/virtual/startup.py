@@ -98,6 +98,7 @@ def install(settings: dict) -> object:
     mac = bytes(int(settings["mac"][i : i + 2], 16) for i in range(0, 12, 2))
     _chip.link = _chip.AirLink(settings["air_port"], mac)
 
+    # These imports load the fakes into sys.modules, where the firmware will find them.
     import time
 
     time._configure(settings.get("ticks_offset_ms", 0))
@@ -132,6 +133,7 @@ def install(settings: dict) -> object:
     # overhead, so a round allocates only half of the excess, to avoid overshooting.
     while (count := (gc.mem_free() - _chip.HEAP) // (2 * _BALLAST_PIECE)) > 0:
         for _ in range(count):
+            # The nested tuples form a linked list, which keeps every piece alive.
             _chip.ballast = _chip.ballast, bytes(_BALLAST_PIECE)
     _chip.heap_of_fakes = gc.mem_alloc()
     return esp32
@@ -157,6 +159,7 @@ def mount_frozen_modules(address: int = 0, size: int = 0) -> list:
     The mount point is `/.frozen`, because MicroPython uses `.frozen` for its own modules.
     """
     if not size:
+        # This board has no ROMFS image.
         return ["", ".frozen", "/lib"]
     vfs.mount(vfs.VfsRom(uctypes.bytearray_at(address, size)), "/.frozen")
     return ["", "/.frozen", ".frozen", "/lib"]

@@ -56,11 +56,11 @@ def test_heap_estimate_depends_on_the_chip_and_the_frozen_modules_of_each_node(t
 
 
 def test_app_that_exceeds_only_the_worst_case_budget_gets_a_note(tmp_path):
-    # Each byte of loaded data counts as 1.5 bytes of heap.
+    heap_per_data_byte = 1.5
     over_budget_bytes = (GATEWAY_BUDGET_KB.worst + 1) * 1024
-    size = int(over_budget_bytes / 1.5)
+    size = int(over_budget_bytes / heap_per_data_byte)
     write(tmp_path, {"lamp.py": f"DATA = b'{'x' * size}'\n" + MAIN})
-    _, note = Footprint(tmp_path).describe(Target(may_be_gateway=True))
+    _estimate, note = Footprint(tmp_path).describe(Target(may_be_gateway=True))
 
     assert note.startswith(f"that exceeds the {GATEWAY_BUDGET_KB.worst} KB of the worst case")
 
@@ -106,7 +106,7 @@ def test_use_of_tls_gets_a_warning_on_a_chip_with_too_little_memory(
     tmp_path, main, library, location
 ):
     footprint = Footprint(write(tmp_path, {"lamp.py": main + MAIN, "lib/web.py": library}))
-    _, *warnings = footprint.describe(Target("ESP32-C3"))
+    _estimate, *warnings = footprint.describe(Target("ESP32-C3"))
     expected = f"{location}: an ESP32-C3 has too little memory for TLS: use an ESP32-S3"
     # `location` is where the app uses TLS. A case without a location expects no warning.
     if location:
@@ -115,7 +115,7 @@ def test_use_of_tls_gets_a_warning_on_a_chip_with_too_little_memory(
     else:
         assert warnings == []
 
-    _, *warnings_with_psram = footprint.describe(Target("ESP32-S2 with PSRAM"))
+    _estimate, *warnings_with_psram = footprint.describe(Target("ESP32-S2 with PSRAM"))
     assert warnings_with_psram == []
 
 
@@ -126,7 +126,7 @@ def test_watchdog_scan_and_wifi_without_app_wifi_each_get_a_warning(tmp_path):
         "network.WLAN().connect(network.WLAN().scan())  # line 3\n"
     )
     footprint = Footprint(write(tmp_path, {"lamp.py": code + MAIN}))
-    _, watchdog, scan, wifi = footprint.describe(Target())
+    _estimate, watchdog, scan, wifi = footprint.describe(Target())
 
     assert "line 2: the chip has one watchdog" in watchdog
     assert "app_wifi = true" in wifi
@@ -134,5 +134,5 @@ def test_watchdog_scan_and_wifi_without_app_wifi_each_get_a_warning(tmp_path):
 
     # These nodes may use Wi-Fi, so only the other two warnings remain.
     for target in Target(app_wifi=True), Target(may_be_gateway=True):
-        _, *warnings = footprint.describe(target)
+        _estimate, *warnings = footprint.describe(target)
         assert warnings == [watchdog, scan]

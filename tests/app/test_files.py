@@ -39,6 +39,8 @@ def sent_files(folder) -> set[str]:
 )
 def test_file_is_sent_if_the_code_names_it_or_it_is_in_the_data_folder(tmp_path, code, files):
     write(tmp_path, dict.fromkeys(FILE_NAMES, "x") | {"main.py": f"NAMES = {code}\n" + MAIN})
+
+    # data/c.bin is sent in each case. `files` lists those that are sent because `code` names them.
     assert sent_files(tmp_path) == {"data/c.bin", *files.split()}
 
 
@@ -57,6 +59,7 @@ def test_board_backup_is_never_sent_whatever_the_name_of_the_cluster_file(tmp_pa
     write(tmp_path, dict.fromkeys(names, "x") | {"main.py": "print('saved')\n" + MAIN})
     assert sent_files(tmp_path) == {"saved/goal"}
 
+    # The user is told what is sent and what is left out. Neither list names the backup.
     forecast = "\n".join(Footprint(tmp_path).forecast())
     assert "(0.1 KB): saved/goal\nleft out: garden.toml." in forecast
 
@@ -94,6 +97,7 @@ def test_tools_explain_a_file_that_cannot_be_sent(tmp_path):
     with pytest.raises(UserError, match=r"accept 52 KB.* the largest are a.html \(58.6 KB\)"):
         packing.load(tmp_path)
 
+    # An app that is given as one file, not as a folder, is sent without its data files.
     with pytest.warns(UserWarning, match="a single file is sent without a.html, www/b.html:"):
         Simulation(tmp_path / "main.py")
 
@@ -184,6 +188,7 @@ def test_power_cut_at_any_time_of_a_push_leaves_an_app_with_its_own_files(final_
         assert texts[-1].startswith(final_version)
         world.close()
 
+    # In the last round, an app has started both before the power cut and after it.
     assert len(texts) > 1, "the last cut came after the push"
 
 

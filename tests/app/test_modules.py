@@ -24,6 +24,7 @@ IMPORTED_MODULES = """main crc drivers/bus drivers/sensor rooms/names web/__init
 
 @pytest.mark.parametrize("compiled", [(), "lib/"])
 def test_only_imported_modules_are_bundled(tmp_path, compiled):
+    """`compiled` selects the modules that are given as .mpy files: none, or those in lib/."""
     bundled = modules.find(write(tmp_path, FILES, compiled))
 
     assert [module.name for module in bundled] == IMPORTED_MODULES
@@ -57,7 +58,7 @@ def test_flashed_app_is_read_like_a_pushed_one(tmp_path, monkeypatch):
     # The flashed app has the number 0.
     file_system = AppFileSystem(open_app(Files(), 0))
     assert file_system.names == ["a", "p/" + long_name]
-    assert file_system.stat("/p")[0] == stat.S_IFDIR
+    assert file_system.stat("/p")[0] == stat.S_IFDIR  # The package appears as a directory.
 
     for module in modules.find(app):
         buffer = bytearray(1000)

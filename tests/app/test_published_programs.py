@@ -54,9 +54,12 @@ def inner():
 def outer():
     inner()"""
     files = {"b.py": library}
-    [warning] = warnings_of(write_app(tmp_path, "import b", files))
 
+    # This app imports the library, but calls none of its functions.
+    [warning] = warnings_of(write_app(tmp_path, "import b", files))
     assert "b.py, line 3" in warning
+
+    # This app reaches the statement through `outer`.
     with pytest.raises(UserError, match="b.py, line 3"):
         modules.find(write_app(tmp_path, "import b; b.outer()", files))
 
@@ -80,6 +83,7 @@ def test_hazard_gets_a_warning_with_its_line(tmp_path, line, why):
 
 
 def test_settings_of_webrepl_are_sent(tmp_path):
+    """The app never imports webrepl_cfg itself: the board's webrepl module does."""
     bundled = modules.find(
         write_app(tmp_path, "import webrepl", {"webrepl_cfg.py": "PASS = 'abcd'"})
     )

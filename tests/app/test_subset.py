@@ -63,6 +63,7 @@ def verdict(folder, files):
 class TestOnBoth:
     @pytest.mark.costly
     def test_snippets_have_the_same_outcome(self, on_board, simulated):
+        # For a snippet of the section "rejected", it is enough that the app check rejects it.
         compared = [text for name in SECTIONS.keys() - {"rejected"} for text in SECTIONS[name]]
 
         assert len(compared) >= 100
@@ -144,7 +145,7 @@ def test_fakes_have_no_function_class_or_method_that_boards_lack():
 def test_replacements_are_suggested_only_for_names_that_boards_lack():
     # Each key of REPLACEMENTS holds one or more dotted names, separated by spaces.
     for path in " ".join(subset.REPLACEMENTS).split():
-        owner, _, name = path.rpartition(".")
+        owner, _, name = path.rpartition(".")  # `owner` is "" for a name without a dot.
         assert not subset.module_named(path), path
         assert name not in subset.names_in(owner or subset.BUILTINS), path
         if owner:
@@ -350,4 +351,6 @@ except OSError as error:
     with Simulation(write(tmp_path, {"a.py": lines + MAIN}), nodes=1) as sim:
         sim.run(seconds=1)
 
+    # The app prints the flash size in MB and the labels of the data partitions. Then it prints an
+    # error, because there is no partition for an update.
     assert sim.nodes[0].output == ["4 ['nvs', 'phy_init', 'raft', 'vfs']", "[Errno 2] ENOENT"]

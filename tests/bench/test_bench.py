@@ -60,6 +60,7 @@ def test_no_lock_is_lost_to_readers_a_push_and_a_missing_router():
 
 @pytest.mark.costly
 def test_sleeping_node_commits_within_2_s_of_waking_even_after_a_channel_change():
+    # One row for each thing that happened while the node slept: nothing, writes, a channel change.
     quiet, behind, moved = housekeeping.wake_up(wakes=2, voters=3)
     assert quiet["commit_median"] < behind["commit_median"] < moved["commit_median"] < 2000
 
@@ -79,6 +80,7 @@ def test_node_fetches_an_app_while_all_others_write_without_a_pause():
     world.restart(absent)
     apps = world.nodes[absent].apps
     writers = list(set(world.nodes) - {absent})
+    # `running_app` is 0 until the follower starts the app.
     cluster.keep_writing(writers, tasks=8, seconds=15, until=lambda: apps.running_app > 0)
 
     assert apps.running_app
@@ -132,6 +134,7 @@ def test_largest_cluster_settles_after_each_failover():
 def test_writes_continue_during_a_leadership_transfer():
     (row,) = benchmarks.hand_over(times=10, nodes=5, losses=(0.0,))
 
+    # Compare the latency of a write during a transfer ("leaves") and without one ("stays").
     added_latency_ms = row["leaves_median"] - row["stays_median"]
     assert 0 < added_latency_ms < 150, "the transfer must not cost an election timeout"
 
@@ -312,6 +315,7 @@ def test_reads_stay_within_the_airtime_limit():
 
 @pytest.mark.parametrize("lost, not_zero", [(0, []), (1, ["jam: lost"])])
 def test_lost_write_fails_the_benchmarks(tmp_path, monkeypatch, lost, not_zero):
+    """The result's "not_zero" lists the columns that must be 0 but are not."""
     monkeypatch.setitem(report.BENCHMARKS, "jam", lambda: [{"committed": 9, "lost": lost}])
     assert report.bench(["jam"], tmp_path) == {"ok": not lost, "not_zero": not_zero}
 

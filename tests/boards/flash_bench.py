@@ -69,6 +69,7 @@ class Bench(contextlib.ExitStack):
         self.requests: list[str] = []
         self._command_output: list[str] = []
         self.failure: bytes | None = None
+        # The firmware versions that commands have used. The last one is the current version.
         self._versions = [1]
         # These boards have our partition table in their virtual flash.
         self._formatted = set()
@@ -160,6 +161,7 @@ class Bench(contextlib.ExitStack):
                 port.close()
             return "\n".join(self._command_output)
         finally:
+            # Disarm the kill.
             self.bus.on_use = lambda board: None
             self._steps_left = 0
 
@@ -176,6 +178,7 @@ class Bench(contextlib.ExitStack):
         def die(board):
             raise HostKilled
 
+        # Without `kill_at`, the count starts at 0 and goes negative, so the command is not killed.
         self._steps_left -= 1
         if self._steps_left == 0:
             self.bus.on_use = die
@@ -206,7 +209,8 @@ class Bench(contextlib.ExitStack):
         table = bytes(flash[partitions.TABLE_ADDRESS :][: partitions.TABLE_BYTES])
         is_table_erased = table.startswith(b"\xff\xff")
         if is_table_erased and had_firmware:
-            # The board has not been flashed yet, so its earlier firmware starts.
+            # The board has not been flashed yet, so its earlier firmware starts. That is either
+            # MicroPython, or some other firmware that prints nothing.
             return None if had_micropython else b""
         if not table.startswith(_TABLE_MAGIC):
             return _NO_IMAGE

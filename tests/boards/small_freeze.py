@@ -24,10 +24,11 @@ def application(payload: bytes, chip_number: int) -> bytes:
 
 
 def freeze(official: bytes, modules: dict[str, bytes]) -> bytes:
-    """Return an application that holds a digest of raftnow's modules, and the app's in full."""
+    """Return an application that holds the app's modules, but only a digest of raftnow's."""
     ours = [data for path, data in sorted(modules.items()) if path.startswith("raftnow/")]
     digest = hashlib.sha256(b"".join(ours)).digest()
     app = {path: data for path, data in modules.items() if path.startswith("raftnow_app/")}
+    # Keep the start of the official payload, which names the MicroPython version and the machine.
     names = official[_HEADER_SIZE:][:_NAMES_SIZE]
     return application(names + digest + b"app: %r\0" % app, official[_CHIP_NUMBER_AT])
 

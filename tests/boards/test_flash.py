@@ -103,7 +103,7 @@ def config_at(port):
 
 
 def store_of(link, node):
-    """Return the store of `node` as `link` has seen it, which is empty at first."""
+    """Return the store of `node` as `link` has seen it, or {} if it has not seen that store yet."""
     _, values = link.stores().get(node) or (0, {})
     return values
 
@@ -288,6 +288,7 @@ KILL_STEPS = range(1, 25)
 
 @pytest.mark.parametrize("step", KILL_STEPS if os.environ.get("ALL") else [20])
 def test_a_run_that_was_killed_is_completed_by_the_next(bench, file, step):
+    """By default, only one sample step is tried. Set the environment variable ALL to try each."""
     words = ("flash", "--all", "--cluster", file)
     bench.add()
     bench.run(*words, kill_at=step, code=KILLED)
@@ -472,7 +473,7 @@ def test_psram_that_the_image_does_not_use_is_reported(
         plug_in_chip(name), app={}, has_backup=True, may_erase=True
     )
 
-    # If there is no warning, the last line is the ordinary progress message.
+    # A case without `advice` expects no warning, so its last line is the ordinary progress message.
     expected = f"^warning: .*{advice}" if advice else "^starting"
     assert re.search(expected, reporter.lines[-1])
 
@@ -578,7 +579,10 @@ def test_used_board_is_erased_only_after_confirmation(plug_in_chip, small_image,
 
 @pytest.fixture
 def other_layout(plug_in_chip, monkeypatch):
-    """(Port, Chip) of a board with another partition table, and data at the current addresses."""
+    """(Port, Chip) of a board whose partition table is not ours.
+
+    Its flash holds STALE where our table would put the journal and the file system.
+    """
     monkeypatch.setattr(writer, "firmware_image", lambda official, modules: official)
     port = plug_in_chip("esp32")
     board = Chip(port)
@@ -630,7 +634,7 @@ def test_flash_erases_a_file_system_only_if_it_cannot_be_mounted(
     port, board = other_layout
     board._write(*images.get(ESP32, small_image).table)
     if not is_stale:
-        # MicroPython itself formats this file system.
+        # Replace the stale data with a valid file system, which MicroPython itself formats.
         virtual_image.create(tmp_path / "flash", {"/main.py": "pass"})
         start = partitions.JOURNAL.end
         board._write(start, (tmp_path / "flash").read_bytes()[start:][: len(STALE)])
@@ -721,6 +725,7 @@ def test_cluster_is_reported_lost_only_if_no_board_remembers_it(boards, file, po
 def test_board_is_not_flashed_from_an_outdated_or_foreign_cluster_file(
     file, port, file_changes, why
 ):
+    """The board is provisioned from `newest`. The file differs from that by `file_changes`."""
     old = ClusterConfig.load(file)
     newest = replace(old, generation=2, secret_number=1, revision=2)
     with serial.SerialBoard(port.name) as board:
@@ -875,6 +880,7 @@ def test_flash_sets_name_and_vote_and_keeps_them(file):
     shed, unnamed = (provision.BoardIdentity(f"0123456789a{n}", "") for n in (1, 2))
     flash.Flasher(file, FakeReporter(), name="shed", vote=False)._register_boards([shed])
     cluster = flash.Flasher(file, FakeReporter())._register_boards([shed, unnamed])
+    # The second run had no options, and the shed has kept those of the first.
     assert [cluster.own_settings(node) for node in (1, 2)] == [{"name": "shed", "vote": False}, {}]
 
     config = Config(ClusterConfig.load(file).node_config(1))
@@ -890,6 +896,7 @@ def test_flash_sets_name_and_vote_and_keeps_them(file):
 def test_capacity_can_be_chosen_only_when_the_cluster_is_created(file):
     board = provision.BoardIdentity("0123456789ab", "")
     flasher = flash.Flasher(file, FakeReporter(), bytes_max=6000)
+    # Create the cluster with this one board, without flashing it.
     flasher.chips = {board.chip}
     (entry,) = flasher._register_boards([board]).boards
     cluster = flasher._save_entry(entry)
@@ -910,6 +917,7 @@ def test_capacity_can_be_chosen_only_when_the_cluster_is_created(file):
     ],
 )
 def test_flash_rejects_bad_names_and_too_many_nodes(file, name, boards, error):
+    """Board 1 is registered as "shed". Registering the `boards` with `name` must then fail."""
     first, *others = (provision.BoardIdentity(f"{n:012x}", "") for n in (1, *boards))
     flash.Flasher(file, FakeReporter(), name="shed")._register_boards([first])
     before = file.read_bytes()

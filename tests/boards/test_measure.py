@@ -54,9 +54,9 @@ def test_two_boards_are_measured_and_keep_their_data(tmp_path, monkeypatch):
     # For each radio rate, the report has the time to send 100 frames of 100 bytes, and the
     # receiver's counts.
     by_rate = [list(rate.values()) for rate in radio.values()]
-    slowest_rate_ms, _ = by_rate[0]
-    assert slowest_rate_ms >= 100 * airtime_us(100) // 1000
-    for _, (received, lost, _) in by_rate:
+    send_ms_at_slowest_rate, _counts = by_rate[0]
+    assert send_ms_at_slowest_rate >= 100 * airtime_us(100) // 1000
+    for _send_ms, (received, lost, _) in by_rate:
         assert received > 90
         assert not lost
 

@@ -39,7 +39,7 @@ class FakeBoard:
         """Use up one of the remaining steps. If none is left, fail as with a pulled cable."""
         if self.steps == 0:
             raise BoardError("pulled")
-        self.steps -= 1
+        self.steps -= 1  # UNLIMITED is negative, so it never counts down to 0.
 
 
 def test_config_is_written_only_after_all_other_files(app_file):

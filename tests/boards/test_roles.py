@@ -74,6 +74,7 @@ def test_with_one_cable_the_only_voter_does_not_become_the_collector(tmp_path):
 
         error = make_collector(desk, "--yes", code=1)
 
+    # `output` is that of flashing the third board, while the other two were unplugged.
     assert "node 1, node 2 cannot be heard. That is to be expected" in output
     assert "warning" not in output
     assert "the cluster's only voter" in error
@@ -121,6 +122,7 @@ def test_node_becomes_the_collector_after_a_warning_and_then_a_node_again(desk, 
     # Flashing all boards keeps their roles.
     assert "raftnow: collector" in desk.run("flash", "--all")
 
+    # The third board becomes a node again, with the new id 4.
     assert "raftnow: node 4, up" in desk.run("flash", "--port", desk.port(3), "--role", "node")
     assert members(desk).keys() == {1, 2, 4}
 
@@ -150,7 +152,10 @@ def test_channel_that_the_access_point_cannot_use_is_rejected_or_reported(desk):
 
 @pytest.mark.parametrize("channel", [6, 11])
 def test_station_collector_calls_the_cluster_to_its_channel_only_once(desk, channel):
-    """A channel change is a log entry, so the collector's restart must not advance the index."""
+    """The collector's restart must not cause a second channel change.
+
+    A channel change is a log entry, so it would advance the applied index.
+    """
     collector = desk.add(wifi=ROUTER | {"channel": channel})
     desk.edit(link="station", ssid=ROUTER["ssid"], password=ROUTER["key"])
     desk.unplug(1, 2, 3, keeps_power=True)

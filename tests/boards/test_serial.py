@@ -80,6 +80,7 @@ def test_files_can_be_written_listed_read_and_deleted(boards):
 
 
 def test_a_boot_message_is_seen_although_the_port_was_reopened_too_late(boards, monkeypatch):
+    # Shorten the host's wait for output from a reopened port.
     monkeypatch.setattr(serial, "_REOPENED_S", 0.1)
     # Open the port by a path that stays valid after the board has been unplugged.
     with SerialBoard(str(boards.log("board").with_name("port"))) as board:
@@ -189,4 +190,5 @@ def test_blank_chip_is_probed_only_once():
         is_over.set()
         rom.join()
 
+    # Each attempt to stop the board sends one ENTER_RAW_REPL.
     assert b"".join(received).count(ENTER_RAW_REPL) == 1

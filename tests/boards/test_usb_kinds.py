@@ -49,12 +49,12 @@ def assert_each_board_has_its_own_identity(bench, file):
     for port in ports.find():
         with SerialBoard(port) as board:
             assert provision.config_of(board)["id"] == ids.pop(provision.identify(board).chip)
-    assert not ids
+    assert not ids  # Each entry of the file has been matched with a board.
 
 
 @pytest.mark.parametrize("kind", [*KINDS, "three at once"])
 def test_boards_are_flashed_twice_updated_and_watched(bench, flash, file, app_file, kind):
-    """`kind` is the class of a single board. Any other value stands for a mix of three boards."""
+    """`kind` is the class of a single board, or "three at once" for a mix of three boards."""
     random = bench.random
     kinds = [kind] if kind in KINDS else [NativeS3, *random.choices(KINDS, k=2)]
     for board_class in kinds:
@@ -97,6 +97,7 @@ def test_lock_out_skips_a_serial_device_that_is_no_board(bench, flash, file, mon
     flash()
     silent_device = bench.bus.attach(Mock(dtr=False, rts=False), delay_s=0)
     vars(silent_device.info).update(vid=0x0403, pid=0x6001, location="20-1")  # an FTDI adapter
+    # The device will never answer, so shorten the wait for someone to press its buttons.
     monkeypatch.setattr("raftnow.tools.boards.chip.BUTTON_S", 1)
 
     output = bench.run("cluster", "rotate-secret", "--stolen", "--yes", "--cluster", file)
@@ -111,6 +112,7 @@ def test_asking_for_node_ids_restarts_at_most_one_board(bench, flash, file):
     flash()
     boots = second.virtual.boots
 
+    # This call asks for the node ids. It may restart the first board, but not the second.
     usb_targets(ports.find(), ClusterConfig.load(file), update=Mock())
 
     assert second.virtual.boots == boots
@@ -169,6 +171,7 @@ def test_forced_destroy_wipes_the_boards_that_are_plugged_in(bench, flash, file)
 
 @pytest.mark.parametrize("kind, requests", [(JtagC3, 0), (NativeS3, 0), (JtagC6, 1)])
 def test_only_a_c6_needs_its_reset_button_after_boot_was_held(bench, flash, kind, requests):
+    """`requests` is how often the command asks the user to press RESET."""
     bench.add(kind, holds_boot=True)
 
     flash()

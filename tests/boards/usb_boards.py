@@ -53,7 +53,7 @@ class Bootloader:
         return self._replies.get(timeout=60)
 
     def end(self) -> None:
-        self._requests.put(b"")
+        self._requests.put(b"")  # As on a socket, reading b"" means that the connection is closed.
         self._thread.join()
 
     # The mock bootloader uses this object as its socket, through the following methods.
@@ -64,7 +64,8 @@ class Bootloader:
         self._output = b""
         data = self._requests.get()
         if not data:
-            self._requests.put(data)  # The connection stays closed.
+            # `end` has closed the connection. Put its b"" back, so that later calls get it too.
+            self._requests.put(data)
         return data
 
     def sendall(self, data: bytes) -> None:
@@ -155,7 +156,7 @@ class UsbBoard:
     # The chip.
 
     def _stop(self) -> None:
-        self._stops += 1
+        self._stops += 1  # This cancels the calls that `_call_later` has scheduled.
         self.mode = Mode.OFF
         self.virtual.end()
         if self._bootloader:
@@ -170,12 +171,16 @@ class UsbBoard:
         if into_bootloader:
             self.mode = Mode.BOOTLOADER
             self._bootloader = Bootloader(self.chip, self.flash)
-        elif (output := self._load(self)) is None:
+            return
+
+        boot_loop_output = self._load(self)
+        starts_micropython = boot_loop_output is None
+        if starts_micropython:
             self.mode = Mode.MICROPYTHON
             self._call_later(self._bus.random.uniform(0.3, 1.2), self.virtual.start)
         else:
             self.mode = Mode.OTHER
-            self._repeat(output)
+            self._repeat(boot_loop_output)
 
     def _repeat(self, output: bytes) -> None:
         self._send(output)
@@ -341,6 +346,7 @@ class JtagC3(UsbBoard):
 
     def _blocked_ms(self) -> int:
         """Return how long a write blocks the board if the host is not reading."""
+        # Only the first write after the host has stopped reading blocks.
         return 200 if self._was_host_reading else 0
 
     def write(self, data: bytes) -> None:
@@ -395,6 +401,7 @@ class NativeS3(JtagC3):
     def _reset_by_usb(self) -> None:
         super()._reset_by_usb()
         if self.mode == Mode.MICROPYTHON:
+            # The reset has started MicroPython, which brings its own USB device.
             self._reconnect()
 
     def _blocked_ms(self) -> int:
@@ -412,6 +419,7 @@ class NativeS2(NativeS3):
 
     def plug_in(self, holds_boot: bool = False) -> None:
         """Plug the board in, with BOOT held whenever MicroPython would not start."""
+        # `_load` returns None if MicroPython would start.
         super().plug_in(holds_boot or self._load(self) is not None)
 
     def _description(self) -> tuple[int, int, str | None, str]:

@@ -150,7 +150,8 @@ class BusSerial(serial.SerialBase):
             self.is_open = False
             self.device.is_open = False
             self._bus.open_ports.remove(self)
-            if self.device in self._bus.devices:
+            is_plugged_in = self.device in self._bus.devices
+            if is_plugged_in:
                 # Linux drops both lines when a port is closed (HUPCL).
                 self.device.board.set_lines(dtr=False, rts=False)
 
@@ -196,9 +197,11 @@ class BusSerial(serial.SerialBase):
         self.device.unread.clear()
 
     def reset_output_buffer(self) -> None:
+        """Only raise if the port has vanished. This fake buffers no output."""
         self._board_or_raise(termios.error)
 
     def _reconfigure_port(self) -> None:
+        """Only raise if the port has vanished. This fake has no settings to apply."""
         self._board_or_raise(termios.error)
 
     def _update_dtr_state(self) -> None:

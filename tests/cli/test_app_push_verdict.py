@@ -24,7 +24,13 @@ RUNS_NEW = app_status(NEW, NEW)
 
 
 def verdict(capsys, answers, current=NEW, holders=(1, 2, 3)):
-    """Return (exit code, output) when the nodes give `answers` and the cluster runs `current`."""
+    """Return (exit code, output) of waiting for the nodes to switch to the app NEW.
+
+    Args:
+        answers: The AppStatus of nodes 1, 2 and 3, with None for a silent node.
+        current: The app that the cluster has agreed to run.
+        holders: The nodes that have received NEW.
+    """
 
     def read(node, time, level, part):
         # A linearizable read asks for the cluster's app, and any other read for one node's state.

@@ -79,9 +79,11 @@ def test_commands_take_a_name_wherever_they_take_an_id(tmp_path, is_in_file):
         assert output_of("transfer", "2 gates", on=demo) == "2 gates is the leader\n"
         assert demo.world.leader() == 3
 
+        # A node that has a name can still be addressed by its id.
         output_of("transfer", "node2", on=demo)
         assert demo.world.leader() == 2
 
+        # This cuts the link from "to-do" to "2 gates", whose name arrives as two words.
         output_of("fault", "cut", "to-do", "to", "2", "gates", "for", "1", "s", on=demo)
         demo.kill(1)
         demo.sleep(2)

@@ -37,7 +37,10 @@ class FakeNode:
         """Return the datagram in which the collector passes on a frame from this node to `dst`."""
         buf = bytearray(FRAME_MAX)
         length = self.codec.encode(make_message(kind, self.codec.src, dst=dst, **fields), buf)
-        self.batch.add(1, -50, b"\2\0\0\0\0\1", buf, length)
+        received_ms = 1
+        rssi = -50
+        mac = b"\2\0\0\0\0\1"
+        self.batch.add(received_ms, rssi, mac, buf, length)
         return bytes(self.batch.take())
 
     def greets(self, client, now_ms, asks, **fields):
@@ -78,6 +81,7 @@ def sent(client):
         if protocol.kind_of(data) == protocol.SEND:
             message = Message()
             frame = data[protocol.CONTENT_AT : -TAG_SIZE]
+            # `decode` fills `message`, and returns None unless it drops the frame.
             assert reader.decode(frame, len(frame), message) is None
             messages.append(message)
     return messages
@@ -86,6 +90,7 @@ def sent(client):
 def poll_in(client, at_ms, has_collector=True):
     """Return the poll that the client sends at `at_ms`, or None."""
     if has_collector:
+        # Renew the subscription, so that the client sees a collector that responds.
         client.subscription.subscribe()
         client.datagram(welcome(client), at_ms)
     client.tick(at_ms)

@@ -196,6 +196,7 @@ def test_20_kb_app_reaches_five_nodes_in_seconds_during_writes(make_testbed):
     progress = [AppStatus.read(status.data).received_fraction(SIZE) for status in statuses]
     assert progress[-1] is None
     assert any(share and 0.3 < share < 0.8 for share in progress)
+
     # All nodes now hold the app. They run it within 10 s of the start of the push.
     assert sorted(push.holds) == [1, 2, 3, 4, 5]
     assert not push.problem
@@ -247,7 +248,7 @@ def test_write_latency_during_a_push_is_bounded_by_one_erase(make_testbed):
 def test_nodes_converge_on_one_app_after_any_power_loss(make_testbed):
     """A push is interrupted at twenty points. Afterwards, all nodes run the old or the new app."""
     testbed = make_testbed(n=3, loss=0.05)
-    app_before = 0
+    app_before = 0  # No app has been deployed yet.
     was_activated = []
 
     for moment in range(20):
@@ -331,6 +332,7 @@ def test_replayed_and_forged_chunks_install_no_app(testbed):
     old_chunks = [frame for frame in testbed.from_client if frame[TYPE_AT] == APP_CHUNK]
     testbed.deploy(NEW)
 
+    # A client without the cluster's secret forges a chunk of the old app.
     outsider = Client(
         "demo", b"another secret, of 32 bytes or more", lambda size: bytes([8] * size)
     )
@@ -454,6 +456,7 @@ def test_three_apps_sent_at_once_all_arrive(make_testbed):
 
 
 def test_fetch_moves_on_from_a_peer_with_a_corrupt_copy(testbed):
+    """Node 1 misses the push. Node 2's copy is corrupt, so only node 3 can supply the app."""
     testbed[1].off()
     bundle = bundle_of(b"a", 2000)
     testbed.deploy(bundle)
@@ -467,6 +470,7 @@ def test_fetch_moves_on_from_a_peer_with_a_corrupt_copy(testbed):
 
 
 def test_node_stops_asking_for_a_previous_app_that_no_node_has(testbed, monkeypatch):
+    # Let the nodes give up after 2 s of asking.
     monkeypatch.setattr(deploy, "_PREFETCH_MS", 2000)
     testbed.deploy(OLD, NEW)
     for node in testbed.powered_nodes():
@@ -486,7 +490,7 @@ def test_download_that_always_fails_its_check_is_repeated_with_a_backoff(testbed
 
     def fail_verification(*_):
         checks.append(1)
-        return [False]
+        return [False]  # The real `verify` is a generator, which yields its result.
 
     monkeypatch.setattr(app_download, "verify", fail_verification)
     testbed.boot(1)
@@ -614,6 +618,7 @@ def test_node_serves_chunks_at_a_limited_rate(testbed):
         testbed[2].apps.deployment().on_chunk_request(request)
         testbed.run(5)
 
+    # A node pauses for 25 ms after each chunk, so half a second allows 20 chunks.
     assert 0 < len(testbed.recorded(APP_CHUNK)) <= 20
 
 
@@ -622,11 +627,13 @@ def test_node_frees_an_idle_deployment_but_still_serves_a_peer_that_asks_rarely(
     testbed.deploy(bundle)
     assert testbed.run(1000, testbed.activate(bundle).__next__)
 
+    # A deployment counts as idle 10 s after its last use.
     testbed.run(16_000)
     assert testbed[2].apps._deployment is None
 
     testbed.frames.clear()
-    # A peer asks twice, more than 5 s apart, and must get an answer at least once.
+    # A peer that gets no answers slows down to about one request in 5 s. Its first request may only
+    # create a new deployment, which must then stay long enough to answer the second.
     for _ in range(2):
         request = make_message(CHUNK_REQUEST, 1, digest=number_of(bundle), offset=0)
         testbed[2].apps._on_chunk_request(request)

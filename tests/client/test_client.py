@@ -50,8 +50,16 @@ def result(node, client, command, code, index=0, term=0, **fields):
     return node.says(RESULT, client.id, code=code, index=index, entry_term=term, **all_fields)
 
 
+def discard_sent(client):
+    """Drop the frames that the client has sent so far, so that `sent` returns only later ones."""
+    sent(client)  # Reading the frames consumes them.
+
+
 def open_session(client, node, session=6, now_ms=0):
-    """Open a session through `node` by sending a first command."""
+    """Open a session through `node` by sending a first command, which commits.
+
+    `session` is the session's id, which is the index of the log entry that opens it.
+    """
     command = client.set(node.codec.src, key=4, value=1, now_ms=now_ms)
     (forward,) = sent(client)
     assert forward.kind == OPEN_SESSION
@@ -59,8 +67,8 @@ def open_session(client, node, session=6, now_ms=0):
     client.datagram(result(node, client, forward, COMMITTED, session, term=1), now_ms)
     client.datagram(result(node, client, command, COMMITTED, session + 1, term=1), now_ms)
     assert command.state == requests.DONE
-    sent(client)
-    client.finished()
+    discard_sent(client)
+    client.finished()  # This empties the list of finished commands.
 
 
 @pytest.fixture
@@ -134,7 +142,7 @@ def test_command_is_retransmitted_until_its_result_arrives(client, node):
     """ACCEPTED only means that the command is in the log; it is not the result."""
     open_session(client, node)
     command = client.set(node=3, key=0, value=1, now_ms=0)
-    sent(client)
+    discard_sent(client)
 
     times = []
     for now_ms in range(10, 2000, 10):
@@ -184,8 +192,8 @@ def test_retried_indeterminate_command_keeps_its_sequence_number():
     command = client.set(node=3, key=0, value=1, now_ms=0)
     (first,) = sent(client)
     client.tick(now_ms=5000)
-    client.finished()
-    sent(client)
+    client.finished()  # This empties the list of finished commands.
+    discard_sent(client)
 
     # The retry sends the same bytes to node 4, which rejects them.
     client.retry(command, node=4, now_ms=6000)
@@ -216,6 +224,7 @@ def test_write_for_any_node_fails_over_between_nodes():
     assert command.node == 3
     assert sent(client)[0].kind == OPEN_SESSION
 
+    # The request for a session was created after the write, so it has the next request number.
     opening_request = command.request + 1
     opened = result(nodes[3], client, command, COMMITTED, index=6, term=1, request=opening_request)
     client.datagram(opened, now_ms=20)
@@ -267,6 +276,7 @@ def test_write_goes_through_a_follower_if_the_leader_is_out_of_range(client, nod
 def test_write_for_any_node_waits_for_a_leader(client, node):
     client.datagram(node.says(APPEND, EVERYONE, term=1), now_ms=0)
     open_session(client, node)
+    # The write begins 2 s after the last sign of a leader, and times out 5 s later.
     command = client.set(node=None, key=0, value=1, now_ms=2000)
     # The node can still be heard, but none of its frames shows that there is a leader.
     for now_ms in range(2000, 7001, 100):
@@ -288,6 +298,7 @@ def test_if_a_restarted_node_rejects_a_command_the_result_is_indeterminate(clien
     client.datagram(result(node, client, command, BUSY), now_ms=30)
     assert command.state == requests.STATE_INDETERMINATE
 
+    # The node has not restarted since this command was sent, so its rejection is certain.
     after_restart = client.set(node=3, key=0, value=2, now_ms=40)
     client.datagram(result(node, client, after_restart, BUSY), now_ms=50)
     assert after_restart.state == requests.STATE_REJECTED
@@ -298,7 +309,7 @@ def test_session_retains_the_result_of_a_retryable_command(client, node):
     client.set(node=3, key=0, value=1, now_ms=0)
     # The first write times out, so the user may still retry it.
     client.tick(now_ms=5000)
-    sent(client)
+    discard_sent(client)
     client.set(node=3, key=0, value=2, now_ms=6000)
 
     (forward,) = sent(client)
@@ -309,7 +320,7 @@ def test_session_retains_the_result_of_a_retryable_command(client, node):
 def test_expired_session_is_reopened_and_the_command_resent(client, node):
     open_session(client, node)
     command = client.set(node=3, key=0, value=7, now_ms=0)
-    sent(client)
+    discard_sent(client)
     # The node no longer knows the session, so the client asks for a new session.
     client.datagram(result(node, client, command, NO_SESSION), now_ms=10)
     (opening,) = sent(client)
@@ -344,11 +355,12 @@ def test_retransmitted_command_gets_a_new_session_only_if_it_cannot_have_been_ap
     may_have_been_applied = used_index > 30
     assert command.finished == may_have_been_applied
 
-    if not command.finished:
+    if not may_have_been_applied:
+        # The client opens a new session, number 60, and sends the command again in it.
         (opening,) = sent(client)
         client.datagram(result(node, client, opening, COMMITTED, index=60, term=1), RESEND_MS)
         assert len(sent(client)) == 1
-        # The node also rejects the other copy of the command.
+        # The command was sent twice in the old session. The second rejection must change nothing.
         reject()
         assert not sent(client)
         assert command.session == 60
@@ -373,7 +385,7 @@ def test_commands_in_flight_are_limited_to_the_session_window(client, node):
     "code, state",
     [
         (BAD_COMMAND, requests.STATE_REJECTED),
-        (99, requests.STATE_REJECTED),
+        (99, requests.STATE_REJECTED),  # an unknown code
         (INDETERMINATE, requests.STATE_INDETERMINATE),
     ],
 )
@@ -424,6 +436,8 @@ def test_id_collision_makes_the_client_pick_a_new_id(client, node):
     old_id = client.id
     command = client.set(node=3, key=0, value=1, now_ms=0)
     admin_request = client.admin_request(3, ADMIN_TRANSFER, target=4, now_ms=0)
+
+    # A frame with this client's id but another incarnation reveals the collision.
     other_client = FakeNode(old_id, incarnation=client.codec.incarnation ^ 1)
     client.datagram(other_client.says(POLL, 1, request=1, offset=0), now_ms=10)
     assert client.id != old_id
@@ -542,7 +556,7 @@ def test_replayed_frames_do_not_look_like_a_live_cluster():
 def test_frames_that_are_two_seconds_late_are_ignored():
     client = make_client(skips_handshake=False)
     node = FakeNode(3)
-    node.ahead_ms = 777_000
+    node.ahead_ms = 777_000  # The offset between the two clocks is arbitrary, and must not matter.
 
     def deliver_heartbeat(term, sent_ms, now_ms):
         node.codec.now_ms = sent_ms + node.ahead_ms
@@ -586,7 +600,7 @@ def test_status_for_another_request_or_client_is_ignored(client, node):
 
 def test_node_restart_discards_its_cached_store(client, node):
     read_store(client, node, [1, 2, 3])
-    node.codec.epoch = 2
+    node.codec.epoch = 2  # A restart begins a new epoch.
     client.datagram(node.says(ACK, 1, applied_index=1), now_ms=10)
 
     assert client.stores() == {}

@@ -243,5 +243,6 @@ toml_values = st.recursive(
 def test_any_edit_gives_a_usable_file_or_a_clear_error(load, path, new_name, value):
     """The assertions are in the fixture `load`."""
     if new_name is not None:
+        # Instead of changing the setting at `path`, write `new_name` into the same table.
         path = (*path[:-1], new_name)
     load({path: value})

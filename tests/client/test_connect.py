@@ -227,6 +227,7 @@ async def test_watcher_never_goes_back_when_it_fails_over_to_a_node_that_is_behi
 
 
 def test_connect_says_what_to_do_if_there_is_no_cluster(demo, tmp_path):
+    # Both attempts fail while they connect, so they need no script.
     with pytest.raises(raftnow.Unavailable, match="run 'raftnow demo' or 'raftnow flash'"):
         run(None, cluster_file=tmp_path / "cluster.toml")
     demo.kill(*demo.nodes)
@@ -263,6 +264,7 @@ def test_script_reaches_the_demo_only_if_it_asks_for_it(demo, tmp_path, monkeypa
     async def script(cluster):
         await cluster.set("lamp", 1)
 
+    # CLUSTER_FILE is where `demo=True` looks. The new working directory has no cluster.toml.
     monkeypatch.setattr(connect, "CLUSTER_FILE", demo.cluster.path)
     monkeypatch.chdir(tmp_path)
     with pytest.raises(raftnow.Unavailable, match=r"no cluster.toml.*connect\(demo=True\)"):

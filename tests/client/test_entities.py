@@ -46,20 +46,22 @@ def discovery_messages(home: Home) -> dict:
 
 @pytest.mark.parametrize("has_all", [False, True])
 def test_each_option_replaces_the_default_of_the_gateway(has_all):
-    # Configure one entity per component, with every option set to ["mine"]. A component leaves
-    # `unchecked` once its discovery message has been checked.
-    unchecked = entry_per_component(has_all)
-    for component, entry in unchecked.items():
-        entry |= dict.fromkeys(["name", "device", *COMPONENTS[component].options.split()], ["mine"])
+    # Configure one entity per component, with every option set to the placeholder ["mine"].
+    configured = entry_per_component(has_all)
+    for component, entry in configured.items():
+        option_names = ["name", "device", *COMPONENTS[component].options.split()]
+        entry |= dict.fromkeys(option_names, ["mine"])
+    home = Home(expand(configured))
 
-    for name, config in discovery_messages(Home(expand(unchecked))).items():
+    unchecked = set(configured)
+    for name, config in discovery_messages(home).items():
         component = name.split("/")[0]
         # `decode_entry` expands the abbreviated names. It takes JSON without the opening brace.
         options = decode_entry({"options": json.dumps(config)[1:]})
         assert all(options[option] == ["mine"] for option in COMPONENTS[component].options.split())
         # No value may end in "~", because Home Assistant would replace that with the base topic.
         assert not [value for value in config.values() if str(value).endswith("~")]
-        del unchecked[component]
+        unchecked.remove(component)
 
     assert not unchecked
 
@@ -79,10 +81,12 @@ def test_each_option_replaces_the_default_of_the_gateway(has_all):
     ],
 )
 def test_new_key_gets_the_type_of_its_entity(options, texts, value):
+    """Home Assistant sends each of `texts` as a command. The key then holds `value`."""
     home = start_home(f"k = {{ {options} }}")
     for text in texts:
         home.command("k", text)
 
+    # Unlike `==`, `repr` distinguishes True from 1, and 2 from 2.0.
     assert repr(home.store.get("k")) == repr(value)
 
 
@@ -128,7 +132,8 @@ def test_key_used_by_an_entity_is_not_excluded_by_a_prefix_and_keeps_its_own_ent
 "temp/*".component = "sensor"
 goal.component = "number"
 """
-    # The entities "heating" and "again" both use the keys mode, goal and temp/hall.
+    # The entities "heating" and "again" both use the keys mode and goal. "heating" also uses
+    # temp/hall.
     home = start_home(HEATING + others + f"again = {{ {CLIMATE} }}")
 
     assert home.command("mode", "off").endswith("committed")

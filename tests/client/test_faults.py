@@ -177,8 +177,8 @@ def test_a_mute_leader_is_replaced_and_recovers_without_the_client(tmp_path):
 
         # The old leader is heard again, and has not restarted.
         old_state = link.client.nodes[old]
-        muted_ms = old_state.last_seen_ms
-        assert link.run(lambda: old_state.last_seen_ms > muted_ms + 1000, WAIT_S)
+        silent_since_ms = old_state.last_seen_ms
+        assert link.run(lambda: old_state.last_seen_ms > silent_since_ms + 1000, WAIT_S)
         assert demo.boards.boots(demo.board(old)) == 1
 
         # In contrast, the fault "reboot" does restart it.

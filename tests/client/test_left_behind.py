@@ -47,6 +47,7 @@ def demo():
 
 def cut_and_write(demo, situation):
     """Cut the links of `situation`, and then set key 0 to 1."""
+    # The host receives no frames from the nodes in `unheard`.
     demo.live.radio.unheard = {src for src, dst in CUT_LINKS[situation] if dst == HOST}
     for link in CUT_LINKS[situation]:
         # On the simulated air, the host has the address OUTSIDER.

@@ -36,6 +36,7 @@ def test_write_commits_and_reaches_all_stores(link):
 
 def test_wait_leader_returns_a_leader_that_falls_silent_right_after_it_was_seen(monkeypatch):
     with Link("127.0.0.1", 9, "test", bytes(16)) as link:
+        # `leader()` returns node 3 once, and None from then on.
         answers = iter([3])
         monkeypatch.setattr(link, "leader", lambda: next(answers, None))
 
@@ -100,6 +101,7 @@ def test_write_fails_over_when_the_leader_dies(cluster, link, is_first_write):
 
 
 def test_failed_compare_and_set_is_rejected(link):
+    # The command expects key 2 to hold 9, but the key holds 0.
     command = link.change(1, cas_command(2, 9, 1), timeout_s=5)
 
     assert command.state == requests.STATE_REJECTED
@@ -151,6 +153,7 @@ def test_collector_is_not_reported_as_silent_after_the_host_has_paused(cluster, 
     """The host was busy at startup, or was suspended later."""
     monkeypatch.setattr(link_module, "COLLECTOR_SILENT_MS", 1200)
     for _ in range(2):
+        # The host does not poll for longer than COLLECTOR_SILENT_MS.
         cluster.sleep(1.3)
         link.poll()
         assert link.diagnosis() == ""
@@ -186,6 +189,7 @@ def test_a_flood_does_not_block_the_caller():
         assert len(received) <= link_module.DATAGRAMS_PER_POLL
         return b"noise", ("127.0.0.1", 1)
 
+    # As `send`, `len` discards each datagram, and reports all its bytes as sent.
     flooded = SimpleNamespace(recvfrom=recvfrom, send=len)
     assert Link("127.0.0.1", 1, "test", b"x" * 32, udp=flooded).poll() == []
     assert received
@@ -206,6 +210,7 @@ def test_noise_does_not_hide_the_leader(cluster, link):
 def test_queued_frames_are_backdated_to_their_reception_time(cluster, link):
     link.wait_leader(timeout_s=5)
     before_ms = link.now_ms()
+    # Frames queue up while the host pauses for 600 ms. The client's own frames have no `mac`.
     cluster.sleep(0.6)
     times = [frame.at_ms for frame in link.poll() if frame.mac is not None]
     assert times == sorted(times)

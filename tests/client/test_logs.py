@@ -17,6 +17,7 @@ from tests.support.cli import output_of, run_cli
 from tests.support.demo_cluster import DemoCluster
 
 # This app prints lines of 40 characters: a random number for each boot, and a count.
+# The %s stands for the pause after each line, in seconds.
 COUNTING_APP = """
 import asyncio, random
 async def main(cluster):
@@ -60,7 +61,10 @@ class LogReader(Viewer):
 def world_with_log_reader(
     seed: int, nodes: int = 3
 ) -> tuple[World, LogReader, list[tuple[int, str]]]:
-    """Return a world with a leader, a host that follows it, and all that its nodes print."""
+    """Start a world with a leader and a `LogReader`. Return (world, reader, printed).
+
+    `printed` is a list that gains a (node id, text) pair whenever a node prints a line.
+    """
     output = Output()
     world = World(seed, nodes, kind=AppNode, observers=[output])
     assert world.run_until_true(world.leader, 5000)
@@ -123,7 +127,8 @@ def test_no_line_is_lost_at_five_lines_a_second(seed):
 
 
 def test_skip_to_works_for_a_node_that_the_host_has_not_seen_yet():
-    world, first, _ = world_with_log_reader(1)
+    world, early, _ = world_with_log_reader(1)
+    # Each app prints one line, and then pauses for 60 s, which outlasts the test.
     world.own_app = {"app": (COUNTING_APP % 60).encode()}
     world.run(2000)
     late = LogReader(world)
@@ -132,7 +137,7 @@ def test_skip_to_works_for_a_node_that_the_host_has_not_seen_yet():
 
     # Nodes 2 and 3 have both printed, but the late reader has skipped the output of node 3.
     assert texts_of(late, 2)
-    assert texts_of(first, 3)
+    assert texts_of(early, 3)
     assert not texts_of(late, 3)
 
 
@@ -215,7 +220,7 @@ def test_admission_of_a_node_is_not_marked_as_a_restart():
     world.wipe(3)
     world.nodes[3].start()
     # Without a leader, the host sees node 3 before that node has an incarnation.
-    world.nodes[1].kill(2)
+    world.nodes[1].kill(2)  # for 2 s
     reader = LogReader(world)
     world.run(6000)
 
@@ -369,4 +374,5 @@ def test_ended_app_is_a_problem_until_it_is_restarted(demo):
     assert run_cli("app", "restart", on=demo).exit_code == 0
     assert run_cli("status", on=demo).exit_code == 0
     assert [node.boots for node in demo.nodes.values()] == [1, 1, 1]
+    # Each app has started once by itself, and once for each restart that included it.
     assert demo.world.stores()[1].items() >= {"fan": 3, "shed": 2, "node3": 3}.items()

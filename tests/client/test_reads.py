@@ -108,9 +108,9 @@ def test_read_ends_although_three_keys_change_before_each_reply(value):
 
     def write():
         for key in node.keys[:3]:
-            count = 1000 + len(node.states)
+            unused_number = 1000 + len(node.states)
             # The store is full, so the new value must have the size of the old one.
-            new_value = count if isinstance(value, int) else f"{count:0128d}"
+            new_value = unused_number if isinstance(value, int) else f"{unused_number:0128d}"
             node.apply(set_command(key, new_value))
 
     reading = client.read(3, 0)
@@ -136,7 +136,7 @@ def test_background_polls_transfer_only_the_changes():
     (datagram,) = node.answer(poll_in(client, at_ms=10))
     client.datagram(datagram, now_ms=10)
 
-    applied_index = 2
+    applied_index = 2  # one entry for each change
     assert client.stores() == {3: (applied_index, dict(node.store.items()))}
     received_stores = [frame.store for frame in client.received() if frame.store]
     assert received_stores[-1] == node.states[-1]
@@ -205,6 +205,7 @@ def test_every_read_is_a_consistent_snapshot_despite_writes_loss_and_restarts(se
         writes = 60 if is_burst else rng.choice((0, 1, 3))
         for _ in range(writes):
             key = rng.choice(node.keys)
+            # The value has a random length. If it is empty, the key is deleted instead.
             value = str(now_ms) * rng.randrange(12)
             node.apply(set_command(key, value) if value else delete_command(key))
         if rng.random() < 0.02:
@@ -267,12 +268,13 @@ def test_backup_of_a_full_store_succeeds_while_three_apps_write():
             if link.change(None, fill, timeout_s=10).code == FULL:
                 break
 
-        before = link.read(node=1, timeout_s=10, part=MEMBERS).applied_index
+        # This read only fetches the applied index, so it asks for the members, not for the store.
+        index_before = link.read(node=1, timeout_s=10, part=MEMBERS).applied_index
         taken = backup.take(link, demo.cluster)
 
     values = taken["values"]
     assert len(values) > 270, "the store was full"
-    assert taken["applied_index"] > before + 10, "the apps were writing"
+    assert taken["applied_index"] > index_before + 10, "the apps were writing"
     # Each app writes n and -n in one update, at opposite ends of the store. A backup that mixed two
     # states would show different numbers.
     assert all(values[f"a{node}"] == -values[f"z{node}"] for node in (1, 2, 3))

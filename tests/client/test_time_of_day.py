@@ -29,8 +29,8 @@ def test_local_time_of_a_node_matches_zoneinfo(name):
     zone = ZoneInfo(name)
     moments = [FIRST_S, END_S - 1, *random.Random(name).sample(range(FIRST_S, END_S), 500)]
 
-    # Also test the second before and the second after each change of the UTC offset. Such a
-    # transition lies between any two rules. A rule starts with its duration, in two bytes.
+    # The UTC offset can change where one rule ends and the next begins, so also test the second on
+    # each side of that transition. The first two bytes of a rule are its duration.
     rule_bytes = 3
     transition_s = FIRST_S
     for at in range(0, len(rules) - rule_bytes, rule_bytes):

@@ -60,6 +60,7 @@ def test_unacknowledged_bytes_fit_into_the_console():
         pass
     written = b"".join(line.outgoing(now_ms) for now_ms in range(200))
 
+    # The host nearly fills the console's buffer, but does not overflow it.
     assert 200 < len(written) <= usb_tap.CONSOLE_BYTES
 
 
@@ -100,6 +101,7 @@ def test_port_is_not_confused_with_the_other_channel_of_its_adapter(monkeypatch)
 
 
 def test_port_is_identified_although_another_device_vanishes_during_the_listing(monkeypatch):
+    # The first listing raises TypeError, as if a device had vanished. The second one succeeds.
     listings = [TypeError, [ft2232_channel("cu.usbserial-0")]]
     monkeypatch.setattr("serial.tools.list_ports.comports", Mock(side_effect=listings))
 

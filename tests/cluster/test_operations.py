@@ -105,6 +105,7 @@ def test_damaged_backup_is_rejected(demo, tmp_path):
 
 
 def test_interrupted_restore_resumes(demo):
+    # The store starts with the keys "0" to "4", and must end with the keys "2" to "11".
     wanted = dict.fromkeys(map(str, range(2, 12)), 1)
     progress = Mock()
 
@@ -340,7 +341,7 @@ def test_a_recording_is_not_mistaken_for_nodes(demo, monkeypatch):
     assert status.collect(demo.cluster)["voters_reachable"] == 3
 
     with demo.link() as link:
-        link.run(lambda: False, 2)
+        link.run(lambda: False, 2)  # Listen for 2 s, so that more frames are recorded.
     recording = [datagram for datagram in sent if protocol.kind_of(datagram) == protocol.FRAMES]
     demo.kill(*demo.nodes)
     demo.sleep(1)
@@ -652,6 +653,7 @@ def test_reads_and_recovery_prefer_a_healthy_copy_to_a_diverged_one():
         demo.kill(1, 4, 5)
         demo.sleep(2)
         assert "damage" not in json.loads(run_cli("get", "--stale", "--json", on=demo).stdout)
+        # Nodes 2 and 3 survive. `seed[0]` is the id of the node whose copy a recovery would use.
         assert recovery.examine(demo.cluster).seed[0] == 3
 
         # If only the diverged copy is left, recovery uses it, with a warning.
@@ -670,21 +672,24 @@ def test_repair_does_not_discard_a_healthy_copy_while_the_leader_has_diverged():
         done = run_cli("cluster", "repair", "shed", "--yes", on=demo)
 
         assert "the leader's store has diverged" in str(done.exception)
-        assert not demo.nodes[3].running.replica.is_diverged
+        shed = demo.nodes[3]
+        assert not shed.running.replica.is_diverged
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("founders", [[1], [7, 8, 9]])
 def test_commands_use_the_current_members_and_not_the_initial_voters(founders):
     with DemoCluster(3, learners=["asleep"]) as demo:
+        # The cluster file lists `founders` as the initial voters, but nodes 1 to 3 vote now.
         demo.cluster.nodes = founders
         demo.cluster.save(demo.cluster.path)
-        # The commands succeed although a learner is silent. A silent voter is tested further down.
+        # The commands succeed although a learner is silent.
         demo.kill(4)
         for words in ("transfer 3", "logs", "app", "set x 1", "radio --seconds 1"):
             assert run_cli(*words.split(), on=demo).exit_code == 0, words
         assert all(node["uptime_s"] for node in status.collect(demo.cluster)["nodes"][:3])
 
+        # In contrast, a silent voter is reported.
         demo.kill(2)
         demo.sleep(1)
         assert "node 2 does not answer" in run_cli("logs", on=demo).stderr
@@ -727,13 +732,16 @@ def test_recovery_uses_the_present_identity_of_a_node_that_is_still_catching_up(
     Regression: the recovery used that identity, which made the last node discard its data.
     """
     time.sleep(2)
-    # `listed` is what an earlier configuration says about node 3.
+    # `listed` is what an earlier configuration says about node 3: (id, incarnation, role, chip).
     earlier = Configuration([*demo.nodes[3].raft.configuration.members[:2], *listed])
+
+    # Node 3 is wiped and rejoins. Then it becomes the only survivor.
     demo.world.wipe(3)
     demo.revive(3)
     time.sleep(10)
     demo.kill(1, 2)
     time.sleep(2)
+    # Pretend that it has caught up only as far as the earlier configuration.
     demo.nodes[3].raft.configuration = earlier
 
     node, incarnation, chip = recovery.examine(demo.cluster).seed

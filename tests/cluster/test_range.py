@@ -55,7 +55,7 @@ def test_topology_view_crosses_out_a_silent_node_only_if_the_leader_misses_it_to
                 watching.poll()
             return SceneBuilder().show(watching.live.model, demo.world.now_ms).nodes
 
-        nodes_after(1)
+        nodes_after(1)  # Let the host see all four nodes first.
         # The host stops hearing nodes 3 and 4, but only node 4 is really off.
         demo.live.radio.unheard.add(3)
         demo.world.nodes[4].kill()

@@ -236,6 +236,7 @@ async def main(cluster):
     garden.world.reset(3)
     garden.sleep(5)
 
+    # Rename the sleeping node to "well".
     garden.edit(lambda cluster: setattr(cluster.boards[2], "name", "well"))
     output = garden.push()
 

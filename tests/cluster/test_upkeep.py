@@ -9,6 +9,7 @@ from tests.support.home import Home
 
 pytestmark = pytest.mark.costly
 
+# For each unplugged board, this command asks whether it is gone. Then it asks to delete files.
 LOCK_OUT_COMMAND = "cluster rotate-secret --stolen"
 
 
@@ -119,6 +120,8 @@ def test_theft_of_a_board_with_the_new_secret_begins_the_lock_out_again(home):
     # The collector is unplugged but not gone ("n"), so this lock-out stays unfinished.
     home.run(LOCK_OUT_COMMAND, answers="nyy", usb=home.boards, code=1)
     secret = home.cluster.secret
+
+    # Node 3 has that new secret when it is stolen too.
     home.lose(3)
     home.run(LOCK_OUT_COMMAND, answers="yy")
 
@@ -127,6 +130,7 @@ def test_theft_of_a_board_with_the_new_secret_begins_the_lock_out_again(home):
 
 def test_stolen_majority_is_locked_out_before_the_recovery(home):
     home.lose(2, 3)
+    # The owner confirms that both nodes are gone, and allows the deletion of files.
     assert "'raftnow cluster recover'" in home.run(LOCK_OUT_COMMAND, answers="yyy", code=1)
 
     home.run("cluster recover", answers="y")
@@ -134,6 +138,7 @@ def test_stolen_majority_is_locked_out_before_the_recovery(home):
 
 
 def test_recovery_refuses_an_earlier_board_that_had_the_same_id(home):
+    # `earlier` has a copy of node 1's configuration, as if it had once been that node.
     earlier = home.buy()
     earlier.files.put(FLASHED, home.boards[0].files.open(FLASHED, "rb").read())
     home.lose(2, 3, 4)

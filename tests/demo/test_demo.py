@@ -32,7 +32,7 @@ def test_action_is_not_lost_because_another_client_has_just_left(demo):
         with Link.to(demo.cluster) as other:
             other.wait_leader(WAIT_S)
         SimulationControl(link).run_at(0.5)
-        link.run(lambda: False, 0.2)
+        link.run(lambda: False, 0.2)  # Give the action 0.2 s to arrive.
 
         assert demo.live.speed == 0.5
 
@@ -64,7 +64,7 @@ def test_second_demo_needs_another_port_and_gets_its_own_cluster_file(demo):
     with pytest.raises(DemoError, match=f"port {demo.cluster.port} is in use"):
         Demo(3, port=demo.cluster.port, file=demo.cluster.path.with_name("other.toml"))
 
-    demo.__exit__()
+    demo.__exit__()  # Stop the first demo.
     assert not is_running(demo.cluster.path)
 
 
@@ -112,6 +112,7 @@ def test_heal_ends_the_faults_of_other_clients_and_their_views_show_that(demo):
 
             wait_until(holds_after_a_refresh)
 
+        # `followers()` includes the leader.
         wait(lambda: len(model.followers()) == 3)
         # Cause two faults: cut node 1 off, and have this viewer mute node 2.
         SimulationControl(link).part([[1], [2, 3]])
@@ -187,6 +188,7 @@ def test_simulation_controls_require_the_secret(demo):
         assert intruder.client.subscription.state is None
 
     # The intruder's request had no effect: every node is on, and none has restarted.
+    # (The `parts` of a node are None while it is off.)
     with Link.to(demo.cluster) as link:
         assert link.run(lambda: link.client.subscription.state, WAIT_S)
         assert all(parts is not None for parts in link.client.subscription.state.nodes.values())
@@ -219,7 +221,7 @@ def test_client_waits_while_simulated_time_is_stopped(demo):
         simulated.run_at(0.2)
         assert link.run(lambda: command.finished, 2)
         assert command.state == "committed"
-        assert not client.codec.drops["tag"]
+        assert not client.codec.drops["tag"]  # No frame has failed authentication.
         assert link.leader() == leader
 
 
@@ -247,6 +249,7 @@ def test_partition_with_a_dead_node_reports_each_node(demo):
         assert link.run(lambda: simulated and len(link.client.nodes) == 3, WAIT_S)
 
         simulated.kill(3)
+        # A node's entry is None while its power is off.
         assert link.run(lambda: simulated.state.nodes[3] is None, WAIT_S)
 
     output = output_of("fault", "partition", "1", "/", "2", "3", on=demo, code=1)

@@ -28,6 +28,7 @@ def test_broker_connection_needs_no_select_poll(monkeypatch):
             assert stream.read() == b""
             assert stream.write(b"ping") == 4
 
+            # The broker echoes the first byte of "ping".
             broker.send(broker.recv(1))
             wait_until(lambda: stream.read() == b"p")
         stream.close()

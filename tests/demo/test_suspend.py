@@ -75,7 +75,10 @@ def test_slow_device_shows_no_error_and_sees_the_first_write(monkeypatch, step_m
 
 
 def test_clock_does_not_jump_after_a_script_has_paused():
-    """The first state read after the pause is stale, so the next is 26 s ahead of it."""
+    """After a pause of 30 s, the script first reads a stale state, from second 4.
+
+    The next state is current, so the simulated time seems to jump by 26 s.
+    """
     host = SimpleNamespace(ms=0)
     clock = SimulationClock(lambda: host.ms)
 

@@ -46,7 +46,8 @@ def test_collector_does_not_follow_a_node_that_visits_another_channel():
     visitor.radio.tune(7)
     visitor.kill()
     leader = world.nodes[world.leader()]
-    world.find(CollectorRadio).send(bytes(40))
+    invalid_frame = bytes(40)
+    world.find(CollectorRadio).send(invalid_frame)
     world.run(10)
 
     # The leader counts the invalid frame as dropped. That proves that the collector sent it on the
@@ -120,6 +121,7 @@ def test_memory_use_is_bounded():
         world.run(8000)
         sizes.append(sum(map(len, containers_of(world))))
 
+    # With a steady leak, twice the running time would give about twice the size.
     assert sizes[1] < 1.5 * sizes[0], sizes
 
 

@@ -37,13 +37,14 @@ def test_every_python_block_runs(page, tmp_path, monkeypatch):
     # Run each block as a test, as a host script or as an app.
     test_sources = "".join(source for name, source in files.items() if name.startswith("test_"))
     for name, source in files.items():
+        # An app is one file or a folder. A test that runs the app has its name in quotes.
         app_name = name.split("/")[0]
+        is_run_by_a_test = f'"{app_name}"' in test_sources
         if name.startswith("test_"):
             run_tests_in(name)
         elif "raftnow.connect(" in source:
             run_host_script(name)
-        elif f'"{app_name}"' not in test_sources:
-            # No test on the page names this app.
+        elif not is_run_by_a_test:
             run_untested_app(name)
 
 

@@ -29,8 +29,9 @@ def test_the_generated_parts_are_up_to_date(path):
     assert tables.regenerate(path, text) == text, "run 'make regen' and read the diff"
 
     # Prove that the check above can fail: `regenerate` must rewrite each part that is out of date.
-    for table in tables.DOCUMENTS[path]().values():
-        outdated = text.replace(table, "something else\n", 1)
+    generate_parts = tables.DOCUMENTS[path]
+    for part in generate_parts().values():
+        outdated = text.replace(part, "something else\n", 1)
         assert outdated != text
         assert tables.regenerate(path, outdated) == text
 
@@ -70,8 +71,8 @@ def test_new_cluster_file_accepts_every_documented_setting(tmp_path):
     for name, value in documented:
         ClusterConfig.create("garden", [1], boards=[BoardEntry("ab", "node", 1)]).save(file)
         line = f"{name} = {value}"
-        text, count = re.subn(rf"(?m)^{name} = .*$", line, file.read_text())
-        if count == 0:
+        text, edited_lines = re.subn(rf"(?m)^{name} = .*$", line, file.read_text())
+        if edited_lines == 0:
             text = text.replace("[settings]", "[settings]\n" + line)
         file.write_text(text)
         cluster = ClusterConfig.load(file)

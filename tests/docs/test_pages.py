@@ -37,7 +37,10 @@ def commands_in_blocks(page):
 
 
 def check_command(words):
-    """Raise an error if the command does not exist, or does not accept these arguments."""
+    """Raise an error if the command does not exist, or does not accept these arguments.
+
+    Only `make`, `raftnow` and `rigs` are checked. Any other program passes.
+    """
     if words[0] == "make":
         # A dry run prints the commands of the target. Check those that are ours.
         done = subprocess.run(
@@ -48,12 +51,13 @@ def check_command(words):
     elif words[0] in ("raftnow", "rigs"):
         command = typer.main.get_command(cli.app if words[0] == "raftnow" else rigs.group)
         name, *words = words
-        # Descend through the command groups, and let the last command parse the remaining words.
+        # Descend through the command groups, such as `cluster` in `raftnow cluster recover`.
         while words and hasattr(command, "commands"):
             name, *words = words
             command = command.get_command(None, name)
             if command is None:
                 raise KeyError(name)
+        # This parses the remaining words as arguments, without running the command.
         command.make_context(name, words)
 
 
@@ -86,7 +90,7 @@ def test_commands_exist_and_take_these_arguments(page, tmp_path, monkeypatch):
 )
 @pytest.mark.slow
 def test_tutorial_commands_succeed(page, tmp_path, monkeypatch, simulated_time):
-    """The commands run in order, against the demo that the page starts."""
+    """The commands run in order, against a demo that the test starts."""
     commands = commands_in_blocks(f"docs/{page}.md")
     monkeypatch.chdir(tmp_path)
     file = str(tmp_path / "demo.toml")

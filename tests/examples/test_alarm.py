@@ -24,6 +24,7 @@ def test_siren_sounds_only_for_an_intruder_or_a_fire(tmp_path, seed):
                 panel.click(key)
                 sim.run(0.1)
 
+        # From here on, the test fails if the horn is on while `may_sound` is False.
         may_sound = False
         sim.always(lambda: may_sound or not siren.pin(HORN))
 

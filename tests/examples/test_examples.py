@@ -82,6 +82,7 @@ def test_greenhouse_nodes_measure_report_and_ventilate():
     ) as sim:
         fan, display, _, west = sim.nodes
         assert sorted(display.output) == ["temp/east 21.0", "temp/west 21.0"]
+        # The fan is on the pin that other examples use for a lamp.
         assert not fan.pin(LAMP)
 
         west.set_sensor(THERMOMETER, 28.1)
@@ -257,7 +258,7 @@ def test_leases_end_with_their_app_long_before_the_ttl(app_file, ending, timeout
     """On node 1, the app holds the pump's lock and the ephemeral key "here" until it ends."""
     with Simulation(app_file(ENDING_APP % ending), allow=BaseException) as sim:
         sim.always(lambda: len(pumping_nodes(sim)) <= 1)
-        # Stop just before the app ends.
+        # The app ends after 2 s. Stop just before that.
         sim.run(1.9)
         assert pumping_nodes(sim) == [sim.node(1)]
         assert sim.get("here")

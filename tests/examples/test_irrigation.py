@@ -128,7 +128,7 @@ def test_irrigation_happens_although_the_result_of_its_claim_was_lost(app):
         sim.set_time("05:59:58")
         sim.run_until(lambda: sim.get("watered"))
 
-        # The claim is committed, but the winner does not know that yet when it is cut off.
+        # The claim, "DATE NODE", is committed. The winner is cut off before it learns that.
         winner = sim.node(sim.get("watered").split()[1])
         assert winner.get("watered") is None
 
@@ -180,9 +180,11 @@ def test_node_fetches_the_time_again_after_deep_sleep_and_keeps_its_rtc_in_utc(a
     with Simulation(app_file(SLEEPER), learners=["probe"], timezone="Asia/Kolkata") as sim:
         sim.set_time("2026-06-01 12:00")
         output = sim.node("probe").output
+        # Wait for two boots, each of which prints two lines.
         sim.run_until(lambda: len(output) == 4, timeout=15)
 
-        # The app prints the local time, the RTC's time, and the seconds from 1970 to 2000.
+        # The app prints the local time, the RTC's time (UTC), and `cluster.time() - time.time()`.
+        # These two clocks count from 1970 and from 2000, so they differ by 946684800 s.
         time_line = "time (12, 0) (6, 30) 946684800"
         # After each boot the cluster's time is None at first, but the RTC survives the sleep.
         assert output == ["boot None 2000", time_line, "boot None 2026", time_line]

@@ -46,6 +46,7 @@ def run_portable(folder, *names):
     return subprocess.run(command, cwd=folder, capture_output=True, text=True)
 
 
+# If the variable MICROPYTHON chooses an interpreter, even `make test` runs all modules on it.
 @pytest.mark.parametrize("module", slow_except(MODULES if chosen_path() else FAST, MODULES))
 def test_on_micropython(module, build_folder):
     # The build leaves RawNode out, so its tests run on the source.
@@ -65,6 +66,7 @@ def test_source_also_runs_as_it_is_written():
 
 
 def test_module_without_any_test_counts_as_a_failure():
+    # tests/portable/network.py has only helpers.
     process = run_portable(ROOT, "network")
     assert process.returncode == 1
     assert "0 passed, 0 failed" in process.stdout

@@ -115,11 +115,12 @@ def test_a_leader_stays_leader_when_the_ticks_wrap():
     assert summary
 
     elapsed_ms, writes = map(int, summary.groups())
-    assert elapsed_ms > LEAD_MS
+    assert elapsed_ms > LEAD_MS  # The run has lasted beyond the wrap.
     assert writes > 10
 
 
 def test_module_without_tests_passes_nothing_and_a_missing_module_raises():
+    # This runs tests/portable/run.py on network.py, which has only helpers.
     assert "0 passed, 0 failed" in run("run", "network")
     with pytest.raises(ProgramError, match="ImportError"):
         run("no_such_module")
@@ -326,6 +327,7 @@ def test_stopper_interrupts_an_app_that_prints_and_the_console_keeps_capturing()
     last_line = run_source(CAPTURES % STOPS_A_PRINTING_APP)[-1]
     stops, is_attached, has_captured = last_line.split()
 
+    # The script sends Ctrl-C twice: directly, and through `micropython.schedule`.
     assert stops == "2"
     assert is_attached == "True"
     assert has_captured == "True"
@@ -336,4 +338,5 @@ def test_console_does_not_grow_and_survives_a_full_heap():
     has_grown, first_line_kept = last_line.split()
 
     assert has_grown == "False"
+    # The script prints "lost" while the heap is locked, and "after" once it is unlocked.
     assert first_line_kept == "b'after'"

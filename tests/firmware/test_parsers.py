@@ -48,7 +48,9 @@ def damaged(draw, strategy):
     data = bytearray(draw(strategy))
     for _ in range(draw(st.integers(1, 3))):
         at = draw(st.integers(0, len(data)))
-        data[at : at + draw(st.integers(0, 3))] = draw(st.binary(max_size=3))
+        inserted = draw(st.binary(max_size=3))
+        removed_count = draw(st.integers(0, 3))
+        data[at : at + removed_count] = inserted
     return bytes(data)
 
 
@@ -90,7 +92,10 @@ resealed = damaged(some_plaintext()).map(FRAMES.pad_and_seal)
 @given(st.one_of(valid_or_damaged(some_frame()), resealed))
 @SMALL
 def test_the_codec_survives_every_frame(frame):
-    """The codec either drops a frame and counts the reason, or re-encodes it identically."""
+    """The codec either drops a frame and counts the reason, or can encode it again.
+
+    The new frame must have the same bytes. If it carries entries, only those are compared.
+    """
     reader = wire.Codec(cluster_hash(CLUSTER), SecretRing(SECRET), 7, 1)
     message = Message()
     decoded_again = Message()
@@ -267,7 +272,7 @@ def recover_from(image):
 
 @st.composite
 def journal(draw):
-    """Draw (image of a valid journal, end offset of each record)."""
+    """Draw a valid journal as (image, ends). `ends` has 0, and the offset after each record."""
     storage = MemoryStorage()
     writer = Journal(storage)
     writer.recover()
@@ -324,8 +329,9 @@ class AnyRecord(Journal):
         probe.recover()
         probe.epoch(0x2A2B2C2D)
         probe.sync()
-        at = storage.image.find(b"\x2d\x2c\x2b\x2a")
-        self._buf[at : at + len(payload)] = payload
+        payload_at = storage.image.find(b"\x2d\x2c\x2b\x2a")  # the epoch, in little-endian order
+
+        self._buf[payload_at : payload_at + len(payload)] = payload
         self._append(kind, len(payload))
 
 
@@ -492,7 +498,8 @@ def test_a_wrong_configuration_does_not_stop_a_client():
     members = membership.Configuration([(1, 1, VOTER, 7)])
     reply_to = {"dst": client.id, "request": reading.request, "part": MEMBERS}
 
-    for at_ms, data in enumerate((b"\xff" * 20, members.encode()), 1):
+    garbage = b"\xff" * 20
+    for at_ms, data in (1, garbage), (2, members.encode()):
         assert not reading.finished
         fields = {"type": STATUS, "src": 1, "incarnation": 1, "seq": 1, "total": len(data)}
         frame = FRAMES.build(fields | reply_to, data)

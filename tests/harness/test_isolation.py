@@ -58,7 +58,7 @@ def test_all_randomness_follows_from_the_seed_and_the_test(tmp_path):
     (tmp_path / "test_it.py").write_text(DRAWS)
 
     def draws(*options, seed=1):
-        """Run pytest, and return the five random values that the test in DRAWS prints."""
+        """Run pytest, and return the five lines of random values that the tests in DRAWS print."""
         output = run_pytest("-p", "tests.harness.isolation", "-s", tmp_path, *options, seed=seed)
         return output.partition("draws:")[2].splitlines()[:5]
 

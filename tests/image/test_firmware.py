@@ -127,7 +127,7 @@ def patch_image(address, data):
 
 def with_two_applications(data):
     """Return an image with two OTA application partitions."""
-    # The three numbers are the subtype, the address and the size.
+    # In each entry, the three numbers are the subtype, the address and the size.
     first = partitions.PartitionEntry(partitions.TYPE_APP, 0x10, 0x10000, 0x100000, "ota_0")
     second = partitions.PartitionEntry(partitions.TYPE_APP, 0x11, 0x110000, 0x100000, "ota_1")
     table = partitions.pack((*partitions.STOCK[:2], first, second))

@@ -85,6 +85,7 @@ def _official_application() -> bytes:
 def run(board: OfficialInterpreter, app: dict[str, bytes]):
     """Run the board's script with `app` mounted, and return the JSON that it prints."""
     data = app_files.file_data(packing.pack(app).bundle)
+    # `Files.open` in SCRIPT expects the file's size in four bytes, and then its contents.
     board.put(BUNDLE_AT, len(data).to_bytes(4, "little") + data)
     return json.loads(board.run("start"))
 
@@ -109,9 +110,9 @@ def test_frozen_copy_of_a_package_is_used_only_if_the_whole_package_is_unchanged
         for app in [flashed] + [random_app(random, flashed) for _ in range(30)]:
             imported = run(board, compile_modules(module_sources(app)))
             # The board reports [version, whether the frozen copy was used] for each module.
+            is_unchanged = {name: package(app, name) == package(flashed, name) for name in app}
             assert imported == {
-                name: [version, package(app, name) == package(flashed, name)]
-                for name, version in app.items()
+                name: [version, is_unchanged[name]] for name, version in app.items()
             }
             frozen_flags |= {is_frozen for _, is_frozen in imported.values()}
 

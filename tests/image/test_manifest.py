@@ -34,6 +34,7 @@ def test_manifest_freezes_the_modules_of_our_image_with_their_assertions(monkeyp
 
 def test_documented_partition_table_is_ours():
     text = (build.ROOT / "docs" / "how-to" / "custom-firmware.md").read_text()
+    # A row is: label, type, subtype, offset, size. In `partitions`, the label comes last.
     rows = re.findall(r"^ +(\w+), +(\w+), +(\w+), +(0x\w+), +(0x\w+)$", text, re.M)
     documented = []
     for label, *fields in rows:

@@ -29,6 +29,7 @@ class FrameSource:
         return message
 
     def status(self, src, values, index, term=1, role=FOLLOWER, **fields):
+        """Let node `src` report that it has applied up to `index` and that it stores `values`."""
         store = store_with(values)
         all_fields = {
             "applied_index": index,

@@ -61,7 +61,7 @@ def test_each_frame_and_note_has_a_line(tmp_path, items):
 
 def test_row_contains_entries_and_timestamps(tmp_path):
     frame = FrameSequence().says(3, APPEND, 4, entries=[(3, NOOP, b""), (4, COMMAND, b"\xab\xcd")])
-    frame.at_ms = 1500
+    frame.at_ms = 1500  # after WALL_MS, which is 22:13:20 UTC
     frame.rssi = -61
     frame.mac = MAC
     [row] = exported_rows(tmp_path / "a.raftlog", [frame])

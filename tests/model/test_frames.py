@@ -79,13 +79,13 @@ def test_every_frame_has_a_line_and_all_its_fields(history):
             continue
         assert frames.format_frame(received)
         assert set(frames.fields(received)) <= set(frames.NAMES)
-        names = [name for name, value, meaning in frames.explain_fields(received) if meaning]
+        explained = [name for name, value, meaning in frames.explain_fields(received) if meaning]
         # For a frame that was not decoded, only the reason for dropping it is explained.
         if received.message is None:
-            assert names == ["dropped"]
+            assert explained == ["dropped"]
             continue
         types.add(received.message.type)
-        assert {field[0] for field in FIELDS[received.message.type]} < set(names)
+        assert {field[0] for field in FIELDS[received.message.type]} < set(explained)
 
     assert types >= {ACK, APPEND, VOTE}
     assert types <= set(TYPE_NAMES)
@@ -104,14 +104,14 @@ def test_search_follows_the_playback_position(history):
 
     full_search = frames.Search(history, filter, most=10_000)
     full_search.go(history.count, always_has_time)
-    all_matches = [record[0] for record in full_search.found]
+    all_matches = [record[0] for record in full_search.found]  # item numbers, newest first
     assert len(all_matches) > 100
 
     # Wherever the search is moved, it must hold the 50 newest matches up to that item.
     search = frames.Search(history, filter, most=50)
-    for number in (900, 905, 1100, 1100, 1500, 1800, 300):
-        search.go(number, always_has_time)
-        expected = [n for n in all_matches if n <= number][:50]
+    for position in (900, 905, 1100, 1100, 1500, 1800, 300):
+        search.go(position, always_has_time)
+        expected = [number for number in all_matches if number <= position][:50]
         assert [record[0] for record in search.found] == expected
 
 

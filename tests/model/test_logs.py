@@ -39,8 +39,9 @@ def test_observed_log_never_contradicts_the_real_log(seed):
     term = 0
 
     for _ in range(60):
-        # Sometimes a new leader takes over. It starts with `real_log`, or with a prefix of it.
-        if rng.one_in(6) or not term:
+        # A new leader takes over in the first round, and sometimes later. It starts with
+        # `real_log`, or with a prefix of it.
+        if rng.one_in(6) or term == 0:
             term += 1 + rng.below(2)
             kept = rng.below(len(real_log) + 1) if rng.one_in(2) else len(real_log)
             leader_log = real_log[:kept]

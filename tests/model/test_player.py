@@ -115,8 +115,8 @@ def test_stepping_and_jumping_to_an_event_pause_playback(player, live, items):
     assert player.at_ms == event.at_ms
     assert event in player.model.events
 
-    before = player.jump(back=True)
-    assert before.at_ms < event.at_ms
+    earlier_event = player.jump(back=True)
+    assert earlier_event.at_ms < event.at_ms
     assert player.jump() is not None
 
     # Jumping forward again and again ends at the last event.
@@ -133,6 +133,7 @@ def test_a_recording_plays_from_its_beginning_to_its_end(live, tmp_path):
     assert player.playing
     assert not player.live
 
+    # `advance` takes the current time in ms, so these two calls play 6 s.
     player.advance(0)
     player.advance(6000)
     assert player.at_ms == history.first_ms + 6000

@@ -25,7 +25,7 @@ def test_series_has_gaps_where_a_key_is_not_a_finite_number():
 
 
 def test_deleted_key_is_forgotten_with_the_history():
-    """ "old" is deleted at 10 ms, and is forgotten once the history begins after that time."""
+    """The key "old" is deleted at 10 ms. It is forgotten once the history begins after that."""
     series = Series()
     add_sample(series, 0, old=1, kept=1)
     add_sample(series, 10, kept=1)

@@ -94,14 +94,14 @@ def test_cursor_steps_forward_and_back(live, items):
 def test_step_back_undoes_silence(live, items):
     """Nodes became silent between two items. One step back returns to the previous item."""
     # Find a pause that is long enough for nodes to count as silent, and go to its last moment.
-    gap = next(n for n in range(1, 900) if items[n].at_ms - items[n - 1].at_ms > 1900)
+    before_pause = next(n for n in range(899) if items[n + 1].at_ms - items[n].at_ms > 1900)
     cursor = Cursor(live)
-    cursor.go(items[gap].at_ms - 1)
+    cursor.go(items[before_pause + 1].at_ms - 1)
     assert any(node.silent for node in cursor.model.nodes.values())
 
-    # The cursor has applied the items up to items[gap - 1]. One step back undoes that last item.
+    # The last item that the cursor has applied is items[before_pause]. One step back undoes it.
     cursor.step(-1)
-    assert state(cursor.model) == state(model_after(items[: gap - 1]))
+    assert state(cursor.model) == state(model_after(items[:before_pause]))
 
 
 def test_cursor_is_unaffected_by_new_live_items(items):
@@ -144,10 +144,11 @@ def test_memory_is_bounded(monkeypatch, keep_ms):
         play(live, recording.items(800))
         kept_ms = live.last_ms - live.first_ms
         assert len(live.checkpoints) <= timeline.CHECKPOINTS_MAX
-        kept = len(list(live.items()))
+        kept_items = len(list(live.items()))
         # Items are evicted in blocks, from one checkpoint to the next, so neither limit is exact.
-        if keep_ms > 10_000:
-            assert 400 < kept <= 500
+        is_limited_by_count = keep_ms > 10_000
+        if is_limited_by_count:
+            assert 400 < kept_items <= 500
         else:
             assert 10_000 <= kept_ms < 16_000
 
@@ -187,6 +188,7 @@ def test_silence_without_new_frames_is_an_event(live):
 def test_frame_with_an_older_timestamp_is_clamped_to_now(items):
     """Even if the clock goes back, the recording matches what the model processed."""
     live = live_after(items[:100])
+    # Move the clock ahead, so that the next items arrive with timestamps in the past.
     live.tick(live.last_ms + 1700)
     play(live, items[100:110])
     cursor = Cursor(live)

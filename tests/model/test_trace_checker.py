@@ -169,7 +169,7 @@ CASES = {
 
 
 def check_frames(received):
-    """Check the frames with a new checker. Return it, and the alarms of each frame."""
+    """Check the frames with a new checker. Return (checker, one list of alarms per frame)."""
     checker = TraceChecker()
     return checker, [list(checker.take(frame)) for frame in received]
 
@@ -266,6 +266,7 @@ def test_a_recording_is_checked_when_it_is_opened(case, tmp_path):
 def test_entries_that_contradict_each_other_are_shown_as_text():
     """The text names the keys, and the raw bytes show any other difference."""
     one, other = (set_command("lamp", value) for value in ("on", "off"))
+    # Nodes 1 and 2 send different commands as entry 1 of term 3.
     case = [
         append_frame(1, 3, 0, 0, [(3, COMMAND, one)]),
         append_frame(2, 3, 0, 0, [(3, COMMAND, other)]),

@@ -58,7 +58,7 @@ class GatewayTestbed(Testbed):
         tick = appointer.tick
 
         def tick_once_per_turn(now_ms):
-            if now_ms % self.turn_ms:
+            if now_ms % self.turn_ms != 0:
                 # Between two turns, only ask to be called again in a millisecond.
                 return now_ms + 1
             return tick(now_ms)

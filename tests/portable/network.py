@@ -140,6 +140,7 @@ class Member:
         """Copy the core's term, vote, log and snapshot to `durable`, as a journal write would."""
         raft = self.raft
         ready = raft.ready()
+        # Keep the saved snapshot, unless the core has a new one to save.
         snapshot = self.durable["snapshot"]
         if ready is not None and ready.snapshot is not None:
             snapshot = Snapshot(
@@ -204,7 +205,8 @@ class Network:
     def answer(self, node_id):
         """Make `node_id` queue its pending ack or vote now."""
         ack_state = self[node_id].ack_state
-        if ack_state.due_ms is not None or ack_state.wait_ms is not None:
+        has_pending_reply = ack_state.due_ms is not None or ack_state.wait_ms is not None
+        if has_pending_reply:
             ack_state.wait_ms = 0
             reply_if_due(self[node_id])
 
@@ -265,6 +267,7 @@ class Network:
     def read(self, frame):
         """Decode `frame` into a Message."""
         message = Message()
+        # `decode` fills in `message`. It returns None, or the reason for dropping the frame.
         assert self.decoder.decode(frame, len(frame), message) is None
         return message
 

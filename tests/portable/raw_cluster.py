@@ -129,14 +129,18 @@ class RandomRun(Cluster):
 
     def play(self, seconds):
         """Act at random for `seconds`, then end the faults and check the result. Return self."""
-        for _ in range(50 * seconds):
+        acts_per_second = 50
+        for _ in range(acts_per_second * seconds):
             self.act(self.rng.pick(self.ids))
-            self.run(20)
+            self.run(1000 // acts_per_second)
         self.recover()
         return self
 
     def act(self, node_id):
-        """Restart the node if it is down, or give it a random request. At times, repartition."""
+        """Give a running node a random request, or maybe restart a crashed one.
+
+        Now and then, the network is partitioned anew first.
+        """
         rng = self.rng
         if rng.one_in(60):
             self.isolated = [each for each in self.ids if rng.one_in(4)]
@@ -151,10 +155,12 @@ class RandomRun(Cluster):
             self.propose(node_id)
 
     def restart(self, node_id):
+        """Start a crashed node. The FORGETFUL node may have lost its latest records."""
         # Raft tolerates lost records only on a node that never votes.
         if node_id == self.FORGETFUL:
             records = self.records[node_id]
-            del records[self.rng.below(len(records) + 1) :]
+            kept = self.rng.below(len(records) + 1)
+            del records[kept:]
         self.start(node_id)
 
     def propose(self, node_id):
@@ -171,7 +177,7 @@ class RandomRun(Cluster):
                 assert output > applied_before
                 assert history.commands[output - 1] == command
 
-        self.results[command] = None
+        self.results[command] = None  # no result yet
         self.pending[command] = self.nodes[node_id]
         padding = b" " * self.rng.number(0, COMMAND_MAX - len(command))
         self.nodes[node_id].propose(command + padding, done)
@@ -243,6 +249,7 @@ class RandomRun(Cluster):
         if status.leader is not None:
             first_known_leader = self.leaders.setdefault(status.term, status.leader)
             assert status.leader == first_known_leader
+        # If this node is ahead of all others, it extends the longest history.
         new_commands = commands[len(self.longest) :]
         self.longest += new_commands
         assert commands == self.longest[: len(commands)], "the state machines differ"
@@ -268,7 +275,8 @@ class RandomRun(Cluster):
         # The commands that were proposed after the faults must all be committed.
         for number in range(proposed_under_faults, len(self.results)):
             assert self.results[b"%d" % number] == COMMITTED
-        # A command's result says how often it may have been applied.
+        # A command's result says how often it may have been applied. The result is None if the
+        # proposing node crashed before it could report one.
         copies = {COMMITTED: (1,), NO_LEADER: (0,), BUSY: (0,), INDETERMINATE: (0, 1), None: (0, 1)}
         for command, code in self.results.items():
             assert self.longest.count(command) in copies[code], (command, code)

@@ -66,6 +66,7 @@ class FakeRadio:
         return 1 if self.router is None else self.router.wlan.channel
 
     def tune(self, channel):
+        """Try to switch to `channel`, and return success. A busy Wi-Fi driver keeps its channel."""
         if self.router is None:
             return True
         if self.router.wlan.is_idle():
@@ -282,7 +283,7 @@ class Testbed:
         return self
 
     def isolate(self, *alone):
-        """Cut all links of these nodes, and restore the others."""
+        """Cut all links of the nodes in `alone`, and restore all other links."""
         self.cut = {(a, b) for a in self.nodes for b in self.nodes if a in alone or b in alone}
 
     def heal(self):
@@ -363,11 +364,15 @@ class Testbed:
 
     def forge(self, type, src, incarnation=1, **fields):
         """Forge an authentic frame from node `src`."""
-        codec = Codec(self.client_codec.cluster, SecretRing(SECRET), src, incarnation, 9)
+        codec = Codec(self.client_codec.cluster, SecretRing(SECRET), src, incarnation, epoch=9)
         return self.seal(codec, type, fields)
 
     def hello(self, src, incarnation, state, chip, answers=(), dst=EVERYONE):
-        """Forge a Hello from node `src` that echoes the current clocks of the nodes `answers`."""
+        """Forge a Hello from node `src`.
+
+        `answers` lists node numbers. The frame pretends that each of these nodes has just sent a
+        Hello, and echoes that node's epoch and clock.
+        """
         data = b""
         for number in answers:
             node = self.nodes[number]

@@ -128,8 +128,10 @@ def all_short_logs():
 
 def satisfy_log_matching(one, other):
     """Return True if two logs satisfy the log matching property (§5.3)."""
+    # An entry's first field is its term.
     terms_equal = [a[0] == b[0] for a, b in zip(one, other, strict=False)]
-    # Once the terms have differed at one index, they must differ at all later ones.
+    # Once the terms have differed at one index, they must differ at all later ones. So every True
+    # must come before every False.
     return terms_equal == sorted(terms_equal, reverse=True)
 
 

@@ -60,6 +60,7 @@ def test_rejected_command_with_an_effect_is_detected_and_shrunk(monkeypatch):
 @pytest.mark.slow
 def test_command_that_deletes_files_unasked_is_detected(monkeypatch):
     monkeypatch.setattr(flash.Flasher, "confirm_deletion", lambda *_: None)
+    # Flashing now deletes files without asking, which the run must report.
     assert play_household("spare,lock_out")["violation"]["property"] == "data loss"
 
 
@@ -86,7 +87,7 @@ def test_campaign_fails_if_an_action_never_succeeds(monkeypatch):
 
     assert not report["ok"]
     assert report["rare"] == ["recover"]
-    assert report["actions"]["add"] == 200
+    assert report["actions"]["add"] == 200  # once in each of the 200 runs
 
 
 def test_final_write_is_repeated_if_its_node_restarts():

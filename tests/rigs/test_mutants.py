@@ -39,6 +39,7 @@ def run_mutants(only=""):
 
 @pytest.mark.parametrize("mutant", catalogue(), ids=lambda mutant: mutant.name)
 def test_each_mutant_applies_and_its_killers_exist(mutant):
+    # `texts` raises if the mutant does not apply, and `find` raises if a killer does not exist.
     assert mutant.texts()
     for killer in mutant.killers:
         Killer.parse(killer).find()

@@ -55,6 +55,7 @@ class ErasesAtOnce(RingStorage):
 )
 @pytest.mark.costly(fast_cases=1)
 def test_faulty_storage_is_detected(storage, expected):
+    # `expected` is part of an error: "damaged: <reason>", or "<found state>, not <synced state>".
     results = [powercuts.check_run(storage, seed) for seed in range(1, 9)]
     errors = [error for _operations, _cuts, error in results if error]
     assert any(expected in text for text in errors), errors

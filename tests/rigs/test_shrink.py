@@ -39,7 +39,7 @@ def votes_for_any_log(monkeypatch):
 
 
 def first_failing_run():
-    """Return (seed, property) of the first short run that shows the bug."""
+    """Return (seed, violated property) of the first run that fails in under 60 operations."""
     for seed in range(5, 60):
         result = campaign.run(seed, NODES, SECONDS)
         if not result["ok"] and result["operations"] < 60:
@@ -101,7 +101,7 @@ def test_a_transcript_can_be_played_as_a_scenario(seed):
     runner = ScenarioRunner()
     run_line(runner, nodes_line({"seed": seed, **plan.world_options()}))
     replayed_actions = []
-    Transcript(runner.world, replayed_actions)
+    Transcript(runner.world, replayed_actions)  # From now on, each action is added to the list.
 
     for at_us, line in actions:
         runner.world.run_until(at_us / 1000)

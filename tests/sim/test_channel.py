@@ -127,8 +127,10 @@ def test_collector_with_the_next_secret_makes_a_recovered_cluster_switch(is_free
     node.power_on()
     world.message_of = lambda frame: None
 
+    # The collector starts to run as soon as it is created.
     FakeCollector(world, channel=1, secret=b"\x11" * 32, is_free=is_free, secret_number=1)
 
+    # The secret number is 0 until the node switches.
     assert world.run_until_true(lambda: node.running.transport.codec.secrets.secret_number, 5000)
 
 
@@ -167,7 +169,7 @@ def test_nodes_on_different_channels_find_each_other():
     leader = world.leader()
     near, *far = [node_id for node_id in world.nodes if node_id != leader]
 
-    # Split the cluster as soon as the leader knows that the move is committed.
+    # Split the cluster once the leader knows that the move is committed, and sets `_next_home`.
     move(world, channel=6)
     assert world.run_until_true(lambda: world.nodes[leader].channels._next_home, 1000)
 
@@ -190,8 +192,9 @@ def test_a_router_moves_the_collector_and_the_nodes_follow():
         world = settled_world(seed)
         collector = FakeCollector(world, channel=1)
         world.run(5000)
-        collector.move(2 + seed)
-        times_ms.append(wait_for_channel(world, 2 + seed, limit_ms=30000))
+        new_channel = 2 + seed
+        collector.move(new_channel)
+        times_ms.append(wait_for_channel(world, new_channel, limit_ms=30000))
         assert write(world, node_id=1, key=0, value=1) == COMMITTED
 
     assert statistics.median_high(times_ms) < 7000, times_ms
@@ -213,6 +216,7 @@ def test_frames_on_other_channels_do_not_count_as_lost():
 
     def overhear(frame):
         if world.nodes[frame[SRC_AT]].radio.channel == 1:
+            # `decode` fills in `message`, and returns None if the frame is valid.
             assert codec.decode(frame, len(frame), message) is None
             table.note(message, -50)
 
@@ -293,6 +297,7 @@ def test_discover_is_answered_immediately():
 
 def test_channel_dwell_time_is_extended_only_once():
     world = settled_world(1)
+    # Left alone, node 1 visits other channels in search of its cluster.
     for node_id in (2, 3, 4, 5):
         world.crash(node_id)
     node = world.nodes[1]

@@ -46,10 +46,10 @@ def test_busy_readers_cause_no_lost_lock_and_no_failed_write(nodes, on_leader, o
     holder = Holder(world, world.nodes[node_id], ttls_ms=(2000,))
     holder.hold_mean_s = 1e6
     holder.write_share = 0
-    cluster.wait(lambda: holder.token)
+    cluster.wait(lambda: holder.token)  # it has a token only while it holds the lock
 
-    results = [keep_reading(cluster, cluster.leader(), on_leader)]
-    results += [keep_reading(cluster, other, on_followers) for other in cluster.followers()]
+    results = [keep_reading(cluster, cluster.leader(), tasks=on_leader)]
+    results += [keep_reading(cluster, other, tasks=on_followers) for other in cluster.followers()]
     for _ in range(4):
         world.run(600)
         assert cluster.try_write(cluster.followers()[1]).code == COMMITTED
@@ -92,6 +92,7 @@ def test_overloaded_leader_paces_its_followers_until_the_load_has_passed(monkeyp
     cluster.world.run(7000)
     assert not any(frame[TYPE_AT] == ADMIN_REQUEST for frame in list(cluster.world.sent)[-100:])
 
+    # Repeat the run with a leader that does not notice the overload.
     monkeypatch.setattr(Pacing, "note_late_request", lambda *_: None)
     _, served_without_pacing = overload_cluster()
     assert served > 1.3 * served_without_pacing
@@ -111,6 +112,6 @@ def test_entries_that_reach_nobody_are_not_retransmitted_without_a_pause(sizes):
 
     writes = [world.propose(leader, set_command(n, "x" * size)) for n, size in enumerate(sizes)]
     world.run(3000)
-    world.air.reach = None
+    world.air.reach = None  # all frames arrive again
 
     assert world.run_until_true(lambda: len(world.stores()[leader]) == len(writes), 200)

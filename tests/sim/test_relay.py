@@ -32,7 +32,8 @@ def relay_nodes(world):
 
 def can_write(world, node_id):
     """Return whether a write on `node_id` commits within a second."""
-    proposal = world.propose(node_id, set_command("x", len(world.history.proposals)))
+    unique_value = len(world.history.proposals)
+    proposal = world.propose(node_id, set_command("x", unique_value))
     return world.run_until_true(lambda: proposal.code, 1000) == COMMITTED
 
 
@@ -47,6 +48,7 @@ def test_far_node_writes_and_reads():
 
 def test_frames_pass_through_two_relay_nodes():
     world = world_in_a_row(leader=2, nodes=5)
+    # Node 4 uses node 3 as its relay node, and node 5 uses node 4.
     assert world.relays() == {4: 3, 5: 4}
     assert can_write(world, 5)
 
@@ -133,6 +135,7 @@ def test_short_outage_of_a_relay_node_causes_no_election():
         world.links.row()
         # The previous outage has extended the election timeouts. Wait until they are normal again.
         world.run(6010)
+        # For 200 ms, relay node 3 does not hear the leader.
         world.links.cut(2, 3)
         world.run(200)
 
@@ -261,12 +264,13 @@ def test_copies_count_against_the_airtime_share():
 @pytest.mark.parametrize("target", [1, 5])
 @pytest.mark.costly(fast_cases=1)
 def test_leadership_is_not_transferred_to_a_node_that_cannot_win(target):
-    """Node 1 is in the leader's range, but in nobody else's."""
+    """Nodes 1 and 5 are the ends of the row, so each has only one other node in its range."""
     world = world_in_a_row(leader=2, nodes=5)
 
     world.run(4000)
     assert not world.admin.transfer(target)
 
+    # If the leader chooses its successor itself, it avoids both ends too.
     world.admin.touch(2, lambda raft: raft.transfer_to_successor())
     world.run(200)
     assert world.leader() in (3, 4)
@@ -349,7 +353,7 @@ def forbid_middle_node_to_vote(world):
 def replace_middle_node(world):
     world.crash(2)
     world.join(4)
-    world.links.partition([[1, 4], [4, 3]])
+    world.links.partition([[1, 4], [4, 3]])  # the row is now 1, 4, 3
 
 
 @pytest.mark.parametrize(
@@ -411,19 +415,19 @@ def test_few_of_ten_nodes_relay_at_a_time_without_a_majority(members, voters, er
     for node_id in erased:
         world.wipe(node_id)
         world.restart(node_id)
-    # These new nodes are in no configuration.
+    # Add new nodes until there are ten. They are in no configuration.
     for node_id in range(members + 1, 11):
         world.join(node_id)
     world.run(2000)
-    turns = []
+    relay_sets = []
 
     for _ in range(8):
         world.run(3000)
-        turns.append(set(relay_nodes(world)))
+        relay_sets.append(set(relay_nodes(world)))
 
-    mean_relay_nodes = sum(map(len, turns)) / len(turns)
+    mean_relay_nodes = sum(map(len, relay_sets)) / len(relay_sets)
     assert 0 < mean_relay_nodes < (4 if erased else 2)
-    assert not set.intersection(*turns), "no node relays all the time"
+    assert not set.intersection(*relay_sets), "no node relays all the time"
 
 
 def test_relay_node_does_not_repeat_vote_frames_while_there_is_a_leader():
@@ -456,7 +460,7 @@ def test_replayed_frames_are_not_relayed_and_start_no_relay():
                 world.links.deliver(2, variant)
         assert world.checks.counts["relayed"] == before
         assert bool(relay_nodes(world)) == is_relaying
-        world.run(3200)
+        world.run(3200)  # long enough for node 2 to stop relaying
 
 
 def test_far_node_joins_and_receives_a_snapshot():

@@ -73,6 +73,7 @@ def test_no_violation(nodes, runs):
 
 @pytest.mark.real_time
 def test_an_event_that_is_too_rare_is_reported(monkeypatch):
+    # Only a campaign of at least this many runs looks for rare events.
     monkeypatch.setattr(campaign, "_COVERAGE_RUNS", 2)
     # These runs are too short for any node to install a snapshot.
     result = fuzz(runs=2, nodes=3, seconds=0.5)
@@ -91,7 +92,7 @@ def test_a_campaign_fails_if_a_timer_never_expires(monkeypatch):
     monkeypatch.setattr(campaign, "run", lambda seed, **options: result)
     monkeypatch.setattr(campaign, "workers", ThreadPoolExecutor)
 
-    report = fuzz(1000)
+    report = fuzz(runs=1000)
 
     assert not report["ok"]
     assert report["rare"] == [missed]
@@ -171,6 +172,7 @@ def test_faults_that_have_ended_leave_the_links_alone():
     """A late cut or a late repair would disturb the last phase of a fuzz run."""
     for seed in range(1, 6):
         world = World(seed, 3)
+        # The constructor schedules the faults. After 2 s, any change to a link fails the test.
         RandomFaults(world, seconds=2, only="partitions,cuts,successions")
         world.run(2000)
         for method in ("heal", "partition", "cut", "mend"):
@@ -253,6 +255,7 @@ def test_replayed_requests_do_not_starve_writes(kind, mhz, apart_ms):
 
     world.run(300)
 
+    # There were 100 writes.
     assert [proposal.code for proposal in proposals].count(COMMITTED) >= 95
 
 
@@ -280,6 +283,7 @@ def test_replayed_old_command_is_not_appended_to_the_log():
     cluster.warm_up()
     follower = world.leader() % 3 + 1
     recorded = record_frames(world, FORWARD)
+    # The later writes evict the result of the first, which is the one that is replayed.
     for _ in range(3):
         cluster.write(follower)
     cluster.wait_until_settled()
@@ -317,6 +321,7 @@ def test_random_wipe_waits_until_a_slow_leader_has_noticed_the_silence(group, se
     identities = set(getattr(leader.raft.configuration, group)) - {leader.durable.identity}
     follower = next(node for node in world.alive() if node.durable.identity in identities)
     identity = follower.durable.identity
+    # Only `_wipe` is under test, so limit the random faults to a harmless kind.
     faults = RandomFaults(world, seconds=5, only="duplicates")
     # RandomFaults restarts dead nodes. Disable that, so that the follower stays off.
     world.restart = lambda node_id: None

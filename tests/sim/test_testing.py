@@ -128,7 +128,7 @@ def test_writes_of_the_app_are_checked_for_linearizability(app):
     with pytest.raises(SimulationFailure, match="linearizability"):
         with Simulation(app("await asyncio.sleep(1)", "await cluster.add('n', 1)")) as sim:
             sim.run_until(lambda: sim.get("n") == 3)
-            histories.check_linearizability(sim._world)
+            histories.check_linearizability(sim._world)  # the complete history passes
             # Remove the last write from the history, so that the check at the end of the block
             # fails.
             sim._world.history.proposals.pop()
@@ -139,7 +139,7 @@ def test_condition_that_is_not_a_function_is_rejected(app, method):
     with Simulation(app("pass"), nodes=1) as sim:
         with pytest.raises(TypeError, match="lambda"):
             getattr(sim, method)(sim.get("x") is None)
-        sim.run(0.1)
+        sim.run(0.1)  # the simulation must still work
 
 
 def test_partition_takes_a_single_node_as_a_group(app):

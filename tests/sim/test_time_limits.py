@@ -59,7 +59,7 @@ def test_new_leader_within_one_second_and_online_within_four(cluster):
 def test_quorum_is_lost_within_two_seconds_or_four_if_the_node_is_only_not_heard(cluster):
     world = cluster.world
     leader = cluster.leader()
-    mute = NODES_MAX
+    mute = NODES_MAX  # the highest node id
 
     # This node still hears all others, but nobody hears it.
     for other in range(1, mute):
@@ -80,6 +80,7 @@ def test_ephemeral_keys_of_a_dead_learner_last_five_seconds_and_then_go_quickly(
         cluster.write(learner, world.nodes[learner].leases.as_ephemeral(set_command(key, 1)))
     world.run(1000)
 
+    # The keys are all there 4 s after the crash. The first must be gone after 5.2 s.
     world.crash(learner)
     world.run(4000)
 
@@ -109,6 +110,7 @@ def test_ready_learner_replaces_a_silent_voter_on_time():
 
     cluster.world.crash(dead)
 
+    # At most 1 s after `replace_ms`, the cluster must have five voters again.
     assert is_true_within(cluster, 5000, lambda: dead not in voters() and len(voters()) == 5)
 
 

@@ -20,13 +20,16 @@ def live_cluster(nodes=3, seed=1, observers=()):
 
 
 def live_world(nodes=3, seed=1):
-    """Return (a world, its output as a list of (node id, text))."""
+    """Return (world, output). `output` receives (node id, text) for each printed line."""
     output = Output()
     return live_cluster(nodes, seed, [output]).world, output.lines
 
 
 def world_running(source, nodes=1, for_ms=0):
-    """Return (a world with a leader whose nodes have run `source` for `for_ms`, its output)."""
+    """Elect a leader, and then run the app `source` on all nodes for `for_ms`.
+
+    Return (world, output). `output` receives (node id, text) for each printed line.
+    """
     world, output = live_world(nodes)
     assert world.run_until_true(world.leader, LEADER_MS)
     world.own_app = {"app": source.encode()}
@@ -40,7 +43,7 @@ def part_values(world, kind="lamp", what="level"):
     return {
         node_id: next((part[what] for part in parts if part["kind"] == kind), None)
         for node_id, parts in world.find(LiveCluster).parts().items()
-        if parts is not None
+        if parts is not None  # None means that the node has no power
     }
 
 

@@ -121,7 +121,7 @@ def linked_node(link: Link) -> int:
     description = link.via()
     if "on USB" not in description:
         return 0
-    _, node_id, *_ = description.split()
+    _, node_id, *_ = description.split()  # "node 2 on USB (...)", if the node has no name
     return int(node_id)
 
 

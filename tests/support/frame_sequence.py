@@ -33,6 +33,7 @@ class FrameSequence:
         )
         boot = fields.pop("boot", codec.epoch)
         if boot != codec.epoch:
+            # The sender has restarted.
             codec.epoch = boot
             codec.seq = 0
 

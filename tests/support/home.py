@@ -33,7 +33,8 @@ class Home(House):
     def _new_file(self, voters: int) -> ClusterConfig:
         """Return the cluster file, with NAMES as the names of its nodes."""
         file = super()._new_file(voters)
-        for entry, name in zip(file.boards[1:], NAMES, strict=True):
+        node_entries = file.boards[1:]  # the first board is the collector
+        for entry, name in zip(node_entries, NAMES, strict=True):
             entry.name = name
         return file
 

@@ -118,6 +118,7 @@ def _have_votes(shown: Picture, ids: list[int], count: int, total: int) -> bool:
 
 
 def _has_longer_log(shown: Picture, ids: list[int], other_ids: list[int]) -> bool:
+    """Compare the logs of two nodes. Each of the two lists holds one id."""
     return len(shown.nodes[ids[0]].log) > len(shown.nodes[other_ids[0]].log)
 
 
@@ -208,7 +209,7 @@ CLAIMS: dict[str, Callable[..., bool]] = {
     "NODES has ENTRIES of term N": lambda *words: all(_hold_entries(*words)),
     "NODES lacks ENTRIES of term N": lambda *words: not any(_hold_entries(*words)),
     "no node has ENTRIES of term N": _for_each_index(
-        lambda shown, *entry: not shown.holders(*entry)
+        lambda shown, index, term: not shown.holders(index, term)
     ),
     f"ENTRIES of term N {_IS}(?: only)? on NODES": _for_each_index(
         lambda shown, index, term, ids: shown.holders(index, term) == ids
@@ -247,6 +248,7 @@ def _parse_placeholder(part: str, text: str | None) -> object:
     """Return the value of `text`, which has matched the placeholder `part` of a phrase.
 
     ROLE gives the text itself, and N a number. The others give a list: "2 to 4" is [2, 3, 4].
+    If an optional placeholder is absent, `text` is None, and so is the result.
     """
     if text is None or part == "ROLE":
         return text
@@ -273,7 +275,8 @@ def disagreements(text: str, shown: Picture) -> list[str]:
             if not is_true(shown, *arguments):
                 problems.append("not shown: " + match[0])
 
-    if "_" not in unchecked:
+    has_claim = "_" in unchecked
+    if not has_claim:
         problems.append("no checkable claim")
     elif any(letter.isdigit() for letter in unchecked):
         problems.append("a number is not checked: " + "".join(unchecked))

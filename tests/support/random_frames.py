@@ -101,5 +101,5 @@ class RandomFrames:
             start = wire.HEADER_SIZE + wire.BODY_SIZES[kind]
             end = length - wire.TAG_SIZE
             clear = self._secrets.open(buf, end, 0)
-            padding = clear[-1]
+            padding = clear[-1]  # the last byte gives the length of the padding
             return bytes(clear[start : end - padding])

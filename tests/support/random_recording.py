@@ -45,11 +45,12 @@ class RandomRecording:
         self._rng = Rng(seed)
         self._frames = RandomFrames(self._rng, cluster_hash(CLUSTER), SECRET)
         secrets = SecretRing(SECRET)
+        # Each node encodes with the codec of its id. Codec 0 is the host's, and decodes.
         self._codecs = {n: Codec(cluster_hash(CLUSTER), secrets, n, 1, 1) for n in range(NODES + 1)}
         self._term = 1
         self._leader = 1
         self._log = [(1, NOOP, b"")]
-        self._sent = 0
+        self._sent = 0  # the log index of the last entry that was sent
         self._store = KeyValueStore()
         self.now_ms = 5000
 
@@ -107,6 +108,7 @@ class RandomRecording:
         fields = {"applied_index": self._sent, "digest": self._store.digest()}
         if kind == ACK:
             return self._frame_from(node, ACK, flags=SUCCESS, index=self._sent, heap=9, **fields)
+        # The remaining kind is STATUS, which comes with the node's store.
         received = self._frame_from(node, STATUS, commit_index=self._sent, role=FOLLOWER, **fields)
         received.store = self._store.snapshot()
         return received
@@ -117,9 +119,10 @@ class RandomRecording:
         command = set_command(key, self._rng.below(1000))
         self._log.append((self._term, COMMAND, command))
 
+        # Log indexes begin at 1, so `_log[prev]` is the entry to send, with the index `prev` + 1.
         prev = self._sent
         prev_term = 0
-        if prev:
+        if prev:  # The first entry is a no-op, and has no predecessor.
             # Apply the entry without waiting for its commit. The recording only needs a store that
             # keeps changing.
             _, _, sent_command = self._log[prev]

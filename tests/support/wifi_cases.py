@@ -40,6 +40,7 @@ def _probe(board, channel, network=NETWORK):
 
 
 def _time_until(board, is_done):
+    """Wait until `is_done()` is true, and return how many ms that took."""
     began_ms = board.now_ms()
     while not is_done():
         assert board.now_ms() - began_ms < 20_000
@@ -95,8 +96,9 @@ def ip_address_comes_a_second_after_the_router_answers(board):
 def settings_are_refused_while_connecting_and_the_channel_while_connected(board):
     _probe(board, channel=6)
     assert _raises(OSError, lambda: board.wlan.config(pm=0))
+
     _time_until(board, board.wlan.isconnected)
-    board.wlan.config(pm=0)
+    board.wlan.config(pm=0)  # once connected, the same call must not raise
     assert _raises(RuntimeError, lambda: board.wlan.config(channel=6))
 
 

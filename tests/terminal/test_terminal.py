@@ -87,7 +87,8 @@ async def test_node_with_an_app_error_does_not_look_healthy(pilot, app, cluster)
     cluster.world.own_app = {"app": b"async def main(c):\n  1 / (2 - c.node.id)"}
     await until(pilot, lambda: "⚠ app error on shed" in screen_lines(app)[0])
 
-    assert screen_lines(app)[3].split()[:3] == ["⚠", "shed", "(2)"]
+    row_of_node_2 = screen_lines(app)[3]
+    assert row_of_node_2.split()[:3] == ["⚠", "shed", "(2)"]
 
 
 @on_screen(3)
@@ -127,6 +128,7 @@ async def test_everything_fits_in_80_by_24_characters(pilot, app, cluster):
 def replace_store(cluster, **values):
     """Replace the store's contents with `values`, so that all columns fit on a line."""
     with cluster.link() as link:
+        # The demo's store begins with the keys 0 to 4.
         for key in range(5):
             assert link.change(1, delete_command(key), 10).state == "committed"
         for name, value in values.items():
@@ -145,6 +147,7 @@ async def test_each_key_has_a_column(pilot, app, cluster):
 
 @on_screen(5)
 async def test_control_characters_from_nodes_are_escaped(pilot, app, cluster):
+    # Put an escape sequence into a note, a key and a value. Line 1 shows keys, and line 2 values.
     app._watching.live.note(app._watching.link.now_ms(), None, "a note \x1b[2J")
     replace_store(cluster, **{"\x1b[31m": "\x9b2J"})
     await until(pilot, lambda: "[\\u001b[31m]" in screen_lines(app)[1])
@@ -200,6 +203,7 @@ def test_keys_press_a_button_and_switch_a_node_off_and_on(tmp_path, simulated_ti
 
 @on_screen(1)
 async def test_real_boards_are_offered_no_power_switch(pilot, app, cluster):
+    # To a client, these nodes look real. In a demo, "k" switches power, and "b" presses a button.
     await pilot.press("k", "b")
 
     assert "off/on" not in screen_lines(app)[-1]
@@ -319,6 +323,7 @@ def test_closed_pipe_is_not_an_error(demo):
 def test_only_the_viewer_needs_qt():
     modules = [path.stem for path in (ROOT / "host_ui" / "model").glob("[a-z]*.py")]
 
+    # The child process exits with 1 if any of its imports has loaded Qt.
     imports = ", ".join(f"raftnow.host_ui.model.{name}" for name in modules)
     code = f"import sys, raftnow.host_ui.watch, {imports}; sys.exit('PyQt6' in str(sys.modules))"
     assert subprocess.run([sys.executable, "-c", code], cwd=ROOT).returncode == 0

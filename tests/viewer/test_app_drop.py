@@ -68,17 +68,17 @@ def test_dropping_an_app_reports_a_missing_leader(is_dropped_first):
         link = watching.link
         texts = []
         # The fake loader returns an app's name, bundle and number.
-        drop = AppDrop(link, lambda *_: ("a.py", b"a 1\n#", 7), texts.append)
+        app_drop = AppDrop(link, lambda *_: ("a.py", b"a 1\n#", 7), texts.append)
 
         def run(seconds):
             for _ in range(round(seconds / STEP_S)):
                 watching.poll()
-                drop.tick(link.now_ms())
+                app_drop.tick(link.now_ms())
                 cluster.sleep(STEP_S)
 
         run(seconds=1)
         if is_dropped_first:
-            drop.take("a.py", watching.live.model)
+            app_drop.take("a.py", watching.live.model)
         cluster.kill(1, 2)
         run(seconds=6)
 
@@ -86,7 +86,7 @@ def test_dropping_an_app_reports_a_missing_leader(is_dropped_first):
             assert "not deployed" in texts[-1]
         else:
             with pytest.raises(ValueError, match="no leader"):
-                drop.take("a.py", watching.live.model)
+                app_drop.take("a.py", watching.live.model)
 
 
 @pytest.mark.costly

@@ -102,6 +102,7 @@ def test_a_student_needs_three_clicks_at_most(window, qtbot):
 
 @pytest.mark.costly
 def test_write_makes_one_event_and_escape_leaves_the_form(window, qtbot):
+    # A click on a cell of the store opens the form for a write.
     window.panels.store.cellClicked.emit(0, 0)
     qtbot.keyClicks(window.focusWidget(), "false\r")
     qtbot.waitUntil(lambda: window.panels.form.command.finished)

@@ -67,7 +67,7 @@ def test_rejected_fault_is_not_shown_as_active(window, qtbot, cluster):
     def matching_events():
         return [event for event in window.model.events if rejected.match(event.text)]
 
-    qtbot.waitUntil(lambda: len(matching_events()) == 5)
+    qtbot.waitUntil(lambda: len(matching_events()) == 5)  # one rejection from each node
     assert injected_faults(window) == []
     assert window.topology.scene.groups == []
 
@@ -251,7 +251,7 @@ def test_faults_on_real_boards_need_confirmation(window, qtbot, simulated, monke
 
 
 def test_actions_explain_that_they_need_live_mode(window, qtbot):
-    window.player.toggle()
+    window.player.toggle()  # pauses, and so leaves live mode
     for name in ("power", "heal", "write", "menu"):
         window.commands.by_name[name].trigger()
 
@@ -263,5 +263,5 @@ def test_actions_explain_that_they_need_live_mode(window, qtbot):
 @pytest.mark.slow
 def test_banner_warns_that_the_values_may_be_out_of_date(window, cluster, qtbot):
     qtbot.waitUntil(lambda: window.model.newest_store() is not None)
-    cluster.kill(1, 2, 3)
+    cluster.kill(1, 2, 3)  # a majority of the five nodes
     qtbot.waitUntil(lambda: "may be out of date" in window.error_banner.label.text())

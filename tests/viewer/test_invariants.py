@@ -10,7 +10,7 @@ from tests.viewer.user import column, fill, message_boxes
 
 
 def deliver(window, frames):
-    """Deliver `frames` to the viewer at the current time."""
+    """Deliver `frames`, made by `append_frame` or `digest_ack`, to the viewer at once."""
     sequence = FrameSequence()
     sequence.now_ms = window.history.last_ms
     window.history.take([sequence.says(*header, **fields) for *header, fields in frames])
@@ -38,7 +38,7 @@ def test_each_alarm_shows_both_conflicting_claims_until_dismissed(window):
     )
     # The first alarm is about the two leaders.
     invariants = window.invariants
-    show, close = invariants.buttons.values()
+    show_button, close_button = invariants.buttons.values()
     text = invariants.label.text()
     assert invariants.isVisible()
     assert "node 6 leads term 90, and node 7 leads term 90" in text
@@ -46,16 +46,16 @@ def test_each_alarm_shows_both_conflicting_claims_until_dismissed(window):
     assert "node 7</b>" in text
 
     # The button that shows the alarm leaves live mode and pauses the player.
-    show.click()
+    show_button.click()
     assert not window.player.live
     assert not window.player.playing
 
     # Dismissing the first alarm reveals the second.
     window.player.go_live()
-    close.click()
+    close_button.click()
     assert "node 8 has store" in invariants.label.text()
 
-    close.click()
+    close_button.click()
     assert invariants.isHidden()
     assert "violated: election safety" in invariants.summary.text()
 
@@ -94,7 +94,10 @@ def test_strings_from_nodes_are_not_interpreted_as_html(window, qtbot):
     texts.append(window.panels.events.model.index(row).data(Qt.ItemDataRole.ToolTipRole))
 
     def hover():
-        """Hover over node 1. This is repeated, as the node may move or a poll may reset `app`."""
+        """Make `evil` node 1's app, hover over the node, and return whether the tooltip shows it.
+
+        An attempt can fail, because the node may move or a poll may reset `app`.
+        """
         qtbot.mouseMove(window.topology, QPoint(1, 1))
         window.model.nodes[1].app = evil
         qtbot.mouseMove(window.topology, window.topology.boxes[1].center().toPoint())

@@ -39,6 +39,7 @@ STATE_READERS = {
 
 def prepare(window, name):
     """Prepare the window, so that the action `name` changes something."""
+    # Close any menu or dialog that the previous action has opened.
     popup = QApplication.activePopupWidget()
     if popup is not None:
         popup.close()

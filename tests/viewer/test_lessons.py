@@ -30,7 +30,7 @@ def wait_for_step(window, qtbot):
 
 
 def picture(window):
-    """Return the Picture that the window shows. No visible table may need scrolling."""
+    """Return the Picture that the window shows, and assert that no visible table scrolls."""
     logs = window.panels.logs
     store = window.panels.store
     nodes = {}
@@ -94,9 +94,10 @@ def test_text_is_shown_only_at_its_step_and_the_question_cannot_be_skipped(open_
     window = open_lesson("split_vote", open_window)
     lesson = window.lesson.lesson
     player = window.player
-    first = lesson.text
+    # The first step's text is gone as soon as the player is 1 ms past that step.
+    first_text = lesson.text
     player.go(player.at_ms + 1)
-    assert lesson.text != first
+    assert lesson.text != first_text
     assert not lesson.asks
 
     # Jumping to the end stops at the question, and so does resuming without an answer.

@@ -40,6 +40,11 @@ def pumping_node(demo: DemoCluster) -> int:
     return node
 
 
+def listen(link: Link, *, seconds: float) -> None:
+    """Receive frames for this long, so that the model catches up with the cluster."""
+    link.run(lambda: False, seconds)
+
+
 def test_status_names_the_holder_and_the_owners(demo):
     summary = status.collect(demo.cluster)
 
@@ -54,7 +59,7 @@ def test_status_names_the_holder_and_the_owners(demo):
 def test_views_follow_a_lock_to_its_next_holder(demo):
     live = Live(demo.cluster.name, 0)
     with Link.to(demo.cluster, lambda received: live.take((received,))) as link:
-        link.run(lambda: False, 2)
+        listen(link, seconds=2)
         first = pumping_node(demo)
         assert live.model.lock_holders() == {"pump": first}
 
@@ -65,7 +70,7 @@ def test_views_follow_a_lock_to_its_next_holder(demo):
         dead = NAMES[first - 1]
         assert f"{holder} holds pump" in terminal._status_line(live, link)
 
-        link.run(lambda: False, 1)
+        listen(link, seconds=1)
         rows = {row.head: row.cells for row in store_table(live.model, link.now_ms())}
 
     assert f"up/{holder} (owner: {holder})" in rows

@@ -168,6 +168,7 @@ def test_a_click_on_a_mark_shows_its_frame(window, qtbot):
     # Marks are not clickable at full speed.
     assert not any(topology.mark_at(flight.position) for flight in topology.marks_in_flight())
 
+    # During a pause, they are.
     window.player.toggle()
     qtbot.waitUntil(lambda: topology.are_marks_clickable)
 
@@ -254,6 +255,7 @@ def assert_nothing_is_cut_off(window):
 
 def settle(window, qtbot):
     """Wait until the texts have been refreshed, and the panels have been resized for them."""
+    # Wait for three refreshes. Each one moves `_text_due_ms` forward.
     for _ in range(3):
         due_ms = window._text_due_ms
         qtbot.waitUntil(lambda due_ms=due_ms: window._text_due_ms > due_ms)
@@ -283,7 +285,7 @@ def test_a_new_window_fits_on_the_screen_with_its_title_bar(window):
 
 
 def test_a_button_opens_its_panel_in_place_of_the_others_in_its_group(window, qtbot):
-    """ "nodes" replaces the Log panel, and "plot" replaces "frames". "timeline" replaces none."""
+    """The panel "nodes" replaces "logs", and "plot" replaces "frames". "timeline" replaces none."""
     buttons = dict(zip(window.docks.docks, window.docks.buttons, strict=True))
     for name in ("nodes", "frames", "timeline", "plot"):
         buttons[name].click()
@@ -319,8 +321,8 @@ def test_plot_shows_the_values_of_the_clicked_key_over_a_time_axis(window, qtbot
     start_ms, _, _ = curve.steps()[-1]
     qtbot.waitUntil(lambda: curve.x_of(start_ms) < curve.x_of(window.player.at_ms) - 12)
 
-    lowest = int(curve.bottom_px() - curve.fontMetrics().height() / 2)
-    colour = curve.grab().toImage().pixelColor(round(curve.x_of(start_ms)) + 5, lowest)
+    lowest_value_y = int(curve.bottom_px() - curve.fontMetrics().height() / 2)
+    colour = curve.grab().toImage().pixelColor(round(curve.x_of(start_ms)) + 5, lowest_value_y)
     assert colour.blue() > 160, "the lowest value is drawn at the bottom, in the accent colour"
 
 

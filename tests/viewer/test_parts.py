@@ -103,9 +103,10 @@ def test_killed_node_shows_no_peripherals_and_time_can_be_stopped_or_slowed(wind
     window.commands.by_name["still"].trigger()
     qtbot.waitUntil(lambda: "time is stopped" in window.header.label.text())
 
-    since_ms = window.now_ms()
+    # During a wait of 500 ms, the window's clock must advance by far less than that.
+    stopped_at_ms = window.now_ms()
     qtbot.wait(500)
-    assert window.now_ms() - since_ms < 200
+    assert window.now_ms() - stopped_at_ms < 200
 
     window.commands.by_name["still"].trigger()
     window.commands.by_name["slow"].trigger()

@@ -20,6 +20,7 @@ def desk(tmp_path, qtbot):
 
 
 def row_of(window, key):
+    """Return the value of `key` on each node, as text. The keys 0 to 4 are also the row numbers."""
     cells = [window.panels.store.item(key, column) for column in range(3)]
     return [cell.text() if cell else None for cell in cells]
 
@@ -78,9 +79,11 @@ def test_faults_are_greyed_out_but_restart_works(desk, open_window, qtbot, monke
     window.navigation.select(follower)
     boots = desk.boards.boots(str(follower))
 
-    # On a real board, the action "power" restarts the node.
+    # Update the actions of the Node menu, as if the user had opened it.
     window.commands.menus[NODE].aboutToShow.emit()
+    # On a real board, the action "power" restarts the node.
     window.commands.by_name["power"].trigger()
+    # Open the dialog that lists the other faults.
     window.faults.ask()
 
     enabled = [

@@ -25,6 +25,7 @@ def recorded(window, qtbot):
 
 def test_space_pauses_and_end_returns_to_live(recorded, qtbot, cluster):
     qtbot.keyClick(recorded, Key.Key_Space)
+    # `topology.past` is the notice "... s ago", which appears during a pause.
     qtbot.waitUntil(lambda: recorded.topology.past is not None)
 
     at_ms = recorded.player.at_ms

@@ -86,8 +86,8 @@ def test_cards_do_not_touch_and_no_frame_crosses_one(qtbot, nodes, size):
         for other in model.nodes
     ]
     topology.moving.start(marks, lambda node: ())
-    flight = [topology.moving.flights_at(ms, topology.boxes) for ms in range(0, HOP_MS, 30)]
-    points = [point for moment in flight for _, point, *_ in moment]
+    samples = [topology.moving.flights_at(ms, topology.boxes) for ms in range(0, HOP_MS, 30)]
+    points = [point for flights in samples for _, point, *_ in flights]
     assert points
     assert not any(box.contains(point) for box in boxes for point in points)
 
@@ -125,8 +125,10 @@ def test_group_title_counts_live_voters(is_dead, title):
 def test_headline_names_an_out_of_range_leader_if_a_majority_follows_it():
     model = Model(nodes={n: NodeState(n, 0, role=FOLLOWER, leader=3) for n in (1, 2)})
     assert SceneBuilder().show(model, 0).headline == "Node 3 leads"
-    assert SceneBuilder().show(model, 0, {3: None}).headline == "No leader", "it is switched off"
+    node_3_off = {3: None}
+    assert SceneBuilder().show(model, 0, node_3_off).headline == "No leader", "it is switched off"
 
+    # Now only node 1 follows node 3.
     model.nodes[2].leader = None
     assert SceneBuilder().show(model, 0).headline == "No leader"
 

@@ -108,11 +108,13 @@ def test_form_handles_named_keys_strings_and_a_full_store(open_window, qtbot):
 def test_retry_of_an_indeterminate_write_is_applied_once(window, qtbot, cluster, monkeypatch):
     # The first write opens a session.
     submit(window, qtbot, "set", 0, 1)
+    # The second write is lost on the way, so it times out.
     cluster.network.loses = is_forward
     with monkeypatch.context() as patch:
         patch.setattr(client_module, "COMMAND_TIMEOUT_MS", 600)
         assert "indeterminate" in submit(window, qtbot, "add", 2, 4)
 
+    # Once the network works again, the retry commits with the same session and sequence number.
     write_id = window.panels.form.command.session, window.panels.form.command.sequence
     cluster.network.loses = lambda datagram: False
     qtbot.mouseClick(window.panels.form.retry_button, Qt.MouseButton.LeftButton)
@@ -181,7 +183,8 @@ def test_error_banner_reports_app_errors_frame_loss_and_version_mismatch(window,
     batch = protocol.Batch()
     cluster_and_sender = cluster_hash(cluster.name).to_bytes(2, "little") + bytes([9])
     frame = b"\x20\1" + cluster_and_sender + bytes(40)
-    batch.add(1, -40, bytes(6), frame, len(frame))
+    timestamp, rssi, mac = 1, -40, bytes(6)
+    batch.add(timestamp, rssi, mac, frame, len(frame))
     cluster.inject(bytes(batch.take()))
     qtbot.waitUntil(lambda: "node 9 uses version 2" in window.error_banner.label.text())
 
@@ -215,7 +218,7 @@ def test_rejected_frames_are_reported_for_five_seconds():
     ],
 )
 def test_frame_loss_is_blamed_on_a_busy_host_or_a_serial_line(counter, cause):
-    """Half of the frames are missed. The subscription's `counter` that grows gives the cause."""
+    """Half of the frames are missed. The cause depends on which `counter` grows meanwhile."""
     status, subscription = simulated_status()
     node = SimpleNamespace(node_id=1, frames=0, missed=0, app_error="")
     for second in range(10):
@@ -248,9 +251,8 @@ def test_viewer_keeps_up_with_a_flood_of_frames(open_window, qtbot):
         time_rssi_and_mac = bytes(11)
         junk_datagram = datagram_header + time_rssi_and_mac + bytes([len(frame)]) + frame
 
-        received = []
-        # `received` collects only the frames that the nodes send.
-        cluster.world.add_listener(received.append)
+        node_frames = []
+        cluster.world.add_listener(node_frames.append)
         paints_before = window.topology.painted
         frames_before = window.link.client.frames
 
@@ -258,12 +260,12 @@ def test_viewer_keeps_up_with_a_flood_of_frames(open_window, qtbot):
             """Inject junk. Return True after more than 20 repaints and 100 frames of the nodes."""
             for _ in range(50):
                 cluster.inject(junk_datagram)
-            return window.topology.painted > paints_before + 20 and len(received) > 100
+            return window.topology.painted > paints_before + 20 and len(node_frames) > 100
 
         qtbot.waitUntil(flood_until_repainted)
         frames_processed = window.link.client.frames - frames_before
-        assert len(received) > 100
-        assert frames_processed > 0.8 * len(received)
+        assert len(node_frames) > 100
+        assert frames_processed > 0.8 * len(node_frames)
 
 
 def test_stall_of_the_viewer_does_not_mark_nodes_silent(window, qtbot, cluster):

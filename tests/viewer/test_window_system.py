@@ -77,6 +77,7 @@ main.main()
 
 @pytest.mark.parametrize("how", ["close", "Ctrl-C", "--seconds"])
 def test_demo_exits_when_its_window_closes(how):
+    # "0" means no time limit: then CLOSING_SCRIPT ends the demo.
     seconds = "0.1" if how == "--seconds" else "0"
     demo_command = ["demo", "--port", "0", "--seconds", seconds]
     command = [*PYTHON_UNDER_XVFB, "-c", CLOSING_SCRIPT, *demo_command, how]

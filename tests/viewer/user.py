@@ -72,7 +72,10 @@ def areas(window):
 
 
 def click(window, qtbot, *part, share=0.5, **options):
-    """Click the part `part`, a key of `areas`, at `share` of the way along its diagonal."""
+    """Click a part, given as node id, kind and pin.
+
+    `share` says where: from 0 for its top left corner to 1 for its bottom right corner.
+    """
     box, _ = areas(window)[part]
     at = box.topLeft() + (box.bottomRight() - box.topLeft()) * share
     qtbot.mouseClick(window.topology, LEFT, pos=at.toPoint(), **options)

@@ -26,7 +26,8 @@ class Pumps(VirtualCluster):
         return [name for name in names if self.boards.level(name, OUTPUT)]
 
     def console_after_restart(self) -> str:
-        """Wait until the board has restarted and switched its output on again."""
+        """Return node 1's console text, once it has restarted and an output is on again."""
+        # A node prints ", up" at each start.
         wait_until(lambda: self.console(1).count(", up") > 1)
         wait_until(self.active_boards)
         return self.console(1)

@@ -30,7 +30,7 @@ class ClusterWithApp(VirtualCluster):
         """Return a new Link. A shared one would lose frames whenever nobody polls it."""
         return Link.to(self.cluster)
 
-    def leader(self):
+    def wait_for_leader(self):
         with self.link() as link:
             return link.wait_leader(WAIT_S)
 
@@ -50,7 +50,7 @@ def test_sleeping_node_sees_values_written_during_its_sleep():
     # Node 4 runs the example, with a sleep of one second instead of a minute.
     source = (EXAMPLES / "sleeper.py").read_text().replace("60_000", "1000")
     with ClusterWithApp("async def main(cluster):\n    pass\n", nodes=3) as running:
-        running.leader()
+        running.wait_for_leader()
         # Without a list of voters, node 4 joins as a learner, which may sleep.
         config = running.cluster.node_config(4) | {"voters": []}
         files = start_files() | {"/app.py": source}
@@ -144,6 +144,7 @@ async def main(cluster):
 """
     with VirtualCluster("own-files", nodes=1, app=source) as running:
         running.boards.wait_for("node1", "found ['app.py', 'boot.py', 'main.py']")
+        # After the reset, the node starts as before, and the app finds its own config.json.
         running.boards.wait_for("node1", "found ['app.py', 'boot.py', 'config.json', 'main.py']")
 
 
@@ -169,7 +170,7 @@ async def main(cluster):
         await asyncio.sleep(1)
 """
     with ClusterWithApp(source) as running:
-        running.leader()
+        running.wait_for_leader()
         console = running.wait_for(1, "a loop without await")
         held_ms = int(re.search(r"app.py blocked this node for (\d+) ms", console).group(1))
         assert held_ms >= 400
@@ -309,6 +310,7 @@ def test_app_that_leaks_the_memory_of_wifi_restarts_its_node():
         running.wait_for(leader, "ran out of memory and could not be stopped")
         wait_until(lambda: running.boots()[leader - 1] == 2)
 
+        # Set key 0 to 0, which names no node, so that the app does not leak again.
         link.set(None, 0, 0, WAIT_S)
         running.wait_for(leader, "app.py restarts in 1 s")
 
@@ -329,6 +331,7 @@ async def main(cluster):
 def test_apps_join_the_router_and_take_the_cluster_to_its_channel():
     router = {"ssid": "home", "key": "eight letters", "channel": 3}
     with ClusterWithApp(JOINS, nodes=3, wifi=router, settings={"app_wifi": True}) as running:
+        # Each app prints its channel, and its power-saving mode: 0 is off.
         for node in 1, 2, 3:
             running.wait_for(node, "JOINED 3 0")
 
@@ -377,6 +380,7 @@ async def main(cluster):
         admin.set_time(link, WAIT_S)
 
         def store():
+            """Return node 1's store, or {} while it is unknown."""
             _, values = link.stores().get(1, (0, {}))
             return values
 

@@ -40,6 +40,7 @@ def test_queued_frames_time_out_and_are_settled_on_deactivation(boards):
     boards.ask("A", "tx_packets, tx_responses = stats[:2]")
     assert answer(boards, "A", "tx_packets == tx_responses") == "True"
 
+    # End the jam. The queued frame's late completion must not change the counters.
     boards.air.call("calm")
     assert answer(boards, "A", "time.sleep_ms(400); radio.stats() == stats") == "True"
 
@@ -47,6 +48,7 @@ def test_queued_frames_time_out_and_are_settled_on_deactivation(boards):
 def test_send_completions_survive_serial_number_wraparound(boards):
     """Regression: when the fake's 16-bit serial numbers wrapped, each leader was deposed."""
     start(boards, "A")
+    # The next four serial numbers cross 0x8000, which is half of their range.
     boards.ask("A", "radio._serial = 0x7FFE")
     boards.ask("A", "exec('for _ in range(4): radio.send(BROADCAST, b\\'x\\')')")
 
@@ -89,6 +91,7 @@ def test_a_frame_can_be_read_before_it_is_complete(boards):
     That read raises ValueError, as do all later ones. A frame is safe to read once `stats()[3]`,
     the number of received frames, has counted it.
     """
+    # Here every frame is half stored at first. The first frame is read after asking `stats()`.
     start(boards, "A", "B", torn_every=1)
     answer(boards, "A", "radio.send(BROADCAST, b'first')")
     assert (
@@ -186,7 +189,7 @@ def test_dates_count_from_the_year_2000(boards):
 
 
 def test_a_poll_sees_every_frame_in_the_receive_buffer(boards):
-    """This holds even if no new frame arrives."""
+    """`poll` reports the radio as readable until its buffer is empty, even with no new frame."""
     start(boards, "A", "B")
     boards.ask("B", "import select; p=select.poll(); p.register(radio, select.POLLIN); p.poll(0)")
     boards.ask("A", "[radio.send(BROADCAST, b'%d' % i) for i in range(10)]")

@@ -89,9 +89,9 @@ def test_no_node_ever_runs_a_mixture_of_apps(tmp_path):
         for node in nodes[:-1]:
             site.flash(node, random.choice(folders))
 
-        pushed = random.sample(range(len(folders)), 3)
+        pushed_indices = random.sample(range(len(folders)), 3)
         # Push three apps, and then go back to the second of them.
-        for chosen in [*pushed, pushed[-2]]:
+        for chosen in [*pushed_indices, pushed_indices[-2]]:
             app = packing.load(folders[chosen])
             absent = random.choice(nodes)
             site.kill(absent)

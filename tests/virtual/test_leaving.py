@@ -31,8 +31,8 @@ def press_ctrl_c(running: VirtualCluster, until: str) -> str:
         nonlocal presses
         console = running.console(1)
         # Each press that MicroPython has dropped leaves one KeyboardInterrupt on the console.
-        were_all_presses_dropped = presses <= console.count("KeyboardInterrupt")
-        if until not in console and were_all_presses_dropped:
+        is_press_pending = presses > console.count("KeyboardInterrupt")
+        if until not in console and not is_press_pending:
             running.boards.type("node1", "\x03")
             presses += 1
         return until in console
@@ -104,6 +104,7 @@ def test_output_is_off_before_the_chip_is_reset(statement):
     work = f"await asyncio.sleep(0.5); {statement}; await forever()"
     with Pumps(app_with_lock_body(work)) as pumps:
         wait_until(lambda: pumps.boards.boots("node1") > 1)
+        # The statement runs again after each boot, until the node delays the next attempt.
         backoff_message = "restarts in 2 s" if "reset" in statement else "has crashed repeatedly"
         console = pumps.boards.wait_for("node1", backoff_message)
 
@@ -131,6 +132,7 @@ def test_lock_body_that_blocks_for_too_long_is_ended_by_force(body):
 def test_body_that_stays_in_a_lost_lock_is_ended_by_force(body):
     with Pumps(lock_apps.source(body), nodes=3) as pumps:
         holder = pumps.active_boards()[0]
+        # Cut the holder off from the other boards, so that it loses the lock.
         pumps.boards.air.partition([[name for name in pumps.boards.names if name != holder]])
         pumps.boards.wait_for(holder, LATE)
 

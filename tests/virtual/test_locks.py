@@ -53,6 +53,7 @@ class Pumps(VirtualCluster):
         self._counting.start()
 
     def __exit__(self, *_):
+        # The thread ends only when all boards are off.
         for name in self.boards.names:
             self.boards.kill(name)
         self._counting.join()
@@ -60,6 +61,7 @@ class Pumps(VirtualCluster):
 
     def _watch_outputs(self) -> None:
         """Keep `most_on` up to date, until all boards are off."""
+        # A board has a process id only while it is on.
         while any(map(self.boards.pid, self.boards.names)):
             self.most_on = max(self.most_on, len(self.active_nodes()))
             time.sleep(0.01)
@@ -72,7 +74,10 @@ class Pumps(VirtualCluster):
         return [node for node in self.cluster.nodes if " blocks " in self.console(node)]
 
     def await_holder(self, other_than: int = 0, version: str = "first") -> int:
-        """Wait until a node that runs `version` has its output on, and return its id."""
+        """Wait until a node that runs `version` has its output on, and return its id.
+
+        The wait ignores node `other_than`. The default, 0, is no node's id.
+        """
 
         def last_printed_version(node: int) -> str:
             return re.findall(r"<(\w+) on", self.console(node))[-1]

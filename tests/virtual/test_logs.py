@@ -30,6 +30,7 @@ def test_owner_follows_the_output_sees_a_traceback_and_pushes_a_fix(tmp_path):
             assert done.exit_code == code, done.output + str(done.exception)
             return re.sub(r"(?m)^\d\d:\d\d:\d\d  ", "", done.stdout)
 
+        # Follow the output of node 2 for 4 s.
         shown = raftnow("logs", "--follow", "--seconds", "4", "2")
         assert "node 2: raftnow: node 2, up\n" in shown
         assert "node 2: share 3\nnode 2: share 6\nnode 2: Traceback" in shown

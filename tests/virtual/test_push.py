@@ -92,6 +92,7 @@ def site(tmp_path):
 
 def test_pushed_app_runs_and_is_rolled_back_if_it_fails(site):
     output = site.push(GOOD_APP)
+    # The output has one such line for each node that runs the app.
     assert len(re.findall(r"node \d  example\.py  for", output)) == 3
 
     for bad, error in (
@@ -217,5 +218,6 @@ def test_push_succeeds_although_an_earlier_one_has_died(site, monkeypatch, victi
             data = bytes([ord("A") + count]) * 1300
             source = f"DATA = {data!r}\n" + GOOD_APP
             site.push(source, code=killed_exit_code if victim == "client" else 0)
+        # The countdown has run out, so the victim did die. The next push reaches all three nodes.
         assert not sends_until_death
         assert site.push(f"NUMBER = {count}\n" + GOOD_APP).count("example.py  for") == 3

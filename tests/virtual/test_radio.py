@@ -94,7 +94,7 @@ def test_first_burst_on_a_busy_channel_is_not_taken_for_a_stall(boards):
     """Regression: the wait for the first frame to leave was counted from boot."""
     start(boards, "A")
     boards.air.call("jam", WAIT_S)
-    # Stop the radio's clock at 5 s after the boot.
+    # Freeze the radio's clock at 5 s. Counted from boot, the wait would look like a stall.
     boards.ask("A", "import raftnow.firmware.board.espnow as m")
     boards.ask("A", "m.time=type('T', (), dict(ticks_ms=lambda: 5000, ticks_diff=time.ticks_diff))")
 
@@ -106,6 +106,7 @@ def test_first_burst_on_a_busy_channel_is_not_taken_for_a_stall(boards):
 
 
 def test_stalled_transmitter_is_detected_after_one_frame(boards):
+    # This board's transmitter stalls after 30 frames.
     start(boards, "A", leak_after=30)
 
     def send(count):
@@ -129,6 +130,7 @@ def test_oversized_frame_loses_at_most_the_receive_buffer(boards):
     # Send a frame of 300 bytes, which only ESP-NOW v2 allows, and then one of 40 bytes.
     boards.ask("other", SEND_OVERSIZED)
     boards.ask("other", "radio.send(frame); time.sleep_ms(20)")
+    # `radio.receive()` returns the length of the next frame, or 0 if there is none.
     receive = "[radio.receive() for i in range(3)], radio.resets"
     # The old driver stores the length modulo 256. That corrupts its buffer, so the radio is reset.
     assert eval(answer(boards, "old", receive)) == ([44, 0, 0], 1)
@@ -139,6 +141,7 @@ def test_oversized_frame_loses_at_most_the_receive_buffer(boards):
 
 
 def test_no_frame_is_read_before_it_is_complete(boards):
+    # On the receiver, every frame is only half stored at first.
     start(boards, "receiver", torn_every=1)
     start(boards, "other")
 
@@ -149,10 +152,11 @@ def test_no_frame_is_read_before_it_is_complete(boards):
 
 
 def test_node_with_a_stalled_transmitter_restarts():
+    # Each transmitter stalls after 180 frames.
     with VirtualCluster("silent", nodes=3, leak_after=180) as demo:
         with Link.to(demo.cluster) as link:
-            first = link.wait_leader(WAIT_S)
-            board = demo.board(first)
+            first_leader = link.wait_leader(WAIT_S)
+            board = demo.board(first_leader)
 
             assert link.run(lambda: demo.boards.boots(board) > 1, WAIT_S)
             assert link.wait_leader(WAIT_S)
@@ -212,6 +216,7 @@ def test_a_foreign_board_at_full_rate_does_no_harm():
     with VirtualCluster("intruder", nodes=3) as demo:
         with Link.to(demo.cluster, received.append) as link:
             link.wait_leader(WAIT_S)
+            # Collect frames in `received` for 1 s.
             link.run(lambda: False, 1)
             term, leader = link.client.leader
 

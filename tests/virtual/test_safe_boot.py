@@ -131,7 +131,8 @@ def test_three_crashes_discard_pushed_settings_instead_of_entering_safe_mode(
 ):
     """At the first boot, the planted code marks the pushed settings number 7 as in use, in NVS.
 
-    That code then crashes at each boot, until the firmware has given those settings up.
+    That code then crashes at each boot, until the firmware gives those settings up by setting the
+    NVS entry `name` to `value_after_fallback`.
     """
     text = (
         "import esp32\n"
@@ -239,7 +240,7 @@ def test_a_crash_is_reported_even_if_the_flash_is_full(boards, is_log_there):
 
 def test_safe_mode_button_pin_is_configurable(boards):
     add_board(boards, button=9)
-    # The default pin no longer has any effect.
+    # Holding the default pin, 0, no longer has any effect.
     boards.hold("board", 0)
     boards.start("board")
     boards.wait_for("board", "node 1, up")
@@ -267,6 +268,7 @@ def test_safe_mode_button_pin_is_configurable(boards):
 
 @pytest.mark.parametrize("pin", [-1, 48])
 def test_a_board_without_a_button_runs(boards, pin):
+    """-1 means no button, and this chip has no pin 48. Neither falls back to the default, pin 0."""
     add_board(boards, button=pin)
     boards.hold("board", 0)
     boards.start("board")
@@ -352,7 +354,7 @@ def test_a_collector_has_a_watchdog_too(boards):
     boards.start("board")
     boards.wait_for("board", "collector, UDP port", WAIT_S, log_offset)
 
-    # The repaired collector feeds its watchdog.
+    # The repaired collector feeds its watchdog, so it runs for longer than the watchdog's 2 s.
     boots = boards.boots("board")
     time.sleep(2.5)
     assert boards.boots("board") == boots

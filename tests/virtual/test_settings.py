@@ -27,7 +27,7 @@ async def main(cluster):
 
 
 def push(running, old, new, code=0):
-    """Replace text in the cluster file, and push it. Return the output."""
+    """Replace text in the cluster file, and push it. Require exit `code`; return the output."""
     file = running.cluster.path
     assert old in file.read_text()
     file.write_text(file.read_text().replace(old, new, 1))
@@ -83,6 +83,7 @@ def test_pushed_name_takes_effect_and_a_push_with_an_invalid_led_pin_is_rolled_b
         # This push has a valid name but an invalid pin. The rollback must undo the name too.
         assert "failed on barn" in push(running, 'name = "shed"', 'name = "barn"\nled = 48', code=1)
 
+        # The app reports its name every second, so a wrong name would appear within 2 s.
         link.run(lambda: False, 2)
         assert names() == named
 

@@ -16,6 +16,11 @@ from tests.virtual.pumps import Pumps
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 
 
+def cut_off(pumps: Pumps, board: str) -> None:
+    """Take `board` out of radio range of all other boards."""
+    pumps.boards.air.partition([[name for name in pumps.boards.names if name != board]])
+
+
 def test_sleeping_apps_cause_no_election_and_keep_their_locks():
     with VirtualCluster("sleeping", nodes=3, app=sleeping.APP % 750) as running:
         boards = running.boards
@@ -27,6 +32,7 @@ def test_sleeping_apps_cause_no_election_and_keep_their_locks():
         with Link.to(running.cluster) as link:
             link.wait_leader(WAIT_S)
             term_and_leader = link.client.leader
+            # Watch the cluster for 3 s.
             link.run(lambda: False, 3)
 
             assert link.client.leader == term_and_leader
@@ -74,7 +80,7 @@ def test_holder_that_is_cut_off_in_a_sleep_leaves_well_before_the_next_enters(bo
     source = lock_apps.source(body).replace("time.sleep(0.1)", "pass")
     with Pumps(source, nodes=3) as pumps:
         [holder] = pumps.active_boards()
-        pumps.boards.air.partition([[name for name in pumps.boards.names if name != holder]])
+        cut_off(pumps, holder)
         wait_until(lambda: holder not in pumps.active_boards())
 
         # The holder has left the lock. Measure the time until another node enters.
@@ -88,7 +94,7 @@ def test_holder_that_is_cut_off_in_a_sleep_leaves_well_before_the_next_enters(bo
 def test_correct_holder_is_not_ended_by_force_because_another_task_sleeps():
     with Pumps(sleeping_apps.MEASURES_WHILE_LEAVING, nodes=3) as pumps:
         [holder] = pumps.active_boards()
-        pumps.boards.air.partition([[name for name in pumps.boards.names if name != holder]])
+        cut_off(pumps, holder)
         # Wait until another board has the lock.
         wait_until(lambda: set(pumps.active_boards()) - {holder})
 
@@ -172,6 +178,8 @@ def test_holder_whose_handler_sleeps_is_ended_before_the_next_enters():
 
 
 def test_sleep_without_memory_does_not_make_later_sleeps_block():
+    # The app first sleeps with a locked heap. It then sleeps for 1 s, and prints "runs" if the Raft
+    # core's clock has advanced by more than half of that.
     source = """
 import micropython, time
 async def main(cluster):

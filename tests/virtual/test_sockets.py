@@ -70,6 +70,7 @@ class Network:
         self._dead = self._bind_socket()
         self._dead.listen(0)
         self.connect(self._dead.getsockname()[1])
+        # Find a free port by binding a socket and closing it again.
         with self._bind_socket() as unused:
             self.free_port = unused.getsockname()[1]
 
@@ -106,6 +107,7 @@ class Network:
         self.boards = self._stack.enter_context(cluster).boards
 
     def console(self, until: str = "DONE") -> str:
+        """Wait until node 1 has printed `until`, and return its console output."""
         return self.boards.wait_for("node1", until)
 
     def active_boards(self) -> list[str]:
@@ -130,7 +132,7 @@ def when_ready(call):
     def has_result():
         with suppress(BlockingIOError):
             results.append(call())
-        return results
+        return bool(results)
 
     wait_until(has_result)
     return results[0]
@@ -161,6 +163,7 @@ def test_holder_keeps_its_lock_through_a_minute_of_silence_and_leaves_if_cut_off
 
     assert "LEFT" not in console
     assert "blocked" not in console
+    # Each call waits for seconds before it fails, so about seven fit into the minute.
     assert 6 <= console.count("FAILED") <= 8
     assert all(error in console for error in errors)
     assert not network.overlaps_after_cutting_off(holder)
@@ -257,6 +260,7 @@ def test_wrapped_socket_supports_the_stream_api(network):
     """)
     assert "REFUSED" in network.console(until="LISTENS")
 
+    # Make the app wait in `accept` for a second.
     time.sleep(1)
     client = network.connect(network.free_port)
     # Send ten bytes in pieces that do not line up with the app's reads of 4, 3, 2 and 1 bytes.
@@ -312,6 +316,7 @@ def test_error_in_a_handler_closes_only_its_connection(network):
     empty.shutdown(socket.SHUT_WR)
     assert when_ready(lambda: empty.recv(1)) == b""
 
+    # Give an unwanted restart of the app time to appear.
     time.sleep(0.5)
     assert "restarts" not in network.console(until="ValueError")
 

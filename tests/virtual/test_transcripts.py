@@ -49,12 +49,12 @@ def exchanges(text):
     # An exchange begins with a prompt, which may name board A or B: ">>> " or "B>>> ".
     _preamble, *parts = re.split(r"\n(?=[AB]?>>> )", text)
     for part in parts:
-        typed, *lines = part.split("\n")
-        board, _, line = typed.partition(">>> ")
-        lines = [line for line in lines if not line.startswith("# ")]
+        prompt_line, *rest = part.split("\n")
+        board, _, typed = prompt_line.partition(">>> ")
+        response = [line for line in rest if not line.startswith("# ")]
         # Lines of the form "#word: text" replace the recorded response.
-        overrides = [line.partition(": ")[2] for line in lines if re.match(r"#\w+: ", line)]
-        yield board or "A", line, normalize(overrides or lines)
+        overrides = [line.partition(": ")[2] for line in response if re.match(r"#\w+: ", line)]
+        yield board or "A", typed, normalize(overrides or response)
 
 
 @pytest.mark.parametrize("path", TRANSCRIPTS, ids=lambda path: path.name)
@@ -88,7 +88,7 @@ def test_virtual_board_matches_the_transcript(path, tmp_path):
 
 def wait_for_quiet(boards):
     """Wait until the air's counters stop changing, which means that all frames have been sent."""
-    counters = None
-    while counters != (now := boards.air.call("stats")["stations"]):
-        counters = now
+    previous = None
+    while previous != (counters := boards.air.call("stats")["stations"]):
+        previous = counters
         time.sleep(PAUSE_S)

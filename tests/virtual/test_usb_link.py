@@ -130,6 +130,7 @@ def test_watching_restarts_no_board_and_causes_no_election(desk, random):
         link.close()
 
     assert desk.boots() == boots
+    # All links that knew of a leader saw the same (term, leader).
     assert len(leaders - {None}) == 1
 
 
@@ -218,6 +219,7 @@ def test_error_in_the_tap_does_not_crash_its_node(desk):
     boots = desk.boots()
 
     with desk.link() as link:
+        # Keep writing until the app has made the USB tap fail 12 times.
         while desk.console(1).count("sabotage") < 12:
             timed_write(link, 1)
 
@@ -226,7 +228,8 @@ def test_error_in_the_tap_does_not_crash_its_node(desk):
 
 
 def test_link_yields_its_memory_to_the_app_and_moves_to_another_node(desk, random):
-    start_app(desk, 1, HOARDER % random.randrange(200, 600))
+    bytes_per_allocation = random.randrange(200, 600)
+    start_app(desk, 1, HOARDER % bytes_per_allocation)
     desk.unplug(2, 3, keeps_power=True)
 
     with desk.link() as link:

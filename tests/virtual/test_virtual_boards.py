@@ -30,11 +30,12 @@ def run_main(boards, source):
 def is_running(pid):
     """Return whether the process is running. A zombie does not count."""
     try:
-        os.kill(pid, 0)
+        os.kill(pid, 0)  # Signal 0 only checks that the process exists.
     except ProcessLookupError:
         return False
     status = Path(f"/proc/{pid}/stat")
     if not status.exists():
+        # Without /proc, as on macOS, a zombie cannot be told from a running process.
         return True
     _, _, state = status.read_text().rpartition(") ")
     return not state.startswith("Z")
@@ -192,6 +193,7 @@ asyncio.run(main())
     os.kill(boards.pid("board"), signal.SIGSTOP)
     with subprocess.Popen(f"sleep 0.3; kill -CONT {boards.pid('board')}", shell=True):
         assert "watchdog" not in boards.wait_for("board", "ends")
+    # Only the board's 20 sleeps of 50 ms have taken simulated time.
     assert time.monotonic() - began_s == pytest.approx(1, abs=0.1)
 
 

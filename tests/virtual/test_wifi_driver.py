@@ -31,6 +31,7 @@ class SimulatedBoard:
         self._world.network.ssid, self._world.network.key = NETWORK
         self._world.run(1000)
         self._clock = self._world.nodes[1].clock
+        # The world does not run again. From here on, `sleep_ms` advances the node's own clock.
         self._clock.begin_work(self._world.now_us)
         self.wlan = self._world.nodes[1].radio.router.wlan
         self.now_ms = self._clock.now_ms

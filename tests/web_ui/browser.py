@@ -86,6 +86,7 @@ class DemoSite:
             await self._idle_while(is_serving=False)
 
     async def _idle_while(self, is_serving: bool) -> None:
+        """Let time pass until `self.is_serving` differs from `is_serving`, or the site closes."""
         # Each step waits in real time first, and then equally long in simulated time.
         while self.is_serving == is_serving and not self._ended.wait(_STEP_S):
             await asyncio.sleep(_STEP_S)

@@ -33,8 +33,8 @@ def printed_steps(name: str) -> Iterator[tuple[str, Picture]]:
             nodes[int(node_id)] = Node(role, int(term), None if vote == "-" else int(vote), log)
 
         explanation = " ".join(comment.replace("#", "").split())
-        # The steps "guess" and "answer" show the question and the moral. Other steps show their
-        # comment.
+        # The steps "guess" and "answer" show the question and the moral. An "explain" step shows
+        # its comment.
         yield texts.get(command) or explanation, Picture(nodes)
 
 

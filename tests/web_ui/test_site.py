@@ -99,6 +99,7 @@ def test_nothing_is_cut_off_on_a_small_laptop(page, address):
 
     for part in ("html", "#log-scroll", "#store", ".cm-scroller"):
         if part == ".cm-scroller":
+            # This part belongs to the editor, which must be opened first.
             page.click("#edit")
         assert page.locator(part).evaluate("one => one.scrollHeight <= one.clientHeight"), part
 

@@ -155,7 +155,9 @@ class Footprint:
         flashed app, which takes the least heap.
         """
         app_wifi = bool(self.wifi_import)
-        target = Target(chips.ESP32, may_be_gateway, self._digests.values(), app_wifi)
+        target = Target(
+            chips.ESP32, may_be_gateway, frozen=self._digests.values(), app_wifi=app_wifi
+        )
         yield (
             f"the code of {self._name} takes about {_kb_text(self.flashed_bytes)} of heap if it is"
             f" flashed, and up to {_kb_text(self.pushed_bytes)} if it is pushed;"
@@ -170,7 +172,10 @@ class Footprint:
         yield from self._warnings(target, self.module_bytes(target.frozen))
 
     def _warnings(self, target: Target, sizes: dict[str, int]) -> Iterator[str]:
-        """Yield the lines about the app's files, and the warnings for `target`."""
+        """Yield the lines about the app's files, and the warnings for `target`.
+
+        `sizes` is the result of `module_bytes` for that target.
+        """
         yield from self._files.describe()
         yield from (WARNING + text for text in self._suspicions)
         yield from self._size_warnings(target, sizes)
@@ -193,7 +198,8 @@ class Footprint:
             largest = sorted(sizes, key=lambda name: sizes[name], reverse=True)[:_LARGEST]
             listed = ", ".join(f"{name}.py ({_kb_text(sizes[name])})" for name in largest)
             advice = "use fewer modules, or a chip with more memory"
-            if self.flashed_bytes <= 1024 * ordinary_kb:
+            fits_if_flashed = self.flashed_bytes <= 1024 * ordinary_kb
+            if fits_if_flashed:
                 advice = "'raftnow flash --app' reduces that to " + _kb_text(self.flashed_bytes)
             yield WARNING + (
                 f"the code of {self._name} is too large for {target}, even in an ordinary cluster"

@@ -49,6 +49,7 @@ class AppFiles(NamedTuple):
 
 def find(path: Path, app_modules: list[modules.AppModule]) -> AppFiles:
     """Return the files of the app in the file or folder `path`, whose modules are `app_modules`."""
+    # Any string in the code may name a file or folder. But naming `lib` does not send all of it.
     named_paths = {_path_in(text) for _, _, text in modules.strings(app_modules)} - {"", _LIB}
     if not path.is_dir():
         # If the app is a single file, no other file is sent. If its code mentions other files,
@@ -61,8 +62,9 @@ def find(path: Path, app_modules: list[modules.AppModule]) -> AppFiles:
     for name in sorted(_walk(path, named_paths)):
         # Each path in `named_paths` ends with a slash, so one prefix test finds both a named file
         # and the files in a named folder.
-        is_named = (name + "/").startswith((_DATA, *named_paths)) and _may_send(name)
-        data = source.read(path / name) if is_named else None
+        is_wanted = (name + "/").startswith((_DATA, *named_paths))
+        data = source.read(path / name) if is_wanted and _may_send(name) else None
+        # Even a wanted file is left out if it contains a cluster secret.
         if data is not None and not _SECRET.search(data):
             files.sent[name] = data
         elif not name.startswith(_LIB):
@@ -105,7 +107,7 @@ def _walk(folder: Path, named_paths: Collection[str]) -> Iterator[str]:
     for root, folders, names in os.walk(folder, followlinks=True):
         prefix = "".join(name + "/" for name in Path(root).relative_to(folder).parts)
         if "pyvenv.cfg" in names:
-            # A virtual environment is no part of the app.
+            # A virtual environment is no part of the app. Keep `os.walk` out of its subfolders.
             folders.clear()
             continue
 

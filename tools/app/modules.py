@@ -105,34 +105,36 @@ def _follow_imports(
     required.
 
     Returns:
-        Two dicts: {module: is required} for the modules found, and {(file, line, reason): is
-        required} for the imports that fail on a board.
+        is_module_required: {module: whether it is required}, for every module found.
+        failing: {(file, line, reason): whether it is required}, for every import that fails on a
+            board.
     """
-    app_modules = {main: True}
+    is_module_required = {main: True}
     pending = [main]
     failing: dict[tuple[Path, int, str], bool] = {}
     while pending:
         module = pending.pop()
         for name, line, is_required in _imports(module, folder):
             # Everything that an optional module imports is optional too.
-            is_required = is_required and app_modules[module]
+            is_required = is_required and is_module_required[module]
             files = _resolve(name, folder)
+            is_in_app = files is not None
             if name in subset.RADIO_MODULES:
                 failing[module.file, line, NO_ESPNOW] = is_required
-            elif is_required and files is None and (why := _why_missing(name, folder)):
-                failing[module.file, line, why] = True
+            elif is_required and not is_in_app and (why := _why_missing(name, folder)):
+                failing[module.file, line, why] = is_required
 
             # Some modules of the image import a module that the app must supply.
             if name in _IMPORTED_BY_THE_IMAGE:
                 files = _resolve(_IMPORTED_BY_THE_IMAGE[name], folder)
             for imported in files or ():
                 # If an optional module turns out to be required, check its imports again.
-                is_new = imported not in app_modules
-                was_optional = not is_new and not app_modules[imported]
+                is_new = imported not in is_module_required
+                was_optional = not is_new and not is_module_required[imported]
                 if is_new or (was_optional and is_required):
-                    app_modules[imported] = is_required
+                    is_module_required[imported] = is_required
                     pending.append(imported)
-    return app_modules, failing
+    return is_module_required, failing
 
 
 def _why_missing(name: str, folder: Path | None) -> str | None:
@@ -199,7 +201,7 @@ def first_import(app_modules: list[AppModule], names: Collection[str]) -> tuple[
     for module in app_modules:
         if module.is_compiled:
             continue
-        for name, line, is_required in _imports(module, None):
+        for name, line, is_required in _imports(module, folder=None):
             if name in names and (is_required or not module.is_library):
                 return module.file, line
     return None
@@ -282,7 +284,8 @@ def _main_module(path: Path) -> AppModule:
                 f"remove `{ast.unparse(node)}`: the node runs the event loop, and calls `async def"
                 " main(cluster)`",
             )
-    if not (function.args.args or function.args.vararg):
+    accepts_cluster = function.args.args or function.args.vararg
+    if not accepts_cluster:
         raise source.error_at(file, function.lineno, "write `async def main(cluster):`")
     return AppModule(file.stem, file)
 
@@ -452,6 +455,7 @@ def _lazy_imports(package: str, names: set[str], folder: Path | None) -> Iterato
     modules = _resolve(package, folder)
     if not modules:
         return
+    # `_resolve` lists the parent packages first, so take the innermost module.
     file = modules[-1].file
     is_package = file.name == _INIT + ".py"
     if not is_package or b"__getattr__" not in source.read(file):
@@ -486,15 +490,16 @@ def _checked_mpy(file: Path) -> bytes:
     """Read an .mpy file, and check its header as MicroPython does (py/persistentcode.c)."""
     data = source.read(file)
     magic, version, features, int_bits = data[:4].ljust(4, b"\0")
-    architecture = (features >> _ARCHITECTURE_SHIFT) & _ARCHITECTURE_MASK  # 0 for pure bytecode
+    architecture = (features >> _ARCHITECTURE_SHIFT) & _ARCHITECTURE_MASK
+    has_native_code = architecture != 0
     sub_version = features & _SUB_VERSION_MASK
 
     if magic != ord("M"):
         problem = "it is not an .mpy file"
-    elif version != _MPY_VERSION or (architecture and sub_version != _MPY_SUB_VERSION):
+    elif version != _MPY_VERSION or (has_native_code and sub_version != _MPY_SUB_VERSION):
         needed = f"{_MPY_VERSION}.{_MPY_SUB_VERSION}"
         problem = f"it has .mpy version {version}.{sub_version}, and boards need {needed}"
-    elif int_bits > _SMALL_INT_BITS or (architecture and architecture not in _ARCHITECTURES):
+    elif int_bits > _SMALL_INT_BITS or (has_native_code and architecture not in _ARCHITECTURES):
         supported = " or ".join(_ARCHITECTURES.values())
         problem = f"it was compiled for another processor than {supported}"
     else:

@@ -74,8 +74,7 @@ class Module:
         Return a number for a static qstr, which is built into MicroPython. Otherwise return the
         text.
         """
-        # If the lowest bit is set, `number` identifies a static qstr (a string that is built into
-        # MicroPython). Otherwise it is the length of the text that follows.
+        # The lowest bit says whether `number` identifies a static qstr, or is the text's length.
         number, is_static = divmod(read_number(self._file), 2)
         if is_static:
             return number
@@ -100,7 +99,8 @@ class Module:
         if kind == _FLOAT:
             return float(data)
 
-        self._file.read(1)  # the terminating zero
+        # The constant is _BYTES or _STR. Skip the zero byte that ends both.
+        self._file.read(1)
         if kind == _BYTES:
             return data
         text = data.decode()

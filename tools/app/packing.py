@@ -105,11 +105,13 @@ def pack(contents: dict[str, bytes]) -> PackedApp:
     its data.
     """
     name = next(iter(contents)) + ".py"  # The first module has `main`.
-    contents, packed_files = split_app(contents)
-    digest_by_path = digests(contents)
+    code_by_path, packed_files = split_app(contents)
+    digest_by_path = digests(code_by_path)
     # The bundle is a line that lists the modules, then the modules, then the other files.
-    head = " ".join(f"{path} {len(data)}:{digest_by_path[path]}" for path, data in contents.items())
-    bundle = head.encode() + b"\n" + b"".join(contents.values()) + packed_files
+    head = " ".join(
+        f"{path} {len(code)}:{digest_by_path[path]}" for path, code in code_by_path.items()
+    )
+    bundle = head.encode() + b"\n" + b"".join(code_by_path.values()) + packed_files
     return PackedApp(name, bundle, number_of(hashlib.sha256(bundle).digest()))
 
 
@@ -133,8 +135,10 @@ def freezable(contents: dict[str, bytes]) -> dict[str, str]:
     unfreezable = set()
     for name, data in contents.items():
         try:
+            # Parsing fails if the module cannot be frozen.
             mpy.Module(name, data)
         except (ValueError, IndexError):
+            # The modules of a package share their digest, so this excludes them all.
             unfreezable.add(all_digests[name])
     return {name: digest for name, digest in all_digests.items() if digest not in unfreezable}
 

@@ -71,6 +71,7 @@ def check(
             for text, certainty in scope.problems(node):
                 line = getattr(node, "lineno", None)
                 error = source.error_at(file, line, text)
+                # `reach` says whether the code runs, and `certainty` whether it then fails.
                 is_certain = reach == Reach.CERTAIN and certainty == Reach.CERTAIN
                 if is_certain and (file, line) not in unused:
                     raise error
@@ -79,7 +80,12 @@ def check(
 
 
 def _own_names(trees: Collection[ast.Module]) -> tuple[set[str], set[str]]:
-    """Return the attributes that the app assigns, and the names that it defines."""
+    """Collect the names that the app itself creates.
+
+    Returns:
+        assigned: The attributes that it sets, such as "x" for `point.x = 1`.
+        defined: The names of its functions, classes and variables.
+    """
     assigned = set()
     defined = set()
     for tree in trees:
@@ -164,7 +170,9 @@ class _Scope:
     """
 
     def __init__(self, tree: ast.Module, assigned: set[str], defined: set[str]) -> None:
+        # This maps each name that the module binds to its meanings, as `_bindings` yields them.
         self._meanings: dict[str, set[str | None]] = defaultdict(set)
+        # These names are not reported as missing.
         self._exempt = set(assigned)
         self._defined = defined
         for node in ast.walk(tree):
@@ -241,6 +249,7 @@ class _Scope:
         if owners := subset.methods_of_boards().get(method):
             reasons = {kind: subset.why_rejected(kind, method, None, keywords) for kind in owners}
         else:
+            # No type on a board has the method, so take the types that have it in CPython.
             owners = subset.methods_of_hosts_only().get(method, ())
             reasons = {kind: subset.why_missing(kind, method) for kind in owners}
 
@@ -258,8 +267,9 @@ class _Scope:
         """
         match node:
             case ast.Name(id=name, ctx=ast.Load()) if name not in self._meanings:
-                # After `from module import *`, the name may come from that module instead.
-                is_built_in = hasattr(builtins, name) and "*" not in self._meanings
+                # The file never binds this name. It may be built in, or come from an `import *`.
+                has_star_import = "*" in self._meanings
+                is_built_in = hasattr(builtins, name) and not has_star_import
                 return (subset.BUILTINS, name) if is_built_in else None
             case ast.Name(id=name, ctx=ast.Load()) if len(self._meanings[name]) == 1:
                 # The file gives this name only one meaning.
@@ -312,4 +322,5 @@ def _bindings(node: ast.AST) -> Iterator[tuple[str, str | None]]:
 
 def _imported_from(node: ast.ImportFrom) -> str | None:
     """Return the module from which `node` imports, or None unless boards provide that module."""
-    return None if node.level else subset.module_named(node.module or "")
+    is_relative = bool(node.level)
+    return None if is_relative else subset.module_named(node.module or "")

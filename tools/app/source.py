@@ -141,7 +141,9 @@ def _mistakes(tree: ast.Module) -> Iterator[tuple[ast.expr, str]]:
             hint = _HINTS.get(node.attr, "use one of " + ", ".join(_NAMES))
             yield node, f"there is no `{ast.unparse(node)}`: {hint}"
         elif isinstance(parent, ast.Call) and parent.func is node:
-            if mistake := _call_mistake(parent, node.attr, functions[0], parents):
+            # This is a method call, such as `cluster.set(...)`.
+            innermost_function = functions[0]
+            if mistake := _call_mistake(parent, node.attr, innermost_function, parents):
                 yield node, mistake
 
 
@@ -157,6 +159,7 @@ def _call_mistake(call: ast.Call, method: str, function: ast.AST, parents: dict)
         if isinstance(use, ast.withitem):
             # Go up to the statement, to tell `with` from `async with`.
             use = parents[use]
+        # It is a mistake to discard the lock, to await it, or to use a plain `with` or `acquire`.
         match use:
             case ast.Expr() | ast.Await() | ast.With() | ast.Attribute(attr="acquire"):
                 return f"`{name}(...)` needs `async with`"

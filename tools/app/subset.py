@@ -140,6 +140,7 @@ def module_named(name: str) -> str | None:
     """Return the module that `import name` gives on a board, like "time" for "utime", or None."""
     aliases = _table()[ALIAS]
     if name in aliases:
+        # The table lists exactly one name under an alias: that of the real module.
         (name,) = aliases[name]
     return name if name in _table()[MODULE] else None
 
@@ -221,6 +222,7 @@ def why_rejected(owner: str, name: str, count: int | None, keywords: Collection[
         keywords: The names of the other arguments.
     """
     path = path_of(owner, name)
+    # A board's `deque` takes two or three positional arguments: items, size and optional flags.
     if path == DEQUE and (keywords or count not in (None, 2, 3)):
         return "MicroPython's `deque` needs its items and its size, by position: `deque((), 20)`"
 

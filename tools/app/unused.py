@@ -50,4 +50,5 @@ def _needs_a_caller(function: _Function) -> bool:
     Python calls special methods implicitly, and a decorator may call the function it decorates.
     """
     decorators = set(map(ast.unparse, function.decorator_list))
-    return decorators <= _PLAIN_DECORATORS and not function.name.endswith("__")
+    is_special_method = function.name.endswith("__")
+    return decorators.issubset(_PLAIN_DECORATORS) and not is_special_method

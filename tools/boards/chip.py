@@ -115,9 +115,10 @@ class Chip:
             " button, press RESET, and run this again"
         )
 
-    def _try_bootloader(self, mode: str, resets: int) -> esptool.ESPLoader | None:
+    def _try_bootloader(self, mode: str, tries: int) -> esptool.ESPLoader | None:
         """Reopen the port, and return esptool's connection to the bootloader.
 
+        `mode` is esptool's connect mode, and `tries` is how often esptool tries to connect.
         Return None if no bootloader answers, or if the port vanishes.
         """
         self.close()
@@ -128,7 +129,7 @@ class Chip:
         try:
             # Remove the timeout that mpremote has set.
             serial_port.inter_byte_timeout = None
-            return esptool.detect_chip(serial_port, connect_mode=mode, connect_attempts=resets)
+            return esptool.detect_chip(serial_port, connect_mode=mode, connect_attempts=tries)
         except esptool.FatalError as error:
             # This message means that a chip answered but is unknown, so retrying is pointless.
             if "Failed to autodetect" in str(error):
@@ -199,7 +200,8 @@ class Chip:
         Download Mode in USB-Serial/JTAG Mode"). esptool has no watchdog reset for an ESP32-C6.
         """
         esp: Any = self._esp  # Only the classes of some chips have the register below.
-        if not (esp.uses_usb_jtag_serial() or esp.uses_usb_otg()):
+        uses_native_usb = esp.uses_usb_jtag_serial() or esp.uses_usb_otg()
+        if not uses_native_usb:
             esptool.reset_chip(esp, "hard-reset")
             return
 
@@ -250,7 +252,7 @@ class Chip:
         Mounting works if one of the first two sectors has a littlefs superblock. It also works if
         the area is blank, because MicroPython then formats it.
         """
-        start = partitions.JOURNAL.end
+        start = partitions.JOURNAL.end  # The file system follows the journal.
         if self.holds(start, b"\xff" * _SECTOR):
             return True
         return any(

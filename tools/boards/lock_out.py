@@ -91,14 +91,17 @@ def _exclude_stolen(cluster: ClusterConfig, stolen: list[BoardEntry]) -> Cluster
         # An earlier run has made a new secret, and no stolen board has received it.
         return cluster
 
-    # If a rotation is unfinished, a thief may know its `next_secret` too. So complete that rotation
-    # in the file, and begin another one with a fresh secret.
+    # If a rotation is unfinished, a thief may know its `next_secret` too. So first complete that
+    # rotation in the file.
     if cluster.next_secret:
         cluster = cluster.with_next_secret()
+
+    # Make a fresh secret, and switch to it at once.
     cluster.begin_secret_rotation()
+    cluster = cluster.with_next_secret()
     # A thief may have raised the settings' revision to its limit, so restart it at 0. This is safe
     # because the lock-out discards the pushed settings of every board.
-    return replace(cluster.with_next_secret(), is_compromised=True, revision=0)
+    return replace(cluster, is_compromised=True, revision=0)
 
 
 def _undo_what_a_thief_has_committed(cluster: ClusterConfig) -> None:

@@ -96,20 +96,24 @@ def _compare_work(board: SerialBoard) -> dict:
         # The measurement has failed, and the answer is the error message.
         return {"processor time": answer}
 
-    mhz, header, measured = answer
-    speed = flash_mhz(bytes(header))
-    figures = {"MHz": mhz, "flash MHz": speed or f"unknown; the model assumes {model.FLASH_MHZ}"}
+    cpu_mhz, header, measured = answer
+    board_flash_mhz = flash_mhz(bytes(header))
+    figures = {
+        "MHz": cpu_mhz,
+        "flash MHz": board_flash_mhz or f"unknown; the model assumes {model.FLASH_MHZ}",
+    }
 
     for (kind, frame_type, is_leader, size), time_us in sorted(measured.items()):
         if kind == "sync":
             continue  # The measured nodes have no storage.
         instructions, misses, _ = model.costs().counts(kind, frame_type, is_leader, size)
-        name = model.cost_name(kind, frame_type, is_leader)
-        label = name
+        label = model.cost_name(kind, frame_type, is_leader)
         if size:
             unit = probes.KINDS[kind][1]
             label += f" ({unit}: {size})"
-        model_us = model.duration_us(instructions, misses, mhz, speed or model.FLASH_MHZ)
+        model_us = model.duration_us(
+            instructions, misses, cpu_mhz, board_flash_mhz or model.FLASH_MHZ
+        )
         figures[label] = _side_by_side(time_us, model_us)
     return figures
 
@@ -165,7 +169,8 @@ def _prepare(board: SerialBoard) -> dict:
             f"the board at {board.port} does not have our firmware: run 'raftnow flash' first"
         )
     board.run(CODE.read_text("utf-8"))
-    kind = identity.machine if identity.number is not None else "a virtual board"
+    is_virtual = identity.number is None
+    kind = "a virtual board" if is_virtual else identity.machine
     return {"board": kind, "MicroPython": _evaluate(board, "repr(os.uname().version)")}
 
 

@@ -211,6 +211,8 @@ def work_us(attach: "Callable[[Driver, Callable], object]") -> dict:
         attach(driver, stopwatch.mark)
         driver.start()
 
+    # The nodes' clocks read `now_ms`, so this loop runs them for 5 s of simulated time. The leader
+    # proposes a write every 200 ms.
     for now_ms in range(0, 5000, _STEP_MS):
         for driver in drivers:
             driver.step()
@@ -220,6 +222,7 @@ def work_us(attach: "Callable[[Driver, Callable], object]") -> dict:
             # Without any output, the host would give up on a slow board.
             print(end=" ")
 
+    # Garbage collection is timed separately. Its key has no frame type, role or size.
     collect_us = _median([_time_us(gc.collect) for _ in range(_SAMPLES)])
     medians_us = {("collect", 0, False, 0): collect_us}
     for stopwatch in stopwatches:
@@ -257,6 +260,7 @@ def flash_us(size: int) -> "tuple[int, int]":
     """
     partition = esp32.Partition.find(esp32.Partition.TYPE_DATA, label="raft")[0]
     storage = ring_storage.RingStorage(partition)
+    # Locate the journal, in order to take a sector that it does not use.
     storage.find()
     sector = storage.take_sector()
     storage.invalidate_sector(sector)
@@ -270,6 +274,7 @@ def flash_us(size: int) -> "tuple[int, int]":
 
 
 def start_radio() -> None:
+    """Start the radio on channel 1, for `send` and `receive`."""
     global radio, dropped
     radio = EspNowRadio(1, _RXBUF_BYTES)
     dropped = 0

@@ -247,6 +247,7 @@ def modules_of(app: Files) -> dict[str, bytes]:
     # The firmware's loader reads the app from this stand-in for a board's file system.
     files: Any = SimpleNamespace(open=lambda name, mode: io.BytesIO(app.get(_APP, b"")))
     try:
+        # The number 0 selects the flashed app.
         return read_modules(app_files.load(files, 0))
     except app_files.READ_ERRORS:
         return {}

@@ -87,5 +87,6 @@ class ConsoleReporter:
         with self._lock:
             self._bars.stop()
             if not typer.confirm(printable(question), err=True):
-                # If there is a progress bar, an image has been written, so something has changed.
-                raise BoardError("cancelled" if self._tasks else "nothing was changed")
+                # A port gets its entry in `_tasks`, a progress bar, when its board is written to.
+                has_begun_flashing = bool(self._tasks)
+                raise BoardError("cancelled" if has_begun_flashing else "nothing was changed")

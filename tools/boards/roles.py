@@ -31,7 +31,7 @@ def port_for_collector(
     if len(ports) == 1:
         return ports[0]
 
-    node_labels = {}
+    node_labels = {}  # {port: label of the node that answers there}
     recorded_ports = {}
     if path.exists():
         cluster = ClusterConfig.load(path)

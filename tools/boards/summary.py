@@ -31,7 +31,7 @@ def report(cluster: ClusterConfig, chips: Collection[str], say: Callable[[str], 
     count = len(cluster.node_ids)
     noun = "node" if count == 1 else "nodes"
     say(f"The cluster {cluster.name} has {count} {noun}: {_labels(cluster, cluster.node_ids)}.")
-    if not cluster.nodes:
+    if not cluster.nodes:  # `nodes` lists only the nodes of the initial configuration.
         say("None of them may vote, so there is no leader yet: flash a board without --no-vote.")
         return True
 

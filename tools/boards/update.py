@@ -94,7 +94,8 @@ def update_one_by_one(
             # certain to be on other boards.
             successors = updated_voters
         else:
-            successors = []
+            successors = []  # The board is known not to be the leader.
+        # A leader that has been updated already does not restart again, so it may stay.
         if successors and leader not in updated:
             _transfer_leadership(link, leader, successors, on_progress)
 
@@ -105,7 +106,8 @@ def update_one_by_one(
         node = board.install()
         waiting.remove(board)
 
-        if not node:
+        is_collector = not node
+        if is_collector:
             on_progress("the collector restarts")
             link.wait_leader(BACK_S)
             continue

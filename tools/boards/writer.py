@@ -150,14 +150,18 @@ class ImageWriter:
         """Write the raftnow image, with `app` frozen in.
 
         The board keeps its data if it has the raftnow partition table and an intact file system.
-        Otherwise MicroPython would not boot, so the data is erased, which needs `may_erase` and the
-        user's consent. `is_saved` says whether the board's files have been backed up.
+        Otherwise the data must be erased, because MicroPython would not boot. If there is data to
+        lose, the user is asked first.
+
+        `is_saved` says whether the board's files have been backed up. If `may_erase` is False,
+        raise BoardError instead of asking.
         """
         file = self._file_for(chip.mac())
         image = self.image(chip.kind, app or {}, file)
         has_our_table = chip.holds(*image.table)
         keep_data = has_our_table and chip.can_mount()
-        if not keep_data and not chip.is_free():
+        would_lose_data = not keep_data and not chip.is_free()
+        if would_lose_data:
             problem = (
                 "has a damaged file system" if has_our_table else "was used for something else"
             )
@@ -194,7 +198,8 @@ class ImageWriter:
                 raise BoardError(_advice_without_a_crash(port, output)) from None
 
             self._reporter.info(port.name, "crashes: restoring the official MicroPython")
-            image = images.get(*self._written.pop(port))
+            kind, file = self._written.pop(port)
+            image = images.get(kind, file)  # This is plain MicroPython, without our firmware.
             with Chip(port, partial(self._reporter.info, port.name)) as chip:
                 chip.write(
                     image, keep_data=True, progress=partial(self._reporter.progress, port.name)

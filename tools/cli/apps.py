@@ -119,6 +119,7 @@ def rollback(cluster: ClusterFile = "") -> None:
         members = link.current_members()
         reports = read_app_statuses(link, list(members))
         status = reports[link.wait_leader(ANSWER_S)]
+        # `before` is the number of the previous app. If there is none, it equals `desired_app`.
         if status is None or status.before == status.desired_app:
             fail("there is no previous app: use 'raftnow app push' to run another one")
 
@@ -192,7 +193,8 @@ def await_switch(link: Link, members: dict[int, int], holders: list[int], number
 def _runs_another_app(link: Link, reports: dict[int, AppStatus | None], number: int) -> bool:
     """Return True if the cluster's app is certainly not `number`.
 
-    A node that has just restarted reports a stale number, so confirm it with a linearizable read.
+    A node that has just restarted may report a stale `desired_app`. So a report of another app
+    counts only if a linearizable read confirms it.
     """
     for node, report in reports.items():
         if report and report.desired_app != number:
@@ -212,7 +214,7 @@ def _fail_as_replaced(
     errors: dict[int, str | None] = {}
     for node, report in reports.items():
         if report is None:
-            errors[node] = None
+            errors[node] = None  # The node has not answered.
         elif report.running_app == number:
             errors[node] = report.error
         else:

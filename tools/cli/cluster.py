@@ -116,8 +116,9 @@ def remove(node: Node, yes: Yes = False, cluster: ClusterFile = "") -> None:
 def repair(node: Node, yes: Yes = False, cluster: ClusterFile = "") -> None:
     """Replace the data of a node whose copy differs from the others.
 
-    The node gives up its vote, restarts, and gets a copy from the leader. If
-    it is the only voter, its copy is kept and counts as the correct one.
+    If the cluster has another voter, the node gives up its vote, restarts, and
+    gets a copy from the leader. If the node is the only voter, its copy is
+    kept, and counts as the correct one.
     """
     with connect(cluster) as link:
         (node_id,) = node_ids(link, [node])
@@ -214,6 +215,7 @@ def rotate_secret(
         return stolen and reporter.ask(question)
 
     with reporter:
+        # `is_compromised` means that an earlier run with --stolen is unfinished.
         if stolen or config.is_compromised:
             lock_out(cluster, chosen_ports, reporter, is_stolen)
         else:
@@ -237,8 +239,10 @@ def destroy(
     from raftnow.tools.boards import ports
 
     name = ClusterConfig.load(cluster).name
-    # With --force, it is no error if no board is plugged in.
-    chosen_ports = find() if force and not port else ports.choose(port, want_all=True)
+    if force and not port:
+        chosen_ports = find()  # Unlike `ports.choose`, this accepts that no board is plugged in.
+    else:
+        chosen_ports = ports.choose(port, want_all=True)
     with ConsoleReporter(yes) as reporter:
         reporter.confirm(
             f"Delete cluster {name}: its store, apps and settings on {len(chosen_ports)} boards,"
@@ -246,6 +250,7 @@ def destroy(
         )
         remaining_boards = flashing.destroy(cluster, reporter, chosen_ports)
 
+    # If no board remains, `flashing.destroy` has deleted the cluster file already.
     if remaining_boards and force:
         pathlib.Path(cluster).unlink()
     elif remaining_boards:

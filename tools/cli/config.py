@@ -23,8 +23,10 @@ def push(yes: Yes = False, cluster: ClusterFile = "") -> None:
 
     Shows the differences, and asks for confirmation. The nodes restart one at
     a time. If a node cannot reach the leader with the new settings, all nodes
-    go back to the old ones. This command does not compare the collector's
-    settings or fast_flash: change those by USB, with 'raftnow flash'.
+    go back to the old ones.
+
+    To change fast_flash or the collector's settings, use 'raftnow flash' and
+    USB instead. A push does not notice edits to those.
 
     The exit code is 3 if the settings were applied, but the MQTT gateway fails.
     """
@@ -81,7 +83,8 @@ def _check_gateway(link: Link, config: ClusterConfig) -> None:
     state = settings.await_gateway(link, config)
     if state is None:
         fail("the leader does not report on the gateway: see 'raftnow status'")
-    if state["what"]:
-        echo(f"! {state['what']}: {state['do']}")
+    problem = state["what"]
+    if problem:
+        echo(f"! {problem}: {state['do']}")
         raise typer.Exit(EXIT_CODES[DEGRADED])
     echo(gateway_status.format_active(state, config.names.get(state["active"])))

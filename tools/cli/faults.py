@@ -52,12 +52,14 @@ def fault(
             leader = link.wait_leader(WAIT_S) if "leader" in words else 0
             text = " ".join(str(leader) if word == "leader" else word for word in words)
             wanted = link.with_names(lambda names: parse(text, names))
+            # The demo itself executes `kill` and `start` (POWER). Other faults go to the nodes.
             if wanted.kind not in POWER:
                 link.wait_node(WAIT_S)
                 # Discover the other nodes. A muted node shows itself only in a handshake.
                 link.call_nodes()
                 link.run(lambda: False, DISCOVER_S)
-            if wanted == Fault("heal"):
+            heals_all_nodes = wanted == Fault("heal")  # The user has named no node.
+            if heals_all_nodes:
                 _heal_silent_nodes(link, injector)
             commands = injector.do(wanted, link.now_ms())
         except FaultError as error:

@@ -47,6 +47,7 @@ def for_arguments(words: list[str], command: Any) -> list[str] | None:
 
     Return None if the number of arguments suits `command`, or if there is no suggestion.
     """
+    # Parse the arguments without running the command. `resilient_parsing` suppresses usage errors.
     context = command.context_class(command, resilient_parsing=True, **command.context_settings)
     context.help_option_names = ["--help", "-h"]
     parsed, extra, _ = command.make_parser(context).parse_args(words[1:])
@@ -84,7 +85,7 @@ def _for_extra_argument(words: list[str], command: Any, extra: str) -> list[str]
     has_option = any(option in parameter.opts for parameter in command.params)
     if has_subcommands or not has_option:
         return None
-    # Insert the option before the last occurrence of `extra`.
+    # Insert the option before the last occurrence of `extra`: `demo 3` becomes `demo --nodes 3`.
     position = max(index for index, word in enumerate(words) if word == extra)
     return [*words[:position], str(option), *words[position:]]
 

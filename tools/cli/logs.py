@@ -71,7 +71,8 @@ def logs(
             raise typer.Exit(1 if silent else 0)
         # `run` calls the callback until it returns a true value. This callback always returns None,
         # so lines are printed until the time is up.
-        link.run(lambda: _print_lines(link, follower.tick(link.now_ms())), seconds or float("inf"))
+        follow_s = seconds or float("inf")  # `--seconds 0` means no limit.
+        link.run(lambda: _print_lines(link, follower.tick(link.now_ms())), follow_s)
 
 
 def _awake_members(link: Link, config: ClusterConfig) -> list[int]:
@@ -111,7 +112,8 @@ def _read_stored_lines(
             return False  # A node that has not been heard yet may still speak.
         return all(map(is_done, _expected_and_heard(link, expected)))
 
-    link.run(poll, READ_S * len(_expected_and_heard(link, expected)))
+    node_count = len(_expected_and_heard(link, expected))
+    link.run(poll, READ_S * node_count)
     return lines
 
 

@@ -105,6 +105,7 @@ def get(
         echo(json.dumps(value, default=to_json) if as_json else format_text(value))
         return
 
+    # No key was given, so print them all.
     values = dict(read(lambda store: store.items(stale=stale)))
     if as_json:
         echo(json.dumps(values, default=to_json))
@@ -178,6 +179,7 @@ def add(
     """Add to an integer value atomically."""
 
     async def write(store: Connection) -> None:
+        # None stands for the present value, which is not needed to parse `delta`.
         (number,) = read_values("add", None, delta)
         assert isinstance(number, int)
         await store.add(key, number, ttl=ttl)

@@ -64,7 +64,9 @@ def _parse_names(option: str, text: str, earlier: list[str]) -> list[str]:
         if re.fullmatch(r"-?[0-9]{1,9}", text):
             count = int(text)
             if count < 0:
-                check_size(count)  # This raises. The sum below could hide a negative count.
+                # Let `check_size` raise its error here. Below, a negative count could pass, because
+                # the earlier nodes are added to it.
+                check_size(count)
             check_size(len(earlier) + count)
             return [""] * count
 
@@ -80,13 +82,17 @@ def _parse_names(option: str, text: str, earlier: list[str]) -> list[str]:
 
 
 def _parse_link(text: str, count: int, names: list[str]) -> set[int]:
-    """Return the two node ids of a link such as `1-3` or `fan-shed`, or exit."""
+    """Return the two node ids of a link such as `1-3` or `fan-shed`, or exit.
+
+    The demo has `count` nodes. `names` has their names in the order of their ids.
+    """
     # A name may itself contain a hyphen, so try each hyphen as the separator.
     for hyphen in re.finditer("-", text):
         with contextlib.suppress(ValueError):
             ends = text[: hyphen.start()], text[hyphen.end() :]
             link = {read_node(end, dict(enumerate(names, 1))) for end in ends}
-            if len(link) == 2 and max(link) <= count:
+            ends_differ = len(link) == 2
+            if ends_differ and max(link) <= count:
                 return link
     fail(f"cannot cut '{text}': name two of the nodes 1 to {count}, like --cut 1-2")
 
@@ -150,9 +156,9 @@ def demo(
 ) -> None:
     """Run a cluster of simulated nodes, in the viewer or the terminal.
 
-    If there is neither a screen nor a terminal, as in a pipe, the demo prints a short tour and
-    exits, as with --tour. Any option other than --port and --seed turns this automatic tour off.
-    The tour's exit code is 0 if all copies of the store agree.
+    With --tour, the demo prints a short tour and exits. The exit code is 0 if all copies of the
+    store agree. Without a screen or a terminal, as in a pipe, the tour is the default, provided
+    that you pass no options besides --port and --seed.
     """
     from raftnow.tools.app.budget import Footprint
     from raftnow.tools.app.packing import sources
@@ -182,7 +188,8 @@ def demo(
     is_unattended = viewer is None and not has_terminal()
     # Without a screen or a terminal, play the tour, unless an option asks for something else.
     if tour or (is_unattended and typed_options <= {"port", "seed"}):
-        _play_tour(port if "port" in typed_options else 0, seed, bug)
+        tour_port = port if "port" in typed_options else 0  # 0 picks a free port.
+        _play_tour(tour_port, seed, bug)
         return
 
     gateway = gateway_settings_at(broker) if broker else {}
@@ -457,6 +464,7 @@ def lesson(
     from raftnow.tools.sim.scenario.scenario import ScenarioError
 
     if name not in LESSONS and not os.path.isfile(name):
+        # The name is missing or unknown. List the lessons in both cases.
         for lesson_name, title in LESSONS.items():
             echo(f"{lesson_name:<16} {title}")
         if name:

@@ -155,13 +155,13 @@ def plan(link: Link, cluster: ClusterConfig, wanted: Values) -> list[str]:
 
     todo = changes(_durable_values(present), wanted)
     results = [copy.apply(command) for _, command in todo]
-    excess = len(results) - results.count(COMMITTED)
-    if excess:
+    rejected = len(results) - results.count(COMMITTED)
+    if rejected:
         raise UserError(
-            f"the backup does not fit: there is no space for {excess} of its {len(wanted)} values."
-            f" The store holds {copy.bytes_max} bytes in at most {copy.keys_max} keys, including"
-            " locks, ephemeral and expiring keys. Nothing was changed: remove keys from the"
-            " backup, or restore it to a new cluster with a larger bytes_max"
+            f"the backup does not fit: there is no space for {rejected} of its {len(wanted)}"
+            f" values. The store holds {copy.bytes_max} bytes in at most {copy.keys_max} keys,"
+            " including locks, ephemeral and expiring keys. Nothing was changed: remove keys from"
+            " the backup, or restore it to a new cluster with a larger bytes_max"
         )
     return [description for description, _ in todo]
 
@@ -182,7 +182,7 @@ def changes(present: Values, wanted: Values) -> list[tuple[str, bytes]]:
         if key not in wanted
     ]
 
-    commands = []
+    writes = []  # Each is (growth of the store in bytes, description, command).
     for key, value in wanted.items():
         before = present.get(key)
         # Compare the encodings, because Python treats 1, 1.0 and True as equal.
@@ -190,8 +190,8 @@ def changes(present: Values, wanted: Values) -> list[tuple[str, bytes]]:
             command = set_command(key, value)
             size_before = 0 if before is None else len(set_command(key, before))
             growth = len(command) - size_before
-            commands.append((growth, change_text(key, before, value), command))
-    return deletions + [(description, command) for _, description, command in sorted(commands)]
+            writes.append((growth, change_text(key, before, value), command))
+    return deletions + [(description, command) for _, description, command in sorted(writes)]
 
 
 def restore(link: Link, wanted: Values, on_progress: Callable[[], object]) -> None:
@@ -217,7 +217,7 @@ def restore(link: Link, wanted: Values, on_progress: Callable[[], object]) -> No
         rounds_left -= 1
 
         for _, data in todo:
-            command = link.change(None, data, WRITE_S)
+            command = link.change(None, data, WRITE_S)  # None lets the link choose the node.
             if command.state == DONE:
                 on_progress()
             else:

@@ -66,7 +66,7 @@ def listen(cluster: ClusterConfig, seconds: float = LISTEN_S) -> dict:
         # Read each node's frame counters before and after listening. The differences give the loss
         # rates.
         tables_before = {node: _read_neighbours(link, node) for node in nodes}
-        used_us = 0
+        used_us = 0  # Discard the airtime that `on_frame` has added up so far.
         since_ms = link.now_ms()
         link.run(lambda: False, seconds)
         airtime = used_us / 1000 / (link.now_ms() - since_ms)
@@ -78,6 +78,7 @@ def listen(cluster: ClusterConfig, seconds: float = LISTEN_S) -> dict:
     for receiver in nodes:
         links += _link_qualities(receiver, tables_before[receiver], tables_after[receiver], nodes)
     silent = [node for node in nodes if tables_after[node] is None]
+    # A link has a loss rate only if the receiver has counted enough of the sender's frames.
     heard = {sender for sender, _, _, loss in links if loss is not None}
     # A node is distant if it has answered neither of the host's two requests, although other nodes
     # receive its frames. Such a node works, but is out of the host's range.
@@ -117,7 +118,7 @@ def _link_qualities(
 
         _, received_before, missed_before = (before or {}).get(sender, (0, 0, 0))
         if received < received_before:
-            # The node has restarted, or has halved its counters. So the two readings cannot be
+            # The receiver has restarted, or has halved its counters. So the two readings cannot be
             # compared, and the loss is computed from the second reading alone.
             received_before = 0
             missed_before = 0
@@ -133,8 +134,9 @@ def _link_qualities(
 
 def allowed_rate(links: list[Quality]) -> str:
     """Return the fastest rate that works on every link, because any node may become leader."""
+    # Without any link, assume 0 dBm, which is strong enough for every rate.
     weakest_dbm = min((rssi for _, _, rssi, _ in links), default=0)
-    # MBITS lists the fastest rate first.
+    # MBITS lists the fastest rate first. `dbm` is the weakest signal at which a rate works.
     usable = (rate for rate, mbits in MBITS.items() if weakest_dbm - SPARE_DB >= RATES[mbits].dbm)
     return next(usable, FARTHEST)
 

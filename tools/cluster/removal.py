@@ -83,6 +83,7 @@ def _resolve_node_id(node: str, cluster: ClusterConfig, report: dict) -> int:
         raise UserError(str(error)) from None
     known = cluster.node_ids | names.keys()
     if node_id not in known:
+        # With `count=0`, the nodes are listed one by one, even though these are all of them.
         known_names = node_names(known, count=0, names=names)
         raise UserError(f"there is no node {node_id} here, only {known_names}")
     return node_id

@@ -98,6 +98,7 @@ def problems(cluster: ClusterConfig, reports: dict[int, SettingsStatus]) -> list
         # The digests depend on the secret, so they cannot be compared during a rotation.
         return []
 
+    # Skip the nodes that report no digest of their settings, because they cannot be compared.
     configs = {node: cluster.node_config(node) for node in reports if reports[node].digest}
     need_push = [node for node in configs if reports[node].digest != configs[node]["digest"]]
     need_usb = [node for node in configs if reports[node].usb_digest != configs[node]["usb_digest"]]
@@ -240,7 +241,8 @@ def _flatten(table: dict, prefix: str = "") -> dict:
         elif prefix:
             flat[prefix + name] = value
         else:
-            # Use the cluster file's names: a node's "gateway_nodes" is "gateway.nodes" there.
+            # This is a top-level setting. Use the cluster file's name for it: a node's
+            # "gateway_nodes" is "gateway.nodes" there.
             flat[name.replace("gateway_", "gateway.")] = value
     return flat
 
@@ -315,6 +317,7 @@ def _is_committed(link: Link, number: int, push_plan: Plan) -> bool:
     commit, so a single node's report is proof enough.
     """
     for _ in range(TRIES):
+        # Ask only the nodes that answered before the push: the keys of `push_plan.reports`.
         reports = read_reports(link, push_plan.reports, POLL_S).values()
         # A node negates `trial` if the settings have failed on it.
         if any(number in (report.desired, abs(report.trial)) for report in reports):
@@ -338,7 +341,7 @@ def _follow_rollout(
     # The restart of these nodes has already been reported.
     announced: set[int] = set()
     desired = number
-    turn = NOBODY
+    turn = NOBODY  # the node whose turn it is to restart, by the leader's last report
     last_progress_ms = link.now_ms()
     while link.now_ms() - last_progress_ms < 1000 * STALLED_S:
         answers = read_reports(link, push_plan.members, POLL_S)
@@ -369,7 +372,7 @@ def _follow_rollout(
     # A node negates `trial` if the settings have failed on it.
     failed = [node for node, report in reports.items() if report.trial == -number]
     late = _pending_nodes(push_plan.members.keys() - failed, reports, desired)
-    return Outcome(desired == number, failed, late)
+    return Outcome(is_kept=desired == number, failed=failed, late=late)
 
 
 def _have_settled(answers: dict[int, SettingsStatus], voters: set[int], desired: int) -> bool:
@@ -421,6 +424,7 @@ def await_gateway(link: Link, cluster: ClusterConfig) -> dict | None:
         if state := gateway_status.describe(cluster, reply or None):
             # A report is good if it names no problem in "what". But a single good report may date
             # from before the gateway's restart. So wait for two in a row, with a growing `since_s`.
+            # That field says for how long the gateway has been active.
             if last and not last["what"] and not state["what"]:
                 if state["since_s"] > last["since_s"]:
                     return state

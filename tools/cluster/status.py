@@ -239,6 +239,7 @@ def time_line(node_time: dict, names: dict[int, str]) -> str:
 def _leader(link: Link, model: Model) -> int | None:
     """Return the last known leader, or None if it is now silent or has another role."""
     leader = link.leader()
+    # The role is None if the model has not learned it yet.
     if leader and model.nodes[leader].role in (LEADER, None):
         return leader
     return None
@@ -258,10 +259,6 @@ def _waiting_to_join(
 
     waiting = []
     for node_id, chip in sorted(board for board, state in hellos.items() if state == LOST):
-        what = "is waiting to join"
-        remedy = (
-            "wait a moment; if it goes on, switch on all voters, and move it closer to the leader"
-        )
         members_chip = chips.get(node_id, 0)  # 0 if unknown
         if members_chip and members_chip != chip:
             what = "cannot join, because another board has its id"
@@ -273,6 +270,12 @@ def _waiting_to_join(
             what = f"cannot join, because the cluster has {NODES_MAX} nodes already"
             remedy = (
                 "switch off one that you can spare, and remove it with 'raftnow cluster remove'"
+            )
+        else:
+            what = "is waiting to join"
+            remedy = (
+                "wait a moment; if it goes on, switch on all voters, and move it closer to the"
+                " leader"
             )
         waiting.append({"id": node_id, "what": what, "do": remedy})
     return waiting
@@ -346,7 +349,8 @@ def build_summary(
         *_leader_problems(nodes, voters, leader, facts),
         *_problems_by_node(nodes, leader, agreed, facts),
     ]
-    if leader and voters.all:
+    is_membership_known = bool(voters.all)
+    if leader and is_membership_known:
         problems += _absent_boards(nodes, names, facts)
     problems += _joining_problems(nodes, agreed, facts)
     problems += _cluster_file_problems(agreed, facts)
@@ -454,11 +458,12 @@ def _leader_problems(
     nodes: list[dict], voters: _Voters, leader: int | None, facts: dict
 ) -> Iterator[Problem]:
     """Yield a problem if there is no leader, or if the membership is unknown."""
-    if leader is None and not voters.all:
+    is_membership_known = bool(voters.all)
+    if leader is None and not is_membership_known:
         yield "no node answers", facts.get("advice", "switch the nodes on")
     elif leader is None:
         yield _describe_no_leader(voters)
-    elif not voters.all:
+    elif not is_membership_known:
         what = f"{_label(nodes, leader)} is the leader, but did not report the membership"
         yield what, "run this again in a moment"
 
@@ -520,6 +525,7 @@ def _store_and_app_problems(nodes: list[dict], facts: dict) -> Iterator[Problem]
     app_errors = {}
     for node in nodes:
         may_run_app = not node["silent"] and node["id"] not in diverged
+        # The field "app" holds the app's error, if there is one.
         app_errors[node["id"]] = node.get("app") if may_run_app else None
     advice = "see 'raftnow logs'; then 'raftnow app push' a fix, or the last app that worked"
     for what in app_error_texts(app_errors, _names(nodes)):
@@ -543,9 +549,11 @@ def _quorum_problems(nodes: list[dict], voters: _Voters, leader: int) -> Iterato
             f"only {following} of {count} voters follow the leader:"
             " one more failure loses the quorum"
         )
-        if voters.following == voters.reachable:
+        are_others_unreachable = voters.following == voters.reachable
+        if are_others_unreachable:
             yield what, "switch the others on"
         else:
+            # This host hears a voter that does not follow the leader.
             yield what, "bring the others into its range"
 
 
@@ -581,10 +589,10 @@ def _node_status(model: Model, members: dict[int, int], node_id: int, now_ms: in
     """Return the status of one node, as it appears under `nodes` in the result of `collect`."""
     node = model.nodes.get(node_id)
     role = members.get(node_id, REMOVED)
-    member = MEMBER_NAMES[role] if members else None
+    member = MEMBER_NAMES[role] if members else None  # Empty `members` means they are unknown.
     summary = {"id": node_id, "member": member, "silent": True, "role": "silent"}
     if node is None:
-        return summary
+        return summary  # This host has received no frame from the node.
 
     applied = node.last_applied
     behind = None
@@ -744,6 +752,7 @@ def lines(status: dict) -> Iterator[str]:
     yield _headline(status)
 
     gateway = status.get("gateway")
+    # "what" describes the gateway's problem. If there is one, it appears among the problems below.
     if gateway and not gateway["what"]:
         yield gateway_status.format_active(gateway, _names(status["nodes"]).get(gateway["active"]))
     if status.get("time"):

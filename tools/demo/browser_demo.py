@@ -77,8 +77,7 @@ class BrowserDemo:
         )
         self._live = Live(network_name, self._link.now_ms())
         self._presenter = Presenter(self._link, self._live, run_scenario)
-        # `_refresh_s` is the time at which the next view state is due.
-        self._refresh_s = 0.0
+        self._next_view_at_s = 0.0
 
     def about(self) -> str:
         """Return the web UI's static information (lessons and example apps) as JSON."""
@@ -99,9 +98,9 @@ class BrowserDemo:
         # Empty the client's list of finished commands. The presenter tracks its own commands.
         self._link.client.finished()
 
-        if now_s < self._refresh_s:
+        if now_s < self._next_view_at_s:
             return ""
-        self._refresh_s = now_s + REFRESH_S
+        self._next_view_at_s = now_s + REFRESH_S
         return json.dumps(self._presenter.view_state())
 
     def execute(self, command: str) -> None:

@@ -147,7 +147,7 @@ class BugControls:
         self.simulated.heal()
         state = self.simulated.state
         if not state:
-            return
+            return  # The demo has not yet reported which nodes are off.
         off = [node for node, parts in state.nodes.items() if parts is None]
         for node in off:
             self.simulated.start(node)
@@ -223,7 +223,7 @@ def _elect_with_old_entries(controls: BugControls) -> None:
         # Keep the pause short, or the leader would notice that it has lost its quorum.
         controls.pause(0.15)
         # Isolate the leader, and also one of the other followers, so that a candidate needs the
-        # buggy node's vote.
+        # buggy node's vote. That follower is `others[0]`, which is in no group.
         controls.simulated.part([[leader], [NODE, *others[1:]]])
         controls.link.wait_leader(WAIT_S, other_than=leader)
         controls.pause(1)

@@ -45,6 +45,7 @@ def gateway_settings_at(broker: str) -> dict:
     user = {}
     if parts.username:
         user = {"user": parts.username, "password": parts.password or ""}
+    # Use no time server, because simulated nodes have no Internet.
     return gateway_settings(address, port, ntp_server="", **user)
 
 
@@ -69,7 +70,7 @@ class HostStream:
         try:
             data = self._socket.recv(_READ)
         except BlockingIOError:
-            return b""
+            return b""  # Nothing has arrived yet.
         if not data:
             raise OSError("closed by the peer")
         return data
@@ -77,7 +78,7 @@ class HostStream:
     def write(self, data: Buffer) -> int:
         with contextlib.suppress(BlockingIOError):
             return self._socket.send(data)
-        return 0
+        return 0  # The socket cannot take any bytes now.
 
     def close(self) -> None:
         self._socket.close()

@@ -134,7 +134,7 @@ class LiveCluster(Observer[DemoNode]):
         self.awaits_client = awaits_client
         self.heals = 0
         self.app_start: dict[int, int] = {}
-        self._advanced_s: float | None = None  # the caller's clock at the last call of advance()
+        self._last_advance_s: float | None = None  # the caller's clock at the last advance()
         # These are the name and the app of the example that was chosen last.
         self._example: tuple[str, dict[str, bytes]] = NO_APP, {}
 
@@ -158,10 +158,10 @@ class LiveCluster(Observer[DemoNode]):
 
     def advance(self, now_s: float) -> None:
         """Simulate the real time elapsed since the previous call, up to STEP_MAX_MS."""
-        if self._advanced_s is not None:
-            passed_ms = min(1000 * (now_s - self._advanced_s), STEP_MAX_MS)
+        if self._last_advance_s is not None:
+            passed_ms = min(1000 * (now_s - self._last_advance_s), STEP_MAX_MS)
             self.world.run(max(0, passed_ms) * self.speed)
-        self._advanced_s = now_s
+        self._last_advance_s = now_s
 
     def run_at(self, speed: float) -> None:
         """Set the simulated seconds per real second, at most SPEED_MAX. 0 stops time."""
@@ -217,6 +217,7 @@ class LiveCluster(Observer[DemoNode]):
         if name not in EXAMPLES:
             raise KeyError(name)
         original = example_app(name)
+        # Note where the new app's output will begin in each node's console.
         self.app_start = {node.id: node.console.end for node in self.world.alive()}
         self.world.own_app = original if app is None else app
 
@@ -239,27 +240,29 @@ class LiveCluster(Observer[DemoNode]):
                 self._propose(leader, update_command({key: None}))
         self._write_first_values(name)
 
-    def _write_first_values(self, name: str, codes: Sequence[int] = ()) -> None:
+    def _write_first_values(self, name: str, previous_codes: Sequence[int] = ()) -> None:
         """Write the example's initial values, unless one of their keys exists already.
 
-        This method schedules itself again until the values are written. `codes` is a list with the
+        This method schedules itself again until the values are written. `previous_codes` holds the
         result code of the previous attempt, or is empty if there is no result. Checking it keeps
         the method from writing the values again after a user has deleted them.
         """
         values = EXAMPLES[name].values
         leader = self.world.leader()
         has_key = any(values.keys() & store for store in self.world.stores().values())
-        if not values or has_key or COMMITTED in codes:
+        if not values or has_key or COMMITTED in previous_codes:
             return
         if self._example != (name, self.world.own_app):
             return  # The user has chosen another app meanwhile.
 
-        wait_ms = STEP_MS
-        codes = []
         if leader is not None and not self.awaits_client:
             all_missing = dict.fromkeys(values, None)
             codes = self._propose(leader, update_command(values, expect=all_missing))
             wait_ms = _RETRY_MS
+        else:
+            # It is too early to write, so check again soon.
+            codes = []
+            wait_ms = STEP_MS
         self.world.after(1000 * wait_ms, self._write_first_values, name, codes)
 
     def _propose(self, node_id: int, command: bytes) -> list[int]:

@@ -48,4 +48,4 @@ def is_running(cluster_file: Path) -> bool:
         return False
     except (BlockingIOError, PermissionError):
         return True
-    return False
+    return False  # The file was left behind by a demo that has ended.

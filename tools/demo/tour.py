@@ -172,7 +172,7 @@ class _Tour:
         return next(node for node in self._connected_nodes() if node != leader)
 
     def _announce_leader(self, other_than: int | None = None) -> int:
-        """Wait for a leader, and return its term."""
+        """Wait for a leader, print which node it is, and return its term."""
         self._link.wait_leader(WAIT_S, other_than)
         assert self._link.client.leader is not None
         term, leader = self._link.client.leader

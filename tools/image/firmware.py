@@ -83,11 +83,11 @@ def app_modules(app: dict[str, bytes]) -> dict[str, bytes]:
         return {}
 
     # The package's `__init__` lists the digests of all frozen modules.
-    index = f"{FROZEN}/__init__.py"
-    distinct = tuple(sorted(set(digests.values())))
-    source = f"DIGESTS = {distinct!r}"
+    init_path = f"{FROZEN}/__init__.py"
+    distinct_digests = tuple(sorted(set(digests.values())))
+    init_source = f"DIGESTS = {distinct_digests!r}"
     modules = {f"{FROZEN}/{digests[name]}/{name}.py": app[name] for name in digests}
-    return modules | {index: build.compiled(index, source.encode())}
+    return modules | {init_path: build.compiled(init_path, init_source.encode())}
 
 
 def file_name(name_prefix: str, kind: images.Kind) -> str:

@@ -89,7 +89,8 @@ def _intern_strings(image: Application, pool_at: int, tables: "Tables", texts: s
         an empty pool at `pool_at` -> a new pool with `texts` -> a copy of the old last pool
     """
     _, _, _, length, _, _ = image.read(pool_at, _POOL.format)
-    (last_pool,) = image.read(pool_at, f"{_POOL.size + 4 * length}s")
+    pool_bytes = _POOL.size + 4 * length  # the header, and one pointer per string
+    (last_pool,) = image.read(pool_at, f"{pool_bytes}s")
     moved_pool_at = tables.add(last_pool)
     new_pool_at = tables.add_strings(texts, previous=moved_pool_at)
     # Overwrite the original last pool with an empty pool that points to the new pool. Its capacity
@@ -170,13 +171,14 @@ class Interpreter:
 
     def _find_strings(self) -> tuple[int, list[str]]:
         """Return the address of the last qstr pool, and the strings of all pools."""
-        pool = 0
+        pool = 0  # The first pool has no previous pool, so its header starts with a null pointer.
         strings = []
         # MicroPython has three pools. Each points to the one before. Only the first is unsorted.
         for _ in range(3):
             # Search for the next pool by its header, which has the address of the previous pool and
             # the number of strings so far.
-            flag = _SORTED if strings else 0
+            is_first_pool = not strings
+            flag = 0 if is_first_pool else _SORTED
             header = _words(pool, len(strings) | flag, _POOL_CAPACITY)
             candidates = [(at, self._read_pool(at)) for at in self._application.find(header)]
             valid_pools = [(at, texts) for at, texts in candidates if texts]
@@ -262,13 +264,13 @@ class Interpreter:
         end = self._application.end
         matches = []
         for at in range(start, end - _REGION.size, 4):
-            region_start, region_end, size, _, memories, _ = self._read(at, _REGION.format)
+            region_start, region_end, size, _, memory_types, _ = self._read(at, _REGION.format)
             is_aligned = region_start % _PAGE == 0 and size % _PAGE == 0
             is_region = is_aligned and region_end == region_start + size
-            has_data = region_start <= (start & _REGION_ADDRESS_MASK) < region_end
+            contains_constants = region_start <= (start & _REGION_ADDRESS_MASK) < region_end
             # The value 1 means only flash, and 3 means flash and other memory.
-            is_flash = memories in (1, 3)
-            if is_region and has_data and is_flash:
+            is_flash = memory_types in (1, 3)
+            if is_region and contains_constants and is_flash:
                 matches.append(at)
         return _only(matches, "regions of memory")
 
@@ -326,7 +328,7 @@ class Tables:
         self._address = address
         self._types = types
         self._addresses = {}
-        self._numbers = {}
+        self._qstr_numbers = {}
         self.strings = strings
         self.data = bytearray()
 
@@ -349,7 +351,7 @@ class Tables:
         """
         old_count = len(self.strings)
         self.strings = self.strings + sorted(texts.difference(self.strings))
-        self._numbers = {text: number for number, text in enumerate(self.strings)}
+        self._qstr_numbers = {text: number for number, text in enumerate(self.strings)}
 
         new_texts = [text.encode() for text in self.strings[old_count:]]
         hashes_at = self.add(struct.pack(f"<{len(new_texts)}H", *map(_hash, new_texts)))
@@ -367,7 +369,8 @@ class Tables:
         """Add a module, and return its address."""
         # A static qstr is a number already. Any other is a text, whose number is looked up.
         numbers = [
-            entry if isinstance(entry, int) else self._numbers[entry] for entry in module.strings
+            entry if isinstance(entry, int) else self._qstr_numbers[entry]
+            for entry in module.strings
         ]
         strings_at = self.add(struct.pack(f"<{len(numbers)}H", *numbers))
         constants_at = self.add(_words(*map(self._encode_constant, module.constants)))
@@ -397,8 +400,10 @@ class Tables:
         if isinstance(value, int) and -_SMALL_INT_LIMIT <= value < _SMALL_INT_LIMIT:
             # The lowest bit marks the word as a small integer.
             return ((value << 1) | 1) & 0xFFFFFFFF
-        if isinstance(value, str) and value in self._numbers:
-            return _qstr_word(self._numbers[value])
+        if isinstance(value, str) and value in self._qstr_numbers:
+            # The string is interned, so its qstr number is enough.
+            return _qstr_word(self._qstr_numbers[value])
+        # Any other value is stored as an object, and the word points to it.
         type_address = self._types[type(value).__name__]
         return self.add(_words(type_address) + self._encode_fields(value))
 
@@ -418,6 +423,7 @@ class Tables:
             if value < 0:
                 header |= _MPZ_NEGATIVE
             return _words(header, digits, address)
+        # A str and a bytes object have the same fields: hash, length and address of the data.
         data = value.encode() if isinstance(value, str) else value
         return _words(_hash(data), len(data), self.add(data + b"\0", step=1))
 

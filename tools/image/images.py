@@ -167,14 +167,15 @@ def _load_official(kind: Kind) -> bytes:
     if is_cached(kind):
         return path.read_bytes()
 
-    # This reason applies if the download succeeds with wrong data, such as a captive portal's page.
-    why = "the checksum does not match"
     try:
         with urllib.request.urlopen(URL + path.name, timeout=30) as answer:
             data = answer.read()
     except (OSError, http.client.HTTPException) as error:
-        data = b""
+        data = b""  # This fails the check below, which reports the error.
         why = str(error)
+    else:
+        # This is reported only if the check below fails, as it does for a captive portal's page.
+        why = "the checksum does not match"
 
     if not _is_official(kind, data):
         advice = "go online"

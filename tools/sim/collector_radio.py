@@ -60,6 +60,6 @@ class CollectorRadio(Observer[SimulatedNode]):
         return len(frame)
 
     def send(self, view: Buffer) -> bool:
-        self._world.air.station(OUTSIDER, self.channel)
+        self._world.air.station(OUTSIDER, self.channel)  # Tune to the cluster's current channel.
         self._world.send_from_outside(bytes(view))
         return True

@@ -144,7 +144,7 @@ class Environment:
     def run_until(self, ms: float) -> None:
         """Run until `ms` milliseconds after the start."""
         end_us = round(ms * 1000)
-        self._run(end_us, lambda: False)
+        self._run(end_us, is_over=lambda: False)
         self.now_us = end_us
 
     def run(self, ms: float) -> None:
@@ -217,7 +217,10 @@ class Environment:
 
     def _schedule_air(self, due_us: int | None) -> None:
         """Schedule the medium's next event at `due_us`, unless an earlier one is scheduled."""
-        if due_us is not None and (self._air_us is None or due_us < self._air_us):
+        if due_us is None:
+            return  # The medium is idle.
+        is_scheduled_in_time = self._air_us is not None and self._air_us <= due_us
+        if not is_scheduled_in_time:
             self._air_us = due_us
             self.at(due_us, self._on_air_due, due_us)
 

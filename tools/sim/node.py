@@ -331,13 +331,15 @@ class SimulatedNode:
             # A timed processor notices input only when it next polls.
             noticed_us = self.processor.notices_us(now_us)
             self._schedule_step(min(self._wake_us, noticed_us))
-        else:
+        else:  # The node is free, and has no timing model.
             self._run_step()
 
     def call(self, function: Callable[[Driver], object]) -> None:
         """Call `function(driver)` as an app would, as soon as the processor is free."""
-        if self.busy_until_us > self.world.now_us or self.processor:
-            self.calls.append(function)
+        is_busy = self.busy_until_us > self.world.now_us
+        has_timing_model = self.processor is not None
+        if is_busy or has_timing_model:
+            self.calls.append(function)  # The next step makes the call.
         else:
             self.clock.begin_work(self.world.now_us)
             function(self.running)
@@ -390,6 +392,7 @@ class SimulatedNode:
     def _check_health(self, deadline_ms: int) -> None:
         """Check the watchdog and the radio after a step, as a board's main loop does."""
         self._unfed_steps += 1
+        # If this check feeds the watchdog, `_feed_watchdog` resets the count.
         self._watchdog.check(deadline_ms, self.clock_ms())
         assert self._unfed_steps < _UNFED_STEPS_MAX, "the watchdog would restart the board"
 
@@ -558,6 +561,7 @@ class SimulatedNode:
             observer.sending(self, frame)
 
     def _on_write(self) -> None:
+        """Tell the observers of a journal write, unless the node is booting and has no driver."""
         if self.alive:
             for observer in self.world.observers:
                 observer.writing(self)

@@ -242,6 +242,7 @@ class World(Environment, Generic[Node]):
         """Power on a new node with id N, which asks to join the cluster."""
         if number in self.nodes or not 1 <= number < FIRST_CLIENT_ID:
             raise ValueError(f"a new node needs an unused id from 1 to {FIRST_CLIENT_ID - 1}")
+        # A node whose config lists no voters asks to join.
         self.add_node(number, voters=[]).power_on()
 
     # Clients
@@ -256,6 +257,7 @@ class World(Environment, Generic[Node]):
 
         def call(driver: Driver) -> None:
             """Propose the command, and measure how long the app waits for its result."""
+            # With a timing model, count from the moment at which the call got the processor.
             began_us = node.call_began_us if node.processor else proposal.at_us
 
             def record_duration() -> None:
@@ -285,7 +287,7 @@ class World(Environment, Generic[Node]):
             answer(COMMITTED)  # A stale read succeeds at once.
         elif node.alive:
             node.call(lambda driver: driver.replica.read(answer, level))
-        return self.history.readings[-1]
+        return self.history.readings[-1]  # `begin_read` has appended this read.
 
     # The end of a run
 

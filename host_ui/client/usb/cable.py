@@ -104,6 +104,7 @@ class Cable:
         with contextlib.suppress(*ports.PORT_ERRORS):
             self._serial.write(usb_tap.GOODBYE)
             end_ms = now_ms() + _GOODBYE_MS
+            # `line.node` becomes None when the node reports that it has stopped.
             while self.line.node and now_ms() < end_ms:
                 time.sleep(STEP_S)
                 self._read()

@@ -90,9 +90,10 @@ class Line:
             self._has_probed = True
             data += _ECHO_PROBE
 
-        if self.node is None:
+        has_no_tap = self.node is None
+        if has_no_tap:
             self._unsent = b""  # The board may be at the REPL, so it gets no frames.
-        if self.node is None or now_ms - self._knocked_ms >= _UNACKNOWLEDGED_MS:
+        if has_no_tap or now_ms - self._knocked_ms >= _UNACKNOWLEDGED_MS:
             self._in_flight = 0  # Stop waiting for acknowledgements that will not come.
 
         # Each segment ends with a KNOCK, which the node acknowledges once it has read that far.

@@ -110,7 +110,8 @@ class Port:
     def opened(self, read_s: float, write_s: float) -> Iterator[SerialTransport]:
         """Wait for the port if it is away, claim it, and open it. See `open_port`."""
         # A port that has just reappeared can be busy, or lack its permissions, for a moment. So the
-        # loop below ignores errors and retries until `end_s`.
+        # loop below ignores errors and retries until `end_s`. A port that cannot be identified on
+        # USB is not waited for.
         end_s = time.monotonic() + (_RETURN_S if self._is_on_usb() else 0)
         with contextlib.ExitStack() as stack:
             while True:
@@ -118,10 +119,10 @@ class Port:
                     if not self.find_again():
                         raise BoardError(gone_text(self.name))
                     stack.enter_context(claimed(self.name))
-                    name = self.name
+                    claimed_name = self.name
                     # The port may have been renamed while this command waited for the claim.
-                    if self.find_again() and self.name == name:
-                        transport = open_port(name, read_s, write_s)
+                    if self.find_again() and self.name == claimed_name:
+                        transport = open_port(claimed_name, read_s, write_s)
                         break
                 except BoardError:
                     if time.monotonic() >= end_s:
@@ -133,7 +134,7 @@ class Port:
 
     def check_board(self, mac: str) -> None:
         """Note the `mac` of the board at this port. Raise BoardError if the board has changed."""
-        if self.mac not in ("", mac):
+        if self.mac not in ("", mac):  # `self.mac` is empty until the first check.
             raise BoardError(f"another board is at {self.name} now: run this again")
         self.mac = mac
 
@@ -178,7 +179,7 @@ def _system_ports() -> list[ListPortInfo]:
 
 def _adapters() -> list[ListPortInfo]:
     """Return one port for each serial adapter on USB."""
-    present = [port for port in _system_ports() if port.vid]
+    present = [port for port in _system_ports() if port.vid]  # Only USB ports have a vendor id.
 
     # An adapter has two ports if both its maker's driver and the system's driver serve it. Only
     # the maker's port is then kept.
@@ -285,6 +286,7 @@ def open_port(name: str, read_s: float, write_s: float) -> SerialTransport:
         serial.serial_for_url(name, exclusive=True).close()
     except (*PORT_ERRORS, ValueError) as error:
         raise BoardError(open_error_text(name, error)) from None
+    # The direct opening has succeeded, so the reason for mpremote's failure is unknown.
     raise BoardError(f"{name} cannot be opened: try again")
 
 

@@ -177,9 +177,10 @@ class UsbRadio:
         )
         rank = self._rank_of(best) if best else Rank.SILENT
         if rank == Rank.SILENT:
-            best = None
+            best = None  # No node of this cluster answers at any open port.
         elif best and self.cable and best is not self.cable:
-            # The frames queued on the new cable are duplicates of frames from the previous cable.
+            # The link changes cables. The frames queued on the new one are duplicates of frames
+            # from the previous one.
             best.line.frames.clear()
 
         if rank != self._rank:
@@ -193,6 +194,7 @@ class UsbRadio:
 
     def _forget_unneeded_ports(self) -> None:
         """Allow the ports that were closed without an error to be opened again at once."""
+        # Keep only the real failures. The entry of a port that was merely unneeded has no text.
         self._failures = {port: failure for port, failure in self._failures.items() if failure.text}
 
     def _close_the_others(self, now_ms: int) -> None:
@@ -213,16 +215,17 @@ class UsbRadio:
     def _open_next(self, now_ms: int) -> None:
         """Open one more of the cluster's ports, if there is one to try."""
         boards = [board for board in self.cluster.boards if board.usb]
-        present = ports.locate([board.usb for board in boards])
+        present = ports.locate([board.usb for board in boards])  # {port name: its `board.usb`}
         # Forget the failures of ports that have been unplugged.
         self._failures = {
             port: failure for port, failure in self._failures.items() if port in present
         }
 
-        # The ports of nodes that never sleep are tried first.
+        # The ports of nodes with a vote are tried first, because those nodes stay awake.
         awake = {board.usb for board in boards if board.vote}
         self._present_ports = sorted(present, key=lambda port: present[port] not in awake)
         if self.cable is None:
+            # No node is in use, so `problem` will suggest these other ports to the user.
             self._unrecorded = [port.name for port in ports.find() if port.name not in present]
 
         for port in self._present_ports:
@@ -264,4 +267,5 @@ class UsbRadio:
         with contextlib.ExitStack() as stack:
             stack.enter_context(claim)
             cable = stack.enter_context(contextlib.closing(Cable(port)))
+            # `pop_all` keeps the claim and the cable open beyond this block.
             self._open_cables[cable] = stack.pop_all()

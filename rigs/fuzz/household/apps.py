@@ -120,12 +120,14 @@ def modules(name: str, version: int, features: Sequence[str]) -> dict[str, bytes
     values = {"version": version, "features": features, "statements": statements}
     # An app that imports `network` gets a thread, which makes its steps slower.
     values["network"] = ", network" if "wifi" in features else ""
+    # The template also uses this module's constants, such as LOCKS.
     source = _APP % (globals() | values)
     if "wifi" in features:
         source += _CALL_SERVER
 
     app = {"app": source.encode()}
     if "files" in features:
+        # The app's `save` checks that these files belong to its own version.
         for path in ("/version", "/data/starts", f"/only{version}"):
             app[path] = str(version).encode()
     return app

@@ -135,6 +135,7 @@ class Ending:
             self._demand_write_of(node)
 
     def _demand_write_of(self, node: HouseNode) -> None:
+        """Demand that `node` commits a write. It deletes a missing key, which needs no space."""
         boots = node.boots
         write = self._world.propose(node.id, delete_command("nothing"))
 
@@ -142,8 +143,9 @@ class Ending:
             nonlocal boots, write
             if write.code == COMMITTED:
                 return True
-            # Retry after a failure, and after a restart, which leaves the write without a result.
-            if write.code or node.boots != boots:
+            has_failed = bool(write.code)  # `code` is None while the write is pending.
+            has_restarted = node.boots != boots  # Then the write gets no result.
+            if has_failed or has_restarted:
                 boots = node.boots
                 write = self._world.propose(node.id, delete_command("nothing"))
             return False
@@ -162,9 +164,10 @@ class Ending:
 
         metadata = self._world.checks.metadata
         for node in self._world.alive():
+            # Skip a number of 0, which means that no pushed app or settings are in use.
             for number in filter(None, (metadata[APP], metadata[SETTINGS])):
                 node.call(partial(report_failure, number))
-        self._world.run(300)
+        self._world.run(300)  # time for the reports to reach the leader
 
     def _demand_time(self) -> None:
         """If any node knows the time of day, demand that all nodes have the right time."""
@@ -172,7 +175,8 @@ class Ending:
         def has_spread() -> bool:
             nodes = self._house.nodes()
             times_ms = [node.time_of_day.unix_ms() if node.alive else None for node in nodes]
-            if not any(times_ms):
+            is_time_known = any(times_ms)
+            if not is_time_known:
                 return True
             true_s = self._owner.host.unix_s()
             return all(ms and abs(ms / 1000 - true_s) < _TIME_ERROR_S for ms in times_ms)
@@ -202,7 +206,7 @@ class Ending:
                 if not self._can_spare(holder):
                     holder.start()
                 self._demand_holders()
-                holder.start()
+                holder.start()  # in case it is still off
 
     def _can_spare(self, holder: HouseNode) -> bool:
         """Return True if the other nodes are connected, and include a majority of the voters."""
@@ -213,7 +217,7 @@ class Ending:
         return self._invariants.checks.have_majority(others) and not is_split
 
     def _free_store_space(self) -> None:
-        """Stop the apps from filling the store, and delete the keys with which they filled it."""
+        """Stop the apps from filling the store with "log/" keys, and delete those keys."""
         self._house.is_logging = False
         for node in self._house.nodes(with_battery=True):
             node.set_input(apps.IS_LOGGING, False)

@@ -183,10 +183,11 @@ class Host:
                 command()
             except UserError as error:
                 return str(error)
-            except SystemExit:
+            except SystemExit:  # The command has printed its error message itself.
                 return errors.getvalue().splitlines()[-1].removeprefix("raftnow: ")
             except typer.Exit as ending:
-                return output.getvalue().splitlines()[-1] if ending.exit_code == 1 else ""
+                has_failed = ending.exit_code == 1
+                return output.getvalue().splitlines()[-1] if has_failed else ""
         return ""
 
     def _replacements(self) -> list[tuple[object, dict[str, Any]]]:

@@ -71,7 +71,7 @@ UNHEARD = BadSetting("txpower", 2)
 
 def _cluster_and_secret_of(frame: Buffer) -> tuple[int, int]:
     """Return the cluster hash and the number of the secret in a frame's header."""
-    return cluster_of(frame), frame[0] % 16
+    return cluster_of(frame), frame[0] % 16  # The number is in the low four bits.
 
 
 class Board:
@@ -109,7 +109,8 @@ class HouseNode(AppNode):
         """Make this node run on `board` from its next boot on. `settings` is the board's config."""
         # A new board gets its own random stream. Otherwise it could draw the same epoch as an
         # earlier board with this node id.
-        if board.node is None:
+        is_new_board = board.node is None
+        if is_new_board:
             self.random = Random(f"{self.world.seed}/board {board.mac}")
         self.board = board
         board.node = self
@@ -157,6 +158,7 @@ class HouseNode(AppNode):
         super().restart(reason)
 
     def give_app_a_turn(self) -> None:
+        """Run the app only every _TURN_US. Skipping the other turns makes a run faster."""
         if self.world.now_us % _TURN_US == 0:
             super().give_app_a_turn()
 
@@ -188,8 +190,7 @@ class House(Observer[HouseNode]):
         self._random = Random(f"{seed}/house")
         self._board_count = 0  # the number of boards so far
         self._length_max = FRAME_MAX  # Longer frames are lost.
-        # `_calm_ms` is the time at which the last fault ends.
-        self._calm_ms = 0.0
+        self._calm_ms = 0.0  # the time at which the last fault ends
         self._nodes: dict[bytes, HouseNode] = {}  # MAC -> node
         self._link_losses: dict[frozenset[bytes], float] = {}
         self._readers: dict[tuple[int, int], Callable[[bytes], Message | None]] = {}
@@ -214,6 +215,7 @@ class House(Observer[HouseNode]):
         self.world.own_app = apps.modules("plain", 0, features)
         self.world.air.reach = self._receivers_of
         self.world.message_of = self._message_of
+        # World has created only the voters. The nodes of the extra boards are added here.
         for node_id, board in enumerate(self.boards, 1):
             node = self.world.nodes.get(node_id) or self.world.add_node(node_id, voters=[])
             node.install(board, configs[node_id])
@@ -222,7 +224,8 @@ class House(Observer[HouseNode]):
 
     def _place_boards(self, voters: int) -> None:
         """Spread the voters over the rooms, and add the boards that the features call for."""
-        for position in self._random.sample(range(voters), voters):
+        shuffled_positions = self._random.sample(range(voters), voters)
+        for position in shuffled_positions:
             # Five voters get the rooms 0, 0, 1, 1 and 2. Two voters get the rooms 0 and 1.
             room = ROOMS * position // max(ROOMS, voters)
             self.boards.append(self.new_board(room))
@@ -321,7 +324,7 @@ class House(Observer[HouseNode]):
         if sender is None or receiver is None:  # The collector is in range of every node.
             return True
         if "weak_links" in self.features:
-            # Each link draws its loss rate once. Longer frames are lost more often.
+            # Each link keeps its first random loss rate. Longer frames are lost more often.
             link = frozenset((sender.mac, receiver.mac))
             random = self._random.random
             full_frame_loss = self._link_losses.setdefault(link, _WEAK_LOSS * random())
@@ -364,7 +367,7 @@ class House(Observer[HouseNode]):
         """End the house's own faults. The world calls this when it ends all faults."""
         self._length_max = FRAME_MAX
         broker = self.wifi.broker
-        broker.reason = 0
+        broker.reason = 0  # the MQTT reason code for an accepted connection
         broker.has_internet = True
         broker.silent_servers.clear()
         if not broker.has_router:
@@ -434,7 +437,7 @@ class House(Observer[HouseNode]):
         channel = random.choice((0, broker.channel, random.randint(1, CHANNELS)))
         self.wifi.set_router(channel)
         if channel and random.random() < 0.3:
-            broker.reason = 0x88  # The server is unavailable.
+            broker.reason = 0x88  # The broker rejects connections: "server unavailable".
         # Add one more failure: of DNS, or of the server that the apps call. `channel % 2` merely
         # serves as a coin toss.
         if channel % 2:

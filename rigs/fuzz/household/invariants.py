@@ -101,7 +101,8 @@ class _Generation(Checks):
 
     def answered(self, proposal: Proposal) -> None:
         """Check a write's result, unless the write comes from a node of another generation."""
-        if proposal.node >= FIRST_CLIENT_ID or self.includes(self._world.nodes[proposal.node]):
+        is_from_client = proposal.node >= FIRST_CLIENT_ID
+        if is_from_client or self.includes(self._world.nodes[proposal.node]):
             super().answered(proposal)
 
     def read_confirmed(self, read: SimulatedRead) -> None:
@@ -149,7 +150,7 @@ class Invariants(Observer[HouseNode]):
         self.permitted: set[tuple[int, int]] = set()
         self.damaged: set[int] = set()
         self.repairing: set[int] = set()
-        self.checks = _Generation(self, 1)
+        self.checks = _Generation(self, generation=1)
         # This observer comes first, because its `booted` may replace `checks`.
         self.world.observers.insert(0, self)
 
@@ -189,7 +190,8 @@ class Invariants(Observer[HouseNode]):
         """Begin the checks anew after a recovery, and record the requests of a gateway."""
         generation = node.running.replica.generation
         older = self.checks
-        if generation > older.generation:
+        is_first_boot_after_recovery = generation > older.generation
+        if is_first_boot_after_recovery:
             self.check_history()
             self.world.history.forget_results()
             self.checks = _Generation(self, generation)
@@ -230,7 +232,8 @@ class Invariants(Observer[HouseNode]):
         """For each lock, check that at most one node has the lock's output switched on."""
         for lock in apps.LOCKS:
             holders = [holder.id for holder in self.holders(lock)]
-            if holders == [node.id]:
+            is_sole_holder = holders == [node.id]
+            if is_sole_holder:
                 self.checks.counts["locks"] += 1
             if len(holders) > 1:
                 # Raise the violation in a later event, because the app could catch it here.

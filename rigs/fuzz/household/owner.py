@@ -171,7 +171,8 @@ class Owner:
         for entry in entries:
             if entry.chip not in listed:
                 raise self._world.violation("data loss", f"the cluster file loses {entry.label}")
-            if _USER_FILE not in boards[entry.chip].files.contents and entry.label not in warning:
+            has_lost_files = _USER_FILE not in boards[entry.chip].files.contents
+            if has_lost_files and entry.label not in warning:
                 raise self._world.violation("data loss", f"{entry.label} loses its files unasked")
 
     def _board_configs(self) -> list[dict]:
@@ -227,13 +228,14 @@ class Owner:
 
     def _push_settings(self, remark: str = "") -> bool:
         """Run `config push`, and return whether it succeeds. `remark` is for the diary."""
-        self._settings = None
+        self._settings = None  # The settings still need a push, unless this one succeeds.
         push = partial(config_commands.push, yes=True, cluster=self.file)
         if self.command("config push " + remark, push):
             self._settings = self._world.checks.metadata[SETTINGS]
         return self._settings is not None
 
     def do_push_settings(self) -> bool:
+        """Give one of two harmless settings a new value in the cluster file, and push it."""
         name, values = self.random.choice((("ephemeral_s", (2, 4)), ("planned_voters", (1, 3, 5))))
         with self._editing() as cluster:
             others = [value for value in values if value != cluster.settings[name]]
@@ -253,7 +255,7 @@ class Owner:
         settings_before = self._settings
         self._push_settings(f"({name} = {value} on node {entry.id})")
         with self._editing() as cluster:
-            setattr(self._entry(cluster, board), name, None)
+            setattr(self._entry(cluster, board), name, None)  # Remove the bad setting.
         is_rolled_back = self._is_rolled_back(SETTINGS, earlier_changes)
         # Without a rollback, the corrected file still has to be pushed.
         self._settings = settings_before if is_rolled_back else None
@@ -486,7 +488,7 @@ class Owner:
             cluster = ClusterConfig.load(self.file)
             ports = [Port(board.mac, mac=board.mac) for board in boards]
             if is_theft or cluster.is_compromised:
-                self._settings = None
+                self._settings = None  # The settings must be pushed again later.
                 lock_out(self.file, ports, self.host, is_stolen)
             else:
                 update = Flasher(self.file, self.host).update
@@ -516,7 +518,8 @@ class Owner:
 
         self._lose([node])
         self._house.close_gaps()
-        steps = self.random.choice(([self._restore_quorum], self._replacement_steps(node)))
+        steps_without_replacement: list[Callable[[], bool]] = [self._restore_quorum]
+        steps = self.random.choice((steps_without_replacement, self._replacement_steps(node)))
         return self._follow_recipe(*steps, self._lock_out) and self.do_push_app()
 
     def _repair(self, node_id: int) -> bool:
@@ -547,6 +550,7 @@ class Owner:
         nodes = [node for node in nodes if node.running.replica.is_current()]
         identities = {node.raft.identity for node in nodes}
         is_detectable = len(nodes) >= 3 and identities.issuperset(voters)
+        # Damage one store at a time, and only if the key to damage, SERIAL, exists.
         if damaged or not is_detectable or not world.checks.store.get(SERIAL):
             return False
 
@@ -565,7 +569,7 @@ class Owner:
         demand(world, is_detected, "its detection", _DETECTION_MS)
         if self.random.random() < 0.6:
             return self._repair(node.id)
-        return False
+        return False  # The repair is left to `next_chore`.
 
     # The store
 
@@ -580,7 +584,7 @@ class Owner:
         path = str(self._backup)
         goal = self.random.randrange(1, 100)
         self._world.propose(self.random.choice(self._house.nodes()).id, set_command("goal", goal))
-        self._world.run(500)
+        self._world.run(500)  # time for the mistaken write to commit
         return self.command("restore", partial(store_commands.restore, path, self.file, yes=True))
 
     def do_set_time(self) -> bool:
@@ -608,7 +612,8 @@ class Owner:
 
         if gone := cluster.node_ids - {node.id for node in nodes}:
             return partial(self._remove, min(gone))
-        if cluster.next_secret:
+        is_rotation_unfinished = bool(cluster.next_secret)
+        if is_rotation_unfinished:
             return partial(self._rotate, self._all_boards())
         if checks.metadata[APP] in self._bad_apps:
             return self.do_push_app
@@ -624,7 +629,7 @@ class Owner:
         node has given up the cluster's settings after three failed trials.
         """
         settings = self._world.checks.metadata[SETTINGS]
-        if settings != self._settings:
+        if settings != self._settings:  # `_settings` is None while the file awaits a push.
             return True
 
         for board in self._house.boards:

@@ -52,7 +52,8 @@ def _choose_steps(random: Random, seconds: float, words: list[str]) -> dict[int,
         else:
             steps[number] = random.choice(ACTIONS)
 
-    if words and not named:
+    selects_by_number = words and not named
+    if selects_by_number:
         return {number: name for number, name in steps.items() if str(number) in words}
     return steps
 
@@ -134,9 +135,11 @@ class HouseholdRun:
             return
 
         action = getattr(owner, "do_" + name)
-        if action():
+        has_succeeded = action()
+        if has_succeeded:
             self.succeeded[name] += 1
-        self.world.run(1000 * random.choice((0, 0, 1, 4)))
+        pause_s = random.choice((0, 0, 1, 4))
+        self.world.run(1000 * pause_s)
 
     def _begin_fault(self, name: str, random: Random) -> None:
         """Schedule the fault `name`.
@@ -148,11 +151,13 @@ class HouseholdRun:
         fault = getattr(self._house, "fault_" + name)
 
         def begin() -> None:
-            if text := fault(random, seconds):
-                self._note(f"for {seconds:.1f} s, {text}")
+            description = fault(random, seconds)
+            if description:
+                self._note(f"for {seconds:.1f} s, {description}")
 
         if random.random() < 0.5:
-            self._house.schedule_fault(begin, random.uniform(0, 3), seconds)
+            delay_s = random.uniform(0, 3)
+            self._house.schedule_fault(begin, delay_s, seconds)
         else:
             self._house.schedule_fault(begin, 0, seconds)
             self._house.await_calm()

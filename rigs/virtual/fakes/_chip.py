@@ -100,7 +100,7 @@ def read_pin(pin: int) -> int:
     """
     output_at_boot = 1 if pin in settings.get("high_pins", ()) else None
     output, pull = pads.get(pin, (output_at_boot, 0))
-    if output is None:
+    if output is None:  # The chip does not drive the pin, so it is an input.
         return pull ^ read_input(pin, "button", 0)
     return 1 if output > 0 else 0
 
@@ -135,6 +135,7 @@ def stop_timer(number: int) -> None:
 
 def _on_timer(activation: int) -> None:
     """Run a timer's callback, unless that timer has since been stopped or restarted."""
+    # `start_timer` has put the timer's number into `activation`, as the remainder modulo _TIMERS.
     latest, callback, timer = _timers.get(activation % _TIMERS, (None, None, None))
     if latest == activation:
         callback(timer)
@@ -206,5 +207,6 @@ class AirLink:
 
     def receive(self) -> bytes | None:
         """Return the next datagram, or None. Returning None does not allocate."""
+        # `ipoll` yields one event if the socket is readable, and otherwise none.
         for _ in self._poll.ipoll(0):
             return self._socket.recv(self._longest)

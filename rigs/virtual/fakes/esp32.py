@@ -132,7 +132,7 @@ class _Storage:
 
     def __init__(self) -> None:
         data = bytearray(_NVS_BYTES)
-        self._address = Partition("nvs").info()[2]
+        _, _, self._address, _, _, _ = Partition("nvs").info()
         _chip.flash.read(self._address, data)
         is_erased = data[0] == 0xFF
         self.numbers = {} if is_erased else json.loads(data)

@@ -55,15 +55,15 @@ _MAGIC = const(0x99)
 # The header's fields are the magic byte, the length, the time in ms and the RSSI.
 _LAYOUT = "<BHIb" if _V2 else "<BBIb"
 _HEADER = struct.calcsize(_LAYOUT)
-_PACKET = _HEADER + ADDR_LEN
+_HEADER_AND_MAC = _HEADER + ADDR_LEN
 _MAX_V2 = const(1470)
 _RESPONSE_TIMEOUT_MS = const(100)
 _QUEUE_TIMEOUT_MS = const(2000)
 _QUEUE_MAX = const(32)
-_SENDING = const(186)  # bytes of memory overhead per queued frame
+_FRAME_OVERHEAD = const(186)  # bytes of memory overhead per queued frame
 _FOR_EVER_MS = const(300_000)  # effectively unlimited
 # Measuring the heap is slow, so the result is cached for this long.
-_LOOK_MS = const(100)
+_MEMORY_CACHE_MS = const(100)
 _LEAK_AFTER = _chip.settings.get("leak_after", 0)
 _TORN_EVERY = _chip.settings.get("torn_every", 700)
 _WAKE = bytes((airlink.WAKE,))
@@ -133,6 +133,7 @@ class _PeersTable(dict):
                 self[known][:] = rssi, ms
                 return known
         self.update({mac: [rssi, ms]})
+        # Adding a new sender makes the table read-only again.
         self._is_locked = True
         return mac
 
@@ -154,7 +155,7 @@ class _ESPNow(io.IOBase):
         self._buffer = None
         self._buffer_bytes = 0
         self._reserved = None
-        self._rxbuf = 2 * (_PACKET + MAX_DATA_LEN)
+        self._rxbuf = 2 * (_HEADER_AND_MAC + MAX_DATA_LEN)
         self._peers = []
         self._sent = 0
         self._answered = 0
@@ -163,15 +164,15 @@ class _ESPNow(io.IOBase):
         self._arrived = 0
         self._partial_frame = None  # the remainder of a partially written frame
         self._sizes = deque((), _QUEUE_MAX)  # bytes held by each queued frame
-        # This many bytes were free at `_looked_ms`.
+        # This many bytes were free at `_measured_at_ms`.
         self._memory = 0
-        self._looked_ms = None
+        self._measured_at_ms = None
         self._broadcasts = 0
         self._serial = 0
         # Only the completions of frames after this serial number are counted.
         self._answered_serial = 0
         self._is_polled = False
-        self._is_woken = False
+        self._is_wake_pending = False
         # These buffers were truncated to a short message. The next call restores their length.
         self._shortened = deque((), 8)
         # irecv() and recv() reuse this list.
@@ -184,6 +185,7 @@ class _ESPNow(io.IOBase):
         """Switch ESP-NOW on or off, unless `on` is None. Return whether it is on afterwards."""
         if on:
             self._check_driver()
+        # The receive buffer exists only while ESP-NOW is on.
         is_active = self._buffer is not None
         if on is not None and bool(on) != is_active:
             self._reserved = bytearray(self._rxbuf) if on else None  # the memory of the real buffer
@@ -204,6 +206,7 @@ class _ESPNow(io.IOBase):
     def config(
         self, name: str | None = None, *, rxbuf: int | None = None, rate: int | None = None
     ) -> int | None:
+        """Return the setting `name`, or set the receive buffer's size and the transmit rate."""
         if name == "rxbuf":
             return self._rxbuf
         if rxbuf:
@@ -222,6 +225,7 @@ class _ESPNow(io.IOBase):
         return self._sent, self._answered, 0, self._rx_packets, self._dropped
 
     def _check_driver(self) -> None:
+        """Crash the board if it has not created a WLAN interface yet."""
         if not network.driver.interfaces:
             _chip.panic()
 
@@ -339,10 +343,11 @@ class _ESPNow(io.IOBase):
             if not datagram:
                 return
             if datagram[0] == airlink.WAKE:
-                self._is_woken = False
+                self._is_wake_pending = False
             elif datagram[0] == airlink.SENT:
                 self._on_sent(airlink.unpack_sent(datagram))
             elif self._buffer is not None:
+                # The datagram is a radio frame, and ESP-NOW is active.
                 self._store(datagram)
 
     def _store(self, frame: bytes) -> None:
@@ -350,7 +355,7 @@ class _ESPNow(io.IOBase):
         arrive_us, rssi, length, _ = airlink.unpack_frame(frame)
         # The real ring buffer always leaves one byte unused.
         free_bytes = self._buffer_bytes - 1 - len(self._buffer)
-        if _PACKET + length >= free_bytes:
+        if _HEADER_AND_MAC + length >= free_bytes:
             self._dropped += 1
             return
         ms = time._host_to_ms(arrive_us) & 0xFFFFFFFF
@@ -388,7 +393,8 @@ class _ESPNow(io.IOBase):
             return _chip.link.fileno()
         if request != _POLL:
             return -errno.EINVAL
-        if self._buffer is None:
+        is_active = self._buffer is not None
+        if not is_active:
             return 0
         self._drain()
         events = select.POLLOUT
@@ -398,8 +404,8 @@ class _ESPNow(io.IOBase):
 
     def _stay_readable(self) -> None:
         """Send ourselves a datagram, so that poll() keeps reporting buffered data."""
-        if self._is_polled and not self._is_woken and self._buffer:
-            self._is_woken = True
+        if self._is_polled and not self._is_wake_pending and self._buffer:
+            self._is_wake_pending = True
             _chip.link.send(_WAKE)
 
     # --- sending ---
@@ -427,10 +433,10 @@ class _ESPNow(io.IOBase):
         self._broadcasts += 1
         # Imitate a leak in the driver: after `leak_after` frames, its queue has no free slots.
         has_leaked = _LEAK_AFTER > 0 and self._broadcasts > _LEAK_AFTER
-        size = _SENDING + len(message)
+        size = _FRAME_OVERHEAD + len(message)
         queue_slots = 0 if has_leaked else min(_QUEUE_MAX, self._memory_left() // size)
         # Wait until one slot is free for this frame.
-        if not self._wait_for_answers(queue_slots - 1, _QUEUE_TIMEOUT_MS):
+        if not self._wait_for_queue(queue_slots - 1, _QUEUE_TIMEOUT_MS):
             raise _error("NO_MEM")
 
         self._serial = (self._serial + 1) & 0xFFFF
@@ -441,10 +447,10 @@ class _ESPNow(io.IOBase):
 
     def _wait_until_sent(self) -> None:
         """Wait until all queued frames have been sent. Raises OSError on a timeout."""
-        if not self._wait_for_answers(0, _RESPONSE_TIMEOUT_MS):
+        if not self._wait_for_queue(0, _RESPONSE_TIMEOUT_MS):
             raise OSError(errno.ETIMEDOUT)
 
-    def _wait_for_answers(self, queued_max: int, timeout_ms: int) -> bool:
+    def _wait_for_queue(self, queued_max: int, timeout_ms: int) -> bool:
         """Wait until at most `queued_max` frames are queued. Return False after `timeout_ms`."""
         self._drain()
         start = utime.ticks_ms()
@@ -470,10 +476,13 @@ class _ESPNow(io.IOBase):
             self._answered += 1
 
     def _memory_left(self) -> int:
-        """Return the memory that Wi-Fi has left. The result is cached for _LOOK_MS."""
+        """Return the memory that Wi-Fi has left. The result is cached for _MEMORY_CACHE_MS."""
         now_ms = utime.ticks_ms()
-        if self._looked_ms is None or utime.ticks_diff(now_ms, self._looked_ms) >= _LOOK_MS:
-            self._looked_ms = now_ms
+        if (
+            self._measured_at_ms is None
+            or utime.ticks_diff(now_ms, self._measured_at_ms) >= _MEMORY_CACHE_MS
+        ):
+            self._measured_at_ms = now_ms
             self._memory = _chip.memory_left()
         return self._memory
 

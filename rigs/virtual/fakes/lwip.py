@@ -65,6 +65,7 @@ class socket(io.IOBase):
         return getattr(self._socket, name)
 
     def ioctl(self, request: int, argument: int) -> int:
+        """Implement the stream ioctls. For _POLL, `argument` is the mask of events to check."""
         if request == _POLL:
             poller = select.poll()
             poller.register(self._socket, argument)

@@ -98,11 +98,11 @@ class WLAN:
             self._number = interface
             self._active = False
             self._values = {
-                "pm": 1,
+                "pm": WLAN.PM_PERFORMANCE,
                 "txpower": 19.5,
-                "protocol": 7,
+                "protocol": WLAN.PROTOCOL_DEFAULT,
                 "ssid": "",
-                "security": 0,
+                "security": AUTH_OPEN,
                 "key": "",
                 "reconnects": -1,
             }
@@ -136,8 +136,10 @@ class WLAN:
         if name == "mac":
             # The access point's MAC is the station's plus one.
             mac = _chip.link.mac
-            return mac[:5] + bytes([(mac[5] + self._number) & 0xFF])
+            offset = 1 if self._number == AP_IF else 0
+            return mac[:5] + bytes([(mac[5] + offset) & 0xFF])
         if name == "channel":
+            # Bring a running scan up to date, because it changes the channel.
             driver.station.advance()
             is_started = any(map(driver.is_active, (STA_IF, AP_IF)))
             return driver.channel if is_started or self._number == AP_IF else 0
@@ -145,7 +147,9 @@ class WLAN:
             raise ValueError("unknown config param")
         if name == "txpower" and not self._active:
             raise OSError("Wifi Not Started")
-        return 0 if name == "pm" and not self._active else self._values[name]
+        if name == "pm" and not self._active:
+            return WLAN.PM_NONE
+        return self._values[name]
 
     def _set(self, name: str, value: object) -> None:
         """Set a parameter of `config`. The errors and special cases imitate the real driver."""
@@ -189,6 +193,7 @@ class WLAN:
         return driver.station.status(*name) if self._number == STA_IF else None
 
     def ifconfig(self) -> tuple:
+        """Return (IP address, netmask, gateway, DNS server)."""
         if self._number == AP_IF and self._active:
             return ("192.168.4.1", "255.255.255.0", "192.168.4.1", "0.0.0.0")
         if self.isconnected():

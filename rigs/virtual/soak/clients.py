@@ -54,10 +54,13 @@ class Notes:
 
     def record_write(self, client: str, called_us: int, command: Command) -> None:
         """Record a write, with the result that `command` has now."""
-        code = COMMITTED if command.state == DONE else INDETERMINATE
-        if command.state == STATE_REJECTED:
-            # A command that has no rejection code of its own is recorded as REJECTED.
+        if command.state == DONE:
+            code = COMMITTED
+        elif command.state == STATE_REJECTED:
+            # REJECTED is the lowest rejection code. It stands in if the command has none.
             code = max(command.code, REJECTED)
+        else:
+            code = INDETERMINATE
         write = Write(
             client=client,
             command=command.data,
@@ -78,6 +81,7 @@ class Notes:
         assert reading.boot is not None
 
         if reading.level != STALE:
+            # Later compare-and-set requests use these as their expected values.
             self.seen.update(values)
         read = Read(
             client=client,
@@ -116,7 +120,7 @@ class SoakClient:
         self._called_us = 0
         self.commits = 0
         self._tries = 0
-        self._next_s = time.monotonic() + random.uniform(0, THINK_S)
+        self._next_request_at_s = time.monotonic() + random.uniform(0, THINK_S)
 
     @property
     def is_idle(self) -> bool:
@@ -125,11 +129,13 @@ class SoakClient:
     def step(self) -> None:
         """Send a request if one is due, or record a response. Call this repeatedly."""
         if self._pending is None:
-            if self.is_active and time.monotonic() >= self._next_s:
+            if self.is_active and time.monotonic() >= self._next_request_at_s:
                 self._send_request()
-        elif self._pending.finished and not self._retry():
-            self.end()
-            self._next_s = time.monotonic() + self._random.expovariate(1 / THINK_S)
+        elif self._pending.finished:
+            was_sent_again = self._retry()
+            if not was_sent_again:
+                self.end()
+                self._next_request_at_s = time.monotonic() + self._random.expovariate(1 / THINK_S)
 
     def end(self) -> None:
         """Record the pending request with its current result, even if it has not finished."""

@@ -70,23 +70,26 @@ class Nemesis:
     ) -> None:
         self.done = Counter()  # injected faults, by kind
         self.is_healed = True
-        self._events = list(reversed(events))
+        self._events = list(events)
         self._nodes = demo.cluster.nodes
         self._demo = demo
         self._link = link
         self._injector = FaultInjector(link.client, demo)
         self._random = random
         self._on_progress = on_progress
-        self._switched_on = self._total_boots()
+        self._planned_boots = self._total_boots()
 
     @property
     def next_s(self) -> float | None:
         """The time of the next event in the schedule, or None if there is none."""
-        return self._events[-1][0] if self._events else None
+        if not self._events:
+            return None
+        at_s, _ = self._events[0]
+        return at_s
 
     def step(self) -> None:
         """Execute the next event of the schedule."""
-        at_s, kind = self._events.pop()
+        at_s, kind = self._events.pop(0)
         if kind == "heal":
             self.heal()
             return
@@ -131,12 +134,12 @@ class Nemesis:
             # Only the start of a board that is "off" counts as planned. A "dead" board has exited
             # by itself, so `resets` must count its next boot as a crash.
             if self._demo.boards.state(self._demo.board(node)) == "off":
-                self._switched_on += 1
+                self._planned_boots += 1
             self._demo.start(node)
 
     def resets(self) -> int:
         """Return how often boards have crashed and restarted by themselves."""
-        return self._total_boots() - self._switched_on
+        return self._total_boots() - self._planned_boots
 
     def _total_boots(self) -> int:
         return sum(map(self._demo.boards.boots, self._demo.boards.names))

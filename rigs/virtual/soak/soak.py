@@ -88,6 +88,7 @@ def run(
             soak.notes.load_applied(applied_log)
             history.write_text(str(soak.notes.history))
 
+    # `soak.leaders` has one item for each term that had a leader. The first is not a change.
     changes = len(soak.leaders) - 1
     if calm and changes:
         wrong.append(f"the leader changed {changes} times, though there were no faults")
@@ -149,6 +150,7 @@ class _Soak:
         while (next_s := self.nemesis.next_s) is not None:
             self._step_until(begin_s + next_s)
             if self.nemesis.is_healed:
+                # The next event begins a new series of faults.
                 self._commit_marker()
                 # Delay the rest of the schedule by the time that this write has taken.
                 begin_s = time.monotonic() - next_s
@@ -161,6 +163,7 @@ class _Soak:
         end_s = time.monotonic() + SETTLE_S
         self._step_until(end_s, lambda: all(client.commits > count for client, count in before))
 
+        # Send no new requests, and let the pending ones finish.
         for client in self._clients:
             client.is_active = False
         self._step_until(time.monotonic() + DRAIN_S, lambda: all(c.is_idle for c in self._clients))
@@ -262,4 +265,5 @@ class _Soak:
                 reading = self._control_link.read(node, timeout_s=5, level=level)
                 self.notes.record_read("final", called_us, reading)
                 stores.append(reading.values)
-        return None not in stores and all(values == stores[0] for values in stores)
+        all_have_answered = None not in stores
+        return all_have_answered and all(values == stores[0] for values in stores)

@@ -111,6 +111,7 @@ def test_call_waits_for_a_quorum_that_returns_in_time():
         await nodes.sleep(1500)
         nodes.testbed.heal()
 
+    # A call gives up after 3000 ms. The network heals after half of that time.
     calls = together(nodes[1].add("a"), nodes[2].get("b", default=5), heal())
     total, value, _ = nodes.do(calls, ms=3000)
 
@@ -248,7 +249,8 @@ def test_watcher_converges_on_the_store_despite_snapshots_overflows_and_cancella
         latest = {}
         for number in range(1, 61):
             task = asyncio.create_task(follow(watcher, copy, latest))
-            if random.below(4):
+            arrives_as_entries = random.below(4) != 0
+            if arrives_as_entries:
                 # A burst of 90 changes is meant to overflow the store's log of changed keys.
                 change(store, count=(1, 3, 90)[random.below(3)])
             else:
@@ -349,6 +351,7 @@ def test_follower_that_is_not_heard_has_no_quorum():
             nodes.testbed.cut.add((leader, mute))
 
         nodes.do(nodes[leader].set("lamp", True))
+        # From now on, the follower hears the leader in both cases.
         nodes.testbed.cut = unheard
         nodes.run(bound_ms)
         sees_the_write = nodes.do(nodes[mute].get("lamp", False, stale=True))
@@ -371,8 +374,8 @@ def test_no_node_has_a_quorum_while_heartbeats_arrive_but_entries_do_not():
     nodes.run(QUORUM_BOUND_MS)
     assert all([nodes[node_id].has_quorum for node_id in (1, 2, 3)])
 
+    # A second later, no node may report a quorum, not even a follower that then restarts.
     nodes.run(1000)
-    # Not even a follower that restarts meanwhile may report a quorum.
     testbed = nodes.testbed
     booted_ms = nodes.testbed.now_ms
     # The follower's clock restarts at 0, as the clock of a board does.
@@ -416,6 +419,7 @@ def test_restarted_node_has_no_quorum_until_it_has_caught_up():
     late = nodes.follower()
     leader = nodes.leader()
     nodes.testbed[late].off()
+    # These writes make the leader compact its log, so the late node will need a snapshot.
     for number in range(12):
         nodes.do(nodes[leader].set(number, 100 * "x"))
 
@@ -431,6 +435,7 @@ def test_restarted_node_has_no_quorum_until_it_has_caught_up():
 
 def test_stalled_leader_has_no_quorum_even_before_its_next_step():
     nodes = Nodes()
+    # Time passes, but no node runs.
     nodes.testbed.now_ms += QUORUM_BOUND_MS
     assert not nodes[nodes.leader()].has_quorum
 

@@ -21,6 +21,7 @@ def test_tasks_of_all_nodes_enter_one_at_a_time_with_rising_tokens():
 
     nodes.do(together(work(1), work(2), work(2), work(3)), ms=3000)
 
+    # If two tasks were inside at once, their tokens would be interleaved.
     assert tokens_at_entry_and_exit == sorted(tokens_at_entry_and_exit)
     assert len(set(tokens_at_entry_and_exit)) == 4
 
@@ -107,7 +108,7 @@ def errors_of_a_holder(body, steps):
         for step in steps:
             if step == "cancel":
                 holder.cancel()
-            else:
+            else:  # "lose"
                 cluster._backend.wake_tasks()
 
         await holder
@@ -186,7 +187,7 @@ def test_bad_arguments_raise():
 def test_full_store_has_space_for_five_locks_with_the_longest_names():
     async def enter(count):
         """Hold `count` nested locks, and write `values` again while all of them are held."""
-        if count:
+        if count > 0:
             longest_name = "%32d" % count
             async with nodes[1].lock(longest_name):
                 await enter(count - 1)
@@ -237,6 +238,7 @@ def test_ephemeral_key_of_an_unreachable_node_is_deleted_until_it_is_set_again()
     node_id = nodes.follower()
     leader = nodes[nodes.leader()]
     nodes.do(nodes[node_id].set("a", 1, ephemeral=True))
+    # While its node is reachable, the key outlives `ephemeral_s`.
     nodes.run(1500)
 
     nodes.isolate(node_id)
@@ -256,7 +258,10 @@ def test_ephemeral_key_of_an_unreachable_node_is_deleted_until_it_is_set_again()
 
 
 async def try_to_lock(nodes, node_id, timeout, body_ms=0):
-    """Return whether the node enters the lock within `timeout`, and how long it waits (ms)."""
+    """Wait up to `timeout` seconds for the lock "pump", and then hold it for `body_ms`.
+
+    Return (has_entered, waited_ms).
+    """
     began_ms = nodes.testbed.now_ms
     try:
         async with nodes[node_id].lock("pump", timeout=timeout):

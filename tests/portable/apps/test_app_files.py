@@ -213,10 +213,10 @@ def test_download_succeeds_while_the_running_app_fills_the_flash():
     """The download takes its space from a reserve. If aborted, it gives that space back."""
     bundle = bundle_of(b"a", 50 * APP_CHUNK_MAX)
     with AppFolder("apps") as folder:
-        list(FILES.keep_reserve())
-        kept_kb = FILES.reserve_kb()
+        list(FILES.keep_reserve())  # Running this generator to its end fills the reserve.
+        full_reserve_kb = FILES.reserve_kb()
         largest_app_kb = app_files.APP_CHUNKS_MAX * APP_CHUNK_MAX // 1024
-        assert kept_kb > largest_app_kb + SPARE_KB
+        assert full_reserve_kb > largest_app_kb + SPARE_KB
 
         # The first download is aborted after 30 of the 50 chunks, and the second is completed.
         for stops_after in (30, 50):
@@ -226,24 +226,25 @@ def test_download_succeeds_while_the_running_app_fills_the_flash():
                 download.take(offset, bundle[offset : offset + APP_CHUNK_MAX])
             if stops_after < 50:
                 download.close()
-                assert FILES.reserve_kb() == kept_kb
+                assert FILES.reserve_kb() == full_reserve_kb
 
         assert True in download.check()
+        # Only on MicroPython's simulated flash has the download run out of space.
         if folder.disk:
-            assert 0 < FILES.reserve_kb() < kept_kb
+            assert 0 < FILES.reserve_kb() < full_reserve_kb
 
         # Removing the app frees enough space to refill the reserve.
         use_all_space(folder)
         app_files.remove(FILES, number_of(bundle))
         list(FILES.keep_reserve())
-        assert FILES.reserve_kb() == kept_kb
+        assert FILES.reserve_kb() == full_reserve_kb
 
 
 def test_an_empty_block_of_the_reserve_is_filled_again():
     with AppFolder("apps"):
         # Each sum is the number of 4 KB blocks that were written.
         assert sum(FILES.keep_reserve()) == FILES.reserve_kb() // 4
-        open("raftnow-reserve/3", "wb").close()
+        open("raftnow-reserve/3", "wb").close()  # This empties one block's file.
         assert sum(FILES.keep_reserve()) == 1
         assert not sum(FILES.keep_reserve())
 
@@ -283,10 +284,10 @@ def test_power_cut_at_any_flash_operation_leaves_the_old_files_or_the_new_ones()
         with open("same.json", "wb") as file:
             file.write(b"saved")
         # Only MicroPython has a simulated flash whose power can be cut.
-        before = folder.disk.image if folder.disk else None
+        image_before = folder.disk.image if folder.disk else None
         operations = range(1, 1000) if folder.disk else ()
         for operation in operations:
-            folder.mount(before).cut_at = operation
+            folder.mount(image_before).cut_at = operation
             try:
                 list(unpack(FILES, new_app))
                 # The unpacking finished before the power cut was due, so a cut has now been tried
@@ -294,10 +295,10 @@ def test_power_cut_at_any_flash_operation_leaves_the_old_files_or_the_new_ones()
                 assert operation > 10, "too few power cuts were tried"
                 break
             except FlashPowerCut:
-                after = folder.disk.image
+                image_after_cut = folder.disk.image
             # Starting from the flash as the cut left it, either app must unpack correctly.
             for number, files in apps:
-                folder.mount(after)
+                folder.mount(image_after_cut)
                 assert unpack_and_read(number, files) == files, operation
                 assert ("gone" in os.listdir()) == ("gone" in files), operation
                 assert ("empty" in os.listdir("www")) == ("www/empty" in files), operation
@@ -315,7 +316,8 @@ def test_file_that_the_next_app_lacks_is_deleted_unless_it_was_changed():
 
         # Unpacking None (no app) is like unpacking an app without any files.
         list(unpack(FILES, None))
-        assert [path for path in OLD if FILES.size(path)] == ["goal"]
+        remaining = [path for path in OLD if FILES.size(path)]
+        assert remaining == ["goal"]
 
         if folder.disk:
             # Free the space that `use_all_space` has taken.
@@ -340,7 +342,7 @@ def test_file_that_does_not_fit_changes_nothing():
 
 
 def use_all_space(folder):
-    """Fill the flash, as an app with a growing log does."""
+    """Fill the simulated flash, as an app with a growing log does. CPython has none to fill."""
     if not folder.disk:
         return
     try:

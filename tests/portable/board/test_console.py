@@ -21,13 +21,17 @@ def new_console():
     return Console(files, lambda: uptime_ms), files
 
 
-def read_log(console, log, position, size=1000):
-    """Read at most `size` bytes of `log` from `position`, as a client does.
+def read_log(console, log, position, answer_max=1000):
+    """Read `log` from `position`, as a client does.
 
-    Returns (the log's end position, the bytes left up to there, the uptime in seconds, data).
+    `answer_max` limits the whole answer in bytes, including its header.
+
+    Returns:
+        (end, left, uptime_s, data). `end` is the position at which the log ends. `left` is the
+        number of bytes from the start of `data` to `end`.
     """
-    answer = console.read_log(pack(QUERY, log, position), size)
-    assert len(answer) <= size
+    answer = console.read_log(pack(QUERY, log, position), answer_max)
+    assert len(answer) <= answer_max
     head_size = calcsize(HEAD)
     return unpack(HEAD, answer[:head_size]) + (answer[head_size:],)
 
@@ -39,15 +43,12 @@ def test_timestamp_is_appended_to_new_output_at_most_once_a_second():
         assert console.write(bytearray(text)) == len(text)
         console.note_time(now_s)
 
-    # Each time is in hexadecimal, between the separators 0x1E and 0x1F.
+    # An answer is (end position, bytes left, uptime, data). In the data, the times 16 and 17 are
+    # in hexadecimal, between the separators 0x1E and 0x1F.
     assert read_log(console, OUTPUT, position=0) == (10, 10, UPTIME_S, b"a\x1e10\x1fb\x1e11\x1f")
-    # An answer is (end position, bytes left, uptime, data). This one has room for two data bytes.
-    assert read_log(console, OUTPUT, position=4, size=calcsize(HEAD) + 2) == (
-        10,
-        6,
-        UPTIME_S,
-        b"\x1fb",
-    )
+    # This answer has space for only two bytes of data.
+    short_answer = read_log(console, OUTPUT, position=4, answer_max=calcsize(HEAD) + 2)
+    assert short_answer == (10, 6, UPTIME_S, b"\x1fb")
     assert read_log(console, OUTPUT, position=10) == (10, 0, UPTIME_S, b"")
 
 
@@ -90,4 +91,5 @@ def test_both_files_of_the_crash_log_are_read_from_any_position():
 
 def test_malformed_query_has_an_empty_answer():
     console, _ = new_console()
+    # A valid query has 5 bytes.
     assert [console.read_log(bytes(size), 100) for size in (0, 4, 6)] == [b""] * 3

@@ -30,7 +30,12 @@ def read_log(path=LOG):
 
 
 def boot(nvs, cause):
-    """Boot a node, and return (the crash that it could not log, whether it stays at the REPL)."""
+    """Boot a node after a reset with this `cause`.
+
+    Returns:
+        (crash, stops). `crash` describes a crash that only `cause` reveals, or is None. `stops`
+        is True if the node stays at the REPL.
+    """
     node = Crashes(nvs)
     crash = node.count_unlogged(cause)
     stops = node.limit_reached()
@@ -109,8 +114,9 @@ def test_a_crash_that_the_firmware_could_not_log_is_counted():
 
 def test_if_nvs_is_full_nothing_is_counted():
     nvs = MemoryIntegers()
-    nvs.set = lambda name, value: False
+    nvs.set = lambda name, value: False  # Every write fails.
 
+    # The second node has no NVS at all.
     for node in (Crashes(nvs), Crashes(None)):
         node.record_start()
         assert not node.crashed()

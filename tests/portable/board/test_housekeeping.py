@@ -78,7 +78,7 @@ def test_radio_that_cannot_send_is_detected_immediately():
     check = RadioCheck(radio)
     assert check.failure(1000) is None
 
-    radio.is_silent = True
+    radio.is_silent = True  # The radio itself reports that it no longer sends.
     assert "stopped sending" in check.failure(1010, has_leader=True)
 
 
@@ -132,11 +132,13 @@ def test_garbage_is_collected_in_quiet_moments_before_the_threshold_is_reached()
 def test_node_that_is_never_quiet_still_measures_its_heap():
     heap = Heap(120_000)
     idle_gc = IdleGc(heap.collect, heap.free)
+    # From now on, a collection leaves only 90,000 bytes free.
     heap.size = 90_000
 
     for frames in range(1000):
         idle_gc.collect_if_quiet(frames, lambda: False)
 
+    # `free` returns the latest and the lowest measurement.
     assert idle_gc.free() == (90_000, 90_000)
     # IdleGc has collected once when it was created, and once for the measurement.
     assert heap.collections == 2

@@ -24,7 +24,7 @@ def test_a_node_has_defaults():
         (3, 1, VOTER, 0),
     )
     assert config.new_state_machine().snapshot() == b""
-    assert config.secret == b"0" * 16
+    assert config.secret == b"0" * 16  # NODE gives it in hex, and 0x30 is "0".
     assert config.settings.election_min_ms == 150
     assert config.settings.election_max_ms == 300
 
@@ -32,7 +32,7 @@ def test_a_node_has_defaults():
 def test_a_collector_has_only_the_discovery_key():
     values = {"role": "collector", "channel": 6, "udp_port": 5999, "cluster": "demo"}
 
-    raises(ConfigError, Config, values)
+    raises(ConfigError, Config, values)  # The discovery key is missing.
     config = Config(values | {"discovery_key": "00" * 32})
 
     assert (config.channel, config.collector.udp_port) == (6, 5999)

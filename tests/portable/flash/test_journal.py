@@ -112,6 +112,7 @@ def test_journal_without_a_snapshot_can_be_rewritten():
 def test_a_damaged_journal_can_be_reset():
     for backend in backends():
         second_record_at, _ = write_all_kinds(backend)[1]
+        # Damage a byte in the middle of the second record.
         backend.flip(second_record_at + 12, bit=0)
 
         journal = Journal(backend.open())
@@ -200,6 +201,7 @@ def test_truncation_at_any_byte_loses_only_the_torn_record():
 def test_torn_tail_is_truncated_and_the_journal_stays_writable():
     backend = Memory()
     write_all_kinds(backend)
+    # Tear the last record, by cutting off its last three bytes.
     torn = MemoryStorage(backend.storage.image[:-3])
 
     journal = open_journal(torn)
@@ -221,15 +223,15 @@ def test_a_snapshot_discards_entries_of_another_leader():
     The entries after a snapshot stay only if the log has the snapshot's last entry, with the same
     term. Here, all entries have term 3.
     """
-    for term, entries_left in ((3, 2), (4, 0)):
+    for snapshot_term, entries_left in ((3, 2), (4, 0)):
         storage = MemoryStorage()
         journal = open_journal(storage)
         for index in range(1, 10):
             journal.entry(index, (3, COMMAND, b"x"))
 
-        journal.snapshot(Snapshot(7, term, [b"state"]))
+        journal.snapshot(Snapshot(7, snapshot_term, [b"state"]))
         # Recording the same snapshot again must change nothing.
-        journal.snapshot(Snapshot(7, term, [b"state"]))
+        journal.snapshot(Snapshot(7, snapshot_term, [b"state"]))
         journal.sync()
         state, _ = recover_image(storage.image)
 

@@ -25,6 +25,7 @@ NO_SNAPSHOT = Snapshot(0, 0)
 
 
 def open_journal(chip):
+    """Boot from `chip`, and return (journal, recovered state)."""
     journal = Journal(RingStorage(chip))
     return journal, journal.recover()
 
@@ -242,7 +243,7 @@ def test_a_bad_sector_is_skipped():
         if round_ == 0:
             assert journal.storage.bad == 2, "sectors 4 and 5 are counted"
         assert recover(chip).term == last
-        # After each round, one more sector fails.
+        # After each round, one more sector fails: first sector 0, then sector 1, and so on.
         chip.bad.add(round_)
 
 
@@ -371,6 +372,7 @@ class HalfErasing(MemoryFlash):
     """Flash that loses power during an erase, leaving the first bytes of the sector intact."""
 
     def ioctl(self, op, arg):
+        # Any `cut_at` other than 0 asks for a power cut during the next erase.
         if op != IOCTL_ERASE or not self.cut_at:
             return super().ioctl(op, arg)
         # Of sector `arg`, only the header and the first few records get erased.
@@ -387,19 +389,21 @@ def test_a_half_erased_sector_is_not_taken_for_an_erased_one():
     write_terms(journal, range(1, 400))
     journal.rewrite(400, 1, NO_SNAPSHOT, Log())
     # With HalfErasing, any `cut_at` other than 0 cuts the power during the next erase.
-    chip.cut_at = 1_000_000
+    next_erase = 1_000_000
+    never = 0
+    chip.cut_at = next_erase
 
     # Cut the power during up to eight erases in a row, and reboot after each.
     for _ in range(8):
         raises(FlashPowerCut, journal.storage.background_erase)
-        chip.cut_at = 0
+        chip.cut_at = never
         journal, state = open_journal(chip)
         assert state.term == 400
-        chip.cut_at = 1_000_000
+        chip.cut_at = next_erase
         if not journal.storage.dirty:
             break
 
-    chip.cut_at = 0
+    chip.cut_at = never
     write_terms(journal, range(401, 1600))
 
     assert recover(chip).term == 1599
@@ -410,6 +414,7 @@ def test_a_missing_page_is_damage_not_a_torn_record():
     chip, journal = journal_with_terms_below(60)
     at = journal.storage._newest * SECTOR + RECORDS_AT + 10 * RECORD_SIZE
 
+    # Erase a page of 256 bytes, starting at the 11th of the 59 records.
     chip.image[at : at + 256] = ERASED[:256]
 
     raises(JournalDamaged, open_journal, chip)
@@ -487,9 +492,10 @@ class WeakBitReads:
 
 def make_weak(chip, at):
     """Make the programmed bits at `at` weak, as a power cut during programming does."""
-    bits = ~chip.image[at] & 0xFF
-    chip.image[at] |= bits
-    chip.weak = {at: bits}
+    programmed_bits = ~chip.image[at] & 0xFF  # On flash, a programmed bit is 0.
+    # A weak bit is stored as erased, but any read may see it as programmed.
+    chip.image[at] |= programmed_bits
+    chip.weak = {at: programmed_bits}
 
 
 def test_weak_bit_is_resolved_at_the_next_boot():
@@ -508,6 +514,7 @@ def test_weak_bit_is_resolved_at_the_next_boot():
                 at = end_of(journal) - 2
                 chip.image[end_of(journal) - RECORD_SIZE] = 0xFF
             else:
+                # The weak bit is in the header of the newest sector.
                 start = newest * SECTOR
                 at = start + HEADER_AT
                 # The newest sector has no records yet, and the one before it is not closed.
@@ -564,7 +571,7 @@ def test_spool_does_not_return_to_a_sector_with_a_stuck_bit():
         storage.spool.reset(len(data))
         storage.spool.write(0, data)
         is_intact.append(storage.spool.read(0, len(data)) == data)
-        storage.spool.reset(0)
+        storage.spool.reset(0)  # Give the sector back.
 
     assert is_intact == [False, True]
 
@@ -574,7 +581,8 @@ def test_journal_takes_precedence_over_the_spool():
     journal.sync()
     spool = journal.storage.spool
 
-    # The journal occupies one of the eight sectors, so the spool can get only seven.
+    # The journal occupies one of the eight sectors, so the spool can get only seven. A sector
+    # holds about 4000 bytes. A `size` of 0 means that the spool has got no space.
     spool.reset(8 * 4000)
     assert not spool.size
 

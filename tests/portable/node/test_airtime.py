@@ -41,6 +41,7 @@ def test_neither_the_wait_nor_the_credit_grows_without_limit():
         airtime.used(250)
     assert airtime.wait_ms(now_ms=20_000) == 0
 
+    # Three frames have fitted into the credit, but seven do not.
     for _ in range(4):
         airtime.used(250)
     assert airtime.wait_ms(now_ms=20_000) > 0

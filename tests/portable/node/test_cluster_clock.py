@@ -11,7 +11,8 @@ def feed_heartbeats(delays, drift_ppm=0, begin=1_000_000, leader_ms=777, clock=N
     """Feed a ClusterClock one heartbeat per item of `delays` (ms).
 
     When the first heartbeat is sent, the local time is `begin` and the leader's is `leader_ms`.
-    Returns the clock, and its error (ms) after each heartbeat.
+    Returns (clock, errors). `errors` has one item per heartbeat: the clock's time minus the
+    leader's time, in ms.
     """
     clock = clock or ClusterClock()
     errors = []
@@ -56,6 +57,7 @@ def test_very_different_time_is_adopted_only_from_an_older_base_or_from_the_lead
     clock, _ = feed_heartbeats([0], begin=0, leader_ms=100)
     older_base = _BASE_TERM - 1
     newer_base = _BASE_TERM + 1
+    # The clock shows 100. A heartbeat alone cannot move it as far as 9000.
     assert not clock.on_heartbeat(9000, newer_base, now_ms=0)
 
     # Three kinds of Hello are ignored: one without a time base, one with a newer base, and one with

@@ -29,7 +29,8 @@ def repair(testbed, number):
     """Repair the node, and restart it if it asks for that."""
     testbed[number].driver.replica.find(CorruptionCheck).repair()
     testbed.run(2500)
-    if testbed.interruptions:
+    has_asked_for_restart = bool(testbed.interruptions)
+    if has_asked_for_restart:
         assert testbed.interruptions.pop() == (number, "to repair its store")
         testbed.boot(number)
         testbed.run(3000)
@@ -46,7 +47,7 @@ def test_damage_is_found_on_a_follower_and_on_the_leader():
         assert diverged_nodes(testbed) == [node.number]
         assert not node.driver.replica.is_current()
         assert testbed.leader() is not node
-        assert testbed.members()[node.number] == (1, LEARNER)
+        assert testbed.members()[node.number] == (1, LEARNER)  # (incarnation, role)
         # The node is not repaired automatically, so the damaged value stays.
         assert node.values == {"0": -1}
 
@@ -75,7 +76,7 @@ def test_diverged_node_stays_out_after_a_restart_and_returns_after_a_repair():
     testbed.boot(number)
     testbed.run(2000)
     assert diverged_nodes(testbed) == [number]
-    assert testbed.members()[number] == (1, LEARNER)
+    assert testbed.members()[number] == (1, LEARNER)  # (incarnation, role)
 
     repair(testbed, number)
     assert diverged_nodes(testbed) == []
@@ -111,7 +112,8 @@ def test_repair_waits_until_the_others_can_do_without_the_node():
     repair(testbed, number)
     assert testbed.members()[number] == (1, VOTER)
 
-    testbed.write(8)
+    testbed.write(8)  # The cluster still commits.
+
     # Once the dead voter is back, the repair goes ahead.
     testbed.boot(dead)
     testbed.run(2000)
@@ -129,8 +131,8 @@ def test_nodes_that_all_differ_stop_and_spread_nothing_until_they_are_repaired()
     leader = testbed.leader().number
     first_follower, second_follower = [number for number in (1, 2, 3) if number != leader]
     # These writes compact the leader's log, so a repaired node would need the leader's snapshot.
-    for number in range(12):
-        testbed.leader().propose(set_command(1, number))
+    for value in range(12):
+        testbed.leader().propose(set_command(1, value))
         testbed.run(100)
     repair(testbed, first_follower)
     assert not testbed.recorded(SNAPSHOT)

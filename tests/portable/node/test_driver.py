@@ -46,6 +46,7 @@ def test_replayed_request_opens_no_session():
     testbed = running_testbed()
     leader = testbed.leader().number
     testbed.open_session(leader)
+    # The client sends its request twice more. The last frame is recorded for the replay.
     testbed.client_sends(FORWARD, leader, request=1, data=CLIENT, kind=OPEN_SESSION)
     testbed.run(1)
     recorded = testbed.client_sends(FORWARD, leader, request=1, data=CLIENT, kind=OPEN_SESSION)
@@ -233,6 +234,7 @@ def test_redundant_acks_and_votes_are_skipped():
     for number, kind in ((follower, ACK), (leader, VOTE)):
         node = testbed[number]
         frame = testbed.forge(kind, sender, dst=leader)
+        # `can_skip` looks at the frame in the radio's receive buffer.
         node.radio.frame[: len(frame)] = frame
 
         assert node.driver.transport.can_skip(len(frame), testbed.now_ms)
@@ -262,6 +264,7 @@ def test_overloaded_leader_drops_proposals():
     leader.driver.step()
     last = leader.raft.log.last_index
     assert leader.driver.transport.drops["late"] == 1
+    # A session's id is the index of the entry that opened it.
     assert last == session, "the log still ends with the entry that opened the session"
 
     # The overload is over, so the retry is accepted.
@@ -307,7 +310,7 @@ def test_a_proposal_that_arrives_during_a_stall_is_accepted():
         propose(3)
 
     journal.storage.background_erase = erase
-    journal.storage.dirty = 1
+    journal.storage.dirty = 1  # Pretend that a sector needs erasing.
     last_index = leader.raft.log.last_index
 
     testbed.run(300)
@@ -444,6 +447,7 @@ def test_leader_sends_heartbeats_while_it_saves_a_snapshot_or_rewrites_its_journ
         # The save took so long that, without heartbeats, the followers could have campaigned.
         assert testbed.now_ms - began_ms > raft.settings.election_min_ms
 
+        # The time since the last heartbeat counts as a gap too.
         beats_ms.append(testbed.now_ms)
         gaps_ms = [beats_ms[n + 1] - beats_ms[n] for n in range(len(beats_ms) - 1)]
         # A heartbeat that is due waits at most for the record that is being written.
@@ -542,11 +546,12 @@ def test_lease_poll_after_a_stall_needs_a_new_lease():
     assert leader.raft.has_lease()
 
     # While the leader is stalled, the others elect a new one and commit a write.
-    stalled = leader.driver
+    stalled_driver = leader.driver
     leader.off()
     testbed.run(1000)
     testbed.write(9)
-    leader.driver = stalled
+    # The old leader resumes with the state that it had, and has missed all frames since.
+    leader.driver = stalled_driver
     leader.radio.inbox = []
     testbed.frames = []
 
@@ -600,6 +605,7 @@ def test_a_change_between_two_steps_is_sent_by_the_next_step():
         lambda: driver.replica.send(TIMEOUT_NOW, 9),
         lambda: driver.replica.find(AppManager).failed("an error"),
     ):
+        # `step` returns the time at which the next step is due.
         assert driver.step() > testbed.now_ms, "no timer is due"
 
         testbed.frames.clear()

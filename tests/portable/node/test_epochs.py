@@ -12,12 +12,13 @@ EPOCH_AT = 8  # the offset of the epoch's lowest byte in a frame
 
 
 def use_up_frame_numbers(testbed, number):
-    """Advance the frame numbers of node `number` until they are almost exhausted."""
+    """Advance the frame numbers of node `number` until its next epoch is due in 100 ms."""
     codec = testbed[number].driver.transport.codec
     # A frame's number is the time since its epoch began, so move that beginning into the past.
     new_epoch_due_ms = END_MS - EPOCH_MARGIN_MS
     skipped_ms = (new_epoch_due_ms - 100) - codec.clock(testbed.now_ms)
     codec.began_ms -= skipped_ms
+    # Have the transport ticked, so that it notices the earlier deadline.
     testbed[number].driver.replica.schedule(testbed[number].driver.transport)
 
 

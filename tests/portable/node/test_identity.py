@@ -255,9 +255,9 @@ def test_replayed_hello_removes_no_voter_under_the_next_leader():
     testbed.lose_flash(number, ms=2500)
     assert testbed.members()[number] == (2, VOTER)
 
-    first = testbed.leader()
+    old_leader = testbed.leader()
     testbed.at_leader(Raft.transfer, testbed.follower_except(number))
-    assert testbed.leader() not in (first, testbed[number])
+    assert testbed.leader() not in (old_leader, testbed[number])
 
     for frame in testbed.recorded(HELLO, number):
         testbed.deliver_to(testbed.leader().number, frame, ms=100)
@@ -279,13 +279,13 @@ def test_uncommitted_identity_is_not_assigned_again():
     persistence = Persistence(replica, raft, Journal(MemoryStorage()), MemoryIdentity(1), None)
     joining = Joining(replica, raft, peers, persistence, JOINED, 1)
 
-    def hello_from_first_node():
+    def hello_from_chip_77():
         joining.on_hello(make_message(HELLO, src=4, state=LOST, chip=77))
 
     # Leader 1 is isolated, so its entry for chip 77 stays uncommitted.
     network.isolate(1)
 
-    hello_from_first_node()
+    hello_from_chip_77()
     assert network[1].configuration.find(4) == (1, LEARNER, 77)
 
     # Leader 2 commits the same identity for chip 88. Then node 1 leads again.
@@ -298,7 +298,7 @@ def test_uncommitted_identity_is_not_assigned_again():
     assert network[1].configuration.find(4) == (1, LEARNER, 88)
 
     network.flush(1)
-    hello_from_first_node()
+    hello_from_chip_77()
     assert network[1].outbox.find(WELCOME) is None
 
 
@@ -308,7 +308,7 @@ def test_idle_learner_can_be_promoted_at_any_moment_while_a_voter_is_dead():
         testbed = bootstrapped_testbed()
         testbed.join(number=4, node_id=4)
         testbed.run(3000)
-        other_voter = testbed.leader().number % 3 + 1
+        other_voter = testbed.leader().number % 3 + 1  # the node after the leader
         testbed[other_voter].off()
         testbed.run(1000 + delay_ms)
 
@@ -374,6 +374,7 @@ def test_node_with_an_older_image_of_its_flash_reports_no_write_that_was_not_app
     node = testbed[testbed.follower()]
     image = bytes(node.storage.image)
 
+    # Both rounds boot from the same image, so the second one repeats the epoch of the first.
     for value in (1, 2):
         node.storage.image = bytearray(image)
         node.boot()

@@ -96,6 +96,7 @@ def test_initial_voter_with_unknown_chip_is_admitted_promptly():
     testbed.run(2500)
 
     testbed.boot(3)
+    # Stop at `replace_ms` after the start of the test. A wait of that length cannot be over yet.
     testbed.run(QUICK["replace_ms"] - 2500)
 
     assert testbed[3].state == JOINED

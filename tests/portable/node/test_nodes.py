@@ -120,7 +120,7 @@ def test_node_with_vote_false_never_becomes_a_voter():
             # Either restart the leader, or toggle the power of node 4.
             if random.below(2) and leader is not None:
                 leader.boot()
-            elif testbed[4].driver:
+            elif testbed[4].driver:  # A node has a driver only while it is on.
                 testbed[4].off()
             else:
                 testbed[4].boot()
@@ -187,7 +187,7 @@ def test_voter_that_the_others_cannot_spare_hands_its_vote_to_a_learner():
         leader = testbed.leader().number
 
         if is_alone:
-            # Node 4 is off meanwhile, so that it cannot take over a follower's vote.
+            # Both followers give up their votes. Node 4 is off meanwhile, so it takes over neither.
             testbed[4].off()
             for node_id in {1, 2, 3} - {leader}:
                 testbed[node_id].raft.renounce_vote()
@@ -219,11 +219,12 @@ def test_online_is_right_on_all_nodes_within_its_bound_and_stays_right():
         node = leader
         if random.below(3) or leader is None:
             node = testbed[1 + random.below(5)]
-        cases.add((node is leader, node.driver is None, leader is None))
-        if node.driver:
-            node.off()
-        else:
+        is_off = node.driver is None
+        cases.add((node is leader, is_off, leader is None))
+        if is_off:
             node.boot()
+        else:
+            node.off()
         testbed.run(ONLINE_BOUND_MS)
         alive = sorted([observer.number for observer in testbed.powered_nodes()])
         living_voters = [number for number in alive if number in (1, 2, 3)]

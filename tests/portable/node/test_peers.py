@@ -35,14 +35,17 @@ class Pair:
         self.peers = Peers(self.codec, LATE_MS, random_below)
         self.ahead_ms = ahead_ms
 
-    def message_at(self, at_ms, kind=ACK, epoch=1, **fields):
-        """Return a message that node 2 sends when the clock of node 1 shows `at_ms`."""
-        return make_message(kind, src=2, epoch=epoch, seq=at_ms + self.ahead_ms, **fields)
+    def message_at(self, sent_ms, kind=ACK, epoch=1, **fields):
+        """Return a message that node 2 sends when the clock of node 1 shows `sent_ms`."""
+        return make_message(kind, src=2, epoch=epoch, seq=sent_ms + self.ahead_ms, **fields)
 
-    def hello(self, at_ms, received_ms, epoch=OWN_EPOCH, sender_epoch=1):
-        """Return a Hello that echoes the frame that node 1 sent at `received_ms` in `epoch`."""
-        received = make_message(ACK, src=1, epoch=epoch, seq=received_ms)
-        return self.message_at(at_ms, HELLO, epoch=sender_epoch, data=echo(received))
+    def hello(self, sent_ms, echoed_ms, echoed_epoch=OWN_EPOCH, sender_epoch=1):
+        """Return a Hello that node 2 sends at `sent_ms`.
+
+        It echoes the frame that node 1 sent at `echoed_ms`. Both times are on the clock of node 1.
+        """
+        echoed = make_message(ACK, src=1, epoch=echoed_epoch, seq=echoed_ms)
+        return self.message_at(sent_ms, HELLO, epoch=sender_epoch, data=echo(echoed))
 
 
 def test_peer_that_echoes_our_clock_is_verified():
@@ -50,7 +53,7 @@ def test_peer_that_echoes_our_clock_is_verified():
 
     assert pair.peers.drop_reason(pair.message_at(100), now_ms=101) == "unverified"
     assert pair.peers.due_ms == 101, "a Hello is due"
-    assert pair.peers.drop_reason(pair.hello(at_ms=110, received_ms=105), now_ms=111) is None
+    assert pair.peers.drop_reason(pair.hello(sent_ms=110, echoed_ms=105), now_ms=111) is None
     assert pair.peers.drop_reason(pair.message_at(120), now_ms=121) is None
     assert pair.peers.drop_reason(pair.message_at(120), now_ms=122) == "replay"
     assert pair.peers.drop_reason(pair.message_at(115), now_ms=123) == "replay"
@@ -59,7 +62,7 @@ def test_peer_that_echoes_our_clock_is_verified():
 def test_a_delayed_frame_is_rejected_even_if_its_hello_was_delayed_too():
     for held_ms in (0, 100, LATE_MS - 1):
         pair = Pair()
-        pair.peers.drop_reason(pair.hello(at_ms=100, received_ms=100), now_ms=100 + held_ms)
+        pair.peers.drop_reason(pair.hello(sent_ms=100, echoed_ms=100), now_ms=100 + held_ms)
 
         # However long the Hello was held, a frame may be LATE_MS old, and not 1 ms older.
         assert pair.peers.drop_reason(pair.message_at(1000), now_ms=1000 + LATE_MS) is None
@@ -68,37 +71,37 @@ def test_a_delayed_frame_is_rejected_even_if_its_hello_was_delayed_too():
 
     # A Hello that is itself delayed by more than LATE_MS does not verify its sender.
     pair = Pair()
-    hello = pair.hello(at_ms=100, received_ms=100)
+    hello = pair.hello(sent_ms=100, echoed_ms=100)
     assert pair.peers.drop_reason(hello, now_ms=100 + LATE_MS + 1) == "unverified"
 
 
 def test_echo_is_valid_only_for_the_current_epochs():
     pair = Pair()
 
-    echo_of_old_epoch = pair.hello(at_ms=100, received_ms=95, epoch=OWN_EPOCH - 1)
+    echo_of_old_epoch = pair.hello(sent_ms=100, echoed_ms=95, echoed_epoch=OWN_EPOCH - 1)
     assert pair.peers.drop_reason(echo_of_old_epoch, now_ms=101) == "unverified"
-    assert pair.peers.drop_reason(pair.hello(at_ms=110, received_ms=105), now_ms=111) is None
+    assert pair.peers.drop_reason(pair.hello(sent_ms=110, echoed_ms=105), now_ms=111) is None
     assert pair.peers.drop_reason(pair.message_at(120, epoch=2), now_ms=121) == "unverified"
 
 
 def test_an_echo_of_an_old_frame_does_no_harm():
     """A node has stalled for half a second, and answers an old frame from its buffer."""
     pair = Pair()
-    pair.peers.drop_reason(pair.hello(at_ms=100, received_ms=95), now_ms=100)
+    pair.peers.drop_reason(pair.hello(sent_ms=100, echoed_ms=95), now_ms=100)
 
-    assert pair.peers.drop_reason(pair.hello(at_ms=1000, received_ms=500), now_ms=1001) is None
+    assert pair.peers.drop_reason(pair.hello(sent_ms=1000, echoed_ms=500), now_ms=1001) is None
     assert pair.peers.drop_reason(pair.message_at(1100), now_ms=1101) is None
 
 
 def test_frames_of_an_earlier_epoch_are_not_accepted_again():
     """Found by the simulator: the node restarts within 50 ms."""
     pair = Pair()
-    before_restart = pair.hello(at_ms=100, received_ms=95)
+    before_restart = pair.hello(sent_ms=100, echoed_ms=95)
     assert pair.peers.drop_reason(before_restart, now_ms=100) is None
 
     # Node 2 restarts at 150 ms, and its clock begins at 0 again.
     pair.ahead_ms = -150
-    after_restart = pair.hello(at_ms=160, received_ms=155, sender_epoch=2)
+    after_restart = pair.hello(sent_ms=160, echoed_ms=155, sender_epoch=2)
     assert pair.peers.drop_reason(after_restart, now_ms=160) is None
     assert pair.peers.drop_reason(before_restart, now_ms=165) == "unverified"
     assert pair.peers.drop_reason(pair.message_at(170, epoch=2), now_ms=170) is None
@@ -106,23 +109,28 @@ def test_frames_of_an_earlier_epoch_are_not_accepted_again():
 
 def test_an_erased_node_may_have_any_epoch():
     pair = Pair()
-    before_erasure = pair.hello(at_ms=100, received_ms=95, sender_epoch=9)
+    before_erasure = pair.hello(sent_ms=100, echoed_ms=95, sender_epoch=9)
     assert pair.peers.drop_reason(before_erasure, now_ms=100) is None
 
-    # Node 2 returns in epoch 1. So soon after the previous Hello, node 1 cannot tell the new Hello
-    # from a replay.
+    # Node 2 returns in epoch 1, with its clock reset. Here, `sent_ms` only serves to give its two
+    # Hellos the timestamps 100 and 500.
     pair.ahead_ms = -5000
-    assert (
-        pair.peers.drop_reason(pair.hello(at_ms=5100, received_ms=200), now_ms=205) == "unverified"
-    )
-    assert pair.peers.drop_reason(pair.hello(at_ms=5500, received_ms=500), now_ms=505) is None
+
+    # So soon after the previous Hello, node 1 cannot tell the new Hello from a replay.
+    early_hello = pair.hello(sent_ms=5100, echoed_ms=200)
+    assert pair.peers.drop_reason(early_hello, now_ms=205) == "unverified"
+
+    # This Hello echoes a time more than LATE_MS after the last frame of epoch 9, which proves that
+    # it comes from a later boot.
+    later_hello = pair.hello(sent_ms=5500, echoed_ms=500)
+    assert pair.peers.drop_reason(later_hello, now_ms=505) is None
 
 
 def test_nodes_stay_verified_while_their_clocks_drift():
     """A verification expires after ten minutes. It is renewed in time if the peer is active."""
     for ppm in (-100, 100):
         pair = Pair()
-        pair.peers.drop_reason(pair.hello(at_ms=1, received_ms=1), now_ms=1)
+        pair.peers.drop_reason(pair.hello(sent_ms=1, echoed_ms=1), now_ms=1)
         rejected = 0
         for now_ms in range(1000, 3_600_000, 1000):
             sent_ms = now_ms + now_ms * ppm // 1_000_000
@@ -134,8 +142,9 @@ def test_nodes_stay_verified_while_their_clocks_drift():
                 pair.peers.drop_reason(pair.hello(sent_ms + 5, now_ms), now_ms=now_ms + 5)
         assert not rejected
 
+    # A peer that stays silent for more than ten minutes is no longer verified.
     pair = Pair()
-    pair.peers.drop_reason(pair.hello(at_ms=1, received_ms=1), now_ms=1)
+    pair.peers.drop_reason(pair.hello(sent_ms=1, echoed_ms=1), now_ms=1)
 
     assert pair.peers.drop_reason(pair.message_at(601_000), now_ms=601_000) == "unverified"
 
@@ -172,14 +181,14 @@ def test_replays_do_not_prevent_peer_verification():
 def test_one_handshake_verifies_a_peer_again_after_a_clock_jump():
     for jump_ms in (-3_600_000, -400, 400, 3_600_000):
         pair = Pair(ahead_ms=4_000_000)
-        pair.peers.drop_reason(pair.hello(at_ms=100, received_ms=100), now_ms=100)
+        pair.peers.drop_reason(pair.hello(sent_ms=100, echoed_ms=100), now_ms=100)
         pair.ahead_ms += jump_ms
         # The peer's clock can fall behind only by standing still while ours goes on.
         stopped_ms = -jump_ms if jump_ms < 0 else 0
         now_ms = 1000 + stopped_ms
 
         assert pair.peers.drop_reason(pair.message_at(now_ms), now_ms) == "unverified"
-        hello = pair.hello(at_ms=now_ms + 5, received_ms=now_ms + 1)
+        hello = pair.hello(sent_ms=now_ms + 5, echoed_ms=now_ms + 1)
         assert pair.peers.drop_reason(hello, now_ms=now_ms + 6) is None
         assert pair.peers.drop_reason(pair.message_at(now_ms + 50), now_ms=now_ms + 51) is None
 
@@ -188,7 +197,7 @@ def test_forgotten_hello_is_not_accepted_again_while_our_seq_is_ahead_of_our_clo
     """Found by the fuzzer: `seq` increases with each frame, even while the clock is stopped."""
     pair = Pair()
     pair.peers.codec.seq = 103
-    hello = pair.hello(at_ms=100, received_ms=103)
+    hello = pair.hello(sent_ms=100, echoed_ms=103)
 
     assert pair.peers.drop_reason(hello, now_ms=100) is None
     # A frame from the future makes node 1 forget the peer. The replayed Hello must not restore it.
@@ -199,7 +208,7 @@ def test_forgotten_hello_is_not_accepted_again_while_our_seq_is_ahead_of_our_clo
 def test_clock_jump_does_not_make_old_frames_acceptable():
     for jump_ms in (LATE_MS - 50, 400, 5000):
         pair = Pair()
-        hello = pair.hello(at_ms=100, received_ms=100)
+        hello = pair.hello(sent_ms=100, echoed_ms=100)
         pair.peers.drop_reason(hello, now_ms=100)
 
         pair.ahead_ms += jump_ms
@@ -217,7 +226,7 @@ def test_clock_jump_does_not_make_old_frames_acceptable():
 def test_clock_drift_of_two_percent_never_drops_two_frames_in_a_row():
     for percent in (-2, 2):
         pair = Pair()
-        pair.peers.drop_reason(pair.hello(at_ms=1, received_ms=1), now_ms=1)
+        pair.peers.drop_reason(pair.hello(sent_ms=1, echoed_ms=1), now_ms=1)
         drops_in_a_row = 0
         for now_ms in range(BEAT_MS, 60_000, BEAT_MS):
             sent_ms = now_ms + now_ms * percent // 100
@@ -239,10 +248,10 @@ def client_message(number, kind=POLL, seq=100, **fields):
     return make_message(kind, src, incarnation=1 + number, epoch=1 + number, seq=seq, **fields)
 
 
-def client_hello(number, received_ms):
-    """Return a client's Hello that echoes the frame that node 1 sent at `received_ms`."""
-    received = make_message(ACK, src=1, epoch=OWN_EPOCH, seq=received_ms)
-    return client_message(number, HELLO, data=echo(received))
+def client_hello(number, echoed_ms):
+    """Return a client's Hello that echoes the frame that node 1 sent at `echoed_ms`."""
+    echoed = make_message(ACK, src=1, epoch=OWN_EPOCH, seq=echoed_ms)
+    return client_message(number, HELLO, data=echo(echoed))
 
 
 def test_hello_for_the_leader_is_not_addressed_to_a_client_that_has_left():
@@ -313,24 +322,24 @@ def test_choice_of_the_echo_to_drop_does_not_depend_on_dict_order():
 def test_replayed_hellos_evict_no_verified_peer():
     pair = Pair()
     # This Hello verifies the peer.
-    pair.peers.drop_reason(pair.hello(at_ms=100, received_ms=100), now_ms=100)
+    pair.peers.drop_reason(pair.hello(sent_ms=100, echoed_ms=100), now_ms=100)
 
+    # The Hellos of 100 clients are replayed almost ten seconds late.
     for number in range(100):
-        assert (
-            pair.peers.drop_reason(client_hello(number, 200 + number), now_ms=10_000)
-            == "unverified"
-        )
+        replayed = client_hello(number, echoed_ms=200 + number)
+        assert pair.peers.drop_reason(replayed, now_ms=10_000) == "unverified"
     # The peer's frames are still accepted.
     assert pair.peers.drop_reason(pair.message_at(10_000), now_ms=10_000) is None
 
 
 def test_many_clients_evict_no_active_peer_and_no_evicted_hello_counts_twice():
     pair = Pair()
-    pair.peers.drop_reason(pair.hello(at_ms=100, received_ms=100), now_ms=100)
+    pair.peers.drop_reason(pair.hello(sent_ms=100, echoed_ms=100), now_ms=100)
     hellos = []
 
+    # Every 10 ms, a new client is verified, and node 2 sends a frame.
     for now_ms in range(110, 1000, 10):
-        hellos.append(client_hello(number=now_ms, received_ms=now_ms))
+        hellos.append(client_hello(number=now_ms, echoed_ms=now_ms))
         assert pair.peers.drop_reason(hellos[-1], now_ms) is None
         assert pair.peers.drop_reason(pair.message_at(now_ms), now_ms) is None
 
@@ -352,8 +361,8 @@ class ReplayTestbed(Testbed):
 
     def rejections(self):
         """Return how many frames the nodes have dropped as replayed or unverified."""
-        rejected = [node.driver.transport.drops for node in self.powered_nodes()]
-        return sum([counts["replay"] + counts["unverified"] for counts in rejected])
+        drops_per_node = [node.driver.transport.drops for node in self.powered_nodes()]
+        return sum([drops["replay"] + drops["unverified"] for drops in drops_per_node])
 
     def replay_until_elected(self, frames, pause_ms, ms):
         """Replay one of `frames` to all nodes every `pause_ms`, and return the elapsed ms.

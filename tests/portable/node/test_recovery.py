@@ -40,12 +40,13 @@ class Generations(Testbed):
         node = self.nodes[number]
         node.off()
         _, incarnation, _ = node.durable_state().identity
+        chip = 1000 + number
         values = {
             "id": number,
             "cluster": "demo",
             "secret": "30" * 16,
             "generation": generation,
-            "voters": [[number, incarnation, 1000 + number]],
+            "voters": [[number, incarnation, chip]],
             "promote_ms": 500,
         }
         node.config = Config(values)
@@ -121,6 +122,7 @@ def test_one_node_continues_and_the_other_joins_it():
     testbed = recovered_cluster()
     assert testbed.rejoined == [5]
     assert testbed.leader().raft.sessions.metadata[metadata.CHANNEL] == 6
+    # Each member is (incarnation, role).
     assert testbed.members()[5] == (2, LEARNER), "node 5 has a new identity"
     assert {testbed.members()[n] for n in (1, 2, 3)} == {(1, REMOVED)}
 
@@ -241,6 +243,7 @@ def test_replay_of_a_later_generation_delays_only_one_election():
         testbed[leader].off()
         testbed.leaders.clear()
         since_ms = testbed.now_ms
+        # Replay a frame of the later generation until a leader is elected.
         while not testbed.leaders:
             for number in attacked_nodes:
                 testbed[number].radio.inbox.append(frames[-1])

@@ -51,8 +51,8 @@ def test_vote_requests_are_not_relayed():
 def test_snapshot_ends_the_relaying_of_votes_as_a_heartbeat_does():
     testbed, leader, middle, _ = three_in_a_row()
     relay = testbed[middle].driver.transport.relay
-    # Make the middle node record the start of an election. Four seconds later, that election counts
-    # as stuck.
+    # Call `wants_request` only for its side effect: the middle node records the start of an
+    # election. Four seconds later, that election counts as stuck.
     relay._election.wants_request(testbed[middle].raft.now_ms)
     later_ms = testbed[middle].raft.now_ms + 4000
 

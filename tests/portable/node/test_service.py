@@ -193,7 +193,7 @@ def test_name_that_a_service_keeps_asking_for_arrives_soon_after_an_outage():
     requester = testbed.follower()
     replica = testbed[requester].driver.replica
     named = testbed.follower_except(requester)
-    service = Recorder(wakes_on=0)
+    service = Recorder(wakes_on=0)  # Any service would do, because its `tick` is replaced below.
 
     def ask_for_name(now_ms):
         replica.name_of(named)

@@ -51,7 +51,7 @@ def test_node_with_another_capacity_does_not_join():
     assert testbed[new].state == LOST
     assert testbed.leader().driver.transport.drops["settings"]
 
-    # With the cluster's capacity, the same node joins.
+    # Without the override, the node has the cluster's capacity again, and joins.
     restart(testbed, new)
     testbed.run(3000)
     assert sorted(testbed[new].values) == ["a", "b"]

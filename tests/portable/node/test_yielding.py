@@ -27,21 +27,21 @@ def test_leadership_that_keeps_coming_back_is_yielded_ever_more_rarely():
     for seed in range(1, 4):
         rng = Rng(seed)
         testbed = Testbed(step_ms=10).start_all(ms=1000)
-        times_ms = {number: [] for number in testbed.nodes}
+        yield_times_ms = {number: [] for number in testbed.nodes}
 
         for _ in range(150):
             testbed.cut = {(1 + rng.below(3), 1 + rng.below(3))}
             testbed.run(10 + 10 * rng.below(35))
             for node in testbed.powered_nodes():
                 if try_to_yield(node, "gateway"):
-                    times_ms[node.number].append(node.driver.replica.now_ms())
+                    yield_times_ms[node.number].append(node.driver.replica.now_ms())
 
-        most_yields = max(len(own_ms) for own_ms in times_ms.values())
+        most_yields = max(len(times_ms) for times_ms in yield_times_ms.values())
         assert most_yields >= 3
         # Each time a node yields the leadership, its minimum pause before the next time doubles.
-        for own_ms in times_ms.values():
-            for count in range(len(own_ms) - 1):
-                pause_ms = own_ms[count + 1] - own_ms[count]
+        for times_ms in yield_times_ms.values():
+            for count in range(len(times_ms) - 1):
+                pause_ms = times_ms[count + 1] - times_ms[count]
                 assert pause_ms >= FIRST_PAUSE_MS * 2**count
 
 

@@ -334,6 +334,7 @@ def test_entries_request_acks_from_a_rotating_majority():
         network[1].propose(set_command(0, value))
         network.tick(0, only=[1])
         masks.append(appends_to(network, 2)[0].ack_mask)
+        # Deliver the entry, and let the two ack slots pass.
         network.settle()
         network.tick(0)
         network.run(SLOT_MS)
@@ -354,6 +355,7 @@ def test_new_leader_sends_first_entries_immediately_and_requests_all_acks():
     network.win_election(2, 4, 5)
     masks = []
 
+    # The first tick sends the leader's no-op, and the second sends write 1. Write 2 is left over.
     for value in (1, 2):
         network.tick(0, only=[2])
         messages = [network.read(frame) for _, _, frame in network.take()]
@@ -392,6 +394,7 @@ def test_idle_heartbeats_request_few_acks_and_cover_all_nodes_in_four_rounds():
 def mark_as_lagging(network, node_ids):
     """Make leader 1 believe that these followers are still catching up."""
     for node_id in node_ids:
+        # A follower counts as behind until it has acked this index, which no log here reaches.
         network[1].followers[identity_of(node_id)].catch_up_index = 99
 
 
@@ -436,7 +439,7 @@ def test_no_new_entries_are_broadcast_while_a_majority_lags():
     assert [len(message.entries) for message in appends_to(network, 2)] == [0]
     assert network[1].sent_index == sent_index
 
-    # Once node 2 has caught up, a majority can take the entry.
+    # Mark node 2 as caught up. With node 5 and the leader, a majority can now take the entry.
     network[1].followers[identity_of(2)].catch_up_index = 0
     network.tick(50, only=[1])
     assert network[1].sent_index == sent_index + 1
@@ -484,12 +487,12 @@ def test_retransmission_is_repeated_only_for_a_newer_gap_report():
     network.cut = {(1, 4)}
     network[1].propose(set_command(0, 1))
     run_heartbeat(network)
-    acked_seq = network[1].append_seq
+    seq_before_retransmission = network[1].append_seq
 
     assert len(report_gap(network, 4, index=1)) == 1
 
     network.now_ms += 100
-    assert report_gap(network, 4, index=1, acked_seq=acked_seq) == []
+    assert report_gap(network, 4, index=1, acked_seq=seq_before_retransmission) == []
 
     # A report that answers a later heartbeat shows that the retransmission was lost.
     network.cut = {(1, 4)}
@@ -516,10 +519,10 @@ def test_deposed_leader_does_not_report_unwritten_entries_as_durable():
             fields = {"prev_index": 1, "prev_term": 1, "entries": [(2, NOOP, b"")], "seq": 1}
             leader.step(make_message(APPEND, src=3, term=leader.term + 1, **fields), network.now_ms)
         network.flush(1)
-        indexes = [message.durable_index for message in take_sent(network, APPEND)]
+        durable_indexes = [message.durable_index for message in take_sent(network, APPEND)]
 
         if deposed:
-            assert indexes == []
+            assert durable_indexes == []
         else:
             # The log holds the leader's no-op and the two writes.
-            assert max(indexes) == 3
+            assert max(durable_indexes) == 3

@@ -71,7 +71,7 @@ def test_catch_up_is_accepted_only_from_a_more_up_to_date_log():
     network.elect(1)
     network.write(1, set_command(0, 2))
     network.heal()
-    # The crash resets the commit index of node 3.
+    # The crash resets the commit index of node 3, so that index cannot protect its entries.
     network.crash(3)
     make_leaderless(network)
     network[2].become_follower(term=3, leader=NOBODY)
@@ -106,6 +106,7 @@ def test_no_catch_up_is_sent_during_or_soon_after_leader_contact():
 
 
 def test_catch_up_is_ignored_with_a_leader_or_in_a_later_term():
+    # Before the CatchUp arrives, node 3 either finds leader 1, or moves on to the next term.
     for terms_ahead, leader in ((0, 1), (1, NOBODY)):
         network = with_lagging_node()
         (catch_up,) = request_pre_votes(network, candidate=3, voter=2)

@@ -31,6 +31,7 @@ def campaign(network, node_id):
     raft.now_ms = network.now_ms
     raft.become_pre_candidate()
     raft.become_candidate()
+    # At a candidate, the heartbeat timer sends the vote request.
     raft.heartbeat_at_ms = network.now_ms
     raft.election_at_ms = network.now_ms + 200
     network.tick(0, only=[node_id])
@@ -225,6 +226,7 @@ def test_candidate_waits_a_whole_election_timeout_for_its_votes():
 def test_reply_to_a_rival_does_not_displace_a_vote_that_awaits_its_slot():
     raft = Network(5)[5]
 
+    # Node 5 grants its vote to node 1. The rival, node 2, then asks with an outdated term.
     raft.step(make_message(VOTE_REQUEST, src=1, term=1), raft.now_ms + LONG_MS)
     raft.step(make_message(VOTE_REQUEST, src=2, term=0), raft.now_ms)
 
@@ -235,13 +237,14 @@ def test_reply_to_a_rival_does_not_displace_a_vote_that_awaits_its_slot():
 def test_rejection_does_not_count_as_vote():
     network = Network()
     campaign(network, 1)
-    rejection = make_message(VOTE, src=2, term=1, dst=1, flags=0)
+    # A response without the flag GRANTED is a rejection.
+    response = make_message(VOTE, src=2, term=1, dst=1, flags=0)
 
-    network[1].step(rejection, network.now_ms)
+    network[1].step(response, network.now_ms)
     assert network[1].role == CANDIDATE
 
-    rejection.flags = GRANTED
-    network[1].step(rejection, network.now_ms)
+    response.flags = GRANTED
+    network[1].step(response, network.now_ms)
     assert network[1].role == LEADER
 
 
@@ -266,12 +269,12 @@ def test_pre_vote_does_not_count_as_vote():
     assert network[2].vote == network[3].vote == NOBODY
     assert not network[2].unsaved
 
-    answers = network.take()
+    pre_votes = network.take()
     campaign(network, 1)
     network.frames.clear()
     # Go back to the term of the pre-votes, or the candidate would ignore them as outdated.
     network[1].term = 0
-    network.deliver_all(answers)
+    network.deliver_all(pre_votes)
     assert network[1].role == CANDIDATE
     assert network[1].granted == [identity_of(1)]
 

@@ -222,7 +222,7 @@ def test_snapshot_with_a_malformed_lease_is_not_installed():
 
         follower.boot()
         testbed.run(1000)
-        is_installed = follower.values.get("0") == 19
+        is_installed = follower.values.get("0") == 19  # the last value written
 
         assert is_installed == (record == valid), record
 
@@ -245,6 +245,7 @@ def test_damaged_snapshot_is_rejected_or_leaves_a_working_store():
             store.restore([bytes(data)])
         except ValueError:
             continue
+        # With this hook set, each write also checks whether it changes the type of the value.
         store.on_reshape = lambda key: None
 
         for key, held in store.leases().items():

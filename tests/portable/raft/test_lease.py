@@ -84,7 +84,7 @@ def grants_vote(network, now_ms, flags):
     )
     network.members[2].save()
     network.answer(2)
-    return any([answer & GRANTED for (answer,) in drain(raft, "flags")])
+    return any([reply_flags & GRANTED for (reply_flags,) in drain(raft, "flags")])
 
 
 # Lease duration.
@@ -146,6 +146,7 @@ def test_lease_starts_at_the_oldest_heartbeat_acked_by_the_majority():
 def test_only_acks_with_a_lease_grant_count():
     """Leader lease rule: a node omits the flag if it cannot honour a grant of that length."""
     network = with_expired_lease()
+    # Discard the heartbeat, and build an ack for it that lacks the flag LEASE_GRANTED.
     send_heartbeat(network)
     seq = network[1].append_seq
     ack = make_message(ACK, src=2, term=1, dst_epoch=1, acked_seq=seq, flags=SUCCESS, index=1)
@@ -165,6 +166,7 @@ def test_follower_grants_no_lease_longer_than_its_restart_vote_delay():
     # Node 2 gets a shorter election timeout than the leader's, and so a shorter vote delay.
     short = Settings(election_min_ms=100, heartbeat_ms=50)
     network.members[2] = Member(2, network.node_ids, network.members[2].durable, short)
+    # Start it in the past, so that this delay is over.
     network[2].start(network.now_ms - LONG_MS)
     network[2].now_ms = network.now_ms
 
@@ -216,6 +218,7 @@ def test_lease_stays_revoked_for_the_term_after_an_aborted_transfer():
     network.cut = {(1, 3), (3, 1)}
 
     network[1].transfer(3)
+    # Node 3 is cut off, so the transfer times out.
     network.run_heartbeats(1, rounds=8)
     assert network[1].transfer_to == NOBODY
     assert network[1].role == LEADER
@@ -277,6 +280,7 @@ def test_lease_grant_starts_when_heartbeat_is_received():
     """
     for flags, leader in ((0, 1), (PRE_VOTE, 1), (0, NOBODY)):
         network = with_expired_lease()
+        # Node 2 receives a heartbeat, and so grants a lease. Its ack is not needed.
         collect_acks(network, send_heartbeat(network), 2)
         received_ms = network.now_ms
 
@@ -298,6 +302,7 @@ def test_restarted_voter_withholds_votes_for_the_longest_lease_grant():
     """
     for flags in (0, PRE_VOTE, TRANSFER):
         network = with_expired_lease()
+        # Node 2 receives a heartbeat, and so grants a lease. Its ack is not needed.
         collect_acks(network, send_heartbeat(network), 2)
 
         network.crash(2)
@@ -317,12 +322,12 @@ def test_restarted_voter_ignores_timeout_now_during_the_vote_delay():
     exchange_heartbeat(network, 2)
     assert network[1].has_lease(), "a restarted node may grant a lease immediately"
 
-    take_over = make_message(TIMEOUT_NOW, src=1, term=1, dst=2)
-    network[2].step(take_over, boot_ms + LEASE_GRANT_MS - 1)
+    timeout_now = make_message(TIMEOUT_NOW, src=1, term=1, dst=2)
+    network[2].step(timeout_now, boot_ms + LEASE_GRANT_MS - 1)
     assert network[2].role == FOLLOWER
     assert network[2].term == 1
 
-    network[2].step(take_over, boot_ms + LEASE_GRANT_MS)
+    network[2].step(timeout_now, boot_ms + LEASE_GRANT_MS)
     assert network[2].role != FOLLOWER
     assert network[2].term == 2
 

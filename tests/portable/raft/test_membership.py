@@ -107,6 +107,7 @@ def test_new_leader_changes_no_member_before_it_has_committed_in_its_term():
     ack = make_message(
         ACK, src=1, term=raft.term, flags=SUCCESS, dst_epoch=1, acked_seq=raft.append_seq
     )
+    # Node 1 acks everything except the new leader's first entry.
     ack.index = raft.commit_index
     raft.step(ack, network.now_ms)
     raises(ChangePending, change_role, raft, 3, REMOVED)
@@ -482,6 +483,7 @@ def test_core_changes_no_member_unasked():
     network = with_leader(2, QUICK)
     network.join(leader=1, node_id=3)
 
+    # Run for three times `promote_ms`. Unlike `run_heartbeats`, `run` calls no `adjust_voters`.
     for _ in range(30):
         network.run(50)
 
@@ -510,6 +512,7 @@ def test_odd_voter_count_grows_only_when_two_learners_are_ready():
     network = with_leader(3, QUICK)
 
     network.join(leader=1, node_id=4)
+    # 12 rounds take 600 ms, and `promote_ms` is 500.
     network.run_heartbeats(1, rounds=12)
     assert len(network[1].configuration.voters) == 3
 
@@ -577,6 +580,7 @@ def test_learner_counts_as_caught_up_only_while_reachable():
     network = with_leader(2, Settings(promote_ms=2000))
     network.join(leader=1, node_id=3)
     network.isolate(3)
+    # The learner is away for 3 s, which is longer than `promote_ms`.
     network.run_heartbeats(1, rounds=60)
 
     network.heal()
@@ -668,6 +672,7 @@ def test_a_voter_that_answers_the_new_leader_is_not_replaced():
     network[1].transfer(2)
     network.run_heartbeats(1, rounds=1)
     network.run_heartbeats(2, rounds=4)
+    # Node 3 is silent again, but only for 4 s. `replace_ms` is 10 s.
     network.isolate(3)
     network.run_heartbeats(2, rounds=80)
 
@@ -681,6 +686,7 @@ def test_a_new_leader_waits_for_answers_before_it_acts_on_inherited_timers():
     network.run_heartbeats(1, rounds=1)
     assert not member_timers.is_silent_for(network[2], identity_of(3), SLOW.replace_ms)
 
+    # Give node 3 time to answer the new leader. It does not, so its earlier silence counts.
     network.run_heartbeats(2, rounds=8)
     assert member_timers.is_silent_for(network[2], identity_of(3), SLOW.replace_ms)
 
@@ -711,6 +717,7 @@ def test_timers_that_the_leader_no_longer_reports_are_not_inherited():
     network.run_heartbeats(1, rounds=4)
     # The leader sends a single report that the silence has ended. Pretend that it was lost.
     network[1].timer_report.data = b""
+    # In these 20 s, the last report that the followers did receive expires.
     network.run_heartbeats(1, rounds=400)
 
     # Node 3 goes silent again. The new leader must not count the earlier silence.

@@ -43,6 +43,7 @@ def with_sessions(n=3, settings=None):
     """Return a network in which node 1 leads and every node has an open session."""
     network = with_leader(n, settings)
     for node_id in network.node_ids:
+        # A node opens its session for its first command, whatever that command is.
         answers = propose(network, node_id, add_command(4, 1))
         network.run_heartbeats(1, rounds=6)
         assert codes_of(answers) == [COMMITTED], (node_id, answers)
@@ -74,6 +75,7 @@ def test_fence_affects_only_its_own_command():
         network.run_heartbeats(1, rounds=20)
         expected = [FENCED if fence == false_fence else COMMITTED for fence in fences]
         assert [codes_of(each) for each in answers] == [[code] for code in expected]
+        # Each node adds to a key of its own, so that key counts the commands that were applied.
         assert network[2].state_machine.get(node_id) == expected.count(COMMITTED)
 
 
@@ -237,6 +239,7 @@ def test_proposal_is_retried_across_leaders_and_applied_once():
     network = with_sessions()
 
     answers = propose(network, 2, add_command(0, 1))
+    # The leader gets the Forward, and broadcasts the entry.
     network.deliver(1, network.frames.pop(0).frame)
     network.tick(0, only=[1])
     # Only node 3 receives the entry, and its ack is lost.
@@ -274,18 +277,20 @@ def test_snapshot_delivers_the_original_output_although_the_key_has_changed_sinc
 
 def test_cancelled_command_that_was_not_sent_is_never_applied():
     network = Network()
-    answers = []
+    cancelled_codes = []
     proposals = network.members[2].proposals
     # There is no leader yet, so neither command can be sent.
-    pending = proposals.propose(set_command("cancelled", 1), lambda code, *_: answers.append(code))
-    kept = propose(network, 2, set_command("kept", 1))
+    pending = proposals.propose(
+        set_command("cancelled", 1), lambda code, *_: cancelled_codes.append(code)
+    )
+    kept_answers = propose(network, 2, set_command("kept", 1))
 
     pending.cancel()
     network.elect(1)
     network.run_heartbeats(1, rounds=8)
 
-    assert codes_of(kept) == [COMMITTED]
-    assert answers == [NO_LEADER]
+    assert codes_of(kept_answers) == [COMMITTED]
+    assert cancelled_codes == [NO_LEADER]
     assert network[1].state_machine.get("cancelled") is None
 
 
@@ -322,7 +327,7 @@ def open_session(network, node_id=1):
     proposals = network.members[node_id].proposals
     proposals.on_forward(forward(1, CLIENT, OPEN_SESSION))
     network.run_heartbeats(1, rounds=6)
-    # A retry after the commit is answered with the session's id.
+    # A retry after the commit is answered with the session's id: the index of its opening entry.
     proposals.on_forward(forward(1, CLIENT, OPEN_SESSION))
     request, code, index = take_results(network, node_id)[-1]
     assert (request, code) == (1, COMMITTED)
@@ -527,6 +532,7 @@ def test_own_command_is_sent_again_if_its_idle_session_was_evicted_before_it_arr
     network = with_sessions()
     first = propose(network, 2, add_command(0, 1))
     network.run_heartbeats(1, rounds=5)
+    # Other clients fill the session table, until the session of node 2 is the oldest one left.
     for number in range(SESSIONS_MAX - 1):
         network[1].propose(client_name(0xE9, number, 1), OPEN_SESSION)
     network.run_heartbeats(1, rounds=5)
@@ -553,6 +559,7 @@ def test_forward_too_large_for_an_append_entries_is_rejected():
     session = open_session(network)
     last_index = network[1].log.last_index
 
+    # Request 77 has too long a client name, and request 78 too long a command.
     network.members[1].proposals.on_forward(forward(77, bytes(210), OPEN_SESSION))
     too_long = commands_entry(session, 1, 0, bytes(COMMAND_MAX + 1))
     network.members[1].proposals.on_forward(forward(78, too_long))

@@ -72,6 +72,7 @@ def test_restarted_node_has_its_state_without_a_majority():
     cluster.run(200)
 
     for node_id in cluster.ids:
+        # The cluster does not run after this restart, so the node has only its own records.
         cluster.start(node_id)
         assert cluster.histories[node_id].commands == [b"command"]
 
@@ -178,6 +179,7 @@ def test_callback_that_raises_loses_no_other_callback():
 
     raises(ZeroDivisionError, cluster.run, 1000)
 
+    # The next step runs the callback that was still waiting.
     cluster.run(5)
 
     assert results == [COMMITTED]

@@ -161,6 +161,7 @@ def test_renewal_succeeds_on_a_throttled_node_with_a_full_read_queue():
 
 def test_renewal_waits_for_an_expiry_but_not_for_the_writes_of_clients():
     """An expiry is an entry of kind COMMAND. METADATA also makes the renewal wait."""
+    # An empty list of answers means that the renewal is still waiting.
     for kind, expected in ((SESSION_COMMAND, [COMMITTED]), (COMMAND, []), (METADATA, [])):
         network = with_committed_write()
         network.isolate(3)
@@ -180,6 +181,7 @@ def test_repeated_request_does_not_hold_up_the_next_one():
     network = with_committed_write()
     # Let the leader lease expire.
     network.wait(LONG_MS)
+    # Node 3 sends request 7 twice, and then request 8.
     for request in (7, 7, 8):
         network.members[1].reads.on_read(make_message(RENEW, src=3, term=1, dst=1, request=request))
     answered = []
@@ -225,6 +227,7 @@ def test_read_waits_for_entries_that_a_single_voter_committed_but_has_not_sent()
     network.write(1, set_command(0, 5))
     member = network.members[1]
     member.raft.propose(set_command(0, 6))
+    # For a single voter, saving the entry commits it. It is not sent or applied yet.
     member.save()
     answers = []
 
@@ -305,7 +308,10 @@ def test_read_does_not_wait_for_an_overwritten_index_of_an_older_term():
 
 
 def test_learners_count_neither_for_reads_nor_for_check_quorum():
-    """Thesis 4.2.1, 6.2 and 6.4: no number of learners can prevent another election."""
+    """A leader that reaches only learners confirms no read, and steps down.
+
+    See sections 4.2.1, 6.2 and 6.4 of the Raft thesis.
+    """
     network = with_committed_write()
     for node_id in (4, 5):
         network.join(leader=1, node_id=node_id)
@@ -341,6 +347,7 @@ def test_read_beyond_the_queue_capacity_is_busy():
 
     answers = [network.start_read(3) for _ in range(CAPACITY + 1)]
 
+    # An answer is (code, the local value of key 0).
     assert answers[-1] == [(BUSY, 5)]
     assert answers[0] == [], "the first read is still pending"
 

@@ -57,6 +57,7 @@ def test_leader_counts_itself_only_once_entry_is_durable():
 
     raft.propose(set_command(0, 1))
     raft.tick(network.now_ms)
+    # Pretend that two followers have acked the new entry, which has index 2.
     for peer in (2, 3):
         raft.followers[identity_of(peer)].match_index = 2
     advance_commit(raft)
@@ -83,7 +84,7 @@ def test_an_entry_of_an_older_term_is_not_committed_by_counting():
     raft.saved()
     for peer in (2, 3, 4):
         raft.followers[identity_of(peer)].match_index = 2
-    raft.commit_index = 1
+    raft.commit_index = 1  # This was its value before the crash.
     advance_commit(raft)
     assert raft.log.term_at(2) == 1
     assert raft.commit_index == 1
@@ -181,6 +182,7 @@ def test_follower_commits_only_up_to_the_matched_index():
     """§5.3, Figure 2 rule 5; atomix #265: a high commit index over a divergent tail."""
     network = with_leader()
     follower = network[2]
+    # The follower has entries 2 and 3, but the heartbeat below confirms only entry 1.
     follower.log.append((1, COMMAND, set_command(0, 66)))
     follower.log.append((1, COMMAND, set_command(0, 67)))
     network.members[2].save()
@@ -280,6 +282,7 @@ def test_stale_rejection_does_not_lower_the_match_index():
     follower = raft.followers[identity_of(2)]
     match_index = follower.match_index
     acked_seq = follower.acked_seq
+    # An ack without the flag SUCCESS is a rejection. This one answers an earlier frame.
     rejection = make_message(
         ACK, src=2, term=1, dst_epoch=1, acked_seq=acked_seq - 1, index=1, entry_term=1
     )

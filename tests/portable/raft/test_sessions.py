@@ -150,7 +150,8 @@ def test_batched_commands_are_applied_in_order_and_once_each():
     sessions = table_with(ALICE)
     # Command 2 arrives alone, and then again in a batch of the commands 1 to 4.
     apply_command(sessions, index=2, session=1, sequence=2, waiting=1, command=b"two")
-    batch = commands_entry(1, 1, 0, b"one", b"two", b"", b"four")
+    session, first_sequence, waiting = 1, 1, 0
+    batch = commands_entry(session, first_sequence, waiting, b"one", b"two", b"", b"four")
 
     assert sessions.apply(3, SESSION_COMMAND, batch) == COMMITTED
     assert sessions.state_machine.applied == [b"two", b"one", b"", b"four"]
@@ -168,10 +169,12 @@ def test_batch_is_applied_only_up_to_the_session_window():
     sessions = table_with(ALICE)
 
     # The batch begins at sequence number 4, while the client still waits for commands 1 to 3.
+    session, first_sequence, waiting = 1, 4, 3
     commands = [b"c"] * WINDOW
-    sessions.apply(2, SESSION_COMMAND, commands_entry(1, 4, 3, *commands))
+    sessions.apply(2, SESSION_COMMAND, commands_entry(session, first_sequence, waiting, *commands))
 
     assert len(sessions.state_machine.applied) == WINDOW - 3
+    # A result is (code, index, output).
     assert sessions.result(1, 4) == sessions.result(1, WINDOW) == (COMMITTED, 2, 0)
 
 
@@ -220,6 +223,7 @@ def test_a_malformed_command_changes_nothing():
     """A malformed command does not even count as a use of its session."""
     sessions = table_with(ALICE, BOB)
     before = snapshot_of(sessions)
+    # An entry without a command is malformed, and so is each of its prefixes.
     head = commands_entry(1, 1, 0)
 
     assert len(head) == HEAD_SIZE
@@ -273,8 +277,8 @@ def test_duplicate_command_and_duplicate_opening_count_as_uses():
     # Client 2 already has session 3, so this request to open a session is a duplicate.
     sessions.apply(103, OPEN_SESSION, client(2))
     # Evict all but the two most recently used sessions.
-    for index in range(SESSIONS_MAX - 2):
-        sessions.apply(200 + index, OPEN_SESSION, client(100 + index))
+    for number in range(SESSIONS_MAX - 2):
+        sessions.apply(200 + number, OPEN_SESSION, client(100 + number))
 
     assert sessions.ids()[:2] == [2, 3], "session 1 was used before the repeat of 2"
 

@@ -160,6 +160,7 @@ def test_cluster_recovers_with_a_long_log_since_the_last_snapshot():
             network.flush(1)
             network.replicate(1)
 
+    # No snapshot has been taken, so all 650 writes are in the log.
     assert network[1].snapshot.index == 0
 
     for node_id in network.node_ids:
@@ -250,10 +251,10 @@ def test_transfer_ends_whenever_either_end_restarts_or_its_spool_fails():
         # Node 1 sends the snapshot, and node 3 receives it. The fault comes at the start or
         # mid-transfer.
         for node_id in (1, 3):
-            for frames in (0, 17):
+            for frames_before_fault in (0, 17):
                 network = with_lagging_nodes(size=300)
                 begin_transfer(network)
-                for _ in range(frames):
+                for _ in range(frames_before_fault):
                     network.deliver_next()
                 fault(network, node_id)
                 network.run_heartbeats(1, rounds=10)
@@ -423,6 +424,7 @@ def test_malformed_snapshot_with_a_good_digest_changes_nothing():
 def begin_transfer(network):
     """Run until the leader has begun to send a snapshot."""
     network.tick(50, only=[1])
+    # `outgoing` has a receiver only while a transfer is running.
     while not network[1].outgoing.receiver:
         network.deliver_next()
 
@@ -474,6 +476,7 @@ def test_leader_pauses_until_a_follower_has_caught_up():
     network.run_heartbeats(1, rounds=3)
 
     assert_converged(network)
+    # An index of 0 means that the leader has already freed the snapshot.
     assert network[1].outgoing.index in (0, index), "no newer snapshot was needed"
     # A leader that was still paused would raise Busy.
     network.write(1, set_command(0, 0))
@@ -501,6 +504,7 @@ def test_follower_that_never_catches_up_pauses_the_leader_for_at_most_a_quarter_
 
 def test_overloaded_leader_ends_its_pause_sooner_so_that_no_write_times_out():
     network = with_paused_leader()
+    # Signal the overload: acks may be read 300 ms late.
     network[1].expect_late_acks(300)
 
     # Without the overload, the pause would last for 30 rounds.
@@ -514,6 +518,7 @@ def test_leader_does_not_pause_under_light_load():
     network = with_lagging_nodes(size=300)
     network.drop = lambda dst, frame: frame[TYPE_AT] == SNAPSHOT
 
+    # Node 3 never gets its snapshot, but there is only one write every 400 ms.
     for i in range(30):
         network.run_heartbeats(1, rounds=1, ms=400)
         # A paused leader would raise Busy.
@@ -569,13 +574,13 @@ def test_rejection_of_a_stale_frame_is_not_a_gap_report():
     for follower in network[1].followers.values():
         follower.last_contact_ms = network.now_ms
     network.tick(0, only=[1])
-    late = network.take_for(2)[0].frame
+    late_heartbeat = network.take_for(2)[0].frame
     network[1].become_follower(term=1, leader=0)
     network.win_election(1)
 
-    network.deliver(2, late)
-    answer = network.take_for(1)[0].frame
-    network.deliver(1, answer)
+    network.deliver(2, late_heartbeat)
+    rejection = network.take_for(1)[0].frame
+    network.deliver(1, rejection)
 
     assert not network.in_flight(SNAPSHOT)
 
@@ -584,6 +589,7 @@ def test_entries_after_an_installed_snapshot_are_retained():
     """Figure 13, 6: if the log has the snapshot's last entry, later ones stay, uncommitted."""
     network = with_leader()
     raft = network[2]
+    # Append the entries 2 to 5. The first snapshot ends at entry 3, with the same term.
     for i in range(4):
         raft.log.append((1, COMMAND, set_command(0, i)))
 

@@ -300,6 +300,7 @@ def test_only_the_header_is_readable_without_the_secret():
     # The headers are equal up to the frame counters. The ciphertext begins at byte 16.
     assert one[:11] == two[:11]
     assert b"garage" not in one
+    # No four-byte group of the first ciphertext appears anywhere in the second frame.
     for at in range(16, len(one), 4):
         assert one[at : at + 4] not in two
 

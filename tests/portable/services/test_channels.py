@@ -54,7 +54,7 @@ class ChannelNode:
                     )
 
     def requested_channels(self):
-        """Return the channels that the node asks the leader to switch to."""
+        """Run for 500 ms, and return the channels that the node asks the leader to switch to."""
         return {channel for kind, _, channel in self.run(500) if kind == ADMIN_REQUEST}
 
     def announce(self, channel, data, index=0, src=2):
@@ -88,6 +88,7 @@ def test_a_node_that_gets_answers_stays_on_its_channel():
     """
     node = ChannelNode()
 
+    # An answer postpones the scan every 1.5 s. The scan would begin after 2 s without one.
     for _ in range(6):
         sent = node.run(1500)
         assert sent == []
@@ -141,16 +142,17 @@ def test_node_reports_the_collector_channel_to_the_leader():
     node.run(2)
     assert node.channel == 1
 
+    # Once the node has a leader, it asks that leader to move the cluster.
     node.raft.leader = 2
     assert node.requested_channels() == {6}
 
 
 def test_a_node_that_has_begun_a_new_epoch_finds_a_collector():
     node = ChannelNode()
-    for channel in (6, 4):
+    for channel, wait_ms in ((6, 6000), (4, 4000)):
         # The node's frame clock restarts with each epoch. Wait 6 s in the first and 4 s in the
         # second, so that the two echoes carry different clock values.
-        node.run(1000 * channel)
+        node.run(wait_ms)
         node.announce(channel, node.visit(), src=NOBODY)
         node.raft.leader = 2
         assert node.requested_channels() == {channel}
@@ -162,7 +164,7 @@ def test_a_node_that_has_begun_a_new_epoch_finds_a_collector():
 def test_node_with_a_pending_proposal_does_not_scan():
     node = ChannelNode()
     node.raft.leader = 2
-    node.raft.election_at_ms = 1_000_000
+    node.raft.election_at_ms = 1_000_000  # no election timeout during this test
     node.proposals.propose(set_command(1, 2), None)
 
     assert DISCOVER not in [kind for kind, _, _ in node.run(15_000)]
@@ -174,6 +176,7 @@ def test_node_with_a_pending_proposal_does_not_scan():
 
 def test_no_visit_begins_while_the_radio_is_lent_or_just_afterwards():
     """Regression: a probe and a visit in a row made `has_quorum` false on a far node."""
+    # The scan is due after 2000 ms. The radio is returned at several times from then on.
     for lent_ms in range(2000, 2250, 50):
         node = ChannelNode()
         assert node.channels.lend_radio(lambda: None)

@@ -55,7 +55,7 @@ def test_key_expires_after_its_ttl_and_the_drift_and_leaves_nothing_behind():
     for ttl in (1, 2.6, 100):
         write(testbed, set_command("k", 1), ttl)
         # The leader waits at least 1 % longer than the TTL, in case its clock is fast.
-        with_drift_ms = 1010 * ttl
+        with_drift_ms = 1010 * ttl  # `ttl` is in seconds
 
         elapsed_ms = testbed.until(lambda: is_gone(testbed), ms=with_drift_ms + 1000)
 
@@ -109,6 +109,7 @@ def test_deadlines_stay_with_their_timers_and_a_snapshot_restarts_them():
     assert len(list(store.items())) == 11, "only the keys 2 to 12 are listed, and no timers"
 
     store.restore([store.snapshot()])
+    # A deadline of 0 marks a timer as new, so all nine start again.
     assert store.deadlines == [0] * 9
 
 
@@ -185,6 +186,7 @@ def test_power_cut_of_all_nodes_delays_a_long_ttl_by_five_minutes_at_most():
     write(testbed, set_command("k", 1), ttl=700)
     testbed.run(650_000)
 
+    # Booting the only node again is a power cut of the whole cluster.
     testbed.boot(1)
 
     remaining_ms = 700_000 - 650_000

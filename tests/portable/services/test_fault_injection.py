@@ -112,6 +112,8 @@ def test_step_down_fault_causes_a_leader_change():
 
     testbed.run(800)
     assert testbed.leader().number != old_leader
+
+    # This fault makes the old leader's election timer expire in 5 ms.
     assert testbed.inject(old_leader, TIME_OUT, amount=5) == ACCEPTED
     assert testbed[old_leader].raft.election_at_ms <= testbed.now_ms + 5, (
         "the node may campaign again"
@@ -164,6 +166,8 @@ def test_an_invalid_fault_is_rejected():
     testbed.client_sends(FAULT, node_id, request=1, data=b"\1", operation=MUTE)
     testbed.run(3)
     assert [m.code for m in testbed.client_receives(RESULT)] == [BAD_ADMIN_REQUEST]
+
+    # `body` itself rejects an amount or a duration that is out of range.
     for amount, lasts_s in ((-1, 5), (70000, 5), (1, 0), (1, 601)):
         raises(ValueError, body, amount, lasts_s)
 

@@ -39,8 +39,9 @@ class HeldLock:
         assert self.is_stored()
         # A lock can be entered only after a renewal has confirmed the claim. Tests pass `drop` to
         # block that renewal.
+        is_confirmed = drop is None
         has_entered = self.leases.enter(self.claim)
-        assert has_entered == (drop is None)
+        assert has_entered == is_confirmed
 
     def is_stored(self):
         return self.testbed.leader().driver.state_machine.leases() == {KEY: self.claim.lease}
@@ -77,7 +78,7 @@ def test_holder_leaves_well_before_the_expiry_despite_a_late_response():
     # Let one more renewal reach the leader, and drop all later ones.
     testbed.frames = []
     testbed.until(lambda: testbed.recorded(codes.RENEW))
-    read_ms = testbed.now_ms
+    last_renewal_ms = testbed.now_ms
     testbed.drop = drop_renewals
 
     # The holder stalls for 100 ms, while the response waits in its receive buffer.
@@ -86,19 +87,20 @@ def test_holder_leaves_well_before_the_expiry_despite_a_late_response():
     testbed.run(100)
     driver.step = step
     testbed.until(lambda: not held.is_valid())
-    index = held.leader.raft.log.last_index
-    assert held.claim.renewed_ms >= read_ms, "the late response counts"
+    index_before = held.leader.raft.log.last_index
+    assert held.claim.renewed_ms >= last_renewal_ms, "the late response counts"
 
     # The holder has given up. Measure how much later the leader appends the expiry.
-    expiry_ms = testbed.until(lambda: held.leader.raft.log.last_index != index)
+    gap_ms = testbed.until(lambda: held.leader.raft.log.last_index != index_before)
     # That gap must cover three things: the interval at which the holder checks its lock (CHECK_MS),
     # a stall of the holder (MARGIN_MS), and clock drift.
     drift_ms = 4000 * 2 // 100  # 2 % of the TTL
-    spare_ms = expiry_ms - (CHECK_MS + MARGIN_MS + drift_ms)
+    spare_ms = gap_ms - (CHECK_MS + MARGIN_MS + drift_ms)
     assert 0 <= spare_ms <= 10, spare_ms
 
 
 def test_a_lock_is_not_entered_before_a_read_confirms_it():
+    # A renewal is a read. With renewals dropped, HeldLock asserts that the lock cannot be entered.
     held = HeldLock(drop=drop_renewals)
 
     held.testbed.drop = None
@@ -124,7 +126,7 @@ def test_no_read_is_granted_while_an_expiry_is_unsent():
     leases = held.leader.leases
     raft = held.leader.raft
 
-    # Make the leader believe that the lock's TTL has passed.
+    # Make the leader believe that the lock's TTL of 2000 ms has passed. It appends an expiry.
     leases.tick(held.testbed.now_ms + 2001)
     assert raft.log.last_index > raft.sent_index
     assert not leases.on_read(held.node.raft.identity)
@@ -147,6 +149,7 @@ def test_a_renewal_counts_only_once_an_entry_of_the_current_term_is_applied():
         read.index = held.node.raft.applied_index
         read.term = held.other.raft.term
     reads.begin = lambda done, level: done(codes.COMMITTED)
+    # Run until the last renewal of the old term no longer keeps the claim valid.
     held.testbed.run(1400)
 
     assert held.node.raft.term == held.other.raft.term
@@ -273,7 +276,11 @@ def test_tokens_of_a_recovered_cluster_exceed_every_log_index():
 
 def lease_of(node_id, serial):
     """Return the bytes of a lease of `node_id`. A higher `serial` makes a newer lease."""
-    return bytes([0, 1, node_id, 0, 0, 1, 0, 0, 0, serial, 0, 50])
+    identity = [0, 1, node_id]
+    epoch = [0, 0, 1]
+    serial_number = [0, 0, 0, serial]
+    ttl = [0, 50]  # in tenths of a second
+    return bytes(identity + epoch + serial_number + ttl)
 
 
 def test_only_its_lease_or_a_newer_one_of_its_node_changes_an_ephemeral_key():
@@ -326,6 +333,7 @@ def test_waiter_is_woken_when_it_can_enter_and_not_for_later_renewals():
     def try_to_enter():
         entered.append(held.leases.enter(claim))
 
+    # Claim a second lock, which is free. Each wake-up calls `try_to_enter`.
     claim = held.leases.claim(KEY + b"2", 2000, try_to_enter)
 
     held.testbed.run(2000)

@@ -16,8 +16,10 @@ def test_repeated_request_restarts_a_node_once():
         testbed.introduce(2)
         testbed.client_sends(ADMIN_REQUEST, 2, request=9, operation=ADMIN_RESTART, argument=epoch)
         testbed.run(500)
+        # The list is not cleared, so the second request must have added nothing.
         assert testbed.interruptions == [(2, "requested by a client")]
 
+        # The testbed only records a restart, so carry it out here.
         testbed.boot(2)
         testbed.run(1000)
 
@@ -25,6 +27,7 @@ def test_repeated_request_restarts_a_node_once():
 def test_unrequested_restarts_are_reported_until_the_node_has_been_up_for_long():
     testbed = bootstrapped_testbed()
     replica = testbed[2].driver.replica
+    # Pretend that the node has restarted 300 times.
     testbed[2].identity.numbers.set(nvs.RESTARTS, 300)
     testbed.introduce(2)
 

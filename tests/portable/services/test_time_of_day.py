@@ -80,6 +80,7 @@ def test_restarted_follower_has_the_time_before_the_next_periodic_broadcast():
     nodes.restart(nodes.follower())
     assert None in nodes.times()
 
+    # The periodic broadcasts are 2 s apart, so none falls into this time.
     nodes.run(500)
     assert nodes.times() == [NOON] * 3
 
@@ -209,6 +210,7 @@ def test_follower_whose_clock_has_drifted_returns_to_the_time_of_the_leader():
         nodes.set_time(nodes.leader(), NOON)
         nodes.run(500)
 
+        # Shift the follower's clock, by changing the instant from which it counts.
         nodes.testbed[nodes.follower()].driver.replica.find(TimeOfDay)._set_at_ms += drift_ms
         # The leader broadcasts its time every 2 s.
         nodes.run(2100)
@@ -325,10 +327,13 @@ class Internet(GatewayTestbed):
 
     def serve(self, to, datagram):
         """Act as the DNS and the NTP server. Return a list of (arrival time in ms, response)."""
-        if to == ("10.0.0.1", 53):
+        dns_server = ("10.0.0.1", 53)
+        if to == dns_server:
             # After its header, the DNS query asks for the IPv4 address of pool.ntp.org.
             assert datagram[12:] == b"\4pool\3ntp\3org\0\0\1\0\1"
             return [(self.now_ms, self.resolve(datagram))]
+
+        # Anything else must be a request to the NTP server.
         assert to == (SERVER, 123)
         self.asked_ms.append(self.now_ms)
         return [(self.now_ms + delay_ms, reply) for delay_ms, reply in self.answer(datagram)]
@@ -429,6 +434,7 @@ def test_gateway_retries_sntp_with_backoff_and_closes_its_socket_when_it_resigns
     assert (third - second) // 1000 == 33
     assert testbed.broker.udp_sockets == 1
 
+    # A gateway that loses its Wi-Fi resigns.
     testbed.routers[testbed.gateway_id()].wlan.disconnect()
     testbed.run(200)
     assert testbed.broker.udp_sockets == 0

@@ -115,6 +115,7 @@ def model_apply(model, bytes_max, changes, expect):
         return MISMATCH
     after = dict(model)
     after.update(changes)
+    # A change to None deletes the key.
     after = {key: value for key, value in after.items() if value is not None}
     # A record is one byte shorter than the command that sets it.
     size = sum([len(set_command(key, value)) - 1 for key, value in after.items()])
@@ -171,10 +172,11 @@ class Reader:
         """Update the copy, and return whether the change log reached back far enough."""
         changed = self.store.changed_since(self.revision)
         self.revision = self.store.revision
-        stale_keys = all_keys if changed is None else changed
+        log_reaches_back = changed is not None
+        stale_keys = changed if log_reaches_back else all_keys
         for key in stale_keys:
             self.copy[key] = self.store.get(key)
-        return changed is not None
+        return log_reaches_back
 
 
 def check_listing(store, model, key, prefix):
@@ -204,7 +206,7 @@ def test_random_commands_agree_with_a_dict():
             if rng.below(150) == 0:
                 # Restore the store from its own snapshot, cut into small parts.
                 data = store.snapshot()
-                size = 1 + len(model) % 9
+                size = 1 + len(model) % 9  # an arbitrary size from 1 to 9 bytes
                 store.restore([data[at : at + size] for at in range(0, len(data), size)])
             key = rng.pick(keys)
             check_listing(store, model, key, prefix=key[: rng.below(3)])
@@ -239,7 +241,7 @@ def test_add_counts_from_0_and_never_leaves_32_bits():
     assert store.apply(add_command("n", -8)) == COMMITTED
     assert store.get("n") == -3
 
-    # Only an integer can be added to.
+    # Only an integer can be added to. (`store_with([value])` stores `value` under key 0.)
     assert store.apply(add_command("text", 1)) == NOT_AN_INTEGER
     assert store.get("text") == "7"
     for value in (True, 1.0, b"1"):
@@ -295,8 +297,9 @@ def test_the_longest_command_fits_into_every_frame():
     # `space` is what remains for the expected and the new string. The rest of this command takes
     # 2 bytes for its operations, 1 for the key "k", and 4 for lengths.
     space = COMMAND_MAX - 2 - 1 - 4
-    assert len(cas_command("k", "e" * (space - 60), "v" * 60)) == COMMAND_MAX
-    raises(ValueError, cas_command, "k", "e" * (space - 60), "v" * 61)
+    expected = "e" * (space - 60)  # This leaves exactly 60 bytes for the new string.
+    assert len(cas_command("k", expected, "v" * 60)) == COMMAND_MAX
+    raises(ValueError, cas_command, "k", expected, "v" * 61)
 
 
 def test_a_bad_command_changes_nothing():

@@ -48,6 +48,7 @@ def test_page_reports_only_the_revision_up_to_which_it_has_sent_the_changes():
 
 def test_client_that_is_behind_the_change_log_starts_again():
     store = store_with({"a": 0})
+    # The query covers all keys, and its cursor is at the end, so it asks only for changes.
     query = pages.encode_query(store.revision, b"", b"\xff", b"\xff")
 
     # A restore empties the change log.

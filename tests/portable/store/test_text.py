@@ -31,6 +31,7 @@ def test_text_for_a_new_key_takes_the_type_that_it_looks_like():
 
 
 def test_text_takes_the_type_of_the_current_value():
+    # The first argument is the current value. Each pair is a text and what it is parsed as.
     assert_parsed(False, ("1", True), ("0", False), ("1.0", True), ("on", True), ("OFF", False))
     assert_parsed(0.5, ("21", 21.0), ("on", 1.0))
     assert_parsed(
@@ -40,7 +41,8 @@ def test_text_takes_the_type_of_the_current_value():
 
 
 def test_fraction_makes_an_integer_a_float():
-    assert_parsed(21, ("21.5", 21.5), ("25e-2", 0.25))
+    current_value = 21
+    assert_parsed(current_value, ("21.5", 21.5), ("25e-2", 0.25))
 
 
 def test_text_that_cannot_take_the_current_type_is_rejected():

@@ -135,6 +135,7 @@ def test_key_can_become_ephemeral_and_ordinary_again_without_losing_its_entity()
 
 def test_follower_becomes_the_active_gateway():
     testbed = GatewayTestbed()
+    # The id 0 would mean that no gateway is appointed.
     assert testbed.gateway_id() not in (0, testbed.leader().number)
 
     testbed.until(lambda: testbed.retained("store/lamp"))
@@ -327,7 +328,7 @@ def test_status_tells_an_absent_router_from_a_wrong_password_and_a_missing_addre
     testbed.broker.key = "another password"
     testbed.until(lambda: testbed.status().detail in WRONG_PASSWORD, ms=10_000)
 
-    testbed.broker.key = None
+    testbed.broker.key = None  # The router accepts any password again.
     # DHCP takes longer than any node waits.
     testbed.broker.address_ms = 1_000_000
     testbed.until(lambda: testbed.has_status(NO_ROUTER, NO_ADDRESS), ms=40_000)
@@ -336,7 +337,8 @@ def test_status_tells_an_absent_router_from_a_wrong_password_and_a_missing_addre
 def test_answer_of_an_mqtt_3_broker_is_recognised():
     testbed = GatewayTestbed()
 
-    # The CONNACK of an MQTT 3 broker has no properties.
+    # This is a CONNACK (0x20) with code 1, "unacceptable protocol version". Unlike in MQTT 5, no
+    # properties follow the code.
     testbed.broker.connection.send_packet(0x20, b"\0\1")
     testbed.until(
         lambda: testbed.status().state == REJECTED and testbed.status().detail in NO_MQTT_5
@@ -403,8 +405,8 @@ def test_gateway_recovers_from_router_restarts_channel_changes_and_rejections():
     testbed = GatewayTestbed(5)
     term = testbed.leader().raft.term
 
-    # Each outage is (channel, rejection code, duration in ms). With code 0 the router is off. With
-    # any other code it rejects all nodes.
+    # Each outage is (new channel, rejection code, duration in ms). The router is off for 2 s, and
+    # then rejects all nodes with that code for that duration. With code 0, it stays off instead.
     outages = ((6, 5, 7000), (11, 15, 30_000), (1, 203, 60_000), (6, 0, 180_000), (11, 5, 2000))
     for value, (channel, rejection, outage_ms) in enumerate(outages, 1):
         testbed.broker.has_router = False
@@ -413,6 +415,8 @@ def test_gateway_recovers_from_router_restarts_channel_changes_and_rejections():
         testbed.broker.rejection = rejection
         testbed.broker.has_router = rejection != 0
         testbed.run(outage_ms)
+
+        # The router works again.
         testbed.broker.rejection = 0
         testbed.broker.has_router = True
         testbed.write_until_published(1, str(value), ms=30_000)
@@ -511,6 +515,7 @@ def test_gateway_sends_in_small_bursts():
     testbed.kill(testbed.gateway_id())
     testbed.run(60_000)
 
+    # "/node/9" matches the stale nodes 90 to 99.
     leftovers = [
         topic for topic in testbed.broker.retained if "/sensor " in topic or "/node/9" in topic
     ]
@@ -565,6 +570,7 @@ def test_queued_writes_are_received_gradually():
         if testbed.broker.connection is not None:
             most_unacked = max(most_unacked, testbed.broker.unacked_writes())
 
+    # Only a small part of the 200 writes was in progress at any time.
     assert 0 < most_unacked < 30
 
 

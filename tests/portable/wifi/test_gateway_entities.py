@@ -102,7 +102,7 @@ def test_changes_are_published_during_a_resync_which_ends_although_keys_come_and
     home.broker.published.clear()
     # Home Assistant's restart begins the resync.
     home.restart_home_assistant()
-    published = 0
+    resyncs = 0
 
     # Every 100 ms, one key is created, one is deleted and one changes.
     for number in range(200):
@@ -114,12 +114,12 @@ def test_changes_are_published_during_a_resync_which_ends_although_keys_come_and
         assert number - retained_number <= 10, "a change is at most a second late"
 
         # Count the finished resyncs. Only a resync publishes "sensor99", and that key comes last.
-        published += home.broker.published.count((BASE + "store/sensor99", "1"))
+        resyncs += home.broker.published.count((BASE + "store/sensor99", "1"))
         home.broker.published.clear()
 
     home.run(500)
 
-    assert published == 1, "one resync"
+    assert resyncs == 1, "one resync"
     assert len(home.entities()) == 200 + 5 + 1, "the sensors, the last five jobs and the lamp"
 
 
@@ -130,6 +130,7 @@ DEFAULTS = {bool: "switch", int: "number", float: "number", str: "text"}
 
 def random_entities(rng: Rng) -> dict:
     """Return random entity settings for a few keys and patterns, of which some are excluded."""
+    # The component "" publishes a key's value, but announces no entity for it.
     components = ("binary_sensor", "light", "number", "sensor", "switch", "text", "")
     entities = {}
     for name in [rng.pick(KEYS) for _ in range(6)] + ["k*", "k1*", "k3*"]:
@@ -149,7 +150,7 @@ def options_of(key: str, entities: dict) -> dict:
 
 
 def expected_entity(home: Home, key: str, entities: dict) -> tuple | None:
-    """Return the component, state topic and payload that the guide promises for `key`, if any."""
+    """Return (component, state topic, payload) as the guide promises them for `key`, or None."""
     value = home.store.get(key)
     options = options_of(key, entities)
     component = options.get("component", DEFAULTS.get(type(value)))
@@ -189,6 +190,7 @@ def check_broker(home: Home, entities: dict, must_stay: dict, may_stay: dict) ->
         actual = announced.get(key, [])
         if entity is not None:
             component, topic, payload = entity
+            # With the component "", only the value is published, and no entity is announced.
             assert actual == ([(component, topic)] if component else []), (key, actual, entity)
             if component:
                 # Each entity has a marker topic, which holds "store" or "ephemeral".
@@ -254,6 +256,7 @@ def note_ephemeral_keys(home: Home, entities: dict, must_stay: dict, may_stay: d
             if component and key not in entities:
                 must_stay[key] = (component, topic)
         else:
+            # An ordinary key leaves no entity behind.
             may_stay.pop(key, None)
 
 
@@ -282,9 +285,9 @@ def run_with_random_changes(seed: int) -> int:
             header = AS_EPHEMERAL if key < "k3" and rng.below(4) else AS_OWNER
             home.set(key, value, header)
             if header == AS_EPHEMERAL:
-                may_stay.setdefault(key, 1)
+                may_stay.setdefault(key, 1)  # One entity may outlive this key.
             if value is not None:
-                must_stay.pop(key, None)
+                must_stay.pop(key, None)  # The new value may replace the old entity.
 
             # After about one write in 30, disturb the gateway.
             event = rng.below(300)
@@ -380,6 +383,7 @@ def test_counter_gives_one_event_per_increment_and_none_for_a_restart():
         home.set("bell", count)
     assert event_counts(home) == [1, 2, 3]
 
+    # Neither a restart of Home Assistant nor a reconnection adds an event to the list.
     home.restart_home_assistant()
     home.run(500)
     home.connect(entities)
@@ -403,7 +407,11 @@ def test_counter_that_is_reset_or_set_far_ahead_gives_no_events():
 
 
 def test_sensor_that_was_unavailable_does_not_depend_on_its_old_topic_once_it_is_permanent():
-    """In the mode "latest", Home Assistant would keep the "offline" of the old topic."""
+    """A sensor without a value has a second availability topic ("avty"), which says "offline".
+
+    Once the key is set, the config drops that topic. `avty_mode` must still be "all": with
+    "latest", Home Assistant would keep the last "offline".
+    """
     home = Home({"temp": entry("sensor")})
     home.run(500)
 

@@ -20,7 +20,7 @@ BASE = "raftnow/demo/"
 
 
 def record_changes(testbed: GatewayTestbed, key: int, number: int = 0) -> list:
-    """Return a list that collects each new value of `key` on node `number`, or on the leader."""
+    """Return a list that collects each new value of `key` on node `number` (0: the leader)."""
     # Let the node apply any value that the gateway has already published.
     testbed.run(50)
     values = []
@@ -83,19 +83,19 @@ def test_write_from_a_lost_connection_does_not_overwrite_newer_ones():
     testbed.write_by_mqtt(1, "9")
     values = record_changes(testbed, key=1)
     command = set_command(1, 1)
-    copies = []
+    forwards = []  # the data of each Forward of `command`
 
     def drop_first_write(message, to):
         """Drop the first Forward of `command`, and each identical retry."""
         if message.type != FORWARD:
             return False
         if message.data.endswith(command):
-            copies.append(message.data)
-        return bool(copies) and message.data == copies[0]
+            forwards.append(message.data)
+        return bool(forwards) and message.data == forwards[0]
 
     testbed.drop = drop_first_write
     testbed.request_write(1, "1")
-    testbed.until(lambda: copies)
+    testbed.until(lambda: forwards)
     # The connection ends while the write of 1 is pending. That write is let through 4 s later.
     testbed.broker.connection.send_packet(DISCONNECT, bytes([SERVER_SHUTTING_DOWN]))
     testbed.request_write(1, "2")
@@ -126,14 +126,16 @@ def test_only_the_last_change_is_repeated_when_acknowledgements_are_lost():
 
 def inject_radio_fault(testbed: GatewayTestbed, rng: Rng, gateway: int) -> None:
     """Isolate or mute the gateway, drop most Forwards, or isolate the leader."""
-    fault = rng.below(6)
-    if fault < 2:
+    # A fault that is listed twice is twice as likely.
+    faults = ["isolate gateway"] * 2 + ["mute gateway", "drop forwards"] + ["isolate leader"] * 2
+    fault = faults[rng.below(len(faults))]
+    if fault == "isolate gateway":
         testbed.isolate(gateway)
-    elif fault == 2:
+    elif fault == "mute gateway":
         testbed.cut = {(gateway, other) for other in testbed.nodes}
-    elif fault == 3:
+    elif fault == "drop forwards":
         testbed.drop = lambda message, to: message.type == FORWARD and rng.below(10) > 0
-    elif testbed.leader() is not None:
+    elif fault == "isolate leader" and testbed.leader() is not None:
         testbed.isolate(testbed.leader().number)
 
 
@@ -272,7 +274,8 @@ def estimate_size(value) -> int:
 def check_bounded(attack, ms: int, bytes_max: int = 10_000) -> GatewayTestbed:
     """Call `attack(testbed, connection, n)` every 20 ms, and assert that the gateway survives.
 
-    Its memory must stay bounded, the leader must not change, and a later write must succeed.
+    `n` counts the 20 ms steps from 0. The gateway's memory must stay below `bytes_max`, the leader
+    must not change, and a later write must succeed.
     """
     testbed = GatewayTestbed()
     term = testbed.leader().raft.term
@@ -385,8 +388,10 @@ def test_connection_is_closed_if_the_broker_sends_but_answers_no_ping():
     connection = testbed.broker.connection
     # Each write of the gateway seems to succeed, but never reaches the broker.
     connection.write = len
+    # The broker tolerates that silence, so only the gateway can end the connection.
     testbed.broker.check_keep_alive = lambda stream: None
 
+    # The broker keeps sending for 65 s, which is longer than the gateway waits for an answer.
     for _ in range(65):
         connection.deliver(flags=0, number=0, topic="homeassistant/status", text="offline")
         testbed.run(1000)
@@ -462,7 +467,7 @@ def test_next_gateway_reports_that_the_broker_has_dropped_commands():
     testbed.broker.disconnect(SERVER_SHUTTING_DOWN)
     testbed.request_write("lamp", "ON")
     testbed.run(11_000)
-    testbed.broker.reason = 0
+    testbed.broker.reason = 0  # The broker accepts the gateway again.
     testbed.until(testbed.results)
     assert "may be lost" in testbed.results()[0]
     assert "lamp" not in testbed.leader().values
@@ -472,6 +477,7 @@ def test_gateway_that_may_not_subscribe_to_commands_is_not_active():
     testbed = GatewayTestbed()
     testbed.broker.subscription_reason = NOT_AUTHORIZED
 
+    # Make the gateway reconnect, so that it has to subscribe again.
     testbed.broker.disconnect(SERVER_SHUTTING_DOWN)
     testbed.until(lambda: testbed.has_status(REJECTED, NOT_AUTHORIZED), ms=5000)
     testbed.broker.published.clear()

@@ -46,18 +46,18 @@ def test_a_leader_does_not_activate_an_app_that_it_does_not_have():
     apps = world.nodes[world.leader()].apps
 
     with pytest.raises(Busy):
-        apps.activate(7)
+        apps.activate(7)  # No app with this number has been pushed.
 
 
 def world_with_two_apps(nodes=3, **options):
-    """Return a world that has just switched apps, and the numbers of the old and the new one."""
+    """Push two apps in turn. Return (world, the old app's number, the new app's number)."""
     world = World(3, nodes, **options)
     numbers = []
     assert world.run_until_true(world.leader, 5000)
     for app in 1, 2:
         world.admin.app(app)
         world.run(1000)
-        numbers += running_apps(world)
+        numbers += running_apps(world)  # All nodes run the same app, so this adds one number.
     return world, *numbers
 
 

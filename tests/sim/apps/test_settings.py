@@ -74,9 +74,10 @@ class Board(SimulatedNode):
 
     def _step_towards_cut(self):
         """Count one operation, and raise PowerCut once the countdown has reached 0."""
-        if self.operations_until_cut:
+        is_cut_planned = self.operations_until_cut != 0
+        if is_cut_planned:
             self.operations_until_cut -= 1
-            if not self.operations_until_cut:
+            if self.operations_until_cut == 0:
                 self._is_cut = True
                 self.site.on_cut(self)
         # After the cut, every operation fails, even one in a `finally` block.
@@ -104,6 +105,7 @@ class Board(SimulatedNode):
 
     @property
     def trial(self):
+        """A number that is positive during a trial of settings, and negative if they failed."""
         return self.identity.numbers.get(nvs.TRIAL)
 
 
@@ -203,6 +205,7 @@ def test_only_voter_keeps_new_settings_only_if_a_learner_answers():
     learners = {2: {"vote": False}, 3: {"vote": False}}
     site.roll_out(1, learners)
 
+    # Wait until node 1 is the only voter.
     assert site.world.run_until_true(
         lambda: site.world.nodes[1].raft.configuration.majority == 1, 3000
     )
@@ -284,7 +287,7 @@ def test_node_that_missed_the_rollout_tries_the_newest_settings_without_affectin
     site.world.restart(late.id)
     expected = dict.fromkeys(site.world.nodes, 2)
     if own == INVALID:
-        expected[late.id] = 0
+        expected[late.id] = 0  # The node returns to its flashed settings.
 
     assert site.await_revisions() == list(expected.values())
     assert late.boots == 2 + tries, "the first boot, the return, and one restart for each try"
@@ -394,6 +397,7 @@ def test_node_whose_file_is_lost_fetches_its_settings_again(site):
 def test_node_whose_nvs_is_full_rolls_all_back_without_a_restart():
     site = Site()
     full = site.world.nodes[site.world.leader()]
+    # Every write to the NVS fails.
     full.identity.numbers.set = lambda name, value: False
 
     assert site.roll_out(1) == [0, 0, 0]
@@ -429,7 +433,8 @@ def test_power_cut_in_any_write_leaves_old_or_new_settings(case, cuts_all):
         assert all(0 not in node.revisions[1:] for node in site.world.nodes.values())
         # If the power cut has not happened, it was scheduled after the last write. A cut has then
         # been tried at every write.
-        if victim.operations_until_cut:
+        is_cut_still_ahead = victim.operations_until_cut != 0
+        if is_cut_still_ahead:
             break
     assert operation > 12, "too few writes were interrupted"
 
@@ -454,7 +459,7 @@ def test_cluster_ends_with_one_revision_and_one_app_despite_random_faults(seed):
     # When all faults have ended, one more revision must reach every node.
     site.world.run_until(25_000)
     for node in site.world.nodes.values():
-        node.operations_until_cut = 0
+        node.operations_until_cut = 0  # Cancel any power cut that is still planned.
     site.world.repair()
     site.await_revisions()
     assert set(site.roll_out(5)) == {5}

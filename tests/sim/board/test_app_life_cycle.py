@@ -56,6 +56,7 @@ def test_app_reactivated_while_stopping_starts_again():
     source = app_endings.SOURCE % "print('started')"
     world, output = world_running(IDLE)
 
+    # The app "slow" is still stopping when it is pushed for the second time.
     for name, text in (("slow", source), ("idle", IDLE), ("slow", source)):
         push(world, name, text)
         world.run(100)
@@ -212,14 +213,16 @@ def test_tasks_and_calls_never_take_more_than_is_free(monkeypatch, seed):
 
 
 @pytest.mark.parametrize(
-    "handler, report, starts",
+    "handler, report, boot_count",
     [
         ("pass", "for too long and could not be stopped", 2),
         ("await asyncio.sleep(0.1)", "blocked this node for too long and was stopped", 1),
     ],
 )
-def test_app_that_computes_and_catches_interrupts_is_stopped(handler, report, starts, slow_chip):
-    # `handler` is the body of the app's `except`, and `starts` is the expected number of boots.
+def test_app_that_computes_and_catches_interrupts_is_stopped(
+    handler, report, boot_count, slow_chip
+):
+    # `handler` is the body of the app's `except`. If the app cannot be stopped, the node restarts.
     source = f"""\
 import asyncio, time
 async def main(cluster):
@@ -233,7 +236,7 @@ async def main(cluster):
 
     assert world.run_until_true(lambda: "app.py restarts in 8 s" in texts(output), 12_000)
     assert report in app_statuses(world)[0].error
-    assert boots(world) == [starts]
+    assert boots(world) == [boot_count]
 
 
 @pytest.mark.parametrize(
@@ -302,6 +305,7 @@ def test_pushed_app_that_resets_or_blocks_its_nodes_is_rolled_back(statement):
     world.run(1000)
     output.clear()
 
+    # The earlier app prints "idle" on each node that returns to it.
     assert world.run_until_true(lambda: texts(output).count("idle") == 3, 12_000), output
 
 
@@ -314,6 +318,7 @@ def test_crashes_far_apart_do_not_disable_the_app():
         world.nodes[1].driver.step = None
     world.run(1000)
 
+    # The app prints "idle" at its first start, and again after each of the two crashes.
     assert texts(output).count("idle") == 3
 
 
@@ -409,6 +414,7 @@ def test_each_wake_up_continues_the_search_for_the_channel():
     world.links.partition([[1, 2, 3], [LEARNER_ID]])
     boots_before = sleeper.boots
 
+    # Each wake-up is a boot. Five wake-ups together must cover all channels.
     visited = channels_visited(world, sleeper, lambda: sleeper.boots > boots_before + 5, 40_000)
 
     assert len(visited) == CHANNEL_COUNT
@@ -430,6 +436,7 @@ def test_learner_that_is_out_of_range_waits_for_a_leader_only_once_before_it_sle
     world.links.partition([[1, 2, 3], [LEARNER_ID]])
 
     assert world.run_until_true(lambda: sleeper.alive, 5000)
+    # The node waits `proposal_ms` (3 s) from its boot. The app's own wait of 1 s is part of that.
     assert world.run_until_true(lambda: not sleeper.alive, 3100)
 
 

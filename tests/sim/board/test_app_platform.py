@@ -93,6 +93,7 @@ async def main(cluster):
 
     world.run(5000)
 
+    # The timer rings twice during the sleep, which the app measures as 60 hundredths of a second.
     assert output == [(1, "rings"), (1, "rings"), (1, "60")]
 
 
@@ -142,4 +143,4 @@ async def main(cluster):
 
     _, output = world_running(source, for_ms=100)
 
-    assert (1, "errno 28") in output
+    assert (1, "errno 28") in output  # 28 is ENOSPC.

@@ -29,6 +29,7 @@ def lit_pixels(chip):
     [part] = chip.parts.values()
     pixels = set()
     for y, row in enumerate(part["rows"]):
+        # A row is a hexadecimal number with one bit for each of its 128 pixels.
         bits = format(int(row, 16), "0128b")
         pixels.update((x, y) for x, bit in enumerate(bits) if bit == "1")
     return pixels
@@ -62,6 +63,7 @@ ALL = {(x, y) for x in range(128) for y in range(64)}
 def test_display_follows_its_commands(chip, machine, commands, pixels, is_one_transfer):
     i2c = machine.SoftI2C(machine.Pin(22), machine.Pin(21))
 
+    # A transfer begins with a control byte: 0 for a series of command bytes, 0x80 for just one.
     if is_one_transfer:
         i2c.writeto_mem(ADDRESS, 0, ON + commands)
     else:

@@ -125,6 +125,7 @@ def test_edge_that_the_app_causes_runs_its_handler_at_once(output):
     row.init(Pin.IN)
     print(Pin(4).value())
     """
+    # `wire` connects `row` to pin 4. That pin falls at `off`, and again at `init` with value 0.
     assert output(app, wire) == ["fell", "0", "fell", "1"]
 
 
@@ -283,7 +284,7 @@ def test_every_supported_chip_is_simulated():
     ],
 )
 def test_call_fails_only_on_a_chip_that_lacks_the_feature(output, call, has_it, lacks_it, error):
-    output(call, on_chip(has_it))
+    output(call, on_chip(has_it))  # This must not raise.
     with pytest.raises(SimulationFailure, match=error):
         output(call, on_chip(lacks_it))
 
@@ -305,6 +306,7 @@ def test_pin_ends_a_deep_sleep(simulate, chip, pull, call, presses, reason):
         node = sim.nodes[1]
 
         sim.run_until(lambda: node.asleep)
+        # Only the last press wakes the node. Until then, its output on pin 5 is off.
         for pin in presses:
             sim.run(0.1)
             assert node.asleep
@@ -416,6 +418,7 @@ def test_status_counts_a_sleeper_as_healthy_unless_it_is_switched_off(tmp_path, 
     with Demo(2, app=example_app("sleeper"), file=file, learners=["battery"]) as demo:
         wait_until(lambda: demo.world.nodes[3].is_asleep)
         report = status.collect(demo.cluster, 1)
+        # The sleeper is node 3, which has index 2 in the report's list.
         assert (report["state"], report["nodes"][2]["role"]) == (status.HEALTHY, "asleep")
 
         demo.world.nodes[3].kill()

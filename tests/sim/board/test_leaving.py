@@ -14,6 +14,7 @@ from tests.support.sleeping_apps import HANDLER_SLEEPS
 _LATE = "did not leave the lock 'pump' in time"
 
 
+# What happens to the holder after the test has cut it off. For "cut off", nothing more.
 ENDINGS = {
     "cut off": lambda node: None,
     "restarted": lambda node: node.reset(),
@@ -162,7 +163,7 @@ def test_body_is_not_cancelled_twice_if_it_loses_its_lock_while_its_app_is_stopp
 
         pumps.cut_off_holder()
         pumps.world.run(delay_ms)
-        pumps.world.own_app = {"app": IDLE.encode()}
+        pumps.world.own_app = {"app": IDLE.encode()}  # each node stops the old app
         pumps.world.run(700)
 
         assert not pumps.active_nodes()
@@ -192,7 +193,7 @@ async def main(cluster):
     pumps.world.run(1000)
     assert pumps.lines[-1] == "1"
 
-    pumps.world.nodes[1].sleep(0)
+    pumps.world.nodes[1].sleep(0)  # a deep sleep that ends at once
     assert pumps.active_nodes() == []
     pumps.world.run(1000)
     assert pumps.lines[-1] == "0"

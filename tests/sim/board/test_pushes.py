@@ -55,7 +55,7 @@ def test_far_battery_node_stays_awake_only_while_its_download_advances(has_space
     # Push a large app while the sleeper is off. It will then reach only node 3, over a lossy link.
     sleeper.kill()
     if not has_space:
-        sleeper.files.put("log", bytes(990 * 1024))
+        sleeper.files.put("log", bytes(990 * 1024))  # leaves too little space for the app
     world.links.cut_link(1, 4)
     world.links.cut_link(2, 4)
     app = pack({"app": SLEEPS, "/page": bytes(50_000)})

@@ -41,6 +41,7 @@ def test_sleeping_apps_cause_no_election_and_keep_their_locks(sleep_ms):
 
 @pytest.mark.parametrize("body", ["sleeps", "sleeps briefly", "another task sleeps"])
 def test_holder_that_is_cut_off_in_a_sleep_leaves_well_before_the_next_enters(body):
+    # The body "sleeps" also sleeps for 0.1 s before it switches its output off. Remove that sleep.
     pumps = Pumps(lock_apps.source(body).replace("time.sleep(0.1)", "pass"))
     pumps.world.run(500)
 
@@ -114,6 +115,8 @@ def test_holders_that_never_await_are_replaced(slow_chip, work):
 def test_one_push_outlasts_nodes_that_block_in_turn(delays, wait_s, tmp_path, monkeypatch):
     monkeypatch.setattr(Link, "is_simulated", True)
     (tmp_path / "idle.py").write_text(IDLE)
+    # Each node blocks after its own delay, in seconds. With `wait_s`, the delays decide which step
+    # of the push is hit: see the names of the cases.
     source = blocking_app(pause_s=f"{delays!r}[cluster.node.id - 1]", block_ms=20_000)
     with DemoCluster(3) as cluster:
         cluster.world.own_app = {"app": source.encode()}
@@ -193,4 +196,5 @@ def test_leader_whose_app_keeps_blocking_hands_over_without_bouncing(condition, 
     world.own_app = {"app": source.encode()}
     world.run(8000)
 
+    # Each change of leader begins a new term.
     assert world.nodes[leader].raft.term - term == changes

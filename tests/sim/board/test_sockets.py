@@ -51,6 +51,7 @@ def output_of(folder, call, prepare=switch_servers_off, calls=1):
     ],
 )
 def test_call_fails_as_late_as_on_a_board_and_keeps_the_lock(tmp_path, call, error, seconds):
+    # The app prints "<error> after <seconds>", but only if it has kept its lock during the call.
     [line] = output_of(tmp_path, call)
     assert error in line
     assert line.endswith(f"after {seconds}")

@@ -102,6 +102,7 @@ def test_all_nodes_join_and_the_cluster_follows_the_router(way):
 
     # The router is switched on. Following it to its channel may cost one change of leader.
     world.set_router(channel)
+    # Each line is (node, text), so this waits until every node has printed "joined".
     assert world.run_until_true(lambda: len(set(lines)) == nodes, 60_000)
     assert {text for _, text in lines} == {"joined"}
     assert len(world.checks.leaders) <= 2
@@ -182,6 +183,7 @@ def test_leader_that_searches_alone_transfers_its_leadership_once():
     # Channel 0 switches the router off.
     world.set_router(0)
 
+    # `checks.leaders` has one leader for each term. The transfer comes only after a long search.
     connect(world, {world.leader()})
     world.run(14_000)
     assert len(world.checks.leaders) == 1
@@ -314,9 +316,10 @@ def test_connections_are_refused_and_unsupported_calls_explain_why(tmp_path, sta
             sim.router_off()
         sim.run(14)
 
-    first, accepted, *connections, ap, scan, last = sim.nodes[0].output
+    first, accept_error, *connect_errors, ap_error, scan_error, last = sim.nodes[0].output
+    # The last line shows that the poll found nothing, and that power saving has stayed off.
     assert (first, last) == (status + " home", "[] 0")
-    assert accepted.endswith("EAGAIN")
-    assert connections == 3 * [refusal]
-    assert "the cluster's channel, 1" in ap
-    assert "cut this node off" in scan
+    assert accept_error.endswith("EAGAIN")
+    assert connect_errors == 3 * [refusal]
+    assert "the cluster's channel, 1" in ap_error
+    assert "cut this node off" in scan_error

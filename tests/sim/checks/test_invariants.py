@@ -52,6 +52,7 @@ def test_only_an_app_that_was_committed_may_run_after_a_recovery(app_file):
     assert not survivor.running.replica.metadata()[APP], "the commit must have been forgotten"
 
     def check_as_recovered():
+        """Check the survivor with a new checker, as after a recovery. This may raise Violation."""
         checks = Checks(world, survivor.config)
         for node in world.nodes.values():
             checks.added(node)
@@ -104,7 +105,7 @@ def read_on_isolated_leader(seed, drift_ppm):
 @pytest.mark.parametrize("seed", range(1, 11))
 @pytest.mark.slow
 def test_lease_expires_in_time_with_bounded_clock_drift(seed):
-    """Two clocks differ in rate by at most 2 %, the `drift_percent` setting."""
+    """Each clock drifts by up to 1 %, so two differ by up to 2 %, the `drift_percent` setting."""
     # The world's checks raise on a stale read.
     world = read_on_isolated_leader(seed, drift_ppm=10_000)
     assert world.checks.counts["reads"] > 0
@@ -163,13 +164,14 @@ def test_leader_stalled_for_500_ms_serves_no_stale_read(seed):
         assert world.run_until_true(world.leader, 5000)
 
         world.run(300)
-        stalled = world.leader() or 1
+        stalled = world.leader() or 1  # any node will do if there is no leader just now
         world.hardware.stall(stalled, 500)
         other_node = stalled % 5 + 1
         readings = []
         # These reads begin during the stall, at its end, and after it.
         for step in range(12):
-            world.propose(other_node, set_command(0, 12 * number + step))
+            unique_value = 12 * number + step
+            world.propose(other_node, set_command(0, unique_value))
             readings.append(world.read(stalled, LEASE))
             world.run(60)
         world.run(500)

@@ -175,6 +175,7 @@ def test_frames_that_begin_within_one_slot_collide(apart_us, collide):
     air.submit(apart_us, B, length=50)
 
     assert receivers(air) == ([[], []] if collide else [[B, C], [A, C]])
+    # In a collision, C loses both frames. A and B are deaf to each other, because they are sending.
     assert air.lost["collision"] == air.lost["deaf"] == (2 if collide else 0)
 
 
@@ -232,7 +233,8 @@ def test_hidden_terminals_collide_at_a_third_station():
 def test_much_stronger_frame_survives_a_collision(metres, received):
     """A frame survives if it is 10 dB stronger, which means that its sender is 2.15 times closer.
 
-    That ratio follows from a path loss of 30 dB per tenfold distance.
+    That ratio follows from a path loss of 30 dB per tenfold distance. A and B are 300 m apart, so
+    the ratio is 210 / 90 = 2.33 in the first case, and 200 / 100 = 2 in the second.
     """
     air = new_air("radio", positions={**HIDDEN, C: (metres, 0)})
 
@@ -368,7 +370,7 @@ def test_calm_ends_all_faults_except_cuts():
     air.cut(C, A)
     air.submit(0, A, length=50)
 
-    air.calm(5000)
+    air.calm(now_us=5000)
 
     (held,) = (frame for _, frame, _, _ in run_air(air))
     assert 5000 <= held.begin_us < 6000

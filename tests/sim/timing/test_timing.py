@@ -50,6 +50,7 @@ def test_simulated_idle_load_is_that_of_the_emulated_chip():
 
 
 def test_cost_table_is_not_stale():
+    """The number of Python calls shows whether the code has changed since the table was made."""
     measured_with = costs().observed["python_calls"]
     assert python_calls() == pytest.approx(measured_with, rel=0.03), "run 'make costs'"
 
@@ -122,6 +123,7 @@ def test_only_a_sleeping_loop_waits_for_a_tick(monkeypatch):
 def test_sectors_are_erased_in_the_background_when_idle():
     world = idle_world()
     storage = world.nodes[world.leader()].driver.persistence.journal.storage
+    # One sector is in use. All others are erased ("ready"), and none awaits its erase ("dirty").
     assert storage.ready == SECTORS - 1
     assert not storage.dirty
 

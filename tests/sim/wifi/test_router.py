@@ -78,6 +78,7 @@ def test_outage_costs_nothing_and_a_gateway_is_soon_back_on_any_channel(layout):
 @pytest.mark.parametrize("layout", LAYOUTS)
 def test_lock_fails_over_almost_as_fast_as_without_wifi(layout):
     (row,) = router_lock_failover(deaths=3, layouts=[layout], seed=random.randrange(1000))
+    # Compare the slowest failovers, in ms: with the router off, and in a cluster without Wi-Fi.
     assert row["router_off_max"] < row["no_wifi_max"] + 500
 
 
@@ -101,7 +102,7 @@ def test_slow_router_gets_a_gateway():
     world = World(1, 3, observers=[wifi], settings=GATEWAY_SETTINGS)
 
     wifi.set_router(11)
-    wifi.broker.address_ms = 25_000
+    wifi.broker.address_ms = 25_000  # how long the router's DHCP server takes
 
     assert world.run_until_true(wifi.has_gateway, 40_000)
 
@@ -112,6 +113,7 @@ def test_no_node_probes_elsewhere_just_after_a_move(channel):
     """Regression: a move and a probe right after it kept a node away until its lock expired."""
     world, wifi = world_with_gateway()
     wifi.set_router(NO_ROUTER)
+    # The gateway notices the loss after LOSS_MS. Then the nodes search for the router.
     world.run(LOSS_MS + 7000)
 
     def all_have_moved():
@@ -174,8 +176,8 @@ def test_node_that_stalls_during_a_probe_returns_from_wherever_the_driver_has_go
 
     # During the stall, the Wi-Fi driver scans on to other channels by itself.
     world.hardware.stall(node.id, 500)
-    world.run(490)
-    node.radio.router.wlan.advance()
+    world.run(490)  # until just before the stall ends
+    node.radio.router.wlan.advance()  # brings the simulated driver up to date
     assert node.radio.channel != 1
 
     # After the stall, the node returns without losing its leader.
@@ -208,13 +210,15 @@ def test_renewal_that_is_lost_on_a_visit_to_another_channel_is_repeated_at_once(
     holder = keep_own_lock(world, node.id, ttl_ms=1000)
     world.run(1000)
     token = holder.token
-    # With this many renewing nodes, an ordinary retry waits for 500 ms.
+    # Pretend that 20 nodes renew leases, which delays an ordinary retry by 500 ms. That is half of
+    # the TTL, so a node that waited for that retry could lose its lock.
     node.running.replica.reads.renewing_nodes = 20
-    # A node that has lately heard a collector visits other channels often.
+    # Pretend that a collector was here just now. The node then often seeks it on other channels.
     node.running.replica.find(Channels).collector_ms = node.raft.now_ms
 
     world.run(12_000)
 
+    # An unchanged token means that the node has kept its lock.
     assert holder.token == token
     assert token > 0
 

@@ -93,7 +93,7 @@ def test_every_forged_read_that_mixes_two_moments_is_detected():
     for number in range(60):
         await_result(world, world.propose(1 + number % 3, workload.command(random, number)))
     history = history_of(world)
-    check(history)
+    check(history)  # without a forged read, the history passes
 
     # Work out the contents of the store after each write.
     states = [contents(KeyValueStore())]
@@ -109,7 +109,7 @@ def test_every_forged_read_that_mixes_two_moments_is_detected():
             continue
         key = changed[-1]
         mixed = old | {key: new[key]}
-        # A mix that the store really held at some moment is no forgery.
+        # A mix that the store really held at some moment is no forgery. Check at most 30.
         if mixed not in states and forged < 30:
             forged += 1
             read = Read(client="forger", called_us=0, returned_us=world.now_us, values=mixed)

@@ -26,6 +26,7 @@ def test_a_holder_that_is_paused_beyond_the_margin_is_excused_but_has_the_lower_
     world, holder = world_with_holder()
 
     def has_newer_holder():
+        """Return whether another node has entered while `holder` still has its token (not 0)."""
         newest_token = world.checks.token
         return 0 < holder.token < newest_token
 
@@ -50,7 +51,8 @@ def world_checking_retention():
     world, holder = world_with_holder()
     require_lock_retention(world)
     world.run(3000)
-    return world, holder.node, max(set(world.nodes) - {holder.node.id, world.leader()})
+    bystander = max(set(world.nodes) - {holder.node.id, world.leader()})
+    return world, holder.node, bystander
 
 
 def test_a_lock_that_is_lost_although_only_a_minority_has_failed_is_caught():

@@ -76,7 +76,7 @@ class AdminActions(Actions):
 
     def _request_activation(self, digest: int, operation: int) -> None:
         """Ask the leader to activate the bundle `digest`, until it accepts or the time is up."""
-        until_us = self.environment.now_us + _REQUEST_TIMEOUT_US
+        retry_until_us = self.environment.now_us + _REQUEST_TIMEOUT_US
 
         def activate(raft: Raft) -> None:
             replica = self.nodes[raft.id].running.replica
@@ -85,7 +85,7 @@ class AdminActions(Actions):
 
         def request() -> None:
             is_accepted = self._ask_leader(activate)
-            if not is_accepted and self.environment.now_us < until_us:
+            if not is_accepted and self.environment.now_us < retry_until_us:
                 self.environment.after(_RETRY_US, request)
 
         request()

@@ -158,8 +158,9 @@ def find(table: dict[str, Any], line: str, nodes: list[int] | None) -> tuple[Any
         nodes: The existing node ids, or None before the cluster is created.
 
     Returns:
-        (the value of the first matching form, a list of argument tuples). The list usually has one
-        tuple. If the placeholder `A..` matches several nodes, it has one for each node.
+        (value, calls). `value` is what `table` has for the first matching form. `calls` is a list
+        with one tuple of arguments for each run of the command. Only `A..` can give several: with
+        the form `tear A..`, the line `tear 1 2` gives [(1,), (2,)].
 
     Raises:
         CommandError: No form matches, or the line names an unknown node.

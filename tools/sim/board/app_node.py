@@ -165,7 +165,7 @@ class AppNode(SimulatedNode):
 
         The power returns after `lasts_s` seconds. If `lasts_s` is 0, it stays off until `start`.
         """
-        self._restart_at_us = None
+        self._cancel_restart()
         self.is_restarting = False
         self._stop_chip(PWRON_RESET)
         super().power_off()
@@ -176,7 +176,7 @@ class AppNode(SimulatedNode):
         """Boot now, unless the node is running. If it is asleep, cut its power first."""
         if self.is_asleep:
             self.kill()
-        self._restart_at_us = None
+        self._cancel_restart()
         self.is_restarting = False
         self.power_on()
 
@@ -211,7 +211,7 @@ class AppNode(SimulatedNode):
             self.end_sleep(TIMER_WAKE)
         elif ms is not None:
             self._schedule_restart(ms)
-        self._check_inputs()
+        self._check_inputs()  # A pin may be at its wake level already.
 
     def end_sleep(self, reason: int) -> None:
         """Wake the node, whose machine.wake_reason() is then `reason`."""
@@ -238,8 +238,9 @@ class AppNode(SimulatedNode):
 
     def _stop_firmware(self, cause: int) -> None:
         """Stop the firmware for a reset or a deep sleep, as `cause` says. The board keeps power."""
-        self._restart_at_us = None
+        self._cancel_restart()
         self.is_restarting = True
+        # `power_off` calls `halt`, which reads `_reset_cause`. Any other `halt` is a power cut.
         self._reset_cause = cause
         super().power_off()
         self._reset_cause = PWRON_RESET
@@ -263,6 +264,7 @@ class AppNode(SimulatedNode):
             self.circuit.wake_sources.clear()
 
     def _reboot(self) -> None:
+        """Wake the chip now, and start the firmware BOOT_MS later."""
         self._wake_chip()
         self._schedule_restart(BOOT_MS)
 
@@ -270,6 +272,10 @@ class AppNode(SimulatedNode):
         """Schedule the node to wake or start after `ms`, in place of any earlier schedule."""
         self._restart_at_us = self.world.now_us + round(1000 * ms)
         self.world.at(self._restart_at_us, self._restart_if_scheduled, self._restart_at_us)
+
+    def _cancel_restart(self) -> None:
+        """Undo `_schedule_restart`. Its event still fires, but does nothing."""
+        self._restart_at_us = None
 
     def _restart_if_scheduled(self, scheduled_us: int) -> None:
         """Wake or start the node, unless this restart has since been cancelled or rescheduled."""

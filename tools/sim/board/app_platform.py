@@ -137,12 +137,18 @@ class SimulatedPlatform:
         assert self.chip is not None
         return self.chip
 
+    @property
+    def _is_in_time_sleep(self) -> bool:
+        """True if a task is paused in time.sleep, so that its time slice is unfinished."""
+        return self._app_thread is not None
+
     def parts(self) -> list[dict]:
         """Return the app's peripherals, such as lamps and buttons, and the user's controls.
 
         The peripherals come first, sorted by pin number.
         """
         circuit = self._circuit
+        # While no app runs, there is no chip. Only the buttons that wake the node remain.
         parts = self._wake_buttons if self.chip is None else self.chip.parts
         peripherals = [parts[pin] for pin in sorted(parts)]
 
@@ -157,8 +163,7 @@ class SimulatedPlatform:
     def is_idle(self, builtin_app: dict[str, bytes], now_us: int) -> bool:
         """Return True if the app needs no `step` at `now_us`. A board skips the same steps."""
         is_periodic_step_due = now_us >= self._idle_until_us
-        is_in_time_sleep = self._app_thread is not None
-        if is_periodic_step_due or is_in_time_sleep:
+        if is_periodic_step_due or self._is_in_time_sleep:
             return False
         if self._seen_node_state != self._node_state(builtin_app):
             return False  # A task may be waiting for this change.
@@ -178,9 +183,9 @@ class SimulatedPlatform:
         Args:
             builtin_app: The built-in app, as in World.own_app.
         """
-        if self._app_thread:
-            # A task is in time.sleep, which keeps the other tasks from running in this step. Record
-            # that they have seen nothing, so that `is_idle` is False after the sleep.
+        if self._is_in_time_sleep:
+            # The sleep keeps the other tasks from running in this step. Record that they have seen
+            # nothing, so that `is_idle` is False after the sleep.
             self._seen_node_state = ()
         else:
             self._seen_node_state = self._node_state(builtin_app)
@@ -192,8 +197,8 @@ class SimulatedPlatform:
         if not is_running:
             return
 
-        # Call `supervise` only between time slices. If `_app_thread` exists, a slice is unfinished.
-        should_continue = self._app_thread or runner.supervise()
+        # Call `supervise` only between time slices. During a sleep, a slice is unfinished.
+        should_continue = self._is_in_time_sleep or runner.supervise()
         if should_continue:
             self._run_time_slice(runner)
         else:
@@ -238,7 +243,7 @@ class SimulatedPlatform:
             # The error that has crashed the node may be raised again while the app stops.
             with contextlib.suppress(Exception, SystemExit):
                 # Run time slices, with STEP_MS between them, until the app has ended.
-                while self._app_thread or runner.supervise():
+                while self._is_in_time_sleep or runner.supervise():
                     self._run_tasks(runner)
                     slice_end_us = node.clock.began_us + self._chip.held_us
                     node.clock.begin_work(slice_end_us + 1000 * STEP_MS)
@@ -283,10 +288,11 @@ class SimulatedPlatform:
         """
         runner = self._runner
         if runner is not None:
+            # `running_app` is the number of the deployed app. It is 0 for the built-in app.
             if builtin_app != self._builtin_app and not self._node.apps.running_app:
                 runner.retire()  # The built-in app was edited in the browser.
             if runner.run or not runner.is_replaced():
-                return runner
+                return runner  # Its app has not stopped yet, or is still the current one.
 
         self._builtin_app = builtin_app
         self._runner = None
@@ -294,7 +300,7 @@ class SimulatedPlatform:
             replica = recording_replica(self._world, self._node)
             self._runner = Runner(replica, self._node.apps, self, self._node.crashes, self._is_boot)
         else:
-            self._node.apps.started("")
+            self._node.apps.started("")  # An empty module name means that there is no app.
         self._is_boot = False
         return self._runner
 
@@ -306,7 +312,7 @@ class SimulatedPlatform:
         run = runner.run
         assert run is not None
         self._chip.begin_step(self._modules.names, self._node.clock_ms())
-        if self._app_thread is None:
+        if not self._is_in_time_sleep:
             run.backend.wake_tasks()
             is_due = self._loop.is_due(self._chip.ticks_us())
             if is_due and self._can_pause:
@@ -319,8 +325,7 @@ class SimulatedPlatform:
         if self._chip.times_blocked:
             # Fail the run here, because the app may have caught the Blocked exception.
             run.fail(Blocked(), BLOCKED)
-        is_slice_finished = self._app_thread is None
-        if is_slice_finished:
+        if not self._is_in_time_sleep:
             runner.check_locks()
 
     def _resume_tasks(self) -> None:
@@ -361,7 +366,7 @@ class SimulatedPlatform:
         assert runner is not None
         assert runner.run is not None
         end_us = chip.ticks_us() + 1000 * operator.index(ms)
-        thread = self._app_thread
+        thread = self._app_thread  # None if the app runs without a thread, and so cannot pause.
         run = runner.run
         may_pause = not (chip.is_in_handler or chip.times_blocked or chip.halted)
         node_must_run = must_serve(ms, chip.slice_ms())
@@ -531,7 +536,7 @@ class SimulatedPlatform:
         # whereas a board never runs them. So first halt the chip, which keeps the app's code from
         # having any effect. Then unwind the tasks.
         self._chip.halted = GeneratorExit()
-        self._chip.begin_step(self._modules.names, 0)
+        self._chip.begin_step(self._modules.names, now_ms=0)
         host_trace = sys.gettrace()
         for unwind in (self._resume_tasks, self._step_loop):
             with contextlib.suppress(BaseException):
@@ -617,6 +622,7 @@ class SimulatedPlatform:
         self._node.reset("after machine.reset()")
 
     def deepsleep(self, *time_ms: int) -> None:
+        """Implement machine.deepsleep([time_ms]). Without a time, the sleep has no limit."""
         ms = max(0, operator.index(*time_ms)) if time_ms else None
         self._circuit.check_wake_sources()
         self._sleep(ms)

@@ -104,7 +104,7 @@ class Circuit:
         chip's outputs.
         """
         for pin in list(self.drivers):
-            self.read_driver(pin)
+            self.read_driver(pin)  # Only the call matters here, not its result.
         for pin, (last_level, on_edge) in self._watchers.items():
             if (level := self.level(pin)) != last_level:
                 self._watchers[pin] = level, on_edge

@@ -283,6 +283,7 @@ class FakeChip:
         if self.halted is not None:
             raise self.halted
         self.resume_counting()
+        # That covers only new calls. The caller is running already, so trace its frame directly.
         sys._getframe(1).f_trace = self._on_line  # noqa: SLF001  documented, despite its name
 
     def _on_call(self, frame: FrameType, event: str, argument: object) -> Callable | None:
@@ -343,7 +344,7 @@ class FakeChip:
         """Raise Blocked in the app, or end the app by force after too many such interrupts."""
         assert self.runner is not None
         assert self.runner.run is not None
-        self.begin_slice()
+        self.begin_slice()  # An app that catches the interrupt gets a new time limit.
         self.times_blocked += 1
         if self.times_blocked > INTERRUPTS_MAX:
             self.runner.stop_by_force(violation)
@@ -429,7 +430,7 @@ class Modules:
             )
         if name == "raftnow" or (name + ".").startswith(BOARD_PACKAGES):
             return importlib.import_module(name)  # Our own board code needs no fake.
-        full_name = subset.module_named(name)
+        full_name = subset.module_named(name)  # None if a board has no such module.
         if full_name is not None and full_name != name:
             return self.load(full_name)  # The app has used a legacy name, such as `ujson`.
         return self._assemble_module(name, exists_on_board=bool(full_name))
@@ -558,7 +559,10 @@ class Modules:
 
 @lru_cache(maxsize=64)
 def _compile_app(source: bytes, file: str) -> CodeType:
-    """Compile an app's module. Each `except` and `finally` block calls `FakeChip.checkpoint`."""
+    """Compile an app's module, with calls of `FakeChip.checkpoint` inserted.
+
+    Such a call begins each `except` and `finally` block, and the body of each one-line `while`.
+    """
     tree = stdlib.Checks().visit(parse(source, file))
     for node in ast.walk(tree):
         blocks = []

@@ -100,7 +100,8 @@ class FileSystem:
     def _is_new(self, name: str) -> bool:
         """Return True if `name` does not exist yet. Raises OSError if its folder is missing."""
         self._require_folder(posixpath.dirname(name))
-        return name != "" and name not in self._files.contents and name not in self._files.folders
+        is_root = name == ""
+        return not is_root and name not in self._files.contents and name not in self._files.folders
 
     def _save(self, name: str, data: bytes, written: int) -> None:
         """Store a file's `data`, unless the power is off or the file has been removed.
@@ -213,7 +214,7 @@ class File:
         self._data = io.BytesIO(b"" if "w" in mode else files.contents.get(name, b""))
         # This counts the bytes written since the last flush. Truncating the file counts as one
         # byte, so that the next flush saves even an empty file.
-        self._written = 1 if "w" in mode else 0
+        self._unflushed_bytes = 1 if "w" in mode else 0
         self.seek = self._data.seek
         self.tell = self._data.tell
         self.readinto = self._data.readinto
@@ -251,16 +252,16 @@ class File:
         is_writable = any(letter in self._mode for letter in "wax+")
         if not is_writable:
             raise os_error(errno.EBADF)
-        if self._written + len(data) > self._files.space():
+        if self._unflushed_bytes + len(data) > self._files.space():
             raise os_error(FULL)
         if "a" in self._mode:
             self.seek(0, io.SEEK_END)
-        self._written += len(data)
+        self._unflushed_bytes += len(data)
         return self._data.write(data)
 
     def flush(self) -> None:
-        written = self._written
-        self._written = 0
+        written = self._unflushed_bytes
+        self._unflushed_bytes = 0
         if written:
             self._save(self._name, self._data.getvalue(), written)
 
@@ -276,7 +277,7 @@ class File:
 
     def __del__(self) -> None:
         """Save a file that was not closed, as a board does at its next garbage collection."""
-        if self._written:
+        if self._unflushed_bytes:
             # The time that a save takes depends on the number of bytes written. Pass 0 bytes, so
             # that the host's garbage collection takes no simulated time.
             self._save(self._name, self._data.getvalue(), 0)

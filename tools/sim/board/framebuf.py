@@ -179,6 +179,7 @@ class FrameBuffer:
         self._framebuf_canvas = _Canvas(buffer, *map(index, layout))
 
     def fill(self, c: int, /) -> None:
+        # The canvas clips this largest possible rectangle to its own size.
         self._framebuf_canvas.fill_rect(0, 0, _SIDE_MAX, _SIDE_MAX, index(c))
 
     def fill_rect(self, x: int, y: int, w: int, h: int, c: int, /) -> None:
@@ -216,7 +217,7 @@ class FrameBuffer:
         if xr or yr:
             # One quadrant consists of two arcs. The second is computed with the axes swapped.
             points = _arc(xr, yr) + [(dx, dy) for dy, dx in _arc(yr, xr)]
-        else:
+        else:  # With both radii 0, the ellipse is a single pixel.
             points = [(0, 0)]
 
         for bit, (x_sign, y_sign) in enumerate(_QUADRANTS):
@@ -297,12 +298,13 @@ class FrameBuffer:
         source = _canvas_of(fbuf)
         x = index(x)
         y = index(y)
-        colours = None if palette is None else _canvas_of(palette)
+        palette_canvas = None if palette is None else _canvas_of(palette)
         for dy in range(source.height):
             for dx in range(source.width):
                 colour = source.get(dx, dy) or 0
-                if colours is not None:
-                    colour = colours.get(colour, 0) or 0
+                if palette_canvas is not None:
+                    # A palette is one row of pixels. Its pixel number `colour` is the new colour.
+                    colour = palette_canvas.get(colour, 0) or 0
                 if colour != key:
                     self._framebuf_canvas.put(x + dx, y + dy, colour)
 

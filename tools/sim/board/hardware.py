@@ -17,7 +17,7 @@ _I2C_ADDRESSES = range(0x80)
 
 
 class Board:
-    """The hardware of one simulated node, as `attach(board)` gets it.
+    """The hardware of one simulated node. Your function `attach(board)` receives this object.
 
     The hardware that you add stays attached through restarts, deep sleep and power cuts.
 
@@ -60,14 +60,15 @@ class Board:
             choices = ", ".join(MODELS)
             raise ValueError(f"there is no chip {name!r}: choose one of {choices}")
         self._circuit.chip = name
+        # The pins of earlier calls of `drive` must exist on the new chip too.
         for pin in self._circuit.drivers:
             self._check_pin(pin)
 
     def output(self, pin: int) -> float | None:
         """Return what the chip drives at `pin`: 0, 1, or the duty cycle of a PWM from 0 to 1.
 
-        The result is None if the chip does not drive the pin: the pin is an input, or an open-drain
-        output that is high, or the board is asleep or off.
+        The result is None if the chip does not drive the pin. That is the case for an input, for an
+        open-drain output that is high, and for any pin while the board is asleep or off.
         """
         return self._circuit.output(pin)
 
@@ -80,8 +81,9 @@ class Board:
 
         Args:
             pin: The pin's number.
-            value: Returns 0 or 1, or None to leave the pin to its pull resistor. For an ADC, it
-                returns 0 to 1. For a DHT or a DS18X20, it returns degrees Celsius.
+            value: For a digital input, it returns 0 or 1, or None to let the pull resistor decide.
+                For an ADC, it returns a fraction from 0 to 1, and for a DHT or a DS18X20, degrees
+                Celsius.
 
         Raises:
             ValueError: The chip has no such pin.
@@ -101,10 +103,10 @@ class Board:
 
         Args:
             name: Its caption, which no other control of this board may have.
-            latching: In the demo, the button stays pressed until the next click. That suits a door
-                contact.
+            latching: If True, a click in the demo keeps the button pressed until the next click.
+                That suits a door contact.
         """
-        return self._add_control(name, 0, kind="button", latching=latching)
+        return self._add_control(name, value=0, kind="button", latching=latching)
 
     def slider(self, name: str, value: float, low: float, high: float) -> Callable[[], float]:
         """Add a slider from `low` to `high`, and return a function that returns its value.
@@ -156,6 +158,7 @@ def attach_to(board: Board, function: Callable[[Board], object]) -> None:
     """Call the user's `function(board)`. Raises TypeError or ValueError for its mistakes."""
     if iscoroutinefunction(function):
         raise TypeError("`attach` must be a plain function: remove `async`")
+    # The circuit shares these two dicts with `board`, so it would not see a replacement.
     i2c = board.i2c
     modules = board.modules
     function(board)

@@ -152,22 +152,23 @@ class Networking:
         return not network.has_internet and not _is_local(host)
 
     def time_out(
-        self, timeout_s: float | None, library_calls: int, is_limited: bool = True
+        self, timeout_s: float | None, library_calls: int, is_limited_in_lock: bool = True
     ) -> NoReturn:
         """Wait on a socket that gets no answer, and then raise OSError.
 
         Args:
             timeout_s: The socket's timeout. 0 raises at once, and None waits for ever.
             library_calls: As in `stack.is_too_deep`.
-            is_limited: If True, an app that holds a lock waits SOCKET_WAIT_MS instead of for ever.
+            is_limited_in_lock: If True, an app that holds a lock waits SOCKET_WAIT_MS instead of
+                for ever.
         """
         error = os_error(errno.EAGAIN if timeout_s == 0 else errno.ETIMEDOUT)
-        if timeout_s is None and is_limited and self.holds_lock():
+        if timeout_s is None and is_limited_in_lock and self.holds_lock():
             error.strerror = NEEDS_TIMEOUT
             self.sleep_ms(SOCKET_WAIT_MS, library_calls)
         elif timeout_s is None:
             self.sleep_ms(_FOREVER_US // 1000, library_calls)
-        elif timeout_s:
+        elif timeout_s != 0:
             self.sleep_ms(math.ceil(1000 * timeout_s), library_calls)
         raise error
 
@@ -189,7 +190,7 @@ class Networking:
         self.look_up(host, library_calls)
         if not self.is_silent(host):
             self.refuse()
-        if timeout_s == 0:
+        if timeout_s == 0:  # The socket is non-blocking.
             raise os_error(errno.EINPROGRESS)
         self.time_out(timeout_s, library_calls)
 
@@ -272,15 +273,16 @@ class WLAN:
             "reconnects": 0,
             "txpower": 19.5,
         }
-        # The app has set these addresses.
-        self._addresses: tuple[str, ...] = ()
+        # The app has set these addresses with `ifconfig`. The tuple is empty while DHCP is used.
+        self._static_addresses: tuple[str, ...] = ()
 
     def config(self, *names: str, **values: Any) -> Any:
         """Get one setting, as in `config("mac")`, or set several, as in `config(pm=0)`."""
         router = self._network.router
-        if not names:
+        is_set_call = not names
+        if is_set_call:
             if router and not self._is_ap:
-                # The Wi-Fi driver raises an error if it is connecting.
+                # Pass the values to the Wi-Fi driver, which raises an error while it is connecting.
                 router.wlan.config(**values)
             self._values.update(values)
             return None
@@ -295,10 +297,10 @@ class WLAN:
     def ifconfig(self, *addresses: Any) -> tuple[str, ...] | None:
         """Return (address, mask, gateway, name server), or set them to a tuple or to "dhcp"."""
         if addresses:
-            self._addresses = () if addresses[0] == "dhcp" else tuple(addresses[0])
+            self._static_addresses = () if addresses[0] == "dhcp" else tuple(addresses[0])
             return None
-        if self._addresses:
-            return self._addresses
+        if self._static_addresses:
+            return self._static_addresses
         if not (self._is_ap or self._network.is_connected()):
             return _NO_ADDRESSES
         address = "192.168.4.1" if self._is_ap else f"10.0.0.{1 + self._network.mac[5]}"
@@ -341,6 +343,7 @@ class socket:
     bind = listen = setsockopt = close = _do_nothing
 
     def __init__(self, family: int = 2, kind: int = 1, protocol: int = 0) -> None:
+        """Create a socket. The defaults are AF_INET and SOCK_STREAM, which means TCP."""
         self._is_udp = kind == _SOCKET["SOCK_DGRAM"]
         self._timeout_s: float | None = None
 
@@ -363,7 +366,7 @@ class socket:
 
     def accept(self) -> NoReturn:
         """Wait until the timeout, because no client ever connects."""
-        self._network.time_out(self._timeout_s, _SOCKET_CALLS, is_limited=False)
+        self._network.time_out(self._timeout_s, _SOCKET_CALLS, is_limited_in_lock=False)
 
     def recv(self, *arguments: object) -> NoReturn:
         """Raise OSError: a UDP socket times out, and a TCP socket is never connected."""

@@ -69,8 +69,8 @@ def why_absent(owner: str, name: str) -> str | None:
     if subset.lacks(owner, name):
         return subset.why_missing(owner, name)
     # `subset` lists some modules, such as `flashbdev`, without their contents.
-    is_opaque = subset.module_named(owner) and not subset.names_in(owner)
-    if name not in subset.names_in(owner) and not is_opaque:
+    has_unknown_contents = subset.module_named(owner) and not subset.names_in(owner)
+    if name not in subset.names_in(owner) and not has_unknown_contents:
         return None
 
     # Boards have the name, or may have it, so suggest that the user supplies a fake. A module's
@@ -235,6 +235,7 @@ def contents(
                 f"{type(error).__name__}: {error}", file=file
             )
         case _ if name in _SAME_AS_CPYTHON:
+            # `io.open` must be the app's `open`. For the other modules, `open` is dropped below.
             names = vars(importlib.import_module(name)) | {"open": built_in["open"]}
         case _:
             return {}
@@ -305,6 +306,7 @@ class Partition:
     _table = {entry.label: entry for entry in partitions.with_file_system(partitions.RAFTNOW)}
 
     def __init__(self, which: int | str, block_size: int = 4096) -> None:
+        # `which` is a label, or else BOOT or RUNNING, which both mean the only application.
         self._label = which if isinstance(which, str) else partitions.APPLICATION.label
         if self._label not in self._table:
             raise os_error(errno.ENOENT)
@@ -476,10 +478,10 @@ class Checks(ast.NodeTransformer):
         return node
 
 
-def _wrap_in_check(test: str, value: ast.expr, *details: str) -> ast.Call:
-    """Return the expression `test(value, *details)`, which takes the place of `value`."""
+def _wrap_in_check(check_name: str, value: ast.expr, *details: str) -> ast.Call:
+    """Return the expression `check_name(value, *details)`, which takes the place of `value`."""
     arguments = [value, *map(ast.Constant, details)]
-    return ast.copy_location(ast.Call(ast.Name(test, ast.Load()), arguments, []), value)
+    return ast.copy_location(ast.Call(ast.Name(check_name, ast.Load()), arguments, []), value)
 
 
 def _check_attribute(value: object, name: str, *keywords: str) -> object:
@@ -507,6 +509,8 @@ def _builtin_class_providing(value: object, name: str) -> type | None:
     """
     for kind in _classes(value):
         if kind in subset.HOST_TYPES:
+            # An instance's `__dict__` holds what the app has set. That of a class or an event loop
+            # also has the host's attributes.
             is_plain_instance = not isinstance(value, type | asyncio.BaseEventLoop)
             is_set_by_app = is_plain_instance and name in getattr(value, "__dict__", ())
             if is_set_by_app or not hasattr(kind, name):

@@ -67,7 +67,7 @@ class FrameChecks(Observer[SimulatedNode]):
         # `_seq_lead_us` is the furthest that any frame's `seq` has been ahead of its sender's
         # clock.
         self._seq_lead_us = 0
-        self._second = 0
+        self._second = 0  # the second of simulated time to which the next two counts belong
         self._reads = 0  # the number of reads since the first frame of this second
         # This counts the identical frames of the current second, by sender, type and contents.
         self._repeat_counts = Counter()
@@ -100,7 +100,7 @@ class FrameChecks(Observer[SimulatedNode]):
             while len(self._sent_at) >= _FRAMES_KEPT:
                 oldest_frame = next(iter(self._sent_at))
                 del self._sent_at[oldest_frame]
-            receivers = set()
+            receivers = set()  # `accepted` adds each receiver of this frame.
             self._sent_at[frame] = self._world.real_us, receivers
 
     def accepted(self, node: SimulatedNode, frame: bytes, message: Message) -> None:

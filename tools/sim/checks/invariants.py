@@ -117,7 +117,7 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
         # If a leadership transfer made a node campaign, this maps the term to that node's id.
         self._transfer_targets = {}
         # These results are checked after the current event.
-        self._answers: list[Proposal] = []
+        self._unchecked_answers: list[Proposal] = []
         self.token = 0  # the highest fencing token so far
         # After a clock jump, the clocks count as wrong until this time. See `clock_jumped`.
         self.clocks_wrong_until_us = -inf
@@ -125,7 +125,7 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
         self.applied: list[Applied] = []
         self._seen: dict[int, _SeenNode] = {}
         # This lists (index, command) for each command that was applied in the current step.
-        self._commands = []
+        self._commands_in_step = []
         # This lists (node, Snapshot) for each snapshot that is new in the current step.
         self._fresh_snapshots = []
         # `self.store` is applying the entry with this index.
@@ -169,13 +169,14 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
         a log that lacks those entries.
         """
         self._erased.append(node.durable)
-        self._seen[node.id].restart_index = 0
+        self._seen[node.id].restart_index = 0  # Its next boot need not preserve any entry.
 
     def proposed(self, proposal: Proposal) -> None:
         self.proposal_counts[proposal.command] += 1
 
     def answered(self, proposal: Proposal) -> None:
-        self._answers.append(proposal)
+        """Queue the result of `proposal` for `_check_answer`."""
+        self._unchecked_answers.append(proposal)
 
     def read_confirmed(self, read: SimulatedRead) -> None:
         """Check that `read` has seen every entry that a client knew of when the read began."""
@@ -188,7 +189,7 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
 
     def applying(self, node: SimulatedNode, command: bytes) -> None:
         """Record `command` with the index of its entry, to be checked after this step."""
-        self._commands.append((node.raft.applied_index + 1, command))
+        self._commands_in_step.append((node.raft.applied_index + 1, command))
 
     def sending(self, node: SimulatedNode, frame: bytes) -> None:
         """Check that `node` has on its flash the term, vote or entries that `frame` reports."""
@@ -320,7 +321,7 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
             node.apps.running_app,
         )
         # Fast path: most heartbeats change nothing that is checked.
-        if state != seen.state or self._answers:
+        if state != seen.state or self._unchecked_answers:
             seen.state = state
             self._check_changes(node, raft, log, seen)
 
@@ -329,7 +330,7 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
             self.fail("no node fails", template, node.id)
         if node.running.replica.is_diverged:
             self.fail("no false alarm", "node %d is told that its store has diverged", node.id)
-        node.durable.fresh.clear()
+        node.durable.fresh.clear()  # The next check needs only the entries written from now on.
 
     @property
     def metadata(self) -> tuple[int, ...]:
@@ -355,7 +356,10 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
         )
 
     def finish(self) -> None:
-        """Check that every log has all committed entries. Call it once all nodes have converged."""
+        """Check that each running node's log has all committed entries that it has not compacted.
+
+        Call this once all nodes have converged.
+        """
         for node in self._nodes:
             if not node.alive:
                 continue
@@ -370,14 +374,15 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
 
     def _check_changes(self, node: SimulatedNode, raft: Raft, log: Log, seen: _SeenNode) -> None:
         """Run the checks that are needed only after a change of state, or a new result."""
-        if log.base_index > seen.commit_index:
+        may_have_missed_entries = log.base_index > seen.commit_index
+        if may_have_missed_entries:
             self._recover_compacted_entries(node, log, seen)
         self._note_new_snapshot(node, seen)
         self._check_compaction(node, log, seen)
         self.check_step(node.id, raft, seen, node.durable.term)
         self._check_applied(node, raft, seen)
-        while self._answers:
-            self._check_answer(self._answers.pop(0))
+        while self._unchecked_answers:
+            self._check_answer(self._unchecked_answers.pop(0))
         if raft.applied_index != seen.applied_index:
             seen.recent.append((node.clock_ms(), raft.applied_index))
         seen.applied_index = raft.applied_index
@@ -432,13 +437,14 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
             end = min(base, commit_index)
             seen.entries[:end] = self.committed[:end]
 
-    def _has_skipped_commands(self, applied: int, index: int) -> bool:
-        """Return True if the state machine skipped a command between `applied` and `index`.
+    def _has_skipped_commands(self, old_applied_index: int, snapshot_index: int) -> bool:
+        """Return True if the node has reached `snapshot_index` without applying every command.
 
         The node must then have installed another node's snapshot, instead of taking its own.
         """
-        with_commands = {at for at in range(applied + 1, index + 1) if at in self._executions}
-        applied_in_step = {at for at, _ in self._commands}
+        indexes = range(old_applied_index + 1, snapshot_index + 1)
+        with_commands = {at for at in indexes if at in self._executions}
+        applied_in_step = {at for at, _ in self._commands_in_step}
         return not with_commands.issubset(applied_in_step)
 
     def _check_snapshot(self, node: SimulatedNode, snapshot: Snapshot) -> None:
@@ -491,7 +497,8 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
     def record_commit(self, node_id: int, raft: Raft, seen: Seen, index: int) -> None:
         super().record_commit(node_id, raft, seen, index)
         # The reference store applies an entry only when the first node commits it.
-        if index == len(self._digests):
+        next_index_to_apply = len(self._digests)  # There is a digest for index 0 too.
+        if index == next_index_to_apply:
             self._apply_committed(index)
 
     def _apply_committed(self, index: int) -> None:
@@ -558,13 +565,13 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
 
     def _check_applied(self, node: SimulatedNode, raft: Raft, seen: _SeenNode) -> None:
         """Check the node's applied commands, snapshots, store and app against the committed log."""
-        for index, command in self._commands:
+        for index, command in self._commands_in_step:
             if command not in self._executions.get(index, ()):
                 entry = self.committed[index - 1] if index <= len(self.committed) else None
                 template = "node %d applies %s at index %d, but the committed entry is %s"
                 self.fail("state machine safety", template, node.id, command.hex(), index, entry)
 
-        self._commands.clear()
+        self._commands_in_step.clear()
         for owner, snapshot in self._fresh_snapshots:
             self._check_snapshot(owner, snapshot)
         self._fresh_snapshots.clear()
@@ -584,7 +591,11 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
             self.fail("apps", template, node.id, node.apps.running_app)
 
     def _check_answer(self, proposal: Proposal) -> None:
-        """Check that the result which a proposer has received agrees with the committed log."""
+        """Check that the result which a proposer has received agrees with the committed log.
+
+        Each code from REJECTED upwards is a definite failure. An indeterminate result promises
+        nothing, so it is not checked.
+        """
         assert proposal.code is not None
         if proposal.code == COMMITTED:
             self._check_committed(proposal)

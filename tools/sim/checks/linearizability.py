@@ -172,7 +172,8 @@ def execute(store: Values, command: bytes, bytes_max: int) -> tuple[Values, int,
     """Apply `command` to a copy of `store`. This is the sequential specification of the store.
 
     Returns:
-        The new contents, the result code, and the sum if `command` is a successful `add`.
+        (contents, code, total): the store afterwards, the result code, and the sum that a
+        successful `add` has stored. In every other case, `total` is None.
     """
     parsed = decode_command(command)
     if parsed is None:
@@ -243,7 +244,7 @@ def _may_change(store: Values, command: bytes, changes: Values) -> bool:
     for key in changes:
         owner_lease = store.get(_OWNER_OF + key)
         if not owner_lease:
-            continue
+            continue  # The key is not ephemeral, so anyone may change it.
         # The command needs the key's lease, or a newer lease of the same node.
         if lease < owner_lease or lease[OWNER_ID_AT] != owner_lease[OWNER_ID_AT]:
             return False
@@ -260,6 +261,7 @@ def _size(store: Values) -> int:
 
 def _side_effects(store: Values, command: bytes, key: str, value: Any) -> Values:
     """Return what else changes when `command` sets `key` to `value`. None deletes a key."""
+    # These bytes are the lease of an AS_EPHEMERAL command, or the timer of a WITH_TTL command.
     header = command[1 : 1 + LEASE_SIZE]
     if key.startswith(_LEASE_PREFIXES):
         # This is an internal key. Its first character says what it holds: a lock, an owner or a
@@ -308,6 +310,7 @@ def _match_writes(history: OperationHistory, codes: list[int]) -> list[Write]:
             raise NotLinearizable("\n  ".join(map(str, [text, *others[-_STATES_SHOWN:]])))
         # Several writes may have the same command and the right result. Choose the write that
         # returns first, because the writes that return later can still be matched to later entries.
+        # If none has the right result, choose among all candidates: `check` reports the mismatch.
         with_right_result = [write for write in candidates if write.code in (code, INDETERMINATE)]
         cause = min(with_right_result or candidates, key=_deadline_us)
         causes.append(cause)
@@ -353,11 +356,12 @@ def _check_reads(history: OperationHistory, states: list[Values]) -> None:
     apply_times_us = [applied.at_us for applied in history.applied]
     # Within one boot of a node, a read must not see an older state than an earlier read did. So
     # each read sets a floor: the lowest index into `states` that later reads may see. `floors` is
-    # {boot: [(a read's return time, the floor from then on), ...]}.
+    # {boot: [(a read's return time, the floor from then on), ...]}. Each boot starts with floor 0.
     floors = defaultdict(lambda: [(-inf, 0)])
     for read in sorted(history.reads, key=attrgetter("returned_us")):
         boot_floors = floors[read.boot]
         # Only the reads that had returned when this read was called limit what it may see.
+        # With `inf`, the search includes a read that returned at the very time of this call.
         last_returned = bisect_right(boot_floors, (read.called_us, inf)) - 1
         _, oldest = boot_floors[last_returned]
         if read.level != STALE:

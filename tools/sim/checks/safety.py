@@ -159,15 +159,16 @@ class SafetyChecks:
         for index in range(first, log.last_index + 1):
             entry = log.entry(index)
             term, kind, _ = entry
-            known = (entry, prev_term)
             if term <= durable_term:
                 # Compare with the first entry that any node had at this index and term. Do so only
                 # once the term is on the node's flash. Until then, no other node has received the
                 # entry, and a power cut may remove it without a trace.
-                known = self.entries.setdefault((index, term), known)
-            if known != (entry, prev_term):
-                template = "node %d holds %s after term %d at index %d, elsewhere it is %s after %d"
-                self.fail("log matching", template, node_id, entry, prev_term, index, *known)
+                known = self.entries.setdefault((index, term), (entry, prev_term))
+                if known != (entry, prev_term):
+                    template = (
+                        "node %d holds %s after term %d at index %d, elsewhere it is %s after %d"
+                    )
+                    self.fail("log matching", template, node_id, entry, prev_term, index, *known)
 
             if kind == CONFIGURATION and (index, term) not in self.known_changes:
                 self.known_changes.add((index, term))
@@ -180,7 +181,8 @@ class SafetyChecks:
             seen.entries.append(entry)
 
         new_tail = seen.entries[first - 1 :]
-        if new_tail[: len(old_tail)] != old_tail:
+        has_lost_entries = new_tail[: len(old_tail)] != old_tail
+        if has_lost_entries:
             self.counts["truncations"] += 1
 
     def _check_single_voter_change(

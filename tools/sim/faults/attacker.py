@@ -69,7 +69,8 @@ class Attacker:
         recorded = self._world.sent
         if recorded and random.random() < 0.8:
             frame = bytearray(recorded[random.randrange(len(recorded))])
-            if random.random() < 0.7:
+            flips_bits = random.random() < 0.7
+            if flips_bits:
                 flips = random.choice((1, 1, 3))
                 for _ in range(flips):
                     offset = random.randrange(len(frame))

@@ -116,7 +116,7 @@ class RandomFaults:
         self._workload = Workload(world.nodes[1].config.new_state_machine())
         self._end_us = world.now_us + int(seconds * 1_000_000)
         self._value = 0
-        self._heal_us = 0
+        self._mean_outage_us = 0
         # No random writes are made until the time `_quiet_until_us`.
         self._quiet_until_us = 0
         self.kinds = []
@@ -170,12 +170,12 @@ class RandomFaults:
 
     def kind_cuts(self, strength: float) -> None:
         """Cut single links in one direction, and mend them after a while."""
-        self._heal_us = 1000 * self.random.randrange(100, 3000)
+        self._mean_outage_us = 1000 * self.random.randrange(100, 3000)
         self._every(_interpolate(2000, 200, strength), self._cut)
 
     def kind_partitions(self, strength: float) -> None:
         """Partition the network, or isolate the leader, for a while."""
-        self._heal_us = 1000 * self.random.randrange(100, 3000)
+        self._mean_outage_us = 1000 * self.random.randrange(100, 3000)
         self._every(_interpolate(4000, 500, strength), self._split)
         self._every(_interpolate(4000, 500, strength), self._replace_leader)
 
@@ -309,7 +309,7 @@ class RandomFaults:
         play = partial(
             flood, self.world, self.random, ms=500, per_second=_interpolate(50, 500, strength)
         )
-        self._every(8000, play)
+        self._every(mean_ms=8000, action=play)
 
     def kind_one_way_links(self, strength: float) -> None:
         """Cut one direction of one link for the rest of the run."""
@@ -394,7 +394,7 @@ class RandomFaults:
         if src != dst:
             self.world.links.cut(src, dst)
             self._later_unless_ended(
-                self.random.randrange(2 * self._heal_us), self.world.links.mend, src, dst
+                self.random.randrange(2 * self._mean_outage_us), self.world.links.mend, src, dst
             )
 
     def _cut_links(self, pairs: list[tuple[int, int]]) -> None:
@@ -406,8 +406,9 @@ class RandomFaults:
 
         The other nodes can then elect a new leader before the old leader notices.
         """
-        self._quiet_until_us = self.world.now_us + _LEASE_US + _ELECTION_US
-        self._later_unless_ended(_LEASE_US, self._isolate_leader)
+        time_to_commit_us = _LEASE_US
+        self._quiet_until_us = self.world.now_us + time_to_commit_us + _ELECTION_US
+        self._later_unless_ended(time_to_commit_us, self._isolate_leader)
 
     def _isolate_leader(self) -> None:
         """Cut the leader off for longer than an election takes."""
@@ -416,27 +417,29 @@ class RandomFaults:
             isolate(self.world, leader)
             self._await_new_leader(leader, self.world.now_us + _ELECTION_US)
             self._later_unless_ended(
-                _ELECTION_US + self.random.randrange(2 * self._heal_us), self._heal
+                _ELECTION_US + self.random.randrange(2 * self._mean_outage_us), self._heal
             )
 
     def _isolate_holder(self) -> None:
         """Cut off the node that holds the lock, for a random time."""
         for holder in self.world.holders:
-            if holder.token:
+            holds_lock = bool(holder.token)
+            if holds_lock:
                 isolate(self.world, holder.node.id)
                 self._later_unless_ended(self.random.randrange(_ISOLATION_US), self._heal)
 
     def _await_new_leader(self, leader: int, until_us: int) -> None:
         """Poll until `leader` has been replaced, and then probe it for stale reads."""
         if self.world.leader() != leader:
-            self._probe_old_leader(leader, self.random.choice((_LEASE_US, _DEPOSED_US)))
+            probe_for_us = self.random.choice((_LEASE_US, _DEPOSED_US))
+            self._probe_old_leader(leader, probe_for_us)
         elif self.world.now_us < until_us:
             self._later(_POLL_US, self._await_new_leader, leader, until_us)
 
     def _split(self) -> None:
         """Partition the nodes into random groups for a while."""
-        count = self.random.choice((2, 2, 3))
-        groups = [[] for _ in range(count)]
+        group_count = self.random.choice((2, 2, 3))
+        groups = [[] for _ in range(group_count)]
         for node_id in self._ids:
             self.random.choice(groups).append(node_id)
         if self.random.random() < 0.25:
@@ -447,7 +450,7 @@ class RandomFaults:
                     group.append(bridge)
 
         if self.random.random() < 0.2:
-            # Star topology: every node reaches only the hub, which may lack entries.
+            # Use a star instead: every node reaches only the hub, which may lack entries.
             hub = self._any_node()
             groups = [[hub, node_id] for node_id in self._others(hub)]
 
@@ -455,7 +458,7 @@ class RandomFaults:
         self.world.links.partition([group for group in groups if group])
         if leader is not None:
             self._probe_old_leader(leader, _PROBE_US)
-        self._later_unless_ended(self.random.randrange(2 * self._heal_us), self._heal)
+        self._later_unless_ended(self.random.randrange(2 * self._mean_outage_us), self._heal)
 
     def _heal(self) -> None:
         """Restore all links, and redeliver recent frames to a random node."""
@@ -482,6 +485,7 @@ class RandomFaults:
     def _move_node(self) -> None:
         """Move a node, perhaps out of range."""
         x, y = self._random_position()
+        # Doubling the coordinates can take the node out of the square in which the nodes began.
         self.world.links.place(self._any_node(), 2 * x, 2 * y)
 
     def _roll_out_settings(self) -> None:
@@ -600,6 +604,7 @@ class RandomFaults:
         for node_id in self.random.sample(self._ids, len(self._ids)):
             # `_wipe` crashes every node, but does not erase a node that is needed for a majority.
             self._wipe(node_id)
+            # The erase is due after _SILENT_US. Restart the node just after that.
             self._later(_SILENT_US + 1, self.world.restart, node_id)
 
     def _wipe(self, node_id: int) -> None:
@@ -626,6 +631,7 @@ class RandomFaults:
             self._later_unless_ended(_SILENT_US, self._wipe_if_dead, node_id, boots)
             return
 
+        # An erased node loses its identity, so it matches none of the voters from before the erase.
         intact = {node.durable.identity for node in world.nodes.values() if node.id != node_id}
         for configuration in world.checks.configurations():
             if len(intact.intersection(configuration.voters)) < configuration.majority:

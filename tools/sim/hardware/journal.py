@@ -50,7 +50,7 @@ class SimulatedStorage(MemoryStorage):
 
     def sync(self) -> None:
         # In a torn write, the bytes that were programmed before the power cut stay on the flash.
-        self._cut_if_due(len(self.pending) if self._faults.tears else 0)
+        self._cut_if_due(torn_max=len(self.pending) if self._faults.tears else 0)
         super().sync()
         self._take_time()
 
@@ -157,7 +157,11 @@ class WatchedJournal(Journal):
         """Recover the journal, and make the DurableView match what was recovered."""
         recovered = super().recover()
         view = self._durable
-        view.identity = identity(*recovered.identity[:2]) if recovered.identity else 0
+        if recovered.identity:
+            member, incarnation = recovered.identity[:2]
+            view.identity = identity(member, incarnation)
+        else:
+            view.identity = 0
         view.set_hard_state(recovered.term, recovered.vote)
         view.base = 0 if recovered.snapshot is None else recovered.snapshot.index
         view.terms = [term for term, _, _ in recovered.entries]
@@ -198,6 +202,7 @@ class WatchedJournal(Journal):
     ) -> None:
         self._on_write()
         super().rewrite(term, vote, snapshot, log, applied_index)
+        # The rewrite has put the whole state into `_unsynced_changes`. Rebuild the view from that.
         self._durable.clear()
         self._update_durable_view()
 

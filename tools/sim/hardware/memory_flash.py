@@ -136,7 +136,7 @@ class MemoryFlash:
             self.erases += 1
         if self.log is not None:
             self.log.append(operation)
-        if self.cut_at:
+        if self.cut_at:  # A power cut is planned. Count down the operations until it is due.
             self.cut_at -= 1
             if not self.cut_at:
                 self.is_off = True
@@ -203,12 +203,12 @@ def apply_interrupted(
         apply_operation(image, operation, weak)
     elif effect == _NEARLY_ALL:
         _apply_with_weak_bits(image, operation, rng, weak)
-    elif data is None:
+    elif data is None:  # an erase, with the effect _A_PART or _RANDOM_BITS
         _erase_partly(image, at, effect, rng)
-    elif effect == _A_PART:
+    elif effect == _A_PART:  # of a write
         written_bytes = rng.below(len(data))
         apply_operation(image, (at, data[:written_bytes]), weak)
-    else:
+    else:  # _RANDOM_BITS of a write
         # Write some whole bursts, and then random bits of the next burst.
         whole_bursts = rng.below(len(data)) // BURST
         written_bytes = whole_bursts * BURST
@@ -225,7 +225,7 @@ def _erase_partly(image: bytearray, at: int, effect: int, rng: "Rng") -> None:
         rest_of_sector = at + SECTOR - first
         size = rng.below(rest_of_sector + 1)
         image[first : first + size] = ERASED[:size]
-    else:
+    else:  # _RANDOM_BITS
         # Erasing sets bits to 1. A random pattern of 64 bytes, repeated, selects the bits.
         random_bits = _as_integer(rng.bytes(64) * (SECTOR // 64))
         old = _as_integer(image[at : at + SECTOR])

@@ -114,7 +114,7 @@ class SimulatedRadio:
         if self.router is None:
             return False
         before = self.channel
-        self.router.wlan.advance()
+        self.router.wlan.advance()  # This may call `_follow_wifi`, which sets `self.channel`.
         return self.channel != before
 
     def has_frames(self) -> bool:
@@ -124,7 +124,7 @@ class SimulatedRadio:
 
     def receive(self) -> int:
         """Read the next frame into `frame` and return its length, or 0 if there is none."""
-        self._clock.stale_us = None
+        self._clock.stale_us = None  # After a stall, the driver sees the true time from here on.
         if not self._rxbuf:
             return 0
         frame, self.rssi = self._rxbuf.popleft()
@@ -166,11 +166,11 @@ class SimulatedRadio:
 
         Return True if the radio is on `channel` afterwards.
         """
-        if self.router is None:
+        if self.router is None:  # The node has no Wi-Fi.
             self.channel = channel
-            self.switch_on()
+            self.switch_on()  # This tells the medium of the new channel.
         elif self.router.wlan.is_idle():
-            self.router.wlan.tune(channel)
+            self.router.wlan.tune(channel)  # This sets `self.channel`, through `_follow_wifi`.
         return self.channel == channel
 
     def restart_espnow(self) -> None:

@@ -203,7 +203,8 @@ class Air(Links):
 
         sender.queue.append(frame)
         self._find_listeners(frame)
-        if len(sender.queue) == 1:
+        was_idle = len(sender.queue) == 1
+        if was_idle:
             self._contend(sender)
         due_us = self.next_us()
         assert due_us is not None  # At least this frame is pending.
@@ -212,7 +213,7 @@ class Air(Links):
     def next_us(self) -> int | None:
         """Return the time at which to call `advance` next, or None if nothing is pending."""
         if self._output:
-            return self._now_us
+            return self._now_us  # `advance` already has events to return.
         return self._events[0][0] if self._events else None  # Field 0 of an event is its time.
 
     def advance(self, now_us: int) -> list[tuple[int, Frame, list[tuple[bytes, int]], bool]]:
@@ -267,8 +268,8 @@ class Air(Links):
 
     def _begin_backoff(self, station: Station) -> None:
         """Choose a random backoff, and calculate when it ends."""
-        slots = self.profile.slots
-        station.slots = self.rng.randrange(slots + 1) if slots else 0
+        slots_max = self.profile.slots
+        station.slots = self.rng.randrange(slots_max + 1) if slots_max else 0
         station.idle_us = max(self._now_us, self._jammed_until_us)
         self._update_start_time(station)
         for frame in station.medium.active:
@@ -385,9 +386,10 @@ class Air(Links):
     def _deliver(
         self, frame: Frame, received: list[tuple[Station, int]]
     ) -> list[tuple[bytes, int]]:
-        """Return the immediate deliveries, and schedule the delayed ones."""
+        """Return the immediate deliveries as (MAC, RSSI in dBm), and schedule the delayed ones."""
         least_us, most_us = self._delay_us
-        if not (most_us or self._duplicate):
+        delays_or_duplicates = most_us or self._duplicate
+        if not delays_or_duplicates:
             return [(station.mac, level) for station, level in received]
         deliveries = []
         for station, level in received:
@@ -468,6 +470,8 @@ class Air(Links):
         self.set_loss(0.0)
         self.set_delay(0, 0)
         self.set_duplicate(0.0)
+
+        # End any jamming now, so that the waiting stations need not wait for its planned end.
         self._run(now_us)
         self._jammed_until_us = 0
         for station in self._contending:

@@ -84,5 +84,5 @@ class Links:
 
     def _share_a_group(self, src: bytes, dst: bytes) -> bool:
         if not self._groups:
-            return True
+            return True  # There is no partition.
         return bool(self._groups.get(src, _IN_NONE) & self._groups.get(dst, _IN_NONE))

@@ -98,7 +98,7 @@ class WifiDriver:
         self._answered: tuple[str, str] | None = None
         # The driver has already derived the encryption key for this (SSID, password).
         self._derived: tuple[str, str] | None = None
-        self._reconnects = -1
+        self._reconnects = -1  # 0 disables reconnecting, and any other value enables it.
         self._first_channel = 1
         self._state = _IDLE
         self._status = STAT_IDLE
@@ -145,7 +145,7 @@ class WifiDriver:
     def config(self, name: str = "", **values: "Any") -> "int | None":
         """Get the channel, or set parameters. Only `channel` and `reconnects` have an effect."""
         self._block_caller(CALL_MS if "channel" in values else 0)
-        if name:
+        if name:  # This is a query. The model answers every query with the channel.
             return self.channel
         if "channel" in values:
             # The channel cannot be set during a scan or a connection.
@@ -160,7 +160,7 @@ class WifiDriver:
     def _block_caller(self, ms: int) -> None:
         """Block the caller for `ms`, and for KEY_MS more if a network's key must be derived."""
         self.advance()
-        if self._derived != self._answered:
+        if self._derived != self._answered:  # A router has answered for a new SSID or password.
             self._derived = self._answered
             self.derived_ms = self._clock()
             ms += KEY_MS
@@ -195,14 +195,14 @@ class WifiDriver:
         now_ms = self._clock()
         while self._state == _SCANNING and now_ms >= self._visit_end_ms():
             end_ms = self._visit_end_ms()
-            if self._answering is not None:
+            if self._answering is not None:  # A router has answered on this channel.
                 self._state = _ASSOCIATED
                 self._since_ms = end_ms
                 self._silent_since_ms = None
                 self._answered = self.ssid, self._key
-            elif self._remaining:
+            elif self._remaining:  # There are more channels to try.
                 self._visit(self._remaining.pop(0), end_ms)
-            else:
+            else:  # No router has answered on any channel.
                 self._fail(STAT_NO_AP_FOUND, end_ms)
         if self._state in (_ASSOCIATED, _CONNECTED):
             self._follow_router(now_ms)
@@ -245,13 +245,14 @@ class WifiDriver:
         """Advance a connection: it gets an address, is rejected, or loses its router."""
         router = self._access_point()
         if self._silent_since_ms is not None:
-            # The router has gone missing. The connection ends after LOSS_MS. It also ends if the
+            # The router was missing before. The connection ends after LOSS_MS. It also ends if the
             # router comes back sooner, because we assume that the router has forgotten its clients.
             if router is not None or now_ms - self._silent_since_ms >= LOSS_MS:
                 self._fail(STAT_BEACON_TIMEOUT, now_ms)
-        elif router is None:
+        elif router is None:  # The router has just gone missing.
             self._silent_since_ms = now_ms
         elif router.rejection or router.key not in (None, self._key):
+            # The router rejects all stations, or the password is wrong.
             if now_ms - self._since_ms >= _REJECTION_MS:
                 self._fail(router.rejection or STAT_WRONG_PASSWORD, now_ms)
         elif now_ms - self._since_ms >= JOIN_MS + router.address_ms:

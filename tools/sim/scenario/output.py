@@ -205,7 +205,7 @@ class ScenarioOutput(ABC):
         if kinds:
             sent = [frame for frame in sent if any(frame.fits(kind) for kind in kinds)]
         counts = Counter(frame.text for frame in sent)
-        self.forget()
+        self.forget()  # The next `frames` begins after these.
         lines = [f"{text}  ({n} times)" if n > 1 else text for text, n in counts.items()]
         return lines or ["none"]
 
@@ -281,7 +281,7 @@ def _terms_and_commit_index(node: SimulatedNode) -> tuple[list[int | str], int]:
     """
     if not node.alive:
         compacted = ["s"] * node.durable.base
-        return [*compacted, *node.durable.terms], 0
+        return [*compacted, *node.durable.terms], 0  # A node that is off has no commit index.
     raft = node.raft
     terms = [raft.log.term_at(index) for index in range(1, raft.log.last_index + 1)]
     return ["s" if term is None else term for term in terms], raft.commit_index

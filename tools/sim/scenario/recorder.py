@@ -108,7 +108,8 @@ def report_of(world: World, node: SimulatedNode) -> Report:
     state = node.raft if node.alive else durable
     new_report = partial(Report, now_ms, node.id, state.term, id_of(state.vote))
     if not node.alive:
-        if durable.base and durable.terms:
+        has_snapshot = durable.base > 0
+        if has_snapshot and durable.terms:
             # A report normally begins with the term of the snapshot's last entry. A DurableView
             # lacks that term, so begin one entry later.
             first_index = durable.base + 1

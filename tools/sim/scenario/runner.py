@@ -126,10 +126,11 @@ class _Rule:
 
     def intercepts(self, frame: SentFrame, node_id: int) -> bool:
         """Return True if this rule is not used up, and matches `frame` on its way to `node_id`."""
+        is_used_up = self.count == 0
         return (
-            self.count != 0
+            not is_used_up
             and frame.fits(self.kind)
-            and self.src in (None, frame.src)
+            and self.src in (None, frame.src)  # None matches any node.
             and self.dst in (None, node_id)
             and frame.is_for(node_id)
         )
@@ -157,11 +158,13 @@ def _all_answered(runner: "ScenarioRunner") -> bool:
 
 
 def _is_voter_everywhere(world: World, node_id: int) -> bool:
+    """Return True if the node is a voter in the configuration of every running member."""
     members = filter(_is_member, world.nodes.values())
     return all(node.raft.configuration.role_of(node_id) == VOTER for node in members)
 
 
 def _is_member(node: SimulatedNode) -> bool:
+    """Return True if the node is running, and has joined the cluster."""
     return node.alive and not node.running.persistence.lost
 
 
@@ -270,7 +273,7 @@ class ScenarioRunner(ScenarioOutput):
 
         journal = Journal(node.open_storage())
         journal.recover()
-        vote = identity(int(vote_text), 1) if vote_text else 0
+        vote = identity(int(vote_text), 1) if vote_text else 0  # 1: the first incarnation
         given_term = int(term_text) if term_text else 0
         journal.hard_state(max([given_term, *terms]), vote)
         for index, term in enumerate(terms, 1):
@@ -278,7 +281,7 @@ class ScenarioRunner(ScenarioOutput):
             command = set_command(index % 5, 1000 * term + index)
             journal.entry(index, (term, COMMAND, command))
             # The linearizability check needs a proposal for every entry.
-            self._world.history.proposals.append(Proposal(node_id, command, 0))
+            self._world.history.proposals.append(Proposal(node_id, command, at_us=0))
         journal.sync()
 
     # Time and timers.
@@ -442,7 +445,7 @@ class ScenarioRunner(ScenarioOutput):
         if not matching:
             raise CommandError("no such frame was sent yet")
         selection = which[0] if which else LAST
-        receivers = [dst] if dst else self.world.nodes
+        receivers = [dst] if dst else self.world.nodes  # A `*` arrives as None.
         for frame in matching[selection]:
             for node_id in receivers:
                 if node_id != frame.src:
@@ -475,7 +478,7 @@ class ScenarioRunner(ScenarioOutput):
             ]
             if intercepted:
                 # A frame counts once against the rule's limit, however many receivers it has.
-                if rule.count:
+                if rule.count:  # None means that the rule has no limit.
                     rule.count -= 1
                 stations = [station for station in stations if station not in intercepted]
                 if rule.keep:

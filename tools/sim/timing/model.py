@@ -184,7 +184,7 @@ class Processor:
     def _mark(self, move: int, kind: str | None, frame_type: int, size: int) -> None:
         """Charge the work that a probe reports, and count the frames read, sent and relayed."""
         if kind is not None:
-            if kind in ("skip", "out", "copy"):
+            if kind in ("skip", "out", "copy"):  # Every frame that is read begins as "skip" work.
                 self._frames += 1
             self.charge(kind, size, frame_type)
 
@@ -218,14 +218,14 @@ class Processor:
     def before_step(self) -> None:
         """Do the main loop's work between a wait and the next step."""
         self._waits += 1
-        if self._results:
+        if self._results:  # An app's call has its result, but has not returned yet.
             self._return_results()
         else:
             self.charge("wake")
 
     def after_step(self) -> None:
         """Do the main loop's work between a step and the next wait."""
-        if self._results:
+        if self._results:  # An app's call has its result, but has not returned yet.
             self._return_results()
         else:
             self.charge("holding" if self._is_inside_a_lock() else "loop")
@@ -240,12 +240,12 @@ class Processor:
 
     def _return_results(self) -> None:
         """Resume the app's calls that are due to return, and charge the time for each."""
-        count = len(self._results)
+        concurrent_calls = len(self._results)
         while self._results:
             due_waits, resume = self._results[0]
             if due_waits > self._waits:
-                break
-            self.charge("return", count)
+                break  # The main loop must wait again before this call returns.
+            self.charge("return", concurrent_calls)
             del self._results[0]
             resume()
 
@@ -275,7 +275,7 @@ def erased_partition() -> MemoryFlash:
     """Return a journal partition whose sectors are all ready for use."""
     flash = MemoryFlash(SECTORS)
     storage = RingStorage(flash)
-    storage.find()
+    storage.find()  # This scans the sectors, and counts in `dirty` those that need an erase.
     while storage.dirty:
         storage.background_erase()
     return flash

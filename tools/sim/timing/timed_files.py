@@ -49,7 +49,8 @@ class TimedFiles(MemoryFiles):
 
     def open(self, name: str, mode: str) -> "_TimedFile":
         self.charge_read(_OPEN_READS)
-        if mode != "rb" and name not in self.contents:
+        creates_file = mode != "rb" and name not in self.contents
+        if creates_file:
             self.charge_commit(name)
         return _TimedFile(self, name, super().open(name, mode), mode)
 

@@ -104,10 +104,11 @@ class SimulatedClient:
         self._commands.note_commit(len(self.world.checks.committed), self._now_ms)
         self._commands.tick(self._now_ms)
         self._take_finished()
-        if self._proposal is not None:
+        is_write_in_flight = self._proposal is not None
+        if is_write_in_flight:
             self.world.after(_POLL_US, self._advance)
         elif self.keeps_running:
-            self._begin_random_write()
+            self._begin_random_write()  # This also schedules the next call of `_advance`.
 
     def _begin_random_write(self) -> None:
         if self.random.random() < self._restart_probability:

@@ -86,7 +86,8 @@ class _Retention(Observer[SimulatedNode]):
         channel = self._world.checks.metadata[CHANNEL]
         has_moved = channel != 0
         for node in self._world.nodes.values():
-            if not node.alive or node.boots != self._boots.get(node.id):
+            has_restarted = node.boots != self._boots.get(node.id)
+            if not node.alive or has_restarted:
                 self._boots[node.id] = node.boots
                 self._last_off_us[node.id] = self._world.now_us
                 self._returning.add(node.id)
@@ -94,7 +95,7 @@ class _Retention(Observer[SimulatedNode]):
                 # The node has missed a channel change, and counts as off until it finds its
                 # cluster.
                 self._last_off_us[node.id] = self._world.now_us
-            else:
+            else:  # The node is running, and is not still looking for its cluster.
                 self._returning.discard(node.id)
             if node.alive and node.raft.role == LEADER:
                 self._last_leading_us[node.id] = self._world.now_us
@@ -129,6 +130,7 @@ class _Retention(Observer[SimulatedNode]):
         for majority in combinations(map(id_of, configuration.voters), configuration.majority):
             group = sorted({node.id, *majority, *leaders})
             links = permutations([world.nodes[node_id].mac for node_id in group], 2)
+            # `faulty_us` says when each link last lost a frame to a fault. -1 stands for "never".
             is_lossless = all(world.air.faulty_us.get(link, -1) < since_us for link in links)
             if is_lossless and off.isdisjoint(group):
                 template = "node %d loses its lock, although nodes %s have power and lossless links"
@@ -172,6 +174,7 @@ class Holder:
         claim = self._claim
         node = self.node
         is_running = node.alive and node.boots == self._boot
+        # `claim.index` is 0 while the lease counts as unconfirmed.
         if is_running and claim is not None and claim.index:
             return claim.token
         return 0
@@ -214,7 +217,7 @@ class Holder:
                 self.valid_us = now_us
                 hold_s = self._random.expovariate(1 / self.hold_mean_s)
                 self._leave_us = now_us + int(1e6 * hold_s)
-        elif now_us >= self._leave_us:
+        elif now_us >= self._leave_us:  # The hold time, or the grace period after a loss, is over.
             leases.release(claim)
             self._claim = None
         elif self._is_lost or not leases.is_valid(claim):
@@ -225,7 +228,7 @@ class Holder:
                     observer.lock_lost(self.node, claim)
             self._is_lost = True
             self._leave_us = self.valid_us + _GRACE_US
-        else:
+        else:  # The holder is inside the lock, and its lease is valid.
             self.valid_us = now_us
             if self._random.random() < self.write_share:
                 self._write(leases, claim)

@@ -53,8 +53,10 @@ def _write_poller(world: World) -> Callable[[], bool]:
         last = tries[-1]
         # An app can restart its node. A write that was pending then never gets an answer, so it
         # counts as failed.
-        if not last.code:
-            return world.nodes[last.node].boots != boots[-1]
+        is_pending = not last.code
+        if is_pending:
+            has_restarted = world.nodes[last.node].boots != boots[-1]
+            return has_restarted
         return last.code != COMMITTED
 
     def retry_and_check() -> bool:

@@ -74,7 +74,8 @@ class SoftI2C:
 
     def writevto(self, addr: int, vector: list[bytes], stop: bool = True) -> int:
         data = b"".join([_bytes_of(buf) for buf in vector])
-        self._transfer(addr, len(data)).write(data)
+        device = self._transfer(addr, len(data))
+        device.write(data)
         return len(data)
 
     def writeto_mem(
@@ -83,7 +84,8 @@ class SoftI2C:
         self.writevto(addr, [memaddr.to_bytes(addrsize // 8, "big"), buf])
 
     def readfrom(self, addr: int, nbytes: int, stop: bool = True) -> bytes:
-        data = self._transfer(addr, nbytes).read(nbytes)
+        device = self._transfer(addr, nbytes)
+        data = device.read(nbytes)
         if data is None or isinstance(data, (int, str)):  # `bytes` would turn an int into zeros.
             text = "`read` of the simulated I2C device 0x%02X must return bytes, not %r"
             raise TypeError(text % (addr, data))
@@ -97,6 +99,7 @@ class SoftI2C:
         _fill(buf, self.readfrom(addr, len(buf)))
 
     def readfrom_mem(self, addr: int, memaddr: int, nbytes: int, *, addrsize: int = 8) -> bytes:
+        # A write without data selects the register at which the read begins.
         self.writeto_mem(addr, memaddr, b"", addrsize=addrsize)
         return self.readfrom(addr, nbytes)
 
@@ -156,7 +159,7 @@ class SoftSPI:
     def write_readinto(self, write_buf: bytes, read_buf: bytearray) -> None:
         if len(write_buf) != len(read_buf):
             raise ValueError("buffers must be the same length")
-        self.readinto(read_buf)
+        self.readinto(read_buf)  # SPI writes while it reads, so the write takes no extra time.
 
 
 class SPI(SoftSPI):

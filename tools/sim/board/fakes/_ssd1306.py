@@ -98,17 +98,20 @@ class SSD1306:
             self._command = []
 
     def _execute(self, command: int, first: int = 0, second: int = 0, *others: int) -> None:  # noqa: C901
-        """Execute a command of the datasheet's command table. Unknown commands are ignored."""
+        """Execute a command of the datasheet's command table. Unknown commands are ignored.
+
+        `first`, `second` and `others` are the command's argument bytes.
+        """
         if command < 0x10:  # the low four bits of the column
             self._column = (self._column & 0x70) | command
         elif command < 0x20:  # the high three bits of the column
             self._column = (self._column & 0x0F) | ((command & 7) << 4)
         elif command == 0x20:
             self._mode = first & 3
-        elif command == 0x21:
+        elif command == 0x21:  # the range of columns to write
             self._columns = first % _WIDTH, second % _WIDTH
             self._column = self._columns[0]
-        elif command == 0x22:
+        elif command == 0x22:  # the range of pages to write
             self._pages = first % _PAGES, second % _PAGES
             self._page = self._pages[0]
         elif 0x40 <= command < 0x80:

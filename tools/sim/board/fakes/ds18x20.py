@@ -53,7 +53,8 @@ class DS18X20:
 
     def read_temp(self, rom: bytes) -> float:
         """Return the last converted temperature, in degrees Celsius."""
-        if self._begun_ms is not None:
+        has_conversion_begun = self._begun_ms is not None
+        if has_conversion_begun:
             # Each dropped bit halves the time that a conversion takes.
             conversion_ms = _CONVERSION_MS >> self._dropped_bits()
             if time.ticks_diff(time.ticks_ms(), self._begun_ms) >= conversion_ms:

@@ -34,7 +34,7 @@ if _pin.MODEL.ext0:
         `pin=None` disables the source. If `pin` is omitted, the current pin is kept.
         """
         if pin is _UNCHANGED:
-            pins = None
+            pins = None  # For `_wake_on`, None means to keep the pins.
         elif pin is None:
             pins = []
         else:

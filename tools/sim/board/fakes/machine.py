@@ -151,7 +151,7 @@ class Timer:
             timer = object.__new__(cls)
             cls._timers[id] = timer
             timer._id = id
-            timer._mode = 0
+            timer._mode = Timer.ONE_SHOT
             timer._period_ms = 0
         return cls._timers[id]
 
@@ -323,7 +323,7 @@ class PWM:
 
     def deinit(self) -> None:
         _chip.tell({"pin": self._pin, "level": 0})
-        _chip.set_pad(self._pin, 0, 0)
+        _chip.set_pad(self._pin, 0, 0)  # The pin is driven low, and has no pull-up.
 
     def freq(self, hz: int | None = None) -> int | None:
         if hz is None:

@@ -13,7 +13,7 @@ class NeoPixel:
         self.n = n
         self.bpp = bpp
         self._colours = [(0,) * bpp] * n
-        self.write()
+        self.write()  # The first write registers the strip as a part of the board.
 
     def __len__(self) -> int:
         return self.n
