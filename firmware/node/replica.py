@@ -376,6 +376,7 @@ class Replica:
     def drop_cancelled(self) -> None:
         """Forget the cancelled proposals at once, instead of in the next step."""
         self._for_update()  # This call only wakes the driver.
+        self.proposals.poll_ms = 0  # Make the tick scan the proposals, even if it just has.
         self.proposals.tick()  # A cancelled proposal counts as timed out, so a tick drops it.
 
     def read(self, done: "Callable[[int], object]", level: int = LINEARIZABLE) -> None:

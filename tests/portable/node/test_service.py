@@ -170,6 +170,26 @@ def test_follower_reads_its_frames_before_it_campaigns_after_a_service_has_stall
     assert not testbed.recorded(codes.VOTE_REQUEST)
 
 
+def test_cancelled_proposal_is_dropped_even_right_after_a_tick():
+    replica = Testbed(3, step_ms=1).start_all(ms=1500).leader().driver.replica
+    proposal = replica.propose(set_command("key", 1), lambda *result: None)
+    replica.proposals.tick()  # The first tick appends to the log, and the second notices that.
+    replica.proposals.tick()
+
+    proposal.cancel()
+    replica.drop_cancelled()
+
+    assert not replica.proposals.has_pending()
+
+
+def test_leader_that_withholds_its_votes_knows_no_leader():
+    testbed = Testbed(1, step_ms=1).start_all(ms=1500)
+
+    testbed[1].for_update().withhold_votes(testbed.now_ms)
+
+    assert testbed[1].raft.leader == codes.NOBODY
+
+
 def test_node_that_has_just_stepped_down_does_not_act_as_leader_for_a_service():
     testbed = Testbed(1, step_ms=1).start_all(ms=1500)
     # `withhold_votes` makes the leader step down, as at the end of an epoch.

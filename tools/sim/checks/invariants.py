@@ -67,6 +67,7 @@ from raftnow.raft.message import (
     COMMITTED,
     CONFIGURATION,
     GRANTED,
+    LEADER,
     METADATA,
     PRE_VOTE,
     REJECTED,
@@ -380,6 +381,8 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
         self._note_new_snapshot(node, seen)
         self._check_compaction(node, log, seen)
         self.check_step(node.id, raft, seen, node.durable.term)
+        if raft.leader == raft.id and raft.role != LEADER:
+            self.fail("election safety", "node %d names itself as leader, but is not", node.id)
         self._check_applied(node, raft, seen)
         while self._unchecked_answers:
             self._check_answer(self._unchecked_answers.pop(0))
