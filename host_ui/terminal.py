@@ -266,6 +266,7 @@ class Terminal(App):
         self._event_log.clear()
         self._event_log.focus()
         self._log_events(list(self._watching.live.model.events))
+        self._events = []  # The model's events include any that a pause has held back.
 
 
 def _column_widths(model: Model, keys: list[Key], headers: list[str]) -> list[int]:

@@ -258,6 +258,22 @@ async def test_silent_node_is_shown_and_filter_and_pause_work(pilot, app, cluste
     await until(pilot, lambda: any("● 4" in row for row in screen_lines(app)))
 
 
+@pytest.mark.slow
+@on_screen(3)
+async def test_filtering_during_a_pause_shows_no_event_twice(pilot, app, cluster):
+    await until(pilot, lambda: any("● 3" in row for row in screen_lines(app)))
+    await pilot.press("space")
+    cluster.kill(3)
+    await until(pilot, lambda: app._watching.live.model.nodes[3].silent)
+
+    await pilot.press("slash", "enter", "space")
+    await until(pilot, lambda: any("✕ 3" in row for row in screen_lines(app)))
+    await until(pilot, lambda: not app._events)
+    await pilot.pause()
+
+    assert "\n".join(screen_lines(app)).count("node 3 is silent") == 1
+
+
 @pytest.fixture
 def demo(tmp_path):
     """Run a demo in real time, for a command in another process."""
