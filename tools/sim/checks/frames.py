@@ -177,4 +177,4 @@ class FrameChecks(Observer[SimulatedNode]):
         allowed = _REPEATS_MAX + self._reads if kind == APPEND else _REPEATS_MAX
         if self._repeat_counts[signature] > allowed:
             template = "node %d sends the same %s more than %d times a second"
-            self._checks.fail("airtime", template, node.id, TYPE_NAMES[kind], _REPEATS_MAX)
+            self._checks.fail("airtime", template, node.id, TYPE_NAMES[kind], allowed)

@@ -164,7 +164,7 @@ def check(history: OperationHistory) -> None:
             raise NotLinearizable(f"{write}: the result should be: {RESULT_TEXTS[code]}")
         expected_value = 0 if total is None else total
         if write.value is not None and write.value != expected_value:
-            raise NotLinearizable(f"{write}: returned {write.value} instead of {total}")
+            raise NotLinearizable(f"{write}: returned {write.value} instead of {expected_value}")
     _check_reads(history, states)
 
 
