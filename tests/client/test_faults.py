@@ -136,7 +136,7 @@ def test_new_client_heals_a_node_whose_peers_have_restarted(kinds):
         assert "5 of 5 voters reachable" in output_of("status", on=demo)
 
 
-def test_heal_reaches_a_silent_node_and_skips_a_dead_one():
+def test_heal_reaches_a_silent_node_and_reports_a_dead_one():
     with DemoCluster(3) as demo:
         output_of("fault", "mute", 3, on=demo)
         output_of("fault", "deafen", 3, on=demo)
@@ -144,7 +144,18 @@ def test_heal_reaches_a_silent_node_and_skips_a_dead_one():
 
         output = output_of("fault", "heal", on=demo)
 
-    assert output.splitlines() == ["node 1: done", "node 3: done"]
+    assert output.splitlines() == ["node 1: done", "node 3: done", "node 2: no answer"]
+
+
+@pytest.mark.parametrize("words", ["heal", "heal 1"])
+def test_heal_works_when_all_nodes_are_silent(words):
+    with DemoCluster(1) as demo:
+        output_of("fault", "deafen", 1, on=demo)
+        output_of("fault", "mute", 1, on=demo)
+
+        output = output_of("fault", *words.split(), on=demo)
+
+    assert output.splitlines() == ["node 1: done"]
 
 
 # A client that injects a fault and is killed immediately afterwards.

@@ -14,7 +14,7 @@ group = typer.Typer()
 WAIT_S = 10
 # After the first node has answered, the command waits this long for the others.
 DISCOVER_S = 0.3
-# A plain "heal" waits this long for the silent nodes, which may simply be off.
+# "heal" waits this long for the silent nodes, which may simply be off.
 SILENT_S = 2
 
 
@@ -52,15 +52,14 @@ def fault(
             leader = link.wait_leader(WAIT_S) if "leader" in words else 0
             text = " ".join(str(leader) if word == "leader" else word for word in words)
             wanted = link.with_names(lambda names: parse(text, names))
+            if wanted.kind == "heal":
+                _heal_silent_nodes(link, injector, set(wanted.nodes or link.listed_nodes))
             # The demo itself executes `kill` and `start` (POWER). Other faults go to the nodes.
             if wanted.kind not in POWER:
                 link.wait_node(WAIT_S)
                 # Discover the other nodes. A muted node shows itself only in a handshake.
                 link.call_nodes()
                 link.run(lambda: False, DISCOVER_S)
-            heals_all_nodes = wanted == Fault("heal")  # The user has named no node.
-            if heals_all_nodes:
-                _heal_silent_nodes(link, injector)
             commands = injector.do(wanted, link.now_ms())
         except FaultError as error:
             fail(error)
@@ -74,16 +73,18 @@ def fault(
         # that is needless, because the result's text already names the node.
         needs_prefix = len(commands) > 1 and command.fault is None
         echo(f"{command.words}: {command.text}" if needs_prefix else command.text)
+    if wanted == Fault("heal"):
+        for node in sorted(link.listed_nodes - {command.node for command in commands}):
+            echo(f"{link.client.label(node)}: no answer")
     raise typer.Exit(0 if all(command.state == "committed" for command in commands) else 1)
 
 
-def _heal_silent_nodes(link: Link, injector: FaultInjector) -> None:
-    """Try to heal the nodes of the cluster file that `link` has not seen.
+def _heal_silent_nodes(link: Link, injector: FaultInjector, nodes: set[int]) -> None:
+    """Try to heal those `nodes` that `link` has not seen yet.
 
-    A plain "heal" goes only to the nodes that have been seen. It could miss a deafened node,
-    because such a node answers no poll.
+    A deafened node answers no poll, so the command may not discover it until it has been healed.
     """
-    silent = sorted(link.listed_nodes - link.client.nodes.keys())
+    silent = sorted(nodes - link.client.nodes.keys())
     if silent:
         commands = injector.do(Fault("heal", (tuple(silent),)), link.now_ms())
         link.run(lambda: all(command.finished for command in commands), SILENT_S)
