@@ -84,8 +84,8 @@ def route_marks(marks: Iterable[Mark], model: Model) -> Iterator[Mark]:
         if leader is None or not is_relaying:
             yield mark
         elif mark.src == leader:
-            is_broadcast = mark.dst is None
-            targets = model.node_ids() if is_broadcast else [mark.dst]
+            # A broadcast has no `dst`.
+            targets = model.node_ids() if mark.dst is None else [mark.dst]
             for src, dst in _hops_from(leader, targets, model):
                 yield replace(mark, src=src, dst=dst, author=mark.src)
         elif mark.dst == leader:

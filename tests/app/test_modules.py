@@ -42,7 +42,10 @@ def test_each_simulated_node_has_its_own_instances_of_the_modules(tmp_path):
 @pytest.mark.costly
 def test_library_that_blocks_a_simulated_node_is_stopped(tmp_path):
     files = {"a.py": "import p.spin\n" + MAIN, "lib/p/spin.py": "while True:\n    pass\n"}
-    with pytest.raises(SimulationFailure), Simulation(write(tmp_path, files), nodes=1) as sim:
+    with (
+        pytest.raises(SimulationFailure, match="block"),
+        Simulation(write(tmp_path, files), nodes=1) as sim,
+    ):
         sim.run(seconds=1)
 
 

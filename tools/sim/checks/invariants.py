@@ -2,7 +2,8 @@
 
 It covers Figure 3 of the Raft paper, plus properties of the clients, the radio and the flash:
 
-    election safety        a term has at most one leader (§5.2)
+    election safety        a term has at most one leader (§5.2), and only a leader names itself
+                           as the leader
     one vote per term      a node votes for one candidate per term, even across restarts (§5.2)
     stable candidate       a candidate's log, and so its configuration, is fixed during its term
     leader append-only     a leader never overwrites or deletes entries in its log (§5.3)
