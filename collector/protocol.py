@@ -9,7 +9,7 @@ answers with WELCOME, and then sends the radio's traffic in FRAMES.
     kind       direction            payload
     FIND       client -> broadcast  cluster u16, name, 6 zero bytes; answered with PROVE
     PROVE      collector -> client  name, the nonce that the next signed datagram must contain
-    SUBSCRIBE  client -> collector  signed: u8, 1 subscribes for 5 s (sent every second), 0 cancels
+    SUBSCRIBE  client -> collector  signed: u8 (1: subscribe for 5 s, sent every second; 0: cancel)
     WELCOME    collector -> client  name, number, ticks u32 ms, channel u8, dropped u32,
                                     the next nonce, tag
     FRAMES     collector -> client  datagram sequence u32, then records
@@ -30,9 +30,9 @@ until a client has proved its address by returning a nonce, no response is longe
 In a FIND, `cluster` is the same hash of the network name as in a frame's header.
 
 A WELCOME repeats the `name` and `number` of the SUBSCRIBE that it answers. `channel` is the radio
-channel on which the collector has found the cluster, or to which it wants to move the cluster.
-`dropped` is 0 from a collector board. Over a USB link, it is the total number of overheard frames
-that the link has discarded for lack of room.
+channel where the collector found the cluster. If the collector wants the cluster to move, it is the
+new channel instead. `dropped` counts the overheard frames that a USB link has discarded because it
+had no room for them. A collector board sets `dropped` to 0.
 
 In FRAMES, each record holds one radio frame: ticks u32 ms, RSSI i8 dBm, MAC 6 bytes, length u8,
 frame. An unknown RSSI or MAC is all zeros. The frames are still encrypted, because the collector
@@ -146,7 +146,7 @@ def _with_tag(signer: "Authenticator", body: bytes) -> bytes:
 
 
 def authenticator(discovery_key: bytes) -> Authenticator:
-    """Return the Authenticator for datagrams, whose key is derived from the discovery key."""
+    """Return the Authenticator for datagrams. Its key is derived from the discovery key."""
     return Authenticator(derive(discovery_key, b"door"))
 
 

@@ -136,7 +136,7 @@ def assemble(
 def _new_wifi(
     config: "Config", hardware: "Hardware", replica: Replica, channels: Channels
 ) -> "tuple[Station | None, Appointer | None]":
-    """Return (the Wi-Fi station, the gateway service), with None for one that is not needed.
+    """Return (the Wi-Fi station, the gateway service), each None if it is not needed.
 
     A node that cannot be the gateway must still appoint one when it leads. So it gets an Appointer
     instead of a Gateway.

@@ -120,7 +120,7 @@ class Cmac:
 
 
 def derive(secret: bytes, use: bytes) -> bytes:
-    """Derive a 32-byte key from `secret` for the purpose that the label `use` names.
+    """Derive a 32-byte key from `secret` for one purpose. `use` is that purpose's label.
 
     The derived key reveals neither `secret` nor the keys for other labels.
     """
@@ -161,7 +161,7 @@ class _Seal:
         return aes(self._aes_key, _CBC, self._iv)
 
     def tag(self, sealed: memoryview, scratch: memoryview) -> memoryview:
-        """Compute the tag of `sealed` in `scratch`, a buffer of the same size, and return it.
+        """Return the tag of `sealed`. `scratch` is a work buffer of the same size as `sealed`.
 
         The tag is the first half of the CMAC. It is valid until `scratch` is reused.
         """
@@ -214,7 +214,7 @@ class SecretRing:
         return secret_number in self.secrets
 
     def discovery_key(self, secret_number: int) -> bytes:
-        """Return the 32-byte discovery key of a secret, which is what a collector is given."""
+        """Return a secret's 32-byte discovery key. A collector gets this key, not the secret."""
         return derive(self.secrets[secret_number], b"discovery")
 
     def _seal_for(self, kind: int, secret_number: int) -> _Seal:
@@ -231,7 +231,7 @@ class SecretRing:
         return self.seals[slot]
 
     def seal(self, buf: bytearray | memoryview, end: int) -> None:
-        """Encrypt the whole blocks `buf[:end]` in place, and write their 8-byte tag after them."""
+        """Encrypt `buf[:end]` in place, and append the 8-byte tag. `end` is a multiple of 16."""
         sealed = memoryview(buf)[:end]
         seal = self._seal_for(buf[TYPE_AT], self.secret_number)
         seal.encrypt(sealed)

@@ -70,7 +70,7 @@ class Storage(Protocol):
         ...
 
     def applied(self, index: int, /) -> None:
-        """Write that the stored entries up to `index` are applied. Safety does not need this."""
+        """Record `index` as the applied index. Raft is safe even without this record."""
         ...
 
     def snapshot(self, snapshot: Snapshot, /) -> None:
@@ -159,7 +159,7 @@ class Service(Protocol):
     """
 
     def tick(self, now_ms: int, /) -> int:
-        """Do what is due, without blocking, and return when to be called again (ms).
+        """Do what is due, without blocking. Return the time (ms) at which the next tick is due.
 
         The next call may come earlier than requested, or up to 10 ms later. A flash erase or an app
         can delay it further.
@@ -250,7 +250,7 @@ class JournalStorage(Protocol):
         ...
 
     def begin(self) -> None:
-        """Begin a new journal, to which the following records go. The old one stays valid."""
+        """Begin a new journal, and append to it from now on. The old one stays valid."""
         ...
 
     def finish(self) -> None:
@@ -395,7 +395,7 @@ class Router(Protocol):
     def answering_channel(self) -> int:
         """Return the router's channel, or 0 before it has answered or after a disconnection.
 
-        The first answer of a network blocks this call for about 235 ms.
+        The first time that a network answers, this call blocks for about 235 ms.
         """
         ...
 
@@ -458,7 +458,7 @@ class Hardware(Protocol):
         ...
 
     def set_rtc(self, ms: int, /) -> None:
-        """Set the real-time clock, which only apps read, to `ms` after 2000-01-01 00:00 UTC."""
+        """Set the real-time clock. Only apps use it. `ms` counts from 2000-01-01 00:00 UTC."""
         ...
 
     def random_below(self, n: int, /) -> int:

@@ -33,10 +33,10 @@ SHOW_S = 0.2
 # These are the headers and widths of the table's first columns. One column per key follows them.
 FACTS = ("node", "role", "term", "vote", "last", "flash", "commit", "apply", "KB free/low")
 WIDTHS = (6, 10, 5, 5, 5, 6, 7, 6, 12)
-NARROW = 70  # A terminal with fewer characters per line, such as on a phone, hides DETAILS.
+NARROW = 70  # A terminal narrower than this many characters hides the DETAILS columns.
 DETAILS = range(2, 7)  # the indices of the columns from "term" to "commit"
-# This is the index of the memory column. The column is hidden in a narrow terminal, and while no
-# node reports its memory, as in the demo.
+# This is the index of the memory column. It is hidden if the terminal is narrow or if no node
+# reports its memory. The demo's nodes do not report it.
 MEMORY = 8
 VALUE_WIDTH = 5
 # At most this many characters of a key or a value are shown.
@@ -266,11 +266,14 @@ class Terminal(App):
         self._event_log.clear()
         self._event_log.focus()
         self._log_events(list(self._watching.live.model.events))
-        self._events = []  # The model's events include any that a pause has held back.
+        self._events = []  # Any events held back during a pause have just been shown.
 
 
 def _column_widths(model: Model, keys: list[Key], headers: list[str]) -> list[int]:
-    """Return the widths of the columns for FACTS and for `keys`, which have these `headers`."""
+    """Return the width of each column: first FACTS, then `keys`.
+
+    `headers` has the column header for each key.
+    """
     widths: list[int] = list(WIDTHS)
     # The first column grows to fit each node's heading. "●" stands in for any role's sign.
     for node in model.nodes.values():

@@ -15,7 +15,7 @@ from raftnow.host_ui.model.watch import POLL_S, Watch
 
 
 def format_event(event: Event, since_ms: int, label: Callable[[int], str]) -> str:
-    """Format an event as one line, with its time relative to `since_ms`. `label` names a node."""
+    """Format an event as one line. Times count from `since_ms`. `label(id)` is a node's name."""
     node = "     -" if event.node is None else label(event.node)
     at_s = (event.at_ms - since_ms) / 1000
     return f"{at_s:8.3f} s  {event.kind:9} {node:9} {printable(event.text)}"

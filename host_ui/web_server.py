@@ -30,7 +30,7 @@ COOKIE = "raftnow"
 PAGES_MAX = 16  # simultaneous WebSocket connections
 COMMAND_MAX = 10_000  # bytes
 REFRESH_S = 0.05
-GUESS_S = 1  # After a wrong password, no password is checked for this long.
+GUESS_S = 1  # After a wrong password, the server waits this long before it checks another.
 
 
 class PasswordCheck:
@@ -87,7 +87,7 @@ class Server:
         Raises:
             OSError: If the port cannot be bound.
         """
-        # Once it is listening, aiohttp calls `print` to show a banner. That call runs `ready` here.
+        # aiohttp calls its `print` argument once it is listening, so use that to call `ready`.
         web.run_app(self.app(), host=host, port=port, print=lambda _: ready(), access_log=None)
 
     def app(self) -> web.Application:
@@ -128,7 +128,7 @@ class Server:
         return await handler(request)
 
     async def _knows_password(self, request: web.Request) -> bool:
-        """Return whether `request` has the session cookie, or the password with any user name."""
+        """Return whether `request` has the session cookie or the password. Any user name works."""
         if _matches_secret(request.cookies.get(COOKIE, ""), self._session_cookie):
             return True
 

@@ -69,18 +69,18 @@ class AckState:
     def cancel_reply(self) -> None:
         """Cancel the pending ack or vote, by resetting all fields that describe it."""
         # A reply goes through two phases: it waits for our write to storage, then for its slot.
-        # In the second phase, `due_ms` is the time at which to send it. Otherwise it is None.
+        # `due_ms` is when the slot begins. It is set only in the second phase.
         self.due_ms: int | None = None
-        # In the first phase, `wait_ms` is how long the second will last. Otherwise it is None.
+        # `wait_ms` is the delay between the write and the slot. It is set only in the first phase.
         self.wait_ms: int | None = None
 
         # `is_requested` is True for an ack that the leader has asked for, or that reports a gap.
         self.is_requested = False
-        # Any other ack is sent only if the leader may need it to commit `pending_index`.
+        # We send an unsolicited ack only if committing `pending_index` may depend on it.
         self.pending_index = 0
 
-        # An ack that reports a gap names `gap_index`, the last index at which our log may match the
-        # leader's. Without a gap, `gap_index` is None.
+        # `gap_index` is None unless the ack reports a gap. Then it is the last index at which our
+        # log may match the leader's.
         self.gap_index: int | None = None
         self.gap_term = 0  # the term of our entry at `gap_index`
 
@@ -173,7 +173,7 @@ def _is_requested(raft: "Raft", message: "Message") -> bool:
 def _schedule_ack(raft: "Raft", message: "Message", is_requested: bool) -> None:
     """Schedule our ack of `message` for our time slot. If we have the first slot, send it now.
 
-    If `is_requested` is False, the ack is dropped should it turn out to be redundant.
+    An unsolicited ack (`is_requested` is False) is dropped if it turns out to be redundant.
     """
     ack_state = raft.ack_state
     wait_ms = raft.settings.slot_ms * _slots_before(raft, message)
@@ -204,9 +204,9 @@ def _slots_before(raft: "Raft", message: "Message") -> int:
         # We are not in the configuration, so we have no bit in the mask.
         return bit_count(selected) + _GUARD_SLOTS
 
-    # `earlier` has the bits from the starting bit up to ours, without ours. With five members:
-    #   from bit 1 to bit 3:  (8 - 2) % 31 = 0b00110, which is bits 1 and 2
-    #   from bit 3 to bit 1:  (2 - 8) % 31 = 0b11001, which is bits 3, 4 and 0
+    # `earlier` is the mask of the members before us in this frame's rotation. With five members:
+    #   starting bit 1, own bit 3:  (8 - 2) % 31 = 0b00110, which is bits 1 and 2
+    #   starting bit 3, own bit 1:  (2 - 8) % 31 = 0b11001, which is bits 3, 4 and 0
     earlier = ((1 << own_bit) - (1 << (message.count % len(configuration.members)))) % everyone
 
     if not selected & (1 << own_bit):
@@ -285,7 +285,7 @@ def schedule_vote(raft: "Raft", request: "Message", flags: int) -> None:
     voters = raft.configuration.voters
     # The previous leader is this term's leader if we know one, or else that of an earlier term.
     previous_leader = ack_state.last_leader if ack_state.leader == NOBODY else ack_state.leader
-    # Count the voters that reply before us. Which voter starts rotates with the frame's count.
+    # Count the voters that reply before us. `request.count` decides which voter goes first.
     position = 0
     for slot in range(request.count, request.count + len(voters)):
         peer = voters[slot % len(voters)]

@@ -46,10 +46,10 @@ def on_catch_up(raft: "Raft", message: "Message") -> None:
     """Handle a CatchUp frame: accept its entries if the sender's log is more up to date."""
     log = raft.log
     if message.dst != raft.id or message.term != raft.term or raft.leader != NOBODY:
-        return  # Only the addressee catches up, and only in this term while it knows no leader.
+        return  # The frame is for another node or another term, or we already have a leader.
     if raft.role == CANDIDATE:
-        # A candidate ignores the entries, because they may change the set of voters. Its votes
-        # count only against the configuration that it campaigned with (thesis 4.1).
+        # A candidate ignores the entries, because they may change the set of voters. It must count
+        # its votes with the configuration that it had when the election began (thesis 4.1).
         return
 
     senders_last = (message.last_term, message.last_index)

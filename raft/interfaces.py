@@ -36,7 +36,7 @@ class SimpleStateMachine(Protocol):
     """
 
     def apply(self, command: bytes, /) -> int | None:
-        """Apply a committed command, and return its output: a signed 32-bit integer, or None for 0.
+        """Apply a committed command. Return its output, a signed 32-bit integer (None means 0).
 
         It must not raise for any input: every node would crash at this entry, after every restart.
         """
@@ -88,7 +88,7 @@ class StateMachine(Protocol):
         """Replace the whole state.
 
         Args:
-            parts: A result of `snapshot_view`, perhaps from another node, and split anywhere. They
+            parts: The bytes from any node's `snapshot_view`, split at arbitrary points. The parts
                 can be iterated several times, so they need not all be in memory at once. Keep no
                 reference to them.
 
@@ -104,7 +104,7 @@ class Readable(Protocol):
     size: int
 
     def read(self, offset: int, size: int, /) -> Buffer:
-        """Return a copy of `size` bytes from `offset` on, or of fewer at the end of the data."""
+        """Return a copy of up to `size` bytes at `offset`. It is shorter only if the data ends."""
         ...
 
 

@@ -44,7 +44,7 @@ class Log:
         return self._terms[-1] if self._terms else self.base_term
 
     def term_at(self, index: int) -> int | None:
-        """Return the term at `index`, or None if that is below `base_index` or past the end."""
+        """Return the term at `index`, or None if `index` is below `base_index` or past the end."""
         if index == self.base_index:
             return self.base_term
         if not self.base_index < index <= self.last_index:
@@ -119,7 +119,7 @@ class Log:
     def find_conflict_by_term(self, index: int, term: int) -> int:
         """Return the highest index <= `index` whose term is <= `term`.
 
-        Another log with an entry of `term` at `index` can match ours at most up to there. Leader
+        If another log has `term` at `index`, it cannot match ours beyond the result. Leader
         and follower both use this for log backtracking, so each round trip skips entire terms
         (§5.3, last paragraph). A result below `base_index` means that a snapshot must be sent.
         """

@@ -37,16 +37,16 @@ class Report:
 
     def __init__(self) -> None:
         self.data = b""  # the encoded timers
-        # The report was sent or received at this time.
+        # `at_ms` is when the report was sent or received.
         self.at_ms = 0
-        # A leader sends its next report at this time.
+        # `due_ms` is when a leader sends its next report.
         self.due_ms = 0
 
 
 def silence_ms(raft: "Raft", peer: int) -> int:
     """Return how long the follower with identity `peer` has been silent. Leader only.
 
-    Until it has acked this leader, its silence under earlier leaders is included.
+    If the follower has not acked this leader yet, its silence under earlier leaders counts too.
     """
     follower = raft.followers[peer]
     # `acked_seq` is 0 until the follower has acked this leader.
@@ -58,7 +58,7 @@ def is_silent_for(raft: "Raft", peer: int, duration_ms: int) -> bool:
     """Return True if the follower with identity `peer` has been silent for `duration_ms`.
 
     Leader only. A follower that the previous leader could not reach may be in this leader's range.
-    So it counts as silent only after it has had one election timeout to ack this leader.
+    So the follower gets one election timeout to ack this leader before it counts as silent.
     """
     return not raft.is_recently_active(peer) and silence_ms(raft, peer) >= duration_ms
 

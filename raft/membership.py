@@ -237,7 +237,7 @@ def may_campaign(raft: "Raft") -> bool:
     if raft.identity in raft.configuration.voters:
         return True
     if raft.commit_index >= raft.configuration_index:
-        return False  # The configuration in which we are no voter is committed.
+        return False  # We are not a voter, and the configuration that says so is committed.
     # The newest configuration is uncommitted, so the voters of the previous one may campaign too.
     _, previous = find_newest(raft, raft.configuration_index - 1)
     return raft.identity in previous.voters
@@ -320,7 +320,7 @@ def change(raft: "Raft", member: int, incarnation: int, role: int, chip: int) ->
         )
     behind = [v for v in reachable if v != raft.identity and raft.followers[v].is_behind()]
     if len(reachable) - len(behind) < new.majority:
-        # The new majority would depend on a voter that is behind, and that may never catch up.
+        # The new majority would depend on a voter that is behind and might never catch up.
         raise ChangePending()
 
     raft.send_within(0)
@@ -339,7 +339,7 @@ def has_acked_recently(raft: "Raft", peer: int) -> bool:
     follower = raft.followers.get(peer)
     if follower is None or not follower.acked_seq:
         return False  # It is not our follower, or has not acked yet.
-    # A learner is asked for an ack half as often as a voter, so it may be silent for longer.
+    # Allow a learner twice the time, because it is asked for an ack half as often as a voter.
     if peer in raft.configuration.learners:
         return raft.now_ms - follower.last_contact_ms < 2 * raft.settings.election_max_ms
     return raft.is_recently_active(peer)
@@ -387,9 +387,9 @@ def adjust_voters(raft: "Raft") -> None:
     needs_successor = False
     for peer in configuration.voters:
         if _may_vote(raft, peer) is False and may_change(raft):
-            # This voter may no longer vote (None would mean unknown), so try to demote it. On
-            # success, `may_change` becomes False, and we return right after this loop. On failure,
-            # `needs_successor` makes the last step promote a learner.
+            # Demote this voter, because it is no longer allowed to vote. If that works, we return
+            # right after this loop, since a change is pending. If it fails, `needs_successor` tells
+            # the code below to promote a learner first.
             needs_successor = True
             _try_change_role(raft, peer, LEARNER)
 
@@ -416,7 +416,7 @@ def adjust_voters(raft: "Raft") -> None:
 
 
 def _ready_learners(raft: "Raft") -> list[int]:
-    """Return the identities of the learners that are ready, those in direct range first."""
+    """Return the identities of the ready learners. Learners in direct range come first."""
     ready = []
     in_range_count = 0
     for peer in raft.configuration.learners:
@@ -431,7 +431,7 @@ def _ready_learners(raft: "Raft") -> list[int]:
 
 
 def _is_in_range(raft: "Raft", peer: int) -> bool:
-    """Return True if an ack of identity `peer` has recently arrived without a relay node."""
+    """Return True if we recently got a direct (not relayed) ack from identity `peer`."""
     return raft.now_ms - raft.followers[peer].last_direct_ms <= raft.settings.quorum_ms
 
 

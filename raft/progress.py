@@ -48,11 +48,11 @@ class Progress:
         self.matched_seq = 0
         # This is the `seq` of the newest AppendEntries that the follower has answered.
         self.acked_seq = 0
-        # The AppendEntries with `acked_seq` was sent at this time.
+        # `last_contact_ms` is when we sent the AppendEntries with `acked_seq`.
         self.last_contact_ms = now_ms
-        # The last ack arrived at this time.
+        # `last_ack_ms` is when the last ack arrived.
         self.last_ack_ms = now_ms
-        # An ack last arrived without the help of a relay node at this time.
+        # `last_direct_ms` is when the last direct (not relayed) ack arrived.
         self.last_direct_ms = now_ms
         # `is_electable` is False if the follower reports too few voters in its range.
         self.is_electable = True
@@ -64,7 +64,7 @@ class Progress:
         self.grants_lease = False
         # This is True while a requested ack has not arrived.
         self.is_ack_pending = True
-        # The pending ack was first requested at this time.
+        # `ack_requested_ms` is when we first asked for the pending ack.
         self.ack_requested_ms = 0
         # When the follower caught up, or None while it lags. It counts as caught up if it lags by
         # at most a quarter of `settings.window`.
@@ -114,7 +114,7 @@ class Progress:
             self.ack_requested_ms = now_ms
 
     def note_contact(self, raft: "Raft", message: "Message") -> None:
-        """Record the ack `message` as contact, if it answers a frame newer than `acked_seq`."""
+        """Update the last contact from an ack. Ignore acks of frames up to `acked_seq`."""
         if message.dst_epoch != raft.epoch or message.acked_seq <= self.acked_seq:
             return
         if raft.now_ms - self.last_contact_ms > raft.settings.absent_ms:
@@ -123,8 +123,8 @@ class Progress:
         self.is_ack_pending = False
         self.acked_seq = message.acked_seq
 
-        # A lease runs from the sending of the acked frame. If we no longer know that time, the ack
-        # grants no lease.
+        # The lease starts when the acked frame was sent. If we no longer know when that was, the
+        # ack grants no lease.
         sent_ms = raft.sent_at_ms(message.acked_seq)
         self.grants_lease = message.flags & LEASE_GRANTED > 0 and sent_ms is not None
         if sent_ms is not None:
@@ -142,7 +142,7 @@ class AckSchedule:
 
     def __init__(self) -> None:
         self.beat = 0  # number of heartbeat periods so far
-        # The next heartbeat period starts at this time.
+        # `beat_at_ms` is when the next heartbeat period starts.
         self.beat_at_ms = 0
         # The round-robin choice of voters continues from this slot.
         self.next_slot = 0
@@ -234,7 +234,7 @@ class AckSchedule:
     def _asked_since(self, since_ms: int) -> int:
         """Return the mask of the followers that were asked for an ack since `since_ms`.
 
-        Repeating the request for a pending ack does not count.
+        If the same ack was requested several times, only the first request counts.
         """
         mask = 0
         for bit, follower in self.members:
@@ -284,11 +284,11 @@ def request_confirmation(raft: "Raft") -> None:
     That frame is sent as soon as `slot_ms` has passed since the previous AppendEntries. The short
     delay lets concurrent reads share one frame.
     """
-    # Only the acks of a frame after our latest one, `append_seq`, can confirm the leadership.
+    # `append_seq` is our latest frame. Only acks of later frames can confirm our leadership.
     raft.ack_schedule.confirm_seq = max(raft.ack_schedule.confirm_seq, raft.append_seq)
     # A sole voter is a majority by itself, and so needs no acks.
     if not is_confirmed(raft, raft.append_seq):
-        # If the previous frame's send time is unknown, the 0 treats it as long ago.
+        # If we do not know when the previous frame was sent, assume that it was long ago.
         due_ms = (raft.sent_at_ms(raft.append_seq) or 0) + raft.settings.slot_ms
         raft.send_within(max(0, due_ms - raft.now_ms))
 

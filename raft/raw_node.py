@@ -34,7 +34,7 @@ _RETRY_MS = 10  # Pending proposals and reads are ticked at least this often.
 # The largest state in bytes. It leaves space for the members and the sessions in a snapshot, which
 # must stay below 2**16 bytes.
 _STATE_MAX = 60_000
-# Each start of a node draws this many random bytes. The first _EPOCH_BYTES of them are its epoch,
+# A node draws this many random bytes at startup. The first _EPOCH_BYTES of them are its epoch,
 # and the rest become part of its session's name.
 _NONCE_BYTES = 7
 _EPOCH_BYTES = 3
@@ -297,7 +297,7 @@ class RawNode:
     def change_member(self, node_id: int, role: MemberRole) -> None:
         """As leader, begin to add, promote, demote or remove one member (thesis 4).
 
-        `status` shows the change at once, but it is lost if the next leader lacks it.
+        `status` shows the change at once, but a new leader may undo it until it is committed.
 
         Args:
             node_id: The member's id.
@@ -395,7 +395,7 @@ class RawNode:
         raft.send(self._queue_frame)
         raft.send_chunks(self._queue_frame)
 
-        # Run only the callbacks queued so far. Any that they add wait for the next `advance`.
+        # Run only the callbacks queued so far. New ones wait for the next `advance`.
         for _ in range(len(self._callbacks)):
             callback = self._callbacks.pop(0)
             callback()
@@ -404,7 +404,7 @@ class RawNode:
         return frames
 
     def deadline_ms(self) -> int:
-        """Return the time at which to call `tick`, unless there is another input before."""
+        """Return the time at which to call `tick`, though the next input may change it."""
         raft = self._raft
         has_work = self._needs_tick or self._callbacks or self._frames
         due_ms = raft.now_ms if has_work else raft.deadline_ms()
@@ -442,12 +442,12 @@ class RawNode:
         """Raise RuntimeError if the node cannot accept an input now. Otherwise make a tick due."""
         self._check_running()
         if self._is_persisting:
-            # `advance` would wrongly treat the changes of this input as durable.
+            # The input could change the state, and `advance` would assume the change was saved.
             raise RuntimeError("call advance() after ready(), before the next input")
         self._needs_tick = True
 
     def _set_time(self, now_ms: int) -> None:
-        """Begin an input, and set the core's clock, which counts from the first `now_ms`."""
+        """Call `_begin_input` and set the core's clock. The first `now_ms` becomes time 0."""
         self._begin_input()
         if not isinstance(now_ms, int):
             raise TypeError("now_ms must be an integer number of milliseconds")

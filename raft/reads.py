@@ -32,8 +32,8 @@ if TYPE_CHECKING:
 
 CAPACITY = const(8)
 RESEND_MS = const(100)
-# The nodes space out their retries of renewals, so that the retries reach the leader about this far
-# apart. Faster retries could pile up in the leader's queue, until all its answers came too late.
+# The leader should get about one retried renewal per _RENEWAL_GAP_MS, from all nodes together. More
+# could pile up in its queue, and then every answer would be late.
 _RENEWAL_GAP_MS = const(25)
 _REQUESTER_ID = const(0)  # the position of the id in a Requester
 _BY_LEASE = (codes.LEASE, codes.RENEWAL)
@@ -226,7 +226,8 @@ class ReadQueue:
             # a sole voter, which commits entries before it sends them.
             read.unconfirmed_index = max(raft.sent_index, raft.commit_index)
             if read.level == codes.RENEWAL:
-                # A renewal waits only for the leader's own entries, not for later clients' writes.
+                # A renewal waits only for the leader's own entries, not for client writes after
+                # them.
                 read.unconfirmed_index = min(read.unconfirmed_index, raft.own_index)
             read.after_seq = raft.append_seq
             if read.level in _BY_LEASE and raft.has_lease():
@@ -254,7 +255,7 @@ class ReadQueue:
                 return
             wait_ms = 2 * RESEND_MS
         if read.level == codes.RENEWAL:
-            # The more nodes renew, the less often each may retry, or the leader would be flooded.
+            # Retry less often if many nodes hold key leases, so as not to flood the leader.
             wait_ms = max(wait_ms, _RENEWAL_GAP_MS * self.renewing_nodes)
 
         if read.leader == raft.leader:
@@ -265,7 +266,7 @@ class ReadQueue:
         elif not self._begin_request(read.level):
             return  # An earlier request must be answered first.
 
-        # Schedule the next retry for all reads that share this request, and send it.
+        # Send the request, and set the retry time of every read that shares it.
         for pending in self._reads:
             if pending.request == read.request:
                 pending.resend_at_ms = raft.now_ms + wait_ms
@@ -277,8 +278,8 @@ class ReadQueue:
     def _begin_request(self, level: int) -> bool:
         """Give the waiting reads of `level` a new request number, and return True.
 
-        Return False instead while an earlier request is in flight. A read must not join that
-        request, because the leader may have chosen its read index before the read began.
+        Return False instead while an earlier request is in flight. A new read must not share that
+        request, because the answer may be an index from before the new read began.
         """
         leader = self.raft.leader
         waiting = [read for read in self._reads if read.level == level and read.index is None]

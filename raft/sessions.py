@@ -19,9 +19,10 @@ The session table is part of the replicated state, and of snapshots. When the ta
 session evicts the least recently used one.
 
 The client of an evicted session may repeat a command in a new session only if that command was
-never applied. The order of eviction can prove this. Suppose that a session that is still open was
-last used at index 50. Then the evicted session was last used before index 50, or it would not have
-been evicted first. So a command that its client first sent after index 50 was never applied.
+never applied. The order of eviction can prove this. Suppose that session A was evicted, while
+session B is still open and was last used at index 50. Then A was last used before index 50, or B
+would have been evicted first. So if A's client first sent a command after index 50, that command
+was never applied.
 
 The session table and the cluster metadata are computed from the log alone, so all nodes agree on
 them. The Raft core stores the metadata's fields, but does not interpret them.
@@ -66,8 +67,7 @@ if TYPE_CHECKING:
 SESSIONS_MAX = const(24)
 # One client may have at most this many commands outstanding.
 WINDOW = const(16)
-# An entry of commands begins with the fields `session`, `sequence` and `waiting`, of this total
-# size.
+# The size in bytes of `session`, `sequence` and `waiting`, the head of a SESSION_COMMAND entry.
 HEAD_SIZE = const(9)
 CLIENT_SIZE = const(11)  # bytes of a client name
 _HAS_FENCE = const(0x80)
@@ -89,7 +89,7 @@ _PART_BYTES = const(256)
 def client_name(src: int, incarnation: int, epoch: int, nonce: int = 0) -> bytes:
     """Return the 11-byte name that identifies a client (a node or a host) until it restarts.
 
-    A node repeats an epoch if an older image of its flash is restored. It could then mistake the
+    A node reuses an epoch if an older image of its flash is restored. It could then mistake the
     old session's cached results for the results of its new commands. To prevent that, a node adds a
     random `nonce`.
     """
@@ -161,7 +161,7 @@ def _result_offset(session: bytearray, sequence: int) -> int:
 
     An offset below _RESULTS_AT means that the result has been discarded.
     """
-    # The results lie in order, beginning with the sequence number that is stored at _OLDEST_AT.
+    # The results are sorted by sequence number. _OLDEST_AT holds the number of the first result.
     return _RESULTS_AT + (sequence - unpack_from("<I", session, _OLDEST_AT)[0]) * _RESULT_SIZE
 
 
@@ -219,8 +219,8 @@ class Sessions:
         if kind != SESSION_COMMAND:
             return None
 
-        # Decode the head of the entry. It may have a fence: a value that a field of the metadata
-        # must have, or else the commands are rejected.
+        # Decode the head of the entry. If it has a fence, the commands are rejected unless a given
+        # metadata field has a given value.
         size = len(data)
         at = commands_offset(data)
         if size <= at:
@@ -239,7 +239,7 @@ class Sessions:
             return BAD_COMMAND
 
         pack_into("<I", session, _USED_AT, index)
-        # The client still awaits at most the `waiting` results before `sequence`. Drop older ones.
+        # Discard the results that the client no longer waits for.
         _discard_results(session, sequence - waiting)
 
         # Apply each command within the session's window, and cache its result.
@@ -275,8 +275,8 @@ class Sessions:
         """
         session = self._open.get(session_id)
         if session is None:
-            # The session has been evicted, so it was the least recently used. Its last use
-            # therefore came before the last use of every session that is still open.
+            # The session has been evicted, so it was the least recently used. Every open session
+            # has therefore been used more recently.
             return NO_SESSION, 0, min(map(_last_used, self._open.values()), default=0)
         return _cached_result(session, _result_offset(session, sequence))
 
@@ -325,7 +325,7 @@ class Sessions:
 
         Args:
             table: The concatenated result of `snapshot_parts`. It is read session by session,
-                because a crowded heap has no block for all of it.
+                because a fragmented heap may have no block large enough for the whole table.
             state: The state machine's snapshot at the same index, in parts.
 
         Raises:

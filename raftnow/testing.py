@@ -295,8 +295,8 @@ class Simulation:
 
     Where a method takes a node (the type `_Which`), pass a `SimulationNode`, its id or its name.
 
-    Simulated time passes only in `run`, `run_until`, `chaos`, `set`, `delete` and a node's `click`,
-    and in `set_time` if the nodes have not booted yet.
+    Simulated time passes only in `run`, `run_until`, `chaos`, `set`, `delete` and a node's `click`.
+    The one exception is `set_time`, which waits for the nodes to boot in a new simulation.
 
     While time passes, these methods raise `SimulationFailure` in the following cases:
 
@@ -308,13 +308,14 @@ class Simulation:
     reads and writes were linearizable: they behaved as if there were only one copy of the store. It
     also issues a `UserWarning` if the app writes so often that a board's flash would wear out.
 
-    The constructor prints an estimate of the heap that the app's code takes on an ESP32. It issues
-    a `UserWarning` if the code would not fit even when flashed by USB, or if the app needs TLS.
+    The constructor estimates how much heap the app's code takes on an ESP32, and prints the result.
+    It issues a `UserWarning` if the app needs TLS. It also warns if the code is too large for the
+    heap, even if you install the app by USB rather than by radio.
 
     If the app joins a Wi-Fi network, the simulated nodes get the setting `app_wifi` automatically.
 
     Args:
-        app: The path of the app: a Python file, or a folder, which may have a `lib`.
+        app: The path of the app: a Python file or a folder. A folder may keep libraries in `lib/`.
         nodes: The number of nodes, or their names.
         learners: The number of additional nodes, or their names. These nodes never vote, so they
             may sleep, like boards flashed with `raftnow flash --no-vote`.
@@ -332,7 +333,7 @@ class Simulation:
     Raises:
         ValueError: There are no nodes or too many, a name is invalid or used twice, or the time
             zone is unknown.
-        UserError: A board could not run the app. The message names the file and line.
+        UserError: The app would not run on a real board. The message names the file and line.
     """
 
     def __init__(
@@ -437,7 +438,7 @@ class Simulation:
 
     @property
     def leader(self) -> SimulationNode | None:
-        """The leader with the highest term, or None if there is none."""
+        """The leader, or None. If several nodes claim to lead, the one with the highest term."""
         leader = self._world.leader()
         return None if leader is None else self.node(leader)
 
@@ -619,11 +620,14 @@ class Simulation:
         self._world.links.row(reach)
 
     def router_off(self) -> None:
-        """Switch off the Wi-Fi router. At first it is on, and accepts any name and password."""
+        """Switch off the Wi-Fi router.
+
+        A simulation starts with the router on. The router accepts any SSID and password.
+        """
         self._world.set_router(0)  # Channel 0 means off.
 
     def router_on(self, channel: int = 1) -> None:
-        """Switch on the Wi-Fi router, on `channel`. The cluster begins on channel 1.
+        """Switch the Wi-Fi router on, and set its channel. The cluster itself starts on channel 1.
 
         Raises:
             ValueError: There is no such channel.
@@ -633,7 +637,7 @@ class Simulation:
         self._world.set_router(channel)
 
     def internet_off(self) -> None:
-        """Cut the router off from the Internet, so DNS and public addresses do not answer.
+        """Cut the router off from the Internet. DNS servers and public hosts stop answering.
 
         Looking up a name then raises OSError after 7 s, as on a board.
         """

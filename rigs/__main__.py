@@ -265,7 +265,7 @@ def regen() -> None:
     try:
         report.write_documents()
     except UserError as error:
-        # Missing results are only reported: it is normal to have run only some of the benchmarks.
+        # Just warn if results are missing: it is normal to have run only some of the benchmarks.
         progress(str(error))
 
 

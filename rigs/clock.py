@@ -34,7 +34,7 @@ from types import SimpleNamespace
 from typing import Any, Protocol
 
 NEVER = math.inf
-# A poll that finds nothing takes this long, so that a loop of polls cannot stop time.
+# An empty poll takes `_POLL_US`. Otherwise, simulated time would stand still in a polling loop.
 _POLL_US = 10
 _JOIN_S = 0.005
 # The real-time clock never sleeps longer than this, so that it notices new deadlines and files.
@@ -42,7 +42,7 @@ _IDLE_US = 10_000
 # If the real-time clock falls behind the host's clock, it catches up by at most this much.
 _LAG_US = 50_000
 # A clock starts at a random time between day 13 and day 51. A 30-bit millisecond counter wraps
-# every 12.4 days, so such a counter can start at any of its values.
+# every 12.4 days, so this range covers every value of the counter.
 _STARTS_US = range(1 << 40, 1 << 42)
 # At simulated time 0, `time.time_ns` returns the start of the year 2026.
 _UNIX_NS = 1_767_225_600 * 10**9
@@ -247,7 +247,7 @@ class _ChildClock(Clock):
         self.now_us = int(now_us)
 
 
-# This is the clock that the standard library follows.
+# The simulated clock behind the patched `time` and `select` functions.
 _shared: Clock | None = None
 _open_blocks = 0
 
@@ -290,7 +290,7 @@ def install() -> None:
 
     Outside `simulated_time`, the patched functions behave like the originals.
 
-    Call this early, before any module runs `from time import monotonic` and keeps the original.
+    Call this early. A module that has already run `from time import monotonic` keeps the original.
     """
     from serial.serialutil import Timeout
 
@@ -305,7 +305,7 @@ def install() -> None:
         (select, "select", _select),
         (selectors.DefaultSelector, "select", _select_events),  # asyncio
         (Timeout, "TIME", staticmethod(time.monotonic)),  # pyserial
-        # `subprocess` sleeps while a child process exits, which takes real time.
+        # A child process needs real time to exit, so `subprocess` must sleep in real time.
         (subprocess, "time", _real_time),
         (server, "Thread", _thread_on_my_clock),  # the USB link
     ):
@@ -475,7 +475,7 @@ def run_python(module: str, *arguments: object, **options: Any) -> subprocess.Co
 
 def _run_child(channel: int, epoll: int) -> None:
     """Run the module named on the command line, in the child process of `run_python`."""
-    # Drop "-c", which leaves the module's name and its arguments.
+    # Drop "-c". The module's name and its arguments remain.
     del sys.argv[0]
     with simulated_time(_ChildClock(channel, epoll)):
         runpy.run_module(sys.argv[0], run_name="__main__", alter_sys=True)

@@ -12,7 +12,7 @@ from rigs import clock
 
 @contextlib.contextmanager
 def demos_in_simulated_time() -> Iterator[None]:
-    """Enter simulated time. The threads of each Demo created in the block take part in it."""
+    """Enter simulated time. A Demo created in the block runs its threads on that clock."""
     threads = SimpleNamespace(Thread=clock.Thread, Event=threading.Event)
     with (
         clock.simulated_time(),

@@ -17,7 +17,7 @@ _FAILED = re.compile(r"^(?:FAILED|ERROR) (.+?)(?:@\w+)?(?: - .*)?$", re.MULTILIN
 
 
 def hunt(seeds: Iterable[int], paths: Sequence[str], on_progress: Callable[[str], object]) -> dict:
-    """Run the tests in `paths`, or all, once with each seed, in an order that the seed chooses.
+    """Run the tests once per seed, shuffled by that seed. If `paths` is empty, run all tests.
 
     Returns:
         The JSON report. `failed` has the command that repeats each failure.
@@ -34,7 +34,7 @@ def hunt(seeds: Iterable[int], paths: Sequence[str], on_progress: Callable[[str]
 
 
 def _command_to_repeat(seed: int, test: str, paths: Sequence[str]) -> str:
-    """Return the `make` command that repeats the failure of `test` with the fewest tests.
+    """Return a `make` command that makes `test` fail again and runs as few tests as possible.
 
     The test is tried alone, and then with its file. If it passes both, all `paths` are needed.
     """

@@ -9,7 +9,7 @@ from textwrap import indent
 OUTPUT = 5
 # An app prints this if its output is already on when the app starts.
 LEFT_ON = "was still on"
-# `BLOCK` is a call that blocks the node, as a TLS handshake does. A call of time.sleep would not.
+# This call blocks the node, as a TLS handshake does. (`time.sleep` does not block it.)
 BLOCK = "time.sleep_us(20_000_000)"
 
 _APP = """\

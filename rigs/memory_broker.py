@@ -29,7 +29,7 @@ _QOS_1 = 2
 # A PUBLISH with QoS 0 has no packet id.
 _NO_PACKET_ID = 0
 
-# With this subscription option, the client asks for no retained messages.
+# This subscription option tells the broker not to send retained messages.
 _SKIP_RETAINED = 0x20
 
 # The reason codes of a DISCONNECT.
@@ -111,7 +111,7 @@ class MemoryBroker(MemoryNetwork):
 
     def __init__(self, clock: "Callable[[], float]") -> None:
         super().__init__(clock)
-        # This lists the reason code of each disconnect that a client's error has caused.
+        # Whenever the broker drops a client for an error, it adds the reason code to this list.
         self.disconnects = []
         self.reason = 0
         self.subscription_reason = 0
@@ -184,7 +184,7 @@ class MemoryBroker(MemoryNetwork):
             self.disconnect(_KEEP_ALIVE_TIMEOUT)
 
     def answer_connect(self, stream: "_Stream") -> None:
-        """Answer the CONNECT of `stream`, which takes over the session if there is one."""
+        """Answer a CONNECT on `stream`. The new client takes over any existing session."""
         # A CONNACK has three bytes: whether a session exists, the reason code, and 0 for no
         # properties. A reason code other than 0 refuses the client.
         if self.reason:
@@ -248,8 +248,8 @@ class MemoryBroker(MemoryNetwork):
         The SUBSCRIBE is assumed to have no properties.
         """
         filters = {}
-        # The filters follow the packet id and the properties' length. Each filter has a length of
-        # two bytes, its text, and one byte of options.
+        # Skip the packet id and the properties' length. Then come the filters. Each consists of a
+        # two-byte length field, the text, and one byte of options.
         at = 3
         while at < len(body):
             end = at + 2 + unpack_from(">H", body, at)[0]
@@ -284,7 +284,7 @@ class _Stream:
 
     def send_packet(self, kind: int, body: bytes) -> None:
         size = len(body)
-        # A length has seven bits in each byte. The top bit says that another byte follows.
+        # The length is encoded seven bits per byte. The top bit says that another byte follows.
         length = [size] if size < 128 else [0x80 | (size & 0x7F), size >> 7]
         self.send_raw(bytes([kind] + length) + body)
 

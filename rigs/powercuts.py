@@ -44,12 +44,12 @@ _CHECKPOINT = 4
 NO_SNAPSHOT = Snapshot(0, 0)
 # One record holds at most this many bytes of a snapshot.
 FULL_CHUNK = SIZES[SNAPSHOT][1] - SIZES[SNAPSHOT][0]
-# A chunk is larger here than in a frame, so that a transfer ends within a run.
+# These chunks are larger than real ones, so that a snapshot transfer can finish within one run.
 _CHUNK = 1000
 _SECTORS = 8
-# Before the power cuts start, at most this many actions fill the flash.
+# A run first performs up to `_PAST_ACTIONS` actions without power cuts, to put data on the flash.
 _PAST_ACTIONS = 60
-# Power cuts are then tried during this many further actions.
+# The number of actions during which the run tries power cuts.
 _ACTIONS = 8
 # A node that has recovered from a torn operation loses power this many more times.
 _FURTHER_CUTS = 2
@@ -110,7 +110,7 @@ def damage(chip: MemoryFlash, rng: Rng) -> str:
 
 
 def summarize(recovered: Recovered) -> str:
-    """Return a short summary of a `Recovered` journal, which differs if any field differs."""
+    """Summarize a `Recovered` journal. A change in any field changes the summary."""
     crc = 0
     for term, kind, data in recovered.entries:
         crc = crc32(data, crc32(b"%d %d" % (term, kind), crc))
@@ -295,7 +295,7 @@ class JournalUser:
         for _ in range(chunk_count):
             offset = self._missing.pop(rng.below(len(self._missing)))
             spool.write(offset, self._in_transit[offset : offset + _CHUNK])
-        # The storage empties the spool if the flash has no space for it.
+        # If the flash runs out of space, the storage drops the transfer and empties the spool.
         is_transfer_dropped = not spool.size
         if self._missing or is_transfer_dropped:
             return
@@ -415,7 +415,7 @@ class PowerCutChecker:
         self._states = []
         # A node restarts from this copy of the flash.
         self._trial = bytearray(len(self._image))
-        # This keeps what `_trial` held before the restart.
+        # `_base` is a copy of `_trial` from before the restart.
         self._base = bytearray(len(self._image))
         self._is_past_checkpoint = False
         self.operations = 0

@@ -33,7 +33,7 @@ _DICTIONARY_AT = 4
 _VALUE_AT = 4
 # The addresses of functions begin here.
 _CODE = 0x40000000
-# The source code to run is put at this address: first its length in 4 bytes, and then its text. The
+# This address holds the source code to run: first its length in 4 bytes, and then its text. The
 # frozen script _START executes it.
 _SOURCE_AT = 0x20000000
 _START = b"""\
@@ -76,7 +76,7 @@ class Emulator:
     def run(self, source: str) -> str:
         """Return what `source` prints. After a ProgramError, the next call starts afresh."""
         python = self._python or OfficialInterpreter(_application(), heap_bytes=1 << 20)
-        # The interpreter is kept for the next call only if this one succeeds.
+        # The interpreter is kept for the next call only if `source` runs without an error.
         self._python = None
         data = source.encode()
         python.put(_SOURCE_AT, len(data).to_bytes(4, "little") + data)
@@ -145,7 +145,7 @@ class _Tables:
         return self._image.find(word.to_bytes(4, "little"))
 
     def _type_name(self, word: int) -> str:
-        """Return the type name of the object in flash that `word` points to, or "" if none."""
+        """If `word` points to an object in flash, return its type's name. Otherwise return ""."""
         if not self._is_pointer(word):
             return ""
         # The first word of each object points to its type.
@@ -278,7 +278,7 @@ def _dir_of_module(emulator: Emulator, name: str, setup: str = "") -> set[str]:
         printed = emulator.run(f"{setup}import {name}\nprint('\\n', *dir({name}))")
     except ProgramError:
         return {subset.UNKNOWN}
-    # The import itself may print, so only the last line holds the names.
+    # The names are on the last line. Any earlier lines were printed by the import.
     return set(printed.splitlines()[-1].split())
 
 

@@ -34,7 +34,7 @@ if not needs.missing("qt"):
 
 
 def pytest_configure():
-    """Reject a mistyped MICROPYTHON variable, which would otherwise just skip its tests."""
+    """Reject a mistyped MICROPYTHON variable. Otherwise the MicroPython tests are skipped."""
     try:
         if path := interpreter.chosen_path():
             # Store the absolute path, because some tests change the working directory.
@@ -146,5 +146,5 @@ def app_file(tmp_path):
 
 @pytest.fixture
 def slow_chip(monkeypatch):
-    """Let a simulated app's busy loop reach the limit for blocking after fewer lines."""
+    """Slow down the simulated chip, so that an app's busy loop times out after fewer lines."""
     monkeypatch.setattr("raftnow.tools.sim.board.fake_chip._LINE_US", 250)

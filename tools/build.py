@@ -38,8 +38,8 @@ _LITERALS = (int, str, bytes, tuple)
 _FORGET_NAMES = "locals().clear()"
 # `raftnow measure` runs this script on a board that already has the firmware.
 _MEASURE_SCRIPT = pathlib.Path(__file__).parent / "boards" / "measure_on_board.py"
-# Some constants must stay accessible by name after inlining. If a module has at least this many, it
-# provides them through the `__getattr__` in _TABLE. Fewer take less heap as global variables.
+# Some constants must stay accessible by name after inlining. A module with at least _TABLE_MIN of
+# them uses the `__getattr__` in _TABLE. Below that number, plain global variables need less heap.
 _TABLE_MIN = 4
 _TABLE = """
 def __getattr__(name):
@@ -101,7 +101,7 @@ def inlined_sources(
         ValueError: An inlined name is also a variable, an argument or the like.
     """
     sources = {path: file.read_bytes() for path, file in firmware_files(root).items()}
-    # Boards lack the RawNode that `_LIBRARY` exports, so they get an empty file.
+    # Empty this `__init__.py`. All it does is export RawNode, which boards do not have.
     sources[_LIBRARY] = b""
     text = b"\n".join([_MEASURE_SCRIPT.read_bytes(), *scripts]).decode()
     # Any word in upper case may be the name of a constant.
@@ -260,7 +260,7 @@ def _attributes(scope: ast.AST, name: str) -> set[str]:
 
 
 def _inline(path: str, source: bytes, tree: ast.Module, constants: dict, kept: set[str]) -> bytes:
-    """Return a module's `source` with each use of one of `constants` replaced by its value.
+    """Replace the `constants` in a module's `source` with their values, and return the result.
 
     The definition of a constant is removed too, unless its name is in `kept`.
     """
@@ -328,7 +328,7 @@ def _apply_edits(source: bytes, edits: list) -> bytes:
         last = node.end_lineno - 1
         before = lines[first][: node.col_offset]
         after = lines[last][node.end_col_offset :]
-        # A node of several lines becomes one line, so blank lines fill the gap.
+        # The new text fits on one line. Pad it with blank lines to preserve the line numbers.
         blank_lines = [b"\n"] * (last - first)
         lines[first : last + 1] = [before + text.encode() + after, *blank_lines]
     return b"".join(lines)

@@ -23,7 +23,7 @@ def nearest_cluster_file() -> Path:
 
 
 def _chosen_file(cluster_file: str | os.PathLike | None, demo: bool) -> Path:
-    """Return the cluster file that the arguments of `connect` select. See there for the errors."""
+    """Return the cluster file to use. The arguments and errors are documented in `connect`."""
     if demo:
         if cluster_file:
             raise ValueError("pass either a cluster file or demo=True, not both")
@@ -46,7 +46,7 @@ async def connect(
     timeout: float = 10,
     node: int | str | None = None,
 ) -> AsyncIterator[Connection]:
-    """Connect to the store of a cluster. This exists only on a host.
+    """Connect to the store of a cluster. This function is not available on a board.
 
         async with raftnow.connect() as cluster:
             await cluster.set("lamp", True)

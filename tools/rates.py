@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from raftnow.firmware.config.values import FAR, FARTHEST, FAST
 
-# This maps each rate that a node's config can name to its speed in Mbit/s.
+# A node's config chooses one of these rates. The values are in Mbit/s.
 MBITS = {FAST: 6, FAR: 1, FARTHEST: 0.25}
 
 

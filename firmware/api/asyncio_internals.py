@@ -51,8 +51,8 @@ def awaits(task: "Any", target: "asyncio.Task | None") -> bool:
 def cancel(task: "Any", kind: type[asyncio.CancelledError]) -> None:
     """Cancel `task` without hiding a simultaneous cancellation by other code.
 
-    CPython counts cancellations, but MicroPython keeps only the last one. So on MicroPython, the
-    task gets an exception of class `kind`, and only if it has not been cancelled already.
+    CPython counts cancellations, but MicroPython keeps only the last one. So on MicroPython, this
+    function leaves a cancelled task alone. Any other task gets an exception of class `kind`.
     """
     if hasattr(task, "uncancel"):  # Only CPython's tasks have this method.
         task.cancel()
@@ -65,7 +65,7 @@ def cancel(task: "Any", kind: type[asyncio.CancelledError]) -> None:
 
 
 def throw(task: "asyncio.Task", error: BaseException) -> None:
-    """Raise `error` at once at the point where `task` waits.
+    """Raise `error` inside `task` immediately, at its current `await`.
 
     If that ends the waiting coroutine, its exception or StopIteration propagates to the caller.
     """
@@ -73,7 +73,7 @@ def throw(task: "asyncio.Task", error: BaseException) -> None:
 
 
 def _innermost(task: "Any") -> "Any":
-    """Follow the chain of tasks that await each other from `task`, and return the last one."""
+    """Return the last task in a chain of awaits. If `task` awaits B, and B awaits C, return C."""
     while isinstance(task.data, asyncio.Task):
         task = task.data
     return task

@@ -78,7 +78,7 @@ class Backend:
         # woken when the revision changes.
         self._watched_revision = 0
 
-    # The following methods serve the app's calls.
+    # The following methods carry out the app's API calls.
 
     def load_leases(self) -> "Leases":
         """Return the lease service, which is loaded on first use."""
@@ -133,14 +133,14 @@ class Backend:
         if store.revision != revision:
             await asyncio.sleep(0)  # It differs already, so only let the other tasks run.
         else:
-            # `wake_tasks` wakes all watchers when the store moves on from `_watched_revision`. That
-            # is 0 until the first watcher waits.
+            # The first watcher sets `_watched_revision`. `wake_tasks` wakes all watchers once the
+            # store has a different revision.
             if not self._watched_revision:
                 self._watched_revision = revision
             await self._changed.wait()
         return store
 
-    # The following methods serve the code that runs the app.
+    # The firmware calls the following methods to run the app.
 
     def needs_polling(self) -> bool:
         """Return True if `wake_tasks` may have work although no entry was applied."""
@@ -175,7 +175,7 @@ class Backend:
         return None
 
     def lost_locks(self, now_ms: int) -> "list[LockState]":
-        """Return the locks that are lost while their tasks are still inside `async with`."""
+        """Return each lost lock whose task is still inside `async with`."""
         return [lock for lock in self.locks if lock.is_lost(now_ms)]
 
     def begin_stopping(self) -> bool:

@@ -49,8 +49,8 @@ class Node:
     def name(self) -> str:
         """The node's name, as in `raftnow flash --name shed`; by default "node3" for id 3.
 
-        The local node always knows its own name. After a boot, it shows another member under the
-        default name until the two have been in contact.
+        The local node always knows its own name. After a boot, it must learn the other members'
+        names again: until it has been in contact with a member, it uses that member's default name.
         """
         return self._replica.name_of(self._id) or "node%d" % self._id
 
@@ -64,10 +64,12 @@ class Node:
         """True if this member answers the leader, as far as the local node knows.
 
         The leader marks a member as offline after 1.5 s without an answer, and reports who is
-        online every 1.5 s. So the value can lag by up to 4 s, or longer if reports are lost. The
-        same lag follows an election, or a boot of the local node. The local node always sees itself
-        as online. After 1.5 s without a leader, it sees all others as offline. If the setting
-        `rate` is `farthest`, all these times are four times as long.
+        online every 1.5 s. So `online` can be up to 4 s out of date, or more if reports are lost.
+        It needs the same time to catch up after an election, or after the local node boots.
+
+        The local node always sees itself as online. After 1.5 s without a leader, it sees all
+        others as offline. If the setting `rate` is `farthest`, all these times are four times as
+        long.
         """
         return self._replica.is_online(self._id)
 
@@ -102,7 +104,7 @@ class Cluster(StoreApi):
         """The leader as far as this node knows: one of `nodes`, or None.
 
         A leader that is cut off believes for up to 2 s that it still leads, while the others elect
-        a new one. So if only one node may do something, use `lock`.
+        a new one. So use `lock` for work that must run on only one node.
         """
         leader = self._raft.leader
         if self.has_quorum and self._raft.configuration.role_of(leader) != codes.REMOVED:
@@ -127,19 +129,18 @@ class Cluster(StoreApi):
         The cluster time is not the time of day, and like `time.ticks_ms()` it wraps after 2**30 ms
         (12.4 days).
 
-        The cluster time keeps running as long as at least one node is running. If a node's time is
-        ahead of the leader's by less than a second, it stands still until the leader's has caught
-        up.
+        The cluster time keeps running as long as at least one node is running. If a node is less
+        than a second ahead of the leader, its `clock_ms` stands still until the leader catches up.
 
         Measure durations with `time.ticks_ms()`, because the cluster time can jump forwards or
         backwards in three cases:
 
         - This node hears another node for the first time.
-        - The only nodes that have kept the time were cut off, and now come back.
+        - Nodes return after being cut off, and all the others have lost the time meanwhile.
         - A node's own clock has drifted by a second, for example after hours without contact.
         """
         now_ms = self._replica.cluster_clock.at(self._replica.now_ms())
-        # After a small step back, keep returning the last result until the clock catches up.
+        # If the clock was set back a little, repeat the last result until the clock catches up.
         if not -_JUMP_MS < difference(now_ms, self._clock_ms) <= 0:
             self._clock_ms = now_ms
         return self._clock_ms
@@ -180,9 +181,9 @@ class Cluster(StoreApi):
 
         This node has the new time at once, and passes it on to the others, even without a quorum.
 
-        If this node already knew the time, the new time replaces the old one, whatever its source.
-        If it did not, the new time is only a fallback: a time that another node already has wins
-        over it, for example when that node comes back into range.
+        If this node already knows the time, from any source, this call replaces that time.
+        Otherwise the call only sets a fallback: if this node later hears a node that knew the time
+        all along, it takes that node's time.
 
         Args:
             seconds: The Unix time. On a board, that is `time.mktime(utc) + 946_684_800`.
@@ -197,7 +198,7 @@ class Cluster(StoreApi):
         await asyncio.sleep(0)
 
     def lock(self, name: str, *, ttl: float | None = None, timeout: float | None = None) -> "Lock":
-        """Return a cluster-wide lock. Enter it with `async with`, which waits until it is free.
+        """Return a cluster-wide lock. `async with` waits until the lock is free, and takes it.
 
             async with cluster.lock("pump"):
                 try:
@@ -259,12 +260,12 @@ class Cluster(StoreApi):
         Args:
             key: The key to change.
             value: Its new value.
-            ttl: Delete the key this many seconds after this write, from 1 to 2,592,000 (30 days),
-                unless it is written again. None means no expiry, and cancels an earlier `ttl`.
+            ttl: The seconds until the key is deleted, from 1 to 2,592,000 (30 days), or None for
+                never. Each write replaces the key's earlier `ttl`.
             ephemeral: Tie the key to this app on this node. The key is deleted when the app is
                 stopped, or when the leader has not heard the node for 5 s (the setting
-                `ephemeral_s`). An election restarts those 5 s. A deleted key does not come back
-                when the node does. Only this app can change the key, and writing it again without
+                `ephemeral_s`). An election restarts those 5 s. The key stays deleted even if the
+                node returns. Only this app can change the key, and writing it again without
                 `ephemeral` does not make it permanent. An ephemeral key cannot also have a `ttl`.
 
         Raises:
@@ -301,8 +302,8 @@ class Cluster(StoreApi):
             expect: Keys to check first, each with the value that it must have, as for `cas`.
             ttl: The seconds after which the new values expire, or None for never. The keys are then
                 deleted one by one, not atomically.
-            lock: A lock that this app holds. The write then cannot take effect once the lock has
-                passed to another holder, even if the write is delayed.
+            lock: A lock that this app holds. If the write is delayed until the lock has passed to
+                another holder, the write has no effect.
 
         Returns:
             True if the keys were changed, False if an expectation did not hold.

@@ -48,9 +48,9 @@ def lock_key(name: str) -> bytes:
 def holder_of(leases: "Leases", key: bytes, ignored: "LockClaim | None" = None) -> int:
     """Return the id of the node that holds the lock `key` according to the local store, or 0.
 
-    `key` is encoded. A task that awaits or holds a lock has a claim on it. If the store names this
-    node as the holder, but no claim matches, the node is about to release the lock, so return 0.
-    The claim `ignored` does not count as a match.
+    `key` is encoded. A task that awaits or holds a lock has a claim on it. The result is also 0 if
+    this node is about to release the lock: the store lists it as the holder, but none of its claims
+    matches. That check skips the claim `ignored`.
     """
     lease = leases.replica.state_machine.lease(key)
     if not lease:
@@ -107,8 +107,7 @@ class LockState:
         # until the lock is lost.
         self._leave_ms: int | None = None
         self.is_cancelled = False
-        # On CPython, this holds the task's `cancelling()` count from the moment when the task
-        # entered the block.
+        # The task's `cancelling()` count when it entered the block (CPython only).
         self._cancelling = 0
 
     async def enter(self, task: "Any", lock: "Lock") -> "Lock":
@@ -185,13 +184,14 @@ class LockState:
             return False
 
         # The timeout has passed. But even a free lock takes time to acquire, so a short timeout
-        # would always fail. The wait for a free lock is therefore extended to `proposal_ms` in all.
+        # would always fail. If the lock is free, keep waiting until `waited_ms` reaches
+        # `proposal_ms`.
         if waited_ms >= replica.raft.settings.proposal_ms:
             return True
         if not replica.is_current():
             # This node's store may be out of date, so it cannot tell whether the lock is free. A
-            # positive timeout ends the wait now. A timeout of 0 means "try once", so that wait goes
-            # on: the one attempt needs a quorum.
+            # positive timeout ends the wait now. A timeout of 0 means "try once", and even one try
+            # needs a quorum, so keep waiting in that case.
             return self._timeout > 0
         # Give up if someone else holds the lock.
         return holder_of(self._leases, self._key, self._claim) != 0
@@ -225,14 +225,14 @@ class LockState:
         if self._has_timed_out():
             self._acquired.set()  # This only wakes `enter`, which then notices the timeout.
         # The task is cancelled only once, because a second cancellation could cut its `finally`
-        # blocks short. An app that is being stopped counts as cancelled already.
+        # blocks short. If the app is stopping, its tasks count as cancelled already.
         is_cancelled = self.is_cancelled or self._backend.is_stopping
         if self.is_lost(self._leases.replica.now_ms()) and not is_cancelled:
             self.is_cancelled = True
             cancel(self.task, _Lost)
 
     def cancel_in_sleep(self) -> BaseException:
-        """Cancel a holder that is blocked in time.sleep: return the exception to raise there."""
+        """Cancel a holder that is in time.sleep. Return the exception that the sleep must raise."""
         self.is_cancelled = True
         return _Lost()
 

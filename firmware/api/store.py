@@ -58,7 +58,7 @@ class StoreApi:
         return default if value is None else value
 
     async def items(self, prefix: str = "", *, stale: bool = False) -> "list[tuple[str, Any]]":
-        """Read all keys that begin with `prefix`, at one moment. See `get` for `stale`.
+        """Atomically read all keys that begin with `prefix`. See `get` for `stale`.
 
         Returns:
             The (key, value) pairs, sorted by key.
@@ -75,7 +75,7 @@ class StoreApi:
         return pairs
 
     async def set(self, key: "Key", value: "Value", *, ttl: float | None = None) -> None:
-        """Set `key` to `value`, and return when that is committed. It expires after `ttl` seconds.
+        """Set `key` to `value`, and wait for the commit. The key expires after `ttl` seconds.
 
         Raises:
             Unavailable: There is no quorum. Nothing was changed.
@@ -197,13 +197,13 @@ class StoreApi:
     # loop.
 
     async def _write(self, command: bytes, ttl: float | None = None) -> tuple[int, int]:
-        """Propose `command`, whose keys expire after `ttl`, and return (result code, output)."""
+        """Propose `command`, and return (result code, output). Its keys expire after `ttl`."""
         raise NotImplementedError
 
     async def _read(self, key: str | None, prefix: str, stale: bool) -> kvstore.KeyValueStore:
         """Return a store that covers `key`, or all keys with `prefix` if `key` is None.
 
-        Unless `stale` is set, their values are up to date.
+        The values are up to date, unless `stale` is set.
         """
         raise NotImplementedError
 

@@ -38,10 +38,10 @@ class Watcher:
         self._revision = 0
         # This iterator yields the keys that the search has yet to examine.
         self._keys: Iterator[str] | None = None
-        # The last value yielded for each key. Unlike a dict, one buffer needs no object per key.
-        # Each entry is _KEY, the key, _VALUE, the value in Base64, and a newline. A watcher of a
-        # single key must first yield that key even if it is absent, so it starts with a dummy entry
-        # that matches no value.
+        # The last value yielded for each key. This is a buffer, because a dict would allocate
+        # objects for every key. Each entry is _KEY, the key, _VALUE, the value in Base64, and a
+        # newline. A watcher of a single key must first yield that key even if it is absent, so it
+        # starts with a dummy entry that matches no value.
         self._yielded = bytearray(b"" if key is None else _KEY + key.encode() + _VALUE + b"\n")
 
     def __aiter__(self) -> "Watcher":

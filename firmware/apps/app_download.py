@@ -29,8 +29,8 @@ class Download:
             raise OSError(EINVAL)
         self._files = files
         self._number = number
-        # Chunks are written in the order of arrival. For each chunk of the app, this table holds
-        # the chunk's position in the file, or _MISSING.
+        # Chunks are written in the order of arrival. `_slots[n]` is the position of chunk n in the
+        # file, or _MISSING.
         self._slots = bytearray(bytes([_MISSING]) * count_chunks(total))
         self._total = total
         self.saved_chunks = 0

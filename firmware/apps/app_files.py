@@ -39,15 +39,15 @@ if TYPE_CHECKING:
 
 APP_CHUNKS_MAX = const(254)
 READ_ERRORS = OSError, ValueError, IndexError  # Reading a damaged file raises these errors.
-# `FLASHED` names the file that holds the app that was flashed over USB. That app has the number 0.
+# This file holds app number 0, the app flashed over USB.
 FLASHED = "raftnow-app.bundle"
-# `FROZEN` names the package that holds the app code frozen into the image. That package has one
-# folder per digest of the code, and its DIGESTS lists those digests.
+# This package holds the image's frozen app code. Each of its folders is named after a digest of the
+# code inside. The package lists the digests in DIGESTS.
 FROZEN = "raftnow_app"
 # The path of an app is this prefix, followed by the app's number.
 PREFIX = APP_FOLDER + "/"
 STAMP_DIGITS = const(16)
-# An app's file ends with the app's size, in a field of this many bytes.
+# The last 2 bytes of an app's file hold the app's size.
 _TOTAL_SIZE = const(2)
 
 # MicroPython's streams and file systems define these numbers.
@@ -215,7 +215,7 @@ class AppFileSystem:
         self._app.close()
 
     def ilistdir(self, path: str) -> "Iterator[tuple]":
-        """List no modules: a tool that walks all files already finds them in the bundle."""
+        """List nothing. A tool that walks all files sees the bundle, which has the same modules."""
         return iter(())
 
     def stat(self, path: str) -> tuple[int, ...]:
@@ -242,7 +242,7 @@ class _Module(io.IOBase):
         self._end = end
 
     def readinto(self, buffer: bytearray) -> int:
-        """Fill `buffer` completely except at EOF: MicroPython treats a short read as EOF."""
+        """Fill all of `buffer` unless the file ends, because MicroPython stops at a short read."""
         count = 0
         size = min(len(buffer), self._end - self._at)
         while count < size:

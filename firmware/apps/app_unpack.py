@@ -22,10 +22,10 @@ if TYPE_CHECKING:
 
     from raftnow.firmware.interfaces import Files
 
-# If an app has changed a leftover file, the record has this mark after the file's stamp. Such a
-# file is kept.
+# This mark means "an app has changed this file, so do not delete it". In the record, it follows the
+# file's stamp.
 _CHANGED = "+"
-# A file is first written under this temporary name. The temporary file is already in the
+# A file is first written under this temporary name. The temporary file is created in the
 # destination folder, because a move between folders is unsafe: if the power fails during the move,
 # littlefs cannot find other files until its next write.
 _TEMPORARY = "raftnow-new"
@@ -37,7 +37,7 @@ _PUSHED_BYTES_MAX = const(0xFFFF)  # No bundle is larger.
 
 
 def unpack(files: "Files", number: int | None) -> "Iterator[None]":
-    """Give this node the files of app `number`, in steps that erase at most one sector.
+    """Unpack the files of app `number`. Each step erases at most one sector.
 
     `number` is None if the app has no files. The job then only cleans up after earlier apps.
 
@@ -53,7 +53,7 @@ def unpack(files: "Files", number: int | None) -> "Iterator[None]":
         return
     app = app_files.load(files, number)
     try:
-        # Spare the files that this app has too, and delete the other leftovers.
+        # Delete the leftovers, except those that also belong to this app.
         for count, (path, _, _, _) in enumerate(_entries(app), 1):
             if path in leftovers:
                 leftovers.remove(path)
@@ -61,7 +61,7 @@ def unpack(files: "Files", number: int | None) -> "Iterator[None]":
                 yield
         yield from _delete_unchanged(files, leftovers, record)
 
-        # Write each file of this app whose version (stamp) is new, or that is missing from flash.
+        # Write a file only if its version (stamp) is new, or if it is missing from flash.
         for count, (path, stamp, at, size) in enumerate(_entries(app), 1):
             if not record.get(path, "").startswith(stamp) or _read(files, path, size=0) is None:
                 record[path] = stamp

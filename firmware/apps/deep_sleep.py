@@ -33,7 +33,7 @@ class DeepSleep:
         self.request = request
         self._replica = replica
         self._apps = apps
-        # When the linearizable read ended, or None while it is pending. It is started below.
+        # A linearizable read starts below. `_read_ms` is when it ended, or None until then.
         self._read_ms: int | None = None
         # This is the highest number of chunks that a download has saved. Only a new maximum counts
         # as progress and keeps the node awake. Otherwise a download that keeps starting over would

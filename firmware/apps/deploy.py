@@ -83,7 +83,7 @@ class Deployment:
         self._write_files = write_files
         # Numbers of the complete apps, with the most recently wanted one last.
         self._complete_apps = []
-        self._wanted = 0  # The node accepts the chunks of the app with this number.
+        self._wanted = 0  # the number of the app to download
         self._download = None  # the Download of that app
         # These chunks wait for the job `_save` to write them. The keys are their offsets.
         self._waiting: dict[int, bytes] = {}
@@ -95,7 +95,7 @@ class Deployment:
         self._pushed_ms = -2 * _RARELY_MS  # when a client last sent a chunk
         self._asked_ms = -2 * _RARELY_MS  # when a peer last asked for a chunk
         self._due_ms = 0  # when to request the next chunk
-        # The pause after a damaged download, so that retries do not wear out the flash.
+        # How long to wait before retrying a damaged download. Waiting limits flash wear.
         self._backoff_ms = 0
         self._tries = 0  # requests since the last answer
         self._peer_position = 0  # the index of the peer to ask, modulo the number of peers
@@ -115,11 +115,11 @@ class Deployment:
     def is_idle(self, now_ms: int) -> bool:
         """Return True if the node can discard this Deployment.
 
-        The node must keep it while a push is unfinished, while a lack of space has to be reported,
-        and while a peer may request another chunk.
+        The node must keep it while a push is unfinished, while it has a full flash to report, and
+        while a peer may request another chunk.
         """
-        # A peer's requests can be _RARELY_MS apart, so stay for twice that time. Otherwise each
-        # request could meet a new Deployment, which cannot answer until it has listed its apps.
+        # A peer's requests can be _RARELY_MS apart, so keep this object for twice that time. A new
+        # Deployment must list its apps before it can answer, so it could miss every request.
         is_used = now_ms - max(self._pushed_ms, self._asked_ms) < 2 * _RARELY_MS
         # A push is unfinished if the node wants an app that it does not run. 0 means no app.
         return self._wanted in (0, self._running()) and not (is_used or self._insufficient_kb)
@@ -212,7 +212,7 @@ class Deployment:
                 yield from self._verify(download)
         except OSError as error:
             print("raftnow: app %d cannot be saved: %s" % (self._wanted, error))
-            self._want(0)  # Want no app, which discards the download.
+            self._want(0)  # Discard the download. 0 means no app.
             self._due_ms = self._raft.now_ms + _RARELY_MS
             if error.args[0] not in (FULL, EINVAL):  # EINVAL means that the app is too large.
                 raise
@@ -253,7 +253,7 @@ class Deployment:
         if self._download is not None:
             self._write_files(_discard(self._download))
             self._download = None
-        # Move the app to the end of the list, where `remove_old` spares it.
+        # Move the app to the end of the list, because `remove_old` keeps the last one.
         if number in self._complete_apps:
             self._complete_apps.remove(number)
             self._complete_apps.append(number)
@@ -280,12 +280,13 @@ class Deployment:
             yield
 
     def _request_chunk(self, number: int, now_ms: int) -> None:
-        """Request the next missing chunk, from the same peer for as long as it answers."""
+        """Request the next missing chunk. Keep asking the same peer until it stops answering."""
         raft = self._raft
         if number != self._wanted and not self._is_saving:
             self._want(number)
         offset = self._next_offset()
-        # Wait while another app is being saved, no chunk can be requested, or sending is throttled.
+        # Ask later if another app is being saved, if there is no chunk to request, or if sending is
+        # throttled.
         if number != self._wanted or offset < 0 or now_ms < raft.throttled_until_ms:
             return
 
@@ -308,7 +309,7 @@ class Deployment:
     def _next_offset(self) -> int:
         """Return the offset of the next chunk to request, or a negative number to request none."""
         if self._download is None:
-            # Begin at offset 0, unless a chunk has arrived and `_save` has yet to open the file.
+            # Begin at offset 0. But request nothing while `_save` is about to open the file.
             return -1 if self._is_saving else 0
 
         # Skip the chunks that are queued for writing. Request none if that queue is full.

@@ -11,11 +11,11 @@ class Platform(Protocol):
     """What firmware.apps.runner.Runner needs from a board or a simulated node."""
 
     def load(self, number: int) -> tuple[list[str], bool]:
-        """Make app `number` importable, where 0 is the local app. Raises if it cannot be read.
+        """Make app `number` importable, or raise if it cannot be read. App 0 is the local app.
 
         Returns:
-            The names of its modules, starting with the one that has `main`, and whether its
-            bundle has other files.
+            (the names of its modules, True if its bundle also has other files). The first module is
+            the one that defines `main`.
 
         Raises:
             MemoryError: Its code does not fit into the heap.

@@ -73,7 +73,7 @@ def watch(run: "Run", policy: "RestartPolicy", now_ms: int) -> bool:
     """Do the work of `check` from a timer. Return True if a blocking app must be interrupted.
 
     The interrupt runs the app's `finally` blocks, and its traceback shows the blocking line.
-    Normally `check` then restarts the node. Otherwise the next call of this function does.
+    Normally `check` then restarts the node. If it does not, the next call of `watch` will.
     """
     if run.interrupted is not None:  # The app has already been interrupted inside a lock.
         _, _, interrupted_ms = run.interrupted
@@ -102,7 +102,7 @@ def confirm_left(run: "Run", policy: "RestartPolicy") -> None:
 
 
 def _stuck_lock(run: "Run", now_ms: int) -> "LockState | None":
-    """Return a held lock whose task has ended or has run out of time to leave it, or None."""
+    """Return a stuck lock, or None. A held lock is stuck if its task has ended or is overdue."""
     for lock in run.backend.locks:
         if lock.task is not None and lock.task.done():
             return lock
@@ -121,7 +121,7 @@ def _overdue_lock(run: "Run", now_ms: int) -> "LockState | None":
 
 
 def _end_interrupted(run: "Run", policy: "RestartPolicy") -> None:
-    """Restart the node, whose app was interrupted while it held a lock.
+    """Restart the node, because the app was interrupted while it held a lock.
 
     The message and the backoff depend on the reason for the interrupt. A call that restarts the
     node never returns, so only the first matching case runs.
@@ -130,8 +130,8 @@ def _end_interrupted(run: "Run", policy: "RestartPolicy") -> None:
     lock, violation, _ = run.interrupted
     try:
         frames = [] if run.interrupt is None else run.platform.traceback(run.interrupt)
-        # Only `check_in_sleep` interrupts with a CancelledError. So the app was in time.sleep, and
-        # has not blocked the node. It therefore gets a backoff only if it has also failed.
+        # Only `check_in_sleep` interrupts with a CancelledError. So the app was in time.sleep,
+        # which does not block the node. Its next start is delayed only if it has also failed.
         if isinstance(run.interrupt, asyncio.CancelledError):
             _end_by_force(run, policy, lock, frames)
         if violation == LOCK_OVERDUE:
@@ -147,7 +147,7 @@ def _end_interrupted(run: "Run", policy: "RestartPolicy") -> None:
 def _end_by_force(
     run: "Run", policy: "RestartPolicy", lock: "LockState", frames: "Sequence[tuple[str, int]]"
 ) -> None:
-    """Restart the node, because the app is still inside `lock`. `frames` shows at which line."""
+    """Restart the node, because the app is still inside `lock`. `frames` is the app's stack."""
     # Delay the next start if the app has failed, because it may fail again after each boot. An
     # outage of the cluster does not count, as it is not the app's fault.
     backoff = run.error is not None and not isinstance(run.error, OUTAGES)

@@ -139,7 +139,7 @@ class RestartPolicy:
 
     def reset_node(self) -> None:
         """Reset the chip for an app that has called machine.reset. This counts as a failure."""
-        # Save the backoff (s) for the next boot. If another app will run then, it needs none.
+        # Save the backoff (s) for the next boot. Save 0 if a different app will run then.
         self._crashes.record_app_reset(0 if self._is_replaced() else self._backoff_ms // 1000)
         self._platform.reset()
 
@@ -170,7 +170,7 @@ class RestartPolicy:
             self._platform.force_restart(text)
 
     def on_boot(self) -> int:
-        """If the app has caused this boot, report that. Return the delay until it starts (ms)."""
+        """If the app has caused this boot, report that. Return the ms until the app may start."""
         # An app can cause a boot in two ways. One is machine.reset, which leaves the backoff in the
         # crash counter. After any other boot, `take_app_reset` returns 0.
         action = _RETRY

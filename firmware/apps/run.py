@@ -51,7 +51,7 @@ _CALL_BYTES = const(512)  # One new task or one pending call takes at most this 
 _CANCEL_BYTES = const(224)
 _COVERED_TASKS = const(10)
 _STOPPING_MS = const(800)  # While an app is being stopped, a time slice may last this long.
-# In the long run, an app may block its node for this many ms per ms in which the node gets to run.
+# On average, an app must let its node run for 1 ms after every 3 ms of blocking.
 _BLOCKED_RATIO = const(3)
 # Once the app's time slice has lasted this long, the node runs even during a short sleep.
 _OVERDUE_MS = const(30)
@@ -119,12 +119,12 @@ class Run:
         self._deadline_ms: int | None = None
         self._forced_turns = 0
         self._was_interrupted = False
-        # An app that has blocked the node owes it some running time. That debt is paid off at the
-        # moment `_repaid_ms`. See `charge`.
+        # An app that has blocked the node owes it some running time. `_repaid_ms` is when that debt
+        # will be paid off. See `charge`.
         self._repaid_ms = 0
 
     async def main(self, module: str) -> None:
-        """Import the app and run its `main`. Tasks that `main` starts go on after it returns."""
+        """Import the app and run its `main`. Other tasks keep running after `main` returns."""
         try:
             import_module = self.platform.begin_import()
             app = import_module(module)
@@ -134,7 +134,7 @@ class Run:
             self.fail(error)
 
     def create_task(self, coroutine: "Any") -> "asyncio.Task":
-        """Replace asyncio.create_task to track the app's tasks, which MicroPython does not do."""
+        """Act as asyncio.create_task, but remember the task. MicroPython cannot list all tasks."""
         if not hasattr(coroutine, "send"):
             raise TypeError("coroutine expected")
         if len(self._tasks) >= self._prune_at:
@@ -242,22 +242,23 @@ class Run:
             self.interrupted = lock, violation, now_ms
 
     def allowed_ms(self, began_ms: int) -> int:
-        """Return how long a time slice from `began_ms` may last before the app is BLOCKED.
+        """Return the limit (ms) for the time slice that began at `began_ms`.
 
-        Recent blocking shortens the limit. Otherwise an app could block almost all the time, by
-        letting the node take a single step between two long calls.
+        An app that exceeds the limit is stopped as BLOCKED. Recent blocking shortens the limit.
+        Otherwise an app could block almost all the time, by letting the node take a single step
+        between two long calls.
         """
         if self._was_interrupted or self._deadline_ms is not None:
             return _STOPPING_MS  # The app has been interrupted or cancelled.
-        # Each ms of running time that the app still owes the node stands for _BLOCKED_RATIO ms of
-        # recent blocking (see `charge`). Subtract that blocking from the full limit.
+        # Subtract the recent blocking from the full limit. `charge` has recorded that blocking as a
+        # debt: 1 ms owed for every _BLOCKED_RATIO ms blocked.
         owed_ms = max(0, self._repaid_ms - began_ms)
         return max(SLOW_MS, BLOCKED_MS - _BLOCKED_RATIO * owed_ms)
 
     def charge(self, began_ms: int, took_ms: int) -> None:
-        """Record a time slice that has blocked the node, which shortens `allowed_ms` for a time."""
+        """Record a time slice that has blocked the node. This lowers `allowed_ms` for a while."""
         # For each _BLOCKED_RATIO ms of blocking, the app owes the node 1 ms of running time.
-        # Nothing is repaid during the slice itself, so one of 900 ms adds 900 + 300 ms.
+        # Nothing is repaid during the slice itself, so a 900 ms slice adds 900 + 300 ms.
         self._repaid_ms = max(self._repaid_ms, began_ms) + took_ms + took_ms // _BLOCKED_RATIO
 
     def is_late(self, now_ms: int) -> bool:
@@ -323,7 +324,7 @@ class Run:
 
     def needs_polling(self) -> bool:
         """Return True if the app needs frequent time slices even while none of its tasks is due."""
-        # The app is ending if it has failed, or has been cancelled, which sets `_deadline_ms`.
+        # The app is ending if it has failed (`error`) or has been cancelled (`_deadline_ms`).
         is_ending = self.error is not None or self._deadline_ms is not None
         return is_ending or self.backend.needs_polling()
 
@@ -376,5 +377,5 @@ def must_serve(sleep_ms: int, slice_ms: int) -> bool:
 
 
 def _reject_power_down(*arguments: object) -> None:
-    """Reject a call that would stop the radio and the watchdog, leaving the node unreachable."""
+    """Reject the call. With its radio and watchdog stopped, the node would be unreachable."""
     raise RuntimeError("this would switch off the radio: use asyncio.sleep or machine.deepsleep")

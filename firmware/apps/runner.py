@@ -121,8 +121,7 @@ class Runner:
         # In the state BEFORE_SLEEP, this holds the pending sleep.
         self._sleep: DeepSleep | None = None
         self._free_bytes = 0  # This much heap was free for the app when its current run began.
-        # The last warning about blocking was given at this time. None means that there was no
-        # recent warning.
+        # `_warned_ms` is when we last warned about blocking, or None if that was not recently.
         self._warned_ms: int | None = None
         self._has_files = False
 
@@ -164,7 +163,7 @@ class Runner:
     def is_replaced(self) -> bool:
         """Return True once the node must switch to another app, or load this one again.
 
-        This stays True if the same app is requested again while it is being stopped: the next
+        This stays True even if the cluster switches back to this app while it is stopping. The next
         Runner then starts it afresh.
         """
         if self._apps.running_app != self._number or self._apps.must_restart:
@@ -205,7 +204,7 @@ class Runner:
         return self._has_files or self._apps.files.size(UNPACKED_FILES) > 0
 
     def _unpack(self) -> "Iterator[None]":
-        """Write the app's files. This is a job, so the node does not miss a heartbeat."""
+        """Write the app's files. Work in small steps, so that the node misses no heartbeat."""
         try:
             from raftnow.firmware.apps.app_unpack import unpack
 
@@ -240,7 +239,7 @@ class Runner:
         return True
 
     def _must_stop(self) -> bool:
-        """Return True if the run must end. Enter STOPPING if a reason for that has arisen."""
+        """Return True if the run must end. Enter STOPPING on an error, switch or divergence."""
         if self.run.error is not None or self.is_replaced() or self._replica.is_diverged:
             self._enter(_STOPPING)
         return self._state != _RUNNING and self._state != _STABLE
@@ -286,7 +285,7 @@ class Runner:
     def note_blocking(self, began_ms: int, took_ms: int, frames: list[tuple[str, int]]) -> None:
         """Account for a time slice of at least SLOW_MS, and warn that the app has blocked.
 
-        The warning names the app's line if the traceback `frames` is not empty.
+        The warning includes the app's line number if the traceback `frames` is not empty.
         """
         self.run.charge(began_ms, took_ms)
         if self._must_stop():
@@ -350,8 +349,8 @@ class Runner:
             if not self.is_replaced():
                 self._policy.report("%s has ended" % self._policy.file)
         elif isinstance(error, SleepRequest):
-            # The module is imported this late because the app's memory has just been freed, so it
-            # is sure to fit.
+            # Import the module only now. The app's memory has just been freed, so the module is
+            # sure to fit.
             from raftnow.firmware.apps.deep_sleep import DeepSleep
 
             unload("apps.deep_sleep")

@@ -60,8 +60,8 @@ class SettingsManager:
         self._restart = restart
         self._number = config.pushed
         self._stamp = config.stamp
-        # The bundle number of the settings that this node has finished dealing with. While the
-        # cluster's settings have the same number, there is nothing to do.
+        # `_settled` is the number of the last settings bundle that this node has fully handled.
+        # There is nothing to do until the cluster has a different number.
         self._settled = _UNSETTLED if numbers.get(nvs.TRIAL) > 0 else config.pushed
         self._rollout = None  # the generator of a change in progress
         replica.on_poll(admin.SETTINGS_STATUS, self.status)
@@ -103,7 +103,8 @@ class SettingsManager:
     def is_trying(self) -> bool:
         """Return True while this node has yet to confirm the settings with which it has booted."""
         trial = self._numbers.get(nvs.TRIAL)
-        # `trial` is the number of the settings on trial. It is 0 for none, and negative if failed.
+        # `trial` is the number of the settings on trial. It is 0 if there is no trial, and negative
+        # after a failed trial.
         return trial > 0 and trial == self._number
 
     def status(self) -> bytes:
@@ -124,7 +125,7 @@ class SettingsManager:
             return b""
 
     def _pass_turn(self, sender: int, turn: int) -> None:
-        """As leader, store `turn` in the metadata field TURN if its serial number is the next one.
+        """As leader, set the metadata field TURN to `turn`, if `turn` has the next serial number.
 
         Nodes that ask for the turn at the same time send the same serial number, so only one wins.
         """

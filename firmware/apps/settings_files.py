@@ -67,7 +67,7 @@ def load_pushed(
     new_config: "Callable[[dict, int], Any]",
     log: "Callable[[str], object]",
 ) -> "Any":
-    """Return the config for this boot, with the pushed settings that are on trial or confirmed.
+    """Return the config for this boot. Pushed settings apply if they are on trial or confirmed.
 
     Args:
         files, numbers: The node's files and persistent integers.
@@ -155,7 +155,7 @@ def _count_boot(numbers: "Integers") -> None:
 def _extract(flashed: dict, files: "Files", number: int, confirmed: int) -> None:
     """Save this node's part of bundle `number` as a SETTINGS_FILE.
 
-    All earlier such files are deleted, except that of the bundle `confirmed`.
+    Delete the older settings files, but keep the file of bundle number `confirmed`.
     """
     from raftnow.firmware.apps import app_files
 
@@ -168,7 +168,7 @@ def _extract(flashed: dict, files: "Files", number: int, confirmed: int) -> None
     head, sealed = b"".join(chunks).split(b"\n", 1)
 
     own = {}
-    # Decrypt the bundle only if it is newer than the flashed config. A board that was flashed later
+    # Decrypt the bundle only if it is newer than the flashed config. A board flashed after the push
     # needs nothing from the bundle, and may have a newer secret.
     revision = int(head.split()[1])  # `head` is like b"settings 7".
     if revision > flashed.get("revision", 0):

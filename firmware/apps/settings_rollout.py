@@ -41,7 +41,8 @@ if TYPE_CHECKING:
 
 TRIAL_MS = const(30_000)
 TRIAL_BOOTS_MAX = const(3)
-# After this long, the leader takes the turn away from a node, because that node may be off.
+# A node may keep its turn for this long. Then the leader ends the turn, in case the node has lost
+# power.
 TURN_MS = const(60_000)
 _STEP_MS = const(100)
 _REPEAT_MS = const(300)  # interval between requests to the leader
@@ -91,7 +92,7 @@ class Rollout:
             if self._raft.is_current():
                 metadata = self._replica.metadata()
                 if metadata[TURN] != self._turn:
-                    # The turn to restart has changed hands. `_advance` times its waits from here.
+                    # The turn has changed hands. `_advance` measures its timeouts from now.
                     self._turn = metadata[TURN]
                     self._turn_ms = self._replica.now_ms()
                 if (yield from self._advance(metadata)):
@@ -103,7 +104,8 @@ class Rollout:
         numbers = self._numbers
         end_ms = self._replica.started_ms + TRIAL_MS
         has_contact = yield from self._catch_up(end_ms)
-        # A cluster's only voter catches up without its radio, so it needs further proof.
+        # A cluster's only voter catches up without its radio, so that does not prove that the radio
+        # works.
         if has_contact and self._raft.configuration.voters == (self._raft.identity,):
             has_contact = yield from self._await_witness(end_ms)
         if has_contact and numbers.set(nvs.SETTINGS, self._number):
@@ -152,7 +154,7 @@ class Rollout:
         wanted = metadata[SETTINGS]
         holder = metadata[TURN] & ID_MASK  # the node whose turn it is to restart, or 0
         waited_ms = now_ms - self._turn_ms  # since the turn last changed hands
-        # This node runs with the settings `_number`. The settings `_failed` have failed on it.
+        # `_number` is the bundle that this node uses now. `_failed` is a bundle that failed here.
         has_failed = wanted > 0 and wanted == self._failed and wanted != self._number
         # The node is settled if it has given up on the wanted settings, or already runs with them.
         is_settled = (has_failed and not self._may_retry) or wanted == self._number
@@ -173,12 +175,12 @@ class Rollout:
             # because it may have to take that turn away.
             return not (is_leader and holder)
         elif not (self._is_known(wanted) or self._apps.deployment().holds(wanted)):
-            # Download the bundle with the settings. A node downloads one bundle at a time, so a
-            # newer app goes first.
+            # Download the settings bundle. A node downloads one bundle at a time, so a newer app
+            # goes first.
             if not self._apps.is_outdated():
                 self._apps.deployment().tick(wanted, now_ms)
         elif holder == raft.id:
-            # This node has both the settings and the turn, so restart with them.
+            # This node has both the settings and the turn, so it can restart now.
             yield from self._switch(metadata)
         elif not holder and (waited_ms >= _LEADER_DELAY_MS or not is_leader):
             # No node has the turn, so ask for it. A leader lets the other nodes go first.
@@ -186,7 +188,7 @@ class Rollout:
         return False
 
     def _is_known(self, number: int) -> bool:
-        """Return True if settings `number` are known to work: the flashed (0) or previous ones."""
+        """Return True for the flashed settings (0) and the previous ones. They need no trial."""
         return number in (0, self._numbers.get(nvs.PREVIOUS_SETTINGS))
 
     def _switch(self, metadata: tuple) -> "Iterator[int]":
@@ -202,8 +204,8 @@ class Rollout:
                 replica.yield_leadership("restart")
                 yield _STEP_MS
 
-        # After a restart or in a minority, a node's metadata may be old, so catch up and check
-        # again that this node has the turn.
+        # The metadata may be stale if this node has just restarted or is cut off. So catch up, and
+        # check again that this node has the turn.
         is_current = yield from self._catch_up(replica.now_ms() + self._raft.settings.proposal_ms)
         latest = replica.metadata()
         if not is_current or (latest[SETTINGS], latest[TURN]) != (wanted, metadata[TURN]):

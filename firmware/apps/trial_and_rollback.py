@@ -59,8 +59,8 @@ _APP_TRIAL_MAX_MS = const(125_000)
 # Nodes take turns to try new settings. If no node has taken a turn for this long, every node that
 # is awake has tried them, so the trial ends.
 _SETTINGS_TRIAL_MS = const(5000)
-# A node does not offer to lead for a minute after its app has blocked it. If the app blocks again
-# within that time, the node does not offer to lead for a day.
+# When an app blocks its node, the node counts as unfit to lead for the next minute. A second
+# incident within that minute extends the time to a day.
 _BLOCKED_ONCE_MS = const(60_000)
 _BLOCKED_AGAIN_MS = const(86_400_000)
 
@@ -108,11 +108,10 @@ class AppManager:
         self._module = ""  # This is the name of the running module. It is empty if there is none.
         self._error = b""  # the running app's last error
         self.rollback_error = b""  # If a newer app was rolled back, this holds its error.
-        # At this time, the node next reports that the app fails. None means that no report is
-        # planned.
+        # `_report_ms` is when the next vote for a rollback is due, or None if none is planned.
         self._report_ms: int | None = None
         # Voters prefetch the cluster's previous app whenever its number differs from
-        # `_previous_app`. So start with that number if the app is already in flash, else with 0.
+        # `_previous_app`. If that app is not in flash yet, 0 triggers the prefetch.
         self._previous_app = replica.metadata()[PREVIOUS_APP] % ON_TRIAL
         if not (self._previous_app and self._is_voter() and self._is_intact(self._previous_app)):
             self._previous_app = 0
@@ -121,9 +120,9 @@ class AppManager:
         self._trial_ms = 0
         # These nodes have reported the app's failure since `_trial_ms`.
         self._failed_nodes = []
-        # Until this time, the node does not take over from a leader, because its app has blocked.
+        # After its app has blocked, this node declines to take over as leader until this time.
         self._unfit_until_ms = 0
-        # Which of the other voters was last asked to take over as leader, as a list index.
+        # An index into the other voters. It marks the last one that we asked to take over.
         self._relief_position = 0
         replica.route(frame_types.APP_CHUNK, FROM_NODES | FROM_CLIENTS, self.on_app_chunk)
         replica.route(frame_types.CHUNK_REQUEST, FROM_NODES, self._on_chunk_request)
@@ -290,7 +289,7 @@ class AppManager:
         return (head + text)[:STATUS_DATA_MAX]
 
     def mark_stable(self) -> None:
-        """Record that the app has run for a minute without failing, so its push is not to blame."""
+        """Record that the app has run well for a minute. This node will not vote against it."""
         self.started(self._module)  # This clears the app's last error.
         self._report_ms = None  # Stop voting for a rollback.
         self._numbers.set(nvs.GOOD_APP, self.running_app)
@@ -310,7 +309,7 @@ class AppManager:
         """
         raft = self._replica.raft
         now_ms = self._replica.now_ms()
-        # Each incident makes this node unfit to lead for a time. Another in that time is a repeat.
+        # An incident is a repeat if this node is still unfit to lead after the previous one.
         is_repeated = now_ms < self._unfit_until_ms
         self._unfit_until_ms = now_ms + (_BLOCKED_AGAIN_MS if is_repeated else _BLOCKED_ONCE_MS)
         other_voters = [peer for peer in raft.configuration.voters if peer != raft.identity]
@@ -346,7 +345,7 @@ class AppManager:
     # The leader's side of trials and rollbacks. `field` is the metadata field APP or SETTINGS.
 
     def activate(self, number: int, field: int = APP) -> None:
-        """As leader, propose that all nodes switch to the app or the settings `number`.
+        """As leader, propose that all nodes switch to bundle `number` (an app or settings).
 
         `field` is APP or SETTINGS. Normally this begins a trial, in which a rollback would restore
         the current app or settings.
@@ -367,14 +366,15 @@ class AppManager:
         # app is still on trial and has failed on this node, keep the older target.
         is_current_failing = field == APP and previous & ON_TRIAL and self._error
         if number == previous % ON_TRIAL:
-            # The user is going back. Begin no trial, so that no rollback can undo that decision.
+            # The user is switching back to the previous version. Skip the trial, because a rollback
+            # would undo that decision.
             previous = current
         elif not is_current_failing:
             previous = current | ON_TRIAL
         self._replica.set_metadata({field: number, field + _PREVIOUS: previous})
 
     def note_failure(self, peer: int, number: int) -> None:
-        """As leader, record that the app or the settings `number` fail on the node `peer`.
+        """As leader, record that bundle `number` (an app or settings) has failed on `peer`.
 
         All nodes try an app at once, and it is rolled back if it fails on most of them. Settings
         are tried by one node at a time, and are rolled back at the first failure.

@@ -104,7 +104,7 @@ class GuardedWlan:
         # `is_on` is a tuple that holds the optional argument. Act only if it asks for a change.
         if is_on and bool(is_on[0]) != self._is_active:
             if self is not self._ap:
-                # This is the station. Whether it is switched on or off, it is left disconnected.
+                # This is the station. Both active(True) and active(False) only disconnect it.
                 self.disconnect()
             elif self._is_active:  # Switch the access point off.
                 self._wlan.active(False)
@@ -115,7 +115,7 @@ class GuardedWlan:
                 try:
                     self._wlan.config(channel=channel, **self._deferred)
                 except Exception:
-                    # The password may not have been set, so switch the access point off again.
+                    # Switch the access point off again, because it might have no password.
                     self._wlan.active(False)
                     raise
                 finally:
@@ -184,7 +184,7 @@ class GuardedWlan:
         A change that would cut the node off from its cluster raises OSError. The parameters in
         _SET_BY_THE_NODE are ignored.
         """
-        # `config("ssid")` gets a value. `_deferred` has those that the driver has yet to receive.
+        # `config("ssid")` gets a value. Look in `_deferred` first, and then ask the driver.
         if names and names[0] in self._deferred:
             return self._deferred[names[0]]
         if names:

@@ -33,7 +33,7 @@ def mount(files: "Files", number: int, free_bytes: int) -> tuple[list[str], bool
         MemoryError: The modules that are not frozen need more heap than `free_bytes`.
         OSError, ValueError: The bundle is missing or damaged.
     """
-    # Import the package of frozen app code, for its list of digests. An image may lack the package.
+    # Get the digests of the frozen app code. Some images have no frozen app code.
     try:
         index = __import__(app_files.FROZEN)
         del sys.modules[app_files.FROZEN]

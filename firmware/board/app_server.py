@@ -12,7 +12,7 @@ if TYPE_CHECKING:
 
 
 def start_server(cb: "Callable", host: str, *arguments: "Any", **options: "Any") -> "Any":
-    """Start a server in which an error of the handler `cb` only closes that connection.
+    """Start a server. If the handler `cb` raises, close its connection and keep serving.
 
     Any client could provoke such an error, so it must not end the app. This function is a
     generator, which MicroPython can await.
@@ -43,8 +43,8 @@ def start_server(cb: "Callable", host: str, *arguments: "Any", **options: "Any")
     finally:
         sys.modules["socket"] = app_socket
 
-    # `send` above ran into an `await`, which never reached the event loop. Yield to the loop now,
-    # and pass any cancellation on to `starting`.
+    # `starting` has stopped at an `await`, but it yielded to us and not to the event loop. Yield to
+    # the loop on its behalf, and pass any cancellation on to `starting`.
     try:
         yield
     except BaseException as error:

@@ -16,7 +16,7 @@ def sleep(seconds: float) -> None:  # type: ignore[replaces the imported functio
 
 
 def gmtime(*seconds: int) -> tuple[int, ...]:  # type: ignore[replaces the imported function]
-    """Convert as MicroPython does, but reject a Unix time, whose date would be 30 years off."""
+    """Like MicroPython's gmtime, but reject Unix times. They would give a date 30 years off."""
     check_board_time(*seconds)
     return _gmtime(*seconds)
 

@@ -50,8 +50,8 @@ _FIRMWARE_MODULES = ("asyncio", "raftnow")  # These stay loaded when an app is u
 # The originals of the functions that are replaced while an app runs.
 _power_functions: dict = {name: getattr(machine, name, None) for name in POWER_FUNCTIONS}
 
-# An app imports these modules as `_espnow`, `socket` and `tls`. So `sys.modules` need not also list
-# them under their real names, which would only take heap.
+# An app imports these modules as `_espnow`, `socket` and `tls`. Remove their real names from
+# `sys.modules`, to save heap.
 unload("board.app_espnow")
 unload("board.app_socket")
 unload("board.app_tls")
@@ -93,7 +93,7 @@ class BoardPlatform:
         self._keep_reserve()
 
     def start_run(self) -> bool:
-        """Step the node until the app starts. Return False if it has been replaced instead."""
+        """Step the node until the app starts. Return False if the app is replaced first."""
         while not self._runner.is_replaced():
             if self._runner.start_if_due() is not None:
                 self._node.has_run_app = True
@@ -165,7 +165,7 @@ class BoardPlatform:
         """Repair the event loop after `error` has ended it. Re-raise unless the app caused it."""
         main_task.close()
         asyncio_internals.requeue_current_task()
-        # The app is the cause only if its time slice is running, or it is being interrupted.
+        # Blame the app only during its time slice, or while the stopper is interrupting it.
         if not (self._stopper.is_running or self._stopper.is_interrupting):
             raise error  # This is an error in the node, a restart, or the user's Ctrl-C.
         # The interrupt was meant for the app, but has arrived between two tasks.
@@ -205,7 +205,7 @@ class BoardPlatform:
             run.fail(KeyboardInterrupt(), violation)
 
     def _run_node(self, pause_ms: int) -> None:
-        """Step the node until the app may have work, for at most about `pause_ms`.
+        """Step the node until the app may have work, or until about `pause_ms` have passed.
 
         The node does not return to asyncio after each step, because a turn of the event loop costs
         as much time as handling a frame.
@@ -249,8 +249,8 @@ class BoardPlatform:
     def _watch_locks_until(self, end_ms: int) -> int:
         """Sleep inside a pin or timer handler, and keep checking the locks.
 
-        The timer that normally checks them cannot run during a handler. Return shortly before
-        `end_ms`, with the ms that are left.
+        The timer that normally checks them cannot run during a handler. Stop shortly before
+        `end_ms`, and return the ms that are left.
         """
         while True:
             now_ms = supervisor.clock.now_ms()
@@ -280,7 +280,8 @@ class BoardPlatform:
                 if left_ms <= TICK_MS:
                     return max(0, left_ms)
         finally:
-            # The app continues in a new time slice. `_end_slice` has left its folder, so go back.
+            # The app continues in a new time slice. Restore its working directory, which
+            # `_end_slice` has changed.
             self._stopper.begin_slice()
             os.chdir(folder)
 
@@ -308,7 +309,7 @@ class BoardPlatform:
     def _return_memory_to_wifi(self) -> None:
         """If the app has made the heap grow, shrink it again. Restart the node if that fails.
 
-        A full heap grows by taking an area of memory that Wi-Fi needs, so the node cannot send.
+        A full heap grows into an area of memory that Wi-Fi needs. The node then cannot send.
         MicroPython gives the area back only once it holds no live object.
         """
         if not stopper.has_heap_grown():
@@ -334,8 +335,8 @@ class BoardPlatform:
     # The Platform interface.
 
     def load(self, number: int) -> tuple[list[str], bool]:
-        # The default describes a plain /app.py: one module, and no files to unpack. It applies if
-        # that file exists and no app was pushed (`number` is 0).
+        # If no app was pushed (`number` is 0) and /app.py exists, that file is the app. It has one
+        # module, and no files to unpack.
         loaded = ["app"], False
         if number or "app.py" not in os.listdir("/"):
             from raftnow.firmware.board.app_mount import mount
@@ -361,7 +362,8 @@ class BoardPlatform:
         # The exception handler is removed, because it would keep the run in memory.
         asyncio.new_event_loop().set_exception_handler(None)
         asyncio_internals.forget_last_error()
-        # Unload the modules that the app has imported. `_modules` were loaded before it began.
+        # Unload the modules that the app has imported. Keep those in `_modules`, which were loaded
+        # before the app started.
         for name in _app_modules() - self._modules:
             del sys.modules[name]
         # Attach the node's console again. The app may have replaced it. MicroPython also detaches
@@ -506,7 +508,7 @@ def _patch_modules(
 
 
 def _replace_networking(run: "Run") -> None:
-    """Give the app sockets that keep the node running while they wait, and deny it ESP-NOW."""
+    """Replace the app's sockets, so that the node runs while they wait. Deny the app ESP-NOW."""
     del sys.modules["espnow"]
     sys.modules["_espnow"] = app_espnow
     sys.modules["socket"] = app_socket
@@ -527,7 +529,7 @@ def _start_server(*arguments: "Any", **options: "Any") -> "Any":
 
 
 def _restore_networking() -> None:
-    """Undo `_replace_networking`, which frees heap and gives the REPL the original modules."""
+    """Undo `_replace_networking`. Doing so frees heap and gives the REPL the original modules."""
     for name in "_espnow", "usocket", "tls":
         sys.modules.pop(name, None)
     sys.modules["espnow"] = espnow

@@ -57,7 +57,7 @@ class Crashes:
     def crashed(self) -> bool:
         """Record a crash. Return False if the count could not be saved."""
         self.set("running", 0)
-        # firmware.services.restarts reports "restarts" to clients. "crashes" leads to safe mode.
+        # There are two counters. Clients see "restarts", and too many "crashes" trigger safe mode.
         self.set("restarts", self.get("restarts") + 1)
         return self.set("crashes", self.get("crashes") + 1)
 
@@ -70,7 +70,7 @@ class Crashes:
             self.record_clean_stop()
 
     def take_app_reset(self) -> int:
-        """If the app's machine.reset caused this boot, return and clear its backoff (s), else 0."""
+        """Return and clear the app's backoff (s). It is 0 unless the app has reset the chip."""
         backoff_s = self.get("backoff")
         if backoff_s:
             self.set("backoff", 0)

@@ -64,7 +64,7 @@ class Files:
             return 0
 
     def free_kb(self) -> int:
-        """Return the KB available to a new app, including the reserve, capped to fit 16 bits."""
+        """Return the KB available to a new app, including the reserve. The maximum is 65535."""
         block_bytes, _, _, free_blocks = os.statvfs("/")[:4]
         return min(block_bytes * free_blocks // 1024 + self.reserve_kb(), 0xFFFF)
 

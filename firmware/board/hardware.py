@@ -38,7 +38,7 @@ _AREA_MAX = const(256_000)
 # frees an area in which only the first block is in use.
 _ANCHOR_BYTES = const(32)
 
-# These are positions in a region of esp32.idf_heap_info.
+# esp32.idf_heap_info returns one tuple per memory region. These are indexes into that tuple.
 _FREE_BYTES = const(1)
 _LARGEST_FREE = const(2)
 
@@ -56,8 +56,8 @@ class Board:
         self.radio = EspNowRadio(channel, txpower=config.txpower, rate=config.rate)
         anchor = grow_heap(config.app_wifi or config.gateway is not None)
         self.files = Files()
-        # IdleGc measures the heap when it is created. Do that now, before loading the journal fills
-        # the heap with garbage.
+        # IdleGc measures the heap when it is created. Create it now, because loading the journal
+        # will fill the heap with garbage.
         self.garbage = IdleGc(gc.collect, free_for_app, anchor)
         self.clock_ms = supervisor.clock.now_ms
         self.set_rtc = set_rtc

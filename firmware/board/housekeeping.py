@@ -20,9 +20,9 @@ _DEAF_MS = 60_000
 # at the lowest free address, so this limit keeps the top of the heap free in one block. `make ram`
 # measures that block.
 GARBAGE_MAX = 18_000
-# When little heap is free, `garbage_max` lowers that limit, to keep a free block of this size. If
-# half the free heap is less than this, it keeps that half free. The extra collections cost time.
-# Without them, long-lived objects would fragment the heap until no gap holds 500 bytes.
+# When little heap is free, `garbage_max` lowers that limit, to keep a free block of this size. The
+# block takes at most half the free heap. The extra collections cost time. Without them, long-lived
+# objects would fragment the heap until no gap holds 500 bytes.
 _BLOCK_BYTES = 10_000
 # An app must leave this much heap free: for gaps that are too small to use, and for what the node
 # allocates until the next measurement. With 4 KB, the heap of a busy gateway overflowed.
@@ -139,7 +139,7 @@ class IdleGc:
         self.measure(0)
 
     def free(self) -> tuple[int, int] | None:
-        """Return (latest, lowest) of the measurements of the bytes that are free for the app.
+        """Return the app's free heap in bytes, as (latest measurement, lowest measurement).
 
         Only measurements since `forget_lowest` count. Returns None if there has been none.
         """
@@ -152,9 +152,9 @@ class IdleGc:
     def collect_if_quiet(self, frames: int, is_quiet: "Callable[[], bool]") -> bool:
         """Collect garbage if that is due and the node is quiet. Return True if it was collected.
 
-        Time is counted in `frames`, the frames sent and received since boot. A collection is due
-        at the count `_collect_at`. From `_measure_at` on, it also measures the heap. After
-        _OVERDUE_FRAMES more, it no longer waits for the node to be quiet.
+        `frames` counts the frames sent and received since boot. A collection is due when it reaches
+        `_collect_at`. Once it reaches `_measure_at`, the collection includes a heap measurement. If
+        that measurement is _OVERDUE_FRAMES late, collect even on a busy node.
         """
         if frames < self._collect_at:
             return False

@@ -20,7 +20,8 @@ class NvsIntegers:
         """Store the integer `name` durably. An unchanged value is not written.
 
         Returns:
-            False if there is no space: an app may have filled NVS, and the board must keep running.
+            False if NVS is full. That raises no error, because the board must keep running even if
+            an app has filled NVS.
         """
         if self.get(name) != value:
             try:

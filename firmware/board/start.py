@@ -26,8 +26,8 @@ _BOOT_MODULES = (
     "flash.journal_reader",
 )
 # The code of the modules in `_ASSEMBLED_MODULES` stays in use, but nothing imports them again.
-# Unloading them frees their module objects. The app runner's modules then reuse their slots, so
-# `sys.modules` need not grow.
+# Unloading them frees their module objects. It also frees slots in `sys.modules`, so that dict need
+# not grow when the app runner is imported.
 _ASSEMBLED_MODULES = (
     "board.identity",
     "node.airtime",
@@ -82,9 +82,9 @@ def start(collect: "Callable[[Config], object]") -> "Started":
         node = start_node(config)
     except ConfigError as error:
         trial = numbers.get(nvs.TRIAL)
-        # Settings on trial may be the cause, for example with an LED at a GPIO that the chip lacks.
-        # `trial` is positive during a trial. Negate it, which marks those settings as failed, and
-        # restart without them.
+        # The settings on trial may be at fault. For example, the LED's GPIO may not exist. `trial`
+        # is positive during a trial. Negate it, which marks those settings as failed, and restart
+        # without them.
         if trial > 0 and numbers.set(nvs.TRIAL, -trial):
             supervisor.restart("the new settings cannot be used: %s" % error)
         return None, "config: %s" % error

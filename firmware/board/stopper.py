@@ -50,7 +50,7 @@ _FILLS_MS = const(5)
 _GROWTH_PER_MS = const(300)
 # This much memory is set aside for stopping an app that has filled the heap.
 _RESCUE_BYTES = const(512)
-_FREE_BYTES = const(1)  # the position of the free bytes in a region of idf_heap_info
+_FREE_BYTES = const(1)  # index of "free bytes" in each tuple of idf_heap_info
 
 # This list has an element while the probe of `is_in_handler` waits in the scheduler's queue.
 _probes = []
@@ -73,7 +73,7 @@ def is_ctrl_c(error: BaseException) -> bool:
     """
     try:
         send_ctrl_c()
-        # The interpreter checks for a pending Ctrl-C at each branch or loop, so it arrives in here.
+        # The Ctrl-C arrives during this loop, because MicroPython checks for one at each branch.
         for _ in range(_CTRL_C_DELAY_MS // 10):
             time.sleep_ms(10)
     except KeyboardInterrupt as ctrl_c:
@@ -95,8 +95,8 @@ class Stopper:
         self._interrupts = 0  # interrupts sent in this time slice
         # True means that an interrupt was sent, and may not have arrived yet.
         self.is_interrupting = False
-        # This counts the timer checks that have run outside a time slice since `_violation` was
-        # set.
+        # The number of timer checks since `_violation` was set. Checks during a time slice do not
+        # count.
         self._stuck_checks = 0
         self._runner = runner
         self._began_ms = 0
@@ -134,7 +134,7 @@ class Stopper:
         return self._violation or self._earlier_violation
 
     def end_slice(self) -> str | None:
-        """End the app's time slice. Return the violation if it must be stopped, else None.
+        """End the app's time slice. Return the violation if the app must stop, else None.
 
         The stopper keeps watching, because the app's `finally` blocks may block too.
         """
@@ -190,10 +190,10 @@ class Stopper:
         if not may_have_filled and time.ticks_diff(now, self._measure_ticks) < 0:
             return False
 
-        # The heap counts as full when its unused part falls below the `min` here. Garbage alone
-        # does not bring it that low, because it is collected earlier (see `garbage_max`).
+        # The heap counts as full if `spare_bytes` is negative. Garbage alone cannot cause that,
+        # because a collection runs first (see `garbage_max`).
         spare_bytes = unused_heap() - min(RESERVE_BYTES, gc.threshold())
-        # Measure again when an app that grows quickly could have used up the spare bytes.
+        # Measure again before a fast-growing app can use more than the spare bytes.
         self._measure_ticks = time.ticks_add(now, spare_bytes // _GROWTH_PER_MS)
         return spare_bytes < 0 or has_heap_grown()
 
@@ -258,7 +258,8 @@ def is_in_handler() -> bool:
     MicroPython runs no other scheduled function during a handler. So this function schedules a
     probe, and checks whether the probe runs. The probe is a call that empties the list `_probes`.
     """
-    # At most one probe is queued, or a handler that sleeps often would fill the scheduler's queue.
+    # Queue at most one probe. Otherwise a handler that sleeps often would fill the scheduler's
+    # queue.
     if not _probes:
         # Creating the bound method may raise MemoryError. Do it before the append, or `_probes`
         # would list a probe that was never scheduled.

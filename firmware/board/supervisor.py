@@ -99,7 +99,7 @@ def run(start: "Callable") -> None:
         why, is_crash = request.args
         _reset(why, is_crash)
     except BaseException as error:
-        _crash(error)  # This restarts the board after a pause, unless Ctrl-C ends that pause.
+        _crash(error)  # This waits and then restarts the board. It returns only on Ctrl-C.
         why = "stopped from the keyboard after a crash"
 
     # Clean up for the REPL. Ctrl-C is disabled meanwhile, because a host may send it twice.
@@ -121,8 +121,8 @@ def log_error(error: BaseException) -> None:
 def log_app_error(error: BaseException, prefix: str) -> "Iterator[None]":
     """Print an exception of the app, and return the steps that log it with `prefix` in front.
 
-    The exception is formatted now, because those steps run later. They must neither call the app's
-    code nor keep its memory alive.
+    The exception is formatted now, because those steps run later. The steps must not call the app's
+    code or keep its objects alive.
     """
     stream = io.StringIO()
     sys.print_exception(error, stream)  # type: ignore[unknown to the stubs]
@@ -190,7 +190,7 @@ def _crash(error: BaseException) -> None:
 
 
 def _extend_watchdog(timeout_ms: int) -> None:
-    """Give the watchdog a long timeout: it is no longer fed, and cannot be disabled."""
+    """Set a long timeout, because nothing feeds the watchdog now and it cannot be disabled."""
     if _is_watchdog_started:
         machine.WDT(timeout=timeout_ms)
 

@@ -72,12 +72,12 @@ _CRC_BYTES = const(4)
 # The UART's FIFO holds 128 bytes. The tap leaves a margin, because it only estimates the FIFO's
 # level from the clock.
 _WRITE_MAX = const(120)
-_BYTES_PER_MS = const(11)  # the line's speed at 115200 baud
+_BYTES_PER_MS = const(11)  # the UART's speed at 115200 baud
 _FRAMING_BYTES = const(3)  # CHUNK, the digit and the newline
 # Each write has a fixed cost, so the tap waits until the FIFO has room for this many bytes.
 _CHUNK_MIN = const(64)
-# Once the tap has written this many bytes, it waits for the next KNOCK. A host's serial driver can
-# buffer more, so the output cannot overflow there.
+# Once the tap has written this many bytes, it waits for the next KNOCK. A host's serial buffer is
+# larger than this, so it cannot overflow.
 _CREDIT_BYTES = const(2048)
 # At most this many bytes can be queued for writing. That is enough for the overheard frames plus a
 # reply of four frames.
@@ -95,7 +95,7 @@ _IDLE_WAIT_MS = const(25)
 
 
 def encode(record: bytes) -> bytes:
-    """Return `record` as it is on the line: with its CRC-32, escaped, and followed by END."""
+    """Encode `record` for the serial port: add its CRC-32, escape the result, and append END."""
     data = record + pack("<I", crc32(record))
     for byte, escaped in _ESCAPES:
         data = data.replace(byte, escaped)
@@ -103,7 +103,7 @@ def encode(record: bytes) -> bytes:
 
 
 def decode(data: bytes) -> bytes:
-    """Return the record in `data`, the bytes between two ENDs, or b"" if it is damaged."""
+    """Decode the bytes between two ENDs. Return the record, or b"" if it is damaged."""
     for byte, escaped in reversed(_ESCAPES):
         data = data.replace(escaped, byte)
     record = data[:-_CRC_BYTES]
@@ -143,7 +143,8 @@ class Tap:
         self._stdin = stdin
         self._partial = b""  # the beginning of the host's next record
         self._backlog = bytearray(_BACKLOG_MAX)  # Encoded records wait here until they are written.
-        # Start with just an END. The bytearray keeps its capacity, so it never has to grow.
+        # Shrink the backlog to a single END. The bytearray keeps its capacity, so it never has to
+        # grow.
         self._backlog[:] = END
         self._knocks = 0  # This counts the KNOCKs that are not acknowledged yet.
         self._credit = _CREDIT_BYTES  # the bytes that may still be written without another KNOCK
@@ -208,7 +209,7 @@ class Tap:
             self._knocked_ms = now_ms
             self._credit = _CREDIT_BYTES
         records = (self._partial + data.replace(KNOCK, b"")).split(END)
-        # The bytes after the last END begin a record whose rest has yet to arrive.
+        # The bytes after the last END are an incomplete record. Keep them until the rest arrives.
         self._partial = records.pop()[:RECORD_MAX]
         for record in records:
             frame = decode(record) if len(record) > HEADER_SIZE else b""
@@ -229,7 +230,7 @@ class Tap:
         )
 
     def _is_urgent(self, frame: "Any") -> bool:
-        """Return True if a client waits for `frame`, or its sender would look silent without it."""
+        """Return True if a client needs `frame` as an answer, or as a node's sign of life."""
         if FIRST_CLIENT_ID <= frame[DST_AT] < EVERYONE:  # The frame is addressed to a client.
             return True
         # A client also waits for the response to a handshake and for the report of a failed app,
@@ -266,12 +267,12 @@ class Tap:
         self._backlog[:room] = b""
         self._knocks = 0
         self._credit -= size
-        # The FIFO is empty again once it has sent this line too. The 1 rounds that time up.
+        # Work out when the FIFO will be empty, now that it has this line too. `+ 1` rounds up.
         self._empty_ms = now_ms + busy_ms + size // _BYTES_PER_MS + 1
 
 
 def _read(stdin: "Any") -> bytes:
-    """Return the console's waiting input.
+    """Return the input that is waiting at the console.
 
     The input is read byte by byte, because a longer read would block if a byte has been lost.
     """

@@ -256,7 +256,8 @@ class socket(io.IOBase):
                 if error.errno != EAGAIN:
                     raise
 
-            # The app's own timeout applies. Without one, the wait is limited only inside a lock.
+            # The app's own timeout applies. If the app has set none, the wait has a time limit only
+            # while the app holds a lock.
             if self._timeout_s is not None:
                 if clock.now_ms() - began_ms >= 1000 * self._timeout_s:
                     raise OSError(ETIMEDOUT)
@@ -267,8 +268,8 @@ class socket(io.IOBase):
             is_ready = self.ioctl(_POLL, events)
 
     def hand_over(self) -> "Any":
-        """Return the chip's socket, with the app's timeout. All later calls go straight to it."""
-        # Replace our `settimeout` with that of the chip's socket, for the next line and the app.
+        """Set the app's timeout on the chip's socket. Return that socket, and stop wrapping it."""
+        # From now on, `settimeout` calls go straight to the chip's socket.
         self.settimeout = self._raw.settimeout
         self.settimeout(self._timeout_s)
         # With a timeout of 0, this wrapper passes each call on, and never waits itself.

@@ -29,13 +29,13 @@ class Router:
     def probe(self, network: "Network", channel: int) -> None:
         wlan = self.wlan
         if network != self._network:
-            # By default, the driver would scan for a lost router for ever.
+            # By default, the driver would never stop scanning after it loses the router.
             wlan.config(reconnects=0)
             wlan.connect(*network)  # This is the only way to set the name and the password.
             wlan.disconnect()
             self._network = network
         wlan.config(channel=channel)
-        wlan.connect()  # With arguments, this call would forget the channel.
+        wlan.connect()  # Pass no arguments, or the driver would forget the channel.
 
     def answering_channel(self) -> int:
         """Return the channel on which a router has answered, or 0 if none has."""
@@ -63,7 +63,7 @@ class Router:
             self.wlan.disconnect()
             self.wlan.config(channel=channel)
         except (OSError, RuntimeError):
-            # The channel service tunes the radio again once the node loses contact with the leader.
+            # If the node now loses contact with the leader, the channel service retunes the radio.
             return False
         return was_away
 

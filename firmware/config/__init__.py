@@ -84,7 +84,7 @@ class Config:
 
         self.role = pop_choice(values, "role", ROLES)
         self.channel = pop_int(values, "channel", 1, CHANNELS, 1)
-        # The setting `button` is only validated here.
+        # Validate `button`, but drop the value: firmware.board.button reads it separately.
         pop_int(values, "button", -1, _PIN_MAX, -1)
         self.led = pop_int(values, "led", -1, _PIN_MAX, -1)
         self.led_low = pop_choice(values, "led_low", (False, True))
@@ -182,7 +182,7 @@ def load(path: str = "raftnow-config.json") -> Config:
 
 
 def has_pushed_settings(numbers: "Integers") -> bool:
-    """Return True if settings were pushed to this node, so that its boot needs `load_pushed`."""
+    """Return True if settings were pushed to this node. If so, call `load_pushed` at boot."""
     return numbers.get(nvs.SETTINGS) != 0 or numbers.get(nvs.TRIAL) > 0
 
 
@@ -225,7 +225,7 @@ def _gateway_nodes(nodes: object) -> list[int]:
 
 
 def _zone_rules(text: str) -> bytes:
-    """Decode the setting `zone_rules`, which has six hexadecimal digits for each period."""
+    """Decode the setting `zone_rules`, a string of hexadecimal digits in groups of six."""
     try:
         if len(text) % 6 == 0:
             return unhexlify(text)

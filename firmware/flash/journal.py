@@ -249,7 +249,7 @@ class Journal:
         self._append(SNAPSHOT, head_size + chunk_size)
 
     def _append(self, kind: int, length: int) -> None:
-        """Add header and CRC to the payload of `length` bytes in `_buf`, and append the record."""
+        """Append a record. `_buf` already holds its payload, which is `length` bytes long."""
         if self.keep_alive is not None:
             self.keep_alive()
         buf = self._buf

@@ -89,8 +89,8 @@ class Recovery:
         recovered = Recovered()
         storage = self.storage
         storage.find()
-        # The storage is read in parts, such as sectors. Each part stores the sequence number of the
-        # last record before that part. A mismatch shows that records were lost.
+        # The storage is read in parts, such as sectors. Each part stores the sequence number at
+        # which the previous part ended. A mismatch shows that records were lost.
         while True:
             torn_at = self._read_part(recovered)
             previous_sequence = storage.next_part()
@@ -115,7 +115,7 @@ class Recovery:
             at += size
 
     def _read_record(self, head: "Buffer", recovered: "Recovered", at: int) -> int:
-        """Replay the record at offset `at` with header `head`. Return its size, or 0 if torn."""
+        """Replay the record at offset `at`, given its header. Return its size, or 0 if torn."""
         storage = self.storage
 
         # Read the payload and the CRC into `rest`, which stays empty if the header's length cannot
@@ -219,7 +219,7 @@ class Recovery:
                 _install_snapshot(recovered, Snapshot(index, term, [partial]))
 
     def _note_applied(self, index: int, recovered: Recovered, at: int) -> None:
-        """Raise the applied index to `index`, and check that the log reaches that far."""
+        """Advance the applied index to `index`, and check that the log reaches that far."""
         recovered.applied_index = max(recovered.applied_index, index)
         base_index = 0 if recovered.snapshot is None else recovered.snapshot.index
         if recovered.applied_index > base_index + len(recovered.entries):
@@ -254,5 +254,5 @@ def _install_snapshot(recovered: "Recovered", snapshot: "Snapshot") -> None:
 
 
 def _crc(head: "Buffer", rest: "Buffer", length: int) -> int:
-    """Return the CRC-32 of a record's header without its mark, and `length` bytes of payload."""
+    """Return a record's CRC-32, which covers the header (except the mark) and the payload."""
     return crc32(rest[:length], crc32(head[1:]))

@@ -6,7 +6,7 @@ APP = "program"
 GOOD_APP = "good program"
 # SETTINGS identifies the pushed settings that have passed their trial.
 SETTINGS = "settings"
-# PREVIOUS_SETTINGS holds the value of SETTINGS before the latest trial.
+# PREVIOUS_SETTINGS holds the value that SETTINGS had before the latest trial.
 PREVIOUS_SETTINGS = "old settings"
 # Identifies the settings that are on trial. If the trial fails, the number is negated.
 TRIAL = "trial"
@@ -16,6 +16,6 @@ TRIAL_BOOTS = "trial boots"
 RESTARTS = "restarts"
 # CRASHES counts consecutive crashes. Two of them disable the app.
 CRASHES = "crashes"
-# DIVERGED holds the node's incarnation if its store has diverged from the other nodes' stores. The
+# If the node's store diverges from the others, the node saves its incarnation in DIVERGED. The
 # node negates the number once it has decided to discard its journal.
 DIVERGED = "diverged"

@@ -12,13 +12,13 @@ if TYPE_CHECKING:
 
 # A full flash is reported with the errno ENOSPC. MicroPython has no name for that number.
 FULL = const(28)
-# `APP_FOLDER` names the folder that holds the apps that were deployed by radio.
+# Apps that were deployed by radio are stored in this folder.
 APP_FOLDER = "raftnow-pushed"
 # The file that lists which other files were unpacked from the deployed apps.
 UNPACKED_FILES = "raftnow-pushed/files"
 
-# The largest record in bytes, with header and checksum. Each record costs time, so records are
-# large: eight of this size fill a sector.
+# The largest record in bytes, with header and checksum. A few large records are faster to write
+# than many small ones. Eight records of the maximum size fill a sector.
 RECORD_MAX = const(508)
 HEAD = const(9)  # bytes of a record before its payload
 # The payload is followed by a CRC-32 of this many bytes.
@@ -123,7 +123,7 @@ class WearCounters:
         return self.erases
 
     def erases_incurred(self) -> int:
-        """Return the erases that the writes since boot have caused, including pending ones."""
+        """Return how many erases were caused by writes since boot. Pending erases count too."""
         return self.erases
 
     def years(self, uptime_s: int) -> int | None:

@@ -63,20 +63,20 @@ _ERASE = const(6)
 _AHEAD_AT_BOOT = const(2)
 # This many erased sectors are kept ready, which is enough for one compaction.
 _RESERVE = const(3)
-# Compaction is due once a chain has grown by this many sectors, because every boot reads the whole
-# chain.
+# Every boot reads the whole chain. To keep the chain short, compaction is due once it has grown by
+# this many sectors.
 _GROWTH_MAX = const(6)
 # Up to this many bytes of records are programmed together.
 _RUN_MAX = const(512)
 # A sector that is unreadable at boot may have the highest serial number, which must not be reused.
-# So this many numbers are skipped. Fewer sectors than that can have been opened since the newest
-# readable one, even if incomplete chains are counted.
+# So the numbering jumps ahead by this much. Even with incomplete chains, the newest readable sector
+# is never that far behind.
 _NUMBER_SKIP = const(1000)
 _ENOSPC = const(28)
 _EIO = const(5)
 # These zeros are written over a header to invalidate it. They end before the sector's marks.
 _INVALID_HEADER = bytes(_COMPLETE)
-_INVALIDATING_ZEROS = const(8)  # This many zeros after a record's mark invalidate the record.
+_INVALIDATING_ZEROS = const(8)  # To invalidate a record, zero this many bytes after its mark.
 _BLANK = b"\xff" * 128
 _MARK = b"\0"
 
@@ -126,11 +126,11 @@ class RingStorage(WearCounters):
         self._run_size = 0  # bytes of all records in `_run`
         self._scratch = bytearray(len(_BLANK))
         self._view = memoryview(self._scratch)
-        # The sector that is being read has this position in `_chain`.
+        # `_chain[_part]` is the sector that is being read.
         self._part = 0
         self._buffer = None  # contents of that sector
         self._read_at = 0  # read offset in `_buffer`
-        # The records in `_buffer` end at this offset. Only blank bytes follow.
+        # `_end` is the offset where the records in `_buffer` end. Only blank bytes follow.
         self._end = 0
 
     def erases_incurred(self) -> int:
@@ -188,7 +188,7 @@ class RingStorage(WearCounters):
         self._invalidate_torn(torn)
         self._write_header(self._newest, number, previous, before)
         self._mark(opened[chain[0]][_POSITION], _COMPLETE)
-        # Close the last sector of the replaced chain, and every sector of this chain but the last.
+        # Close the old chain's last sector. In the current chain, leave only the last sector open.
         older = [n for n in opened if n < chain[0]]
         if older:
             self._mark(opened[max(older)][_POSITION], _CLOSED)
@@ -242,7 +242,7 @@ class RingStorage(WearCounters):
                 # The sector stays dirty. Its header was invalidated on purpose, or is damaged.
                 if head[:_COMPLETE] != _INVALID_HEADER:
                     torn.append(sector)
-                # A `complete` mark and records show that a valid chain began in this sector.
+                # If the sector is marked complete and holds records, a valid chain began here.
                 if (
                     was_erased
                     and is_marked(head[_COMPLETE])
@@ -334,7 +334,7 @@ class RingStorage(WearCounters):
         return not is_marked(self._buffer[at]) and self._end - at <= _RUN_MAX
 
     def mark(self, at: int) -> None:
-        """Set the missing mark of the complete record at offset `at` of the current part.
+        """Add the missing mark to a complete record. `at` is the record's offset in this part.
 
         Call this before anything depends on the record.
         """
@@ -376,8 +376,8 @@ class RingStorage(WearCounters):
     def sync(self) -> None:
         """Block until all appended records are durable.
 
-        The buffered records are programmed together, and then their marks. Programming 0xFF leaves
-        a byte unchanged.
+        One write programs the buffered records, and a second one programs their marks. Programming
+        0xFF leaves a byte unchanged.
         """
         if not self._run_size:
             return
@@ -485,7 +485,7 @@ class RingStorage(WearCounters):
     def lend_sector(self) -> int | None:
         """Lend an erased sector to the spool, or return None if no sector is left.
 
-        The sector's "erased" header is invalidated first, so that it is dirty after a restart.
+        The sector's "erased" header is invalidated first, so a restart finds the sector dirty.
         """
         while self.ready or self.dirty:
             if not self.ready:
@@ -588,7 +588,7 @@ class RingStorage(WearCounters):
         return is_marked(self._scratch[0])
 
     def _mark(self, sector: int, at: int) -> None:
-        """Program the mark byte at `at`. Ignore errors: a mark needs only most of its bits."""
+        """Program the mark byte at `at`. Ignore errors, since a mark tolerates a few bad bits."""
         try:
             self._program(sector, at, _MARK)
         except OSError:
@@ -625,7 +625,7 @@ class Spool:
         self._sectors: list[int] = []
 
     def reset(self, size: int) -> None:
-        """Discard the data, and reserve `size` bytes. If space is lacking, `self.size` is 0."""
+        """Discard the data, and reserve `size` bytes. If they do not fit, set `self.size` to 0."""
         while self._sectors:
             self._ring.take_back(self._sectors.pop())
         self.size = size
@@ -651,7 +651,7 @@ class Spool:
         # Ignore any part of `data` that lies beyond the end of the spool.
         rest = memoryview(data)[: max(0, self.size - offset)]
         while len(rest):
-            # Each sector holds data only after its headers, which end at offset _RECORDS.
+            # In each sector, the headers take the first _RECORDS bytes, and the data follows.
             number, at = divmod(offset, SECTOR - _RECORDS)
             size = min(len(rest), SECTOR - _RECORDS - at)
             operation(self._sectors[number], rest[:size], _RECORDS + at)
@@ -665,7 +665,7 @@ def _has_valid_crc(head: "Buffer", begin: int, end: int) -> bool:
 
 
 def _chain_to(number: int, opened: dict) -> tuple[list[int], int]:
-    """Follow the chain back from the sector with `number`. `opened` comes from `_scan`.
+    """Follow the chain backwards, starting at serial number `number`. `opened` comes from `_scan`.
 
     Returns:
         (chain, missing):

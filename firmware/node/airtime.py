@@ -13,7 +13,7 @@ _DEPTH_MS = const(1000)
 
 
 def airtime_us(length: int, rate: str) -> int:
-    """Return the airtime in microseconds of a frame of `length` bytes at `rate` (see RATES)."""
+    """Return how many microseconds it takes to send a `length`-byte frame at `rate` (see RATES)."""
     preamble_us, bits_per_ms = _TIMES[rate]
     # 8000 is 8 bits per byte times 1000 us per ms.
     return preamble_us + 8000 * (length + _FRAMING_BYTES) // bits_per_ms

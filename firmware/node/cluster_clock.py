@@ -16,7 +16,7 @@ _HALF = const(0x20000000)
 # If two cluster times differ by more than this, they have different time bases or a clock is
 # faulty.
 _JUMP_MS = const(1000)
-# The clock follows the least delayed of this many heartbeats.
+# The node collects this many heartbeats, and sets its clock by the one with the smallest delay.
 _BEATS = const(4)
 
 
@@ -47,7 +47,7 @@ class ClusterClock:
         return (now_ms + self._offset_ms) & _MASK
 
     def on_elected(self, term: int) -> None:
-        """As the new leader of `term`, start cluster time from our own clock if we have none."""
+        """Handle our election in `term`. If we have no cluster time, base it on our own clock."""
         if not self.base_term:
             self.base_term = term
 
@@ -62,16 +62,16 @@ class ClusterClock:
         delay_ms = difference(self.at(now_ms), leader_ms)
         if not self.base_term:
             # This node has no cluster time yet, so it adopts the leader's. That time base must
-            # have begun in `term`: we would have learned an older one from the leader's HELLO.
+            # have begun in `term`: if it were older, the leader's HELLO would already have told us.
             self.base_term = term
             self._set_back(delay_ms)
         elif -_JUMP_MS < delay_ms < _JUMP_MS:
-            # Track the least delay of the `_beats` heartbeats since the clock was last set.
+            # Track the smallest delay seen since the clock was last set.
             self._least_delay_ms = min(self._least_delay_ms, delay_ms) if self._beats else delay_ms
             self._beats += 1
             # A heartbeat cannot arrive before it was sent. If it seems to, our clock is behind and
-            # is corrected at once. Otherwise the clock follows the least delayed of _BEATS
-            # heartbeats.
+            # is corrected at once. Otherwise, wait for _BEATS heartbeats, and set the clock by the
+            # one with the smallest delay.
             if delay_ms <= 0 or self._beats == _BEATS:
                 self._set_back(self._least_delay_ms)
         else:

@@ -54,7 +54,7 @@ class CorruptionCheck:
     index = 0
     digest = 0
     _applied_index = 0  # the applied index at the last tick
-    # A requested repair may begin at this time. The value is 0 if no repair is requested.
+    # `_repair_ms` is the earliest time to begin a repair, or 0 if none was requested.
     _repair_ms = 0
 
     def __init__(
@@ -90,7 +90,7 @@ class CorruptionCheck:
         self._digests[raft.identity] = self.digest
 
     def tick(self, now_ms: int) -> int:
-        """Take a checkpoint if writes have paused, and begin a repair that is due."""
+        """Begin a repair if one is due. Take a checkpoint if writes have paused."""
         raft = self._raft
         # `_repair_ms` is the time at which a repair is due, or 0 if none was requested.
         if 0 < self._repair_ms <= now_ms and membership.is_settled(raft):
@@ -104,7 +104,7 @@ class CorruptionCheck:
         return now_ms + (_PAUSE_MS if self._repair_ms else _IDLE_MS)
 
     def on_ack(self, ack: "Message") -> None:
-        """As leader, compare a follower's checkpoint with the others of the same index."""
+        """As leader, compare a follower's digest with the other nodes' digests at that index."""
         digests = self._digests
         if ack.check_index == self.index and ack.sender not in digests:
             digests[ack.sender] = ack.check_digest

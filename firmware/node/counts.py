@@ -27,7 +27,7 @@ WEAR = (
     "dirty",  # sectors awaiting a background erase
     "bad",  # This many sectors cannot be erased or read.
     "erases",
-    # The node knows of this many erases since the flash was new.
+    # This counts all erases since the flash was new, as far as the node knows.
     "lifetime erases",
     "forced",  # An erase is forced if a write has to wait for it.
     "records",

@@ -57,20 +57,20 @@ class Driver:
         self._corruption = corruption
         self._storage = persistence.journal.storage
         self._clock_ms = replica.now_ms
-        # The core's timers are due at this time. The services have their own deadline,
+        # `_due_ms` is when the core's next timer expires. The services have their own deadline,
         # `replica.due_ms`.
         self._due_ms = 0
-        # The pending proposals and reads are next ticked at this time. It is 0 if none is pending.
+        # `_retry_ms` is when to tick the pending proposals and reads, or 0 if there are none.
         self._retry_ms = 0
-        # The next step of a deferred job may run at this time.
+        # `_job_ms` is the earliest time for the next step of a deferred job.
         self._job_ms = 0
 
     def start(self) -> None:
         """Start the node. From now on, the caller must call `step`."""
         raft = self.raft
         lease_grant_ms = self.persistence.journal.lease_grant_ms
-        # The store was restored from a snapshot. Apply the committed entries after it now, or the
-        # app could see older values than it saw before the restart.
+        # The store was restored from a snapshot. Apply the newer committed entries right away.
+        # Otherwise the app could see older values than it saw before the restart.
         raft.apply(self._after_entry)
         now_ms = self._clock_ms()
         self.replica.started_ms = now_ms
@@ -186,7 +186,7 @@ class Driver:
         if raft.outgoing.waiting:
             raft.send_chunks(self.transport.send)
 
-        # Compact the journal if applying has produced a new snapshot, or the save has filled it.
+        # Compact the journal if there is a new snapshot, or if the last save filled the journal.
         has_new_snapshot = raft.snapshot is not old_snapshot
         if has_new_snapshot or (must_save and persistence.journal.needs_compaction()):
             persistence.compact(self._keep_alive)
@@ -244,15 +244,15 @@ class Driver:
         if not ack_state.is_requested or ack_state.due_ms is None:
             return False
         now_ms = self._clock_ms()
-        # Compare the time left until the slot with the duration of a step. That duration is
-        # estimated as the time since this step polled the radio.
+        # Would another step end before the slot? Assume that it takes as long as this step has
+        # taken since polling the radio.
         if ack_state.due_ms - now_ms >= min(now_ms - self.transport.polled_ms, _SLEEP_MAX_MS):
             return False  # There is time for another step before the slot.
         self.transport.radio.sleep_us(1000 * max(0, ack_state.due_ms - now_ms))
         return True
 
     def _update_deadline(self) -> None:
-        """Set `_due_ms` to the core's next deadline, or to an earlier retry of pending requests."""
+        """Set `_due_ms` to the core's next deadline or to `_retry_ms`, whichever comes first."""
         raft = self.raft
         self.replica.notice_events()
         if self.joining.is_participating:
@@ -268,14 +268,14 @@ class Driver:
     # The following methods are called between steps.
 
     def idle_ms(self) -> int:
-        """Return the ms until `step` has work, unless a frame arrives. 0 or less means now."""
+        """Return how many ms `step` can wait if no frame arrives. At 0 or less, call it now."""
         # A dirty replica needs a tick. Dirty storage has sectors to erase in a quiet moment.
         if self.replica.is_dirty or (self._storage.dirty and self.is_quiet()):
             return 0
         return min(self._due_ms, self.replica.due_ms) - self._clock_ms()
 
     def sleep_ms(self) -> int:
-        """Return the timeout for a sleep until the next frame, or 0 if the node must stay awake.
+        """Return how long the chip may sleep if no frame arrives, or 0 if it must stay awake.
 
         A sleeping chip notices a frame or its timeout only at the next tick of its operating
         system, so it may wake late. The services' timers tolerate that. For the core's timers, the

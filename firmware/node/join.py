@@ -37,16 +37,16 @@ if TYPE_CHECKING:
     from raftnow.raft.core import Raft
     from raftnow.raft.message import Message
 
-# A node that has not joined starts with this interval between its HELLOs.
+# A node repeats its HELLO until it has joined. At first, the HELLOs are this far apart.
 _HELLO_MIN_MS = const(100)
-_HELLO_MAX_MS = const(1600)  # the longest such interval
+_HELLO_MAX_MS = const(1600)  # The interval grows up to this limit.
 _TRIES_PER_DOUBLING = const(8)
 _TRIES_MAX = const(64)
 _RIVALS_MAX = const(12)
 # Jitter keeps nodes that are powered on together from sending at the same time.
 _JITTER_MS = const(30)
 _ASK_MS = const(1000)  # the shortest interval between two requests for an unknown peer's HELLO
-# A node that is silent for this many maximum election timeouts is gone.
+# A node counts as gone once it has been silent for `_ABSENT_TIMEOUTS * election_max_ms`.
 _ABSENT_TIMEOUTS = const(4)
 
 
@@ -98,9 +98,9 @@ class Joining:
         self._tries = 0
         # This counts the recent HELLOs of other nodes that are waiting to be admitted.
         self._rivals = 0
-        # A node that has not joined repeats its HELLO at this time.
+        # `_hello_at_ms` is when this node repeats its HELLO, unless it has joined by then.
         self._hello_at_ms = 0
-        # If a leader is in range, the HELLO is brought forward to this time.
+        # `_retry_ms` is an earlier time for that HELLO. It applies if a leader is in range.
         self._retry_ms = 0
         self._ask_at_ms = 0
         # A leader records here the nodes that it has admitted. Each id maps to the tuple (assigned
@@ -154,7 +154,7 @@ class Joining:
     def has_other_settings(self, hello: "Message") -> bool:
         """Return True if it is not safe to form a cluster with the sender (settings rule)."""
         theirs = hello.bytes_max, hello.election_min_ms, hello.drift_percent
-        # A sender skips this check by setting `bytes_max` to 0.
+        # A HELLO whose `bytes_max` is 0 is exempt from this check.
         return hello.bytes_max != 0 and theirs != self._settings
 
     def on_unverified(self, message: "Message") -> None:
@@ -246,8 +246,8 @@ class Joining:
         self._peers.schedule_hello(now_ms)
         random_below = self.raft.random_below
         if self.state == frame_types.LOST:
-            # If we hear a leader, `on_leader` brings the next HELLO forward to this time. It has a
-            # random delay that grows with the number of rivals, as they are admitted one by one.
+            # If we hear a leader, `on_leader` brings the next HELLO forward to `_retry_ms`. The
+            # leader admits one node at a time, so more rivals mean a longer random delay.
             self._retry_ms = now_ms + _HELLO_MIN_MS + random_below(1 + _HELLO_MIN_MS * self._rivals)
             self._rivals //= 2  # Halving lets old HELLOs fade from the count.
             # Without a leader, nobody can admit us. So the regular HELLOs are as rare as possible.
@@ -338,7 +338,7 @@ class Joining:
             pass
 
     def _give_identity(self, message: "Message", incarnation: int, chip: int) -> None:
-        """Add the sender as a learner with a new incarnation. Welcome it on a later HELLO.
+        """Add the sender as a learner with a new incarnation. A later HELLO gets the WELCOME.
 
         If the sender restarts before the WELCOME, it gets yet another incarnation. `incarnation`
         and `chip` are what the configuration now records for the sender's id.
@@ -353,9 +353,9 @@ class Joining:
             return
         id_holder = codes.identity(member, incarnation)
         if id_holder in raft.followers and message.chip != chip:
-            # Another chip has this id. Give the id away only after that chip has been silent for a
-            # timeout. If `chip` is 0, the id's holder was absent at bootstrap, and the timeout is
-            # shorter.
+            # Another chip has this id. Give the id away only after that chip has been silent for
+            # `timeout_ms`. A shorter timeout applies if `chip` is 0, which means that the id's
+            # holder was absent at bootstrap.
             timeout_ms = (
                 raft.settings.replace_ms
                 if chip

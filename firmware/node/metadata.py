@@ -25,7 +25,7 @@ TURN = const(6)
 # This flag is set while a push is on trial. Nodes can roll the push back only during that time.
 ON_TRIAL = const(1 << 29)
 
-# GATEWAY and TURN have a node id in their low byte. TURN has a serial number above that id.
+# GATEWAY and TURN have a node id in their low byte. TURN's higher bits hold a serial number.
 ID_MASK = const(0xFF)
 SERIAL_SHIFT = const(8)
 SERIAL_MASK = const(0xFFFF)

@@ -37,7 +37,7 @@ class Neighbours:
         self.is_listening = False
 
     def note(self, message: "Message", rssi: int, is_copy: bool = False) -> None:
-        """Record an authentic frame that was received at `rssi` dBm, or as a relay node's copy."""
+        """Record an authentic frame and its `rssi` (dBm). `is_copy` means that it was relayed."""
         if message.type == DISCOVER or message.type == ANNOUNCE:
             return  # Such frames have a separate `count` (raft.wire.Codec).
         if message.src >= FIRST_CLIENT_ID:
@@ -65,7 +65,8 @@ class Neighbours:
             stats[_RSSI_SUM] = rssi * _RSSI_FRAMES
             stats[_RECEIVED] = 1
         else:
-            # This is a moving average: the new RSSI replaces one average value in the sum.
+            # Update the moving average: subtract the old average from the sum, and add the new
+            # RSSI.
             stats[_RSSI_SUM] += rssi - stats[_RSSI_SUM] // _RSSI_FRAMES
             stats[_RECEIVED] += 1
 

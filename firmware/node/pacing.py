@@ -59,8 +59,8 @@ class Pacing:
         too late to be handled. One such request is enough to mean overload.
         """
         self._late_requests += _LATE_MAX if is_dropped else 1
-        # While pacing is off (`_demanded_ms` is 0), an overload makes `tick` run at once, to start
-        # it. Otherwise `tick` runs once per period.
+        # `tick` normally runs once per period. At the first overload, run it at once, so that
+        # pacing starts without delay.
         is_first_overload = self._late_requests >= _LATE_MAX and not self._demanded_ms
         self._replica.schedule(self, now_ms if is_first_overload else now_ms + _PERIOD_MS)
 
@@ -95,7 +95,7 @@ class Pacing:
         if now_ms < self._until_ms:  # The leader's demand has not expired yet.
             # Draw 0.5 to 1.5 times the demanded gap, so that the followers do not send together.
             gap_ms = self._gap_ms // 2 + self._raft.random_below(self._gap_ms + 1)
-            # If the previous request's gap has not ended, this gap begins after it, but at most
+            # Start this gap when the previous gap ends, or now if it has ended. Start no later than
             # _GAP_MAX_MS from now.
             gap_start_ms = min(max(self.next_ms, now_ms), now_ms + _GAP_MAX_MS)
             self.next_ms = gap_start_ms + gap_ms

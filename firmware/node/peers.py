@@ -54,7 +54,7 @@ _CAPACITY = NODES_MAX + 8
 # A client's frame may arrive this late, because the network between it and a node may be slow.
 _CLIENT_AGE_MAX_MS = const(2000)
 # `VERIFIED_MS` is how long a peer's verification lasts. It must expire because clocks drift apart:
-# at 100 ppm, by 60 ms in that time.
+# an error of 100 ppm amounts to 60 ms in these 10 minutes.
 VERIFIED_MS = const(600_000)
 _JITTER_MS = const(30)
 _PAUSE_MS = const(50)  # minimum interval between HELLOs
@@ -67,7 +67,7 @@ _TRIES = const(3)  # At most this many HELLOs of a burst are spent on unanswered
 _EPOCH = const(0)
 _NEWEST_SEQ = const(1)  # highest seq accepted so far
 _AHEAD_MS = const(2)  # The peer's clock is at most this far ahead of ours.
-_VERIFIED_AT_MS = const(3)  # The bound _AHEAD_MS was proven at this time on our clock.
+_VERIFIED_AT_MS = const(3)  # when we measured _AHEAD_MS, by our own clock
 
 # Fields of an echo that is queued for our next HELLO.
 _SEQ = const(0)
@@ -75,7 +75,7 @@ _ASKS = const(1)
 
 
 def echo(message: "Message", asks: bool = False) -> bytes:
-    """Encode an echo of the received `message`. With `asks`, its sender must respond."""
+    """Encode an echo of the received `message`. If `asks` is True, the echo demands a reply."""
     return _pack(message.src, message.epoch, asks, message.seq)
 
 
@@ -98,7 +98,8 @@ def _unpack(data: bytes) -> "Iterator[tuple[int, int, int, int]]":
 def name_in(hello: "Message") -> str:
     """Return the name of the sender of `hello`, or "" if it has no valid one."""
     data = hello.data
-    # Skip the echoes. The byte EVERYONE in place of an echo's id marks the start of the name.
+    # Skip the echoes. An echo begins with an id. If that byte is EVERYONE, the name follows
+    # instead.
     for at in range(0, len(data), _ECHO_SIZE):
         if data[at] == codes.EVERYONE:
             try:
@@ -133,7 +134,7 @@ def _newest_sent_ms(peer: list) -> int:
 
 
 def _is_recently_verified(peer: "list | None", clock_ms: int) -> bool:
-    """Return True if `peer` is verified, and less than half of VERIFIED_MS has passed since."""
+    """Return True if `peer` was verified less than `VERIFIED_MS / 2` ago."""
     return peer is not None and clock_ms - peer[_VERIFIED_AT_MS] < VERIFIED_MS // 2
 
 
@@ -174,7 +175,7 @@ class Peers:
         self._is_exempt = False
         self._sent_seq = 0  # the `seq` of our last HELLO
         self._next_ms = 0  # earliest time of our next HELLO
-        # A HELLO that only challenges is not sent before this time.
+        # `_ask_ms` is the earliest time to send a HELLO that holds nothing but challenges.
         self._ask_ms = 0
         # `_refilled_ms` is the time from which the rate limit allows a full burst again.
         self._refilled_ms = 0
@@ -231,7 +232,7 @@ class Peers:
         return peer if peer is not None and peer[_EPOCH] == message.epoch else None
 
     def _age_limit_ms(self, message: "Message") -> int:
-        """Return the age in ms beyond which `message` is too late. Clients are allowed more."""
+        """Return the maximum age in ms that we accept for `message`. A client's limit is higher."""
         if message.src >= codes.FIRST_CLIENT_ID or self.codec.src >= codes.FIRST_CLIENT_ID:
             return _CLIENT_AGE_MAX_MS
         return self._age_max_ms
@@ -275,7 +276,7 @@ class Peers:
         return True
 
     def _forget(self, sender: int, clock_ms: int) -> None:
-        """Forget a peer, ensuring that a replay of its accepted HELLOs cannot verify it again.
+        """Forget a peer. Make sure that a replay of its old HELLOs cannot get it verified again.
 
         `_verify` ignores an unknown peer's echoes up to `_forgotten_seq`. So raise that limit to
         the highest `seq` of ours that this peer may have echoed.
@@ -316,13 +317,13 @@ class Peers:
             # A higher epoch is a later one, unless the sender has no identity (incarnation 0): such
             # a node draws its epoch at random when it boots.
             is_later_boot = message.epoch > peer[_EPOCH] and message.incarnation > 0
-            # Timing can also prove a later boot: the peer's last frame of the recorded epoch was
-            # sent well before `echoed_ms`, whereas this frame was sent after `echoed_ms`.
+            # Timing can also prove a later boot. This frame was sent after `echoed_ms`. If the
+            # recorded epoch fell silent well before then, this frame's epoch is the later one.
             if not is_later_boot and echoed_ms <= _newest_sent_ms(peer) + age_max_ms:
                 return  # The frame may be from an earlier boot.
 
-        # Keep the old record if it is recent, and this frame confirms its _AHEAD_MS: in the
-        # example, that must be 6610 to 6630. Otherwise write a new record.
+        # Keep the old record if it is recent and its _AHEAD_MS is in the range that this frame
+        # proves (6610 to 6630 in the docstring). Otherwise write a new record.
         peer = self._peer_of(message)
         is_bound_in_range = (
             peer is not None and message.seq - clock_ms <= peer[_AHEAD_MS] <= ahead_ms
@@ -389,7 +390,7 @@ class Peers:
             return
         self._offered += 1
         if len(echoes) == _ECHOES_MAX:
-            # Draw the echo to replace. If the slot is past the end, the new echo is dropped.
+            # Pick a random echo to replace. If the slot is past the end, the new echo is dropped.
             slot = self._random_below(_ECHOES_MAX if is_exempt else self._offered)
             if slot >= _ECHOES_MAX:
                 return
@@ -408,8 +409,8 @@ class Peers:
         if is_exempt:
             self._is_exempt = True
         else:
-            # The rate limit regains one HELLO every _INTERVAL_MS, and has all _BURST of them back
-            # at the time `_refilled_ms`. So the first is back _BURST - 1 intervals before that.
+            # The rate limit is a bucket of _BURST HELLOs, and refills by one every _INTERVAL_MS. It
+            # is full at `_refilled_ms`, so it holds one HELLO `_BURST - 1` intervals earlier.
             at_ms = max(at_ms, self._refilled_ms - (_BURST - 1) * _INTERVAL_MS)
         if self.due_ms is None or at_ms + jitter_ms < self.due_ms:
             if jitter_ms:
@@ -425,12 +426,12 @@ class Peers:
         echoes = self._echoes
         self._echoes = {}
         if echoes and not self._is_exempt:
-            # Charge this HELLO to the rate limit: postpone `_refilled_ms`, the time at which a full
-            # burst is allowed again, by one interval. The total charge is capped at one burst,
-            # because a caller that sends before `due_ms` could otherwise raise it forever.
+            # Charge this HELLO to the rate limit, which now takes one interval longer to refill.
+            # Cap the total charge at one burst. Otherwise it could grow without limit if the caller
+            # keeps sending before `due_ms`.
             spent_ms = max(0, self._refilled_ms - now_ms) + _INTERVAL_MS
             self._refilled_ms = now_ms + min(spent_ms, _BURST * _INTERVAL_MS)
-        # Each successful handshake moves `_refilled_ms` back again. So if that time is far ahead,
+        # Each successful handshake makes `_refilled_ms` earlier. So if that time is far ahead,
         # our challenges have gone unanswered.
         is_unanswered = self._refilled_ms - now_ms > (_TRIES - 1) * _INTERVAL_MS
 

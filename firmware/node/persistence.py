@@ -43,7 +43,7 @@ class Persistence:
         self._raft = raft
         self._identity = identity
         self._erase_at_ms = 0
-        # The applied index is to be persisted at this time. None means that it is already durable.
+        # `_applied_due_ms` is when to save the applied index, or None if it is already durable.
         self._applied_due_ms = None
 
     def save(self) -> None:
@@ -58,7 +58,7 @@ class Persistence:
             journal.snapshot(ready.snapshot)
         for index in range(ready.first_index, raft.log.last_index + 1):
             journal.entry(index, raft.log.entry(index), raft.applied_index)
-            # The entry's record includes the applied index, so cancel that index's own write.
+            # The entry's record includes the applied index, so no separate write is needed.
             self._applied_due_ms = None
         journal.sync()
         raft.saved()
@@ -79,7 +79,7 @@ class Persistence:
             snapshot = raft.pack_snapshot()
             journal.rewrite(raft.term, raft.vote, snapshot, raft.log, raft.applied_index)
             raft.saved()
-            # The new journal includes the applied index, so cancel that index's own write.
+            # The new journal includes the applied index, so no separate write is needed.
             self._applied_due_ms = None
             self._note_save(began_ms)
         else:
@@ -101,8 +101,8 @@ class Persistence:
     def tick(self, now_ms: int) -> int:
         """Persist the applied index if that is due.
 
-        This waits while the core has unsaved changes, because the index may refer to a snapshot
-        that is not in the journal yet.
+        The write is put off while the core has unsaved changes, because the index may refer to a
+        snapshot that is not in the journal yet.
         """
         is_due = self._applied_due_ms is not None and now_ms >= self._applied_due_ms
         if is_due and not self._raft.unsaved:

@@ -42,7 +42,7 @@ class Probe:
         self._message = codes.Message()
 
     def on_frame(self, cluster: int, length: int, raft: "Raft", now_ms: int) -> int:
-        """Examine the radio's frame, whose header carries the later generation's hash `cluster`.
+        """Examine a frame from a later generation. `cluster` is the hash in the frame's header.
 
         Returns:
             NOTHING if the frame is ignored, or HAS_LEADER if it proves that the later generation

@@ -40,7 +40,7 @@ if TYPE_CHECKING:
     from raftnow.raft.message import Message
 
 _REVIEW_BEATS = const(2)  # heartbeat periods between two runs of the timers
-_SMALL_CLUSTER = const(5)  # In a cluster of up to this many nodes, all may relay at once.
+_SMALL_CLUSTER = const(5)  # In a cluster of up to this many nodes, all may relay together.
 _VOTES = (codes.VOTE_REQUEST, codes.VOTE)
 
 
@@ -238,21 +238,21 @@ class StuckElection:
         self._raft = raft
         self._joining = joining
         self._repeater = repeater
-        # The election counts as stuck from this time on. The value is 0 while there is a leader.
+        # `_stuck_ms` is when the election begins to count as stuck, or 0 while there is a leader.
         self._stuck_ms = 0
         # `_turn_ms` is the time at which the node decides again whether to relay.
         self._turn_ms = 0
-        # A node that wins with relayed votes gets no acks from its far voters at first. Until this
-        # time, that does not make it step down (see `review`).
+        # A node that wins with relayed votes gets no acks from its far voters at first. It must not
+        # step down for that reason before `_grace_until_ms` (see `review`).
         self._grace_until_ms = 0
 
     def is_stuck(self, now_ms: int) -> bool:
-        """Return True if campaigns have gone on for long without a leader."""
+        """Return True if the election has gone on for too long without a winner."""
         # `_stuck_ms` is when the election begins to count as stuck, or 0 if no election was heard.
         return 0 < self._stuck_ms <= now_ms
 
     def wants_request(self, now_ms: int) -> bool:
-        """Note that a RequestVote has arrived, and return True if that frame must be verified.
+        """Record the arrival of a RequestVote. Return True if that frame must be verified.
 
         The first request starts the timer after which the election counts as stuck. The timer
         expires at `_stuck_ms`, which is 0 until it is started.
@@ -278,12 +278,12 @@ class StuckElection:
         """Return True if this node is to relay unasked for the next HOLD_BEATS heartbeats.
 
         No node can tell whether it is the missing link. So in a small cluster, all nodes relay. In
-        a larger cluster, a few are chosen at random, because all would overload the channel.
+        a larger cluster, a few are chosen at random, so that the channel is not overloaded.
         """
         configuration = self._raft.configuration
         node_count = len(configuration.voters + configuration.learners)
         if node_count:
-            # Count the new nodes too: they are not in the configuration, but load the channel.
+            # Count the new nodes too: the configuration omits them, but they use airtime.
             for node_id in self._joining.waiting_ids:
                 incarnation, _, _ = configuration.find(node_id)
                 if incarnation == 0:  # The configuration does not list this id.
@@ -357,7 +357,7 @@ class Census:
         return (1 << voters.index(sender)) & ~self._in_range
 
     def on_frame(self, message: "Message", is_copy: bool, now_ms: int) -> None:
-        """Count a directly received sender, and extend the census if the frame shows relaying."""
+        """Count the sender if we heard it directly. Extend the census if relaying is going on."""
         if not is_copy:
             self._in_range |= self.uncounted_bit(message.sender)
         if message.type == frame_types.RELAY_REQUEST:

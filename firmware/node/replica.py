@@ -40,11 +40,11 @@ LEADER_CHANGE = const(4)  # The term or the known leader has changed.
 UNKNOWN_PEER = const(8)  # `raft.unknown_peer` has been set
 
 IDLE_MS = const(60_000)  # A service without work returns `now_ms + IDLE_MS`.
-# `yield_leadership` pauses between its attempts, because a failed transfer can cost an election.
-# This is the length of the first pause.
+# `yield_leadership` waits before it retries, because a failed transfer can cost an election. The
+# first wait is this long.
 _YIELD_PAUSE_MS = const(6000)
-_YIELD_DOUBLINGS_MAX = const(9)  # The pause grows to 51 minutes.
-# If a pause has been over for this long without a new attempt, the doubling starts afresh.
+_YIELD_DOUBLINGS_MAX = const(9)  # The wait doubles with each attempt, up to 51 minutes.
+# The doubling starts afresh if a wait ends and no attempt follows within this time.
 _YIELD_FORGOTTEN_MS = const(60_000)
 # The time of an event that never happened. The clock starts at 0, so 0 would look recent at boot.
 _NEVER_MS = const(-1_000_000)
@@ -80,12 +80,12 @@ class Replica:
     is_diverged = False
     in_sync_until_ms = 0
     logs_polled_ms = 0
-    # This node has committed every entry that the leader had at this time. So the time tells how
-    # stale the store may be.
+    # `_committed_ms` tells how stale the store may be. Whatever was in the leader's log at that
+    # time is now committed on this node.
     _committed_ms = _NEVER_MS
-    # This time will be the next value of `_committed_ms`, once we have committed `_awaited_index`.
+    # `_awaited_ms` becomes the new `_committed_ms` once we have committed `_awaited_index`.
     _awaited_ms = _NEVER_MS
-    # The leader's log ended at this index at the time `_awaited_ms`.
+    # `_awaited_index` was the leader's last log index at `_awaited_ms`.
     _awaited_index = 0
     admits_read: "Callable[[int], bool] | None" = None
 
@@ -122,14 +122,13 @@ class Replica:
         self.jobs: list[Iterator[object]] = []
         # `is_dirty` is True if the next step must run the core's timers.
         self.is_dirty = True
-        # The earliest service is due at this time.
+        # `due_ms` is the earliest deadline of any service.
         self.due_ms = 0
         self._core = raft
         self._services: list[Service] = []
         # Each of these events wakes at least one service.
         self._awaited_events = 0
-        # For each reason to give up leadership, this holds the time at which the pause ends and the
-        # number of attempts.
+        # This maps each reason for giving up leadership to (earliest retry time, attempt count).
         self._yields: dict[str, tuple[int, int]] = {}
 
         # The core's state at the last call of `notice_events`, which detects changes by comparison.
@@ -197,7 +196,7 @@ class Replica:
             self._awaited_events |= service.wakes_on
 
     def notice_events(self) -> None:
-        """Schedule the services that wait for a change of the core. Only the driver calls this."""
+        """Detect events, and wake the services that await them. Only the driver calls this."""
         raft = self._core
         events = 0
         if raft.applied_index != self._applied_index:
@@ -326,7 +325,7 @@ class Replica:
         )
 
     def note_leaders_index(self, last_index: int, now_ms: int) -> None:
-        """Note that the leader's log now ends at `last_index`, to measure the store's staleness.
+        """Record the leader's `last_index`, so that we can tell how stale our store is.
 
         If this node has committed `last_index`, its store is up to date as of `now_ms`. If not, the
         index and the time are kept for a later call, unless an earlier index is still awaited. The
@@ -336,21 +335,21 @@ class Replica:
         if commit_index >= last_index:
             self._committed_ms = now_ms
         elif commit_index >= self._awaited_index:
-            # The index noted earlier is committed, so the store is up to date as of that note.
+            # `_awaited_index` is committed, so the store is up to date as of `_awaited_ms`.
             self._committed_ms = self._awaited_ms
         else:
-            return  # The index that was noted earlier is still uncommitted.
+            return  # Keep waiting for `_awaited_index` to be committed.
         self._awaited_index = last_index
         self._awaited_ms = now_ms
 
     def is_online(self, node_id: int) -> bool:
-        """Return True if this is our own id, or that of a member that answers the leader."""
+        """Return True if `node_id` is this node, or is a member that responds to the leader."""
         raft = self._core
         incarnation, _, _ = raft.configuration.find(node_id)
         return node_id == raft.id or member_timers.is_online(raft, identity(node_id, incarnation))
 
     def name_of(self, node_id: int) -> str:
-        """Return a node's name, or "" if it has none. If it is still unknown, ask the node."""
+        """Return a node's name, or "" if it has none. If we don't know yet, ask the node."""
         if node_id not in self.names and self.is_online(node_id):
             self._for_update().note_unknown_peer(node_id)  # `Joining` will ask for a HELLO.
             # `notice_events` reports only changes. Reset its record, so that it reports
@@ -376,7 +375,7 @@ class Replica:
     def drop_cancelled(self) -> None:
         """Forget the cancelled proposals at once, instead of in the next step."""
         self._for_update()  # This call only wakes the driver.
-        self.proposals.poll_ms = 0  # Make the tick scan the proposals, even if it just has.
+        self.proposals.poll_ms = 0  # Force `tick` to scan the proposals right away.
         self.proposals.tick()  # A cancelled proposal counts as timed out, so a tick drops it.
 
     def read(self, done: "Callable[[int], object]", level: int = LINEARIZABLE) -> None:
@@ -437,17 +436,17 @@ class Replica:
     def postpone_election(self, until_ms: int) -> None:
         """As follower, restart the election timer from `until_ms`.
 
-        Call this if the node may miss the frames of a healthy leader until then.
+        Call this if, between now and `until_ms`, the node may miss a healthy leader's frames.
         """
         if self.raft.role == codes.FOLLOWER:
             self._for_update().postpone_election(until_ms)
 
     def wake(self) -> None:
-        """Make the next step run the core's timers, after firmware.node has changed the core."""
+        """Make the next step run the core's timers. Call this after changing the core."""
         self.is_dirty = True
 
     def _for_update(self) -> "Raft":
-        """Return the core in order to change it, and make the next step handle the change."""
+        """Return the core for the caller to change. The next step will handle that change."""
         self.is_dirty = True
         return self._core
 

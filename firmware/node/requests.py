@@ -83,7 +83,7 @@ class Requests:
         """Handle an ADMIN_REQUEST or a FAULT, and reply if a client sent it.
 
         ACCEPTED means that the change has started. If that reply is lost, the client retransmits
-        the request, which is not executed again.
+        the request. We then reply again, but do not execute the request twice.
         """
         requester = (message.src, message.incarnation, message.epoch, message.request)
         if requester == self._accepted:  # a retransmission of the last accepted request
@@ -124,7 +124,7 @@ class Requests:
         return codes.ACCEPTED
 
     def _on_poll(self, message: "Message") -> None:
-        """Answer a POLL as soon as the state machine is recent enough for its read level."""
+        """Answer a POLL once the state machine is as fresh as the POLL's read level demands."""
         replica = self._replica
         # Copy the fields, because `message` may be reused for another frame before `done` runs.
         dst = message.src

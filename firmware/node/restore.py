@@ -154,7 +154,7 @@ def _draw_epoch(hardware: "Hardware") -> int:
 
 
 def become_only_member(raft: "Raft", journal: "Journal", chip: int) -> None:
-    """Make `raft`, restored from `journal`, the only member of a new generation, durably.
+    """Start a new generation with this node as its only member, and save that to `journal`.
 
     The entire log is kept, committed or not, because the lost majority may have acknowledged any of
     it. One entry is appended: the new configuration. It lists the old members as removed, so that

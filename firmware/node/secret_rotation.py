@@ -37,12 +37,12 @@ class RotatingSecretRing(SecretRing):
         assert config.next_secret is not None
         self._checksum = crc32(config.next_secret) & 0x3FFFFFFF
         self.add(self._next_number, config.next_secret)
-        # A switch saves the next secret's checksum, so a match means that an earlier boot switched.
+        # If this checksum is already saved, the node switched secrets before it restarted.
         if numbers.get(_SWITCHED) == self._checksum:
             self._switch()
 
     def open(self, frame: "Buffer", end: int, secret_number: int) -> memoryview | None:
-        """Open a frame as SecretRing does, and switch if it is authentic under the next secret."""
+        """Open a frame as SecretRing does. If it uses the next secret, switch to that secret."""
         plaintext = super().open(frame, end, secret_number)
         # The ring holds at most two secrets, so one that is not the current secret is the next.
         if plaintext is not None and secret_number != self.secret_number:

@@ -24,7 +24,7 @@ class Status:
         self._digest_index = 0
 
     def heap_field(self) -> int:
-        """Return a frame's `heap` field: the free heap now (low byte), and at its lowest."""
+        """Encode the free heap: its current size in the low byte, its minimum in the high byte."""
         free = self._free_heap()
         if free is None:
             return 0
@@ -86,5 +86,5 @@ class Status:
 
 
 def _heap_byte(free_bytes: int) -> int:
-    """Encode a size as 1 + its KB, up to 255. The byte 0 is reserved for an unknown size."""
+    """Return the size in KB plus 1, but at most 255. The value 0 is reserved for "unknown"."""
     return 1 + min(max(0, free_bytes >> 10), 254)

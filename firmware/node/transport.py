@@ -131,7 +131,7 @@ class Transport:
         self._leader_rssi = 0
         # `_is_behind` is True while our commit index is below the leader's.
         self._is_behind = False
-        # The receive queue was last empty at this time.
+        # `_caught_up_ms` is when the receive queue was last empty.
         self._caught_up_ms = 0
         self._stall_ms = raft.settings.heartbeat_ms // 2  # A longer gap between polls is a stall.
 
@@ -169,8 +169,8 @@ class Transport:
                 self.polled_ms = now_ms
                 break
             if now_ms - self.polled_ms >= self._stall_ms:
-                # A flash operation or the app has stalled the node. That is no overload, so the gap
-                # must not count as lag. The lag is measured from `_caught_up_ms`, so move that on.
+                # A flash operation or the app has stalled the node. A stall is not overload, so
+                # keep it out of the lag: add its duration to `_caught_up_ms`.
                 self._caught_up_ms += now_ms - self.polled_ms
             self.polled_ms = now_ms
             if self._receive(length, now_ms):
@@ -182,7 +182,7 @@ class Transport:
         return outcome
 
     def can_skip(self, length: int, now_ms: int) -> bool:
-        """Return True if the frame can be dropped without verifying its tag, the slowest step."""
+        """Return True if we can drop the frame unverified. Verifying is the slowest step."""
         frame = self.radio.frame
         raft = self._raft
         if length < HEADER_SIZE:
@@ -219,7 +219,7 @@ class Transport:
         # The lag is the time since the receive queue was last empty, in half heartbeat periods.
         lag = (now_ms - self._caught_up_ms) // self._stall_ms
         if lag and kind == frame_types.HELLO:
-            # A HELLO that replication does not need is dropped at the first sign of lag.
+            # At the first sign of lag, drop a HELLO unless replication depends on it.
             if self._can_skip_hello(sender_of(self.radio.frame), now_ms):
                 return True
         elif lag >= _LAG_PACED and kind in _PACED and self._raft.role == codes.LEADER:
@@ -243,8 +243,8 @@ class Transport:
         """Decode, check and dispatch the radio's frame. Return True if a handler was called."""
         message = self._message
 
-        # Step 1: look at the header only. The relay inspects each copy made by a relay node, and
-        # from `alert_ms` on the originals too.
+        # Step 1: look at the header only. `relay.inspect` sees every relayed copy. Once `alert_ms`
+        # is reached, it sees the original frames too.
         if now_ms >= self.relay.alert_ms or (
             length > TYPE_AT and self.radio.frame[TYPE_AT] >= COPY
         ):
@@ -265,13 +265,13 @@ class Transport:
                 self._later_generations.on_frame(length, now_ms)
             return False
         if message.src == self.codec.src:
-            # The frame is a replay of our own, or another node has our id.
+            # One of our own frames has been replayed, or another node has our id.
             if message.type == frame_types.HELLO:
                 self._joining.on_duplicate_id(message)
             self.drops["own"] += 1
             return False
 
-        # Step 3: handle the frame if its sender may send this type, and it is not a replay.
+        # Step 3: handle the frame unless it is a replay or its sender must not send this type.
         handler = self._handler(message)
         if handler is None:
             reason = "no node"  # For example, a client has sent a frame that only nodes may send.
@@ -311,7 +311,7 @@ class Transport:
         return reason
 
     def _dispatch(self, handler: "Callable[[Message], object]", length: int, now_ms: int) -> bool:
-        """Pass the decoded message to `handler` if this node needs it, and return True if so.
+        """If this node needs the decoded message, pass it to `handler` and return True.
 
         The message must be authentic and fresh. Even if it is not needed, it counts for relaying,
         airtime and link statistics.
@@ -354,7 +354,7 @@ class Transport:
     def _needs_tick(self, kind: int) -> bool:
         """Return True if the timers must run after a frame of type `kind` has been handled.
 
-        To save time, the most frequent types run the timers only if there may be work to do.
+        To save time, the most common frames trigger a tick only if there may be work to do.
         """
         if kind == codes.ACK:
             return self._replica.reads.has_pending()  # The ack may confirm a read.
@@ -442,7 +442,7 @@ class Transport:
         if codec.clock(now_ms) < EPOCH_MS:
             return now_ms + min(IDLE_MS, EPOCH_MS - codec.clock(now_ms))
 
-        # The epoch is over. The code below changes the core, so its timers must run.
+        # The epoch is over. Request a tick, because the code below changes the core.
         self._replica.wake()
         if raft.role == codes.LEADER:
             if codec.clock(now_ms) < EPOCH_MS + _TRANSFER_MS:

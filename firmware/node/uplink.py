@@ -53,13 +53,14 @@ _RELAYED = const(2)
 # A relay node keeps relaying for this long after a far node's last request. Requests are repeated
 # every `_ASK_BEATS`, so a few lost requests do not interrupt the relaying.
 HOLD_BEATS = const(60)
-# A far node keeps asking for this long after a relay node last helped. In that time, the leader
-# sends three reports (raft.member_timers), which show whether the relay node is still needed.
+# A far node stops sending requests once its relay node has not helped for this long. In that time,
+# the leader sends three reports (raft.member_timers), which show whether the relay node is still
+# needed.
 NEED_BEATS = const(100)
 _ASK_BEATS = const(10)  # the interval between two requests
-# Each possible relay node has a rank (`Uplink._rank`), and each step of rank delays its choice by
-# `_RANK_BEATS` heartbeats. An idle voter acks every fourth heartbeat, so the delay is enough to
-# overhear a better relay node.
+# A far node ranks each possible relay node (`Uplink._rank`), and waits `rank * _RANK_BEATS`
+# heartbeats before choosing it. Meanwhile it can overhear a better relay node, because even an idle
+# voter acks every fourth heartbeat.
 _RANK_BEATS = const(5)
 # A node asks for no relay while the leader seems busy with handshakes (`Uplink._is_crowded`). After
 # `_PATIENCE_BEATS` heartbeats, it asks anyway.
@@ -68,7 +69,7 @@ _PATIENCE_BEATS = const(200)
 # The leader must report this node as silent this many times in a row before the node asks for a
 # relay. One report is not enough, because it may describe the time before a restart.
 _UNHEARD_LIMIT = const(2)
-# The wait before another relay node is tried doubles at most this many times.
+# A node waits before it tries another relay node. That wait doubles at most this many times.
 _BACKOFF_MAX = const(6)
 _WORST_RANK = const(3)
 # `_copy_score` rises by _COPY_SCORE for each AppendEntries that arrives only as a copy, and falls
@@ -104,39 +105,40 @@ class Uplink:
         self._census = census
 
         # Choosing a relay node.
-        # The current search may choose a relay node from this time on.
+        # `_choose_ms` is the earliest time at which the current search may pick a relay node.
         self._choose_ms = 0
         # This becomes True when the leader is heard directly during the current search.
         self._is_leader_near = False
-        # This many relay nodes in a row were chosen and did not help.
+        # `_tries` counts the relay nodes that we have tried in a row without success.
         self._tries = 0
         # These ids have been tried in the current pass over the candidates.
         self._tried: tuple[int, ...] = ()
         self._retry_ms = 0  # earliest time of the next choice
 
         # Keeping the relay node.
-        self._ask_ms = 0  # The request is repeated at this time.
-        # We stop asking at this time, unless the relay node helps again.
+        self._ask_ms = 0  # when to repeat the request
+        # `_need_until_ms` is when we stop asking, unless the relay node helps again.
         self._need_until_ms = 0
         # This score measures how much we have recently depended on copies (see _COPY_SCORE).
         self._copy_score = 0
 
         # Whether the leader hears us.
-        self._report_ms = 0  # The last report that we have examined arrived at this time.
+        self._report_ms = 0  # the arrival time of the last report that we examined
         # This many reports in a row have said that the leader does not receive our acks.
         self._unheard = 0
-        # A node without an identity waits to be admitted by the leader of this term.
+        # While we have no identity, we wait for a leader to admit us. `_term` is that leader's
+        # term.
         self._term = 0
-        # If that leader hears us, it should have admitted us by this time.
+        # If that leader hears us, it should have admitted us by `_admit_by_ms`.
         self._admit_by_ms = 0
 
         # The next fields tell whether the leader is in range, but too busy with handshakes to hear
         # us. `_hellos` counts the HELLOs that were received directly during about the last eight
         # reviews.
         self._hellos = 0
-        # An AppendEntries last arrived directly from the leader at this time.
+        # `_last_direct_ms` is when the last AppendEntries came directly from the leader.
         self._last_direct_ms = 0
-        # This is the last time at which the leader did not seem busy with handshakes.
+        # `_calm_ms` is the last time that the leader did not seem busy with handshakes.
         self._calm_ms = 0
 
     def wants(self, frame: "Buffer", is_copy: bool, now_ms: int) -> bool:
@@ -211,12 +213,12 @@ class Uplink:
         self._tries = min(self._tries + 1, _BACKOFF_MAX)
         self._retry_ms = now_ms + (settings.election_max_ms << self._tries)
         self._need_until_ms = now_ms + HOLD_BEATS * settings.heartbeat_ms
-        self._unheard = 0  # The leader's reports that we are silent predate this relay node.
+        self._unheard = 0  # Forget the old reports, so that the new relay node gets a chance.
         self._census.extend(HOLD_BEATS, now_ms, needs_relay=True)
         self._ask(now_ms)
 
     def on_hello(self, hello: "Message", codec: "Codec") -> None:
-        """Disregard the leader's reports that we are silent, if its HELLO echoes a frame of ours.
+        """Reset `_unheard` if the leader's HELLO echoes one of our frames.
 
         An overloaded leader may read our acks too late, and then reports us as silent. But it also
         echoes those acks in a HELLO. We are then in range, and need no relay node.
@@ -278,7 +280,7 @@ class Uplink:
         return rank
 
     def _ask(self, now_ms: int) -> None:
-        """Broadcast a request that node `via` relay frames, and schedule the next request."""
+        """Broadcast a RELAY_REQUEST that asks node `via` to relay. Schedule the next request."""
         self._ask_ms = now_ms + _ASK_BEATS * self._raft.settings.heartbeat_ms
         self._replica.send(frame_types.RELAY_REQUEST, codes.EVERYONE).via = self.via
         # A node does not receive its own broadcast, so do here what the receivers do.
@@ -286,7 +288,7 @@ class Uplink:
         self._census.extend(HOLD_BEATS, now_ms)
 
     def _read_report(self, now_ms: int) -> None:
-        """Learn from the leader's report if our acks arrive directly, relayed, or not at all."""
+        """Read the leader's report: do our acks arrive directly, through a relay, or not at all?"""
         raft = self._raft
         self._report_ms = raft.timer_report.at_ms
         unheard = 0  # This becomes the number of reports in a row that call this node silent.
@@ -297,8 +299,8 @@ class Uplink:
                     self._need_until_ms = now_ms + NEED_BEATS * raft.settings.heartbeat_ms
                     if self.via == codes.NOBODY:
                         # Our acks are being relayed only because another node has asked for a
-                        # relay. That node may stop asking. So count as unheard, which starts the
-                        # search for a relay node of our own.
+                        # relay. That node may stop asking. So pretend that the leader cannot hear
+                        # us. That makes us search for a relay node of our own.
                         unheard = _UNHEARD_LIMIT
             elif peer == raft.identity and kind != member_timers.CAUGHT_UP:
                 unheard = self._unheard + 1  # The kind is SILENT.

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 def add_leases(replica: "Replica") -> "Leases | None":
     """Return the lease service, loaded on demand, or None if the store has no lease.
 
-    Every node follows the leases, because it must expire them if it becomes the leader.
+    Every node tracks the leases, because it must expire them if it becomes the leader.
     """
     if not replica.state_machine.has_leases():
         return None

@@ -44,8 +44,7 @@ _SKEW_MS = const(400)
 _LOST_MS = const(2000)  # Start scanning after this long without a leader.
 # A visit to another channel lasts this long, which is enough for a busy node to reply.
 _VISIT_MS = const(40)
-# `_VISIT_LONG_MS` is the length to which a visit can be extended, because the node that answers may
-# delay its reply so that others can reply first.
+# A node may delay its reply to let others reply first. So a visit can be extended to this length.
 _VISIT_LONG_MS = const(100)
 _VISITS = const(3)  # consecutive visits in one scan
 _SCAN_MS = const(10_000)  # interval between a follower's visits
@@ -54,17 +53,17 @@ _SCAN_OFTEN_MS = const(500)  # Visits are this far apart while a collector is mi
 _MISSED_MS = const(3000)
 FORGOTTEN_MS = const(600_000)  # Stop looking for a missing collector after this long.
 _REPORT_EVERY_MS = const(200)
-# A node repeats its request to change the cluster's channel for at most this long.
+# A node that wants a channel change keeps asking the leader. It gives up after this long.
 _REPORT_MS = const(5000)
 # Moves are at least this far apart, because two collectors could pull the cluster back and forth.
 _MOVE_GAP_MS = const(10_000)
-# A follower delays its reply to a DISCOVER by a random time, which varies by this much.
+# A follower delays its reply to a DISCOVER by a random time. This is the width of the random range.
 _ANSWER_MS = const(20)
 # Replies are at least this far apart, which limits the airtime that a replayed DISCOVER can cost.
 _ANSWER_GAP_MS = const(40)
 # Replay protection drops another node's ANNOUNCE if it is delayed by more than this.
 _LATE_MS = const(300)
-# No visit begins while the radio is lent to Wi-Fi, or for this long after its return.
+# No visit begins while the radio is lent to Wi-Fi, or for this long afterwards.
 _LENT_MS = const(150)
 
 
@@ -103,8 +102,8 @@ class Channels:
         self._next_home = 0
         self._move_ms = 0
         self._moved_ms = now_ms - _MOVE_GAP_MS
-        # A node that may not vote is often on a battery, and no election needs it. So such a node
-        # scans sooner after its boot, and visits all channels in one scan.
+        # A node with `vote` turned off often runs on a battery, and no election needs it. So such a
+        # node scans sooner after its boot, and visits all channels in one scan.
         if raft.settings.vote:
             self._scan_visits = _VISITS
             first_ms = _LOST_MS
@@ -131,8 +130,7 @@ class Channels:
         # that it answers (firmware.node.peers).
         self._pending_echo = None
         self._answer_ms = 0
-        # `_requested_channel` is the channel to which this node asks the leader to move the
-        # cluster. 0 means that there is no request.
+        # We ask the leader to move the cluster to `_requested_channel`. 0 means no request.
         self._requested_channel = 0
         self._report_until_ms = 0  # when the node gives up on that request
         self._report_ms = 0  # when it next sends the request
@@ -151,11 +149,11 @@ class Channels:
         if self._has_leader:
             self._read_home_channel(raft, now_ms)
         elif now_ms < self._leader_seen_ms + _LOST_MS < self._visit_ms:
-            # There is no leader. A scan must begin _LOST_MS after one was last known, so bring the
+            # There is no leader. A scan must begin _LOST_MS after we lost the leader, so bring the
             # next visit forward to that time.
             self._visit_ms = self._leader_seen_ms + _LOST_MS
 
-        # If a move is planned, it goes to channel `_next_home` at `_move_ms`.
+        # If a move is planned, the node switches to channel `_next_home` at `_move_ms`.
         if self._next_home and now_ms >= self._move_ms - _SKEW_MS:
             # Nodes switch at slightly different times, and miss heartbeats meanwhile, so postpone
             # the election. Do so on every tick, because each heartbeat resets the election timer.
@@ -182,7 +180,7 @@ class Channels:
         return due_ms
 
     def _read_home_channel(self, raft: "RaftView", now_ms: int) -> None:
-        """Schedule a move if the cluster metadata name a new channel. If not, cancel any move."""
+        """Schedule a move if the cluster metadata hold a new channel. If not, cancel any move."""
         if not raft.is_current():
             return  # Our copy of the metadata may be out of date.
         self._home_index = raft.applied_index
@@ -210,7 +208,7 @@ class Channels:
         self._save_channel(channel)
 
     def lend_radio(self, recall: "Callable[[], object]") -> bool:
-        """Leave the radio to the caller, who must call `return_radio` afterwards.
+        """Lend the radio to the caller, who must call `return_radio` afterwards.
 
         If the cluster moves meanwhile, `recall()` must give the radio back at once.
 
@@ -255,7 +253,7 @@ class Channels:
             # The node has lost its cluster, and begins a scan.
             self._visits_left = self._scan_visits
         elif raft.role != codes.FOLLOWER or raft.leader == codes.NOBODY:
-            # A leader stays at home, and so does a node that an election may need.
+            # Stay on the home channel: this node is the leader, or an election may need it.
             self._visit_ms = self._leader_seen_ms + _LOST_MS
             return
         elif self.collector_ms is not None and now_ms - self.collector_ms < _MISSED_MS:
@@ -294,7 +292,7 @@ class Channels:
         return raft.election_at_ms - now_ms >= _VISIT_MS + 2 * raft.settings.heartbeat_ms
 
     def _visit_interval_ms(self, now_ms: int) -> int:
-        """Return the ms until a follower next visits another channel, with up to 25 % of jitter.
+        """Return the ms until a follower's next visit. The result has up to 25 % of jitter.
 
         Visits are more frequent if a collector has recently disappeared from the home channel.
         """
@@ -379,7 +377,7 @@ class Channels:
             self._answer_ms += _ANSWER_MS // 4 + raft.random_below(_ANSWER_MS)
 
     def _on_announce(self, message: "Message", channel: int, now_ms: int) -> None:
-        """Handle an ANNOUNCE of `channel` that is not a replay.
+        """Handle an ANNOUNCE that has passed the replay check. `channel` is what it announces.
 
         If a collector is on another channel, ask the leader to move the cluster there. If another
         node knows a newer home channel, switch to that channel.
@@ -389,7 +387,7 @@ class Channels:
             if channel == self.home:
                 self.collector_ms = now_ms
                 if not self._visits_left:  # No scan is running.
-                    # Look for the collector on other channels as soon as it counts as missing.
+                    # If the collector falls silent for _MISSED_MS, look for it on other channels.
                     self._visit_ms = min(self._visit_ms, now_ms + _MISSED_MS)
             else:
                 # `tick` sends the request at once, and repeats it for up to _REPORT_MS.
@@ -420,7 +418,7 @@ class Channels:
             self._replica.send_admin(raft.leader, admin.ADMIN_MOVE, self._requested_channel)
 
     def _on_move_request(self, sender: int, channel: int) -> None:
-        """As leader, move the cluster to `channel`. Nodes are rate-limited, but clients are not.
+        """As leader, move the cluster to `channel`. Only requests from nodes are rate-limited.
 
         Raises:
             raft.core.Busy: A move is pending, the last one was less than _MOVE_GAP_MS ago, or the

@@ -35,8 +35,8 @@ _CHECKPOINT = const(300 * UNITS_PER_S)  # the longest time between two checkpoin
 # All timers restart when the node boots or installs a snapshot. If a timer starts within
 # `_RESTART_MS` after such an event, it is assumed to be a restarted timer, not a new one.
 _RESTART_MS = const(10_000)
-# The leader writes an early checkpoint for a restarted timer, but only this long after the restart.
-# Before that, there would be hardly any elapsed time to subtract.
+# After timers restart, the leader waits this long and then writes an early checkpoint for each. Any
+# sooner, there would be hardly any elapsed time to subtract.
 _FIRST_VISIT_MS = const(3000)
 # Installing a snapshot restarts all timers. One tick starts at most this many of them, so that it
 # stays short.
@@ -88,7 +88,7 @@ class Expiry:
         raft = self._replica.raft
         self._serial += 1
         # The stamp is the node's epoch as u24, its id as u8, and a serial number as u32.
-        # `struct` has no u24, so the slice drops the high byte of a u32.
+        # `struct` has no u24, so `[1:]` drops the high byte of a u32.
         return with_ttl(command, ttl, pack(">IBI", raft.epoch, raft.id, self._serial)[1:])
 
     def tick(self, now_ms: int) -> int:
@@ -147,8 +147,8 @@ class Expiry:
             self._count_down(deadlines.index(earliest), now_ms)
         elif self._unvisited and now_ms >= self._restarted_ms + _FIRST_VISIT_MS:
             # Once per term, visit each timer, and write a checkpoint if that timer was restarted.
-            # A short term may end before all timers are visited. So `term * term` varies the timer
-            # at which the visits begin.
+            # A short term may end before all timers are visited. Adding `term * term` makes the
+            # starting position vary between terms.
             self._unvisited -= 1
             self._count_down((self._unvisited + term * term) % len(deadlines), now_ms)
         elif not self._unvisited:
@@ -177,7 +177,7 @@ class Expiry:
             # A timer with no time left is deleted, and its key with it.
             left = ttl_of(timer) - elapsed
             shorter = timer[:_STAMP_SIZE] + pack(">I", left) if left > 0 else None
-            # Use `propose`, because `append` would delay the renewals of locks. A proposal may be
+            # Use `propose`, because `append` would delay lock renewals. A proposal may be
             # committed late, but that is harmless: a newer write of the key has another stamp, so
             # the compare-and-set fails.
             self._is_proposing = True

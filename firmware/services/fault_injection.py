@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 HEAL = const(0)  # clear all faults
 MUTE = const(1)  # Drop `amount` percent of outgoing frames.
-DEAFEN = const(2)  # Drop `amount` percent of frames from the listed nodes, or from all if none.
+DEAFEN = const(2)  # Drop `amount` percent of frames from the listed nodes (default: all nodes).
 PAUSE = const(3)  # Stall for `amount` ms, while the clock keeps running.
 REBOOT = const(4)
 STEP_DOWN = const(5)  # A leader becomes a follower and lets the others campaign first.
@@ -66,15 +66,15 @@ class FaultyRadio:
         self.rate = radio.rate
         self.tune = radio.tune
         self._mute = (0, 0)  # (percent, until ms)
-        # This maps a sender's id to the percentage of frames to drop and the time at which the
-        # fault ends. The key NOBODY stands for all senders.
+        # This maps a sender's id to (percent to drop, end time in ms). The key NOBODY stands for
+        # all senders.
         self._deaf = {}
         # A pause or a restart waits here until the reply has been sent.
         self._deferred_action = None
         self._answered = False  # This is True once the reply has been sent.
 
     def inject(self, message: "Message") -> int:
-        """Start the fault that the FAULT `message` requests, and return the result code."""
+        """Handle a FAULT frame: start the requested fault, and return the result code."""
         if len(message.data) < _HEAD:
             return admin.BAD_ADMIN_REQUEST
         amount, lasts_s = unpack_from("<HH", message.data)

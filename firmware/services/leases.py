@@ -27,9 +27,9 @@ if TYPE_CHECKING:
 
     from raftnow.firmware.node.replica import Replica
 
-# A holder can be paused for this long, and still leave its lock before another node enters.
+# Even if a lock's holder stalls for this long, it leaves the lock before another node enters.
 MARGIN_MS = const(500)
-CHECK_MS = const(60)  # A holder that is not paused calls `is_valid` at least this often.
+CHECK_MS = const(60)  # Unless it stalls, a holder calls `is_valid` at least this often.
 _RENEWALS = const(8)  # renewals per TTL
 _TTL_UNIT_MS = const(100)
 # Each waiter delays its attempt by a random time of up to this long, so that the fastest node does
@@ -63,10 +63,10 @@ class LockClaim:
     lease = b""
     token = 0
     is_full = False
-    # The applied index at the latest read that found `lease` in the store, or 0 before the first.
+    # `index` is the applied index when a read last confirmed `lease`, or 0 if no read has yet.
     index = 0
     renewed_ms = 0  # when that read began
-    # The node tries to acquire the lock at this time. The value is None while the lock is not free.
+    # `try_ms` is when to try acquiring the lock, or None while the lock is taken.
     try_ms: int | None = None
 
     def __init__(self, key: bytes, ttl_ms: int, wake: "Callable[[], object]") -> None:
@@ -102,7 +102,7 @@ class Leases:
         self.claims: list[LockClaim] = []
         self._app_lease = b""  # All of the app's ephemeral keys share this lease.
         self._serial = 0
-        # `_acquiring` is the claim for which the pending proposal tries to acquire a lock.
+        # While a proposal to acquire a lock is pending, `_acquiring` is the claim that it serves.
         self._acquiring: LockClaim | None = None
         self._is_proposing = False
         # True from the start of a renewal until it fails, or `_count_renewal` accepts it.
@@ -120,7 +120,7 @@ class Leases:
         # This maps each lease to the time of its last renewal. A new lease starts with the time at
         # which the leader first saw it.
         self._contact_ms: dict[bytes, int] = {}
-        self._expiry_index = 0  # The last log entry that expires a lease has this index.
+        self._expiry_index = 0  # the log index of the last expiry that we appended
         self._expiries_left = 0  # The current tick may expire this many more leases.
         replica.admits_read = self.on_read
 
@@ -216,7 +216,7 @@ class Leases:
         return self.claims[-1]
 
     def enter(self, claim: LockClaim) -> bool:
-        """Return True, and assign the token, if the lock is acquired and a read has confirmed it.
+        """If a read has confirmed that we hold the lock, set the claim's token and return True.
 
         The result of the write is not enough: it may arrive after the lease has expired.
         """
@@ -232,7 +232,7 @@ class Leases:
         return self.replica.now_ms() < self.valid_until_ms(claim)
 
     def valid_until_ms(self, claim: LockClaim) -> int:
-        """Return when `is_valid` becomes False, unless the lease is renewed."""
+        """Return the time (ms) at which `is_valid` will become False without a renewal."""
         if self.replica.is_diverged:
             return 0  # A store that is known to be wrong proves no ownership.
         until_ms = claim.renewed_ms
@@ -316,7 +316,7 @@ class Leases:
             self.replica.propose(command, self._on_result)
 
     def _on_result(self, code: int, index: int, term: int, output: int) -> None:
-        """End the pending proposal. If the store had no space for a lock, tell its claim."""
+        """End the pending proposal. If a lock did not fit into the store, wake its claim."""
         self._is_proposing = False
         if code == FULL and self._acquiring is not None:
             self._acquiring.is_full = True
@@ -361,7 +361,7 @@ class Leases:
     # The following methods are the leader's side of a lease.
 
     def on_read(self, sender: int) -> bool:
-        """Renew the leases of the node with the identity `sender`, which requests a read index.
+        """Renew the leases of a node that requests a read index. `sender` is its identity.
 
         Returns:
             False if the request must be dropped.
@@ -381,7 +381,7 @@ class Leases:
         """Append the expiry of another node's `lease` if it is due. Return its due time (ms)."""
         # The TTL runs from the last renewal, or from now if this leader has not seen the lease yet.
         due_ms = self._contact_ms.setdefault(lease, now_ms) + ttl_ms_of(lease) + 1
-        if now_ms >= due_ms and self._expiries_left:  # Each tick may expire only a few leases.
+        if now_ms >= due_ms and self._expiries_left:  # Limit the expiries per tick.
             self._expiries_left -= 1
             try:
                 self._expiry_index = self.replica.append(kvstore.swap_command(key, lease, None))

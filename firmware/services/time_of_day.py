@@ -59,13 +59,14 @@ _SIZE = const(21)
 _SERIAL_MAX = const(0x3FFFFFFF)
 # A fallback setting begins with these bytes, which encode the serial number 0.
 _FALLBACK = b"\0\0\0\0"
-# When another node may need our setting, we send it after this delay, which limits the frame rate.
+# If another node may need our setting, we wait this long before we send it. The wait limits how
+# many frames we send.
 _SOON_MS = const(100)
 _LEADER_MS = const(2000)  # interval between the leader's broadcasts
 # A follower sends its setting if it has not received the same setting from another node for this
 # long.
 _SILENCE_MS = const(5000)
-# Followers add a random delay of up to this long, so that the first to send suppresses the others.
+# Each follower also waits a random time, up to this long, so that they do not all send at once.
 _STAGGER_MS = const(500)
 _DAY_S = const(86_400)
 _FOUR_YEARS_DAYS = const(1461)  # This holds until 2100, which is not a leap year.
@@ -99,7 +100,7 @@ class TimeOfDay:
         self._zone = zone
         self._set_rtc = set_rtc
         self._setting = b""  # The setting is empty while the time is unknown.
-        self._set_at_ms = 0  # The setting was made at this time on this node's clock.
+        self._set_at_ms = 0  # when the setting was made, on this node's clock
         self._send_ms = 0
         replica.route(frame_types.STATUS, FROM_NODES, self._on_status)
         replica.on_poll(admin.TIME, self._encode)
@@ -215,12 +216,12 @@ class TimeOfDay:
             # Clamp our `_set_at_ms` to that range. Always adopting `latest_ms` would let the
             # transit times add up as nodes pass the setting on.
             at_ms = min(max(self._set_at_ms, latest_ms - transit_ms), latest_ms)
-            # While there is a leader, only the leader's frames may cause such a correction.
+            # While there is a leader, only the leader's frames may correct `_set_at_ms`.
             if at_ms != self._set_at_ms and raft.leader in (message.src, codes.NOBODY):
                 self._adopt(setting, at_ms)
         else:
             # If the ages are too close to order the two settings, the higher serial number wins.
-            # If this node knows no time, its setting is b"", which loses the same comparison.
+            # If this node knows no time, its setting is b"", so the sender's setting wins.
             if not self._setting or abs(latest_ms - self._set_at_ms) < 3 * transit_ms:
                 wins = setting > self._setting
             elif setting.startswith(_FALLBACK):

@@ -95,7 +95,7 @@ def encode_value(value: "Value | None") -> bytes:
     if type(value) is int:
         if 0 <= value <= _SMALL_MAX:
             return pack("B", _ZERO + value)
-        # Only for a signed 32-bit integer does a right shift by 31 bits give 0 or -1.
+        # `value >> 31` is 0 or -1 only if `value` fits into a signed 32-bit integer.
         if not -1 <= value >> 31 <= 0:
             text = "%d does not fit into 32 bits (-2147483648..2147483647): store it as a string"
             raise ValueError(text % value)
@@ -195,8 +195,8 @@ def key_end(data: "Bytes", at: int) -> int:
     if at + 1 < len(data):
         # A record begins with the key's length.
         end = at + 1 + data[at]
-        # `data[begin:end]` must be UTF-8, so skip the first byte of a reserved key. Of the reserved
-        # bytes, only 0xF7 (TTL_OF) to 0xF9 (OWNER_OF) are in use. Any other fails the UTF-8 check.
+        # A reserved key begins with a marker byte, from 0xF7 (TTL_OF) to 0xF9 (OWNER_OF). The
+        # marker is not UTF-8, so skip it. Higher markers are unused, and fail the UTF-8 check.
         begin = at + 2 if _RESERVED_BYTE <= data[at + 1] <= OWNER_OF[0] else at + 1
         if 1 <= end - begin <= KEY_MAX_BYTES and end <= len(data) and _is_utf8(data[begin:end]):
             return end
@@ -209,7 +209,7 @@ def is_string(value: "Bytes") -> bool:
 
 
 def is_lease(value: "Bytes") -> bool:
-    """Return True if the encoded `value` has the format that key leases and timers share."""
+    """Return True if the encoded `value` has the format of a lease. Timers use it too."""
     return len(value) == 2 + LEASE_SIZE and value[0] == _BYTES and value[1] == LEASE_SIZE
 
 
@@ -258,7 +258,7 @@ def record_sizes(parts: "Iterable[Bytes]", size_max: int) -> bytearray | None:
             if end > size or end - at > _RECORD_MAX:
                 break  # The record stays in `rest`, because it is incomplete or too long.
 
-            # The value of a reserved key must have the format of a lease, which timers share.
+            # The value of a reserved key must be a lease or a timer. Both have the same format.
             if data[at + 1] >= _RESERVED_BYTE and not is_lease(data[key_end(data, at) : end]):
                 raise ValueError("record %d is not a lease" % len(sizes))
             append(end - at)
@@ -328,8 +328,8 @@ def _is_utf8(data: "Bytes") -> bool:
         return True
     try:
         text = str(data, "utf-8")
-        # `chr` builds the shortest form of a character, so a comparison with it detects overlong
-        # forms.
+        # To detect overlong forms, compare each character with the result of `chr`, which is always
+        # the shortest form.
         return all(
             [
                 chr(ord(letter)) == letter

@@ -15,11 +15,11 @@ SET gives a key length of 0.
 
 Two kinds of values are stored under reserved keys. A lease names the owner of a lock or of an
 ephemeral key, and a timer says when a key expires. To change a reserved key directly, a command
-must be a single compare-and-set. A key is always deleted together with its lease or timer.
+must be a single compare-and-set. A user's key and its lease or timer are always deleted together.
 
 Only the owner may change an ephemeral key. To prove its ownership, the writer includes its lease in
-the command. That must be the key's current lease, or a newer lease of the same node id. The command
-begins with a header, which is one of these operations followed by the lease:
+the command. The writer's lease must be the key's current lease, or a newer one with the same node
+id. The command begins with a header: first one of these operations, and then the writer's lease.
 
     4  AS_OWNER      the command may change the ephemeral keys of this lease
     5  AS_EPHEMERAL  likewise, and the keys that it sets become ephemeral, with this lease
@@ -81,11 +81,11 @@ AS_OWNER = const(4)
 AS_EPHEMERAL = const(5)
 WITH_TTL = const(6)
 
-OWNER_ID_AT = const(2)  # A lease begins with the incarnation (u16) and the id of its node.
+OWNER_ID_AT = const(2)  # the offset of the owner's id in a lease, after its incarnation (u16)
 
 # This is enough for 281 keys of ten letters whose values are integers.
 BYTES_MAX = const(4500)
-# A store may hold one key for this many bytes of its capacity. That limits the size of the index.
+# A store holds at most capacity // BYTES_PER_KEY keys. That limits the size of the index.
 BYTES_PER_KEY = const(9)
 # Locks may exceed the store's capacity by this many bytes, enough for five locks with the longest
 # names. Otherwise a write could fill the space of an expired lock, and nobody could acquire that
@@ -288,7 +288,7 @@ class KeyValueStore:
         self.buffer[:] = b""
         self._sizes = bytearray(size_max // BYTES_PER_KEY)
         self._sizes[:] = b""
-        # The index has a two-byte offset for each group of _GROUP records, in a full store.
+        # The index has a two-byte offset per _GROUP records. Allocate enough for a full store.
         self._starts = array("H", bytes(2 * (size_max // BYTES_PER_KEY // _GROUP + 1)))
 
     def get(self, key: "Key") -> "Value | None":
@@ -299,7 +299,7 @@ class KeyValueStore:
     def items(self, prefix: str = "") -> "Iterator[tuple[str, Any]]":
         """Return an iterator over the (key, value) pairs whose key begins with `prefix`.
 
-        The pairs are sorted by key. The call copies their bytes, so later writes do not affect the
+        The pairs are sorted by key. This method copies them, so later writes do not affect the
         iterator. A board then needs about 0.5 ms to decode each pair.
         """
         first = encode_prefix(prefix)
@@ -354,7 +354,7 @@ class KeyValueStore:
         return self.buffer[last_record_at + 1] >= kind[0]
 
     def lease_records(self) -> bytearray:
-        """Return the records of all leases: a cheap way to tell whether `leases` has changed."""
+        """Return the raw records of all leases. Comparing them is a cheap test for changes."""
         if not self.has_leases():
             return self.buffer[:0]
         _, at = self._find(LOCK)
@@ -398,7 +398,7 @@ class KeyValueStore:
         return self.change_log.revision
 
     def changed_since(self, revision: int) -> list[str] | None:
-        """Return the keys that were set or deleted since the store had `revision`, oldest first.
+        """Return the keys that were set or deleted after `revision`, oldest first.
 
         None means that any key may have changed. That is the result if more than about 40 keys have
         changed, if a snapshot was restored, or if `revision` is 0.
@@ -427,9 +427,9 @@ class KeyValueStore:
             if not self._add_lease_clauses(command, clauses):
                 return NOT_OWNER
 
-        # Check all clauses and plan the writes, without changing the store. A lost lock (NOT_HELD)
-        # must be reported in preference to a wrong value (MISMATCH). A lock's clause is the last in
-        # the list, so the list is checked in reverse.
+        # Check all clauses and plan the writes, without changing the store. Go in reverse, because
+        # a lock's clause comes last: if the lock is lost and a value is also wrong, the result must
+        # be NOT_HELD, not MISMATCH.
         clauses.reverse()
         writes = []
         size = len(self.buffer)
@@ -470,7 +470,7 @@ class KeyValueStore:
         if size > max(size_max, len(self.buffer)) or count > count_max:
             return FULL
 
-        # Do the writes that shrink the store first, so that it never outgrows its memory.
+        # Start with the writes that shrink the store, so that it never outgrows its memory.
         writes.sort()
         for _, key, position, at, old_size, record in writes:
             if len(writes) > 1:  # An earlier write may have moved the record.
@@ -508,8 +508,8 @@ class KeyValueStore:
         Returns:
             False if `command` changes an ephemeral key without carrying a lease that permits it.
         """
-        # A command's first byte says whether a header follows, and if it is a lease or a timer.
-        # Without a lease, `lease` is b"", which compares as older than any real lease.
+        # A command's first byte says what its header holds, if it has one: a lease or a timer.
+        # Without a lease, `lease` is b"", which counts as older than any real lease.
         header = bytes(command[1 : 1 + LEASE_SIZE])
         lease = header if AS_OWNER <= command[0] <= AS_EPHEMERAL else b""
         has_owners = self.has_leases(OWNER_OF)
@@ -558,7 +558,7 @@ class KeyValueStore:
             else:
                 high = middle - 1
 
-        # Scan that group record by record.
+        # Scan the records of that group.
         position = low * _GROUP
         at = self._starts[low]
         while at < len(buffer) and buffer[at + 1 : at + 1 + buffer[at]] < key:

@@ -19,9 +19,8 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from raftnow.firmware.store.kvstore import KeyValueStore
 
-# A reply has at most this many pages. Changed keys are sent first. So with a lower limit, three
-# long values that change often would fill every reply, and the client's copy would never be
-# completed.
+# A reply has at most this many pages. A lower limit could keep a client from ever finishing its
+# copy: changed keys are sent first, so three long values that change often would fill every reply.
 PAGES_MAX = const(4)
 PAGE_HEAD = "<IB"  # revision, flags
 PAGE_HEAD_SIZE = const(5)
@@ -48,7 +47,7 @@ def encode_query(revision: int, first: bytes, end: bytes, cursor: bytes) -> byte
 
 
 def reply(store: "KeyValueStore", query: bytes) -> list[bytes]:
-    """Return the pages that answer `query`. A query that is too short asks for all keys."""
+    """Return the pages that answer `query`. If the query is too short, return all keys."""
     if len(query) < _QUERY_HEAD_SIZE:
         first, end = ALL_KEYS
         query = encode_query(0, first, end, b"")
@@ -65,7 +64,7 @@ def reply(store: "KeyValueStore", query: bytes) -> list[bytes]:
         changes = []
         flags = RESTART
         cursor = first
-    # Only changes below the cursor matter, because the client has yet to copy the other keys.
+    # Keep only the changes to keys below the cursor. The client has not copied the other keys yet.
     changes = [change for change in changes if first <= change[_KEY] < cursor]
 
     pages: list[bytes] = []

@@ -51,7 +51,7 @@ def parse_text(text: str, current: "Value | None" = None) -> "Value":
     elif value is None or isinstance(value, bytes):
         wanted = "a number"  # From this branch on, the key holds an integer or a float.
     elif isinstance(current, float):
-        # If the text is an integer, convert `word`: a huge `value` would raise OverflowError.
+        # For a huge integer, `float(value)` would raise OverflowError, so use `float(word)`.
         return float(word if type(value) is int else value)
     elif isinstance(value, float):
         # The key holds an integer. Keep that type if the text is a whole number, such as 21.0.

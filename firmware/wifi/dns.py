@@ -24,7 +24,8 @@ _HEADER_BYTES = const(12)
 _LABEL_MAX = const(63)
 _POINTER = const(0xC0)  # A length byte of at least this value begins a pointer to another name.
 
-# These are the offsets of the low bytes of two counts in the header.
+# The header holds the number of questions and the number of answers. These offsets point to the low
+# byte of each number.
 _QUESTIONS_AT = const(5)
 _ANSWERS_AT = const(7)
 

@@ -78,9 +78,9 @@ _STATE_MAX = const(255)  # Home Assistant's limit for the characters of a state
 # broker should send at most RECEIVE_MAXIMUM unacknowledged commands, so one extra slot keeps the
 # queue from filling up.
 _QUEUE_MAX = RECEIVE_MAXIMUM + 1
-# This limit bounds how long MQTT messages can delay the cluster's frames.
+# Each poll handles at most this many MQTT messages, so that the cluster's frames do not wait long.
 _MESSAGES_PER_POLL = const(4)
-# A key takes this many characters in a topic if each of its bytes is escaped.
+# The maximum length of a key in a topic. An escaped byte takes three characters.
 _LEVEL_MAX = 3 * KEY_MAX_BYTES
 # At most this many retained topics are queued for correction. A resync finds any others.
 _STALE_MAX = const(64)
@@ -91,7 +91,7 @@ _TURNS = const(16)
 _BUSY_TURNS = const(4)  # While a write is in progress, a resync gets only every fourth turn.
 # A counter that jumps by more than this was probably set, not incremented, and causes no events.
 _EVENTS_MAX = const(100)
-_RESYNC_MS = const(30_000)  # Resyncs that the broker causes are at least this far apart.
+_RESYNC_MS = const(30_000)  # The broker can trigger at most one resync in this time.
 _ARRIVAL_MS = const(3)  # the position of the arrival time in an item of `_commands`
 RETRYABLE = (codes.NO_LEADER, codes.BUSY, codes.INDETERMINATE)
 _BIRTH = "homeassistant/status"
@@ -159,7 +159,7 @@ class BrokerConnection:
         self._commands = []
         # This is True once the first command in the queue has been proposed.
         self._is_proposed = False
-        self._retry_ms = 0  # when to retry that command
+        self._retry_ms = 0  # when to retry the first command in the queue
         will = self._base + "online", "offline"
         user = settings.user, settings.password
         self._client = MqttClient(stream, self._id, user, will, _GONE_S, replica.now_ms())
@@ -190,13 +190,14 @@ class BrokerConnection:
             return
 
         if not self.is_online:
-            # The client has space for the first time, so the broker has accepted the connection.
+            # `has_space` has returned True, so the broker has accepted the connection.
             self.is_online = True
             client.subscribe({self._base + "store/+/set": COMMAND_OPTIONS, _BIRTH: STATE_OPTIONS})
         elif self._needs_resync and now_ms >= self._resync_ms and self._is_background_idle():
             self._needs_resync = False
-            # Resyncs are normally _RESYNC_MS apart. But no pause follows the first (`_revision` is
-            # still 0), because Home Assistant may start just after the gateway has connected.
+            # Resyncs are normally _RESYNC_MS apart. But the second may follow the first at once,
+            # because Home Assistant may start just after the gateway has connected. `_revision` is
+            # 0 until the first resync.
             self._resync_ms = now_ms + _RESYNC_MS if self._revision else 0
             self._publish_everything()
         elif now_ms >= self._poll_ms:
@@ -279,12 +280,11 @@ class BrokerConnection:
     def _key_of_record(self, encoded_key: bytes) -> str | None:
         """Return the key that a store record belongs to, or None for a lock or an excluded key.
 
-        The record of a key's lease or timer also belongs to that key. Such a record can make the
-        key ephemeral without changing its value.
+        The record of a key's lease or timer also belongs to that key. A lease or timer can make the
+        key ephemeral even if the key's value stays the same.
         """
         if encoded_key >= RESERVED and encoded_key[0] != LOCK[0]:
-            # The record of a lease or a timer is named by one reserved byte plus the key. Strip
-            # that byte.
+            # A lease or a timer is stored under one reserved byte plus the key. Strip that byte.
             encoded_key = encoded_key[1:]
         if encoded_key >= RESERVED:  # a lock
             return None
@@ -338,7 +338,7 @@ class BrokerConnection:
         # - Changed values (`_dirty`) get every turn except 0 and 1.
         # - Changed entities (`_reshaped`) get the odd turns that remain.
         # - Background work (`_stale`, then the pass over the store) gets the rest.
-        # Without background work, its turns go to the entities, or else to the values.
+        # If there is no background work, the entities get its turns, or else the values do.
         turn = (self._turn + 1) % _TURNS
         self._turn = turn
         is_idle = self._is_background_idle()
@@ -359,9 +359,9 @@ class BrokerConnection:
             if self._cursor is not None:
                 self._publish_key(self._cursor, self._is_resync)
             elif self._is_resync:
-                # The pass is complete, so ask the broker for the retained markers. Asking earlier
-                # would have delayed the values, because we publish nothing while the broker
-                # resends.
+                # The pass is complete, so ask the broker for the retained markers. We publish
+                # nothing while the broker sends them, so asking earlier would have delayed the
+                # values.
                 self._client.subscribe({self._base + "entity/+/+": STATE_OPTIONS})
 
     def _collect_changes(self) -> None:
@@ -390,8 +390,8 @@ class BrokerConnection:
         section, component, value = self._entity(key)
         must_announce = must_announce or key in self._reshaped
 
-        # If the key has left its section, clear its old topic. Its old component is not recorded,
-        # so withdraw all that it may have had. But a deleted ephemeral key keeps its entity.
+        # If the key has left its section, clear its old topic. We do not know which component it
+        # had, so withdraw every possible one. But a deleted ephemeral key keeps its entity.
         old_section = self._reshaped.pop(key, None)
         if old_section is not None and old_section != section:
             self._publish_value(old_section, key, None)
@@ -459,7 +459,7 @@ class BrokerConnection:
             config["max"] = _STATE_MAX if isinstance(value, bytes) else VALUE_MAX_BYTES
 
         words = key.split("/")
-        # If the key names no node, `node` is 0, which stands for the cluster's device.
+        # If the key contains no node's name, `node` is 0, which stands for the cluster's device.
         node = min([node for node in self._members() if self._node_name(node) in words], default=0)
         # Home Assistant puts the device's name before the entity's name, so do not repeat it.
         if node:
@@ -625,7 +625,8 @@ class BrokerConnection:
             encode_key(key)  # This call only validates the key.
         except ValueError:
             return None
-        # A gateway escapes each key in only one way, so another spelling is not its topic.
+        # A gateway escapes keys with `level`. A topic that is escaped differently is not from a
+        # gateway.
         if level(key) != levels[-1]:
             return None
 
@@ -652,8 +653,8 @@ class BrokerConnection:
             is_ahead = self._cursor is not None and key > self._cursor
             is_current = section == current_section and (is_ahead or text == _payload(value))
 
-        # A current topic needs no correction, unless its key is in `_reshaped`. Such a key may
-        # change back before it is published, and nothing else would then clear this topic.
+        # An up-to-date topic needs no correction, unless its key is in `_reshaped`. That key may
+        # change back before we publish it, and then nothing else would clear this topic.
         if section not in (_STORE, _EPHEMERAL) or (is_current and key not in self._reshaped):
             return None
         return section, key, component
@@ -667,8 +668,8 @@ class BrokerConnection:
         if not self._is_proposed:
             # If this gateway fails, the next one repeats every command whose ack has not reached
             # the broker. So wait until the broker has all earlier acks: then at most one command is
-            # repeated. With a full queue, that wait would never end, because `poll` then receives
-            # nothing from the broker.
+            # repeated. But do not wait if the queue is full: `poll` then receives nothing from the
+            # broker, so the wait would never end.
             is_acknowledged = self._client.is_flushed() or len(self._commands) == _QUEUE_MAX
             if is_acknowledged and now_ms >= self._retry_ms:
                 name, text, _, _ = self._commands[0]
@@ -681,7 +682,7 @@ class BrokerConnection:
             self._finish(RESULT_TEXTS[result])  # The result is final, or it is too late to retry.
 
     def _propose(self, name: str, text: str | None) -> None:
-        """Propose the value `text` for the key with the topic level `name`, or report an error."""
+        """Propose to set a key to `text`, or report an error. `name` is the key, escaped."""
         try:
             if text is None:  # `_on_message` has found the command invalid.
                 template = "a key has at most %d bytes, and a value %d, in UTF-8"
@@ -729,7 +730,7 @@ def entry_of(key: str, entities: dict[str, dict]) -> dict:
 
 
 def _payload(value: "Value | None") -> str:
-    """Format a value for its state topic. ON and OFF are what all of Home Assistant expects."""
+    """Format a value for its state topic. Home Assistant expects ON or OFF for a boolean."""
     if isinstance(value, bool):
         return "ON" if value else "OFF"
     return "" if value is None else format_text(value)

@@ -31,10 +31,10 @@ if TYPE_CHECKING:
 # The socket is polled at this interval, because data from the broker does not wake the node.
 _SOCKET_MS = const(10)
 _REPORT_MS = const(1000)
-# A report has 30 bits. Its kind takes 8, which leaves 22 for the seconds.
+# A report has 30 bits. Its kind takes 8, which leaves 22 for the gateway's active time, in seconds.
 _ACTIVE_MAX_S = const((1 << 22) - 1)
-# The gateway resigns if, for this long, it cannot confirm that its store is current. A normal
-# election takes less time, so it does not make the gateway resign.
+# The gateway resigns after this long without confirmation that its store is current. A normal
+# election is shorter, so the gateway stays through it.
 _CUT_OFF_MS = const(1500)
 _CONNECT_MS = const(3000)
 # After an unexpected error, the gateway tries again this much later, if it is still appointed.
@@ -101,7 +101,7 @@ class Gateway(Appointer):
         self._random_bytes = random_bytes
         self.writer = GatewayWriter(replica)
         self._review_ms = 0
-        # State while this node is appointed.
+        # These attributes are used while this node is the appointed gateway.
         self._task = None  # the generator `run`
         self._sntp = None  # This generator sets the time of day.
         self.retry_at_ms = 0  # when to retry after a failure
@@ -137,8 +137,9 @@ class Gateway(Appointer):
             self._current_ms = now_ms
         self._review_ms = super().tick(now_ms)  # On the leader, this appoints the gateway.
 
-        # Join the Wi-Fi if this node is the gateway, or if there is none and it might be chosen. A
-        # node that has been cut off from the cluster for _CUT_OFF_MS cannot be the gateway.
+        # Join the Wi-Fi if this node is the gateway, or if there is no gateway and this node might
+        # be chosen. A node that has been cut off from the cluster for _CUT_OFF_MS cannot be the
+        # gateway.
         station = self._station
         is_recent = now_ms - self._current_ms < _CUT_OFF_MS
         wants_router = is_recent and self.appointed_id() in (codes.NOBODY, raft.id)
@@ -148,7 +149,7 @@ class Gateway(Appointer):
 
         if self._task is None:  # The gateway is not running on this node.
             if not self.is_appointed():
-                # Stop reporting, and forget any pause after a failure.
+                # Stop reporting, and cancel the retry delay that a failure may have set.
                 self.own_report = None
                 self.retry_at_ms = 0
             elif station.state != JOINED:
@@ -287,5 +288,5 @@ class Gateway(Appointer):
                 stream.close()
         if self.is_appointed():
             # The broker may have dropped us because a new gateway has connected. Before
-            # reconnecting, wait a moment to learn of a new appointment.
+            # reconnecting, wait a moment, in case the leader has appointed another node.
             yield from self._wait(lambda: not self.is_appointed(), _REPORT_MS)

@@ -47,12 +47,12 @@ NO_BROKER = const(2)
 REJECTED = const(3)
 FAILED = const(4)  # an unexpected error
 CONNECTING = const(5)  # No gateway is active yet.
-NO_NODE = const(6)  # None of the candidates for gateway is reachable.
+NO_NODE = const(6)  # Every node that could be the gateway is unreachable.
 
 _STATUS = "<BBI"
 # Reports and appointments each pack two fields into an integer, as `low + high * NUMBER`. In a
-# report, `low` is the kind, and `high` is the value described above. In an appointment, `low` is
-# the node's id, and `high` is a serial number.
+# report, `low` is the kind, and `high` is the report's number. In an appointment, `low` is the
+# node's id, and `high` is a serial number.
 NUMBER = const(256)
 # Appointment numbers wrap here, so that an appointment fits in 30 bits.
 _APPOINTMENTS = const(1 << 22)
@@ -100,13 +100,15 @@ class Appointer:
         self._appointed_ms = 0
         self._contact_ms = 0  # when the appointee was last reachable
         self._reported_ms = 0  # when the appointee last reported
-        # The appointee was last active at this time. It starts as the time of the appointment.
+        # `_active_ms` is when the appointee was last active. Until it becomes active, this is when
+        # it was appointed.
         self._active_ms = 0
-        # The appointee's last report. While there is no appointee, a report that says why not.
+        # The appointee's last report. If there is no appointee, the report gives the reason.
         self._report = CONNECTING
-        # The last appointee, if it was dismissed although it was reachable and had Wi-Fi.
+        # `_failed_node` is the gateway that was dismissed last. It is NOBODY if that gateway was
+        # just unreachable, or had no Wi-Fi.
         self._failed_node = codes.NOBODY
-        self._unjoined_ms = 0  # the last time at which this node had not joined the Wi-Fi
+        self._unjoined_ms = 0  # when this node was last seen without Wi-Fi
         replica.on_poll(admin.GATEWAY_STATUS, self.status)
         replica.on_admin(admin.ADMIN_GATEWAY_REPORT, self._on_report)
 
@@ -164,8 +166,8 @@ class Appointer:
             chosen = self._choose(candidates, now_ms)
 
         if chosen != appointee:
-            # An appointment combines the node's id with a serial number, which tells two
-            # appointments of the same node apart.
+            # An appointment combines the node's id with a serial number, so that two appointments
+            # of the same node differ.
             number = (self.appointment() // NUMBER + 1) % _APPOINTMENTS
             try:
                 self.replica.set_metadata({GATEWAY: chosen + number * NUMBER})
@@ -206,7 +208,7 @@ class Appointer:
 
         # Do not choose the leader itself if a follower has joined the Wi-Fi, or may soon join it.
         if raft.id not in joined:
-            self._unjoined_ms = now_ms  # The wait for a follower counts from the last such time.
+            self._unjoined_ms = now_ms  # The wait for a follower begins once the leader has Wi-Fi.
         elif len(candidates) > 1:
             if len(joined) > 1 or now_ms - self._unjoined_ms < _FOLLOWERS_FIRST_MS:
                 joined.remove(raft.id)

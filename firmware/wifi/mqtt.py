@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from raftnow.firmware.interfaces import Stream
 
 _BATCH_BYTES = const(1400)  # A batch ends once it has this many bytes.
-# A packet from the broker that has more bytes than this ends the connection.
+# The client disconnects if the broker sends a packet of more than this many bytes.
 _PACKET_MAX = const(1024)
 # A variable-length integer has at most this many bytes (MQTT 5, 1.5.5).
 _LENGTH_SIZE_MAX = const(4)
@@ -39,7 +39,8 @@ _PINGRESP = const(0xD0)
 _DISCONNECT = const(0xE0)
 _FAILURE = const(0x80)  # Reason codes from this value upwards are errors.
 
-# The first byte of a packet has its type, and for a PUBLISH these flags (MQTT 5, 3.3.1).
+# The first byte of a packet holds its type. In a PUBLISH, it also holds these flags (MQTT 5,
+# 3.3.1).
 _TYPE_MASK = const(0xF0)
 _QOS_MASK = const(0x06)
 _RETAIN = const(0x01)
@@ -152,7 +153,7 @@ class MqttClient:
             _encode_string(topic) + b"\0" + text.encode(),
             rest.encode(),
         )
-        self._is_growing = True  # More may follow, so the next poll ends only a full batch.
+        self._is_growing = True  # The next poll will leave the batch open, unless it is full.
         # The packet is written at once, because queueing a whole batch would take 2 KB of heap.
         self._write()
 
@@ -198,8 +199,8 @@ class MqttClient:
         self._is_growing = False  # `publish` sets this again if the batch keeps growing.
         self._write()
         message = None
-        # Each received message may add a response to `_out`. So stop receiving while `_out` is
-        # backed up.
+        # Each received message may add a response to `_out`. So stop receiving while `_out` holds
+        # too many unsent bytes.
         if can_receive and self._out_size < _BATCH_BYTES:
             try:
                 message = self._receive(now_ms)
@@ -225,7 +226,7 @@ class MqttClient:
             self._out.pop(0)
 
     def _ping_if_due(self, now_ms: int) -> None:
-        """Queue a ping to end a batch, or to keep the connection alive.
+        """Queue a ping if the batch should end, or if the connection needs a keep-alive.
 
         Pings are needed even while messages arrive, because the broker's keep-alive counts only the
         client's packets (MQTT 5, 3.1.2.10).
@@ -349,8 +350,9 @@ def _parse_publish(kind: int, body: bytes) -> tuple[str, bytes, int]:
 def level(text: str) -> str:
     """Encode `text` as one topic level, percent-encoding what a level must not contain.
 
-    That includes control characters and Unicode noncharacters, for which a broker may disconnect a
-    client (MQTT 5, 1.5.4). It also includes "~", which Home Assistant expands to the base topic.
+    Control characters and Unicode noncharacters are escaped, because a broker may disconnect a
+    client that sends them (MQTT 5, 1.5.4). "~" is escaped because Home Assistant expands it to the
+    base topic.
     """
     parts = []
     for character in text:

@@ -82,6 +82,6 @@ def _ask_time(
     # The time must also be nonzero, and lie within the years that a node supports.
     if not (is_from_server and is_synchronised and ntp_s and seconds < END_S - FIRST_S):
         raise OSError("the server does not know the time")
-    # The last argument says how long ago the second `seconds` began: `fraction`, in units of
-    # 2**-16 s, plus the response's travel time, which is about half of the round trip.
+    # The last argument is how many ms ago the server's clock showed exactly `seconds`. It is
+    # `fraction` (in units of 2**-16 s) plus half the round trip.
     time_of_day.set(SNTP, seconds, (1000 * fraction >> 16) + took_ms // 2)

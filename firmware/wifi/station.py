@@ -47,8 +47,8 @@ if TYPE_CHECKING:
     from raftnow.firmware.wifi.wifi_reports import WifiReports
 
 _SLOT_MS = const(400)
-# A probe lasts this long. It must be shorter than 120 ms, because the Wi-Fi driver then moves on to
-# the next channel.
+# A probe lasts this long. It must end within 120 ms, or the Wi-Fi driver moves on to the next
+# channel.
 _PROBE_MS = const(80)
 # `_FIRST_PASSIVE` is the first of the channels that the driver scans passively: it only listens for
 # the router's beacon.
@@ -118,9 +118,9 @@ class Station:
         # JOINING time out, and JOINED ends if the node has no leader.
         self._until_ms = 0
         self._channel = 0  # the channel of the last probe
-        self._home = 0  # the cluster's channel at that time
-        # The next channel to probe besides the cluster's. The factor 5 spreads the nodes over the
-        # channels.
+        self._home = 0  # the cluster's channel during the last probe
+        # The node also probes channels other than the cluster's, and this one is next. The factor 5
+        # makes the nodes start on different channels.
         self._other_channel = 5 * replica.raft.id % CHANNELS + 1
         self._misses = 0  # probes in a row without an answer
         # This is when the leader last said that another node has found the router.
@@ -128,11 +128,11 @@ class Station:
         # The extra pause between probes. It grows while other nodes reach the router and this node
         # does not.
         self._pause_ms = 0
-        # This node has been looking for its cluster since this time.
+        # `_alone_ms` is when this node began to look for its cluster.
         self._alone_ms = replica.now_ms()
-        self._transfer_ms = 0  # A leader that searches alone transfers its leadership at this time.
+        self._transfer_ms = 0  # when to transfer leadership, if no other node is searching
         self._reported = IDLE  # this node's last report
-        # This records who the leader was at the last tick outside a probe.
+        # `_leader` is the leader's id as of the last tick. It is not updated during a probe.
         self._leader = codes.NOBODY
         self._report_ms = 0
         replica.on_admin(admin.ADMIN_WIFI_FOUND, self._on_found)
@@ -140,8 +140,8 @@ class Station:
     def want(self, network: "Network | None") -> None:
         """Join `network` for the app, and keep retrying. None means that the app needs no Wi-Fi."""
         self.wanted = network
-        # Restart the search if the app names a new network. But a node that may be the gateway
-        # ignores the app's choice, and always joins `gateway_network`.
+        # Restart the search if the app asks for a different network. But a node that may be the
+        # gateway ignores the app's choice, and always joins `gateway_network`.
         if network and network != self._network and not self.gateway_network:
             self._network = network
             self.leave()
@@ -184,8 +184,8 @@ class Station:
             self.leave()
             self._schedule_probe(_PAUSE_MAX_MS)
 
-        # Poll again soon, at the latest at the current state's deadline (`_until_ms`). The state
-        # is not reported during a probe.
+        # Poll again soon, and no later than the state's deadline (`_until_ms`). During a probe,
+        # send no report.
         if self.state == PROBING:
             return min(self._until_ms, now_ms + _PROBE_POLL_MS)
         self._report(now_ms)
@@ -260,7 +260,8 @@ class Station:
         """
         raft = self.replica.raft
         searches_alone = raft.role == codes.LEADER and len(self._reports.fresh()) <= 1
-        # Keep restarting the transfer timer, until a leader that searches alone gets no answer.
+        # The transfer timer runs only while this node is the leader, searches alone, and gets no
+        # answer from the router. Otherwise, restart the timer.
         if not searches_alone or not self._misses:
             self._transfer_ms = now_ms + _TRANSFER_MS
         elif now_ms >= self._transfer_ms:
@@ -301,8 +302,8 @@ class Station:
             self._until_ms = now_ms + _ADDRESS_MS
         elif channel:
             self.leave()
-            # The router is on another channel, so tell the leader. The next probe away from the
-            # cluster uses that channel again, which repeats the report until the cluster moves.
+            # The router is on another channel, so tell the leader. Then keep probing the router's
+            # channel, so that the report is repeated until the cluster moves.
             self._other_channel = channel
             self._misses = _HOME_PROBES  # Skip the initial probes on the cluster's channel.
             report = ELSEWHERE + STATES * channel
@@ -321,7 +322,7 @@ class Station:
                 self._fail(NOT_FOUND)
 
     def _check_connection(self, now_ms: int) -> None:
-        """Wait for an address, and leave the network if it fails or the cluster needs the radio."""
+        """Wait for an IP address. Leave if the connection fails or the cluster needs the radio."""
         router = self.router
         raft = self.replica.raft
         has_leader = raft.leader != codes.NOBODY
@@ -335,9 +336,9 @@ class Station:
                 router.stay_awake()
                 self.state = JOINED
                 self.failure = 0
-                # If the node has no leader, it leaves the Wi-Fi at this time to look for its
-                # cluster. The time is random, so that the searches of two isolated nodes eventually
-                # overlap.
+                # At `_until_ms`, a node without a leader leaves the Wi-Fi to look for its cluster.
+                # The time is random, so that two isolated nodes eventually search at the same
+                # moment.
                 self._until_ms = now_ms + _ALONE_JOINED_MS - raft.random_below(_ALONE_MS)
             elif now_ms >= self._until_ms:
                 self._fail(NO_ADDRESS)

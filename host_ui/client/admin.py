@@ -95,7 +95,7 @@ def restart(link: Link, node: int, timeout_s: float) -> None:
     nodes = link.client.nodes
     label = link.client.label(node)
     link.wait_node(timeout_s)
-    # Only the `boot` that comes with the answer matters here. The members are not used.
+    # This read is only to learn the node's `boot`. The list of members is ignored.
     reading = link.read(node, timeout_s, STALE, MEMBERS)
     if reading.boot is None:
         raise LinkError(f"{label} does not answer, and was not restarted: is it on?")
@@ -131,8 +131,8 @@ def repair(link: Link, node: int, timeout_s: float) -> None:
     if leader != node and link.is_diverged(leader):
         raise LinkError("the leader's store has diverged: see 'raftnow status' first")
 
-    # If only another node reports a diverged store, the user probably means that node, so refuse.
-    # If no node reports one, go ahead, because a store can be wrong without anyone noticing.
+    # Refuse if another node has diverged and `node` has not: the user probably gave the wrong id.
+    # If no node reports divergence, go ahead, because a store can be wrong without anyone noticing.
     if not link.is_diverged(node):
         for other in sorted(link.current_members().keys() - {node}):
             if link.is_diverged(other):
@@ -146,7 +146,7 @@ def repair(link: Link, node: int, timeout_s: float) -> None:
         raise LinkError(request.text)
 
     end_s = link.passed_s() + timeout_s
-    # A diverged node rejects linearizable reads, so a successful read proves the repair.
+    # A diverged node rejects linearizable reads, so a successful read shows that it is repaired.
     while link.read(node, MEMBERS_S).state != DONE:
         if link.passed_s() >= end_s:
             raise LinkError(
@@ -163,7 +163,7 @@ def _pause_before_retry(link: Link) -> None:
 
 
 def _check_member(link: Link, node: int) -> None:
-    """Raise LinkError if `node` is not a member, with a clearer message than the leader's."""
+    """Raise LinkError if `node` is not a member. The leader's own error would be less clear."""
     members = link.members()
     if node not in members:
         listed = ", ".join(map(str, members))

@@ -73,7 +73,7 @@ class AppStatus:
     before: int
     # This is the app that was last sent to the node.
     incoming_app: int
-    # The node still needs the chunks of `incoming_app` that start at these offsets.
+    # `missing` holds the offset of each chunk of `incoming_app` that the node still needs.
     missing: frozenset[int]
     # `free_kb` is the node's free flash if an app did not fit, and 0 otherwise.
     free_kb: int
@@ -99,7 +99,7 @@ class AppStatus:
         return f"{text}, which fails too ({self.error})" if self.error else text
 
     def received_fraction(self, size: int) -> float | None:
-        """Return which fraction of an app of `size` bytes has arrived, or None once all has."""
+        """Return the fraction of the app's `size` bytes received so far, or None if complete."""
         missing = [offset for offset in self.missing if offset < size]
         if not missing:
             return None

@@ -70,8 +70,8 @@ COLLECTOR_SILENT_MS = 5000
 COMMAND_TIMEOUT_MS = 5000
 # A leader that is in radio range sends at least one frame within this time.
 LEADER_SILENCE_MAX_MS = 250
-# Request numbers count up from a random start. This limit on the start leaves at least half of the
-# range for counting.
+# Request numbers count up from a random start. The start is limited to this value, so that at least
+# half of the numbers lie above it.
 FIRST_REQUEST_MAX = 1 << 29
 # The secret number is stored in the low 4 bits of a frame's first byte (raft.wire).
 _SECRET_NUMBERS = 16
@@ -186,10 +186,10 @@ class Client:
         # Background polls keep `stores` and the nodes' status up to date.
         self.polls_in_background = True
 
-        # The collector has delivered this many frames.
+        # `frames` counts the frames that the collector has delivered.
         self.frames = 0
-        # `other_versions` maps each node that speaks another version of the protocol to that
-        # version.
+        # `other_versions` is {node id: protocol version}, for the nodes whose version differs from
+        # ours.
         self.other_versions: dict[int, int] = {}
         # This maps each node id to the node's name, which is "" for an unnamed node.
         self.names = dict(names or {})
@@ -326,7 +326,7 @@ class Client:
         """
         words = ADMIN_TEXTS[operation]
         if operation not in (ADMIN_RUN, ADMIN_CONFIGURE, ADMIN_RESTART, ADMIN_RESTART_APP):
-            # The target is a node id or a channel, which the description then includes.
+            # The target is a node id or a channel, so add it to the description.
             check_node(target)
             words += f" ({target})"
         return self._start(node, now_ms, words, target=target, operation=operation)
@@ -521,8 +521,8 @@ class Client:
             return
         is_from_node = message.src < FIRST_CLIENT_ID
         if is_from_node:
-            # A node drops a frame whose secret number it does not know. So the client sends with
-            # the number that the sender of `frame` has just used.
+            # A node drops a frame whose secret number it does not know. So from now on, use the
+            # same secret number as `frame`.
             self.codec.secrets.secret_number = frame[0] % _SECRET_NUMBERS
 
         # An AppendEntries reveals the leader, so note its sender even if the frame is dropped.
@@ -588,7 +588,7 @@ class Client:
             if message.type == STATUS:
                 received.store = self._reads.on_status(message, len(received.frame), now_ms)
             elif message.type == RESULT:
-                # Ignore a result that is addressed to the same id in another incarnation or epoch.
+                # The result has our id, but its incarnation and epoch must match too.
                 addressee = (message.dst_incarnation, message.dst_epoch)
                 is_ours = addressee == (self.codec.incarnation, self.codec.epoch)
                 if not is_ours:
@@ -599,7 +599,7 @@ class Client:
                     self._commands.on_result(message, now_ms)
 
     def _note_commit(self, index: int, now_ms: int) -> None:
-        """Tell the commands that the log is committed up to `index`, unless that news is old."""
+        """Pass the commit index `index` on to `_commands`, unless it may be outdated."""
         # If the subscription has expired, this process was paused. Frames have queued up in the
         # socket meanwhile, and their commit index is outdated.
         if not self.subscription.has_expired(now_ms):

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 TICK_S = 0.01
 # This is the minimum interval between two retries, and between two reads made for `watch`.
 RETRY_MS = 100
-# A read that does not advance for this long moves to another node.
+# If a read makes no progress for this long, the client tries another node.
 FAILOVER_MS = 1500
 # `watch` confirms its copy of the store with a linearizable read, this many times per timeout.
 _CONFIRMATIONS_PER_TIMEOUT = 5
@@ -219,8 +219,8 @@ class Connection(StoreApi):
             write = await self._write_once(command, end_ms)
             if write.state == STATE_INDETERMINATE:
                 raise Indeterminate(write.reason.removeprefix("indeterminate: "))
-            # Every result is final, except for three that have changed nothing and are retried: no
-            # node has answered (code 0), the node was busy, or it had no leader.
+            # Retry only if no node answered (code 0), the node was busy, or it had no leader. In
+            # these cases, the write has changed nothing.
             if write.code not in (0, BUSY, NO_LEADER):
                 self.last_write = write
                 return write.code, write.output
@@ -243,7 +243,7 @@ class Connection(StoreApi):
         return write
 
     async def _read(self, key: str | None, prefix: str, stale: bool) -> KeyValueStore:
-        """Read `key`, or if it is None, the keys that begin with `prefix`, into a new store."""
+        """Return a new store that holds `key`. If `key` is None, read all keys with `prefix`."""
         reading = await self._fetch(key_range(key, prefix), STALE if stale else LINEARIZABLE)
         self._read_node = reading.node
         return store_of(reading.mirror.snapshot())
@@ -254,13 +254,13 @@ class Connection(StoreApi):
         A failed read is repeated, on another node if possible. Raises Unavailable at the timeout.
         """
         end_ms = self._link.now_ms() + self._timeout_ms
-        # `failed` maps each node on which a read has failed to the time of the last such read.
+        # `failed` is {node id: time of its last failed read}.
         failed: dict[int, int] = {}
         while self._link.now_ms() < end_ms:
             node = self._node or self._best_node(failed)
-            # A node serves stale reads even if its store has diverged, so first ask a follower
-            # whether it has. Skip the question if there is no alternative: the caller chose this
-            # node, or it is the best one although it has already failed.
+            # A node serves stale reads even if its store has diverged, so check a follower for
+            # divergence first. Skip the check if no better node is available: either the caller
+            # chose this node, or `_best_node` has fallen back on a node that already failed.
             is_follower = node != self._link.leader()
             is_avoidable = node != self._node and node not in failed
             if level == STALE and is_follower and is_avoidable:
@@ -324,7 +324,7 @@ class Connection(StoreApi):
         return [node for node, known in self._client.nodes.items() if known.last_seen_ms > since_ms]
 
     async def _follow(self, revision: int) -> KeyValueStore:
-        """Wait until the copy of the store has a revision other than `revision`, and return it.
+        """Return the copy of the store as soon as its revision differs from `revision`.
 
         Raises Unavailable if no quorum has confirmed the copy within the timeout.
         """
@@ -362,7 +362,7 @@ class Connection(StoreApi):
         A node that is cut off from the leader keeps answering stale reads with old values. To
         detect this, some of the reads are linearizable.
         """
-        # `failed` maps each node on which a read has failed to the start of the last such read.
+        # `failed` is {node id: start time of its last failed read}.
         failed: dict[int, int] = {}
         while True:
             level = LINEARIZABLE if self._is_confirmation_due() else STALE

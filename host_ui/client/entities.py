@@ -68,8 +68,8 @@ _LIGHT = Role(False, options={"stat_val_tpl": _ON_OFF})
 _OPENS = _SWITCH | {"pl_open": "ON", "pl_cls": "OFF", "stat_open": "ON", "stat_clsd": "OFF"}
 _LOCKS = _SWITCH | {"pl_lock": "ON", "pl_unlk": "OFF", "stat_locked": "ON", "stat_unlocked": "OFF"}
 _SLIDES = {"pos_tpl": _OR_ZERO, "pl_open": "100", "pl_cls": "0", "pl_stop": None}
-# `_HEATS` holds options of a climate entity, which applies the one template "val_tpl" to all of its
-# topics.
+# `_HEATS` holds the options of a climate entity. That entity uses the same template, "val_tpl", for
+# all of its topics.
 _HEATS = {"modes": ["off", "heat"], "val_tpl": _OR_UNKNOWN}
 _TEMPLATES = " command_template value_template optimistic"
 
@@ -134,9 +134,9 @@ COMPONENTS = {
 }
 # If a key's entry has no `component`, the type of its value selects one of these components.
 _DEFAULT_COMPONENTS = ("number", "switch", "text")
-# Options are abbreviated to save heap on the gateway. The defaults of the gateway and of each Role
-# use the short names too. List every option that has such a default here. Otherwise the user's
-# option would keep its long name, and would not replace the default.
+# Options are abbreviated to save heap on the gateway. If the gateway or a Role has a default for an
+# option, that option must be listed here. Defaults use short names, so a user's option replaces the
+# default only if it is abbreviated too.
 ABBREVIATIONS = {
     "command_template": "cmd_tpl",
     "device": "dev",
@@ -194,7 +194,7 @@ def expand(entities: dict[str, Any]) -> dict[str, dict]:
 
 
 def decode_entry(entry: dict) -> dict:
-    """Convert an entry that `expand` made back to the cluster file's names, where possible."""
+    """Undo `expand` for one entry: restore the cluster file's option names where possible."""
     names = {short: name for name, short in ABBREVIATIONS.items()}
     options = {}
     if "options" in entry:
@@ -221,7 +221,7 @@ def _pick(table: dict, *names: str) -> dict:
 
 
 def _roles(declared: dict[str, Any]) -> dict[str, Role]:
-    """Return {option: role} for each option that names a key, such as a light's `brightness`."""
+    """Return {option: role} for each option whose value is a key, like a light's `brightness`."""
     if "component" not in declared or declared.get("exclude"):
         return {}
     return {
@@ -247,7 +247,7 @@ def _gateway_entry(name: str, declared: dict[str, Any]) -> dict:
         own_role = COMPONENTS[declared["component"]].own
         other_key_takes_commands = "cmd_t" in options  # such as a cover's `position`
         if own_role is None or other_key_takes_commands:
-            own_topics = ()  # The entity uses only the keys that its options name.
+            own_topics = ()  # The entity uses only the keys given in its options.
         else:
             own_topics = (own_role.state, *own_role.commands)
             _add_own_key(name, declared, own_role, entry, options)
@@ -286,7 +286,7 @@ def _options_for_named_keys(declared: dict[str, Any]) -> dict[str, Any]:
 def _add_own_key(
     name: str, declared: dict[str, Any], own_role: Role, entry: dict, options: dict
 ) -> None:
-    """Add what an entity's own key needs to the gateway's `entry` and Home Assistant's `options`.
+    """Fill in the gateway's `entry` and Home Assistant's `options` for an entity's own key.
 
     The own key is `name`, under which the user has declared the entity. `own_role` says how the
     entity's component uses that key.
@@ -327,7 +327,7 @@ def _sample_value(words: list) -> bool | int | str:
 
 
 def _inherited_entry(key: str, entries: dict[str, dict]) -> dict:
-    """Return the entry for a key that has none of its own, from the prefix that matches the key."""
+    """Return the entry that `key` inherits from a matching prefix, such as "shed/*"."""
     prefix_entry = entry_of(key, entries)
     if "component" in prefix_entry:
         return dict(prefix_entry)  # The prefix makes the key an entity of its own.

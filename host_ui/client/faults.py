@@ -315,7 +315,7 @@ class FaultInjector:
         if heals_everything and self._power and isinstance(self._power, SimulatedRadio):
             self._power.heal()
 
-        # The frame has a duration field even for a fault that has no duration.
+        # The frame always needs a duration, so use the default if the fault has none.
         lasts_s = fault.lasts_s or LASTS_S
         _, code = KINDS[kind]
         assert code is not None
@@ -333,7 +333,7 @@ class FaultInjector:
         for node in fault.nodes:
             if fault.lasts_s is None:
                 kill_or_start(node)
-            else:  # Of the two, only a kill can have a duration.
+            else:  # This is a "kill", because a "start" has no duration.
                 kill_or_start(node, fault.lasts_s)
 
     def _ask_leader(self, fault: Fault, now_ms: int) -> list[Command]:

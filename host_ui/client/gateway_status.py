@@ -104,7 +104,7 @@ def _diagnose_rejection(code: int, broker: str, user: str) -> tuple[str, str]:
 
 
 def format_active(details: dict, name: str | None = None) -> str:
-    """Return a sentence that says which node is the active gateway, and for how long it has been.
+    """Return a sentence that says which node is the gateway, and how long it has been active.
 
     Args:
         details: A result of `describe` that reports no error.

@@ -48,7 +48,7 @@ class Handshake:
         hello.dst = EVERYONE
         echoed = self._peers.fill(hello, now_ms)
         self._send(hello, now_ms)
-        # The HELLO has echoed the challenges of these nodes, so they now accept the client's
-        # frames.
+        # `echoed` lists the nodes whose challenges this HELLO has answered. They now accept the
+        # client's frames.
         for node, epoch in echoed:
             self._on_handshake(node, epoch, now_ms)

@@ -88,13 +88,13 @@ class _OutputReader(_Reader):
 
     def __init__(self, node: int, now_ms: int) -> None:
         super().__init__(node, _OUTPUT, now_ms)
-        # `_text` is the output that is held back until its line is complete and its time is known.
+        # `_text` buffers output. A line stays here until it is complete and its time is known.
         self._text = b""
         # `_gap_notice` is the notice to show if output is missing before `_text`: GAP or EARLIER.
         self._gap_notice = ""
         # This is True if output was missing before the last piece.
         self._had_gap = False
-        # This many bytes remain to be read until `is_complete` becomes True.
+        # `_backlog_bytes` is how much must still be read before `is_complete` becomes True.
         self._backlog_bytes: int | None = None
         self._node_s = 0  # the node's uptime in the last piece
         self._at_ms: int | None = None  # the time of the last line
@@ -117,13 +117,14 @@ class _OutputReader(_Reader):
         if self.boot is None and incarnation:
             self.boot = boot
 
-        # After a long uptime, `boot` may change without a restart. `take` decides that case.
+        # After a long uptime, `boot` may change without a restart. In that case, `take` checks the
+        # uptime to find out whether the node has restarted.
         has_boot_changed = self.boot not in (None, boot)
         if has_boot_changed and self._node_s < _LONG_UPTIME_S:
             yield from self._start_over(boot, now_ms)
 
     def _start_over(self, boot: tuple | None, now_ms: int) -> Iterator[Line]:
-        """Yield the remaining lines and RESTARTED, then read the new `boot` from position 0."""
+        """Yield the remaining lines and RESTARTED. Then read the new output from position 0."""
         yield from self._pop_lines(len(self._text), now_ms)
         yield self._make_line(RESTARTED, now_ms)
         self.skip_to(0)
@@ -167,7 +168,7 @@ class _OutputReader(_Reader):
         completes_backlog = backlog_bytes <= 0 and not self.is_complete
 
         # A line normally waits in `_text` for the time marker that follows it. At the end of the
-        # output or of the backlog, the waiting lines are yielded without one.
+        # output or of the backlog, the waiting lines are yielded without a marker.
         is_at_end = piece.left == len(piece.data)
         if is_at_end and self._text:
             self._text += b"\n"  # The node may never finish its last line.
@@ -318,7 +319,8 @@ class LogFollower:
             reading = reader.reading
             if reading is not None and reading.finished:
                 reader.reading = None
-                # A failed poll is repeated after ROUND_MS. Otherwise, `take` sets the due time.
+                # If the poll failed, retry after ROUND_MS. If it succeeded, `take` sets a new due
+                # time.
                 reader.due_ms = now_ms + ROUND_MS
                 if reading.state == DONE and (piece := reading.values_as(LogPiece)):
                     lines += reader.take(piece, reading.boot, now_ms)
@@ -344,7 +346,7 @@ class LogFollower:
         self._next_poll_at_ms = now_ms + pause_ms
 
     def is_complete(self, node: int) -> bool:
-        """Return True once everything that `node` had logged by the first poll has been read."""
+        """Return True once `node`'s backlog has been read: all it logged before the first poll."""
         return node in self._readers and all(reader.is_complete for reader in self._readers[node])
 
     def skip_to(self, positions: dict[int, int]) -> None:

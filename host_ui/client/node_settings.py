@@ -59,7 +59,7 @@ def digests(config: dict) -> dict[str, int]:
     """
 
     def digest(names: tuple[str, ...]) -> int:
-        """Hash the settings `names`, except for the two that only identify their version."""
+        """Hash the settings listed in `names`. Skip "digest" and "revision"."""
         values = {name: config.get(name) for name in names if name not in ("digest", "revision")}
         encoded = json.dumps(values, sort_keys=True).encode()
         return number_of(tag(newest_secret(config), encoded))
@@ -72,7 +72,7 @@ def bundle_of(configs: Mapping[int, dict]) -> bytes:
 
     `configs` is {node id: its config}. All configs must have the same secret and revision.
     """
-    # Find the nodes that have each setting. A setting is keyed as JSON, which makes it hashable.
+    # For each setting, list the nodes that have it. The dict's keys are JSON, to be hashable.
     nodes_by_setting: dict[str, list[int]] = {}
     for node_id, config in configs.items():
         for name in PUSHED:

@@ -14,7 +14,7 @@ from raftnow.raft.message import STALE
 
 # The chunks may take this share of the airtime.
 AIRTIME_SHARE = 0.1
-# Each time that this many chunks have been sent, one node is asked for its status.
+# A push asks one node for its status after every ASK_EVERY chunks.
 ASK_EVERY = 4
 # A push waits this long if another client is deploying an app.
 BACK_OFF_MS = 500
@@ -127,8 +127,8 @@ class Push:
                 self.holds.append(node)
         self._readings = []  # This makes `step` ask the nodes again in the next round.
 
-        # A majority must hold the app. If all nodes that answer have it, but they are too few, try
-        # the silent nodes again.
+        # A majority must hold the app. If every node that answered has it and that is still no
+        # majority, retry the silent nodes.
         has_majority = 2 * len(self.holds) > self._node_count
         if not needed_offsets and self.silent and not has_majority:
             return self._retry_silent_nodes()

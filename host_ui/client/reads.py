@@ -50,7 +50,7 @@ RESEND_MS = 250
 # Once a poll has been sent this many times, the retransmission interval doubles, so that a slow
 # node can catch up.
 PROMPT_COPIES = 4
-# A node responds to a request for the next chunk within this time.
+# If a node's answer is incomplete, the next background poll waits at least this long.
 CHUNK_MS = 150
 # Background polls pause during a read of many pages. They resume if that read makes no progress for
 # this long.
@@ -68,7 +68,7 @@ TURNS = (APP_STATUS, MEMBERS, WEAR)
 # These are the reasons to poll a node, the most urgent first.
 _PARTLY_READ = 0
 _STORE_CHANGED = 1
-_STORE_CHANGED_TO_KNOWN = 2  # An equal store has already been read from another node.
+_STORE_CHANGED_TO_KNOWN = 2  # The new contents were already read from another node.
 _PERIODIC = 3
 
 # Decoders for the parts other than the store.
@@ -97,7 +97,7 @@ class KnownNode:
     reported: tuple | None = None
     known: tuple | None = None  # (applied index, digest) of `store`
     store: tuple | None = None  # (applied index, {key: value})
-    # The mirror holds the records of `store`. The next read of all keys continues from it.
+    # `mirror` holds the records of `store`, so the next full read only needs to fetch the changes.
     mirror: Mirror | None = None
     # The airtime budget assumes that the node's next response has this many bytes.
     answer_length: int = FRAME_MAX
@@ -257,15 +257,15 @@ class ClientReads:
         self._poll_at_ms = pause_start_ms + pause_ms
 
     def tick(self, now_ms: int, timeout_ms: int) -> None:
-        """End the reads that have not advanced for `timeout_ms`, and retransmit those that are due.
+        """Time out the reads that are stuck for `timeout_ms`, and resend the POLLs that are due.
 
         Background polls are not retransmitted here, because `poll` schedules them.
         """
         for reading in list(self._pending.values()):
             if now_ms - reading.advanced_ms >= timeout_ms:
                 reading.reason = f"no answer from {self._label(reading.node)}, nothing was read"
-                # A read can time out although the node answers. Changes to keys that were already
-                # read may fill every reply, so that the read never reaches new keys.
+                # A read can time out even if the node answers. If the first keys keep changing,
+                # their updates fill every reply, and the remaining keys never arrive.
                 has_answered = reading.boot is not None
                 unanswered_polls = reading.copies
                 has_answered_lately = has_answered and unanswered_polls < PROMPT_COPIES
@@ -440,7 +440,7 @@ class ClientReads:
         return snapshot
 
     def _start_over(self, reading: Reading, moment: tuple[int, int]) -> None:
-        """Discard what was read. The next poll is a new request at the read's consistency level."""
+        """Discard what was read, so that the next POLL starts the read from scratch."""
         reading.mirror = Mirror(reading.mirror.keys)
         reading.boot = None  # The node now counts as not having answered yet.
         # Setting `moment` makes `_send_poll` use a new request number.

@@ -89,7 +89,7 @@ class Command:
 
     @property
     def is_transient(self) -> bool:
-        """True if the rejection is transient: no response (0), no leader, or a busy leader."""
+        """True if a retry may work: no response (code 0), no leader, or a busy leader."""
         return self.state == STATE_REJECTED and self.code in (0, NO_LEADER, NOT_NOW)
 
     @property
@@ -206,12 +206,12 @@ class Reading:
     reason: str = ""
     due_ms: int = 0
     copies: int = 0  # transmissions of the current query
-    # `advanced_ms` is the time at which the read last received a key beyond `farthest`. At first it
-    # is the start of the read.
+    # `advanced_ms` is when the read started, or when `farthest` last grew.
     advanced_ms: int = 0
     # This is the highest `mirror.cursor` that this read has reached.
     farthest: bytes = b""
-    # In a read of the store, `chunks` has the pages of the current reply, and `mirror` the records.
+    # When the store is read, `chunks` collects the current reply's pages. `mirror` collects the
+    # records from all replies.
     chunks: Chunks = field(default_factory=Chunks)
     mirror: Mirror = field(default_factory=Mirror)
 

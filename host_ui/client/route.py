@@ -17,7 +17,7 @@ Address = tuple[str, int]
 
 _FIND_EVERY_MS = 300
 _USB_AFTER_MS = 1000  # The USB link starts if the collector delivers no frame for this long.
-_USB_SEARCH_MS = 2500  # A node on USB answers within this time, even if others are silent.
+_USB_SEARCH_MS = 2500  # The search for a node on USB may take this long.
 # Commands wait this long for the node on USB, which may be restarting or blocked by its app.
 _USB_OUTAGE_MS = 15_000
 
@@ -134,7 +134,7 @@ class Route:
         return self.is_usb and now_ms - self._usb_ms >= _USB_OUTAGE_MS
 
     def problem(self) -> str:
-        """Return a message that says where the search has looked in vain, and what to do."""
+        """Return an error message that lists the places searched and says what to do."""
         texts = []
         if self.usb is not None:
             texts.append(f"no node answers on USB: {self.usb.problem or 'wait a moment'}")

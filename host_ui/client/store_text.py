@@ -61,7 +61,7 @@ _LARGEST_STORE_BYTES = 0xFF00
 
 
 def store_of(data: bytes) -> KeyValueStore:
-    """Restore a store of any size from snapshot data. Raises ValueError if that is corrupt."""
+    """Restore a store from snapshot `data`, with no size limit. Raises ValueError if corrupt."""
     store = KeyValueStore(_LARGEST_STORE_BYTES)
     store.restore([data])
     return store
@@ -217,7 +217,10 @@ def _describe_clauses(clauses: list[tuple[int, bytes, bytes]]) -> tuple[list[str
 
 
 def _lease_text(key: bytes, value: bytes, names: Mapping[int, str]) -> str:
-    """Describe a write to the reserved `key` of a lock, an ephemeral key's owner, or a TTL."""
+    """Describe a write to a reserved `key`.
+
+    Such a key records who holds a lock, who owns an ephemeral key, or when a key expires.
+    """
     # The key's first byte tells whether it is a lock, an owner or a TTL. A name follows that byte.
     name = key_text(key[1:].decode())
     # The value begins with a type byte and a length byte. For a deletion, `lease` is empty.
@@ -277,7 +280,7 @@ def read_values(what: str, present: Value, *texts: str, needs_string: bool = Fal
 
 
 def _read_integer(name: str, text: str) -> int:
-    """Parse `text` as an integer, or raise a ValueError that calls the operand `name`."""
+    """Parse `text` as an integer. On failure, raise a ValueError that mentions `name`."""
     # Text that cannot be parsed falls through to the clearer error below.
     with contextlib.suppress(ValueError):
         # The first call lets `parse_text` guess the type, to catch a word like "true". The second
@@ -347,7 +350,7 @@ def value_text(value: Value) -> str:
 
 
 def to_json(value: bytes) -> dict[str, str]:
-    """Represent bytes, which JSON lacks, as {"bytes": hex}. For `json.dumps(default=...)`."""
+    """Convert bytes to {"bytes": hex}. Pass this function to `json.dumps` as `default`."""
     return {"bytes": value.hex()}
 
 

@@ -5,7 +5,7 @@ from raftnow.firmware.auth import SecretRing
 from raftnow.host_ui.client import simulated
 
 EVERY_MS = 1000
-# Until the first response, retries are only this far apart, because the collector may be starting.
+# The collector may still be starting, so retry at this shorter interval until it responds.
 FIRST_EVERY_MS = 50
 
 
@@ -19,13 +19,13 @@ class Subscription:
 
     def __init__(self, secret: bytes, name: bytes) -> None:
         self.name = name
-        self.last_seen_ms: int | None = None  # the collector's last response
+        self.last_seen_ms: int | None = None  # when the collector last responded
         self.channel = None
         # This counts the datagrams from the collector that were lost.
         self.lost = 0
         # This counts the overheard frames for which the USB link had no room.
         self.dropped = 0
-        # This counts the datagrams of this host that the collector rejected.
+        # This counts how often the collector rejected a datagram from this host.
         self.rejected = 0
         self.rejection = None  # the message for the last rejection
         # `state` is the latest SimulationState, if the nodes are simulated.

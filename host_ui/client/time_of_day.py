@@ -48,7 +48,7 @@ class NodeTime(NamedTuple):
 
 
 def read_time(data: bytes) -> NodeTime | None:
-    """Decode the status part TIME. Return None if the node does not know the time.
+    """Decode a node's answer to a poll for TIME. Return None if the node does not know the time.
 
     Raises:
         ValueError: `data` is malformed.

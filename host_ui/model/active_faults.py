@@ -18,7 +18,7 @@ def _fault_of(event: Event) -> Fault | None:
 
 
 def event_text(model: Model, event: Event) -> str:
-    """Return the text of `event`, with plain words instead of the syntax of common faults."""
+    """Return the text of `event`. Common faults are described in plain words."""
     fault = _fault_of(event)
     if fault and fault.kind in POWER and len(fault.nodes) == 1:
         state = "off" if fault.kind == "kill" else "on"

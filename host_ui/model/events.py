@@ -9,7 +9,7 @@ COMMIT = "commit"
 REBOOT = "reboot"
 SILENT = "silent"
 BACK = "back"
-# Such an event reports an error in a node's app, or warns that memory is low.
+# A `FAILURE` event reports an error in a node's app, or warns that memory is low.
 FAILURE = "app"
 ALARM = "alarm"
 # A `NOTE` event comes from this host. It reports a command's result or an injected fault.
@@ -49,5 +49,5 @@ class Mark:
     # `is_notable` is False for routine frames: a heartbeat, an ack that reports no progress, a
     # RESULT that only says ACCEPTED, and the frames of a pre-vote.
     is_notable: bool
-    # `author` is the node that created the frame, if the mark shows one hop of a relayed frame.
+    # For a relayed frame, `author` is the node that originally sent it.
     author: int | None = None

@@ -117,7 +117,7 @@ def kind_of(message: Message) -> str:
 
 
 def _append_details(message: Message) -> str:
-    """Return the main fields of an AppendEntries, like ` 5..7 after 4 of term 2, commit 3`."""
+    """Describe an AppendEntries, like ` 5..7 after 4 of term 2, commit 3`."""
     first = message.prev_index + 1
     last = message.prev_index + len(message.entries)
     if not message.entries:
@@ -132,7 +132,7 @@ def _append_details(message: Message) -> str:
 
 
 def _details(message: Message) -> str:
-    """Return the message's main fields, as the text that follows the name of its type."""
+    """Format the message's main fields. This text is shown after the message's type."""
     if message.type == APPEND:
         return _append_details(message)
     if message.type == ACK:

@@ -74,7 +74,7 @@ class Freshness:
         return max(commits, default=None)
 
     def _read_commit_index(self, link: Link, model: Model, now_ms: int) -> None:
-        """Start a linearizable read if one is due, through the node that has applied the most."""
+        """Start a linearizable read if one is due. Ask the node with the highest applied index."""
         nodes = [node for node in model.nodes.values() if not node.silent]
         is_due = self._reading is None or now_ms >= self._reading.started_ms + ASK_MS
         if not nodes or not is_due:
@@ -86,5 +86,5 @@ class Freshness:
             link.client.cancel(self._reading, now_ms)
             failed_id = self._reading.node
         node = max(nodes, key=lambda node: (node.node_id != failed_id, node.applied_index or 0))
-        # Only the index of the answer is used, not the list of members that is read.
+        # The read asks for MEMBERS, but only the log index in the answer matters.
         self._reading = link.client.read(node.node_id, link.now_ms(), LINEARIZABLE, MEMBERS)

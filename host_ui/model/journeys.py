@@ -8,7 +8,8 @@ leader, then the entry to the followers, and then their acks travel back.
 from raftnow.host_ui.model.events import Mark
 from raftnow.raft.message import RESULT
 
-# A mark travels for this long, although a real transmission takes about a millisecond.
+# A mark, which shows a frame in flight, travels for this long. A real frame arrives in about a
+# millisecond.
 HOP_MS = 550
 # A mark is not shown if it would have to wait longer than this. The limit is long enough for a
 # write through a follower: its result waits for four earlier marks, or more with a relay node.
@@ -19,8 +20,8 @@ class Journeys:
     """Decides when the marks of a view without details leave their senders."""
 
     def __init__(self) -> None:
-        # This maps (frame type, sender, addressee) to the time in ms at which the last such mark
-        # arrives. The addressee of a broadcast is None.
+        # This maps each route to the time in ms when its latest mark arrives. A route is (frame
+        # type, sender, addressee). The addressee of a broadcast is None.
         self._arrivals: dict[tuple[int, int, int | None], int] = {}
 
     def schedule(self, mark: Mark) -> int | None:

@@ -18,7 +18,7 @@ LESSONS = {
     "stale_tail": "A follower has a longer log than its leader",
     "figure_8": "Figure 8: an old entry on three of five nodes",
 }
-# What a lesson may show beside the nodes' roles and terms: {word in its header: meaning}.
+# A lesson's header lists what to show besides roles and terms. These are the choices.
 TOPICS = {
     "store": "each node's store",
     "log": "each node's log",
@@ -82,7 +82,8 @@ class Lesson:
     def step(self) -> Step | None:
         """The step at which playback stands; None between two steps."""
         number = self._player.number
-        # After a step, time moves on before the item number does, so both are compared.
+        # Compare the time too: when playback leaves a step, `number` stays the same until the next
+        # item.
         is_there = number in self.steps and self._player.at_ms == self._player.stops[number]
         return self.steps[number] if is_there else None
 
@@ -117,10 +118,10 @@ class Lesson:
         return [number for number in self.steps if number <= self._player.number]
 
     def _previous_step(self) -> int | None:
-        """Return the item number of the last step before the playback position, if any."""
+        """Return the previous step's item number, or None if there is no previous step."""
         reached = self._reached_steps()
         if self.step is not None:
-            reached.pop()  # Playback stands exactly at this step, so it is not a previous one.
+            reached.pop()  # Leave out the current step.
         return max(reached, default=None)
 
     def back(self) -> None:

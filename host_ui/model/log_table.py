@@ -102,8 +102,8 @@ def _observed_entry(model: Model, node: NodeState, index: int) -> tuple[int, int
     """Return (index, term, state) of the node's entry at `index`, or None if none is known."""
     if node.log is None or index < _first_known_index(model, node.log):
         return None
-    # `index` may be before `log.first`, the oldest observed entry. `_first_known_index` allows that
-    # only if both entries are committed and have the same term, so `log.first` can stand in for it.
+    # `log.first` is the oldest observed entry, and stands in for any earlier one. An earlier
+    # `index` passes the check above only if both entries are committed and have term 1.
     observed = max(index, node.log.first)
     term = node.log.term_at(observed)
     if term is None:

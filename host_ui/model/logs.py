@@ -35,7 +35,10 @@ class ObservedLog:
 
     @classmethod
     def segment(cls, prev: int, prev_term: int, terms: Sequence[int] = ()) -> "ObservedLog":
-        """Build the segment of an AppendEntries: entry `prev`, followed by entries of `terms`."""
+        """Build the log segment that an AppendEntries describes.
+
+        The segment starts with the entry at index `prev`. `terms` has the term of each later entry.
+        """
         runs = [(prev, prev_term)]
         for index, term in enumerate(terms, prev + 1):
             _, last_term = runs[-1]

@@ -14,7 +14,7 @@ from raftnow.host_ui.model.active_faults import active_faults
 from raftnow.host_ui.model.recording import FAULT
 from raftnow.host_ui.model.timeline import Live
 
-NOTICED_MS = 3000  # Within this time, every voter's frames show the effect of a partition.
+NOTICED_MS = 3000  # A partition takes at most this long to show up in every voter's frames.
 
 
 def is_news(command: Command) -> bool:
@@ -106,8 +106,8 @@ class NodeActions:
         """Add a note for each pending fault that has begun, and forget those that have failed."""
         for fault, commands in list(self._pending_faults.items()):
             # A fault that needs no commands, such as a kill, begins at once. Any other fault begins
-            # when one of its commands is done or indeterminate: a node may have applied it without
-            # responding.
+            # when one of its commands is done. An indeterminate command counts too, because the
+            # node may have executed it without responding.
             has_begun = not commands or any(
                 command.state in (DONE, STATE_INDETERMINATE) for command in commands
             )
@@ -117,7 +117,7 @@ class NodeActions:
                 del self._pending_faults[fault]
 
     def _note_healing(self, now_ms: int) -> None:
-        """Add the note "heal" if a network fault seems active, but another host has ended it."""
+        """Add the note "heal" if another host has ended a network fault that is still shown."""
         state = self._simulated.state if self._simulated else None
         heals_before = self._heals
         self._heals = state.heals if state else None

@@ -21,8 +21,8 @@ ROLE_SIGNS = {
 }
 DISTANT = "far from host"  # This text replaces the role of a node that `is_distant`.
 
-# `LOW_MEMORY_KB` is the free heap below which a node is low on memory. A burst of writes can take
-# that much extra heap, and the node would then stop its app.
+# A node is low on memory if its free heap is below `LOW_MEMORY_KB`. A burst of writes could use up
+# the rest, and the node would then stop its app.
 LOW_MEMORY_KB = 3
 LOW_MEMORY = "%s is low on memory: at times, only %d KB were free for its app"
 YEARS_LOW = 2  # Users are warned if the flash would wear out within this many years.
@@ -115,7 +115,7 @@ class NodeState:
     percent: int | None = None
     # This is empty if the node has no name.
     name: str = ""
-    # These are the node's values of the settings in which all nodes must agree.
+    # Some settings must be the same on all nodes. These are this node's values for them.
     settings: dict[str, int] | None = None
 
     @property
@@ -163,5 +163,5 @@ class NodeState:
 
 
 def followers_text(count: int, known: int) -> str:
-    """Say that `count` of the `known` nodes, the leader included, follow the leader."""
+    """Say how many of the `known` nodes follow the leader. `count` includes the leader itself."""
     return f"{count} of {known} nodes follow the leader" if known > 1 else "the only node"

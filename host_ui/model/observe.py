@@ -96,8 +96,8 @@ def apply_frame(model: Model, received: ReceivedFrame) -> None:
         _add_mark(model, received, message)
         return
     if message.src == NOBODY or message.type in (DISCOVER, ANNOUNCE):
-        # The sender NOBODY is a collector, not a node. Discovery frames are skipped too, because
-        # they are numbered separately from a node's other frames (raft.wire.Codec).
+        # Skip a collector's own frames, which have NOBODY as their sender. Skip discovery frames
+        # too, because they are numbered separately from a node's other frames (raft.wire.Codec).
         return
 
     node = _get_or_add_sender(model, message, received.at_ms)
@@ -166,7 +166,7 @@ def apply_report(model: Model, report: Report) -> None:
         node.last_seen_ms = report.at_ms
         _record_role(model, node, report.role, report.at_ms)
 
-    # `_record_store` finds the changed keys, so it must run before the loop replaces `node.store`.
+    # Call `_record_store` first: it needs the old `node.store`, which the loop below replaces.
     if store := report.facts["store"]:
         _record_store(node, store, report.at_ms)
     for name, value in report.facts.items():
@@ -352,7 +352,7 @@ def _record_segment(node: NodeState, segment: ObservedLog | None) -> None:
 
 
 def _record_match(model: Model, node: NodeState, index: int, term: int) -> None:
-    """Record that the node's log matches that of the leader of `term` up to `index`."""
+    """Record that the node's log matches the leader's up to `index`, as of `term`."""
     leader = model.leader_of(term)
     if leader is None or leader.term != term or leader.log is None:
         return  # The log that the leader had in `term` is unknown.
@@ -360,8 +360,8 @@ def _record_match(model: Model, node: NodeState, index: int, term: int) -> None:
     if entry_term is None:
         return  # This host has not observed the leader's entry at `index`.
 
-    # There is nothing to add if the node's observed log already has that entry, and begins no later
-    # than the leader's observed log.
+    # Skip the merge if it would add nothing: `node.log` already has the entry at `index`, and
+    # reaches at least as far back as `leader.log`.
     log = node.log
     is_already_known = (
         log is not None and log.first <= leader.log.first and log.term_at(index) == entry_term
@@ -426,7 +426,7 @@ def _on_ack(model: Model, node: NodeState, message: Message, now_ms: int) -> Non
 
 
 def _record_heap(model: Model, node: NodeState, heap: int, now_ms: int) -> None:
-    """Record the field `heap` of a frame, and warn once when the memory has become low."""
+    """Record a frame's `heap` field. Add a warning when the node becomes low on memory."""
     was_low = node.is_low_on_memory
 
     # The low byte is the free memory now, and the high byte is its minimum so far. Each holds the
@@ -475,7 +475,8 @@ def _record_store(node: NodeState, store: Store, now_ms: int) -> None:
     if node.store is not None:
         old = node.store.values
         new = store.values
-        # A deleted key keeps its entry in `changed_ms` until the next call, which removes it here.
+        # Forget the keys that the previous store had already lost. A key that was deleted just now
+        # stays in `changed_ms` until the next call.
         for key in node.changed_ms.keys() - old.keys():
             del node.changed_ms[key]
         if store is not node.store:
@@ -543,8 +544,8 @@ def _mark_distant_nodes(model: Model, leader: NodeState, table: dict, now_ms: in
         return
 
     for node in model.nodes.values():
-        # Compare the same period, from the previous table until now. A node is distant if the
-        # leader received its frames in that period, while this host considered it silent.
+        # A node is distant if the leader has heard it since the previous table, but this host
+        # considered it silent for that whole period.
         seen_ms = max(node.last_seen_ms, model.unverified_ms.get(node.node_id, node.last_seen_ms))
         was_silent = node.silent and seen_ms + SILENT_MS <= before.at_ms
         reaches_leader = table.get(node.node_id) != before.links.get(node.node_id)
@@ -582,7 +583,7 @@ def _on_status(model: Model, node: NodeState, message: Message, received: Receiv
     _record_heap(model, node, message.heap, received.at_ms)
     node.uptime_s = message.uptime_s
 
-    # Decoding fails if the frame has only one chunk of a longer part.
+    # Decoding fails if the data spans several frames, because this frame has only one chunk.
     with suppress(ValueError):
         if message.part == WEAR:
             node.wear = decode_wear(message.data)

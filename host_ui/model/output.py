@@ -50,7 +50,7 @@ class NodeOutput:
         now_ms = link.now_ms()
 
         state = link.client.subscription.state
-        if state is not None:  # Only a simulated cluster reports such a state.
+        if state is not None:  # Only a simulated cluster has a `state`.
             if self._app_start not in (None, state.app_start):
                 # The simulation has started another app, so the old app's output is dropped.
                 self.clear(state.app_start)

@@ -85,8 +85,8 @@ class Player:
                 return
 
         self._seek(to_ms)
-        # At the end of a recording, playback stops. At the end of a growing history, the view goes
-        # live, unless it plays in slow motion.
+        # Playback stops at the end of a recording. If the history is still growing, the player goes
+        # live instead, except in slow motion.
         if self._at_ms >= self.history.last_ms:
             if not self.is_history_growing:
                 self.playing = False

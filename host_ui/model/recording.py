@@ -134,7 +134,7 @@ class Unpacker:
         if not 0 <= item.at_ms < MS_MAX:
             raise ValueError("the time is out of range")
 
-        # Decode the frame's message, unless the frame was dropped, which `reason` would say.
+        # Decode the frame's message. Skip dropped frames, which have a `reason`.
         if isinstance(item, ReceivedFrame) and item.reason is None:
             message = Message()
             item.reason = self._codec.decode(item.frame, len(item.frame), message)
@@ -146,7 +146,7 @@ class _AcceptAllSecrets(SecretRing):
     """A secret ring that accepts everything: recorded frames are already verified and decrypted."""
 
     def __init__(self) -> None:
-        # The base class is not initialized, because this ring holds no secrets.
+        # Skip the base class's `__init__`, because this class needs no secrets.
         self.secret_number = 0
 
     def has(self, secret_number: int) -> bool:

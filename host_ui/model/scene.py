@@ -36,8 +36,8 @@ APART_MS = 1000
 REPLACED_MS = 300  # A replaced leader counts as gone after this long without a frame.
 ELECTION = Settings()  # the nodes' default timeouts
 
-# These are the styles in which a node is drawn. Its symbol and its role's name give the same
-# information without relying on colour.
+# These are the styles for drawing a node. Colour is not the only cue: the node also shows a symbol
+# and the name of its role.
 LEADS = "leads"
 FOLLOWS = "follows"
 CAMPAIGNS = "campaigns"
@@ -110,7 +110,7 @@ _AUDIBLE_HZ = range(20, 5000)  # PWM in this range drives a buzzer. A lamp's PWM
 
 
 def caption_of(part: dict[str, Any]) -> str:
-    """Return what to write below a part (see SceneNode): its name in the app, or else its pin."""
+    """Return the caption of a hardware part: its name in the app, or else its pin."""
     return part.get("name") or f"pin {part['pin']}"
 
 
@@ -120,7 +120,7 @@ def range_of(part: dict[str, Any]) -> tuple[float, float] | None:
 
 
 def label_of(part: dict[str, Any]) -> str:
-    """Return the reading to draw beside a part (see SceneNode), or "" if it has none."""
+    """Return the value to show beside a hardware part, like "21.5°", or "" if there is none."""
     if part["kind"] == "thermometer":
         return f"{part['value']:.1f}°"
     if "range" in part:  # This is a slider that the user has defined.
@@ -152,7 +152,7 @@ class SceneNode(NamedTuple):
     colour: str
     sign: str
     title: str
-    # This names the node's role. If the role is unknown, it gives the reason instead.
+    # `word` is the node's role, or a state such as "asleep" if there is no role to show.
     word: str
     lines: list[str]
     parts: list[dict[str, Any]]
@@ -227,7 +227,8 @@ class SceneBuilder:
         self._now_ms = 0.0
         # This maps a node id to the time at which the node lost power.
         self._off_since_ms: dict[int, float] = {}
-        # The wait of APART_MS for inferring a partition counts from this time.
+        # `_undivided_ms` is when the partition timer was last reset. If there are still several
+        # leaders APART_MS later, a partition is inferred.
         self._undivided_ms = 0.0
 
     def show(self, model: Model, now_ms: float, parts: dict | None = None) -> Scene:
@@ -308,7 +309,7 @@ class SceneBuilder:
         return "No leader", "nothing can be committed until one is elected"
 
     def _may_be_out_of_range(self, model: Model, node_id: int) -> bool:
-        """Return True if no frames arrive from the node, although it is not known to be off."""
+        """Return True if no frames arrive from the node, unless it is known to be off."""
         if node_id in self._off_since_ms:
             return False  # The node is switched off.
         node = model.nodes.get(node_id)
@@ -343,7 +344,7 @@ class SceneBuilder:
         # In a simulation, `parts[node_id]` is None while that node is off.
         self._off_since_ms |= {node_id: now_ms for node_id in parts if parts[node_id] is None}
 
-        # Without an injected partition, infer one if there are several leaders for over APART_MS.
+        # If no partition was injected, infer one once several leaders have coexisted for APART_MS.
         gone = {node_id for node_id, node in model.nodes.items() if self.is_gone(node)}
         live_groups = [group for group in model.groups().values() if not gone.issuperset(group)]
         if sides or len(live_groups) < 2:
@@ -368,8 +369,8 @@ class SceneBuilder:
         if node.silent:
             return not node.is_distant
 
-        # When a new leader appears, the old leader's role becomes None. It has probably died, so it
-        # counts as gone after only REPLACED_MS without a frame.
+        # When a new leader appears, the old leader's role becomes None. The old leader has probably
+        # died, so REPLACED_MS of silence is enough to count it as gone.
         return node.role is None and self._now_ms - node.last_seen_ms > REPLACED_MS
 
     def _build_card(
@@ -463,7 +464,7 @@ class LessonSceneBuilder(SceneBuilder):
         return min(left_ms / ELECTION.election_max_ms, 1.0)
 
     def _left_ms(self, node: NodeState) -> float | None:
-        """Return the time until the node's election timer expires, or None if that does not run."""
+        """Return the time left on the node's election timer, or None if it is not running."""
         if node.election_at_ms is None or node.role == LEADER:
             return None
         return max(0, node.election_at_ms - self._now_ms)

@@ -11,7 +11,8 @@ from raftnow.host_ui.model.node_state import NodeState, Store
 
 # A changed value is highlighted for this long.
 FRESH_MS = 1500
-WIDE_COLUMNS_MAX = 6  # With more nodes, the columns are narrow and show symbols instead of words.
+# Above this many nodes, the columns get narrow and show symbols instead of words.
+WIDE_COLUMNS_MAX = 6
 UNKNOWN = "·"  # the symbol for an unknown value
 # This symbol stands for a missing key or a free lock.
 NOTHING = "–"

@@ -37,7 +37,7 @@ from raftnow.host_ui.model.series import Series
 from raftnow.raft.message import STALE
 
 KEEP_MS = 600_000
-# At this interval, the leader is asked whether it still gets frames from the silent nodes.
+# This host asks the leader at this interval whether it still hears the silent nodes.
 NEIGHBOURS_MS = 2000
 # `LINES_MAX` limits the lines that are kept, because each takes about 200 bytes of memory.
 LINES_MAX = 250_000
@@ -185,7 +185,7 @@ class Live(History):
 
     @property
     def warning(self) -> str:
-        """A sentence for the user while the model's store may have fallen behind, otherwise ""."""
+        """A warning for the user if the values shown may be out of date, otherwise ""."""
         return WARNING if self._freshness.is_behind else ""
 
     def record(self, path: str) -> RecordingWriter:
@@ -223,7 +223,7 @@ class Live(History):
         if diagnosis and not self._has_lost_contact:
             self._has_lost_contact = True
             self.note(now_ms, None, diagnosis)
-            # The wording of the later note depends on what has failed, so it is chosen now.
+            # Choose the recovery note now, while it is still known what has failed.
             self._recovery_note = (
                 "the link works again" if link.silence_reason() else "nodes are online"
             )
@@ -254,7 +254,7 @@ class Live(History):
         is_needed = any(node.silent for node in self.model.nodes.values())
         if is_needed and leader is not None and now_ms >= self._neighbours_due_ms:
             self._neighbours_due_ms = now_ms + NEIGHBOURS_MS
-            # The answer reaches the model like any other frame, so the request is not kept.
+            # Ignore the return value: the answer reaches the model like any other frame.
             link.client.read(leader, link.now_ms(), STALE, NEIGHBOURS)
 
     def take(self, frames: Iterable[ReceivedFrame]) -> None:
@@ -314,7 +314,7 @@ class Replay(History):
         self._unread = recording.lines()
 
     def read(self, seconds: float | None = None) -> bool:
-        """Continue reading the recording for at most `seconds`. Return True at its end."""
+        """Load more items for up to `seconds`. Return True once the whole recording is loaded."""
         deadline_s = None if seconds is None else time.perf_counter() + seconds
         for line, item in self._unread:
             self._append(line, item)

@@ -86,8 +86,7 @@ class TraceChecker:
     votes: dict[tuple[int, int], Fact[int]] = field(default_factory=dict)
     # This maps an entry's (index, term) to (term of the preceding entry, kind, data).
     entries: dict[tuple[int, int], Fact[tuple[int, int, bytes]]] = field(default_factory=dict)
-    # This maps (a leader's term, an index) to the term of the entry that the leader holds at that
-    # index.
+    # This tracks each leader's log, as {(leader's term, index): entry's term}.
     held: dict[tuple[int, int], Fact[int]] = field(default_factory=dict)
     # This maps a leader's term to the highest commit index that the leader has reported.
     commits: dict[int, Fact[int]] = field(default_factory=dict)
@@ -120,7 +119,7 @@ class TraceChecker:
         )
         self.now_ms = received.at_ms
         alarms_before = self.alarm_count
-        # Of a client's frames, only a request for a consistent read of the store matters.
+        # Clients' frames are ignored, except for consistent reads of the store.
         if message.src >= FIRST_CLIENT_ID:
             if message.type == POLL and message.level != STALE and message.part == STORE:
                 self._on_consistent_read(message, source)
@@ -160,8 +159,8 @@ class TraceChecker:
         The answer to the read must reflect the log at least up to that index.
         """
         confirmed = self.confirmed if self.confirmed else Fact(0, source)
-        # A retransmitted read keeps its request number, so `setdefault` records only what was
-        # confirmed at its first transmission.
+        # A retransmitted read keeps its request number. `setdefault` keeps the index from the first
+        # transmission.
         self.reads.setdefault((message.src, message.request), confirmed)
         _evict_oldest(self.reads)
 
@@ -230,7 +229,7 @@ class TraceChecker:
             self._confirm(message.applied_index, source)
 
     def _on_result(self, message: Message, source: Source) -> None:
-        """Check that a write confirmed to a client is the entry committed at its index."""
+        """Check that a confirmed write matches the committed entry at the same index."""
         confirms_entry = message.code == COMMITTED and message.entry_term != 0
         is_for_client = message.dst >= FIRST_CLIENT_ID
         if not confirms_entry or not is_for_client:
@@ -288,7 +287,7 @@ class TraceChecker:
         self._record_vote(term, source, source.who)  # A leader has voted for itself.
 
     def _record_vote(self, term: int, source: Source, candidate: int) -> None:
-        """Record the sender's vote for `candidate`, and check that it votes only once in `term`."""
+        """Record a vote for `candidate`. Check that the sender votes only once in `term`."""
         key = term, source.who
         known = self.votes.get(key)
         if known is not None:
@@ -380,7 +379,7 @@ class TraceChecker:
                 self._record_committed(entry_index, held.value, term, source)
 
     def _record_committed(self, index: int, entry_term: int, term: int, source: Source) -> None:
-        """Record that entry `index`, created in `entry_term`, was committed in or before `term`."""
+        """Record that entry `index` of `entry_term` was committed no later than `term`."""
         known = self.committed.get(index)
         if known is None:
             self.committed[index] = Commit(entry_term, term, source)

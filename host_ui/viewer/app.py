@@ -65,8 +65,7 @@ def _show(link: Link | None, title: str, seconds: float = 0, **options: Any) -> 
             QTimer.singleShot(round(min(ms, TIMER_MAX_MS)), app.closeAllWindows)
 
         for signal_number in (signal.SIGINT, signal.SIGTERM):
-            # Python may run a signal handler during a paint event, so the handler only schedules
-            # the closing.
+            # Only schedule the close, because Python may run this handler during a paint event.
             old_handlers[signal_number] = signal.signal(signal_number, lambda *_: close_after(0))
         not_null(app.styleHints()).colorSchemeChanged.connect(window.appearance.follow_system)
         window.show()

@@ -54,7 +54,7 @@ class AppDrop:
         self._show_text(f"sending {self._name} to {len(nodes)} nodes")
 
     def tick(self, now_ms: int) -> None:
-        """Advance the upload, start the app once it is complete, and then poll its status."""
+        """Do the next step: upload the app, start it, or poll its status."""
         self._poll_status(now_ms)
         self._advance_upload(now_ms)
 

@@ -104,7 +104,7 @@ class ClusterControls:
         link.flush()
 
     def _press(self) -> None:
-        """Press and release the first button of the selected node, or else of the leader."""
+        """Click the selected node's first button. If no node is selected, use the leader."""
         node = self._faults.node
         card = None if node is None else self._topology.scene.nodes.get(node)
         pin = first_button(card.parts) if card else None

@@ -49,8 +49,7 @@ def is_on_screen(widget: QWidget) -> bool:
 def column(*widgets: QWidget | None, stretched: QWidget | None = None) -> QWidget:
     """Stack `widgets` vertically, skipping any that is None.
 
-    The widget `stretched` gets the spare height. Without it, the spare height stays empty at the
-    bottom.
+    Any spare height goes to `stretched`. If that is None, a gap is left at the bottom.
     """
     stack = QWidget()
     layout = QVBoxLayout(stack)
@@ -101,7 +100,7 @@ class Docks:
         self.buttons = []  # the same actions as buttons
         # These panels have already been given their default size.
         self._fitted = set()
-        # For each panel that `offer` is showing, this says whether to close the panel afterwards.
+        # This maps each panel shown by `offer` to whether `offer` should close it again.
         self._offered: dict[str, bool] = {}
         # This maps each dock to the height that it was last given.
         self._heights = {}
@@ -183,7 +182,7 @@ class Docks:
         self._preferences.put("geometry", self._window.saveGeometry().data().hex())
 
     def fit(self) -> None:
-        """Update the panels' titles, and adapt their sizes to the open panels and their rows."""
+        """Update the panels' titles. Resize the open panels to fit their rows."""
         visible = [name for name, dock in self.docks.items() if is_on_screen(dock.widget())]
         for name, action in self.actions.items():
             action.setChecked(name in visible)
@@ -210,7 +209,7 @@ class Docks:
         docked = [self.docks[name] for name in visible if not self.docks[name].isFloating()]
         right = [dock for dock in docked if self._window.dockWidgetArea(dock) == RIGHT]
         heights = _share_height(sorted(right, key=QDockWidget.y))
-        # Applying unchanged heights again would undo the user's drag of a separator.
+        # Resize only if `heights` has changed, because the user may have dragged a separator.
         if heights != self._heights:
             self._heights = heights
             self._window.resizeDocks(heights, heights.values(), Qt.Orientation.Vertical)

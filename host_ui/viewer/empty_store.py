@@ -19,7 +19,7 @@ class EmptyStoreOffer(Banner):
         self._command: Command | None = None
 
     def refresh(self, model: Model, is_live: bool) -> None:
-        """Offer to add keys while the store of real boards is empty. Otherwise hide the banner."""
+        """Offer to add keys if the boards are real and the store is empty. Else hide the banner."""
         store = model.newest_store()
         is_empty = store is not None and not store.values
         is_offered = is_empty and is_live and not self._link.is_simulated

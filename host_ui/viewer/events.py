@@ -113,7 +113,7 @@ class FilteredList(QWidget):
         self.view = QListView()
         self.view.setModel(self.model)
         self.view.setUniformItemSizes(True)
-        # The minimum height is small, so that the tables get the space that they need first.
+        # Let the list shrink to two lines, to leave more room for the tables.
         self.view.setMinimumHeight(2 * self.fontMetrics().height())
         self.view.setAccessibleName(name)
         follow_end(not_null(self.view.verticalScrollBar()))

@@ -94,8 +94,8 @@ class FaultBanner(Banner):
             if fault.kind in LASTING:
                 end_ms = at_ms + fault.lasts_ms
                 left_s = math.ceil((end_ms - now_ms) / 1000)
-                # Show the time left instead of the total duration, such as "for 5 s". Resetting the
-                # duration to its default makes `str` leave it out.
+                # Show only the time left. `str(fault)` would add the total duration, like
+                # "for 5 s", unless `lasts_s` has its default value.
                 description = str(replace(fault, lasts_s=LASTS_S))
                 texts.append(f"{description}: {left_s} s left")
         # The scene may have detected a partition that this host did not inject.
@@ -134,7 +134,7 @@ class FaultBanner(Banner):
     def _is_allowed(self, kind: str) -> bool:
         """Return False if the boards would reject a fault of `kind`."""
         config = self._link.reload_config() if self._link else None
-        # Without a cluster file, nothing says that the boards would reject the fault.
+        # If there is no cluster file, assume that the fault is allowed.
         return config is None or config.faults or kind in (*ALWAYS_ALLOWED, *POWER)
 
     def _cut(self, one: int | None, other: int) -> None:
@@ -170,7 +170,7 @@ class FaultBanner(Banner):
             self.inject(words)
 
     def inject(self, words: str) -> None:
-        """Inject the fault `words`, in command line syntax, and show any error in a dialog."""
+        """Inject a fault, and show any error in a dialog. `words` is in command-line syntax."""
         try:
             self._inject_or_raise(words)
         except FaultError as error:

@@ -157,7 +157,7 @@ class Form(QWidget):
         try:
             action()
         except ValueError as error:
-            self.command = None  # Otherwise `refresh` would replace the error with the last write.
+            self.command = None  # This stops `refresh` from overwriting the error message.
             self._highlight(self._field_named_in(str(error)))
             self._show_text(f"✕  {error}", "bad")
         self.refresh()
@@ -250,7 +250,7 @@ class Form(QWidget):
 
 
 def _required_text(field: QLineEdit, name: str) -> str:
-    """Return the text in `field`. Raises ValueError, which mentions `name`, if it is empty."""
+    """Return the text in `field`. If there is none, raise a ValueError that mentions `name`."""
     text = field.text().strip()
     if not text:
         raise ValueError(f"{name} is missing")

@@ -41,7 +41,7 @@ PANELS = (
     ("plot", "Plot", "G"),
     ("output", "Output", "A"),
 )
-# Each pair is a text in Qt's notation for shortcuts, and its replacement on the help sheet.
+# The help sheet rewrites Qt's key names. Each pair is (Qt's text, the text to show).
 SHOWN_KEYS = (("Left", "←"), ("Right", "→"), ("+-", "+−"), (";", " "))
 
 

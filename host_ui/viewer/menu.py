@@ -20,9 +20,9 @@ class Menu(QMenu):
             action.trigger()
 
     def _action_for(self, event: QKeyEvent) -> QAction | None:
-        """Return the enabled action whose shortcut is the key of `event`, or None.
+        """Return the enabled action whose shortcut was pressed, or None.
 
-        Keys with which the user operates the menu itself never match.
+        Keys that navigate the menu do not count as shortcuts.
         """
         key = Qt.Key(event.key())
         modifiers = event.modifiers() & ~Qt.KeyboardModifier.KeypadModifier
@@ -31,8 +31,8 @@ class Menu(QMenu):
             return None
 
         pressed = [QKeySequence(QKeyCombination(modifiers, key))]
-        # Many keyboard layouts need Shift for symbols such as "?", so a symbol also matches its
-        # shortcut without Shift.
+        # For a symbol such as "?", also try without Shift, because many keyboards need Shift just
+        # to type it.
         is_symbol = key < Qt.Key.Key_AsciiTilde and not chr(key).isalnum()
         if is_symbol:
             modifiers &= ~Qt.KeyboardModifier.ShiftModifier

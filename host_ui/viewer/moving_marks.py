@@ -55,7 +55,7 @@ class _Departure(NamedTuple):
 
 
 def paint_arrow(painter: QPainter, flight: Flight, radius: float) -> None:
-    """Paint the arrow that shows where a mark is going, even while it stands still."""
+    """Paint an arrow through the mark, so that its direction is clear even without animation."""
     # A point of ARROW is measured in multiples of `radius`. Its x runs in the direction of flight,
     # and its y at a right angle to that.
     ahead = flight.direction * radius
@@ -132,7 +132,7 @@ class MovingMarks:
             share_of_path = start + flown * (end - start)
 
             direction = path / max(1, math.hypot(path.x(), path.y()))
-            # Offset sideways, so that marks in opposite directions do not overlap.
+            # Shift the mark sideways, so that it does not overlap marks that go the other way.
             offset = QPointF(-direction.y(), direction.x()) * radius
             point = sender.center() + path * share_of_path + offset
             if not any(box.contains(point) for box in boxes.values()):

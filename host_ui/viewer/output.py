@@ -14,7 +14,7 @@ class Output(QPlainTextEdit):
         self._lines_seen = 0  # `output.count` at the last refresh
         self._clears_seen = 0  # `output.clears` at the last refresh
         self.setReadOnly(True)
-        # The minimum height is small, so that the tables get the space that they need first.
+        # Let this panel shrink, to leave more room for the tables.
         self.setMinimumHeight(40)
         self.setMaximumBlockCount(LINES_MAX)
         self.setAccessibleName("output of the apps")

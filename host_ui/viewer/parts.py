@@ -15,7 +15,7 @@ from raftnow.host_ui.viewer.theme import look
 PART_HEIGHT = 28
 GAP = 12
 LED_PITCH = 14  # px between adjacent LEDs of a strip
-LIGHTS_MAX = 12  # Further LEDs of a strip are not drawn.
+LIGHTS_MAX = 12  # Only this many LEDs of a strip are drawn.
 SLIDER_WIDTH = 64  # the width of a slider in px
 ROW_MAX = 8  # With more parts in one row, they would be too small to operate.
 DISPLAY_WIDTH = 128
@@ -149,7 +149,10 @@ class Parts:
     # Mouse.
 
     def _area_at(self, point: QPointF) -> _Area | None:
-        """Return the area of the part at `point`. Its caption and a margin of 4 px count too."""
+        """Return the area of the part at `point`.
+
+        A point on the part's caption, or within 4 px of the part, also counts as a hit.
+        """
         for area in self._areas:
             if area.box.adjusted(-4, -4, 4, self._caption_px).contains(point):
                 return area
@@ -167,7 +170,7 @@ class Parts:
             return False
         _, node, part = self._held
         if part["kind"] == "button":
-            # A button that is already down does not latch again, so it comes up after this click.
+            # Clicking a button that is already down releases it, even with `stays`.
             is_down = bool(part["value"])
             self._is_latched = stays and not is_down
             self._touch(node, part["pin"], 1)
@@ -249,7 +252,7 @@ def _split(parts: list[dict], size: int) -> list[list[dict]]:
 
 
 def _height(part: dict) -> int:
-    """Return the height of `part` in px, without its caption. A display's row is 1 px high."""
+    """Return the height of `part` in px, without its caption. A display takes 1 px per row."""
     return len(part["rows"]) + 2 * BEZEL if part["kind"] == "display" else PART_HEIGHT
 
 

@@ -69,7 +69,7 @@ class Curve(TimeChart):
             if start_ms == previous_end_ms:
                 path.lineTo(start)
             else:
-                path.moveTo(start)  # The curve has a gap where the key had no number.
+                path.moveTo(start)  # Leave a gap where the key held no numeric value.
             path.lineTo(self.x_of(end_ms), start.y())
             previous_end_ms = end_ms
         painter.strokePath(path, QPen(QColor(look.accent), 2))

@@ -8,7 +8,7 @@ T = TypeVar("T")
 
 
 def not_null(pointer: T | None) -> T:
-    """Return `pointer`, the result of a Qt function that cannot be null here.
+    """Return `pointer`, and tell the type checker that it is not None.
 
     PyQt declares every C++ pointer as optional, even a table's header or a widget's style.
     """

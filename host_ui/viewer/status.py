@@ -9,7 +9,7 @@ from raftnow.host_ui.client.simulation_control import SimulationControl
 from raftnow.host_ui.model.model import Model
 from raftnow.raft.wire import VERSION
 
-# The user is warned if more than the fraction LOSS_MAX of the frames is lost in LOSS_S seconds.
+# Warn if the fraction of frames lost in the last LOSS_S seconds exceeds LOSS_MAX.
 LOSS_S = 5
 LOSS_MAX = 0.2
 
@@ -19,11 +19,11 @@ class _Counts(NamedTuple):
 
     # The nodes have sent this many frames.
     sent: int = 0
-    # This host did not receive this many of the nodes' frames.
+    # `missed` counts the frames that the nodes sent but this host did not receive.
     missed: int = 0
-    # The collector rejected this many datagrams of this host.
+    # `rejected` counts the datagrams that this host sent and the collector rejected.
     rejected: int = 0
-    # The USB link had no room for this many frames.
+    # `dropped` counts the frames that were dropped because the USB link was full.
     dropped: int = 0
     # This many datagrams from the collector did not arrive.
     lost_datagrams: int = 0

@@ -255,7 +255,7 @@ def _loss_text(node: NodeState) -> str:
 
 def _flash_years(node: NodeState) -> int | None:
     """Return the estimated flash lifetime, or None if the node reports no estimate."""
-    # A node reports 0 if it has erased too little to tell, or if the lifetime is over 1000 years.
+    # 0 means that there were too few erases for an estimate, or that it exceeds 1000 years.
     if not node.wear or node.wear["years"] == 0:
         return None
     return node.wear["years"]

@@ -37,7 +37,7 @@ class Theme(SimpleNamespace):
         return palette
 
     def style_sheet(self, points: float) -> str:
-        """Return the styles that a palette cannot express, for the font size `points`."""
+        """Return the styles that a palette cannot express. `points` is the font size."""
         return f"""
             QToolTip {{ border: 1px solid {self.line}; padding: 4px; }}
             QMenuBar, QAbstractScrollArea::corner {{ background: transparent; }}
@@ -95,7 +95,7 @@ def apply(theme: Theme) -> None:
     vars(look).update(vars(theme))
     app = application()
     style_sheet = look.style_sheet(app.font().pointSizeF())
-    # Setting even an unchanged style sheet makes Qt restyle every widget of every window.
+    # Setting a style sheet makes Qt restyle every widget, even if the sheet has not changed.
     if style_sheet != app.styleSheet():
         app.setPalette(look.palette())
         app.setStyleSheet(style_sheet)
@@ -116,7 +116,7 @@ def plain(text: str) -> str:
 
     Otherwise a string from a node could make Qt load files.
     """
-    # QtGui adds these two functions to Qt when it is imported, and the stubs do not know that.
+    # The type stubs lack the two functions below, which exist only once QtGui is imported.
     if not Qt.mightBeRichText(text):  # pyright: ignore[reportAttributeAccessIssue]
         return text
     mode = Qt.WhiteSpaceMode.WhiteSpaceNormal

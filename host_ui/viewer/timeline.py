@@ -86,7 +86,7 @@ class Lanes(TimeChart):
                 painter.drawEllipse(QPointF(self.x_of(event.at_ms), top + height / 2), 4, 4)
 
     def _paint_lane(self, painter: QPainter, node: int, top: float, height: float) -> None:
-        """Draw a node's name, then a bar wherever it was the leader, and a line elsewhere."""
+        """Draw a node's name and lane. Its time as the leader is a bar, and the rest is a line."""
         middle = top + height / 2
         is_leader = node == self.player.model.leader()
         metrics = QFontMetricsF(self.font())

@@ -79,7 +79,7 @@ class TopologyView(QWidget):
         self._model = model
         self._is_lesson = bool(shows)
         self.moving = MovingMarks(FLIGHT_MS if self._is_lesson else HOP_MS)
-        # This many of the model's marks have been started.
+        # This counts the model's marks whose animation has started.
         self._started_marks = 0
         self._now_ms = 0.0
         self._builder = LessonSceneBuilder(shows) if self._is_lesson else SceneBuilder()
@@ -118,7 +118,7 @@ class TopologyView(QWidget):
             self.moving.clear()
             self._started_marks = 0
 
-        # Build the scene first: marks only move within the sender's group.
+        # Build the scene first, because its groups decide which nodes a mark can fly to.
         self.scene = self._builder.show(model, now_ms, parts)
         self.moving.start(
             route_marks(model.marks_after(self._started_marks), model), self._receivers
@@ -153,7 +153,7 @@ class TopologyView(QWidget):
         return small if is_crowded else max(small, large)
 
     def _card_size(self, scene_node: SceneNode) -> QSizeF:
-        """Return the size of a node's card. It does not shrink while the node is gone."""
+        """Return the size of a node's card. The card does not shrink if the node is gone."""
         if scene_node.style == GONE and scene_node.node_id in self._sizes:
             return self._sizes[scene_node.node_id]
 
@@ -241,8 +241,8 @@ class TopologyView(QWidget):
         return zoom
 
     def resizeEvent(self, _event: QResizeEvent) -> None:
-        # Forget where the cards were, so that they jump to their new places. A card that glides
-        # there could be outside the view meanwhile.
+        # Forget where the cards were, so that they jump to their new places. If they glided, they
+        # could be out of view for a moment.
         self.boxes = {}
         self._arrange()
 
@@ -255,7 +255,7 @@ class TopologyView(QWidget):
         if not self.are_marks_clickable:
             return None
 
-        # Of several marks, the one that is drawn last lies on top.
+        # Search backwards: if marks overlap, the last one is on top.
         for flight in reversed(list(self.marks_in_flight())):
             distance = (flight.position - point).manhattanLength()
             if distance < 3 * self._mark_radius:
@@ -339,7 +339,7 @@ class TopologyView(QWidget):
         painter.setOpacity(1)
 
     def _caption_box(self, flight: Flight, word: str) -> QRectF:
-        """Return a place for `word` beside the mark, on the side that faces away from its link."""
+        """Return a box for `word` next to the mark. The link is on the mark's other side."""
         size = QFontMetricsF(self.font()).size(0, word)
         # `aside` is a unit vector at a right angle to the direction of flight.
         aside = QPointF(-flight.direction.y(), flight.direction.x())
@@ -465,7 +465,7 @@ class TopologyView(QWidget):
         return next((node for node, box in self.switches.items() if box.contains(point)), None)
 
     def mousePressEvent(self, event: QMouseEvent) -> None:
-        """Operate the switch or the part under the mouse, or else pick the node or the mark."""
+        """Handle a click: operate a switch or a part, or else select a node or a mark."""
         point = event.position()
         if event.button() == Qt.MouseButton.LeftButton:
             if node := self._switch_at(point):

@@ -244,7 +244,7 @@ class Window(QMainWindow):
             self._is_loaded = self.history.read(READ_S)
 
         self.player.advance(now_ms)
-        simulation = None  # Only the live view of simulated nodes has this state.
+        simulation = None  # It stays None unless the window shows simulated nodes live.
         if self.link and self.player.live:
             simulation = self.link.client.subscription.state
         is_full_speed = self.player.live and (simulation is None or simulation.speed >= 1)
@@ -303,11 +303,11 @@ class Window(QMainWindow):
         self.panels.events.show_details(on)
         # A lesson shows the heartbeats even without Details.
         self.topology.moving.beats = on or self.lesson is not None
-        # The call at startup, before the window is visible, must leave the layout alone.
+        # This method also runs at startup, before the window is visible. Keep the layout then.
         if not on and self.isVisible():
             self.navigation.leave_form()
             self.docks.reset()
-        # With the focus on the view, single-key shortcuts work until a field is clicked.
+        # Focus the topology view, so that no text field swallows the single-key shortcuts.
         self.topology.setFocus()
 
     def _open(self) -> None:
@@ -377,6 +377,6 @@ class Window(QMainWindow):
             # Closing the live window also closes the lessons and recordings that it has opened.
             for other in self.others:
                 other.close()
-        # This window saves its layout last, so that the other windows do not overwrite it.
+        # Save the layout after the other windows have closed, or they would overwrite it.
         self.docks.save()
         super().closeEvent(event)

@@ -70,7 +70,7 @@ class Presenter:
         self._executed = 0  # number of commands from the page
         # This many lines of output have been sent already.
         self._sent_lines = 0
-        self._clears = live.output.clears  # how often the output had been cleared when last sent
+        self._clears = live.output.clears  # the value of `output.clears` in the last view state
         self._lesson: Lesson | None = None
         self._use_player(Player(live, live=True))
 
@@ -151,13 +151,13 @@ class Presenter:
         return True
 
     def _take_events(self, model: Model) -> list[Event]:
-        """Return the newest events that the page has not had yet, and count all as sent."""
+        """Return the newest unsent events. Older unsent events are skipped for good."""
         events = model.events_after(self._sent_events)
         self._sent_events = model.event_count
         return events[-EVENTS_MAX:]
 
     def _take_marks(self, model: Model) -> list[Mark]:
-        """Return the newest marks that the page has not had yet, and count all as sent."""
+        """Return the newest unsent marks. Older unsent marks are skipped for good."""
         marks = model.marks_after(self._sent_marks)
         self._sent_marks = model.mark_count
         if self._lesson:
@@ -219,7 +219,7 @@ class Presenter:
     def _event_state(self, model: Model, event: Event) -> list:
         """Return `event` as the list of fields that the page expects.
 
-        The first field is the time that the page passes to `do_go` to seek to the event.
+        The first field is a time. To jump to the event, the page passes it to `do_go`.
         """
         history = self._player.history
         offset_ms = event.at_ms - history.first_ms
@@ -289,8 +289,7 @@ class Presenter:
         """Execute a user command. Errors are reported as notices in the next view state.
 
         Args:
-            command: Untrusted. A list of the name of a `do_*` method without its prefix, followed
-                by its arguments.
+            command: Untrusted. A list [name, *args], which stands for the call `do_<name>(*args)`.
         """
         self._executed += 1
         try:
@@ -322,7 +321,7 @@ class Presenter:
         self._commands.append(self._link.client.set_time(time.time(), self._link.now_ms()))
 
     def do_fault(self, words: str) -> None:
-        """Inject a fault in command line syntax, such as "kill 3". Only for simulated nodes."""
+        """Inject a fault into simulated nodes. `words` describes it, for example "kill 3"."""
         if not self._simulated:
             raise FaultError("the web UI can only inject faults into simulated nodes")
         self._commands += self._actions.do(parse(words), self._link.now_ms())

@@ -99,8 +99,9 @@ def hand_over(
 ) -> list[dict]:
     """How much a leadership transfer delays a write at a follower.
 
-    A leader transfers its leadership before a planned restart. The `stays` columns give the write's
-    latency in ms if the leader stays. The `leaves` columns give the latency during a transfer.
+    A leader transfers its leadership before a planned restart. The `leaves` columns give the
+    latency in ms of a write during that transfer. For comparison, the `stays` columns give the
+    latency without a transfer.
     """
     rows = []
     for loss in losses:

@@ -95,7 +95,7 @@ def _loaded_catch_up(seed: int, tasks: int) -> dict:
 
 
 def _write_until_compacted(cluster: BenchCluster) -> None:
-    """Fill the store, and keep writing until the entries now in the leader's log are compacted.
+    """Fill the store, and keep writing until the leader has compacted its current log entries.
 
     The nodes that are switched off then need a snapshot to catch up.
     """

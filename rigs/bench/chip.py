@@ -118,7 +118,7 @@ def full_store(minutes: float = 10, nodes: int = 5) -> list[dict]:
 
     leaders_before = len(world.checks.leaders)
     beats_us = cluster.record_heartbeats()
-    # The start and the end of the run count as heartbeats, so that a gap at either end is seen.
+    # Treat the run's start and end as heartbeats, so that a gap at either end is measured too.
     beats_us.append(world.now_us)
     writers = [cluster.leader(), *cluster.followers()][:3]
     commits = cluster.keep_writing(writers, tasks=1, seconds=60 * minutes)
@@ -140,8 +140,8 @@ def power_up(
     and then after a power cut. `starts` is the number of runs, and the times are the longest seen.
 
     `first_leader` is the time in ms until all voters follow one leader. `gathered` is the time in
-    seconds until all nodes have joined and are up to date. `regathered` is measured like
-    `gathered`, but after the power cut.
+    seconds until all nodes have joined and are up to date. `regathered` is how long that takes
+    after the power cut.
 
     `deposed` counts the leaders that were replaced before all voters followed them. That can happen
     when two nodes campaign at once, and the loser campaigns again before it hears from the winner.
@@ -180,8 +180,8 @@ def _power_up(nodes: int, voters: int, seed: int) -> dict[str, float]:
     row["regathered"] = round((world.now_ms - began_ms) / 1000, 1)
     world.run(_WATCH_MS)
 
-    # There were two power-ups, and each ended with one stable leader. Every other leader elected
-    # during them was deposed.
+    # There were two power-ups, and each ended with one stable leader. All leaders but those two
+    # were deposed.
     row["deposed"] = power_up_leaders - 2
     row["elections"] = len(world.checks.leaders) - power_up_leaders
     return row

@@ -82,7 +82,7 @@ class BenchCluster:
         # This maps each node id to the time at which the node last passed a frame to the radio.
         self.last_us = {}
         world.add_listener(self._on_overheard)
-        # This maps each frame type to the length of the longest such frame so far.
+        # `lengths` holds the largest frame length seen so far for each frame type.
         self.lengths = {}
         self._power_up()
 
@@ -110,7 +110,7 @@ class BenchCluster:
         return self.world.nodes[leader].raft.configuration.members if leader else ()
 
     def _on_overheard(self, frame: bytes) -> None:
-        """Record when the sender last sent a frame, and the longest frame of each type."""
+        """Update `last_us` for the frame's sender, and `lengths` for the frame's type."""
         self.last_us[frame[SRC_AT]] = self.world.now_us
         kind = frame[TYPE_AT]
         self.lengths[kind] = max(self.lengths.get(kind, 0), len(frame))
@@ -186,7 +186,7 @@ class BenchCluster:
             self.write(node_id)
 
     def fill_up(self, at_once: int = 1) -> int:
-        """Fill the store with keys of ten letters and integer values. Return how many fit.
+        """Fill the store with integers under ten-character keys. Return how many keys fit.
 
         The keys are written in batches of `at_once`.
         """

@@ -83,8 +83,8 @@ def file_writes(times: int = 64, nodes: int = 5) -> list[dict]:
     exception of its app. Meanwhile the store is full, and three apps write without a pause.
 
     Now and then a file operation is slow, because the file system (littlefs) compacts a folder. To
-    find the worst case, each event is repeated so often that every one of its file operations
-    meets a compaction. `times` is the number of repetitions.
+    find the worst case, the benchmark repeats each event until a compaction has slowed down each of
+    the event's file operations at least once. `times` is the number of repetitions.
 
     Each repetition measures the longest time in ms between two heartbeats. `longest_gap` is the
     worst result, and `median_gap` is the median. The time to import the app is not included.
@@ -111,7 +111,7 @@ def file_writes(times: int = 64, nodes: int = 5) -> list[dict]:
             del beats_us[:-1]
             begin()
             writers = [cluster.leader(), *cluster.followers()][:3]
-            # Write for as long as a push is under way, and then during the event's aftermath.
+            # Keep writing until any push has finished, and then for another _AFTERMATH_MS.
             cluster.keep_writing(writers, tasks=1, seconds=60, until=lambda: pusher.is_done)
             cluster.keep_writing(writers, tasks=1, seconds=_AFTERMATH_MS / 1000)
             cluster.wait(lambda: pusher.is_done and world.leader())
@@ -204,7 +204,7 @@ def wake_up(wakes: int = 100, voters: int = 5) -> list[dict]:
         for number in range(wakes):
             world.crash(sleeper)  # Deep sleep is simulated as a power cut.
             if moved:
-                # Cycle through the distances to all 12 other channels.
+                # Move up by 1 channel, next time by 2, and so on up to 12.
                 _move_channel(cluster, distance=1 + number % 12)
 
             for _ in range(missed):

@@ -36,9 +36,9 @@ class Contest(BenchCluster):
         return self.world.checks.counts["locks lost"]
 
     def arrange_holder_role(self, holder_leads: bool) -> None:
-        """Run until a random moment at which the lock's holder has the wanted role.
+        """Make the lock's holder the leader if `holder_leads`, and otherwise a follower.
 
-        That role is leader if `holder_leads`, else follower. Leadership is transferred as needed.
+        This transfers leadership as needed, and runs the cluster for a random time.
         """
         world = self.world
         while True:

@@ -7,9 +7,9 @@ from typing import NamedTuple
 from raftnow.raft.message import COMMITTED
 from rigs.bench.cluster import BenchCluster
 
-# Every node must be able to write within this time after power-up.
+# After power-up, every node has `_START_MS` to become able to write.
 _START_MS = 5000
-# After each power-up, the benchmark measures this many writes per follower.
+# The number of writes that are timed on each follower after each power-up.
 _WRITES = 3
 _WEAK_LOSS = 0.5
 
@@ -104,14 +104,14 @@ class RowCluster(BenchCluster):
 def relaying(starts: int = 20, topologies: Sequence[str] = tuple(TOPOLOGIES)) -> list[dict]:
     """Whether nodes out of the leader's range can write, and how fast. The nodes stand in a row.
 
-    Each topology is powered up `starts` times. Three columns count power-ups:
+    Each topology is run `starts` times, from power-up. A run succeeds if every node can commit a
+    write five seconds after power-up.
 
-    - `served`: those in which every node could commit a write after five seconds.
-    - `relayed`: the served ones in which a neighbour, a relay node, had to repeat a node's frames.
-    - `unrelayed`: those that were served when the runs were repeated with relaying switched off.
+    - `served` counts the runs that succeeded.
+    - `relayed` counts the successful runs in which a relay node had to forward frames.
+    - `unrelayed` counts the runs that succeeded in a second series, with relaying switched off.
 
-    The other columns are median times in ms. They cover only the power-ups that needed a relay
-    node:
+    The other columns are median times in ms. They cover only the runs that needed a relay node:
 
     - `direct`, `one_relay`, `two_relays`: a follower's write through zero, one or two relay nodes.
     - `relay_dies`: from the death of a relay node until the nodes that it served have written

@@ -22,7 +22,7 @@ from rigs.bench import (
 )
 from rigs.docs import markup, tables
 
-# To add a benchmark, list its function here. It may take the options of `bench`.
+# To add a benchmark, list its function here. `bench` passes it the options that it accepts.
 BENCHMARKS: dict[str, Callable[..., list[dict]]] = {
     function.__name__: function
     for function in (

@@ -18,8 +18,7 @@ from rigs.wifi import GATEWAY_SETTINGS, ROUTER_OFF, Wifi, keep_own_lock
 
 LAYOUTS = ("three", "two of three", "three in a row", "nine")
 _TTL_MS = default_ttl_ms(Settings())
-# `_NOTICED_MS` is the time within which all nodes notice that the router is off, and begin to
-# search.
+# Within `_NOTICED_MS`, all nodes notice that the router is off and start searching for it.
 _NOTICED_MS = LOSS_MS + 4000
 _SETTLE_MS = 6000
 
@@ -41,7 +40,7 @@ class Home(BenchCluster):
         self.world.run(_SETTLE_MS)
 
     def measure_gateway_return_s(self, channel: int) -> float:
-        """Switch the router on, on `channel`. Return the seconds until a gateway is active."""
+        """Start the router on `channel`. Return the seconds until a gateway is active."""
         began_ms = self.world.now_ms
         self.wifi.set_router(channel)
         self.wait(self.wifi.has_gateway)
@@ -68,8 +67,8 @@ def router_outage(
     - `layout` gives the number of nodes. In "two of three", one node is off. In "three in a row",
       one node reaches the leader only through a relay node.
     - `no_quorum` counts how often `has_quorum` is false after a step of a node's main loop.
-    - `log_entries` counts the entries written during the outage. One is expected: the entry with
-      which the leader dismisses the active gateway.
+    - `log_entries` counts the entries written during the outage. It should be 1, because the leader
+      writes one entry to dismiss the active gateway.
 
     The last two columns give the seconds from the router's return until a gateway is active again.
     For `same_channel_s`, the router returns on its old channel. For `other_channel_s`, it returns

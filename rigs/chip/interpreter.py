@@ -41,15 +41,15 @@ _STACK_SIZE = 0x4000
 _STACK_RESERVE = 0x400
 _PATH = 0x10010000
 _HEAP = 0x10011000
-# When the heap grows, its new areas are placed from this address on, _BLOCK bytes apart.
+# The heap grows by adding areas. They start at _AREAS and lie _BLOCK bytes apart.
 _AREAS = 0x10200000
 _RETURN = 0x40080000  # the return address for `_call`
 _COLLECTED = 0x40080100  # the return address of a watched garbage collection
 _WRITTEN = 0x40080200  # the return address of a watched write to the console
 _PERIPHERALS = 0x60000000  # The peripherals' registers are ordinary memory here.
 _BLOCK = 0x100000  # Memory is mapped in blocks of this size.
-# The emulator writes much more slowly to executable memory. So only the memory from this address up
-# is executable.
+# The emulator writes much more slowly to executable memory. So the memory below _CODE is not
+# executable.
 _CODE = 0x40000000
 
 _READ_WRITE = unicorn.UC_PROT_READ | unicorn.UC_PROT_WRITE
@@ -163,10 +163,10 @@ class OfficialInterpreter:
 
     def watch_heap(self, on_collection: Callable[[int, int], object]) -> None:
         """Call `on_collection(free bytes, bytes of the largest free block)` after every garbage
-        collection. A script cannot find that out without changing its heap.
+        collection. A script that measured these sizes itself would disturb the heap.
         """
         # `on_begin` replaces the garbage collector's return address by _COLLECTED. When the
-        # collection ends, `on_end` runs at that address and restores the real one.
+        # collection ends, `on_end` runs at _COLLECTED and jumps back to the real caller.
         callers = []
 
         def on_begin(cpu: Uc, *_: object) -> None:
@@ -222,7 +222,7 @@ class OfficialInterpreter:
         self._cpu.hook_add(unicorn.UC_HOOK_MEM_WRITE, on_write, begin=at, end=at)
 
     def spare_stack_bytes(self) -> int:
-        """Return the bytes between the stack's peak usage and MicroPython's stack limit."""
+        """Return how many bytes of MicroPython's stack were still free at its peak usage."""
         stack = bytes(self._cpu.mem_read(_STACK - _STACK_SIZE, _STACK_SIZE))
         # The stack starts as zeros and grows downwards, so its leading zeros were never used.
         unused_bytes = len(stack) - len(stack.lstrip(b"\0"))
@@ -282,7 +282,7 @@ class OfficialInterpreter:
 
         returned = threading.Event()
         threading.Thread(target=_stop_after, args=(limit_s, cpu, returned)).start()
-        # The reason is reported only if the emulator stops before the function has returned.
+        # `stop_reason` is reported only if the emulator stops before the function has returned.
         stop_reason = f"it took more than {limit_s:g} s of CPU time"
         try:
             cpu.emu_start(function, _RETURN)
@@ -311,7 +311,7 @@ class OfficialInterpreter:
         """Replace the functions that need the chip."""
         for number, (at, code) in enumerate(LIBRARY.items(), 1):
             # `at` is the function's entry in the ROM's jump table, which has space only for a jump.
-            # The code itself goes 4 KB further on for the first function, 8 KB for the second, etc.
+            # So the body of the nth function is stored n * 4 KB after its entry.
             distance = number * 4096
             self.put(at, _encode_jump(distance))
             self.put(at + distance, bytes.fromhex(code))
@@ -458,7 +458,7 @@ def with_firmware(sources: dict[str, bytes], compiled: dict[str, bytes] | None =
 
 
 def _encode_jump(distance: int) -> bytes:
-    """Return the instruction that jumps forward by `distance` bytes, which is below 1 MB."""
+    """Encode a forward jump of `distance` bytes. The distance must be below 1 MB."""
     # RISC-V scatters the bits of the distance over the instruction.
     bits_1_to_10 = (distance >> 1) & 0x3FF
     bit_11 = (distance >> 11) & 1

@@ -129,9 +129,9 @@ class MeasuredChip(OfficialInterpreter):
         # The instructions that one mark takes, or None until `_on_calibrated` has measured them.
         self._mark_instructions: float | None = None
         self._writers = 0  # the number of the app's concurrent writes
-        # This many writes have been answered, but have not yet returned to the app.
+        # The number of answered writes whose results have not reached the app yet.
         self._pending_results = 0
-        # The loop has waited this often since the last answer.
+        # How many times the main loop has waited since a write was last answered.
         self._waits = 0
         self._return_waits = []
         self._is_leader = False
@@ -200,7 +200,7 @@ class MeasuredChip(OfficialInterpreter):
     def policy(self) -> dict:
         """Return how many times the main loop typically waits before a result reaches the app.
 
-        The result is the "policy" part of the cost table; see tools.sim.timing.model.Costs.
+        The dict is the "policy" part of the cost table; see tools.sim.timing.model.Costs.
         """
         return {"return_waits": round(median(self._return_waits))}
 
@@ -235,7 +235,7 @@ class MeasuredChip(OfficialInterpreter):
             self._account_collections()
 
     def _account_collections(self) -> None:
-        """Add the new garbage collections to the clock, and record their mean cost as a sample."""
+        """Advance the clock by the time of any new garbage collections. Record their mean cost."""
         counter = self._counter
         totals = (counter.collections, *counter.collecting)
         count, instructions, misses = (
@@ -315,7 +315,7 @@ class MeasuredChip(OfficialInterpreter):
         work = _Work(self._cost_name(kind, frame_type), _size(argument))
 
         if kind == "step":
-            # A step of the driver begins, which ends the main loop's work before it.
+            # The main loop's own work ends here, because the driver begins a step.
             self.put(_IS_STEPPING, b"\1")
             self._continue_loop(None)
         elif kind == "call":
@@ -368,7 +368,7 @@ class MeasuredChip(OfficialInterpreter):
         work = self._stack[-1]
         is_outside_driver = len(self._stack) == 1
         if work.name == self._cost_name("wake"):
-            # The loop has only been polling since its last wait, which does not count as work.
+            # Since its last wait, the loop has done nothing but poll. Polling is not busy time.
             instructions, misses, _ = work.cost
             self.busy_us -= model.duration_us(instructions, misses, self._mhz)
             work.cost = [0, 0, 0]
@@ -386,7 +386,7 @@ class MeasuredChip(OfficialInterpreter):
         self._pending_results = max(0, self._pending_results - 1)
         # If another result is still on its way to the app, the next sample begins at once.
         self._switch(_Work("return" if self._pending_results else None, self._writers))
-        # Only with a single writer is the last answer sure to belong to this write.
+        # With several writers, the last answer may belong to another write, so record nothing.
         if self._writers == 1:
             self._return_waits.append(self._waits)
 

@@ -21,7 +21,7 @@ from micropython import const
 from stub_hardware import Fake, StubESPNow, put_files, put_modules
 
 TRAP = const(1 << 29)
-# The operations 0 to 3 are those of `probes`.
+# The numbering starts at 4, because `probes` uses the operations 0 to 3.
 _RECEIVE = const(TRAP | 4 << 25)
 _SEND = const(TRAP | 5 << 25)
 _POLL = const(TRAP | 6 << 25)
@@ -45,7 +45,7 @@ _IS_STEPPING = const(3)
 
 shared = uctypes.bytearray_at(SHARED_AT, 4)
 mac = uctypes.bytes_at(SHARED_AT + 4, 6)
-# The host sets byte 0 while the app should hold the lock. Byte 1 is set while the app holds it.
+# The host sets byte 0 to make the app take the lock. Byte 1 shows whether the app has the lock.
 locking = uctypes.bytearray_at(SHARED_AT + 16, 2)
 inbox = uctypes.bytearray_at(SHARED_AT + 256, _FRAME)
 outbox = uctypes.bytearray_at(SHARED_AT + 512, _FRAME)
@@ -98,7 +98,7 @@ class ESPNow(StubESPNow):
             trap(_RECEIVE)
 
     def any(self) -> int:
-        """Return how many frames are waiting. Polls between steps are reported to measured.py."""
+        """Return how many frames are waiting. Tell measured.py if called between steps."""
         if not shared[_IS_STEPPING]:
             trap(_WATCH)
         return shared[_WAITING]
@@ -173,7 +173,7 @@ async def write(cluster: object, start: asyncio.Event) -> None:
         try:
             await cluster.set("written", value)
         except Exception as error:
-            # A write times out, for example, while the workload cuts this node off.
+            # A write can fail. For example, it times out if the workload has isolated this node.
             print(repr(error))
         trap(_RETURNED)
         start.clear()
@@ -226,6 +226,6 @@ def boot() -> None:
     run()
 
 
-# rigs/ram imports this module for its hardware, and boots the firmware itself.
+# An import must not boot the firmware: rigs/ram only wants this module's fake hardware.
 if __name__ == "__main__":
     boot()

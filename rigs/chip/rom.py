@@ -26,8 +26,8 @@ LIBRARY = {
     0x400003E0: "93f5f50f034705006305b70005057dfb01458280",  # strchr
 }
 
-# File systems split paths with these functions. Each counts the leading bytes of a string that are
-# in a given set (True), or that are not in it (False).
+# The file system uses these functions to split paths. strspn (True) counts how many of a string's
+# leading bytes are in a given set. strcspn (False) counts how many are outside the set.
 PATHS = {0x40000410: True, 0x400003E4: False}  # strspn, strcspn
 
 
@@ -61,8 +61,8 @@ def _trailing_zeros(value: int) -> int:
 
 
 # GCC calls these helpers for arithmetic that the CPU lacks. Each item is {address: (signature,
-# function)}, with the signature "arguments>result" in struct format characters. The ROM has more
-# floating-point helpers, and a script that calls one of those stops with an error.
+# function)}, with the signature "arguments>result" in struct format characters. Some of the ROM's
+# floating-point helpers are missing here. A script fails if it needs a missing one.
 ARITHMETIC = {
     0x40000770: ("ff>f", operator.add),  # __addsf3
     0x4000077C: ("QI>Q", operator.lshift),  # __ashldi3

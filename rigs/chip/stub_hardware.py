@@ -86,8 +86,8 @@ def put_modules(
 ) -> None:
     """Put fakes of the chip's modules into sys.modules. `journal` is the flash partition.
 
-    `idf_bytes` is the largest free block that ESP-IDF reports, from which the heap can grow. With
-    0, the heap cannot grow, but ESP-IDF still reports enough free memory in total for Wi-Fi.
+    `idf_bytes` is the size of ESP-IDF's largest free block. The heap can grow into that block. If
+    the size is 0, the heap cannot grow, but ESP-IDF still reports enough free memory for Wi-Fi.
     """
 
     def new_poller() -> StubPoller:

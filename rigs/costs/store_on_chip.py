@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 # The core needs no spool, because it sends no snapshot here.
 NO_SPOOL: "Any" = None
-# This value takes four bytes more in the store than 0 does.
+# In the store, `_LARGE` is four bytes longer than the value 0.
 _LARGE = 1 << 20
 
 

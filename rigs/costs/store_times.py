@@ -18,7 +18,7 @@ class _TimedChip(OfficialInterpreter):
         self.times_ms: list[float] = []
 
     def _sleep(self, argument: int) -> int:
-        """Handle a mark of the script: `sleep_ms(0)` starts a timing, and `sleep_ms(1)` ends it."""
+        """Start timing when the script calls `sleep_ms(0)`, and stop at `sleep_ms(1)`."""
         is_end_mark = argument != 0
         if is_end_mark:
             instructions, misses = self._counter.work

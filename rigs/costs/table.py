@@ -22,7 +22,7 @@ def generate(mhz: int = model.MHZ, on_progress: Callable[[str], object] = print)
     """
     workload = Everyday(mhz, on_progress)
     samples = workload.chip.samples
-    # Everyday supplies most samples. The other two workloads add samples only for snapshots, for
+    # Most samples come from the workload `Everyday`. The other two add some only for snapshots, for
     # relaying, and for any kind of work that has none yet.
     for name, new_samples in Snapshots(mhz, on_progress).chip.samples.items():
         if name in model.SNAPSHOT_KINDS or name not in samples:

@@ -152,7 +152,7 @@ class Everyday(Workload):
         policy: MeasuredChip.policy, with five nodes.
     """
 
-    # This has room for both an ESP32's heap and the fake hardware.
+    # The heap is larger than an ESP32's, because it also holds the fake hardware.
     heap_bytes = 128 * 1024
 
     def _play(self) -> Script:
@@ -199,7 +199,7 @@ class Everyday(Workload):
 class Snapshots(Workload):
     """Packing, saving, sending and installing snapshots, while the store fills up."""
 
-    # `heap_bytes` is larger in this workload, because a board's heap would grow for large objects.
+    # Snapshots need a large heap. A real board would grow its heap to fit them.
     heap_bytes = 320 * 1024
 
     def _play(self) -> Script:

@@ -146,7 +146,7 @@ def _format_parameters(arguments: ast.arguments) -> list[str]:
 
 
 def _format_hint(node: ast.expr | None) -> str:
-    """Return a type hint, without the quotes that keep a board from evaluating it."""
+    """Return a type hint without its quotes. (They only stop a board from evaluating the hint.)"""
     assert node is not None, "a public function needs type hints"
     return ast.unparse(node).replace("'", "")
 

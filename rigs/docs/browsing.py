@@ -106,7 +106,7 @@ def wait_for_leader(page: "Page", other_than: int = 0) -> int:
 
 
 def take(folder: pathlib.Path) -> None:
-    """Save the screenshots in `folder`, with all lamps on and the first leader off."""
+    """Save the screenshots in `folder`. They show the lamps lit and the first leader dead."""
     modules = {APP.stem: APP.read_bytes()}
     file = DATA / "screenshots" / "cluster.toml"
     with chromium() as browser, Demo(app=modules, file=file) as demo:
@@ -122,6 +122,6 @@ def take(folder: pathlib.Path) -> None:
                 page.set_viewport_size({"width": width, "height": height})
                 page.goto(address + url_suffix)
                 wait_for_leader(page)
-                # The animations need this long to end.
+                # Wait for the animations to end.
                 page.wait_for_timeout(2000)
                 page.screenshot(path=folder / name)

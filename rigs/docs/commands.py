@@ -46,7 +46,7 @@ def _runnable_commands(commands: dict[str, Any], prefix: str = "") -> Iterator[t
     A group that cannot run without a subcommand is left out.
     """
     for name, command in commands.items():
-        # Only a group has this attribute, which says whether it runs without a subcommand.
+        # A plain command can always run. A group can run alone only if it sets this attribute.
         if getattr(command, "invoke_without_command", True):
             yield prefix + name, command
         yield from _runnable_commands(getattr(command, "commands", {}), prefix + name + " ")

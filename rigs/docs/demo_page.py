@@ -132,7 +132,7 @@ def make(folder: Path) -> int:
         (folder / "pyodide" / "pyodide-lock.json").write_text(json.dumps(lock))
     pack(folder / "raftnow.tar.packed")
 
-    # The compiler does not count, because the page does not download it at the start.
+    # Add up the size of the initial download. Leave out the compiler, which is loaded on first use.
     downloads = (file for file in folder.rglob("*") if file.is_file() and file.name not in COMPILER)
     size = sum(file.stat().st_size for file in downloads)
     (folder / "source.json").write_text(json.dumps({"bytes": size}))

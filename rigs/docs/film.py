@@ -62,7 +62,7 @@ def shoot(path: pathlib.Path) -> None:
 
 
 def _palette(frames: list[Image.Image]) -> Image.Image:
-    """Return an image with one palette for all `frames`, which keeps even the rare colours."""
+    """Build one palette for all `frames`, and return it as an image. Rare colours are kept."""
     width, height = frames[0].size
     sheet = Image.new("RGB", (width, height * len(frames)))
     for number, frame in enumerate(frames):

@@ -90,7 +90,7 @@ def window_of(
     size: tuple[int, int] = SIZE,
     app: dict[str, bytes] | None = None,
 ) -> Iterator[tuple[Demo, Window]]:
-    """Run the demo and a viewer window for a `with` block, which starts once there is a leader.
+    """Run the demo and a viewer window. Wait for a leader before the `with` block starts.
 
     The nodes run `app`, or else the demo's first example. Time is simulated, and passes only in
     `pause` and `wait`.
@@ -114,7 +114,7 @@ def _open_window(
         window.activateWindow()
         wait(lambda: window.model.leader() is not None, "a leader")
         wait(lambda: len(window.model.node_ids()) == len(demo.cluster.nodes), "all nodes")
-        # A caller's `app` may never write a key, so wait for keys only if the example runs.
+        # A caller's `app` may never write a key, so wait for keys only with the default app.
         wait(lambda: app or window.model.keys(), "the first values")
         yield demo, window
         window.close()
@@ -122,7 +122,7 @@ def _open_window(
 
 def photograph(window: Window, path: pathlib.Path) -> None:
     """Save a screenshot of the viewer once it has painted the latest state."""
-    # The labels appear only after a few more frames.
+    # The labels appear only after a few more repaints.
     frames_before = window.topology.painted
     wait(lambda: window.topology.painted > frames_before + 15, "the newest state")
     # Let the animation of the last write finish.
@@ -146,7 +146,7 @@ def pause(ms: int) -> None:
 
 
 def wait_until_calm(window: Window) -> None:
-    """Let the viewer run until the animated marks of all frames have reached their nodes."""
+    """Let the viewer run until its animation shows no radio frame in flight."""
     pause(HOP_MS)
     wait(lambda: not any(window.topology.marks_in_flight()), "the last mark")
 

@@ -17,7 +17,7 @@ from raftnow.raft.settings import Settings
 from rigs.docs.markup import table
 
 _TYPE_NAMES = {str: "string", int: "integer", bool: "boolean", list: "list", dict: "table"}
-# This maps each setting to its valid values and its default. None means that it has no default.
+# {setting's name: (valid values, default)}. The default is None if the setting has none.
 _Checks = dict[str, tuple[str, object]]
 
 

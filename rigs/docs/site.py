@@ -23,7 +23,7 @@ _SOURCE_PAGE = "---\nsearch:\n  exclude: true\n---\n\n# %s\n\n````%s\n%s````\n"
 
 
 def collect(folder: Path) -> None:
-    """Write the documents, their images and the source files that they link to into `folder`."""
+    """Fill `folder` with the documents, their images and the linked source files."""
     shutil.rmtree(folder, ignore_errors=True)
     shutil.copytree(ROOT / "docs", folder / "docs")
     for document in (*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md")):

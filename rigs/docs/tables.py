@@ -118,7 +118,7 @@ def answers_tables() -> dict[str, str]:
 
 
 def _usable_chips() -> dict[str, chips.Model]:
-    """Return {name: model} for the chips that leave an app some heap even in the worst case."""
+    """Return {name: model} for the chips that have free heap for an app in the worst case."""
     models = {name: model for name, model in chips.MODELS.items() if model.app_kb().worst}
     return models | {"a board whose image uses its PSRAM": chips.PSRAM}
 
@@ -147,7 +147,7 @@ def app_environment_parts() -> dict[str, str]:
         "size": table(head, rows),
         "tasks": _heap_details(),
         "bundle": (
-            f"An app has at most {bundle_kb} KB of compiled code and files, libraries included.\n"
+            f"An app's compiled code, libraries and other files may total {bundle_kb} KB at most.\n"
         ),
     }
 
@@ -338,7 +338,8 @@ DOCUMENTS = {
 
 
 def regenerate(path: Path, text: str) -> str:
-    """Return `text`, the document at `path`, with its parts regenerated. Raises ValueError if a
-    marker is missing.
+    """Return `text` with its generated parts updated. `path` says which document it is.
+
+    Raises ValueError if a marker is missing.
     """
     return with_parts(path, text, DOCUMENTS[path]())

@@ -44,7 +44,7 @@ def parts() -> dict[str, str]:
 def _specification(module: ModuleType, **constants: object) -> str:
     """Return the docstring of `module` without its summary. That text specifies a data format.
 
-    Where the docstring names one of `constants` in backquotes, the result has its value instead.
+    Each backquoted name that is a key of `constants` is replaced with its value.
     """
     _summary, _, body = (module.__doc__ or "").partition("\n\n")
     for name, value in constants.items():

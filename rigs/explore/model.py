@@ -43,7 +43,7 @@ from raftnow.tools.sim.hardware.memory_storage import MemorySpool
 
 NODES = (1, 2, 3)
 # At most this many frames are in flight at once. Beyond that, frames of earlier steps are lost.
-# A state does not record their age, so those to the lowest node id are lost first.
+# A state does not record which frame is oldest, so frames for the lowest node id are lost first.
 FRAMES_MAX = 4
 # One step has at most this many rounds of saving, sending and applying.
 _ROUNDS = 4
@@ -65,7 +65,7 @@ Frame = tuple
 # (kind, node id).
 Action = tuple
 
-# The fields that a core reads in each frame type, except for those about time.
+# The fields that a core reads from each type of frame. The timing fields are left out.
 _FIELDS = {
     APPEND: ("prev_index", "prev_term", "commit_index", "durable_index"),
     ACK: ("dst", "flags", "index", "entry_term"),
@@ -114,7 +114,7 @@ class StateSpace:
             for node_id in NODES
         }
         for core in self.cores.values():
-            core.start(-_LONG)  # The time is always 0, so the start lies far in the past.
+            core.start(-_LONG)  # The model's clock stays at 0. Pretend the core started long ago.
         self._checker = _StepChecker(self.cores)
         self._message = Message()
         # Every ack is delivered as the answer to the AppendEntries with the sequence number `_seq`.
@@ -273,8 +273,8 @@ class StateSpace:
             self._durable = durable
             unpack(core, packed, durable)
         progress = leader.followers[identity(follower.id, 1)]
-        # Start from the worst case: the follower has acked the latest AppendEntries, and the leader
-        # has already retransmitted since then, but that retransmission was lost.
+        # Start from the worst case. The follower has acked the latest AppendEntries. The leader has
+        # then sent a retransmission, which was lost.
         progress.acked_seq = self._seq
         progress.matched_seq = self._seq
         progress.retransmit_seq = self._seq
@@ -325,14 +325,14 @@ class StateSpace:
         message.entries = list(entries)
 
         if message.type == VOTE_REQUEST:
-            # Recent contact with a leader would make the node withhold its vote.
+            # Make the node forget its last contact with a leader, or it would withhold its vote.
             core.leader_contact_ms = -_LONG
         is_accepted = core.step(message, 0)  # The time is always 0.
         if not is_accepted:
             raise Broken(f"node {core.id} rejects a frame of another node: {frame}")
 
     def _act(self, core: Raft, kind: str, action: Action, spent: tuple[int, ...]) -> None:
-        """Give `core` the input that `action` stands for. Setting a timer to 0 makes it due."""
+        """Give `core` the input that `action` stands for. To fire a timer, set it to 0."""
         if kind in ("deliver", "duplicate"):
             _, (_, frame) = action
             self._receive(core, frame)
@@ -406,7 +406,7 @@ class StateSpace:
         history: tuple,
         before: Packed | None,
     ) -> State:
-        """Check a step that took a node from `before` to `packed`, and return the new state.
+        """Check a node's transition from `before` to `packed`. Return the cluster's new state.
 
         `frames` were already in flight, and `sent` are the frames of this step. `history` is the
         old state's (leaders, committed). `before` is None if the node has restarted.

@@ -32,7 +32,7 @@ def explore(
 
     Returns:
         The JSON report. The search has visited every state that is fewer than `depth` actions away.
-        `full_paths` counts the states that follow an election, two proposals and a restart. If `ok`
+        `full_paths` counts the states reached via an election, two proposals and a restart. If `ok`
         is false, there is a `violation` with its `path`.
     """
     began_s = time.perf_counter()

@@ -73,7 +73,7 @@ _FRESH_US = 5_000_000
 _CONTENTION_MS = 6000
 # A correction of the cluster clock by at least this much counts as a jump.
 _JUMP_MS = 1000
-# The cluster clock gets this long to settle, because a correction may pause it for a second.
+# How long to wait for the cluster clock to settle. A correction may stop the clock for a second.
 _CLOCK_SETTLES_MS = 2000
 # `_CLOCK_ERROR_MS` is how far the cluster clocks of two nodes may differ. It allows for the delay
 # of a frame and for the drift during a few heartbeats.
@@ -84,7 +84,7 @@ _EPHEMERAL_S = 2
 _QUORUM_MS = 2000
 _ONLINE_MS = 4000
 _ELECTION_MS = 3000
-# A new time of day must reach all nodes within `_SPREAD_MS`. The time travels from a follower to
+# A new time of day must reach all nodes within `_SPREAD_MS`. It travels from a follower to
 # the leader, and from there to the others, with a delay before each hop. The limit allows for two
 # attempts, because frames can collide.
 _SPREAD_MS = 15_000
@@ -98,8 +98,8 @@ _LAST = _PREFIX + "z"
 _TICKET = _PREFIX + "ticket"
 _SUM = _PREFIX + "sum"
 _KEYS = _FIRST, _LAST, _SUM
-# `items` lets other tasks run after every few keys. These keys sort between _FIRST and _LAST, so
-# that such a pause falls between the reads of those two.
+# `items` lets other tasks run after every few keys. The filler keys sort between _FIRST and _LAST,
+# so other tasks get to run after _FIRST is read and before _LAST is.
 _FILLERS = {f"{_PREFIX}f{n}": n for n in range(16)}
 # Each exception stands for one result code. The apps cause no other rejection.
 _CODES = {Unavailable: codes.NO_LEADER, StoreFull: FULL, Rejected: NOT_AN_INTEGER}
@@ -281,8 +281,9 @@ class _ApiApp:
         return self._record_read(called_us, key, pairs, level)
 
     def _record_read(self, called_us: int, key: str | None, pairs: list, level: int) -> dict:
-        """Add a read that returned `pairs` to the history. Return {key: value} of the keys that
-        exist.
+        """Record a read in the history. `pairs` is its result.
+
+        Returns {key: value} for the keys that exist.
         """
         values = {key: value for key, value in pairs if value is not None}
         read = Read(
@@ -316,8 +317,8 @@ class _ApiApp:
             del self._waiting[key, prefix]
             changed_key, value = pair
             known[changed_key] = value
-            # Only a fast watcher's pair is recorded as a read. A slow watcher gets its pair a few
-            # turns late, because its `wait_for` has a timeout.
+            # Record the change as a read, unless this watcher is slow. A slow watcher waits with a
+            # timeout, and `wait_for` then delivers the change a few turns late.
             if not slowness_s:
                 self._record_read(self._world.now_us, changed_key, [pair], codes.STALE)
             elif self._random.random() < 0.1:
@@ -454,7 +455,7 @@ class ApiNode(SimulatedNode):
         self.reads: list[Read] = []
         self.holder: _ApiHolder | None = None
         self.turned_us = 0
-        self._stepped_us = 0  # the time of its last step, on `World.now_us`
+        self._stepped_us = 0  # `World.now_us` at the node's last step
 
     def boot(self) -> None:
         super().boot()
@@ -462,16 +463,16 @@ class ApiNode(SimulatedNode):
         self._sample: _ClockSample | None = None
         has_lost_journal = self.running.persistence.lost is not None
         if has_lost_journal:
-            # The node may go back to any older state. With a last step at time 0, no read is old
-            # enough to count as durable, so the call below carries nothing over.
+            # The node may go back to any older state. Setting `_stepped_us` to 0 makes every read
+            # look too recent to be durable, so the call below carries no read over.
             self._stepped_us = 0
         self._carry_over_an_old_read()
 
     def _carry_over_an_old_read(self) -> None:
-        """Make the history check detect a node whose store is older after a restart than before.
+        """Copy a read from the previous boot into this boot's history.
 
-        For that, copy one read of the previous boot into the history of this boot. It is the last
-        `items` read (its `key` is None) that is old enough for its values to have reached flash.
+        The history checker will then notice if the restart has rolled the store back. The copy is
+        of the latest `items` read (its `key` is None) whose values have had time to reach flash.
         """
         previous_boot = (self.id, self.boots - 1)
         durable_us = self._stepped_us - _FRESH_US
@@ -612,7 +613,7 @@ class ApiRun(Observer[ApiNode]):
 
     @property
     def clocks_differ(self) -> bool:
-        """True once local clocks may have moved apart by a second: by a jump, or by drift."""
+        """Whether a jump or drift may have put the nodes' local clocks a second apart."""
         return bool(self.time_checker.jumped_s or self.world.skipped_us)
 
     def start_holder(self, world: World, node_id: int) -> None:
@@ -733,7 +734,7 @@ class ApiRun(Observer[ApiNode]):
         return task
 
     def _cut_off_an_owner(self, alone: ApiNode, rest: list[ApiNode]) -> None:
-        """Check what all apps see while a node with an ephemeral key is away, and afterwards."""
+        """Cut off the owner of an ephemeral key, then reconnect it. Check what the apps see."""
         ttl_ms = 1000 * _EPHEMERAL_S
         # The write fails if the store is full.
         error = self._result(alone, alone.cluster.set(_EPHEMERAL, 1, ephemeral=True))
@@ -749,8 +750,8 @@ class ApiRun(Observer[ApiNode]):
 
         # Cut the node off. It must lose its quorum, and its key must expire.
         isolate(self.world, alone.id)
-        # Also hold back the node's frames. Otherwise a prompt replay of a frame could carry it
-        # across the partition.
+        # Also hold back the node's frames. Otherwise, one could still cross the partition by being
+        # replayed right away.
         self.world.links.hold_back(alone.id, 60_000)
         cut_ms = self.world.now_ms
         self.world.run(_QUORUM_MS)

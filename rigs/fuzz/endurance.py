@@ -47,7 +47,7 @@ def _has_given_up_collector(node: SimulatedNode) -> bool:
     return received_ms is not None and node.clock_ms() - received_ms >= channels.FORGOTTEN_MS
 
 
-# A report uses these names for the firmware's timers that last a minute or more.
+# The firmware's long timers (a minute or more), as they are called in reports.
 TIMERS = ("epoch", "reverification", "verification", "collector", "promotion", "replacement")
 
 
@@ -166,8 +166,8 @@ class Endurance:
     def _begin_lasting_fault(self) -> None:
         """Begin one of two faults that last for the whole phase.
 
-        One fault crashes a voter, after a spare node has joined if there is room for it. The other
-        fault cuts a voter's link to the leader.
+        Either a voter crashes, or its link to the leader is cut. Before a crash, a spare node joins
+        if the cluster has room.
 
         With fewer than three voters, the fault is skipped, because no majority would remain.
         """
@@ -214,7 +214,7 @@ class Endurance:
     def _all_follow(self) -> bool:
         """Return True if there is a leader and every node that it can reach follows it."""
         leader = self.world.leader()
-        # `_cut_link` is (sender, receiver), so it exempts a node only if the leader is the sender.
+        # A node need not follow if it cannot hear the leader. `_cut_link` is (sender, receiver).
         return leader is not None and all(
             node.raft.leader == leader or (leader, node.id) == self._cut_link
             for node in self.world.alive()
@@ -223,7 +223,7 @@ class Endurance:
     def _write(self) -> None:
         """Write once from each node whose links are intact, and require every write to commit."""
         world = self.world
-        # The length of the history gives each write a value of its own.
+        # Each write gets a unique value, derived from the number of proposals so far.
         proposals = [
             world.propose(node.id, unconditional_command(-len(world.history.proposals)))
             for node in world.alive()

@@ -49,10 +49,9 @@ class ExpiryRun(ApiRun):
     def __init__(self, seed: int, **options: Any) -> None:
         self._random = Random(f"{seed}/expiry")
         self._recipe = recipe()
-        # This maps each node id to its boot count when `_turn` last started the node's tasks.
+        # {node id: the latest boot for which `_turn` has started the node's tasks}
         self._boots: dict[int, int] = {}
-        # This maps each key to the time at which its latest successful write was called. The time
-        # is a pair of `now_us` and `real_us`.
+        # For each key, when its latest successful write began, as the pair (`now_us`, `real_us`).
         self._written: dict[str, tuple[int, int]] = {}
         super().__init__(seed, **options)
 
@@ -116,7 +115,7 @@ class ExpiryRun(ApiRun):
             await asyncio.sleep(self._random.uniform(0, 0.1 * len(self.world.nodes)))
 
     async def _try_lock(self, cluster: Cluster) -> None:
-        """Keep trying a lock with random timeouts, and check that each wait ends on time."""
+        """Keep trying to take a lock, using random timeouts. Check that each wait ends on time."""
         node = self.world.nodes[cluster.node.id]
 
         async def attempt(timeout: float, entered: asyncio.Event) -> None:
@@ -192,7 +191,7 @@ class ExpiryRun(ApiRun):
         return self._result(node, call(node.cluster))
 
     def _check_lock(self) -> None:
-        """Check that a timeout of 0 acquires a free lock, but not a lock that is held."""
+        """Check that `lock(timeout=0)` succeeds if the lock is free, and fails if it is held."""
 
         async def is_free(cluster: Cluster) -> bool:
             try:
@@ -234,7 +233,7 @@ class ExpiryRun(ApiRun):
                 "the end of " + key,
             )
 
-        # Give t1 and t2 a TTL each, but overwrite t1 without one. Then only t2 may expire.
+        # Give t1 and t2 a TTL each, but write t1 again with no TTL. Only t2 may expire.
         self._on_any_node(lambda cluster: cluster.set("t1", 1, ttl=1))
         # The overwrite can fail if the store is full.
         error = self._on_any_node(lambda cluster: cluster.set("t1", 1))

@@ -24,7 +24,7 @@ RANGE = "range"
 # node may try several relay nodes, and waits longer after each failed attempt.
 _SERVED_MS = 120_000
 _ROUNDS = 3  # All nodes must write in this many consecutive rounds.
-# The length of a round equals the lifetime of a request for relaying.
+# A round lasts as long as a relay request stays valid.
 _ROUND_MS = 3000
 _CHANGE_MS = 100  # A membership change is committed within this time.
 _FIRST_VALUE = 1 << 26  # Values from here up are unused by the other phases.
@@ -53,7 +53,7 @@ def random_links(random: Random, nodes: Collection[int], voters: Collection[int]
 
 def _is_within_limits(links: Links, nodes: Collection[int], voters: Collection[int]) -> bool:
     """Return True if some voter has a majority in range, and any leader could serve all nodes."""
-    # The docs promise fewer relay nodes in a row for a large cluster.
+    # The docs promise that a chain of three relay nodes works, but only in a small cluster.
     relay_nodes_max = 3 if len(nodes) <= 12 else 1
     for node in nodes:
         reachable = _reachable_nodes(links, node, hops=relay_nodes_max + 1)

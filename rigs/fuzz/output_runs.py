@@ -26,7 +26,7 @@ ONE_OUTPUT = "one output"
 _APP_S = 6  # the mean time between two pushes
 _TROUBLE_S = 3  # the mean time between two faults of the holder
 _CUT_OFF_MS = 3000
-_STARTS_MS = 1500  # A pushed app usually has a holder after this time.
+_STARTS_MS = 1500  # how long it usually takes after a push until some node holds the lock
 _CALM_APPS = 3
 # These apps stay inside their `async with` after the lock is lost, until the firmware ends them by
 # force. That is the hard case, so they are drawn more often.
@@ -50,7 +50,7 @@ class OutputRun(Observer[AppNode]):
         self._random = Random(f"{seed}/outputs")
         # Each of these groups of apps is drawn equally often.
         self._app_groups = [_STAYING, list(lock_apps.BODIES)]
-        # Every second run also has apps that use the network.
+        # Runs with an even seed also have apps that use the network.
         if seed % 2 == 0:
             options["settings"] = (options.get("settings") or {}) | {"app_wifi": True}
             self._app_groups.append(list(lock_apps.CALLERS))
@@ -66,7 +66,7 @@ class OutputRun(Observer[AppNode]):
         ]
 
     def output_changed(self, node: AppNode) -> None:
-        """Check that at most one output is on. A single one counts as an acquired lock."""
+        """Check that at most one output is on. If exactly one is, count a lock acquisition."""
         node_ids = self.nodes_with_output_on()
         if len(node_ids) == 1:
             self.world.checks.counts["locks"] += 1

@@ -31,7 +31,7 @@ _KINDS = ("writers", "readers", "long_values", "excess", "outages", "wipes")
 # values, the limit is half as high.
 _TASKS_MAX = 8
 _EXCESS_TASKS_MAX = 40
-_LONG_KEYS = 30  # This many keys with the longest values nearly fill the store.
+_LONG_KEYS = 30  # enough keys to nearly fill the store, if each value has the maximum length
 # The time between two changes of the load lies in this range.
 _LOAD_S = (2, 10)
 # The (shortest, longest) duration of an outage. The pause between outages has the same range.

@@ -100,8 +100,8 @@ _LOADS = [
         new_world=router_runs.new_world,
         new_faults=router_runs.RouterFaults,
         sizes=router_runs.SIZES,
-        # Larger clusters get no extreme clock drift, because it causes so many handshakes that a
-        # holder can lose its lock.
+        # Extreme clock drift is used only with up to five nodes. With more nodes, it causes so many
+        # handshakes that a holder can lose its lock.
         drifting_nodes_max=5,
         last_phase=router_runs.last_phase,
     ),

@@ -44,8 +44,8 @@ _CONTENDERS = 3
 # The shortest TTLs that docs/reference/locks.md advises.
 _TTL_PER_MEMBER_MS = 80  # A leader of 20 nodes can take 250 ms to answer.
 _TTL_PER_HOLDER_MS = 300  # A leader cannot serve 50 renewals per second.
-# A cluster with more nodes than this gets a longer TTL, because its leader needs spare time while
-# all nodes join the router.
+# A cluster of more than `_LARGE` nodes gets a longer TTL. Its leader needs the slack while all
+# nodes connect to the router.
 _LARGE = 12
 _TTL_PER_HOLDER_LARGE_MS = 600
 _ELECTION_MS = 1000
@@ -104,7 +104,7 @@ class RouterFaults(HealthyRun, Observer):
         return _TTL_PER_HOLDER_LARGE_MS if len(self._world.nodes) > _LARGE else _TTL_PER_HOLDER_MS
 
     def _ttls_ms(self, per_node_ms: int) -> tuple[int, ...]:
-        """Return TTLS_MS, each raised to at least `per_node_ms` times the number of nodes."""
+        """Return the TTLs in TTLS_MS, with a minimum of `per_node_ms` * the number of nodes."""
         return tuple(max(ttl_ms, per_node_ms * len(self._world.nodes)) for ttl_ms in TTLS_MS)
 
     def _lock_all(self) -> list[Holder]:
@@ -162,7 +162,7 @@ class RouterFaults(HealthyRun, Observer):
         elif latest_term != self._term:
             checks.fail(HOUSEKEEPING, "the leader of term %d is replaced", self._term)
         else:
-            # The term is as expected. Note its leader, which is new after an excused election.
+            # The term is as expected. Update `_leader`, in case an excused election has changed it.
             self._leader = self._world.leader() or self._leader
 
         sensors = {key for key, _ in checks.store.items() if key.startswith("sensor")}

@@ -23,7 +23,7 @@ from rigs.fuzz.profiles import FAULTS_S, plan_run
 from rigs.fuzz.runs import FaultRun, Plan
 
 LIMIT_S = 600
-_SLACK_US = 1_000_000  # With fewer commands, the violation may occur this much later.
+_SLACK_US = 1_000_000  # extra run time, because removing commands can delay the violation
 # Each attempt is tried with this many seeds.
 _SEEDS = 4
 _WIDTH = 96
@@ -195,8 +195,8 @@ def _shrink_household(
         raise _no_violation(seed)
     violated = result["violation"]["property"]
 
-    # Each word names a feature or a step. Try to leave out one word at a time. Whenever that
-    # succeeds, try all remaining words again.
+    # `kept` lists the features and steps. Try to drop them one at a time. Whenever the run still
+    # fails without one, try all the remaining ones again.
     features = result["faults"]  # A household reports its features in this field.
     kept = [*features, *map(str, result["steps"])]
     untried = list(kept)
@@ -230,7 +230,7 @@ def _transcribe(plan: Plan) -> _Failure:
     if violation is not None:
         return _Failure(options, actions, settles=False, violation=violation)
 
-    # Copy the list, because settling appends actions of its own.
+    # Copy the list, because `settle` will append more actions to it.
     before_settling = list(actions)
     for phase in (settle, check_linearizability):
         violation = campaign.catch_violation(world, partial(phase, world))

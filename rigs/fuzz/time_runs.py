@@ -42,8 +42,8 @@ class _Setting(NamedTuple):
     def rank(self, bonus_s: float = 0) -> tuple[bool, float]:
         """Return a sort key. All nodes must adopt the setting with the greatest key.
 
-        A regular setting beats any fallback. `bonus_s` shifts the comparison of ages in this
-        setting's favor.
+        A regular setting beats any fallback. Between two of the same kind, age decides, and this
+        setting gets an advantage of `bonus_s` seconds.
         """
         # Of two fallbacks, the older wins. Of two regular settings, the newer wins.
         precedence_s = -self.at_s if self.is_fallback else self.at_s
@@ -60,7 +60,7 @@ class TimeChecker:
     def __init__(self, world: World) -> None:
         self.jumped_s = 0.0
         self._world = world
-        # This maps a day, counted from FIRST_S, to the setting of that day.
+        # {day, counted from FIRST_S: the call of `set_time` that set the clock to that day}
         self._settings: dict[int, _Setting] = {}
         # This maps (node id, boot) to the setting that the node has followed last.
         self._followed: dict[tuple[int, int], _Setting] = {}
@@ -111,8 +111,8 @@ class TimeChecker:
         restarts = self._total_boots() - setting.boots
         handovers = len(self._world.nodes) - 1 + restarts
         drift_s = self._drift_s(setting) + _BURST_S
-        # Drift can make the time early or late. It can lag further, because each handover loses
-        # time and `time()` rounds down by up to 1 s.
+        # Drift can put the clock ahead or behind. Two more errors can only put it behind: each
+        # handover loses time, and `time()` rounds down by up to 1 s.
         lag_max_s = drift_s + _HANDOVER_S * handovers + 1
         if not -lag_max_s <= error_s <= drift_s:
             facts = f"the time of node {node.id} is wrong by {error_s:.2f} s"
@@ -121,7 +121,7 @@ class TimeChecker:
     def note_kept(self) -> None:
         """Remember the highest-ranking setting that any running node follows, for `has_spread`.
 
-        Call this only after the last power cut, which could make the cluster forget that setting.
+        Call this only when no more power cuts will follow, because a cut could erase the setting.
         """
         kept = [self._followed.get((node.id, node.boots)) for node in self._world.alive()]
         self._kept = max(filter(None, kept), key=_Setting.rank, default=None)

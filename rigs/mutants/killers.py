@@ -88,13 +88,13 @@ class Killer:
         try:
             return attempt()
         except Exception as error:
-            # An outdated mutant fails because it no longer fits the firmware. That is no detection.
+            # Do not count the failure if the mutant merely uses a name that no longer exists.
             if outdated := _OUTDATED.search(traceback.format_exc()):
                 return False, outdated[0]
             text, _, _ = str(error).partition("\n")
             # If a scenario has violated a property, the Violation is the cause of `error`.
             violated = getattr(error.__cause__, "property", "")
-            # If the catalogue names a property, only its violation counts. If not, any error does.
+            # Any error counts, unless the catalogue says which property must be violated.
             is_detected = not self.violates or violated == self.violates
             return is_detected, f"{type(error).__name__}: {text[:160]}"
 

@@ -16,7 +16,7 @@ IDF_BYTES = 98_304
 
 # This size must match on_board.py.
 _FAKES_BYTES = 10_240
-# Each block of 128 bits takes three more bits in the garbage collector's tables.
+# The garbage collector's tables need 3 bits for every 128 bits of heap.
 _TABLES = 131 / 128
 # These addresses must match linked_hardware.py.
 _IDF_FREE_AT = 0x20000010
@@ -83,7 +83,7 @@ class EmulatedBoard(MeasuredChip):
         self.collections: list[tuple[int, int]] = []
         self.allocations: set[int] = set()
         self.watch_allocations(self.allocations.add)
-        # Lending 0 bytes only tells the chip how much memory ESP-IDF has at the start.
+        # Tell the chip how much memory ESP-IDF has free. The heap has borrowed none yet.
         self._on_lent(0)
         self.offer_memory(self._largest_block, self._on_lent)
         self.watch_heap(lambda *sizes: self.collections.append(sizes))
@@ -101,8 +101,8 @@ class EmulatedBoard(MeasuredChip):
         # Before the radio has started, the firmware cannot yet choose the second area's size.
         if not self._read_flag(_HAS_RADIO_AT):
             return 0
-        # Offer no more than the second area takes on a real board. Otherwise MicroPython would make
-        # it at least as large as the first area, which `__init__` has enlarged.
+        # Limit the second area to its size on a real board. Otherwise MicroPython would make it at
+        # least as large as the first area, which `__init__` has enlarged.
         return self._second_bytes
 
     def _on_lent(self, size: int) -> None:

@@ -67,7 +67,7 @@ _LOCK_MS = 60_000
 _LOAD_MS = 1500
 _IDLE_MS = 2000
 _TRIES = 3
-# A median is taken over this many garbage collections, which is about a second of load.
+# The median covers this many garbage collections. Under load, they span about a second.
 _SAMPLES = 25
 # The peers advance in steps of this length, instead of at every read of the chip's clock. That
 # halves the run time.
@@ -238,7 +238,7 @@ class _Life(Workload):
             self._fill_store()
 
         bundle, self._frozen = _build(case)
-        # The app is to use `app_bytes` in total. Its bundle and Wi-Fi take a part of that, and the
+        # The app should use `app_bytes` in total. The bundle and Wi-Fi count towards that, and the
         # app allocates the rest as ballast.
         wlan_bytes = _WLAN_BYTES if case.app_wifi else 0
         self._held_bytes = max(0, case.app_bytes - len(bundle) - wlan_bytes)
@@ -305,7 +305,7 @@ class _Life(Workload):
         return self._peer().running.state_machine
 
     def _advance(self, now_us: int) -> None:
-        """Run the peers up to the chip's time, and start their writes that are due.
+        """Run the peers up to the chip's time, and start any writes that are due.
 
         To save time, this is done at most once per `_STEP_US`.
         """
@@ -343,7 +343,7 @@ class _Life(Workload):
     def _read_logs_if_due(self) -> None:
         """Poll the board's logs as `raftnow logs` would, alternating between output and crash log.
 
-        A peer sends the request, which saves simulating a client.
+        A peer sends the request, so that no client has to be simulated.
         """
 
         def poll(_: object) -> None:
@@ -444,7 +444,7 @@ class _Life(Workload):
         raise RuntimeError("the board does not lead for long enough to send a snapshot")
 
     def _lead_a_late_follower(self) -> Script:
-        """Keep a peer off until it needs a snapshot, and restart it once the board leads."""
+        """Leave a peer powered off until it needs a snapshot. Restart it once the board leads."""
         world = self._world
         follower = world.nodes[max(world.nodes)]
         last_index = self._peer().raft.log.last_index
@@ -494,7 +494,7 @@ class BusyLife(_Life):
         collections.clear()
         self.chip.allocations.clear()
         yield from self._set("held", self._held_bytes)
-        # Sending a snapshot needs the board as leader, but a gateway gives up that role at once.
+        # Only a leader sends snapshots, and a gateway gives up the leadership at once.
         if not self._case.is_gateway:
             yield from self._send_snapshot()
         yield from self._receive_snapshot()

@@ -6,7 +6,8 @@ import on_chip  # This is rigs/chip/on_chip.py.
 import uctypes
 from stub_hardware import Fake, StubPoller, nothing, put_files, put_modules
 
-# The host (rigs.ram.board) writes ESP-IDF's free bytes here, and reads whether the radio is on.
+# The host (rigs.ram.board) shares this struct. It sets `free` to the number of bytes that ESP-IDF
+# has left, and it reads `has_radio`.
 memory = uctypes.struct(
     on_chip.SHARED_AT + 16, {"free": uctypes.UINT32, "has_radio": 4 | uctypes.UINT32}
 )

@@ -82,12 +82,12 @@ _SLEEPER = Case(0, tasks=1, also_runs=RESULTS.with_name("sleeping_app.py"))
 # This much stack must stay free, because a real board needs more than the emulator. An interrupt
 # handler may run during the deepest step, and an ESP32's stack frames differ in size.
 _SPARE_STACK_BYTES = 1500
-# Each of these names can be measured alone.
+# These are the names of the measurements. Each measurement can run alone.
 NAMES = (*CASES, *_OVERLOADS, "sleep", "basics", "entities", "link", "sockets")
 
 # An operation on the store should take about 5 ms. The limit is higher, because the measurement
-# starts with an empty flash cache. A write then spends 4 ms on cache misses, instead of the usual
-# 3 ms.
+# starts with an empty flash cache. With an empty cache, a write spends 4 ms on cache misses,
+# instead of the usual 3 ms.
 _STORE_MS = 6.5
 _STORE_OPERATIONS = ("get", "next_key", "items", "records", "set", "add", "delete", "pack")
 # No figure may exceed its limit in these two tables.
@@ -96,7 +96,8 @@ LIMITS = {
     "heartbeat_garbage_bytes": 2500,
     "waiting_task_bytes": 608,
     **{f"{name}_ms": _STORE_MS for name in _STORE_OPERATIONS},
-    # A follower that restores a snapshot must be silent for less than a heartbeat interval.
+    # A follower is silent while it restores a snapshot, so a restore must take less than a
+    # heartbeat interval.
     "restore_ms": 50,
 }
 LINK_LIMITS = {
@@ -160,8 +161,8 @@ def _missed_limits(name: str, figures: dict) -> dict:
     elif name == "sleep":
         distances = {"spare_stack_bytes": _SPARE_STACK_BYTES - figures["spare_stack_bytes"]}
     elif name in CASES:
-        # The largest free block must normally have the size _LARGE_BLOCK. A busy node that uses a
-        # router cannot reach that. It only needs room for its largest allocation.
+        # A node normally needs a free block of _LARGE_BLOCK bytes. A busy node that uses a router
+        # has no block that large. It only needs room for its largest allocation.
         uses_router = CASES[name].uses_router
         needed_bytes = figures["largest_allocation_bytes"] if uses_router else _LARGE_BLOCK
         distances = {"largest_block_bytes": needed_bytes - figures["largest_block_bytes"]}

@@ -28,7 +28,7 @@ async def main(cluster: object) -> None:
     while not await cluster.get("pause", 0, stale=True):
         sleep_deeply(200)
         await asyncio.sleep(0.05)
-    # The push must be the first to import this module, so that the import happens during the sleep.
+    # `deploy` must not be loaded yet. The push should import it while the app sleeps.
     assert "raftnow.firmware.apps.deploy" not in sys.modules
     assert cluster._replica.find(AppManager)._deployment is None  # noqa: SLF001
     print("sleeps until it is replaced")

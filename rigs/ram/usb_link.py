@@ -42,7 +42,7 @@ class UsbViewer(Viewer):
     def close(self) -> None:
         super().close()
         self._uart.exchange(usb_tap.GOODBYE)
-        # The bytes take time on the line, so a later exchange must deliver them.
+        # GOODBYE takes time to cross the serial line. A second exchange delivers it 50 ms later.
         self._world.after(50_000, self._uart.exchange, b"")
 
     def _overhear(self, frame: bytes) -> None:
@@ -122,14 +122,14 @@ class LinkCosts(WatchedLife):
     """
 
     def _play(self) -> Script:
-        """Measure the frames that a viewer on USB misses, and what its link costs the board."""
+        """Measure how many frames a viewer on USB misses, and what its link costs the board."""
         self.figures = {}
         yield from self._attach_viewer()
         yield from self._measure_missed_frames("follower")
         yield from self._make_chip_leader()
         yield from self._measure_missed_frames("leader")
 
-        # The link's heap is the difference between the free heap with and without a viewer.
+        # To find out how much heap the link uses, compare the free heap with and without a viewer.
         term = self._peer().raft.term
         self.viewer.client.polls_in_background = False
         yield from self._measure_heap()

@@ -16,7 +16,7 @@ SEARCHES = {
     "simulations": searches.SIMULATIONS,
 }
 PARTS = (*SEARCHES, "controls", "guards", "traces", "mutants")
-# This seed is fixed, so that a simulation that must find a violation does not depend on luck.
+# Some simulations must find a violation. A fixed seed keeps them from depending on luck.
 _GUARD_SEED = 1
 _FRESH_RUNS = 3
 _MUTANT_SEED = "1"
@@ -143,7 +143,7 @@ def _validate_traces(names: list[str], seed: int, failed: list[str]) -> dict:
 
 
 def _validate_mutants(progress: Progress) -> dict:
-    """Return a report of the mutants of raft/ that trace validation detects.
+    """Report which mutants of raft/ are detected by trace validation.
 
     Each mutant is traced in the scenarios that kill it, and in one fuzz run.
     """

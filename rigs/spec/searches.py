@@ -154,7 +154,7 @@ class LockBounds:
         definitions += f"Symmetry == Permutations({tlc.literal(set(contenders))})"
         config = "INIT Init NEXT Next VIEW View SYMMETRY Symmetry INVARIANTS MutualExclusion "
         # LeaseOutlivesBody is stronger than MutualExclusion, and is checked only if all guards are
-        # enabled. With a guard disabled it would fail first, and the counterexample would end
+        # enabled. Otherwise it would fail before MutualExclusion, and the counterexample would end
         # before a second holder enters the lock.
         if not disabled:
             config += "LeaseOutlivesBody "
@@ -196,7 +196,7 @@ def _elect(leader: int, voters: str) -> str:
     return f"Campaign {leader}, UpdateTerm {voters}, GrantVote {voters}, BecomeLeader {leader},"
 
 
-# Node 1 leads term 1, and has committed its first entry with node 2.
+# Node 1 leads term 1. Its first entry has reached node 2 and is committed.
 _COMMITTED = _elect(1, "2") + "AcceptEntries 2, LeaderCommit 1,"
 # Nodes 1 and 3 have led terms 1 and 2. Each has only its own entry.
 _DIVERGED = _elect(1, "2") + "UpdateTerm 3," + _elect(3, "2")
@@ -204,7 +204,7 @@ _DIVERGED = _elect(1, "2") + "UpdateTerm 3," + _elect(3, "2")
 _FIGURE_8 = _DIVERGED + "UpdateTerm 1," + _elect(1, "2") + "AcceptEntries 2,"
 # With slow writes: node 1 leads term 1, and has not written its first entry yet.
 _UNWRITTEN = "Campaign 1, Persist 1, UpdateTerm 2, GrantVote 2, Persist 2, BecomeLeader 1,"
-# With slow writes: node 3 campaigns, and gets the vote of the node that is filled in for {0}.
+# With slow writes: node 3 campaigns, and node {0} votes for it.
 _SLOW_ELECTION = "UpdateTerm 3, Campaign 3, Persist 3, UpdateTerm {0}, GrantVote {0}, Persist {0}"
 _RARE = "StepDown Restart"
 # Node 1 has won term 1 and committed its first entry, while node 2 is still a candidate.
@@ -265,7 +265,7 @@ THOROUGH = {
     ),
     "lock, three contenders": Search(LockBounds(3, terms=2), "remove by compare-and-set"),
 }
-# These bounds allow every action. A complete search would never end, so they are only sampled.
+# These bounds allow every action. A complete search would never end, so TLC samples at random.
 SIMULATIONS = {
     "five nodes": Search(
         RaftBounds(5, 3, terms=6, index=8, changes=3, behaviours=500),
@@ -277,7 +277,7 @@ SIMULATIONS = {
     ),
 }
 
-# With the named guard disabled, TLC must find a violation within these bounds.
+# Each key is a guard. With that guard disabled, TLC must find a violation within the bounds.
 NECESSARY = {
     "one vote per term": RaftBounds(terms=1),
     "the vote is persistent": RaftBounds(terms=1),

@@ -91,8 +91,8 @@ def run(
         (folder / "Model.cfg").write_text(config)
 
         limits = ["-Xmx4g", "-Xss64m", "-XX:+UseParallelGC", "-XX:ParallelGCThreads=1"]
-        # TLC gets a temporary home folder, so that it cannot find a user's consent to send usage
-        # statistics.
+        # TLC sends usage statistics if a file in the home folder allows it, so give TLC a temporary
+        # home folder.
         folders = [f"-Duser.home={name}", f"-Djava.io.tmpdir={name}"]
         java = ["java", *limits, *folders, "-cp", str(jar())]
         fixed_options = ["-workers", "1", "-fpmem", "0.05", "-deadlock", "-checkpoint", "0"]

@@ -117,7 +117,7 @@ class CoreTracer:
 
     def _start(self, raft: "Raft", *_: object) -> _Hook:
         """Record a Restart, before the core starts."""
-        # The first node that starts with any voters gives the run's initial voters.
+        # Take the run's initial voters from the first node whose configuration is not empty.
         if not self.voters:
             self.voters = list(raft.configuration.voters)
         # If the term is above 0 at a node's first start, the scenario has preloaded its journal.
@@ -132,7 +132,7 @@ class CoreTracer:
     def _step(self, raft: "Raft", message: "Message", *_: object) -> _Hook:
         """Keep `message` for the other hooks.
 
-        Also record the case that they miss, in which the node accepts entries but appends none.
+        If the node accepts entries but appends none, no other hook notices, so record that here.
         """
         self._message = message
         yield
@@ -184,7 +184,7 @@ class CoreTracer:
             self._matched[raft.identity] = 0
 
     def _install(self, raft: "Raft", snapshot: "Snapshot") -> _Hook:
-        """Record an installed snapshot as two actions: accepting its entries, and their commit."""
+        """Record an installed snapshot as two actions: accept its entries, then commit them."""
         commit_index_before = raft.commit_index
         yield
         before_commit = self._state(raft)._replace(commit_index=commit_index_before)
@@ -221,13 +221,13 @@ class CoreTracer:
                     self.events.append(event)
             send(message)
 
-        # The hooked function is called with these arguments instead of its own.
+        # Pass `note_and_send` to the hooked function in place of `send`.
         yield (note_and_send,)
 
     def _claim(self, message: "Message") -> dict | None:
         """Return the fields of `message` that the specification checks against the sender's state.
 
-        Return None for a message on which safety does not depend.
+        Return None if the message does not affect safety.
         """
         codes = self._codes
         if message.type == codes.ACK and message.flags & codes.SUCCESS and message.index:

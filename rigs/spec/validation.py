@@ -8,7 +8,7 @@ import sys
 from raftnow.tools.build import ROOT
 from rigs.spec import tlc
 
-# One run of TLC checks about this many events, which bounds the size of the module that it parses.
+# One run of TLC checks about this many events. The limit keeps the generated module small.
 _EVENTS_PER_START = 20_000
 
 

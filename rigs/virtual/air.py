@@ -66,7 +66,7 @@ class VirtualAir:
     # --- methods to use through `call` ---
 
     def switch_off(self, mac: bytes) -> None:
-        """Switch a board's radio off. Do nothing if the board has never reported its radio."""
+        """Switch a board's radio off. Do nothing if the board has sent no radio state yet."""
         if mac in self._addresses:
             channel = self._air.stations[mac].medium.channel
             self._air.station(mac, channel, on=False)
@@ -85,7 +85,7 @@ class VirtualAir:
 
     def run(self) -> None:
         """Handle the boards' datagrams, and deliver the frames and confirmations that are due."""
-        # Read until the socket is empty, which raises BlockingIOError.
+        # Read all waiting datagrams. An empty socket raises BlockingIOError.
         with contextlib.suppress(BlockingIOError):
             while True:
                 self._handle(*self._socket.recvfrom(65536))

@@ -21,8 +21,8 @@ import struct
 from collections.abc import Callable
 from ctypes import POINTER, c_int, c_long, c_short, c_size_t, c_ssize_t, c_uint, c_void_p
 
-# A board sends a WAIT to let simulated time pass. It holds the deadline in us, and a flag that is
-# True if the time stands for computing rather than for a sleep.
+# A board sends a WAIT to let simulated time pass. The WAIT holds the deadline in us and a flag,
+# which is True if the board is computing and False if it is sleeping.
 WAIT = struct.Struct("d?")
 # A WAKE holds the time in us, the address of a function to schedule (or 0), that function's
 # argument, and whether to raise KeyboardInterrupt.
@@ -30,7 +30,7 @@ WAKE = struct.Struct("qQq?")
 _STDIN = 0
 # If a board reads the clock this many times without waiting, its time advances by 1 ms.
 _READS_PER_MS = 200
-# If a board keeps polling the clock for this long without a sleep, the step grows from 1 to 10 ms.
+# Once a board has polled the clock this long without sleeping, its time advances in steps of 10 ms.
 _LOOP_MS = 20
 # These two tags belong to the dynamic section of an ELF file.
 _DT_PLTRELSZ = 2
@@ -138,8 +138,8 @@ class BoardClock:
     ) -> int:
         """Replace C's `select`, which MicroPython uses only for time.sleep.
 
-        `timeout` points to (seconds, microseconds). As on Linux, it is set to the time that is
-        left.
+        `timeout` points to (seconds, microseconds). As on Linux, the call overwrites it with the
+        time that is left.
         """
         due_us = self._now_us + 1_000_000 * timeout[0] + timeout[1]
         self._sleep(due_us)
@@ -161,7 +161,7 @@ class BoardClock:
         return _libc.poll(files, count, 0)
 
     def _read(self, file: int, buffer: int, size: int) -> int:
-        """Replace C's `read`, so that a wait for stdin passes in the supervisor's time."""
+        """Replace C's `read`, so that simulated time passes while the board waits for stdin."""
         if file == _STDIN:
             stdin = (_PollFd * 1)((_STDIN, select.POLLIN))
             if self._poll(stdin, 1, timeout_ms=-1) <= 0:
@@ -192,11 +192,11 @@ class BoardClock:
             self._is_signalled = False
 
     def _begin_slice(self) -> None:
-        """Have SIGPROF sent after `_slice_us` of CPU time. A slice of 0 disables the timer."""
+        """Schedule a SIGPROF after `_slice_us` of CPU time. A slice of 0 disables the timer."""
         signal.setitimer(signal.ITIMER_PROF, self._slice_us / 1e6)
 
     def _charge_cpu_time(self) -> None:
-        """Advance the board's time by one slice whenever it has used a slice of CPU time.
+        """Advance the board's time by one slice for each slice of CPU time that the board uses.
 
         This runs in a thread of its own. MicroPython is not stopped meanwhile, so the board merely
         acts like a faster chip.

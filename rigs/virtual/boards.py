@@ -211,7 +211,7 @@ class VirtualBoards:
         return self._boards[name].boots
 
     def level(self, name: str, pin: int) -> int:
-        """Return 1 while the board drives `pin` high, for example for its LED, and otherwise 0."""
+        """Return 1 if the board drives `pin` high, and otherwise 0."""
         return self._boards[name].pins.get(pin, 0)
 
     def pid(self, name: str) -> int | None:

@@ -68,7 +68,7 @@ def _add_files(writer: VfsRomWriter, files: list[tuple[list[str], bytes]]) -> No
 
 
 def create(path: Path, files: dict | None = None, layout: str = "raft") -> None:
-    """Create an image with the partition table LAYOUTS[layout], and `files` as for update().
+    """Create an image with the partition table LAYOUTS[layout], and add `files` (see `update`).
 
     Without files, the board formats its file system on its first boot.
     """

@@ -70,7 +70,7 @@ class MqttUser(MqttClient):
         self._base = f"raftnow/{cluster_name}/"
         self._packet_id = 0
         self.payloads = {}
-        # The client has no space for packets until the broker has accepted the connection.
+        # Wait for the broker to accept the connection. Until then, `has_space` returns False.
         self.until(self.has_space)
         self.subscribe({self._base + "#": STATE_OPTIONS, "homeassistant/#": STATE_OPTIONS})
 
@@ -99,7 +99,7 @@ class MqttUser(MqttClient):
             self.payloads.setdefault(topic.removeprefix(self._base), []).append(data.decode())
 
     def until(self, is_done: Callable[[], object], seconds: float = WAIT_S) -> float:
-        """Receive until `is_done()`, and return the seconds that took, or raise TimeoutError."""
+        """Receive until `is_done()` is true, and return the seconds waited. Raises TimeoutError."""
         return until(is_done, seconds, self.process)
 
 

@@ -38,7 +38,7 @@ class SerialPort:
         return self._master
 
     def close(self) -> None:
-        # Remove the link, because the kernel may give its target to another terminal next.
+        # Remove the symlink, because the kernel may reuse the device path for another terminal.
         self._link.unlink(missing_ok=True)
         os.close(self._master)
 

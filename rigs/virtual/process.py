@@ -28,7 +28,7 @@ CAUSES = {"power": 1, "hard": 2, "panic": 2, "wdt": 3, "deepsleep": 4, "soft": 5
 # The length of a time slice. A board that computes without sleeping advances simulated time once
 # per slice (board_clock.py). On a host, a step of the firmware is far shorter than a slice.
 SLICE_US = 20_000
-# Two boots are at least this far apart. A real board takes longer.
+# Two boots are at least this far apart. A real board needs even more time to reboot.
 _REBOOT_US = 200_000
 # Input and output that could not be delivered are tried again after this time.
 _RETRY_US = 1000
@@ -43,8 +43,8 @@ PROMPT = b">>> "
 # Ctrl-C is deferred until the board sleeps, but for at most this long. The fakes are written in
 # Python, so an earlier interrupt could break off a call that is atomic on a chip.
 _INTERRUPT_US = 300_000
-# If a scheduled callback requests the interrupt, it is deferred for at most this long. That is
-# enough for the callback to return.
+# A Ctrl-C that comes from a scheduled callback is deferred for at most this long. The callback has
+# returned by then.
 _SCHEDULED_US = 40_000
 # This value disables a special key of a terminal.
 _NO_KEY = bytes([os.pathconf("/", "PC_VDISABLE")])
@@ -108,7 +108,7 @@ class VirtualBoard:
         self._typed = b""
         # This is True while the board is starting and boot.py has not begun yet.
         self._is_booting = False
-        # This is True if the board's current wait stands for computing time, and not for a sleep.
+        # This is True if the board is computing while simulated time passes, and not sleeping.
         self._is_computing = False
         self._timers: dict[int, _Timer] = {}
         # This is True if Ctrl-C interrupts the running code.
@@ -143,7 +143,7 @@ class VirtualBoard:
             rtc.write_bytes(bytes(_RTC_BYTES))
         self.log.touch()
 
-        # Of each pair of descriptors, this object keeps the first and the process gets the second.
+        # Each call returns two descriptors: one for this object, and one for the board's process.
         self._messages, supervisor = os.pipe()
         self._terminal, terminal = _open_terminal()
 
@@ -153,7 +153,7 @@ class VirtualBoard:
             os.write(self._terminal, _CTRL_A)
 
         self._channel, channel = (end.detach() for end in socket.socketpair())
-        # The process registers the files that it waits for in this epoll object.
+        # When the process waits for a file, it adds the file to this epoll object.
         self._polled = select.epoll()
         shared = channel, self._polled.fileno()
         clock_arguments = *shared, secrets.randbits(64), SLICE_US
@@ -279,7 +279,7 @@ class VirtualBoard:
         if self.process is not None:
             self._take_turn()
         # While the process loads the interpreter and the fakes, give it turns without advancing the
-        # clock. A real chip spends no time on that.
+        # clock. A real chip does not have to load them.
         while self.process is not None and self._is_booting and self._is_computing:
             self._take_turn()
 
@@ -292,7 +292,7 @@ class VirtualBoard:
         with suppress(OSError):
             os.write(self._channel, wake)
 
-        # Handle the process's output and messages until it asks its clock to wait.
+        # Handle output and messages until the process ends its turn by sending a WAIT.
         request = None
         while request is None:
             ready = dict(self._output.poll())
@@ -326,7 +326,8 @@ class VirtualBoard:
         if self._is_booting or not self._has_pending_input():
             return False
 
-        # Ctrl-C interrupts only if code is running and allows it. Otherwise it is ordinary input.
+        # Ctrl-C interrupts only if code is running and has not disabled Ctrl-C. Otherwise it is
+        # ordinary input.
         now_us = self._clock.now_us
         if not (self._can_interrupt and self._is_running_code()):
             # Cancel any pending interrupt.
@@ -437,7 +438,7 @@ def _open_terminal() -> tuple[int, int]:
     ours, theirs = pty.openpty()
     tty.setraw(theirs)
     modes = termios.tcgetattr(theirs)
-    # The REPL clears ISIG while it reads, which VirtualBoard._is_running_code detects.
+    # The REPL clears ISIG while it waits for input. `_is_running_code` checks this flag.
     modes[tty.LFLAG] |= termios.ISIG
     for key in (termios.VINTR, termios.VQUIT, termios.VSUSP):
         modes[tty.CC][key] = _NO_KEY

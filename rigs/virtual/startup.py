@@ -120,7 +120,7 @@ def install(settings: dict) -> object:
 
     sys.modules["micropython"] = Interruptible(_chip)
     sys.modules["gc"] = ScaledGc(_chip)
-    # A chip has no such modules, so hide them from the firmware.
+    # These helper modules do not exist on a chip, so hide them from the firmware.
     for name in ("startup", "_chip", "nor", "airlink", "wifi_driver"):
         del sys.modules[name]
     # Ctrl-D and sys.exit() cause a soft reboot at a chip's prompt.
@@ -147,7 +147,7 @@ def reserve_names() -> None:
     """
     for number in range(_NAMES):
         if number % 500 == 0:
-            # Without collections in between, the pools would be spread over the heap.
+            # Collect garbage now and then, or the pools would be scattered over the heap.
             gc.collect()
         # Looking up an attribute interns its name.
         hasattr(gc, "_%d" % number)
@@ -221,7 +221,7 @@ def log_commands(log: object) -> None:
 
 
 def run(name: str, namespace: dict) -> bool:
-    """Run a file as a chip does. Return True if it finished without an error, or is missing."""
+    """Run a file as a chip does. Return False if it fails. A missing file counts as success."""
     try:
         with open(name) as source:
             code = compile(source.read(), name, "exec")

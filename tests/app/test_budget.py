@@ -24,7 +24,7 @@ def test_heap_estimate_depends_on_the_chip_and_the_frozen_modules_of_each_node(t
     write(tmp_path, {"lamp.py": "import font\n" + MAIN, "lib/font.py": FONT})
     flashed_modules = provision.modules_of(provision.compiled_app(tmp_path))
     digests = " ".join(packing.digests(flashed_modules).values())
-    # Nodes 1, 2 and 5 were flashed with the app. Node 4 has another chip, and node 5 is the
+    # Nodes 1, 2 and 5 were flashed with the app. Node 4 is an ESP32-C6, and node 5 is the
     # gateway.
     boards = [
         BoardEntry("1", "node", 1, model="ESP32", frozen=digests),
@@ -49,7 +49,7 @@ def test_heap_estimate_depends_on_the_chip_and_the_frozen_modules_of_each_node(t
     assert re.match(r"node 3: warning: .* because of font.py \(\d+\.\d KB\), lamp.py", warning)
     assert "'raftnow flash --app' reduces that to 0.2 KB" in warning
 
-    # The other chip and the gateway each have a budget of their own.
+    # The ESP32-C6 and the gateway each have a budget of their own.
     ordinary_kb, worst_kb = chips.MODELS["ESP32-C6"].app_kb()
     assert f"hold {ordinary_kb} KB ({worst_kb} KB in the worst case) on an ESP32-C6" in c6_line
     assert f"{GATEWAY_BUDGET_KB} on an ESP32 that may be the gateway" in gateway_line

@@ -34,7 +34,7 @@ CPYTHON_ONLY = "async def main(cluster):\n    print([await cluster.get(key) for 
 )
 @pytest.mark.parametrize("is_source", [False, True])
 def test_an_app_that_boards_could_not_run_is_rejected(app_file, source, why, is_source):
-    # A reason with a backslash is a regular expression. Any other is literal text.
+    # `why` is a regular expression if it contains a backslash, and otherwise literal text.
     is_pattern = "\\" in why
     with pytest.raises(UserError, match=why if is_pattern else re.escape(why)):
         load(app_file(source, "lamp.py"), is_source)
@@ -71,7 +71,7 @@ def test_syntax_errors_and_misuse_of_the_api_are_reported_with_their_line(app_fi
 
 
 def test_other_ways_to_await_are_accepted(app_file):
-    """A call needs no `await` of its own if it is awaited later, or is not on the cluster."""
+    """A call needs no `await` of its own if it is awaited later, or is not a `cluster` call."""
     source = """
 import asyncio
 

@@ -23,7 +23,7 @@ FILE_NAMES = "a.json b.json www/a.html www/en/b.css data/c.bin data/.hidden .env
 
 
 def sent_files(folder) -> set[str]:
-    """Return the data files that are sent with the app. Only their bundled names start with /."""
+    """Return the app's bundled data files. Unlike modules, they have names that start with /."""
     return {name[1:] for name in packing.sources(folder) if name.startswith("/")}
 
 
@@ -40,7 +40,7 @@ def sent_files(folder) -> set[str]:
 def test_file_is_sent_if_the_code_names_it_or_it_is_in_the_data_folder(tmp_path, code, files):
     write(tmp_path, dict.fromkeys(FILE_NAMES, "x") | {"main.py": f"NAMES = {code}\n" + MAIN})
 
-    # data/c.bin is sent in each case. `files` lists those that are sent because `code` names them.
+    # data/c.bin is always sent. The `files` are sent because `code` mentions them.
     assert sent_files(tmp_path) == {"data/c.bin", *files.split()}
 
 
@@ -55,11 +55,11 @@ def test_linked_folder_is_sent_once_even_if_it_links_back(tmp_path):
 def test_board_backup_is_never_sent_whatever_the_name_of_the_cluster_file(tmp_path):
     backup = "saved/a0b1c2d3e4f5/2026-01-01-120000/wifi.dat"
     names = "garden.toml", backup, "saved/goal"
-    # The code names the folder "saved", which would normally send every file in it.
+    # The app mentions the folder "saved". Normally, all files in a mentioned folder are sent.
     write(tmp_path, dict.fromkeys(names, "x") | {"main.py": "print('saved')\n" + MAIN})
     assert sent_files(tmp_path) == {"saved/goal"}
 
-    # The user is told what is sent and what is left out. Neither list names the backup.
+    # The user is told what is sent and what is left out. The backup is in neither list.
     forecast = "\n".join(Footprint(tmp_path).forecast())
     assert "(0.1 KB): saved/goal\nleft out: garden.toml." in forecast
 
@@ -70,7 +70,7 @@ RESERVED = ["cluster.toml", "Cluster.TOML~", "boot.py", "app.py", "app.mpy", "ra
 
 @given(FOLDERS.map("".join), st.sampled_from(["", "/", "./"]), st.text(" \t", max_size=2))
 def test_secret_and_the_files_of_the_firmware_are_never_sent(folder, root, indent):
-    """A file is normally sent if the app's code names it or its folder. This app names both.
+    """A file is normally sent if the app mentions it or its folder. This app mentions both.
 
     The RESERVED files, which belong to the firmware, must be left out all the same. So must "copy"
     and "link", which hold the secret: they are a copy of the cluster file and a link to it.
@@ -188,7 +188,7 @@ def test_power_cut_at_any_time_of_a_push_leaves_an_app_with_its_own_files(final_
         assert texts[-1].startswith(final_version)
         world.close()
 
-    # In the last round, an app has started both before the power cut and after it.
+    # The last round has printed at least two starts: one before the power cut, and one after it.
     assert len(texts) > 1, "the last cut came after the push"
 
 

@@ -50,7 +50,7 @@ def simulated(tmp_path_factory):
 
 
 def verdict(folder, files):
-    """Write the app `files`, and return "error: ...", "warning: ..." or "" from its check."""
+    """Write `files`, and check them as an app. Return "error: ...", "warning: ..." or ""."""
     try:
         _, warning_texts = modules.find_with_warnings(write(folder, files))
         return "".join("warning: " + text for text in warning_texts)
@@ -63,7 +63,7 @@ def verdict(folder, files):
 class TestOnBoth:
     @pytest.mark.costly
     def test_snippets_have_the_same_outcome(self, on_board, simulated):
-        # For a snippet of the section "rejected", it is enough that the app check rejects it.
+        # Skip the section "rejected", because the app check keeps those snippets from running.
         compared = [text for name in SECTIONS.keys() - {"rejected"} for text in SECTIONS[name]]
 
         assert len(compared) >= 100
@@ -329,7 +329,7 @@ def test_error_about_an_unsimulated_api_says_how_to_supply_a_fake(tmp_path, line
     text = f'boards have `{path}`, but it is not simulated: supply `board.modules["{supplied}"]`'
     assert text in str(raised.value)
 
-    # Following that advice makes the app run.
+    # The app runs once the test supplies the module, as the error message advises.
     with Simulation(app, nodes=1) as sim:
         sim.nodes[0].board.modules[supplied] = mock.Mock()
         sim.run(seconds=1)

@@ -60,7 +60,7 @@ def test_no_lock_is_lost_to_readers_a_push_and_a_missing_router():
 
 @pytest.mark.costly
 def test_sleeping_node_commits_within_2_s_of_waking_even_after_a_channel_change():
-    # One row for each thing that happened while the node slept: nothing, writes, a channel change.
+    # The rows differ in what happened while the node slept: nothing, writes or a channel change.
     quiet, behind, moved = housekeeping.wake_up(wakes=2, voters=3)
     assert quiet["commit_median"] < behind["commit_median"] < moved["commit_median"] < 2000
 
@@ -97,7 +97,7 @@ def test_concurrent_tasks_commit_more_writes():
 
 @pytest.mark.slow
 def test_largest_cluster_keeps_the_leader_that_it_elects_at_power_up():
-    """Regression: votes, HELLOs and acks kept all processors busy, and so caused more of them."""
+    """Regression: votes, HELLOs and acks overloaded the nodes, which then sent even more."""
     (row,) = chip.power_up(starts=1, sizes=[(NODES_MAX, VOTERS_MAX)])
 
     assert row["elections"] == 0
@@ -108,7 +108,7 @@ def test_largest_cluster_keeps_the_leader_that_it_elects_at_power_up():
 
 @pytest.mark.slow
 def test_largest_cluster_settles_after_each_failover():
-    """Regression: the acks of learners that had missed an entry overloaded the new leader."""
+    """Regression: learners that had missed an entry flooded the new leader with acks."""
     cluster = BenchCluster(NODES_MAX, voters=VOTERS_MAX, mhz=160)
     world = cluster.world
     for _ in range(2):
@@ -150,7 +150,7 @@ def calls_per_write(writes):
 
     def count_call(frame, event, _):
         # Skip the calls inside the host's AES code. A board has AES built in, so it does not make
-        # them. Their number also varies with the state of a cache.
+        # them. A cache also makes the number of AES calls vary.
         if event == "call" and "_cryptolib" not in frame.f_code.co_filename:
             called.append(1)
 

@@ -84,7 +84,7 @@ class Bench(contextlib.ExitStack):
         """Connect the tools to the simulated bus, and replace their slow parts with small fakes."""
 
         def call_before(owner, name, call):
-            """Make the method `name` of the class `owner` first pass its arguments to `call`."""
+            """Patch the method `name` of `owner`, so that `call` runs first with its arguments."""
             method = getattr(owner, name)
 
             def call_both(*values):
@@ -173,7 +173,7 @@ class Bench(contextlib.ExitStack):
         return output
 
     def _count_step(self) -> None:
-        """Count a step of the command. After `kill_at` steps, its next use of a port kills it."""
+        """Count a step of the command. From step `kill_at` on, using a port kills the command."""
 
         def die(board):
             raise HostKilled
@@ -197,7 +197,7 @@ class Bench(contextlib.ExitStack):
                     self.bus.after(reaction_s, press)
 
     def _load(self, name: str, had_firmware: bool, had_micropython: bool, board: UsbBoard):
-        """Copy the firmware in the flash of `board` to the virtual board `name`, which runs it.
+        """Make the virtual board `name` run the firmware that was flashed to `board`.
 
         `had_firmware` says whether the board came with firmware, and `had_micropython` whether
         that firmware is MicroPython.
@@ -230,7 +230,7 @@ class Bench(contextlib.ExitStack):
             file.seek(start)
             file.write(application)
         self.boards.flash(name, modules)
-        # The injected failure spares the official image, for which `modules` is empty.
+        # Inject the failure only into raftnow's firmware. The official image has no `modules`.
         return self.failure if modules else None
 
     def _modules_in(self, application: bytes, official: bytes) -> dict[str, bytes] | None:

@@ -154,7 +154,7 @@ def test_blank_boards_form_a_cluster_that_grows_and_survives_an_interrupted_upda
         leader = link.wait_leader(WAIT_S)
         assert link.set(leader, key=2, value=34, timeout_s=WAIT_S).state == "committed"
 
-        # The update of a follower is killed at step 7, while it writes the chip.
+        # Update a follower, and kill the command at step 7, in the middle of flashing.
         broken = next(name for name in voters if name != f"board{leader}")
         output = bench.run("update", *words, names=[broken], version=2, kill_at=7, code=KILLED)
         assert "writing MicroPython" in output
@@ -200,7 +200,7 @@ def test_board_with_other_firmware_is_backed_up_and_erased(bench, file, tmp_path
 
     # Without --yes, the command refuses to erase the board.
     rejected = bench.run(*words, code=1)
-    # This run is killed while it writes the chip. The next run needs no new confirmation.
+    # This run is killed in the middle of flashing. The next run needs no new confirmation.
     killed = bench.run(*words, "--yes", kill_at=15, code=KILLED)
     bench.run(*words)
 
@@ -301,7 +301,7 @@ def test_a_run_that_was_killed_is_completed_by_the_next(bench, file, step):
     assert "(0 files sent)" in again
     assert ClusterConfig.load(file).nodes == [1]
 
-    # The first run left no temporary files.
+    # No temporary file remains from the first run.
     with serial.SerialBoard(bench.port("board1")) as board:
         assert not [path for path in board.files() if path.endswith(".new")]
 
@@ -341,7 +341,7 @@ def test_unknown_custom_image_is_replaced_only_after_confirmation(monkeypatch, s
 
     is_current = ImageWriter(NO_FILE, reporter).is_current(board, identity, {})
 
-    # The fake user has agreed to replace the image, so it does not count as current.
+    # The image does not count as current, because the fake user has agreed to replace it.
     assert not is_current
     assert re.search("with SPIRAM.*--image.*Replace", reporter.lines[0])
 
@@ -557,7 +557,7 @@ def test_port_selection_rejects_no_boards_and_ambiguity(monkeypatch):
 def test_used_board_is_erased_only_after_confirmation(plug_in_chip, small_image, monkeypatch):
     monkeypatch.setattr(writer, "firmware_image", lambda official, modules: official)
     port = plug_in_chip("esp32")
-    # Make the board look used by writing other firmware to it.
+    # Write other firmware to the board, so that it is no longer blank.
     blank_chip = Chip(port)
     blank_chip._write(0x1000, b"something else that ran here" * 4)
     blank_chip.close()
@@ -771,7 +771,7 @@ def test_flash_asks_before_it_replaces_the_frozen_libraries_of_a_pushed_app(
     modules = {"lamp": b"M1", "microdot": b"M2"}
     pushed = packing.pack(modules)
 
-    # The board claims to have these modules frozen, and has them as its pushed app too.
+    # The board reports these modules as frozen. Its pushed app consists of the same modules.
     identify = provision.identify
     frozen = " ".join(packing.digests(modules).values())
     monkeypatch.setattr(
@@ -798,7 +798,7 @@ def test_unprovisioned_board_is_not_an_initial_voter(boards, port, tmp_path):
     other = plug_in(boards, "board2")
 
     file = tmp_path / "new.toml"
-    # The first board gets id 1, but the user declines to take it from the other cluster.
+    # The first board gets id 1, but the user declines to move the board out of its old cluster.
     assert not flash.Flasher(file, FakeReporter(agrees=False)).run([port])
     assert flash.Flasher(file, FakeReporter()).run([other])
     assert ClusterConfig.load(file).nodes == [2]
@@ -810,7 +810,7 @@ def test_unprovisioned_board_is_not_an_initial_voter(boards, port, tmp_path):
 
 
 def test_concurrent_runs_create_one_cluster(boards, file):
-    """The second run starts and finishes just before the first provisions its board."""
+    """Just before run 1 provisions its board, run 2 starts and completes."""
     connected_ports = [plug_in(boards, name) for name in ("board1", "board2")]
     first_flasher = flash.Flasher(file, FakeReporter())
     provision_one = first_flasher._provision
@@ -880,7 +880,7 @@ def test_flash_sets_name_and_vote_and_keeps_them(file):
     shed, unnamed = (provision.BoardIdentity(f"0123456789a{n}", "") for n in (1, 2))
     flash.Flasher(file, FakeReporter(), name="shed", vote=False)._register_boards([shed])
     cluster = flash.Flasher(file, FakeReporter())._register_boards([shed, unnamed])
-    # The second run had no options, and the shed has kept those of the first.
+    # The second run had no options, so the node "shed" keeps its settings from the first run.
     assert [cluster.own_settings(node) for node in (1, 2)] == [{"name": "shed", "vote": False}, {}]
 
     config = Config(ClusterConfig.load(file).node_config(1))

@@ -27,7 +27,7 @@ def batch(tmp_path):
 def test_boards_of_one_batch_have_different_identities(batch):
     unique_ids = {batch.ask(name, "import machine; machine.unique_id()") for name in MACS}
     assert len(unique_ids) == 1, "the fake must reproduce the chip's duplicate ids"
-    # The identity that the firmware uses still differs, and so does the one that the host reads.
+    # Even so, both the firmware and the host can tell the two boards apart.
     line = "from raftnow.firmware.board.identity import ChipIdentity; ChipIdentity().chip"
     assert len({batch.ask(name, line) for name in MACS}) == 2
 

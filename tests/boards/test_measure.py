@@ -42,7 +42,7 @@ def test_two_boards_are_measured_and_keep_their_data(tmp_path, monkeypatch):
     # The report has one section for each board, and one for the radio.
     first, second, radio = json.loads(text).values()
     for board_report in (first, second):
-        # A virtual board has no image whose header would give the frequency.
+        # The frequency is read from the image's header, and a virtual board has no image.
         assert board_report["flash MHz"] == "unknown; the model assumes 40"
         erase_ms = float(board_report["erasing a flash sector"].split()[0])
         assert erase_ms >= ERASE_US / 1000

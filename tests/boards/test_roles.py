@@ -74,7 +74,7 @@ def test_with_one_cable_the_only_voter_does_not_become_the_collector(tmp_path):
 
         error = make_collector(desk, "--yes", code=1)
 
-    # `output` is that of flashing the third board, while the other two were unplugged.
+    # `output` comes from flashing the third board. The other two were unplugged at the time.
     assert "node 1, node 2 cannot be heard. That is to be expected" in output
     assert "warning" not in output
     assert "the cluster's only voter" in error

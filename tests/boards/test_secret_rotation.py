@@ -110,7 +110,7 @@ def test_nothing_that_a_thief_has_pushed_survives_or_sees_the_new_secret(tmp_pat
         file = demo.boards.directory / "cluster.toml"
         owner_config = ClusterConfig.load(file)
 
-        # The thief pushes settings that use up almost all revisions, and an app that spies.
+        # The thief pushes a spying app, and settings with almost the highest possible revision.
         highest_revision = 2**30 - 1
         replace(owner_config, revision=highest_revision - 1, settings={"ephemeral_s": 9}).save(file)
         output_of("config", "push", "--yes", on=demo)

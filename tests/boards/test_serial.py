@@ -97,7 +97,7 @@ def test_full_flash_is_reported_and_keeps_the_old_file(boards):
     with SerialBoard(boards.port("board")) as board:
         board.write("/data", b"old")
         board.run("filler = open('/filler', 'wb')")
-        # Fill the flash with large writes, and the rest with small ones. Error 28 is ENOSPC.
+        # Fill the flash, first with large writes and then with small ones. Error 28 is ENOSPC.
         for size in (65536, 4096):
             with pytest.raises(BoardError, match="OSError: 28"):
                 board.run(f"while True: filler.write(bytes({size}))")
@@ -160,7 +160,7 @@ def test_late_responses_to_an_earlier_attempt_are_discarded(boards, monkeypatch)
         board.run("import time; from micropython import kbd_intr")
         # The board ignores Ctrl-C for a second, so it responds late.
         board._transport.exec_raw_no_follow("kbd_intr(-1); time.sleep(1); kbd_intr(3)")
-        # Imitate an earlier attempt to stop the board, whose response is still to come.
+        # Imitate an earlier attempt to stop the board. The board has not answered it yet.
         board._is_stopped = False
         board._transport.serial.write(b"\r" + ENTER_RAW_REPL)
 

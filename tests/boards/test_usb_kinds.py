@@ -210,7 +210,7 @@ def test_port_may_vanish_at_any_moment(bench, flash, file, app_file):
     board = bench.add(random.choice(KINDS))
 
     def pull_the_cable_at(use):
-        """Return an `on_use` hook that unplugs the board for a while at use number `use`."""
+        """Return an `on_use` hook that briefly unplugs the board at the port's `use`-th use."""
         uses = itertools.count()
 
         def on_use(_):
@@ -282,7 +282,7 @@ def test_watching_restarts_only_one_of_three_cams(bench, flash, file):
 
 
 def test_cam_that_declines_the_link_is_restarted_only_once(bench, flash, file):
-    """Each opening of the port restarts an ESP32-CAM. This one belongs to another cluster."""
+    """An ESP32-CAM restarts whenever its port is opened. This board belongs to another cluster."""
     board = bench.add(Esp32Cam)
     flash()
     boots = board.virtual.boots

@@ -206,7 +206,7 @@ class UsbBoard:
     # The port.
 
     def _description(self) -> tuple[int, int, str | None, str]:
-        """Return the vendor, product, serial number and location, here those of a CP2102.
+        """Return (vendor, product, serial number, location). This class imitates a CP2102.
 
         "0001" is the factory default of every CP2102 (its data sheet, "Internal EEPROM").
         """
@@ -311,7 +311,7 @@ class JtagC3(UsbBoard):
         return _ESPRESSIF, 0x1001, self.virtual.mac.hex(":").upper(), f"{self.location}:1.0"
 
     def _on_lines(self, had_dtr: bool, had_rts: bool) -> None:
-        """While RTS is clear, let DTR select what starts next. RTS alone resets the chip."""
+        """While RTS is clear, DTR selects the next boot mode. RTS without DTR resets the chip."""
         if not self.rts:
             self._selects_bootloader = self.dtr
         elif not self.dtr:
@@ -346,7 +346,7 @@ class JtagC3(UsbBoard):
 
     def _blocked_ms(self) -> int:
         """Return how long a write blocks the board if the host is not reading."""
-        # Only the first write after the host has stopped reading blocks.
+        # When the host stops reading, one write blocks. Later writes do not.
         return 200 if self._was_host_reading else 0
 
     def write(self, data: bytes) -> None:
@@ -405,7 +405,7 @@ class NativeS3(JtagC3):
             self._reconnect()
 
     def _blocked_ms(self) -> int:
-        """Return how long an unread write blocks. The board waits only while DTR is set."""
+        """Return how long a write blocks if the host is not reading. Without DTR, that is 0."""
         return 500 if self.dtr else 0
 
 
@@ -418,7 +418,7 @@ class NativeS2(NativeS3):
     chip = "esp32s2"
 
     def plug_in(self, holds_boot: bool = False) -> None:
-        """Plug the board in, with BOOT held whenever MicroPython would not start."""
+        """Plug the board in. If it has no working MicroPython, hold BOOT while doing so."""
         # `_load` returns None if MicroPython would start.
         super().plug_in(holds_boot or self._load(self) is not None)
 

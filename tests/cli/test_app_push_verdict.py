@@ -24,7 +24,7 @@ RUNS_NEW = app_status(NEW, NEW)
 
 
 def verdict(capsys, answers, current=NEW, holders=(1, 2, 3)):
-    """Return (exit code, output) of waiting for the nodes to switch to the app NEW.
+    """Wait for the nodes to switch to the app NEW, and return (exit code, output).
 
     Args:
         answers: The AppStatus of nodes 1, 2 and 3, with None for a silent node.
@@ -50,7 +50,7 @@ def verdict(capsys, answers, current=NEW, holders=(1, 2, 3)):
 
 
 def test_a_node_that_has_just_restarted_does_not_prove_a_rollback(capsys):
-    """Node 2 reports the desired app 0, because it has not applied its log again yet."""
+    """Node 2 has not replayed its log yet, so it reports 0 as its desired app."""
     code, output = verdict(capsys, [RUNS_NEW, app_status(NEW, 0), RUNS_NEW])
 
     assert code == 0

@@ -34,7 +34,7 @@ class FakeNode:
         self.ahead_ms = 0
 
     def says(self, kind, dst, **fields):
-        """Return the datagram in which the collector passes on a frame from this node to `dst`."""
+        """Build a frame from this node to `dst`, and return it wrapped in a collector datagram."""
         buf = bytearray(FRAME_MAX)
         length = self.codec.encode(make_message(kind, self.codec.src, dst=dst, **fields), buf)
         received_ms = 1

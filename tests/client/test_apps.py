@@ -114,7 +114,7 @@ class DeployTestbed(Testbed):
         yield from self.activate(bundle)
 
     def deploy(self, *bundles):
-        """Push and activate each bundle in turn, and wait until all nodes that are on run it."""
+        """Push and activate each bundle in turn, and wait until every live node runs it."""
         for bundle in bundles:
             assert self.run(9000, self.push_and_activate(bundle).__next__)
             assert self.run(500, self.has_converged)
@@ -227,7 +227,7 @@ def test_push_needs_no_learner_that_is_asleep(testbed):
 
 @pytest.mark.costly
 def test_write_latency_during_a_push_is_bounded_by_one_erase(make_testbed):
-    """The same chunk makes every node erase a sector, so the delays overlap and do not add up."""
+    """All nodes erase a sector at the same chunk, so the delays overlap and do not add up."""
     testbed = make_testbed()
     push = testbed.push(bundle_of(b"a"))
     writes = []
@@ -246,7 +246,7 @@ def test_write_latency_during_a_push_is_bounded_by_one_erase(make_testbed):
 
 @pytest.mark.costly
 def test_nodes_converge_on_one_app_after_any_power_loss(make_testbed):
-    """A push is interrupted at twenty points. Afterwards, all nodes run the old or the new app."""
+    """A push is interrupted at twenty points. Each time, the nodes end up with the same app."""
     testbed = make_testbed(n=3, loss=0.05)
     app_before = 0  # No app has been deployed yet.
     was_activated = []
@@ -274,7 +274,8 @@ def test_nodes_converge_on_one_app_after_any_power_loss(make_testbed):
         testbed.boot(*powered_off)
         testbed.has_collector = True
 
-        # A client that survived must finish its push. The nodes must converge even without it.
+        # A client that survived must finish its push. The nodes must converge even if the client
+        # died.
         if has_client:
             assert testbed.run(30_000, pushing.__next__), moment
         assert testbed.run(20_000, testbed.has_converged), moment
@@ -558,7 +559,7 @@ class FailingFile(io.BytesIO):
 
 
 # A node reads an app's file in this order: the app's size, the positions of its chunks, and then a
-# chunk. Each case makes another of these reads fail.
+# chunk. In each test case, a different read fails.
 EACH_FAILING_READ = pytest.mark.parametrize(
     "good_reads", [0, 1, 2], ids=["size", "positions", "chunk"]
 )
@@ -632,8 +633,9 @@ def test_node_frees_an_idle_deployment_but_still_serves_a_peer_that_asks_rarely(
     assert testbed[2].apps._deployment is None
 
     testbed.frames.clear()
-    # A peer that gets no answers slows down to about one request in 5 s. Its first request may only
-    # create a new deployment, which must then stay long enough to answer the second.
+    # A peer that gets no answers slows down to about one request in 5 s. The first request might
+    # just create a new deployment, without getting an answer. The deployment must still exist when
+    # the second request arrives.
     for _ in range(2):
         request = make_message(CHUNK_REQUEST, 1, digest=number_of(bundle), offset=0)
         testbed[2].apps._on_chunk_request(request)

@@ -40,7 +40,7 @@ from tests.portable.network import store_with
 
 
 def result(node, client, command, code, index=0, term=0, **fields):
-    """Return the datagram with which `node` answers the client's `command` with `code`."""
+    """Return the datagram in which `node` answers `command`. `code` is the result code."""
     all_fields = {
         "dst_incarnation": client.codec.incarnation,
         "dst_epoch": client.codec.epoch,
@@ -151,12 +151,12 @@ def test_command_is_retransmitted_until_its_result_arrives(client, node):
         client.tick(now_ms)
         times += [now_ms for message in sent(client) if message.type == FORWARD]
 
-    # The command is repeated every 250 ms, also after it was accepted at 800 ms.
+    # The command is repeated every 250 ms, even after it was accepted at 800 ms.
     assert times == [250, 500, 750, 1000, 1250, 1500, 1750]
 
 
 def test_a_command_that_no_node_accepted_is_certainly_rejected(client):
-    """A write times out before it has a session, and an admin request before the handshake."""
+    """Two commands time out: a write with no session, and an admin request with no handshake."""
     command = client.set(node=3, key=0, value=1, now_ms=0)
     admin_request = client.admin_request(4, ADMIN_TRANSFER, target=5, now_ms=0)
     client._on_handshake(node=3, epoch=1, now_ms=10)
@@ -183,7 +183,7 @@ def test_an_unanswered_command_is_indeterminate(client, node):
 
 
 def test_retried_indeterminate_command_keeps_its_sequence_number():
-    """The first node may have applied the command. Its number keeps it from applying twice."""
+    """The first node may have applied the command. Reusing the number prevents a duplicate."""
     client = make_client()
     nodes = {3: FakeNode(3), 4: FakeNode(4)}
     open_session(client, nodes[3])
@@ -224,7 +224,7 @@ def test_write_for_any_node_fails_over_between_nodes():
     assert command.node == 3
     assert sent(client)[0].kind == OPEN_SESSION
 
-    # The request for a session was created after the write, so it has the next request number.
+    # The OPEN_SESSION request was created after the write, so its number is one higher.
     opening_request = command.request + 1
     opened = result(nodes[3], client, command, COMMITTED, index=6, term=1, request=opening_request)
     client.datagram(opened, now_ms=20)
@@ -615,7 +615,7 @@ def test_gaps_between_datagrams_count_as_lost_but_not_after_a_restart(client, no
     datagrams = [node.says(ACK, 1) for _ in range(200)]
     for i in (0, 1, 4, 3, 150):
         client.datagram(datagrams[i], now_ms=0)
-    # Datagrams 2 and 3 are skipped, 3 arrives late, and then 5 to 149 are skipped.
+    # Datagram 3 is only late. Datagram 2 and datagrams 5 to 149 never arrive.
     lost = len([2, *range(5, 150)])
     assert client.subscription.lost == lost
 

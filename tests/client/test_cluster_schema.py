@@ -67,7 +67,7 @@ VALID = {
         },
     },
 }
-# These words show that a message comes from a Python exception instead of from our checks.
+# If an error message contains one of these words, it comes from Python, not from our checks.
 PYTHON_ERROR = re.compile(
     r"argument|object|operand|literal|fromhex|indices|supported|NoneType|not a cluster file"
 )
@@ -221,7 +221,7 @@ def test_only_a_possible_gateway_gets_its_settings(load):
 
 
 def test_key_of_non_ascii_digits_is_a_string(load):
-    """`"²".isdigit()` is true, but `int("²")` raises, which must not break the loading."""
+    """`"²".isdigit()` is true, but `int("²")` raises. The file must load anyway."""
     assert load({("gateway", "entities", "²"): {}}) == ""
 
 

@@ -188,7 +188,7 @@ def test_calls_use_only_the_chosen_node(demo):
 @as_script
 async def test_cancelled_write_is_not_sent_again(cluster, demo):
     write = asyncio.create_task(cluster.set("lamp", 1))
-    # Let the write run until it waits for its session.
+    # Let the task start. It gets as far as waiting for a session.
     await asyncio.sleep(0)
     write.cancel()
     await cluster.sleep(1)
@@ -217,7 +217,7 @@ async def test_watcher_never_goes_back_when_it_fails_over_to_a_node_that_is_behi
     demo.revive(3)
     await cluster.sleep(4)
 
-    # The quorum returns.
+    # Node 2 comes back, so there is a majority again.
     demo.revive(2)
     await cluster.set("count", 2)
     await cluster.sleep(3)

@@ -43,8 +43,8 @@ def test_sealed_frame_matches_the_protocol_specification(end):
     frame = bytearray(itertools.islice(itertools.cycle(range(7, 250)), end)) + bytes(8)
     frame[1] = FORWARD
     plaintext = bytes(frame)
-    # CMAC derives its subkey in one of two ways, depending on a carry bit. Each case has a
-    # different secret, so that both ways are covered.
+    # CMAC derives its subkey in one of two ways, depending on a carry bit. Each value of `end`
+    # gives a different secret, so that both ways are covered.
     secret = KEY + bytes([end])
     ring = SecretRing(secret)
     ring.seal(frame, end)

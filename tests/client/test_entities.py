@@ -102,7 +102,8 @@ def test_keys_lose_their_default_entities_while_a_configured_entity_uses_them():
     assert discovery_messages(home).keys() == {"climate/heating"}
     assert home.broker.retained[BASE + "store/mode"] == "off"
 
-    # As a switch, the entity uses none of those keys, so their default entities return.
+    # "heating" becomes a switch and stops using the three keys. They get their default entities
+    # back.
     home.connect(entries('heating.component = "switch"'))
     assert discovery_messages(home).keys() == defaults | {"switch/heating"}
 
@@ -173,7 +174,7 @@ def test_key_that_contains_a_node_name_belongs_to_the_device_of_that_node():
     # An entity's name leaves out the node's name: "t/shed" becomes "t".
     assert devices["t"] == devices["door/open"] == node["dev"]
     assert node["dev"]["name"] == "shed"
-    # "sheds" is not the node's name, so that key belongs to the device of the cluster.
+    # "sheds" is not the node's name, so the key "sheds" belongs to the cluster's device.
     assert node["dev"]["via_device"] == devices["sheds"]["ids"]
     assert devices["sheds"]["ids"] != node["dev"]["ids"]
 

@@ -120,7 +120,7 @@ def test_fault_that_the_client_cannot_inject_is_explained():
 
 @pytest.mark.parametrize("kinds", ["mute", "deafen", "mute deafen"])
 def test_new_client_heals_a_node_whose_peers_have_restarted(kinds):
-    """Such a node broadcasts its handshake with the client, because its peers need one too."""
+    """The victim answers the client by broadcast, because its peers need a handshake too."""
     victim, *others = random.sample(range(1, 6), 5)
     restarted = others[: random.randint(1, len(others))]
     with DemoCluster(5) as demo:

@@ -88,7 +88,7 @@ def test_new_file_has_the_users_settings_first_and_the_state_last(tmp_path):
     cluster.save(file)
 
     user_part, state_part = file.read_text().split("raftnow maintains everything below this line.")
-    # The split was in the middle of a comment, whose remainder needs a "#" again.
+    # `state_part` starts in the middle of a comment, so it needs a "#" in front.
     assert tomllib.loads("#" + state_part).keys() == {"state"}
     assert tomllib.loads(user_part)["boards"]["aa"] == {"name": "shed", "vote": True}
     assert "[boards.aa] # node 1" in user_part

@@ -76,8 +76,8 @@ def test_watch_raises_within_its_timeout_only_if_it_is_behind(demo, situation):
                 async for _, value in watcher:
                     seen.append(value)
 
-            # A client that is behind gets its error just after the 5 s timeout. A current client
-            # must get the new value, and no error even after 8 s.
+            # A client that is behind gets its error just after the 5 s timeout. An up-to-date
+            # client must get the new value, and no error even after 8 s.
             following = asyncio.create_task(follow())
             await cluster.sleep(5.1 if situation in BEHIND else 8)
             if situation in CURRENT:

@@ -153,7 +153,7 @@ def test_collector_is_not_reported_as_silent_after_the_host_has_paused(cluster, 
     """The host was busy at startup, or was suspended later."""
     monkeypatch.setattr(link_module, "COLLECTOR_SILENT_MS", 1200)
     for _ in range(2):
-        # The host does not poll for longer than COLLECTOR_SILENT_MS.
+        # The gap between two polls is longer than COLLECTOR_SILENT_MS.
         cluster.sleep(1.3)
         link.poll()
         assert link.diagnosis() == ""
@@ -189,7 +189,7 @@ def test_a_flood_does_not_block_the_caller():
         assert len(received) <= link_module.DATAGRAMS_PER_POLL
         return b"noise", ("127.0.0.1", 1)
 
-    # As `send`, `len` discards each datagram, and reports all its bytes as sent.
+    # `len` stands in for `send`: it returns the number of bytes, and sends nothing.
     flooded = SimpleNamespace(recvfrom=recvfrom, send=len)
     assert Link("127.0.0.1", 1, "test", b"x" * 32, udp=flooded).poll() == []
     assert received

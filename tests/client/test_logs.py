@@ -219,7 +219,8 @@ def test_admission_of_a_node_is_not_marked_as_a_restart():
     world.run(2000)
     world.wipe(3)
     world.nodes[3].start()
-    # Without a leader, the host sees node 3 before that node has an incarnation.
+    # While node 1 is off, there is no leader. So node 3 has no incarnation yet when the host first
+    # sees it.
     world.nodes[1].kill(2)  # for 2 s
     reader = LogReader(world)
     world.run(6000)

@@ -25,7 +25,8 @@ from raftnow.tools.cluster import backup
 from tests.client.fake_node import FakeNode, make_client, poll_in, sent
 from tests.support.demo_cluster import DemoCluster
 
-# The bytes that a key like "room/00100" takes in a page: with an integer value, and as a deletion.
+# The size of one item in a page, for a key like "room/00100". The item either sets the key to an
+# integer or deletes it.
 ITEM_BYTES = 16
 DELETION_BYTES = 12
 
@@ -228,7 +229,8 @@ def test_every_read_is_a_consistent_snapshot_despite_writes_loss_and_restarts(se
             elif rng.random() > 0.1:
                 client.datagram(datagram, now_ms)
 
-        # A completed read must match the store at one log index, no older than the read's start.
+        # The result must match one state of the store: its state when the read began, or a later
+        # one.
         if reading.state == DONE:
             store_at_read = KeyValueStore()
             store_at_read.restore([node.states[reading.applied_index]])
@@ -268,7 +270,7 @@ def test_backup_of_a_full_store_succeeds_while_three_apps_write():
             if link.change(None, fill, timeout_s=10).code == FULL:
                 break
 
-        # This read only fetches the applied index, so it asks for the members, not for the store.
+        # Only the applied index is needed here, so read the members instead of the whole store.
         index_before = link.read(node=1, timeout_s=10, part=MEMBERS).applied_index
         taken = backup.take(link, demo.cluster)
 

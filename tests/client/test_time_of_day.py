@@ -54,7 +54,8 @@ def host_in_berlin(monkeypatch):
 def test_new_cluster_has_the_zone_of_the_host_even_if_that_has_no_name(host_in_berlin):
     assert ClusterConfig.create("garden", [1]).timezone == "Europe/Berlin"
 
-    # These are Berlin's rules without the name. `__wrapped__` bypasses the cache.
+    # TZ now holds Berlin's time zone rules, but not the zone's name. `__wrapped__` bypasses the
+    # cache.
     host_in_berlin.setenv("TZ", "CET-1CEST,M3.5.0,M10.5.0/3")
     time.tzset()
     assert host_zone_name() == ""

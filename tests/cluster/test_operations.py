@@ -99,7 +99,7 @@ def test_damaged_backup_is_rejected(demo, tmp_path):
     with pytest.raises(UserError, match="cannot read"):
         backup.load(tmp_path / "none")
 
-    # A valid edit is not damage, even with the byte order mark that Notepad adds.
+    # A file with a valid edit still loads, even if Notepad has added a byte order mark.
     path.write_text(whole.replace(" 3", " 4"), "utf-8-sig")
     assert backup.load(path) == {"0": 1, "1": 2, "2": 4}
 
@@ -131,7 +131,7 @@ def test_interrupted_restore_resumes(demo):
 def test_restore_checks_the_store_after_its_last_round(demo, is_last_round_undone):
     """`restore` retries for several rounds while another client keeps undoing its write.
 
-    It must succeed even if only the write of its last round survives.
+    `restore` must report success even if its write survives only in the last round.
     """
     undos_left = backup.ROUNDS if is_last_round_undone else backup.ROUNDS - 1
 
@@ -384,7 +384,7 @@ def test_radio_report_gives_advice():
     assert about_loss.startswith("node 1 miss")
     assert about_airtime.startswith("the cluster")
 
-    # Loss despite a strong signal points to interference.
+    # If frames are lost although the signal is strong, the likely cause is interference.
     interference_advice = list(radio.advice([(1, 2, -50, 0.3)], [], 0.1, channel))
     assert len(interference_advice) == 1
     assert "move to channel 1 or 11" in interference_advice[0]
@@ -494,7 +494,7 @@ def test_recovery_requires_the_node_with_the_most_up_to_date_log(tmp_path):
     survivors = recovery.Survivors(logs={2: (7, 12)}, seed=(2, 1, 99), voters=[1, 2, 3])
     assert survivors.missing == [1, 3]
 
-    # The connected board is another node, or node 2 of another cluster.
+    # The wrong board is connected: first node 1, then node 2 of another cluster.
     for config in ({"id": 1, "cluster": "garden"}, {"id": 2, "cluster": "house"}):
         board = Mock(**{"read.return_value": json.dumps(config).encode()})
         with pytest.raises(BoardError, match="connect node 2"):
@@ -729,7 +729,7 @@ def test_rolling_update_goes_on_if_no_other_node_can_lead(demo):
 def test_recovery_uses_the_present_identity_of_a_node_that_is_still_catching_up(demo, listed):
     """The node's log may list another chip under its id.
 
-    Regression: the recovery used that identity, which made the last node discard its data.
+    Regression: recovery took the identity from the log, so the only survivor discarded its data.
     """
     time.sleep(2)
     # `listed` is what an earlier configuration says about node 3: (id, incarnation, role, chip).

@@ -91,7 +91,7 @@ def test_differences_are_shown_and_applied_only_after_confirmation(garden, monke
 
 def test_setting_that_needs_usb_stops_the_whole_push(garden):
     def change(cluster):
-        # `rate` needs USB. `led` alone could be pushed.
+        # `rate` can be changed only over USB. A push of just `led` would succeed.
         cluster.rate = "far"
         cluster.settings["led"] = 2
 
@@ -117,7 +117,7 @@ def test_owner_is_warned_of_fewer_voters_and_of_less_memory_for_the_app(garden):
     assert "writes pause" not in output
     assert f"warning: an app may then hold only {chips.WIFI_APP_KB} on" in output
 
-    # Only two nodes would vote, so they have no majority while one of them is down.
+    # After the push there would be only two voters. With one of them down, there is no majority.
     garden.kill(3)
     assert "writes pause" in garden.preview()
 
@@ -183,7 +183,7 @@ def test_failure_of_one_node_is_reported(garden):
 
 @pytest.mark.slow
 def test_push_that_fails_after_its_trial_names_the_node_and_can_be_withdrawn(garden, monkeypatch):
-    """Node 3 is off while the others try the settings, and finds them invalid on its return."""
+    """Node 3 is off while the others try the settings. On its return, it rejects the settings."""
     world = garden.world
     merged = settings_files._merged
 
@@ -195,7 +195,7 @@ def test_push_that_fails_after_its_trial_names_the_node_and_can_be_withdrawn(gar
         return values
 
     monkeypatch.setattr(settings_files, "_merged", merged_with_invalid_txpower)
-    # When the user confirms the push, node 3 goes off for 25 s.
+    # When the user confirms the push, node 3 is switched off for 25 s.
     monkeypatch.setattr(ConsoleReporter, "confirm", lambda *_: world.nodes[3].kill(25))
     garden.edit(lambda cluster: setattr(cluster.boards[2], "led", 4))
     assert "failed on node 3, so only the others have them" in garden.push(code=1)
@@ -288,7 +288,7 @@ def test_wrong_wifi_password_is_kept_and_reported_but_never_shown(garden, monkey
 
     # A node's settings take several frames. Let the store change between those frames.
     def write(_):
-        """Propose a write through node 2, now and then every 15 ms."""
+        """Propose a write through node 2, and repeat that every 15 ms."""
         garden.world.at(garden.world.now_us + 15_000, write, None)
         garden.nodes[2].running.replica.propose(set_command("t", 1), lambda *result: None)
 

@@ -9,7 +9,8 @@ from tests.support.home import Home
 
 pytestmark = pytest.mark.costly
 
-# For each unplugged board, this command asks whether it is gone. Then it asks to delete files.
+# This command asks, for each unplugged board, whether the board is gone. Then it asks for
+# permission to delete files.
 LOCK_OUT_COMMAND = "cluster rotate-secret --stolen"
 
 
@@ -68,7 +69,8 @@ def test_replacement_with_the_same_id_and_name_is_neither_removed_nor_locked_out
 def test_removal_keeps_the_section_of_a_new_board_that_waits_for_the_id(home):
     home.lose(4)
     new = home.buy()
-    # The owner gives the lost board's section of the cluster file to the new board.
+    # The owner edits the cluster file, so that the lost board's section now describes the new
+    # board.
     cluster = home.cluster
     cluster.boards[4].chip = new.mac
     cluster.save(home.file)
@@ -121,7 +123,7 @@ def test_theft_of_a_board_with_the_new_secret_begins_the_lock_out_again(home):
     home.run(LOCK_OUT_COMMAND, answers="nyy", usb=home.boards, code=1)
     secret = home.cluster.secret
 
-    # Node 3 has that new secret when it is stolen too.
+    # Now node 3 is stolen too. It already has the new secret.
     home.lose(3)
     home.run(LOCK_OUT_COMMAND, answers="yy")
 

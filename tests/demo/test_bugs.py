@@ -13,7 +13,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("simulated_time")]
 
 def test_cluster_is_restored_after_a_failed_attempt(tmp_path):
     """An attempt may abort while nodes are partitioned or powered off."""
-    # The leader that each attempt finds. The first attempt does not look, and adds None.
+    # Each attempt adds one item: the first adds None, and the second adds the leader that it finds.
     leaders = []
 
     def show(scene):

@@ -119,8 +119,8 @@ def test_heal_ends_the_faults_of_other_clients_and_their_views_show_that(demo):
         presenter.execute(["fault", "mute 2 1%"])
         wait(lambda: model.followers() == [2, 3] and active_faults(model, link.now_ms()))
 
-        # The last check uses this time. With the current time, it would also pass once the mute
-        # had simply expired.
+        # The last check asks which faults are active at `before_heal_ms`. If it used the current
+        # time, an expired mute would look like a healed one.
         before_heal_ms = link.now_ms()
         # The command line is another client. Its `heal` must end both faults in this viewer too.
         output_of("fault", "heal", on=demo)

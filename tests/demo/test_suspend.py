@@ -16,7 +16,7 @@ STEP_MS = 10
 @pytest.mark.parametrize("monotonic_stops", [False, True])
 @pytest.mark.costly(fast_cases=1)
 def test_demo_resumes_after_a_suspension(monkeypatch, suspended_ms, monotonic_stops):
-    """On Linux, time.monotonic() stops during sleep, and the client's clock does not."""
+    """On Linux, time.monotonic() stops while the computer sleeps. The client's clock runs on."""
     clock = SimpleNamespace(client_ms=1000, monotonic_ms=1000)
     monkeypatch.setattr(link, "clock_ms", lambda: clock.client_ms)
     monotonic = SimpleNamespace(monotonic=lambda: clock.monotonic_ms / 1000)

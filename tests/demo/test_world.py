@@ -41,7 +41,7 @@ def test_seed_determines_the_order_of_leaders(seed):
 def test_collector_does_not_follow_a_node_that_visits_another_channel():
     world, _ = live_world()
     world.run(LEADER_MS)
-    # A follower tunes to another channel, and is switched off there.
+    # A follower tunes to another channel, and is switched off before it tunes back.
     visitor = world.nodes[world.leader() % 3 + 1]
     visitor.radio.tune(7)
     visitor.kill()
@@ -160,8 +160,8 @@ def test_each_example_starts_in_place_of_the_first_one(name):
 def test_editing_the_running_example_keeps_the_store():
     live = live_cluster()
     world = live.world
-    # Three edits run in turn. The first gets the example's initial store, the second adds a key,
-    # and the third must still find that key.
+    # Run three edited versions of the example in turn. The first gets the example's initial store,
+    # the second adds a key, and the third must still find that key.
     live.run_example(FIRST, {"app": b"async def main(c):\n  return"})
     assert world.run_until_true(lambda: "lamp" in world.stores().get(1, ()), LEADER_MS)
 
@@ -214,7 +214,7 @@ def test_initial_values_do_not_return_if_the_user_deletes_them_at_once():
     assert world.run_until_true(lambda: any(world.stores().values()), LEADER_MS)
 
     leader = world.leader()
-    # An update to None deletes a key.
+    # Setting a key to None deletes it.
     world.propose(leader, update_command(dict.fromkeys(EXAMPLES[NO_APP].values)))
     world.run(2000)
     assert not any(world.stores().values())

@@ -20,7 +20,7 @@ from tests.support.demo_cluster import DemoCluster
 # The code on this page needs a third-party driver, so test_real_project.py tests it.
 TESTED_ELSEWHERE = "a-real-project.md"
 PAGES = [page for page in DOCUMENTS if python_files(page) and page.name != TESTED_ELSEWHERE]
-# Each documented app that has no test of its own sets one of these keys.
+# If an app in the docs has no test, it must write to one of these keys.
 EXPECTED_KEYS = "lamp", "visitors", "presses", "online/node1"
 
 
@@ -37,7 +37,8 @@ def test_every_python_block_runs(page, tmp_path, monkeypatch):
     # Run each block as a test, as a host script or as an app.
     test_sources = "".join(source for name, source in files.items() if name.startswith("test_"))
     for name, source in files.items():
-        # An app is one file or a folder. A test that runs the app has its name in quotes.
+        # An app is one file or a folder. If a test runs the app, the test's source contains the
+        # app's name in quotes.
         app_name = name.split("/")[0]
         is_run_by_a_test = f'"{app_name}"' in test_sources
         if name.startswith("test_"):

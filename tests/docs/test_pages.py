@@ -42,7 +42,8 @@ def check_command(words):
     Only `make`, `raftnow` and `rigs` are checked. Any other program passes.
     """
     if words[0] == "make":
-        # A dry run prints the commands of the target. Check those that are ours.
+        # A dry run prints the commands of the target. Check the `raftnow` and `rigs` commands among
+        # them.
         done = subprocess.run(
             ["make", "-n", *words[1:]], cwd=ROOT, capture_output=True, text=True, check=True
         )
@@ -64,7 +65,7 @@ def check_command(words):
 @pytest.mark.parametrize("page", PAGES)
 def test_commands_exist_and_take_these_arguments(page, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    # Create the files that the commands name, because the parser checks that they exist.
+    # Some arguments are file names. Create those files, because the parser checks that they exist.
     for name in ("app.py", "hardware.py", "file", "weather", *python_files(ROOT / page)):
         (tmp_path / name).parent.mkdir(exist_ok=True)
         (tmp_path / name).touch()

@@ -32,7 +32,7 @@ def test_siren_sounds_only_for_an_intruder_or_a_fire(tmp_path, seed):
         for operate, state in (door.press, "open"), (door.release, "shut"):
             operate("open")
             sim.run_until(lambda state=state: sim.get("door") == state and door.asleep)
-        # The code followed by * arms the alarm.
+        # To arm the alarm, type the passcode and then *.
         enter("1234*")
         sim.chaos(2)
         assert sim.get("state") == "armed"
@@ -45,7 +45,7 @@ def test_siren_sounds_only_for_an_intruder_or_a_fire(tmp_path, seed):
 
         # The panel may still be booting.
         sim.run(1)
-        # Only the exact code followed by # disarms the alarm.
+        # To disarm it, type the passcode and then #. An extra digit makes the passcode wrong.
         enter("01234#")
         assert sim.get("state") == "intruder"
 

@@ -19,7 +19,7 @@ KNOB = 34
 
 
 def start_example(name, **options):
-    """Return a simulation of the example `name` that has had a leader for half a second."""
+    """Simulate the example `name`. Return the simulation 0.5 s after a leader is elected."""
     sim = Simulation(EXAMPLES / (name + ".py"), **options)
     sim.run_until(lambda: sim.leader)
     sim.run(0.5)

@@ -37,7 +37,7 @@ def open_valves(sim):
 def test_irrigation_is_at_six_on_each_day_around_a_change_of_daylight_saving_time(
     app, month, day, utc_hours
 ):
-    """`utc_hours` tells for each of three days which hour in UTC is 06:00 in Berlin."""
+    """`utc_hours` is 06:00 Berlin time converted to UTC, for each of the three days."""
     with Simulation(app, timezone="Europe/Berlin") as sim:
         sim.always(lambda: open_valves(sim) <= 1)
         for days_passed, six_in_utc in enumerate(utc_hours):
@@ -78,7 +78,7 @@ async def main(cluster, main=main):
 
 
 def test_irrigation_is_not_repeated_after_a_failed_claim_while_the_date_was_wrong(app):
-    """The date jumps to 2 June, where the claim fails, and back to the day already watered."""
+    """The date jumps to 2 June, and the claim fails. Then the date jumps back to a watered day."""
     app.write_text(app.read_text() + OUTAGE_ON_2_JUNE)
     with Simulation(app) as sim:
         for day in 1, 2, 1:
@@ -184,7 +184,8 @@ def test_node_fetches_the_time_again_after_deep_sleep_and_keeps_its_rtc_in_utc(a
         sim.run_until(lambda: len(output) == 4, timeout=15)
 
         # The app prints the local time, the RTC's time (UTC), and `cluster.time() - time.time()`.
-        # These two clocks count from 1970 and from 2000, so they differ by 946684800 s.
+        # `cluster.time()` counts from 1970 and `time.time()` from 2000, so they differ by 946684800
+        # s.
         time_line = "time (12, 0) (6, 30) 946684800"
         # After each boot the cluster's time is None at first, but the RTC survives the sleep.
         assert output == ["boot None 2000", time_line, "boot None 2026", time_line]
@@ -205,7 +206,7 @@ async def main(cluster):
 def test_time_set_by_a_node_reaches_the_cluster_although_the_node_sleeps_at_once(app_file):
     with Simulation(app_file(GPS), nodes=1, learners=["gps"]) as sim:
         sim.run_until(lambda: sim.leader)
-        # A write that reaches "gps" shows that the node has joined.
+        # Wait until "gps" has joined: write a key, and wait for it to arrive there.
         sim.set("x", 1)
         sim.run_until(lambda: sim.node("gps").get("x"))
 

@@ -66,7 +66,8 @@ def test_readings_reach_home_assistant_with_the_documented_settings(tmp_path):
     def sensor_topics():
         return [topic for topic in broker.retained if topic.startswith("homeassistant/sensor/")]
 
-    # Two nodes with three readings each make six sensors. The cluster's own sensors add to these.
+    # Two nodes with three readings each make six sensors. The cluster has sensors of its own too,
+    # so expect more than six.
     world.run_until_true(
         lambda: published_readings() == wanted and len(sensor_topics()) > 6, 20_000
     )

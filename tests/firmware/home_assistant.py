@@ -16,7 +16,7 @@ VALUES = {"a b": 3, "lamp": True, "goal": 21.5, "raw": b"\1", "ü/+#": "hello"}
 
 
 def entry_per_component(has_all_keys: bool) -> dict:
-    """Return {component: entity entry}. An entry has all its keys, or only the required ones."""
+    """Return {component: entity entry}. Optional keys are included only if `has_all_keys`."""
     entries = {}
     for kind, component in entities.COMPONENTS.items():
         entry = {"component": kind}
@@ -69,7 +69,7 @@ async def main():
     check_tables()
 
     with tempfile.TemporaryDirectory() as folder:
-        # Templates can be validated only while an instance exists.
+        # Templates can be validated only while a HomeAssistant object exists.
         home = HomeAssistant(folder)
         components = set()
         minimal = discovery_messages(has_all_keys=False)

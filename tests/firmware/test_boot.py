@@ -66,7 +66,7 @@ def test_imports_search_the_file_system_only_for_the_app_and_the_repl(tmp_path):
     for app, is_button_held, searched in (
         # The flashed app is frozen into the image, so no file is searched for.
         (flashed, False, []),
-        # Here the app is a plain source file, so it has to be searched for. No other module is.
+        # Here the app is a plain source file. It is the only file that is searched for.
         ({"app.py": APP}, False, ["app.py"]),
         # Holding the button starts safe mode.
         (flashed, True, []),

@@ -46,7 +46,7 @@ def run_portable(folder, *names):
     return subprocess.run(command, cwd=folder, capture_output=True, text=True)
 
 
-# If the variable MICROPYTHON chooses an interpreter, even `make test` runs all modules on it.
+# If MICROPYTHON is set, all modules run on that interpreter, even in `make test`.
 @pytest.mark.parametrize("module", slow_except(MODULES if chosen_path() else FAST, MODULES))
 def test_on_micropython(module, build_folder):
     # The build leaves RawNode out, so its tests run on the source.

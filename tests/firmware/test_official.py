@@ -48,8 +48,8 @@ SLOW = {
 }
 # These portable tests need files or sockets, which the emulator lacks.
 FILES = {"gateway", "gateway_entities", "gateway_faults", "crashes"}
-# These portable tests need floats. Floats use functions in the chip's ROM, which the emulator
-# lacks.
+# These portable tests need floats. Float arithmetic calls functions in the chip's ROM, and the
+# emulator has no ROM.
 FLOATS = {"cluster_arguments"}
 
 # `STAND_INS` lists the modules of the simulator and the rigs that the portable tests import.
@@ -189,7 +189,7 @@ for module in ("machine", "umachine"):
 
 
 def test_an_app_cannot_reach_the_functions_that_power_down_the_chip():
-    """The runner replaces those functions, which works only while `machine` is a Python module."""
+    """The runner replaces those functions. It can do that only if `machine` is a Python module."""
     rejected = [name + " RuntimeError" for name in ("lightsleep", "sleep", "bootloader")]
     raised = ["deepsleep SleepRequest", *rejected]
 

@@ -63,7 +63,7 @@ def valid_or_damaged(data):
 
 
 def field_values(code):
-    """Return a strategy for a field with the struct format `code`, which favours small values."""
+    """Return a strategy for a field with the struct format `code`. Small values are favoured."""
     _format, _size, least, most = wire.FORMATS[code]
     return st.one_of(st.integers(0, min(9, most)), st.integers(least, most))
 
@@ -81,7 +81,7 @@ def some_plaintext(draw, **strategies):
 
 
 def some_frame(**strategies):
-    """Return a strategy for authentic frames. `strategies` is that of `some_plaintext`."""
+    """Return a strategy for authentic frames. `strategies` is passed to `some_plaintext`."""
     return some_plaintext(**strategies).map(FRAMES.pad_and_seal)
 
 
@@ -94,7 +94,7 @@ resealed = damaged(some_plaintext()).map(FRAMES.pad_and_seal)
 def test_the_codec_survives_every_frame(frame):
     """The codec either drops a frame and counts the reason, or can encode it again.
 
-    The new frame must have the same bytes. If it carries entries, only those are compared.
+    The re-encoded frame must equal the original. If it has entries, only the entries are compared.
     """
     reader = wire.Codec(cluster_hash(CLUSTER), SecretRing(SECRET), 7, 1)
     message = Message()
@@ -421,7 +421,7 @@ BYTES_PER_TURN_MAX = 20
 
 
 def memory_growth(action, times):
-    """Return the memory growth (bytes) over `times` calls of `action`, after an equal warm-up."""
+    """Warm up, then call `action` `times` times. Return how many bytes those calls leak."""
     tracemalloc.start()
     held = []
     for _ in range(2):
@@ -490,7 +490,7 @@ def test_a_client_survives_every_datagram(received):
 
 
 def test_a_wrong_configuration_does_not_stop_a_client():
-    """The first reply to a membership read is garbage. The read ends with the second, valid one."""
+    """The first reply to a membership read is garbage. The second is valid and ends the read."""
     client = Client(CLUSTER, SECRET, Rng(1).bytes)
     # Let the client accept frames without a handshake.
     client._handshake.drop_reason = lambda message, now_ms: None

@@ -46,7 +46,8 @@ class CheckedRun(RandomRun, SafetyChecks):
         """Check the invariants on one node. `seen` is its state at the previous check."""
         base_index = core.log.base_index
         if base_index > seen.commit_index:
-            # The node has restored or received a snapshot. Its last entry must be a committed one.
+            # The node has restored or received a snapshot. The snapshot must end at a committed
+            # entry.
             committed_term = self.committed[base_index - 1][0]
             assert committed_term == core.log.base_term
             self.events.add("snapshot")
@@ -142,7 +143,8 @@ def test_example_of_the_guide_keeps_a_write_when_all_its_processes_are_killed(tm
     # On a busy host, a request may time out before the other processes have started, so the request
     # is repeated.
     with running(1) as first, running(2), running(3):
-        # This line sets value 2 to 42. The reply "was ..." means that the write has committed.
+        # The input "2 42" sets the value at index 2 to 42. The reply "was ..." means that the write
+        # has committed.
         wait_until(lambda: ask(first, "2 42").startswith("was"), REAL_WAIT_S)
     with running(2), running(3) as third:
         # An empty line reads all values.

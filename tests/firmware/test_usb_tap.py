@@ -37,7 +37,7 @@ class Overloaded(WatchedLife):
         # After each write, record the term, and how long ago the client last heard each node.
         self.terms = set()
         self.silences_ms = []
-        # These writes take about 5.5 s, within which the read must finish.
+        # These writes take about 5.5 s. The read must finish before they do.
         for value in range(85):
             # The read begins when the writes are under way.
             if value == 8:

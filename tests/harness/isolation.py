@@ -44,9 +44,9 @@ def pytest_addoption(parser):
 
 def pytest_configure():
     clock.install()
-    # Each test ends with a garbage collection, so few are needed in between.
+    # Each test ends with a garbage collection, so automatic collections can be rare.
     gc.set_threshold(100_000)
-    # This pytest may have been started by another test, whose seed file it must not change.
+    # Another test may have started this pytest process. Leave that test's seed file alone.
     os.environ.pop(seeding.SEED_FILE, None)
     seeding.use_seed(_seed_of("collection"))
 
@@ -62,8 +62,8 @@ def pytest_configure():
         suppress_health_check=[hypothesis.HealthCheck.too_slow],
     )
     hypothesis.settings.load_profile("repeatable")
-    # No setting disables the use of constants, so replace a private function. The assertion fails
-    # if that function is renamed.
+    # Hypothesis has no setting for the third default, so replace a private function. The assertion
+    # fails if that function is renamed.
     assert providers._get_local_constants
     providers._get_local_constants = providers.Constants
 

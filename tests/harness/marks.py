@@ -6,7 +6,7 @@ import pytest
 
 
 def slow_except(fast: Iterable, cases: Iterable) -> list:
-    """Return `cases` for `parametrize`, of which the fast suite runs only those in `fast`."""
+    """Return `cases` for `parametrize`. Each case that is not in `fast` is marked as slow."""
     return [case if case in fast else pytest.param(case, marks=pytest.mark.slow) for case in cases]
 
 

@@ -19,7 +19,7 @@ def wait_until(
     timeout_s: float | None = None,
     step: Callable[[], object] = lambda: time.sleep(0.01),
 ) -> None:
-    """Call `step` until `condition` is true. After `timeout_s`, fail and show its operands."""
+    """Call `step` until `condition` is true. After `timeout_s`, fail and show why it is false."""
     __tracebackhide__ = True
     timeout_s = timeout_s or CONDITION_S
     end_s = time.monotonic() + timeout_s
@@ -29,7 +29,7 @@ def wait_until(
 
 
 def explain(condition: Callable[[], object]) -> str:
-    """Return the source of a lambda that is false, and the value of each operand in it."""
+    """Return the source of a lambda that returns false, and the value of each operand in it."""
     code = getattr(condition, "__code__", None)
     if code is None or code.co_name != "<lambda>":
         return f"{condition!r} returns {condition()!r}"

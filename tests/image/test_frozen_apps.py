@@ -85,7 +85,7 @@ def _official_application() -> bytes:
 def run(board: OfficialInterpreter, app: dict[str, bytes]):
     """Run the board's script with `app` mounted, and return the JSON that it prints."""
     data = app_files.file_data(packing.pack(app).bundle)
-    # `Files.open` in SCRIPT expects the file's size in four bytes, and then its contents.
+    # `Files.open` in SCRIPT expects a four-byte length, followed by the file's contents.
     board.put(BUNDLE_AT, len(data).to_bytes(4, "little") + data)
     return json.loads(board.run("start"))
 
@@ -96,7 +96,7 @@ def compile_modules(sources: dict[str, str]) -> dict[str, bytes]:
 
 @pytest.mark.parametrize("seed", range(3))
 def test_frozen_copy_of_a_package_is_used_only_if_the_whole_package_is_unchanged(seed):
-    """Modules change, appear and disappear. The frozen copy of a removed one must not import."""
+    """Modules change, appear and disappear. Importing a removed module must fail, frozen or not."""
 
     def package(app, name):
         """Return {module: version} for the top-level package that contains the module `name`."""

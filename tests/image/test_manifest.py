@@ -11,7 +11,7 @@ NAMES = {"app": 0, "data": 1, "factory": 0, "phy": 1, "nvs": 2}
 
 
 def test_manifest_freezes_the_modules_of_our_image_with_their_assertions(monkeypatch):
-    # Run manifest.py with fakes of MicroPython's manifest functions, which fill `frozen` with
+    # Run manifest.py with fakes of MicroPython's manifest functions. The fakes fill `frozen` with
     # {path on the board: (source file, optimization level)}.
     frozen = {}
 

@@ -107,7 +107,7 @@ def test_search_follows_the_playback_position(history):
     all_matches = [record[0] for record in full_search.found]  # item numbers, newest first
     assert len(all_matches) > 100
 
-    # Wherever the search is moved, it must hold the 50 newest matches up to that item.
+    # After each `go`, the search must hold the 50 newest matches up to `position`.
     search = frames.Search(history, filter, most=50)
     for position in (900, 905, 1100, 1100, 1500, 1800, 300):
         search.go(position, always_has_time)

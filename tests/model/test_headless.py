@@ -17,7 +17,7 @@ def test_bug_in_one_node_is_detected_live_and_in_the_recording(name, tmp_path):
     record = str(tmp_path / "x.raftlog")
     with bugs.BrokenDemo(name, file=tmp_path / "cluster.toml") as demo:
         with Watch(demo.cluster, record) as watching:
-            # Watch and record until the bug raises an alarm.
+            # Keep recording until the checker detects the bug.
             end = time.monotonic() + 60
             while not watching.live.model.alarms and time.monotonic() < end:
                 watching.poll()

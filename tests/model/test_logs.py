@@ -15,7 +15,7 @@ def terms(log, last=None):
 
 
 def apply_append_entries(log, prev, entries):
-    """Return `log`, a list of terms, after AppendEntries. Only a conflict truncates it (§5.3)."""
+    """Return `log` (a list of terms) with `entries` added. Only a conflict truncates it (§5.3)."""
     log = list(log)
     for at, term in enumerate(entries, prev):
         if at < len(log) and log[at] != term:
@@ -98,14 +98,14 @@ def test_log_can_be_cut_at_an_index():
 
 
 def test_an_impossible_log_is_rejected():
-    """A run is (first index, term). The runs are missing, unsorted, or start after `last`."""
+    """A run is (first index, term). Each log has no runs, unsorted runs, or a run past `last`."""
     for runs, last in (([], 3), ([(4, 1), (2, 2)], 5), ([(4, 1)], 3)):
         with pytest.raises(ValueError):
             ObservedLog(runs, last)
 
 
 def test_logs_of_figure_6_are_inferred_from_frames():
-    """Followers hold what they ack. An old leader has an entry that no other node has."""
+    """An ack shows which entries a follower has. One entry exists only on the old leader."""
     source = FrameSource()
     # An entry is (term, kind, data). Node 1 leads term 1, and nobody acknowledges its fourth entry.
     source.append(1, term=1, entries=[(1, 0, b""), (1, 1, b"a"), (1, 1, b"b")])

@@ -59,7 +59,7 @@ def test_playback_resumes_where_it_was_paused(player, live, items):
 
 
 def test_slow_motion_leaves_live_mode_and_fast_forward_returns_to_it(player, live):
-    # The argument is a number of steps in SPEEDS. A live view cannot go any faster.
+    # `change_speed(1)` asks for the next higher speed in SPEEDS. A live view cannot go any faster.
     player.change_speed(1)
     assert player.live
     assert player.speed == 1
@@ -144,7 +144,7 @@ def test_a_recording_plays_from_its_beginning_to_its_end(live, tmp_path):
     assert not player.live
     assert state(player.model) == state(live.model)
 
-    # Playing at the end starts over.
+    # At the end of the recording, pressing play starts it from the beginning.
     player.toggle()
     assert player.at_ms == history.first_ms
     assert player.playing

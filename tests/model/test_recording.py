@@ -121,7 +121,7 @@ def test_corruption_loses_only_the_affected_lines(items, tmp_path):
         complete_lines = whole[: cut + 1].count(b"\n")
         assert load_history(path).count == complete_lines - 1
 
-        # A corrupt byte loses its line, or two lines if it replaces the newline between them.
+        # A corrupt byte makes one line unreadable. A corrupt newline makes two lines unreadable.
         path.write_bytes(whole[:cut] + b"\xff" + whole[cut + 1 :])
         lost_items = 40 - load_history(path).count
         assert lost_items in (1, 2)

@@ -7,7 +7,7 @@ from raftnow.host_ui.model.series import Series
 
 
 def add_sample(series, at_ms, first_ms=0, **values):
-    """Show `series` a store with `values` at `at_ms`, in a history that begins at `first_ms`."""
+    """Add a sample to `series`: the store has `values` at `at_ms`. History starts at `first_ms`."""
     store = SimpleNamespace(values=values)
     series.take(SimpleNamespace(newest_store=lambda: store), at_ms, first_ms)
 

@@ -53,7 +53,7 @@ def test_cursor_rebuilds_the_state_at_any_time(request, items, kind):
     cursor = Cursor(history)
     span = items[0].at_ms, items[-1].at_ms
     times_ms = [rng.randrange(*span) for _ in range(10)]
-    # Add the exact times of the first item, of three neighbours, and of the last item.
+    # Add the exact times of the first item, of three consecutive items, and of the last item.
     times_ms += [items[n].at_ms for n in (0, 499, 500, 501, 899)]
     for at_ms in times_ms:
         cursor.go(at_ms)
@@ -136,7 +136,7 @@ def test_cursor_skips_evicted_items(items):
 @pytest.mark.parametrize("keep_ms", [10_000, 10**9])
 @pytest.mark.costly(fast_cases=1)
 def test_memory_is_bounded(monkeypatch, keep_ms):
-    """With a `keep_ms` of 10 s, items are evicted by age. With a longer one, by their count."""
+    """If `keep_ms` is 10 s, the age limit evicts items. If it is longer, the count limit does."""
     monkeypatch.setattr(timeline, "LINES_MAX", 500)
     live = Live(CLUSTER, 0, keep_ms=keep_ms)
     recording = RandomRecording(5)

@@ -86,7 +86,7 @@ class RecordLocator:
         return getattr(self._storage, name)
 
     def append(self, record, sequence):
-        """Append `record`. The start and end offsets of the first 100 go into `records`."""
+        """Append `record`. For the first 100 records, save (start, end) offsets in `records`."""
         self._storage.append(record, sequence)
         at = self._locate(self._storage, len(record))
         if self.is_buffered:

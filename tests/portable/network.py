@@ -93,7 +93,7 @@ def make_message(type, src, term=0, **fields):
 
 
 def voters_of(ids):
-    """Return a Configuration of these voters. Each has incarnation 1, and its id as its chip."""
+    """Return a Configuration of these voters. Incarnations are 1, and chip ids equal node ids."""
     return Configuration([(node_id, 1, VOTER, node_id) for node_id in ids])
 
 
@@ -213,7 +213,8 @@ class Network:
     def flush(self, node_id):
         """Do the driver's work for one member: persist, send, apply."""
         member = self.members[node_id]
-        # Send a vote at once. Send an ack at once too, unless acks are to wait for their slots.
+        # Send a vote at once. Send an ack at once too, unless `scheduled_acks` makes it wait for
+        # its slot.
         if member.raft.ack_state.vote or not self.scheduled_acks:
             self.answer(node_id)
         # Applying an entry can cause more work, so repeat until nothing more is applied.
@@ -345,7 +346,7 @@ class Network:
         self.now_ms += LONG_MS
         self[node_id].election_at_ms = self.now_ms
         self.run(0, only=[node_id])
-        # A single voter leads one step after persisting its vote.
+        # A sole voter has now persisted its vote, but needs one more step to become leader.
         self.tick(0, only=[node_id])
         assert self[node_id].role == LEADER, "no majority for %d" % node_id
         self.replicate(node_id)

@@ -123,7 +123,7 @@ class RandomRun(Cluster):
         self.longest = []  # the longest history of any node
         # This maps each command to its result code. The code is None while the command is pending.
         self.results = {}
-        # This maps the token of each pending request to the node that must report its result.
+        # {token of a pending request: the node that must report the result}
         self.pending = {}
         self.events = set()
 
@@ -139,7 +139,7 @@ class RandomRun(Cluster):
     def act(self, node_id):
         """Give a running node a random request, or maybe restart a crashed one.
 
-        Now and then, the network is partitioned anew first.
+        Sometimes this call also picks a new network partition.
         """
         rng = self.rng
         if rng.one_in(60):
@@ -255,7 +255,7 @@ class RandomRun(Cluster):
         assert commands == self.longest[: len(commands)], "the state machines differ"
 
     def recover(self):
-        """End the faults. Then every request must get its result, and every member catch up."""
+        """End the faults. Then every request must get its result, and all members must catch up."""
         self.is_faulty = False
         for node_id in self.ids:
             if node_id not in self.nodes:
@@ -275,8 +275,8 @@ class RandomRun(Cluster):
         # The commands that were proposed after the faults must all be committed.
         for number in range(proposed_under_faults, len(self.results)):
             assert self.results[b"%d" % number] == COMMITTED
-        # A command's result says how often it may have been applied. The result is None if the
-        # proposing node crashed before it could report one.
+        # `copies` says, for each result code, how many times the command can appear in the history.
+        # None means that the proposing node crashed before it reported a result.
         copies = {COMMITTED: (1,), NO_LEADER: (0,), BUSY: (0,), INDETERMINATE: (0, 1), None: (0, 1)}
         for command, code in self.results.items():
             assert self.longest.count(command) in copies[code], (command, code)

@@ -95,7 +95,7 @@ class DriverNode:
         self.driver = None
 
     def configure(self, **settings):
-        """Set the configuration of the next boot: the testbed's, overridden by `settings`."""
+        """Configure the node for its next boot. `settings` override the testbed's settings."""
         self.config = Config(self._values | self.testbed.settings | settings)
 
     def boot(self):
@@ -191,7 +191,7 @@ class DriverNode:
         return Journal(MemoryStorage(self.storage.image)).recover()
 
 
-# Short timers for tests in which nodes join, which takes minutes with the defaults.
+# With the default timers, joining takes minutes. Tests in which nodes join use these short ones.
 QUICK = {"bootstrap_ms": 1000, "promote_ms": 500, "replace_ms": 5000, "snapshot_entries": 4}
 
 
@@ -220,7 +220,7 @@ class Testbed:
         else:
             self.voters = list(ids)
         self.nodes = {node_id: DriverNode(self, node_id, node_id, self.voters) for node_id in ids}
-        # Each node that may be a gateway has a MemoryRouter here, under the node's number.
+        # {node number: MemoryRouter}, for the nodes that can become the gateway.
         self.routers = {}
         self.cut = set()
         self.drop = None
@@ -370,8 +370,8 @@ class Testbed:
     def hello(self, src, incarnation, state, chip, answers=(), dst=EVERYONE):
         """Forge a Hello from node `src`.
 
-        `answers` lists node numbers. The frame pretends that each of these nodes has just sent a
-        Hello, and echoes that node's epoch and clock.
+        `answers` lists the numbers of the nodes that the Hello answers. It echoes their current
+        epochs and clocks, as if each had just sent a Hello.
         """
         data = b""
         for number in answers:

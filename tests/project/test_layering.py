@@ -10,7 +10,7 @@ from raftnow.tools.build import FOLDERS, HOST_ONLY, ROOT, firmware_files
 # Modules of MicroPython that the core may use: none has a clock, a radio, files or random numbers.
 # CPython has them, too, except for `cryptolib`, for which raftnow has a replacement.
 BUILT_INS = {"micropython", "struct", "hashlib", "cryptolib", "binascii", "array", "errno"}
-# Boards never import these modules, which only type checkers need.
+# Only type checkers need these modules. Boards never import them.
 FOR_TYPE_CHECKERS = {"collections", "typing"}
 FIRMWARE_ONLY = {
     "asyncio",

@@ -29,7 +29,8 @@ IMPORTS = {
     "bench": "rigs.bench.report",
     "ram": "rigs.ram.measure",
 }
-# This script imports its first argument, while the modules in the other arguments are blocked.
+# This script takes module names as arguments. It blocks all but the first, and then imports the
+# first.
 IMPORT_WITHOUT = """
 import importlib, sys
 sys.modules.update(dict.fromkeys(sys.argv[2:]))

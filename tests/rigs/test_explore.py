@@ -138,7 +138,7 @@ def satisfy_log_matching(one, other):
 @pytest.mark.parametrize("frame_capacity", [12, APPEND_DATA_MAX], ids=["small frames", "frames"])
 @pytest.mark.slow
 def test_a_leader_brings_any_log_up_to_date(monkeypatch, frame_capacity):
-    """Small frames split a retransmission into several, of which only the last requests an ack."""
+    """With small frames, a retransmission takes several frames. Only the last requests an ack."""
     monkeypatch.setattr(replication, "APPEND_DATA_MAX", frame_capacity)
     space = StateSpace({})
     leader = space.cores[1]

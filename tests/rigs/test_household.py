@@ -40,7 +40,7 @@ def test_rejected_command_with_an_effect_is_detected_and_shrunk(monkeypatch):
     monkeypatch.setattr(run, "FAULTS", ["router"])
     monkeypatch.setattr(run, "ACTIONS", ["back_up"])
 
-    # Find a seed whose run meets the bug.
+    # Find a seed that triggers the bug.
     for seed in range(20):
         result = play_household(only="", seed=seed, seconds=15)
         if not result["ok"]:
@@ -91,7 +91,7 @@ def test_campaign_fails_if_an_action_never_succeeds(monkeypatch):
 
 
 def test_final_write_is_repeated_if_its_node_restarts():
-    """Regression: an app that called machine.reset() after the faults caused a false alarm."""
+    """Regression: the rig raised a false alarm if an app reset its node after the faults ended."""
     world = World(1, nodes=3)
     propose = world.propose
 

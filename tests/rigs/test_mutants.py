@@ -54,7 +54,8 @@ def test_unknown_killer_raises_instead_of_counting_as_a_kill(killer):
 @pytest.mark.real_time
 @pytest.mark.costly
 def test_mutant_survives_unless_every_killer_detects_it(set_catalogue):
-    # HEAD takes a mutant's name and its killers. Only the first killer detects "counted".
+    # HEAD takes a mutant's name and its killers. The mutant "counted" lists two killers, but only
+    # the first detects it.
     selected = HEAD % ("counted", "figure_8_not_committed, first_start") + COMMITS_OLD_TERMS
     not_selected = HEAD % ("sorted", "first_start") + NEUTRAL
     set_catalogue(selected + "\n" + not_selected)

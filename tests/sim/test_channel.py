@@ -169,7 +169,8 @@ def test_nodes_on_different_channels_find_each_other():
     leader = world.leader()
     near, *far = [node_id for node_id in world.nodes if node_id != leader]
 
-    # Split the cluster once the leader knows that the move is committed, and sets `_next_home`.
+    # Split the cluster as soon as the leader has set `_next_home`, which means that the move is
+    # committed.
     move(world, channel=6)
     assert world.run_until_true(lambda: world.nodes[leader].channels._next_home, 1000)
 
@@ -202,7 +203,7 @@ def test_a_router_moves_the_collector_and_the_nodes_follow():
 
 
 def test_frames_on_other_channels_do_not_count_as_lost():
-    """Nodes often scan for a missing collector, which must not show up as frame loss."""
+    """Nodes often scan for a missing collector. These scans must not show up as frame loss."""
     world = settled_world(1)
     collector = FakeCollector(world, channel=1)
     world.run(4000)
@@ -254,7 +255,8 @@ def test_only_a_holder_of_the_secret_can_move_a_cluster():
     """An attacker replays all frames, and sends some with a different secret."""
     world = settled_world(3)
 
-    # Record how a real collector moves the cluster to channel 9. Then move it to channel 3.
+    # Record the frames that a legitimate collector uses to move the cluster to channel 9. Then move
+    # the cluster to channel 3.
     overheard = record_frames(world, DISCOVER, ANNOUNCE)
     collector = FakeCollector(world, channel=9)
     wait_for_channel(world, channel=9, limit_ms=60000)

@@ -17,7 +17,7 @@ def cluster_time_ms(world, node_id):
 
 
 def start_world(seed, nodes, **options):
-    """Return a World, and a function that checks that a node's cluster time has not jumped."""
+    """Return (world, check). `check(node_id)` is false if that node's cluster time has jumped."""
     world = World(seed, nodes, **options)
     world.run(3000)
     began_ms = world.now_ms

@@ -76,7 +76,7 @@ def test_follower_catches_up_under_the_highest_load():
 
 
 def overload_cluster() -> tuple[BenchCluster, int]:
-    """Let 20 nodes write and read without a pause. Return the cluster, and the calls served."""
+    """Let 20 nodes write and read nonstop. Return (cluster, number of calls served)."""
     cluster = BenchCluster(20, voters=7)
     reads = [keep_reading(cluster, node_id, tasks=1) for node_id in cluster.world.nodes]
     writes = cluster.keep_writing(list(cluster.world.nodes), tasks=1, seconds=5)
@@ -101,9 +101,9 @@ def test_overloaded_leader_paces_its_followers_until_the_load_has_passed(monkeyp
 @pytest.mark.parametrize("sizes", [(100,), (100, 100, 1)])
 @pytest.mark.costly(fast_cases=1)
 def test_entries_that_reach_nobody_are_not_retransmitted_without_a_pause(sizes):
-    """Regression: rejections and retransmissions caused each other.
+    """Regression: each rejection caused a retransmission, which caused another rejection.
 
-    Such a storm would exceed the airtime limit, and the world's checks would raise.
+    That loop would exceed the airtime limit, and the world's checks would raise.
     """
     world = settled_world(1)
     leader = world.leader()

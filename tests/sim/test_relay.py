@@ -126,7 +126,7 @@ def test_relaying_ends_when_the_relay_node_becomes_leader():
 
 @pytest.mark.costly
 def test_short_outage_of_a_relay_node_causes_no_election():
-    """Regression: the far nodes and their relay node are a majority, and timed out together."""
+    """Regression: the far nodes and their relay node all timed out, and formed a majority."""
     world = led_by(leader=2, nodes=5)
     elections_before = len(world.checks.leaders)
 
@@ -415,7 +415,7 @@ def test_few_of_ten_nodes_relay_at_a_time_without_a_majority(members, voters, er
     for node_id in erased:
         world.wipe(node_id)
         world.restart(node_id)
-    # Add new nodes until there are ten. They are in no configuration.
+    # Add new nodes until there are ten nodes in all. The new ones are not members yet.
     for node_id in range(members + 1, 11):
         world.join(node_id)
     world.run(2000)
@@ -493,7 +493,7 @@ def test_far_node_follows_a_channel_change():
 
 
 def test_far_nodes_write_through_two_relay_nodes_that_cannot_sense_each_other():
-    """Nodes 1 to 3 are close together. One branch leads over 4 to 6, and another over 5 to 7."""
+    """Nodes 1 to 3 are close together. Node 6 reaches them through 4, and node 7 through 5."""
     world = led_by(leader=1, nodes=7, timing=Timing())
     world.links.radio()
     positions = (0, 0), (-20, 0), (-20, 10), (200, -120), (200, 120), (300, -330), (300, 330)

@@ -16,7 +16,7 @@ def world_after_a_write(ms: int) -> World:
 
 
 def test_new_board_with_an_old_id_does_not_repeat_its_boot_numbers():
-    """Regression: the checks confused the two boards, and reported that a store had gone back."""
+    """Regression: the checks took the two boards for one, whose store seemed to roll back."""
     world = world_with_leader(nodes=3)
 
     new_board = world.add_node(3)

@@ -73,7 +73,7 @@ def test_no_violation(nodes, runs):
 
 @pytest.mark.real_time
 def test_an_event_that_is_too_rare_is_reported(monkeypatch):
-    # Only a campaign of at least this many runs looks for rare events.
+    # A fuzz campaign looks for rare events only if it has at least `_COVERAGE_RUNS` runs.
     monkeypatch.setattr(campaign, "_COVERAGE_RUNS", 2)
     # These runs are too short for any node to install a snapshot.
     result = fuzz(runs=2, nodes=3, seconds=0.5)
@@ -283,7 +283,7 @@ def test_replayed_old_command_is_not_appended_to_the_log():
     cluster.warm_up()
     follower = world.leader() % 3 + 1
     recorded = record_frames(world, FORWARD)
-    # The later writes evict the result of the first, which is the one that is replayed.
+    # The test replays the first write. The other two evict its result.
     for _ in range(3):
         cluster.write(follower)
     cluster.wait_until_settled()
@@ -313,7 +313,7 @@ def test_wiped_node_rejoins_quickly():
 @pytest.mark.parametrize("seed", range(3))
 @pytest.mark.parametrize("group", ["voters", "learners"])
 def test_random_wipe_waits_until_a_slow_leader_has_noticed_the_silence(group, seed):
-    """A leader that still sees the wiped node as active could make its quorum depend on it."""
+    """Until it notices the silence, the leader might rely on the wiped node for its quorum."""
     slow_timers = {"election_min_ms": 600, "election_max_ms": 1200, "heartbeat_ms": 200}
     world = World(seed, 4, voters=3, settings=slow_timers)
     world.run(10_000)

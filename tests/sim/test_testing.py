@@ -17,7 +17,7 @@ PRINTS_RANDOM_NUMBERS = (
 
 @pytest.fixture
 def app(app_file):
-    """Provide `app(*lines)`, which writes an app with this body of `main`, and returns its path."""
+    """Provide `app(*lines)`. It writes an app whose `main` runs `lines`, and returns the path."""
 
     def write(*lines):
         return app_file(_HEAD + "".join(f"    {line}\n" for line in lines))

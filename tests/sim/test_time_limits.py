@@ -80,7 +80,7 @@ def test_ephemeral_keys_of_a_dead_learner_last_five_seconds_and_then_go_quickly(
         cluster.write(learner, world.nodes[learner].leases.as_ephemeral(set_command(key, 1)))
     world.run(1000)
 
-    # The keys are all there 4 s after the crash. The first must be gone after 5.2 s.
+    # All keys still exist 4 s after the crash. At least one must expire in the next 1.2 s.
     world.crash(learner)
     world.run(4000)
 

@@ -39,7 +39,7 @@ def world_running(source, nodes=1, for_ms=0):
 
 
 def part_values(world, kind="lamp", what="level"):
-    """Return {node id: the field `what` of its first part of this kind} for powered nodes."""
+    """Return {node id: part[what]}, using each powered node's first part of this `kind`."""
     return {
         node_id: next((part[what] for part in parts if part["kind"] == kind), None)
         for node_id, parts in world.find(LiveCluster).parts().items()

@@ -9,7 +9,7 @@ DEGRADED = 3  # the exit code for a cluster that works, but has a problem
 
 
 def run_cli(*words: object, on=None, typed: str = "") -> Result:
-    """Run `raftnow WORDS`, with the cluster file of `on`, which is a demo or a virtual cluster."""
+    """Run `raftnow WORDS`. If `on` is a demo or a virtual cluster, use its cluster file."""
     options = ["--cluster", on.cluster.path] if on else []
     return CliRunner().invoke(app, [str(word) for word in (*words, *options)], input=typed)
 

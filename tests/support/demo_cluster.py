@@ -137,7 +137,7 @@ class DemoCluster(Demo):
         self._folder.cleanup()
 
     def waits_for(self) -> tuple[float, tuple]:
-        """Tell the simulated clock when to call `run` next, and that no input is awaited."""
+        """Return (when the simulated clock should next call `run`, no inputs to wait for)."""
         return self._due_us, ()
 
     def run(self) -> None:

@@ -54,7 +54,7 @@ class Desk:
         return ports
 
     def plug(self, board: int, socket: str = "") -> None:
-        """Plug a board into the USB socket of that name, by default its own, and start it."""
+        """Plug a board into `socket`, and start it. By default, each board has its own socket."""
         self.sockets[board] = socket or f"1-{board}"
         self.boards.start(str(board))
 

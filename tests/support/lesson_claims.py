@@ -284,7 +284,7 @@ def disagreements(text: str, shown: Picture) -> list[str]:
 
 
 def _misleading_frames(shown: Picture) -> list[str]:
-    """Return the vote requests and votes in flight that contradict the table of the nodes."""
+    """Return the vote requests and votes in flight that contradict the node table."""
     problems = []
     for sign, sender, addressee in shown.in_flight or ():
         node = shown.nodes.get(sender)

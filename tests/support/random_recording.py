@@ -45,7 +45,7 @@ class RandomRecording:
         self._rng = Rng(seed)
         self._frames = RandomFrames(self._rng, cluster_hash(CLUSTER), SECRET)
         secrets = SecretRing(SECRET)
-        # Each node encodes with the codec of its id. Codec 0 is the host's, and decodes.
+        # Each node encodes with its own codec. The host decodes with codec 0.
         self._codecs = {n: Codec(cluster_hash(CLUSTER), secrets, n, 1, 1) for n in range(NODES + 1)}
         self._term = 1
         self._leader = 1
@@ -114,12 +114,12 @@ class RandomRecording:
         return received
 
     def _next_append(self, node):
-        """Return an AppendEntries with the next unsent entry, which commits all earlier ones."""
+        """Return an AppendEntries that carries the next entry and commits all earlier ones."""
         key = self._rng.pick((0, 1, 4, "lamp", "größe"))
         command = set_command(key, self._rng.below(1000))
         self._log.append((self._term, COMMAND, command))
 
-        # Log indexes begin at 1, so `_log[prev]` is the entry to send, with the index `prev` + 1.
+        # `_log[prev]` is the entry to send. Its log index is `prev` + 1, since indexes begin at 1.
         prev = self._sent
         prev_term = 0
         if prev:  # The first entry is a no-op, and has no predecessor.

@@ -12,9 +12,9 @@ from raftnow.tools.sim.world import World
 # With these settings, a node fails its trial at once.
 INVALID = {"txpower": 99}
 _TRIAL_END_MS = 125_000 + LIVENESS_MS
-# This timeout covers the slowest case, a sole voter whose frames nobody receives. That node fails
-# one trial of the newest settings, and returns to the previous ones. If those are still
-# unconfirmed, they fail too, in up to TRIAL_BOOTS_MAX trials.
+# This timeout covers the slowest case: nobody receives the frames of a sole voter. The newest
+# settings fail after one trial, and the voter returns to the previous settings. If it never
+# confirmed them, they take up to TRIAL_BOOTS_MAX more trials to fail.
 _SETTLED_MS = TURN_MS + (1 + TRIAL_BOOTS_MAX) * TRIAL_MS + LIVENESS_MS
 
 
@@ -119,8 +119,8 @@ def demand_no_rollback(world: World, field: int) -> None:
         world.admin.touch(node.id, lambda raft, send=send: send(raft.leader, ADMIN_FAILS, current))
     world.run(500)
 
-    # A rollback turns (current, previous) into (previous, previous). So it can be detected only if
-    # the two numbers differ.
+    # A rollback turns (current, previous) into (previous, previous), so it is visible only if
+    # `current` differs from `previous`.
     rolled_back = previous, previous
     if current != previous and rolled_back in pushes():
         raise world.violation("trial rule", "the nodes have rolled back a push that was proven")

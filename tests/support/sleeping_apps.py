@@ -72,8 +72,7 @@ HANDLER_SLEEPS = lock_apps.source("careful").replace(
     "pump.on(); machine.Timer(0).init(period=1500, callback=lambda timer: time.sleep(10))",
 )
 
-# Each node holds a lock of its own, so the leader holds one too, whichever node leads. `%s` is the
-# body of an endless loop.
+# Each node holds its own lock, so the leader always holds one. `%s` is the body of an endless loop.
 EACH_HOLDS_A_LOCK = (
     lock_apps.source("careful")
     .replace('lock("pump"', "lock(cluster.node.name")

@@ -24,7 +24,7 @@ def _raises(kind, call):
 
 
 def _has_router_answered(board):
-    """Return whether the driver knows the router's signal strength, which takes an answer."""
+    """Return whether the router has answered. Only then is its signal strength known."""
     return not _raises(OSError, lambda: board.wlan.status("rssi"))
 
 

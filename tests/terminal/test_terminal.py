@@ -93,7 +93,7 @@ async def test_node_with_an_app_error_does_not_look_healthy(pilot, app, cluster)
 
 @on_screen(3)
 async def test_free_memory_is_shown_once_a_node_reports_it(pilot, app, cluster):
-    # Node 2 has 9000 bytes free, and had 2100 at the lowest. The screen shows whole KB.
+    # Node 2 has 9000 bytes free now, and its minimum was 2100. The screen shows whole KB.
     cluster.nodes[2].driver.transport._status._free_heap = lambda: (9000, 2100)
     await until(pilot, lambda: any("8/2 ⚠" in line for line in screen_lines(app)))
     await until(pilot, lambda: any("node 2 is low on memory" in line for line in screen_lines(app)))
@@ -203,7 +203,7 @@ def test_keys_press_a_button_and_switch_a_node_off_and_on(tmp_path, simulated_ti
 
 @on_screen(1)
 async def test_real_boards_are_offered_no_power_switch(pilot, app, cluster):
-    # To a client, these nodes look real. In a demo, "k" switches power, and "b" presses a button.
+    # These nodes look real to a client, so the demo's keys "k" (power) and "b" (button) do nothing.
     await pilot.press("k", "b")
 
     assert "off/on" not in screen_lines(app)[-1]

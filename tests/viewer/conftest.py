@@ -30,7 +30,7 @@ def qapp_args():
 
 @pytest.fixture
 def qtbot(qtbot, simulated_time, monkeypatch):
-    """Return pytest-qt's fixture, whose waits let simulated time pass and draw the frames."""
+    """Return pytest-qt's fixture, patched to advance simulated time and redraw while it waits."""
     from PyQt6.QtCore import QEvent, QTimer
     from PyQt6.QtWidgets import QApplication
 

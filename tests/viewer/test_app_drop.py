@@ -52,8 +52,8 @@ def test_dropped_app_runs_until_an_example_is_chosen(open_window, qtbot, tmp_pat
         texts = [event.text for event in window.model.events]
         assert "sending count.py to 3 nodes" in texts
 
-        # No example is checked in the menu while the dropped app runs. Choosing one replaces the
-        # app.
+        # While the dropped app runs, no example in the menu has a check mark. Choosing an example
+        # replaces the app.
         choices = window.demo.choices
         qtbot.waitUntil(lambda: not any(action.isChecked() for action in choices.values()))
 

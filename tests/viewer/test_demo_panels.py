@@ -118,9 +118,9 @@ def test_write_makes_one_event_and_escape_leaves_the_form(window, qtbot):
 
 
 def follow_marks(window, qtbot):
-    """Wait until the marks of one write or election have arrived, and return its stages.
+    """Wait until the animation of one write or election has ended, and return its stages.
 
-    A stage is the set of captions that first appeared together. Each must have been painted.
+    A stage is a set of captions that first appeared together. Every caption must get painted.
     """
     stages = []
     painted = set()

@@ -78,7 +78,7 @@ def test_faults_are_active_until_they_expire_or_are_ended():
     for at_ms, words in enumerate(faults):
         model.note(at_ms, None, FAULT + words)
 
-    # The reboot has ended the first mute. Only a kill lasts longer than a minute.
+    # The first "mute" fault ended when its node rebooted. Only "kill" lasts longer than a minute.
     assert list(map(str, active_faults(model, 1000))) == ["cut 1 to 2", "kill 4", "mute 3"]
     assert list(map(str, active_faults(model, 61_000))) == ["kill 4"]
 
@@ -155,7 +155,7 @@ def test_nodes_keep_their_positions_when_the_leader_dies(window, qtbot, cluster,
 
     qtbot.waitUntil(record_layout_until_new_leader)
 
-    # Give an unwanted movement time to start.
+    # Wait a little, in case the nodes start to move late.
     qtbot.wait(500)
     assert all(layout == before for layout in [*layouts, positions(window)])
 

@@ -45,7 +45,7 @@ def test_each_alarm_shows_both_conflicting_claims_until_dismissed(window):
     assert "node 6</b>" in text
     assert "node 7</b>" in text
 
-    # The button that shows the alarm leaves live mode and pauses the player.
+    # A click on `show_button` ends live mode and pauses the player.
     show_button.click()
     assert not window.player.live
     assert not window.player.playing
@@ -94,7 +94,7 @@ def test_strings_from_nodes_are_not_interpreted_as_html(window, qtbot):
     texts.append(window.panels.events.model.index(row).data(Qt.ItemDataRole.ToolTipRole))
 
     def hover():
-        """Make `evil` node 1's app, hover over the node, and return whether the tooltip shows it.
+        """Hover over node 1, and return whether its tooltip shows `evil` as the app.
 
         An attempt can fail, because the node may move or a poll may reset `app`.
         """

@@ -50,7 +50,7 @@ def prepare(window, name):
     # Test "faster" from the lowest speed, and "slower" from the highest.
     speed_steps = {"faster": -100, "slower": 100}
     window.player.change_speed(speed_steps.get(name, 0))
-    # These actions move through the history, so start from a pause in the middle of the history.
+    # These actions move through the history, so first pause the player in the middle of it.
     if name in {"back", "step", "next", "before", "live"}:
         window.history.note(window.now_ms(), None, "an event behind it")
         window.player.go((window.history.first_ms + window.history.last_ms) / 2)

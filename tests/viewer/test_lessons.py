@@ -30,7 +30,7 @@ def wait_for_step(window, qtbot):
 
 
 def picture(window):
-    """Return the Picture that the window shows, and assert that no visible table scrolls."""
+    """Return the window's Picture, and assert that every visible table fits without scrolling."""
     logs = window.panels.logs
     store = window.panels.store
     nodes = {}
@@ -100,7 +100,7 @@ def test_text_is_shown_only_at_its_step_and_the_question_cannot_be_skipped(open_
     assert lesson.text != first_text
     assert not lesson.asks
 
-    # Jumping to the end stops at the question, and so does resuming without an answer.
+    # The player stops at an unanswered question, even if the user jumps to the end or resumes.
     player.go_live()
     wait_for_step(window, qtbot)
     assert lesson.asks

@@ -74,7 +74,7 @@ def test_views_follow_a_lock_to_its_next_holder(demo):
         rows = {row.head: row.cells for row in store_table(live.model, link.now_ms())}
 
     assert f"up/{holder} (owner: {holder})" in rows
-    # The column of the dead node still shows that node as the holder.
+    # The dead node's column is out of date: it still shows the dead node as the holder.
     expected = [dead + " (old)" if name == dead else holder for name in NAMES]
     assert [cell.text for cell in rows["lock pump"]] == expected
 

@@ -168,7 +168,7 @@ def test_a_click_on_a_mark_shows_its_frame(window, qtbot):
     # Marks are not clickable at full speed.
     assert not any(topology.mark_at(flight.position) for flight in topology.marks_in_flight())
 
-    # During a pause, they are.
+    # Marks are clickable while the player is paused.
     window.player.toggle()
     qtbot.waitUntil(lambda: topology.are_marks_clickable)
 
@@ -228,7 +228,7 @@ def luminance(colour):
 
 
 def assert_nothing_is_cut_off(window):
-    """No label or button is clipped, and no table hides a row. Only lists and logs scroll."""
+    """Assert that all labels, buttons and table rows fit. Only lists and logs may scroll."""
     assert (window.width(), window.height()) == (1366, 768), "the window must not have grown"
     tolerance_px = 2
     for widget in window.findChildren((QLabel, QPushButton, QToolButton)):

@@ -76,7 +76,7 @@ def test_timeline_shows_leaders_and_click_seeks(recorded, qtbot, cluster):
     _, _, role, term = list(lanes.segments(2))[-1]
     assert (role, term) == (LEADER, 2)
 
-    # Point at the middle of the time in which node 1 was the leader, and click there.
+    # Find the segment in which node 1 led, and click its middle.
     start_ms, end_ms, _, _ = segments[roles.index((LEADER, 1))]
     top, height = lanes._lane_extent(0)
     point = QPointF((lanes.x_of(start_ms) + lanes.x_of(end_ms)) / 2, top + height / 2)
@@ -166,7 +166,7 @@ def test_only_the_first_alarm_saves_a_recording(recorded, qtbot, tmp_path):
 
     qtbot.waitUntil(lambda: bool(notes()))
 
-    # Raise a second alarm, and give an unwanted recording time to appear.
+    # Raise a second alarm. It must not save another recording, so wait a little and check.
     recorded.history.model.alarms += 1
     qtbot.wait(200)
     [path] = (tmp_path / "recordings").iterdir()

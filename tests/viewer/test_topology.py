@@ -19,7 +19,7 @@ from tests.viewer.user import drawn_texts
 
 
 def overlap(start, length, other_start, other_length):
-    """Return the length that two intervals share, which is negative if they are apart."""
+    """Return how far two intervals overlap. The result is negative if they are apart."""
     return min(start + length, other_start + other_length) - max(start, other_start)
 
 
@@ -63,7 +63,8 @@ def test_texts_do_not_overlap_and_are_inside_the_topology_view(
 def test_cards_do_not_touch_and_no_frame_crosses_one(qtbot, nodes, size):
     model = Model(has_client=True)
     model.nodes = {n: NodeState(n, 0, role=FOLLOWER, name="n") for n in range(1, nodes + 1)}
-    # Five lamps and a keypad make the card of node 1 large. Keys have negative pin numbers.
+    # Five lamps and a keypad make node 1's card large. The keypad's buttons have negative pin
+    # numbers.
     parts = [{"kind": "lamp", "pin": pin, "level": 0} for pin in range(5)]
     parts += [{"kind": "button", "pin": -1 - key, "name": "k", "value": 0} for key in range(16)]
     topology = TopologyView(model)

@@ -25,7 +25,7 @@ from tests.viewer.user import column, fill, node_fact, submit
 
 
 def test_write_from_the_form_appears_on_all_five_nodes(window, qtbot):
-    # Name no node, and set key 2 to 34.
+    # Leave the node field empty, and set key 2 to 34.
     fill(window, "", 2, 34)
     qtbot.keyClick(window.panels.form.value, Qt.Key.Key_Return)
     assert window.panels.form.command.node == 1, "no node named: the leader"
@@ -179,7 +179,7 @@ def test_error_banner_reports_app_errors_frame_loss_and_version_mismatch(window,
     qtbot.waitUntil(lose_frames_until_reported)
     assert window.error_banner.isVisible()
 
-    # Node 9 sends a frame whose first byte names version 2 of the protocol.
+    # Node 9 sends a frame in protocol version 2. The version is in the first byte.
     batch = protocol.Batch()
     cluster_and_sender = cluster_hash(cluster.name).to_bytes(2, "little") + bytes([9])
     frame = b"\x20\1" + cluster_and_sender + bytes(40)
@@ -218,7 +218,7 @@ def test_rejected_frames_are_reported_for_five_seconds():
     ],
 )
 def test_frame_loss_is_blamed_on_a_busy_host_or_a_serial_line(counter, cause):
-    """Half of the frames are missed. The cause depends on which `counter` grows meanwhile."""
+    """Half of the frames are missed. The viewer infers the cause from which `counter` grows."""
     status, subscription = simulated_status()
     node = SimpleNamespace(node_id=1, frames=0, missed=0, app_error="")
     for second in range(10):
@@ -257,7 +257,7 @@ def test_viewer_keeps_up_with_a_flood_of_frames(open_window, qtbot):
         frames_before = window.link.client.frames
 
         def flood_until_repainted():
-            """Inject junk. Return True after more than 20 repaints and 100 frames of the nodes."""
+            """Inject junk. Return True after more than 20 repaints and 100 real frames."""
             for _ in range(50):
                 cluster.inject(junk_datagram)
             return window.topology.painted > paints_before + 20 and len(node_frames) > 100
@@ -270,7 +270,7 @@ def test_viewer_keeps_up_with_a_flood_of_frames(open_window, qtbot):
 
 def test_stall_of_the_viewer_does_not_mark_nodes_silent(window, qtbot, cluster):
     count = window.history.count
-    # The cluster runs on while the window does not poll, for longer than the silence timeout.
+    # The window stops polling for longer than the silence timeout. The cluster keeps running.
     cluster.sleep(1.8)
     # Let the window read the frames that have queued up.
     qtbot.waitUntil(lambda: window.history.count > count + 10)

@@ -38,7 +38,7 @@ def message_boxes(window):
 
 
 def fill(window, node, key, *values):
-    """Fill in the form. `values` are none, the new value, or the expected and the new value."""
+    """Fill in the form. `values` is (), (new value,) or (expected value, new value)."""
     form = window.panels.form
     form.node.setText(str(node))
     form.key.setText(str(key))

@@ -26,7 +26,7 @@ class Pumps(VirtualCluster):
         return [name for name in names if self.boards.level(name, OUTPUT)]
 
     def console_after_restart(self) -> str:
-        """Return node 1's console text, once it has restarted and an output is on again."""
+        """Wait until node 1 has restarted and a pump is on again. Return node 1's console text."""
         # A node prints ", up" at each start.
         wait_until(lambda: self.console(1).count(", up") > 1)
         wait_until(self.active_boards)

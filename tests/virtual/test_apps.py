@@ -68,7 +68,7 @@ def test_sleeping_node_sees_values_written_during_its_sleep():
 def test_app_that_raises_is_restarted():
     """The traceback names files and lines, including those of the firmware."""
     with ClusterWithApp("async def main(cluster):\n    await cluster.set('', 1)\n") as running:
-        # When the node prints this line, it has written its crash log.
+        # By the time the node prints "restarts in 4 s", its crash log is on flash.
         console = running.wait_for(1, "restarts in 4 s")
         assert 'File "app.py", line 2, in main' in console
         assert "app.py line 2: ValueError: a key must have 1 to 32 bytes" in console
@@ -100,8 +100,8 @@ async def main(cluster):
     raise ValueError("lost")
 """
     with ClusterWithApp(source) as running:
-        # A new node writes its crash log only after the files that reserve flash space. Give it
-        # time for both, by waiting until the app has failed several times.
+        # A new node first writes the files that reserve flash space, and then its crash log. Wait
+        # until the app has failed several times, so that the node has written them all.
         running.wait_for(1, "restarts in 4 s")
         with running.link() as link:
             # To answer this read, the node must import a module.
@@ -386,7 +386,8 @@ async def main(cluster):
 
         assert link.run(lambda: "error" in store(), WAIT_S)
         assert "use cluster.localtime" in store()["error"]
-        # The two clocks differ by the time from 1970 to 2000, which is printed in units of 10 s.
+        # One clock counts from 1970, the other from 2000. The app prints the difference in units of
+        # 10 s.
         assert "epochs 94668480" in running.console(1)
 
 

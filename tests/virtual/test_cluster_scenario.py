@@ -27,7 +27,7 @@ RAFTNOW = [sys.executable, "-m", "raftnow"]
 
 @pytest.fixture(scope="module")
 def demo():
-    """A cluster whose ticks wrap at 2**30 ms, 20 s after each boot. That must have no effect."""
+    """A cluster whose tick counters wrap 20 s after each boot. The wrap must have no effect."""
     settings = {"snapshot_entries": 64}
     with VirtualCluster("test", settings=settings, ticks_offset_ms=2**30 - 20_000) as running:
         yield running

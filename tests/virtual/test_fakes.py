@@ -73,7 +73,7 @@ def test_the_watchdog_restarts_a_board_unless_it_is_fed(boards):
 def test_nvs_survives_a_power_cut(boards):
     start(boards, "A")
     answer(boards, "A", "n=esp32.NVS('t'); n.set_i32('term', 7); machine.RTC().memory(b'gone')")
-    # These are more writes than would fit into NVS at once.
+    # NVS has no room for 100 writes, so it must reuse the space of old values.
     answer(boards, "A", "[n.set_i32('vote', i) for i in range(100)]")
     log_offset = boards.log("A").stat().st_size
     boards.restart("A")
@@ -109,7 +109,7 @@ def test_a_frame_can_be_read_before_it_is_complete(boards):
 def test_peers_table_is_locked_by_a_flag_bit(boards):
     """As on the official interpreter, the table can be cleared only after its lock bit is reset.
 
-    The value of the table's second word is 8 per sender, plus 2 if the table is locked.
+    The table's second word is 8 times the number of senders, plus 2 if the table is locked.
     """
     start(boards, "A", "B")
     boards.ask("B", "table = radio.peers_table; word_at = id(table) + 4")
@@ -189,7 +189,7 @@ def test_dates_count_from_the_year_2000(boards):
 
 
 def test_a_poll_sees_every_frame_in_the_receive_buffer(boards):
-    """`poll` reports the radio as readable until its buffer is empty, even with no new frame."""
+    """`poll` keeps reporting the radio as readable until all buffered frames have been read."""
     start(boards, "A", "B")
     boards.ask("B", "import select; p=select.poll(); p.register(radio, select.POLLIN); p.poll(0)")
     boards.ask("A", "[radio.send(BROADCAST, b'%d' % i) for i in range(10)]")

@@ -41,7 +41,7 @@ except (ImportError, AttributeError):
 
 class FlashableCluster(VirtualCluster):
     def __enter__(self):
-        """Wait until all nodes have formed the cluster: a late one would join as a learner."""
+        """Wait until all nodes have formed the cluster. A late node would only become a learner."""
         with Link.to(self.cluster) as link:
             assert link.run(lambda: len(link.stores()) == len(self.cluster.nodes), WAIT_S)
             link.wait_leader(WAIT_S)

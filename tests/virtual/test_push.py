@@ -76,7 +76,7 @@ class PushSite(VirtualCluster):
         self.folder = folder
 
     def push(self, source, code=0):
-        """Push an app that is one file, require the exit status `code`, and return the output."""
+        """Push a single-file app, and return the output. The command must exit with `code`."""
         (self.folder / "example.py").write_text(source)
         return output_of("app", "push", self.folder / "example.py", on=self, code=code)
 
@@ -125,7 +125,7 @@ def test_pushed_app_runs_and_is_rolled_back_if_it_fails(site):
     assert output_of("app", "rollback", on=site).count("example.py  for") == 3
     assert site.boots() == [1, 1, 2]
 
-    # Flashing an app warns that the pushed app keeps running.
+    # The flash command warns that the pushed app will keep running instead of the flashed one.
     (site.folder / "main.py").write_text(GOOD_APP)
     port = site.boards.directory / "node1" / "port"
     output = output_of("flash", "--port", port, "--app", site.folder / "main.py", on=site)
@@ -148,7 +148,7 @@ def test_an_app_that_fills_the_flash_and_nvs_can_be_replaced(site):
 
 
 def test_new_app_is_not_blamed_if_the_old_one_blocks_on_shutdown(site):
-    """Both pushes must succeed. A blamed app would be rolled back to the one that blocks."""
+    """Both pushes must succeed. If the new app were blamed, the blocking app would return."""
     site.push(GOOD_APP.replace('print("ENDS")', "while True: __import__('time').ticks_ms()"))
     site.push(GOOD_APP)
 
@@ -186,7 +186,7 @@ def test_no_app_disables_a_node_permanently(site):
 
 @pytest.mark.parametrize("victim", ["client", "collector"])
 def test_push_succeeds_although_an_earlier_one_has_died(site, monkeypatch, victim):
-    """One push dies in the middle of the transfer, and another when it activates the app."""
+    """The victim dies twice: once during the transfer, and once as the app is activated."""
     monkeypatch.setattr(apps, "ERROR_WAIT_S", 0.2)
     send = Client._send
     killed_exit_code = 9

@@ -94,7 +94,7 @@ def test_first_burst_on_a_busy_channel_is_not_taken_for_a_stall(boards):
     """Regression: the wait for the first frame to leave was counted from boot."""
     start(boards, "A")
     boards.air.call("jam", WAIT_S)
-    # Freeze the radio's clock at 5 s. Counted from boot, the wait would look like a stall.
+    # Freeze the radio's clock at 5 s after boot. With the bug, that looked like a stall of 5 s.
     boards.ask("A", "import raftnow.firmware.board.espnow as m")
     boards.ask("A", "m.time=type('T', (), dict(ticks_ms=lambda: 5000, ticks_diff=time.ticks_diff))")
 

@@ -44,7 +44,7 @@ def start_board(boards, planted=None, files=None, **settings):
 
 
 def firmware_modules(planted=None):
-    """Return all firmware modules, with overrides from `planted`, {"raft/core.py": source}."""
+    """Return all firmware modules. `planted` replaces some, as in {"raft/core.py": source}."""
     return modules() | {
         "raftnow/" + path: compiled("raftnow/" + path, text.encode())
         for path, text in (planted or {}).items()
@@ -71,9 +71,9 @@ def repair_and_restart(boards, files=None):
 
 
 def built_source(path):
-    """Return a firmware module's source as it is built.
+    """Return a firmware module's source after the build has transformed it.
 
-    The source in the tree may import constants whose names the built firmware no longer has.
+    The original source may import constants that no longer exist in the built firmware.
     """
     return inlined_sources()["/raftnow/" + path].decode()
 
@@ -112,7 +112,7 @@ def test_broken_firmware_restarts_three_times_and_then_stays_at_the_prompt(board
     assert f"safe mode: {CRASHES_MAX} crashes in a row" in console
     assert "raftnow logs" in console
 
-    # The crash log records each crash, with the number and the cause of that boot.
+    # The crash log records each crash, with the boot number and the reset cause.
     entries = stop_and_read_crash_log(boards)
     assert entries.count(why) >= CRASHES_MAX
     boot_causes = ["power on"] + ["reset"] * (CRASHES_MAX - 1)
@@ -129,10 +129,11 @@ def test_broken_firmware_restarts_three_times_and_then_stays_at_the_prompt(board
 def test_three_crashes_discard_pushed_settings_instead_of_entering_safe_mode(
     boards, name, value_after_fallback, files
 ):
-    """At the first boot, the planted code marks the pushed settings number 7 as in use, in NVS.
+    """The planted code imitates pushed settings that crash the firmware.
 
-    That code then crashes at each boot, until the firmware gives those settings up by setting the
-    NVS entry `name` to `value_after_fallback`.
+    At the first boot, it records in NVS that push number 7 is in use. It then crashes at every boot
+    until the NVS entry `name` is `value_after_fallback`. The firmware writes that value when it
+    discards the settings.
     """
     text = (
         "import esp32\n"
@@ -268,7 +269,7 @@ def test_safe_mode_button_pin_is_configurable(boards):
 
 @pytest.mark.parametrize("pin", [-1, 48])
 def test_a_board_without_a_button_runs(boards, pin):
-    """-1 means no button, and this chip has no pin 48. Neither falls back to the default, pin 0."""
+    """Neither -1 (no button) nor 48 (no such pin) makes the board use the default pin, 0."""
     add_board(boards, button=pin)
     boards.hold("board", 0)
     boards.start("board")

@@ -136,7 +136,7 @@ def test_app_that_never_awaits_is_replaced_by_a_push(source, cleans_up, tmp_path
 
 @pytest.mark.parametrize("work", ["time.ticks_ms()", "time.sleep(1)"], ids=["computes", "sleeps"])
 def test_holders_that_never_await_are_replaced_by_a_push(work, tmp_path):
-    """The busy loop reads the clock only because that makes a virtual board's time pass quickly."""
+    """The busy loop reads the clock only to speed up the virtual board's time."""
     (tmp_path / "next.py").write_text("async def main(cluster):\n    print('NEXT')\n")
     with Pumps(sleeping_apps.EACH_HOLDS_A_LOCK % work, nodes=3) as pumps:
         for node in pumps.cluster.nodes:

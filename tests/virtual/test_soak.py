@@ -44,7 +44,7 @@ def test_short_soak_passes(monkeypatch):
     assert set(result["faults"]) >= set(FAULTS) - set(ADMIN_OPERATIONS)
 
     lines = soak.HISTORY.read_text().splitlines()
-    # The line of an operation begins with its time span, "called..returned".
+    # Each operation has one line, which begins with its time span: "called..returned".
     operations = [line for line in lines if ".." in line.split()[0]]
     final_reads = [line for line in lines if " final: " in line]
     assert len(operations) == result["operations"]

@@ -119,7 +119,7 @@ class Network:
         return self.active_boards()[0]
 
     def overlaps_after_cutting_off(self, holder: str) -> bool:
-        """Cut `holder` off, and return whether its output is still on when another goes on."""
+        """Cut `holder` off. Return whether its output is still on when another one switches on."""
         self.boards.air.partition([[name for name in self.boards.names if name != holder]])
         wait_until(lambda: set(self.active_boards()) - {holder})
         return holder in self.active_boards()
@@ -316,12 +316,12 @@ def test_error_in_a_handler_closes_only_its_connection(network):
     empty.shutdown(socket.SHUT_WR)
     assert when_ready(lambda: empty.recv(1)) == b""
 
-    # Give an unwanted restart of the app time to appear.
+    # The app must not restart. Wait a little, so that a restart would show on the console.
     time.sleep(0.5)
     assert "restarts" not in network.console(until="ValueError")
 
-    # The server still works. This request makes the handler start a task that fails. Unlike the
-    # handler's own error, that failure restarts the app.
+    # The server still works. This request makes the handler start a task that fails. An error in a
+    # task does restart the app, unlike an error in the handler.
     client = network.connect(network.free_port)
     client.send(b"GET /valve\n")
     assert when_ready(lambda: client.recv(9)) == b"/valve"

@@ -36,7 +36,7 @@ async def main(cluster):
             print(sys.stdin.buffer.read(1).hex(), end="")
         await asyncio.sleep(0.05)
 """
-# On request, this app takes a little more memory than is free while the USB tap is open.
+# On request, this app takes slightly more memory than the open USB tap leaves free.
 HOARDER = """\
 import asyncio, gc, sys
 async def main(cluster):
@@ -148,7 +148,7 @@ def test_link_moves_away_from_a_node_that_becomes_the_leader(desk):
 
 @pytest.mark.parametrize("is_killed", [False, True])
 def test_write_commits_soon_after_the_serving_command_has_ended(desk, monkeypatch, is_killed):
-    """The first link owns the serial port, and the second goes through it until it closes."""
+    """The second link shares the first link's serial port, until the first link closes."""
     first = desk.link()
     timed_write(first, 1)
     with desk.link() as second:
@@ -168,8 +168,8 @@ def test_write_commits_soon_after_the_linked_board_is_lost(desk, random):
             idle(link, random.uniform(2, 3))
             lost = linked_node(link)
 
-            # Each round loses the linked node, either by unplugging or by a power cut. In one
-            # round of each kind, that node is made the leader first.
+            # In each round, the linked node is unplugged or loses power. Each of these two faults
+            # hits a leader at least once.
             must_lead = value in (0, 3)
             is_unplugged = value in (1, 3, 5)
             if must_lead:
@@ -204,8 +204,8 @@ def test_garbage_on_the_line_loses_no_data(desk, monkeypatch, random):
         states = {link.change(None, add_command("count", 1), WAIT_S).state for _ in range(100)}
         reading = link.read(link.wait_leader(WAIT_S), WAIT_S)
 
-    # Each addition applied exactly once. The garbage was not mistaken for a wrong secret, and
-    # crashed no board.
+    # Each addition was applied exactly once. The garbage was not mistaken for a wrong secret, and
+    # no board crashed.
     assert states == {DONE}
     assert reading.values == {"count": 100}
     assert link.client.wrong_secret_frames == 0
@@ -330,7 +330,8 @@ def test_board_of_another_cluster_is_not_used(desk):
 def test_link_uses_a_node_that_may_sleep_only_as_a_last_resort(desk):
     sleeper = desk.add()
     desk.run("flash", "--port", desk.port(sleeper), "--no-vote")
-    # A link normally avoids the leader, but it must prefer even the leader to the sleeper.
+    # A link normally avoids the leader. Here it must use the leader, because the only other choice
+    # is the sleeper.
     desk.run("transfer", 1)
     desk.unplug(2, 3, keeps_power=True)
 

@@ -127,7 +127,7 @@ def test_false_and_uncheckable_texts_are_rejected(text, expected_problem):
 
 @pytest.mark.parametrize("name", LESSONS)
 def test_no_lesson_would_pass_with_the_picture_of_the_previous_step(name):
-    """Whenever the picture changes, the text must be specific enough not to fit the old one."""
+    """Whenever a step changes the picture, its text must contradict the previous picture."""
     steps = list(printed_steps(name))
     for (text, shown), (_, before) in zip(steps[1:], steps, strict=False):
         assert shown == before or disagreements(text, before), text

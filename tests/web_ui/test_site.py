@@ -91,7 +91,7 @@ def test_lamps_stay_on_when_the_leader_dies(page, address, folder):
 
 
 def test_nothing_is_cut_off_on_a_small_laptop(page, address):
-    """A browser's bars and the task bar leave this much of a screen of 1366 x 768."""
+    """The viewport is a screen of 1366 x 768, minus the browser's toolbars and the task bar."""
     page.set_viewport_size({"width": 1366, "height": 600})
     page.goto(address)
     page.locator("#log-table tr:has(.committed)").nth(4).wait_for()
@@ -105,7 +105,7 @@ def test_nothing_is_cut_off_on_a_small_laptop(page, address):
 
 
 def test_list_stays_scrolled_to_its_end_unless_the_user_scrolls_up(page, address):
-    """Measure the distance to the end after a new line, after shrinking, and after scrolling up."""
+    """Add a line, shrink the list, and scroll up. Each time, measure how far away the end is."""
     page.goto(address)
     # Wait for the demo to load, because an unfinished download would count as a leaked socket.
     wait_for_leader(page)
@@ -202,7 +202,7 @@ def test_nodes_restart_when_an_app_blocks_the_worker(page, address):
 
 def test_failing_line_is_marked_and_edits_are_never_lost(page, address):
     open_editor(page, address)
-    # Only CPython compiles this app.
+    # This app compiles on CPython, but not on MicroPython.
     write_and_run(page, "async def main(c):\n    print('ran', [await c.get(k) for k in 'ab'])\n")
     page.locator(".failing", has_text="c.get(k)").wait_for()
     assert page.text_content("#printed").startswith("app.py, line 2: SyntaxError")

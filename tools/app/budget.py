@@ -27,7 +27,7 @@ _TLS = ("ssl", "ussl", "tls")
 _HTTP = ("requests", "urequests", "aiohttp")
 # This pattern matches a Wi-Fi scan, but not the scan of a bus such as I2C.
 _WLAN_SCAN = r"(?i)[\w.()]*(wlan|wifi|sta|net|nic)[\w.()]*\.scan\(\)"
-# If the app is too large, the warning lists its largest modules. It lists this many.
+# The warning about an oversized app lists this many of its largest modules.
 _LARGEST = 3
 
 
@@ -188,7 +188,7 @@ class Footprint:
             yield WARNING + _with_location(self._tls_use, problem)
 
     def _size_warnings(self, target: Target, sizes: dict[str, int]) -> Iterator[str]:
-        """Yield a line if modules of these `sizes` exceed the heap for an app on `target`.
+        """Yield a line if the modules in `sizes` need more heap than `target` gives an app.
 
         There are two limits: one for an ordinary cluster, and a lower one for the worst case.
         """

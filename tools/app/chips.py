@@ -52,7 +52,7 @@ class Model(NamedTuple):
     has_tls: bool = False
 
     def app_kb(self, may_be_gateway: bool = False, app_wifi: bool = False) -> Heap:
-        """Return the heap that an app may hold, which is 0 if the firmware itself does not fit."""
+        """Return how much heap an app may use. That is 0 if even the firmware does not fit."""
         if may_be_gateway:
             on_esp32 = GATEWAY_APP_KB
         elif app_wifi:
@@ -74,9 +74,9 @@ MODELS = {
     "ESP32-C5": Model(152),
     "ESP32-C6": Model(222, has_tls=True),
 }
-# PSRAM has megabytes, but collecting the garbage of so large a heap would disturb elections. So a
-# chip with PSRAM counts as an S3 with only 133 KB more heap. On an emulated S3, an app gained at
-# least that much.
+# PSRAM offers megabytes, but garbage collection in such a large heap would disturb elections. So
+# any chip with PSRAM is given the heap of an S3 plus 133 KB. On an emulated S3, PSRAM gave an app
+# at least that much extra heap.
 PSRAM = Model(MODELS["ESP32-S3"].heap_kb + 133, has_tls=True)
 
 

@@ -48,8 +48,8 @@ class AppFiles(NamedTuple):
 
 
 def find(path: Path, app_modules: list[modules.AppModule]) -> AppFiles:
-    """Return the files of the app in the file or folder `path`, whose modules are `app_modules`."""
-    # Any string in the code may name a file or folder. But naming `lib` does not send all of it.
+    """Return the files of the app at `path`, a file or a folder. `app_modules` is its code."""
+    # Any string in the code may be a path. Ignore "lib", or that whole folder would be sent.
     named_paths = {_path_in(text) for _, _, text in modules.strings(app_modules)} - {"", _LIB}
     if not path.is_dir():
         # If the app is a single file, no other file is sent. If its code mentions other files,
@@ -60,8 +60,8 @@ def find(path: Path, app_modules: list[modules.AppModule]) -> AppFiles:
 
     files = AppFiles(sent={}, left_out=[], missed=[])
     for name in sorted(_walk(path, named_paths)):
-        # Each path in `named_paths` ends with a slash, so one prefix test finds both a named file
-        # and the files in a named folder.
+        # Every path in `named_paths` ends with a slash. One prefix test thus covers both cases: the
+        # code mentions this file, or a folder that contains it.
         is_wanted = (name + "/").startswith((_DATA, *named_paths))
         data = source.read(path / name) if is_wanted and _may_send(name) else None
         # Even a wanted file is left out if it contains a cluster secret.
@@ -74,7 +74,7 @@ def find(path: Path, app_modules: list[modules.AppModule]) -> AppFiles:
 
 
 def _path_in(text: str) -> str:
-    """Return the path that the string `text` may name, with a final slash, or "" if it names none.
+    """Read `text` as a path, and return it with a final slash. Return "" if it is not a path.
 
     For example, "logo.png" gives "logo.png/", and "/www/%s.html" gives "www/".
     """

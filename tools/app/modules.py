@@ -73,7 +73,7 @@ class _Import(NamedTuple):
 
 
 def find(path: Path) -> list[AppModule]:
-    """Return the modules of the app in the file or folder `path`, the one with `main` first.
+    """Return the modules of the app at `path`, a file or folder. The first one defines `main`.
 
     Raises:
         UserError: A board could not run the app. The message names the file and line.
@@ -162,7 +162,7 @@ def _check_names(
     `app_modules` and `failing` are the results of `_follow_imports`. A problem that is certain to
     make the app fail raises UserError instead.
     """
-    # A Reach says how certain it is that an error in some code makes the app fail.
+    # Each piece of code gets a Reach, which says how likely an error there is to break the app.
     reach_by_file = {}  # {source file: (Reach of its top level, Reach of its functions)}
     compiled_names = set()  # the names in the app's .mpy files
     replaced_names = set()  # the names in the app's own versions of the image's libraries
@@ -181,7 +181,7 @@ def _check_names(
         {file: source.parse_file(file) for file in reach_by_file}, compiled_names
     )
 
-    # A failing import is only a warning if it is optional, or if nothing calls its code.
+    # A failing import is an error. If it is optional or in unused code, it is just a warning.
     warnings = []
     for (file, line, why), is_required in failing.items():
         error = source.error_at(file, line, why)
@@ -232,7 +232,7 @@ def strings(app_modules: list[AppModule]) -> Iterator[tuple[AppModule, int, str]
 
 
 def _find_mains(path: Path) -> dict[Path, ast.AsyncFunctionDef]:
-    """Return {file: its `async def main`} for the candidates for the app's main module.
+    """Return {file: its `async def main`} for each file that could be the main module.
 
     A file with a syntax error is reported only if it may be the main module.
     """
@@ -368,7 +368,7 @@ def _locate(path: Path) -> Path | None:
 
     As in MicroPython, the search order is package, .py file, .mpy file.
     """
-    # Compare with a listing, because the file systems of macOS and Windows ignore case.
+    # Look for the exact name in the folder, because `exists()` ignores case on macOS and Windows.
     names = os.listdir(path.parent) if path.parent.is_dir() else []
     is_package = path.name in names and any(file.suffix in _SUFFIXES for file in path.rglob("*py"))
     if is_package:

@@ -29,7 +29,7 @@ class Code(NamedTuple):
 
 
 def read_number(file: io.BytesIO) -> int:
-    """Read an unsigned integer of variable length. Raises ValueError at the end of the file."""
+    """Read an unsigned integer of variable length. Raises ValueError if the file ends too soon."""
     value = 0
     while True:
         (byte,) = file.read(1)
@@ -93,7 +93,7 @@ class Module:
         if kind == _TUPLE:
             return tuple([self._read_constant() for _ in range(size)])
         data = self._file.read(size)
-        # An .mpy file stores these numbers as decimal text.
+        # An .mpy file stores integers and floats as decimal text.
         if kind == _INT:
             return int(data)
         if kind == _FLOAT:

@@ -53,7 +53,7 @@ def load(path: Path, is_source: bool = False) -> PackedApp:
 
 
 def sources(path: Path) -> dict[str, bytes]:
-    """Check an app as `load` does, and return its sources and files, as `pack` takes them."""
+    """Run the same checks as `load`, and return the app's sources and files, ready for `pack`."""
     app_modules = modules.find(path)
     for module in app_modules:
         if module.is_compiled:
@@ -107,7 +107,7 @@ def pack(contents: dict[str, bytes]) -> PackedApp:
     name = next(iter(contents)) + ".py"  # The first module has `main`.
     code_by_path, packed_files = split_app(contents)
     digest_by_path = digests(code_by_path)
-    # The bundle is a line that lists the modules, then the modules, then the other files.
+    # The bundle's first line lists the modules. Their code follows, and then the other files.
     head = " ".join(
         f"{path} {len(code)}:{digest_by_path[path]}" for path, code in code_by_path.items()
     )

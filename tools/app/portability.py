@@ -131,9 +131,8 @@ def _max_reach(node: ast.AST, field: str, function_reach: Reach) -> Reach:
     # The operands of `and` and `or` run conditionally, like the branches of an `if`.
     if isinstance(node, ast.BoolOp) or (isinstance(node, ast.If | ast.IfExp) and field != "test"):
         test = node if isinstance(node, ast.BoolOp) else node.test
-        # A branch is GUARDED if its condition tests the platform. Any other branch is treated like
-        # a function's body, which may also never run: it is CERTAIN in an app's own code, and
-        # POSSIBLE in a library.
+        # A branch is GUARDED if its condition tests the platform. Other branches get the same Reach
+        # as a function's body: at most CERTAIN in an app's own code, and POSSIBLE in a library.
         return Reach.GUARDED if _TESTS_PLATFORM.search(ast.unparse(test)) else function_reach
     if isinstance(node, ast.Try) and field != "finalbody":
         caught = _caught_exceptions(node)
@@ -170,7 +169,7 @@ class _Scope:
     """
 
     def __init__(self, tree: ast.Module, assigned: set[str], defined: set[str]) -> None:
-        # This maps each name that the module binds to its meanings, as `_bindings` yields them.
+        # This is {name: its meanings} for every name that the module binds. See `_bindings`.
         self._meanings: dict[str, set[str | None]] = defaultdict(set)
         # These names are not reported as missing.
         self._exempt = set(assigned)
@@ -185,7 +184,7 @@ class _Scope:
 
     def problems(self, node: ast.AST) -> Iterator[tuple[str, Reach]]:
         """Yield (message, certainty) for each reason why `node` may fail on a board."""
-        # Check that a board has each (module or class, name) to which `node` refers.
+        # A reference is a pair such as ("time", "sleep"). Check that each one exists on a board.
         references = [self._resolve(node)]
         if isinstance(node, ast.ImportFrom) and (module := _imported_from(node)):
             references = [(module, alias.name) for alias in node.names if alias.name != "*"]
@@ -245,7 +244,7 @@ class _Scope:
         # Accept a method that may belong to one of the app's own objects, or to a file.
         if method in self._defined or method in self._exempt or method in _FILE_METHODS:
             return None
-        # Map each type that has the method to the reason why the call fails on it, or to None.
+        # For each type with this method, find out why the call would fail. None means no problem.
         if owners := subset.methods_of_boards().get(method):
             reasons = {kind: subset.why_rejected(kind, method, None, keywords) for kind in owners}
         else:

@@ -55,7 +55,7 @@ def read(path: Path) -> bytes:
 
 
 def check_api_use(path: Path) -> None:
-    """Raise UserError, with the line, for the first misuse of the API in the module at `path`."""
+    """Raise UserError if the module at `path` misuses the API. It points to the first mistake."""
     for node, mistake in _mistakes(parse_file(path)):
         raise error_at(path, node.lineno, mistake)
 
@@ -201,8 +201,10 @@ def _misplaced_awaits(tree: ast.Module, parents: dict) -> Iterator[tuple[ast.exp
 def _is_cluster(node: ast.expr, functions: list) -> bool:
     """Return whether the expression `node` refers to the app's Cluster.
 
-    It does if it names the first parameter of `main`, or another function's parameter `cluster`,
-    and nothing assigns to that name. `functions` are the functions around `node`, innermost first.
+    Two variables count: the first parameter of `main`, and a parameter called `cluster` in any
+    other function. A variable that is reassigned does not count.
+
+    `functions` are the functions around `node`, innermost first.
     """
     if not isinstance(node, ast.Name):
         return False

@@ -22,7 +22,7 @@ TYPE = "type"
 ALIAS = "alias"
 VERSION = "version"
 POSITIONAL = "/"  # This mark follows a function that takes no keyword arguments.
-# This mark says that the table does not list all names of an owner (a module or a class).
+# A module or class with this mark may have more names than the table lists.
 UNKNOWN = "*"
 
 BUILTINS = "builtins"
@@ -163,7 +163,7 @@ def lacks(owner: str, name: str) -> bool:
 def raises_attribute_error(module: str, name: str) -> bool:
     """Return True if `from module import name` raises AttributeError on a board, not ImportError.
 
-    MicroPython does not convert the error of a module's `__getattr__`.
+    The error comes from the module's `__getattr__`. Unlike CPython, MicroPython passes it on as is.
     """
     return lacks(module, name) and "__getattr__" in names_in(module)
 
@@ -203,7 +203,7 @@ def replacement(path: str) -> str | None:
 
 
 def why_missing(owner: str, name: str) -> str:
-    """Return the message that MicroPython's `owner` has no `name`, with advice if there is any."""
+    """Return an error message saying that `owner` lacks `name`, plus any known workaround."""
     path = path_of(owner, name)
     return _with_advice(f"MicroPython has no `{path}`", replacement(path))
 

@@ -27,9 +27,9 @@ from raftnow.tools.image.partitions import TABLE_ADDRESS
 # Disable esptool's hex dump, which it computes for every packet even when tracing is off.
 loader.HexFormatter.__str__ = lambda self: ""
 
-# The attempts to enter the bootloader alternate between these pairs of (esptool's connect mode,
-# number of tries). "no-reset" finds a chip that is in its bootloader already. That happens after
-# native USB has reconnected or the user has pressed BOOT.
+# There are two ways to reach the bootloader, used in turn. Each is (esptool's connect mode, number
+# of tries). "no-reset" is for a chip that is in its bootloader already, as it is after native USB
+# has reconnected or the user has pressed BOOT.
 _ATTEMPTS = (("default-reset", 4), ("no-reset", 1))
 # After this many attempts, the user is asked to press the buttons.
 _AUTOMATIC_ATTEMPTS = 4
@@ -131,7 +131,7 @@ class Chip:
             serial_port.inter_byte_timeout = None
             return esptool.detect_chip(serial_port, connect_mode=mode, connect_attempts=tries)
         except esptool.FatalError as error:
-            # This message means that a chip answered but is unknown, so retrying is pointless.
+            # If a chip answers but esptool does not recognize it, retrying is pointless.
             if "Failed to autodetect" in str(error):
                 raise
         except _CONNECTION_ERRORS:
@@ -199,7 +199,7 @@ class Chip:
         bootloader. Such a chip is reset by its watchdog instead (esptool's manual, "Leaving
         Download Mode in USB-Serial/JTAG Mode"). esptool has no watchdog reset for an ESP32-C6.
         """
-        esp: Any = self._esp  # Only the classes of some chips have the register below.
+        esp: Any = self._esp  # esptool defines the RTC_CNTL constants only for some chips.
         uses_native_usb = esp.uses_usb_jtag_serial() or esp.uses_usb_otg()
         if not uses_native_usb:
             esptool.reset_chip(esp, "hard-reset")
@@ -291,7 +291,7 @@ class Chip:
             progress(done, len(chunks))
 
     def _write(self, address: int, data: bytes) -> None:
-        # `flash_size` matters only for the bootloader, in whose header esptool stores the size.
+        # esptool puts `flash_size` in the bootloader's header. It does not affect other writes.
         # `force` skips esptool's compatibility checks, which we have already made.
         options = {"flash_size": "detect", "force": True, "compress": True}
         self._call_with_retry(

@@ -51,13 +51,13 @@ def lock_out(
         try:
             plugged[flasher.mac_at(port)] = port
         except BoardError as error:
-            reporter.info(port.name, str(error))  # The port may belong to any other device.
+            reporter.info(port.name, str(error))  # The device might not be a board at all.
     stolen = [board for board in cluster.boards if board.chip not in plugged and is_stolen(board)]
     cluster = _exclude_stolen(cluster, stolen)
     if not any(board.role == NODE for board in cluster.boards):
         raise BoardError("no node would be left, so nothing was changed: plug in your nodes")
 
-    # Ask first. Then save the cluster file, and update the boards that are plugged in.
+    # Get the user's consent before changing the cluster file or any board.
     if pending := _boards_with_old_secret(cluster):
         flasher.confirm_deletion(pending)
     cluster.save(path)

@@ -21,9 +21,8 @@ from raftnow.tools.image import images
 from raftnow.tools.sim.timing import model, probes
 
 CODE = pathlib.Path(__file__).with_name("measure_on_board.py")
-# `_START_NODE` is a script that sets up the board's own node as a boot does, but does not run it.
-# Memory is measured in this state. Measuring it after the benchmarks would distort the figures,
-# because the benchmarks make the heap grow into memory that Wi-Fi could use.
+# This script creates the board's node, as at boot, so that its memory use can be measured. The node
+# does not run. Use a fresh session: the benchmarks grow the heap, which leaves less for Wi-Fi.
 _START_NODE = """
 import esp32, gc, machine
 from raftnow.firmware.board import start
@@ -67,7 +66,7 @@ def measure_board(port: Port) -> dict:
 
 
 def flash_mhz(header: bytes) -> int | None:
-    """Return the flash clock in MHz from the `header` of an application, or None if unknown."""
+    """Read the flash speed in MHz from an application's `header`. Return None if it is unknown."""
     if header[0] != images.MAGIC:
         return None
     kind = images.BY_NUMBER.get(header[_CHIP_ID_AT])
@@ -162,7 +161,7 @@ def save(report: dict, folder: str = SAVED) -> pathlib.Path:
 
 
 def _prepare(board: SerialBoard) -> dict:
-    """Load measure_on_board.py on the board, and return its model and MicroPython version."""
+    """Load measure_on_board.py on the board. Return the board's model and MicroPython version."""
     identity = provision.identify(board)
     if not identity.is_ours:
         raise BoardError(

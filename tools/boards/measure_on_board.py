@@ -38,7 +38,7 @@ _STALLED_MS = 8000
 _CONFIG = {"cluster": "measure", "secret": "00" * 16, "voters": [1, 2]}
 # The clock that the two nodes share advances in steps of this length.
 _STEP_MS = 10
-# tools.sim.timing.probes passes these numbers to `_Stopwatch.mark`, as its `move`.
+# These are values for the `move` argument of `_Stopwatch.mark`. They match tools.sim.timing.probes.
 _ENTER = 0
 _LEAVE = 1
 _SWITCH = 2
@@ -237,7 +237,7 @@ def mhz() -> int:
 
 
 def image_header() -> "list[int]":
-    """Return the first bytes of the running application, which include its flash clock."""
+    """Return the header of the running application. The host reads the flash speed from it."""
     header = bytearray(16)
     esp32.Partition(esp32.Partition.RUNNING).readblocks(0, header, 0)
     return list(header)
@@ -256,7 +256,7 @@ def _median(times_us: "list[int]") -> int:
 def flash_us(size: int) -> "tuple[int, int]":
     """Return the times in us to erase a sector and to write `size` bytes, as the journal does.
 
-    If the power fails meanwhile, the journal erases the sector later.
+    A power failure during the test does no harm: the journal erases the test sector later.
     """
     partition = esp32.Partition.find(esp32.Partition.TYPE_DATA, label="raft")[0]
     storage = ring_storage.RingStorage(partition)

@@ -75,8 +75,8 @@ end = bytearray(32)
 esp32.Partition(esp32.Partition.RUNNING).readblocks(%d, end, %d)
 print(binascii.hexlify(end).decode())
 """
-# `_DELETE` is a script that deletes each top-level file or folder whose path meets a condition. The
-# placeholder takes the rest of that condition, such as "== '/app.py'".
+# This script deletes top-level files and folders. To choose which, replace %s with a test of the
+# path, such as "== '/app.py'".
 _DELETE = """
 import os
 def delete(folder, is_chosen):
@@ -198,7 +198,7 @@ def forget(board: SerialBoard) -> None:
 
 
 def delete_files(board: SerialBoard) -> None:
-    """Delete all files except the config, so that no code or settings of an app remain."""
+    """Delete all files except the config, so that an app leaves no code or settings behind."""
     board.run(_deletion_script(path_test=f"!= {CONFIG!r}"))
     erase_integers(board, *_PUSHED_KEYS)
 
@@ -229,7 +229,7 @@ def compiled_app(path: Path) -> Files:
 
 
 def app_on(board: SerialBoard) -> Files:
-    """Return the app that was flashed on a board, like `compiled_app`, or {} if there is none."""
+    """Return a board's flashed app as {path on the board: data}, or {} if there is none."""
     has_app = board.run(f"import os; print({app_files.FLASHED!r} in os.listdir('/'))")
     return {_APP: board.read(_APP)} if has_app.strip() == "True" else {}
 
@@ -282,6 +282,6 @@ def provision(board: SerialBoard, files: Files, config: dict) -> int:
             board.write(path, data)
             sent += 1
     if _APP in files and APP_SOURCE in digests_on_board:
-        # The board would run this file instead of the new app.
+        # A leftover source file would run instead of the new app.
         board.delete(APP_SOURCE)
     return sent

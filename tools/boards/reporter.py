@@ -87,6 +87,6 @@ class ConsoleReporter:
         with self._lock:
             self._bars.stop()
             if not typer.confirm(printable(question), err=True):
-                # A port gets its entry in `_tasks`, a progress bar, when its board is written to.
+                # `_tasks` holds the progress bars, so it is empty until flashing begins.
                 has_begun_flashing = bool(self._tasks)
                 raise BoardError("cancelled" if has_begun_flashing else "nothing was changed")

@@ -49,7 +49,7 @@ def report(cluster: ClusterConfig, chips: Collection[str], say: Callable[[str], 
             f"There is no leader after {_FORM_S} s. {_likely_reason(cluster, heard, flashed_nodes)}"
         )
         say("'raftnow status' looks again.")
-        # A node that this run has not flashed may be unplugged, which excuses a missing leader.
+        # Fail only if this run has flashed every node. Otherwise some may simply be unplugged.
         has_flashed_all = flashed_nodes == cluster.node_ids
         return not has_flashed_all
 
@@ -122,8 +122,8 @@ def _next_command(cluster: ClusterConfig) -> str:
 def _command_line(cluster: ClusterConfig, target: str, words: str) -> str:
     """Return a command line for the user to type: `raftnow` followed by `words`.
 
-    If we were started by make, `raftnow` may not be on the user's PATH. The command is then `make`
-    followed by `target`.
+    If make started this program, return `make` followed by `target` instead, because `raftnow` may
+    not be on the user's PATH.
     """
     option = "" if cluster.path == PATH else f"--cluster {shlex.quote(str(cluster.path))}"
     if "MAKELEVEL" not in os.environ:

@@ -50,7 +50,7 @@ def usb_targets(
 ) -> list[UsbTarget]:
     """Return a Target for each of `ports`, with its board's node id if that can be found."""
     node_by_mac = {board.chip: board.id for board in cluster.boards}
-    # On native USB, the serial number is the MAC address. Any other number matches no board.
+    # On native USB, the serial number is the MAC address. An adapter's serial number won't match.
     nodes = {port: node_by_mac.get(port.mac or port.serial_number) for port in ports}
     unidentified = [port for port, node in nodes.items() if node is None]
     nodes.update(cable.find_nodes(unidentified, cluster))
@@ -99,8 +99,8 @@ def update_one_by_one(
         if successors and leader not in updated:
             _transfer_leadership(link, leader, successors, on_progress)
 
-        # The node will count as back once it reports a later boot, and has applied all that is
-        # committed now.
+        # Record each node's current boot, and the leader's applied index. They show later whether
+        # the updated node has restarted and caught up.
         boots_before = {node: seen.boot for node, seen in link.client.nodes.items()}
         committed = link.read(link.wait_leader(LEADER_S), READ_S).applied_index
         node = board.install()
@@ -122,7 +122,8 @@ def _transfer_leadership(
 ) -> None:
     """Transfer leadership to the first of `successors` that can lead.
 
-    If the nodes are spread out in a row, it may be that no successor reaches a majority.
+    Every transfer may fail. If the nodes stand in a long row, for example, the leader may be the
+    only one within radio range of a majority.
     """
     # `dict.fromkeys` removes duplicates and keeps the order.
     for node in dict.fromkeys(successors):

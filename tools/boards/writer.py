@@ -23,7 +23,7 @@ from raftnow.tools.image.firmware import app_modules, firmware_image, with_fast_
 SAVED = "saved"  # a folder next to the cluster file
 # A short capture of the console suffices, because a board in a boot loop repeats its output.
 _CONSOLE_S = 5
-# ESP-IDF's panic handler and bootloaders print these words about an image that does not run.
+# ESP-IDF's panic handler and bootloaders print these messages when an image fails to run.
 _CRASH = re.compile(r"Guru Meditation|abort\(\) was|No bootable app|invalid header|flash read err")
 _BROWNOUT = "Brownout detector"
 
@@ -217,7 +217,7 @@ class ImageWriter:
             ) from None
 
     def save(self, board: SerialBoard, identity: BoardIdentity) -> bool:
-        """Back up the files of a board before it is erased. Return False if it lists none."""
+        """Back up the files of a board before it is erased. Return False if no files are found."""
         contents = {path: board.read(path) for path in board.files()}
         folder = self._archive(identity.chip, contents)
         self._reporter.info(board.port, f"saved its {len(contents)} files in {folder}")

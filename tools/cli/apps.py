@@ -48,7 +48,7 @@ def show(context: typer.Context, cluster: ClusterName = "", as_json: Json = Fals
 
     Without a subcommand, show each node's app, its uptime and its errors.
     """
-    # Typer also calls this function before each subcommand, which would not see these options.
+    # Typer also calls this function before a subcommand. Options given here do not carry over.
     if context.invoked_subcommand is not None:
         if cluster:
             corrected = f"raftnow app {context.invoked_subcommand} --cluster {cluster}"
@@ -146,7 +146,7 @@ def restart(nodes: Nodes = None, cluster: ClusterFile = "") -> None:
         for request in failed:
             progress(f"{client.label(request.node or 0)}: {request.text}")
 
-        # Wait, so that an app that fails right after its start has reported its error.
+        # The app may fail right after it starts, so give it time to report an error.
         link.run(lambda: False, ERROR_WAIT_S)
         reports = read_app_statuses(link, chosen)
 
@@ -207,9 +207,9 @@ def _runs_another_app(link: Link, reports: dict[int, AppStatus | None], number: 
 def _fail_as_replaced(
     reports: dict[int, AppStatus | None], number: int, names: dict[int, str]
 ) -> None:
-    """Print the errors of the app `number`, which the cluster no longer runs, and exit.
+    """Print the errors of app `number`, and exit.
 
-    Errors of the app that runs in its place are not printed.
+    The cluster has already switched to another app. That app's errors are not printed.
     """
     errors: dict[int, str | None] = {}
     for node, report in reports.items():

@@ -155,8 +155,9 @@ def recover(
 ) -> None:
     """Recover a cluster that has permanently lost its majority.
 
-    Shows which data may be lost, and asks for confirmation. Connect the board
-    with the newest data by USB. The other nodes rejoin automatically.
+    Find the board that has the newest data, and connect it by USB. The command
+    shows which data may be lost, and asks for confirmation. After the recovery,
+    the other nodes rejoin automatically.
     """
     from raftnow.tools.boards import ports, recovery, serial
 
@@ -195,9 +196,9 @@ def rotate_secret(
     secret, the old one stops working.
 
     With --stolen, the command asks which of the unplugged boards to lock out.
-    After a confirmation, it deletes the apps and other files of all remaining
-    boards. The cluster is unavailable until most voting nodes have the new
-    secret. For a board that has merely died, use 'raftnow cluster remove'.
+    Once you confirm, it deletes the apps and other files from the boards that
+    you keep. The cluster is unavailable until a majority of the voters have the
+    new secret. For a board that has merely died, use 'raftnow cluster remove'.
     """
     flashing = import_extra("raftnow.tools.boards.flash")
     from raftnow.tools.boards import ports
@@ -240,7 +241,7 @@ def destroy(
 
     name = ClusterConfig.load(cluster).name
     if force and not port:
-        chosen_ports = find()  # Unlike `ports.choose`, this accepts that no board is plugged in.
+        chosen_ports = find()  # `ports.choose` would fail if no board were plugged in.
     else:
         chosen_ports = ports.choose(port, want_all=True)
     with ConsoleReporter(yes) as reporter:

@@ -19,11 +19,11 @@ from raftnow.tools.demo.running_demo import CLUSTER_FILE, is_running
 
 
 def find_cluster(named: str) -> str:
-    """Return the path of the cluster file to use: `named`, the running demo's, or the nearest.
+    """Return the path of the cluster file to use.
 
-    A running demo takes precedence over the nearest file, so that experiments do not change real
-    boards. But opening the demo must not silently redirect a script's commands. So if both exist
-    and there is no terminal, the command fails.
+    The first choice is `named`, then the running demo's file, then the nearest file. Preferring the
+    demo keeps experiments away from real boards. A script must not switch to the demo unnoticed,
+    though. So without a terminal, the command fails if it finds both a demo and a nearby file.
     """
     if named:
         return named

@@ -25,8 +25,8 @@ def push(yes: Yes = False, cluster: ClusterFile = "") -> None:
     a time. If a node cannot reach the leader with the new settings, all nodes
     go back to the old ones.
 
-    To change fast_flash or the collector's settings, use 'raftnow flash' and
-    USB instead. A push does not notice edits to those.
+    This command ignores edits to fast_flash and to the collector's settings.
+    To apply those, connect the boards by USB and run 'raftnow flash'.
 
     The exit code is 3 if the settings were applied, but the MQTT gateway fails.
     """

@@ -15,7 +15,7 @@ SYNONYMS = {
     **dict.fromkeys(("del", "rm"), "delete"),
     **dict.fromkeys(("deploy", "run", "upload"), "app push"),
 }
-# Each pattern describes what the value of its option looks like.
+# Each regex matches a typical value of the option. It helps to guess which option was left out.
 SHAPES = {
     "--cluster": r".*\.toml",
     "--port": r"/dev/.*|COM\d+",

@@ -118,7 +118,7 @@ def get(
 
 
 def _suggest_keys(missing: str, keys: list[str]) -> str:
-    """Return a hint that names the `keys` which the user may have meant by `missing`."""
+    """Return a hint for a key that is `missing`. It suggests some of the existing `keys`."""
     keys = sorted((key for key in keys if key != missing), key=natural_order)
     if with_prefix := [printable(key) for key in keys if key.startswith(missing)]:
         listed = ", ".join(with_prefix[:SHOWN])
@@ -179,7 +179,7 @@ def add(
     """Add to an integer value atomically."""
 
     async def write(store: Connection) -> None:
-        # None stands for the present value, which is not needed to parse `delta`.
+        # Parsing `delta` does not need the key's current value, so pass None.
         (number,) = read_values("add", None, delta)
         assert isinstance(number, int)
         await store.add(key, number, ttl=ttl)

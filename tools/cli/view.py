@@ -38,7 +38,7 @@ DEMO_PORT = 5310
 # The tour accepts only these options of the demo.
 TOUR_OPTIONS = {"tour", "port", "seed", "bug"}
 SCREEN_S = 10  # timeout for connecting to the display
-# The demo suggests one command to try for each of these examples, and `status` for other apps.
+# The demo suggests a command that suits its example. For any other app, it suggests `status`.
 SUGGESTIONS = {"lamp": "set lamp false", "thermostat": "set goal 25", NO_APP: "set 2 34"}
 Recording = Annotated[str, typer.Argument(help="A recording (a .raftlog file).")]
 Plain = Annotated[bool, typer.Option("--plain", help="Print one line for each event.")]
@@ -55,17 +55,17 @@ def _parse_nodes(nodes: str, learners: str) -> tuple[list[str], list[str]]:
 
 
 def _parse_names(option: str, text: str, earlier: list[str]) -> list[str]:
-    """Return the node names that `text`, the value of `option`, stands for. Exit if it is invalid.
+    """Parse `text` into a list of node names. If it is invalid, exit with an error about `option`.
 
-    `text` is either a comma-separated list of names, or a number of nodes. A number gives that many
-    empty names. `earlier` has the names of the nodes that the cluster has so far.
+    `text` is a list or a count: "fan,shed" gives ["fan", "shed"], and "2" gives ["", ""].
+    `earlier` has the names of the nodes that the cluster has so far.
     """
     try:
         if re.fullmatch(r"-?[0-9]{1,9}", text):
             count = int(text)
             if count < 0:
-                # Let `check_size` raise its error here. Below, a negative count could pass, because
-                # the earlier nodes are added to it.
+                # Reject a negative count now. The next check could miss it, because that check sees
+                # only the total.
                 check_size(count)
             check_size(len(earlier) + count)
             return [""] * count
@@ -157,8 +157,8 @@ def demo(
     """Run a cluster of simulated nodes, in the viewer or the terminal.
 
     With --tour, the demo prints a short tour and exits. The exit code is 0 if all copies of the
-    store agree. Without a screen or a terminal, as in a pipe, the tour is the default, provided
-    that you pass no options besides --port and --seed.
+    store agree. The demo also prints the tour if it has neither a screen nor a terminal, as in a
+    pipe. Passing any option other than --port or --seed turns this fallback off.
     """
     from raftnow.tools.app.budget import Footprint
     from raftnow.tools.app.packing import sources
@@ -175,7 +175,7 @@ def demo(
         if bug not in BUGS:
             fail(f"there is no bug '{bug}': choose one of {', '.join(BUGS)}")
         make_demo = partial(BrokenDemo, bug)
-        # The bugs are shown on an array of five integers, without an app.
+        # A demo with a bug runs no app. Its store is an array of five integers.
         example = NO_APP
 
     typed_options = _given_options(context)
@@ -346,7 +346,7 @@ def _missing_library_text(which: str) -> str:
 def _viewer_if_possible() -> ModuleType | None:
     """Return the viewer's module, or None if the viewer cannot run.
 
-    Print the reason, except on a machine without a screen, where nobody expects a window.
+    If it cannot run, print why. Stay silent if there is no screen, as nobody expects a window then.
     """
     try:
         return import_viewer()

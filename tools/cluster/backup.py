@@ -208,7 +208,7 @@ def restore(link: Link, wanted: Values, on_progress: Callable[[], object]) -> No
         LinkError: The cluster is unreachable or has no leader.
         UserError: The store could not be read, or still differs after ROUNDS rounds.
     """
-    # `why` explains a store that still differs in the end. A failed write replaces this default.
+    # If the restore gives up, it reports this reason, unless a failed write provides a better one.
     why = "another client is writing the same keys"
     rounds_left = ROUNDS
     while todo := _remaining_changes(link, wanted):

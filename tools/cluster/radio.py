@@ -16,10 +16,10 @@ from raftnow.tools.rates import MBITS, RATES
 
 LISTEN_S = 10
 READ_S = 3
-# With fewer frames than this, no loss rate is reported.
+# A link's loss rate is reported only if it is based on at least this many frames.
 FRAMES_MIN = 20
 LOSS_HIGH = 0.1
-# Above this RSSI, distance does not explain lost frames.
+# If a link is stronger than this and still loses frames, distance is not the cause.
 LOUD_DBM = -70
 # A link's RSSI should exceed the rate's minimum by this margin, because the signal varies as people
 # and doors move.

@@ -55,7 +55,7 @@ def remove_node(path: str | PathLike, node: str, confirm: Callable[[str], None])
     if has_successor:
         return f"the old board is removed, and the new one can join as {label}"
 
-    cluster = ClusterConfig.load(path)  # The file may have changed while the question was open.
+    cluster = ClusterConfig.load(path)  # The file may have changed while we waited for the user.
     cluster.boards = [board for board in cluster.boards if board.id != node_id]
     cluster.save(path)
     return f"{label} is removed. If its board was stolen: 'raftnow cluster rotate-secret --stolen'"
@@ -83,7 +83,7 @@ def _resolve_node_id(node: str, cluster: ClusterConfig, report: dict) -> int:
         raise UserError(str(error)) from None
     known = cluster.node_ids | names.keys()
     if node_id not in known:
-        # With `count=0`, the nodes are listed one by one, even though these are all of them.
+        # Pass `count=0` to get a list of names instead of the words "all nodes".
         known_names = node_names(known, count=0, names=names)
         raise UserError(f"there is no node {node_id} here, only {known_names}")
     return node_id

@@ -160,8 +160,8 @@ def _add_differences(push_plan: Plan, link: Link, cluster: ClusterConfig, node: 
     needs_usb = report.usb_digest != config["usb_digest"]
     if not needs_push and not needs_usb:
         if report.running != report.desired:
-            # The node's settings match the file, but the last push asks for others. The node has
-            # not tried those settings yet, or they have failed on it.
+            # The node matches the file, but the last push told it to use different settings. Either
+            # it has not tried them yet, or they have failed.
             push_plan.changes.setdefault("withdraw the last push", []).append(node)
         return
 
@@ -175,8 +175,8 @@ def _add_differences(push_plan: Plan, link: Link, cluster: ClusterConfig, node: 
     if enables_wifi:
         push_plan.with_less_heap.append(node)
 
-    # Split the changes into those that can be pushed and those that need USB. If a group's digest
-    # differs although the group is empty, list the general description `unknown`.
+    # Some changes can be pushed, and others need USB. Each group has a digest. If a digest differs
+    # but we cannot tell which setting changed, show the generic text in `unknown`.
     changes = dict(_differences(old, new))
     usb_changes = [changes.pop(name) for name in USB_ONLY if name in changes]
     if needs_push:
@@ -266,7 +266,7 @@ def _differences(old: dict, new: dict) -> Iterator[tuple[str, str]]:
 def push(
     link: Link, cluster: ClusterConfig, push_plan: Plan, on_progress: Callable[[str], object]
 ) -> Outcome:
-    """Send the file's settings to all nodes, and wait until they have them or have rolled back.
+    """Send the file's settings to all nodes. Wait until the push succeeds or is rolled back.
 
     Raises:
         UserError: The push could not be started, or the cluster has become unreachable.
@@ -329,11 +329,11 @@ def _is_committed(link: Link, number: int, push_plan: Plan) -> bool:
 def _follow_rollout(
     link: Link, cluster: ClusterConfig, push_plan: Plan, number: int, on_progress: Callable
 ) -> Outcome:
-    """Report the rollout of the settings `number` until it ends or stalls, and return the result.
+    """Report the progress of a push until it ends or stalls, and return the result.
 
-    The nodes restart one at a time, and the leader reports whose turn it is. The rollout has ended
-    when every node that answers runs the desired settings, or has failed with them. The desired
-    settings are `number` at first, and the previous settings after a rollback.
+    `number` identifies the new settings. The nodes restart one at a time, and the leader reports
+    whose turn it is. The push is over when every responding node has either adopted the desired
+    settings or failed to. After a rollback, the desired settings are the old ones again.
     """
     # Wait for each voter that answered before the push, but not for learners, which may sleep.
     voters = {node for node in push_plan.reports if push_plan.members[node] == VOTER}
@@ -376,7 +376,7 @@ def _follow_rollout(
 
 
 def _have_settled(answers: dict[int, SettingsStatus], voters: set[int], desired: int) -> bool:
-    """Return True if the rollout of the settings `desired` has come to an end.
+    """Return True if the rollout is over. `desired` identifies the settings being rolled out.
 
     All `voters` must have answered. Each node that has answered must either run these settings or
     have failed with them.
@@ -394,7 +394,7 @@ def _leaders_report(link: Link) -> SettingsStatus | None:
 
 
 def _has_failed(report: SettingsStatus, number: int) -> bool:
-    """Return whether the pushed settings `number` have failed their trial on a node."""
+    """Return whether a push has failed its trial on a node. `number` identifies the push."""
     # A node negates `trial` after a failure. Number 0, the flashed settings, has no trial.
     return number > 0 and report.trial == -number
 
@@ -402,7 +402,7 @@ def _has_failed(report: SettingsStatus, number: int) -> bool:
 def _pending_nodes(
     nodes: Iterable[int], reports: dict[int, SettingsStatus], desired: int
 ) -> list[int]:
-    """Return the `nodes` that have not finished switching to the settings `desired`.
+    """Return the `nodes` that have not finished switching to the `desired` settings.
 
     Such a node has not answered, or runs other settings, or is still testing the new ones.
     """
@@ -422,9 +422,9 @@ def await_gateway(link: Link, cluster: ClusterConfig) -> dict | None:
         if leader := link.leader():
             reply = link.read(leader, POLL_S, STALE, GATEWAY_STATUS).values_as(tuple)
         if state := gateway_status.describe(cluster, reply or None):
-            # A report is good if it names no problem in "what". But a single good report may date
-            # from before the gateway's restart. So wait for two in a row, with a growing `since_s`.
-            # That field says for how long the gateway has been active.
+            # `what` describes a problem, and `since_s` is how long the gateway has been active. One
+            # problem-free report is not enough, because it may date from before the restart. Wait
+            # for two in a row, and check that `since_s` has grown.
             if last and not last["what"] and not state["what"]:
                 if state["since_s"] > last["since_s"]:
                     return state

@@ -61,7 +61,7 @@ DEGRADED = "degraded"
 DOWN = "down"
 EXIT_CODES = {HEALTHY: 0, DOWN: 1, DEGRADED: 3}
 
-# The first text of a problem says what is wrong, and the second says what to do.
+# A problem is two strings: what is wrong, and what to do about it.
 Problem = tuple[str, str]
 
 
@@ -123,14 +123,14 @@ def collect(cluster: ClusterConfig, seconds: float = LISTEN_S) -> dict:
         }
         differences = settings_problems(cluster, read_reports(link, reachable, PART_S))
 
-        # Ask the leader for the time of day or, without a leader, any reachable node.
+        # Ask the leader for the time of day. If there is no leader, ask any reachable node.
         asked_id = leader or min(reachable, default=None)
         facts["time"] = ask_time(link, asked_id, cluster.timezone) if asked_id else None
         facts["diverged"] = [node_id for node_id in reachable if link.is_diverged(node_id)]
         if leader:
-            # Reading the store gives the model the locks and the ephemeral keys.
+            # Read the store, so that the model learns about locks and ephemeral keys.
             link.read(leader, READ_S, STALE)
-            # A member that the leader hears, but this host does not, is merely out of range.
+            # If the leader still hears a missing member, that member is just out of our range.
             missing = _missing_members(members, reachable, facts)
             if missing and (distant := _heard_by_leader(link, leader, missing)):
                 facts["distant"] = distant
@@ -182,7 +182,7 @@ def _general_facts(
     if not members:
         facts["advice"] = link.advice_without_nodes()
     if simulation := link.client.subscription.state:
-        # A demo reports the parts of each simulated node, or None if the node has no power.
+        # In a demo, `parts` describes a node's hardware. It is None if the node has no power.
         facts["switched_off"] = [node for node, parts in simulation.nodes.items() if parts is None]
     if cluster.gateway and leader:
         reply = link.read(leader, PART_S, STALE, GATEWAY_STATUS).values_as(tuple)
@@ -192,8 +192,8 @@ def _general_facts(
 
 def _missing_members(members: dict[int, int], reachable: list[int], facts: dict) -> list[int]:
     """Return the members that are silent without a known reason."""
-    # A node that may sleep never counts as missing. The leader may have heard it during a brief
-    # wake-up, and the node would then wrongly be reported as out of the host's range.
+    # Leave out the nodes that may sleep. If one woke up briefly and only the leader heard it, the
+    # caller would wrongly conclude that it is out of the host's range.
     explained = {*reachable, *facts.get("switched_off", ()), *facts["may_sleep"]}
     present = {node_id for node_id, role in members.items() if role != REMOVED}
     return sorted(present - explained)
@@ -558,14 +558,14 @@ def _quorum_problems(nodes: list[dict], voters: _Voters, leader: int) -> Iterato
 
 
 def _general_problems(model: Model, facts: dict) -> Iterator[Problem]:
-    """Yield violated invariants, and the problems of the secret and of the gateway."""
+    """Yield any invariant violation, and any problems with the secret or the gateway."""
     # If a store is known to have diverged, `_store_and_app_problems` reports that instead.
     if model.alarms and not facts.get("diverged"):
         alarms = [event.text for event in model.events if event.kind == "alarm"]
         advice = "this is a bug: please record it with 'raftnow watch --record', and report it"
         if alarms[-1].startswith(STATE_MACHINE_SAFETY):
-            # If no majority agrees on the data, no node is told that its store has diverged, so the
-            # user must pick the node to repair.
+            # The cluster can tell which node has diverged only if a majority agrees on the data.
+            # Otherwise the user must pick the node to repair.
             advice += "; then run 'raftnow cluster repair' for the node whose data are wrong"
         yield alarms[-1], advice
 
@@ -639,7 +639,7 @@ def _agreed_settings(nodes: list[dict], leader: int | None) -> dict | None:
 
 
 def _describe_refusal(node: dict, agreed: dict) -> Problem:
-    """Describe a node that the others reject, because its settings differ from theirs."""
+    """Explain that the other nodes reject `node` because it has different settings."""
     differences = [
         f"{name} = {value} instead of {agreed[name]}"
         for name, value in node["settings"].items()

@@ -27,7 +27,7 @@ class aes:  # noqa: N801  MicroPython's name
         out[: len(data)] = self._crypt("decrypt", data)
 
     def _crypt(self, direction: str, data: bytes | bytearray | memoryview) -> bytes:
-        """Return `data` encrypted or decrypted, according to `direction`, by JavaScript code."""
+        """Call JavaScript to encrypt or decrypt `data`. `direction` says which."""
         return noble_aes.turn(direction, self._key, self._iv, to_js(bytes(data))).to_bytes()
 
 

@@ -54,9 +54,9 @@ class Bug:
     settings: dict = field(default_factory=dict)
 
     def node_overrides(self) -> dict[int, tuple[type[DemoNode], dict]]:
-        """Return the `node_overrides` argument that makes a LiveCluster give NODE this bug.
+        """Return {NODE: (node class, settings)}.
 
-        It has the form {NODE: (node class, settings)}.
+        Pass this to LiveCluster as `node_overrides` to put the bug into that node.
         """
         return {NODE: (self.node_class(), self.settings)}
 
@@ -126,7 +126,7 @@ class BugControls:
     def elect_with_buggy_vote(self) -> int:
         """Elect a new leader with the buggy node's vote, and return its id.
 
-        Enough nodes are powered off during the election that the candidate needs that vote.
+        Some nodes are powered off during the election, so the candidate needs that vote to win.
         """
         leader = self.ensure_bug_free_leader()
         successor, *others = (node for node in self.nodes if node not in (NODE, leader))
@@ -222,8 +222,8 @@ def _elect_with_old_entries(controls: BugControls) -> None:
                 link.flush()
         # Keep the pause short, or the leader would notice that it has lost its quorum.
         controls.pause(0.15)
-        # Isolate the leader, and also one of the other followers, so that a candidate needs the
-        # buggy node's vote. That follower is `others[0]`, which is in no group.
+        # Isolate the leader. Isolate `others[0]` too, by leaving it out of both groups. Now no
+        # candidate can win without the buggy node's vote.
         controls.simulated.part([[leader], [NODE, *others[1:]]])
         controls.link.wait_leader(WAIT_S, other_than=leader)
         controls.pause(1)

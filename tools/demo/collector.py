@@ -44,7 +44,7 @@ class SimulatedCollector(Collector):
         """Bridge pending frames, and send the simulation state if it has changed or is due.
 
         Args:
-            now_s: The caller's clock, needed because simulated time may be stopped.
+            now_s: The real time. Simulated time would not do, because the user can pause it.
         """
         self.step(int(self._live.world.now_ms))
         live = self._live

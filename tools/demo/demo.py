@@ -27,7 +27,7 @@ STEP_S = 0.005
 
 
 def bind_socket(port: int) -> socket.socket:
-    """Return a non-blocking UDP socket bound to `port` on loopback, or to any free port for 0.
+    """Return a non-blocking UDP socket on loopback. If `port` is 0, any free port is used.
 
     Raises:
         DemoError: The port is in use.
@@ -80,7 +80,7 @@ class Demo:
         self._udp = bind_socket(port)
         port = self._udp.getsockname()[1]
         if is_running(file):
-            # Another demo uses this cluster file, so add the port to the name of ours.
+            # Another demo has taken this file name. Append our port number to make it unique.
             file = file.with_stem(f"{file.stem}-{port}")
 
         self.cluster = ClusterConfig.create(

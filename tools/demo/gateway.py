@@ -63,7 +63,7 @@ class HostStream:
 
         After a failure, the next read or write raises the error.
         """
-        # Windows reports a failed connection attempt as an exceptional condition.
+        # On Windows, a socket that failed to connect shows up in the third list of `select`.
         return any(select.select([], [self._socket], [self._socket], 0))
 
     def read(self) -> bytes:

@@ -35,7 +35,7 @@ SPEED_MAX = 10.0
 # simulated time therefore falls behind.
 STEP_MAX_MS = 50
 _RETRY_MS = 500
-# Within this time, a replaced app has stopped, and its last write is committed.
+# After a switch of apps, the old app gets this long to stop and to have its last write committed.
 _STOPS_MS = 100
 
 
@@ -67,7 +67,7 @@ def _shared_settings(cluster: ClusterConfig) -> dict:
     settings = replace(cluster, boards=[]).node_config(first_node)
     del settings["id"], settings["voters"]
     if "gateway" in settings:
-        # The gateway's settings name the boards, so they need the complete configuration.
+        # The gateway's settings include the boards' names, so build them from the full config.
         settings["gateway"] = cluster.node_config(first_node)["gateway"]
     return settings
 
@@ -135,7 +135,7 @@ class LiveCluster(Observer[DemoNode]):
         self.heals = 0
         self.app_start: dict[int, int] = {}
         self._last_advance_s: float | None = None  # the caller's clock at the last advance()
-        # These are the name and the app of the example that was chosen last.
+        # This is the most recently chosen example, as (name, app).
         self._example: tuple[str, dict[str, bytes]] = NO_APP, {}
 
         world.at(0, self._write_first_values, NO_APP)

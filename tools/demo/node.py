@@ -72,7 +72,7 @@ class DemoNode(AppNode):
             if value:
                 self.set_input(pin, not self.circuit.user_inputs[pin])
         elif not value and self.circuit.user_inputs.get(pin):
-            # A pressed button is released. Delay that, so that an app that polls sees the click.
+            # Delay the button's release, or an app that polls the pin could miss a quick click.
             self.world.after(1000 * CLICK_MS, release, self._input_tokens[pin])
         else:
             self.set_input(pin, value)

@@ -21,7 +21,7 @@ from raftnow.tools.demo.running_demo import DemoError
 NODES = (1, 2, 3, 4, 5)
 # These times are simulated, so a busy host makes the tour slower but does not make it fail.
 WAIT_S = 10
-# The client tries for this long to write without a majority.
+# When the cluster has no majority, the client gives up on its write after this long.
 MINORITY_S = 3
 PAUSE_S = 2  # A pause before each step gives the user time to read.
 POLL_S = 0.1
@@ -46,8 +46,8 @@ def play(
     """
     traffic = _Traffic()
     with (
-        # A temporary cluster file hides these nodes from other commands, whose writes would change
-        # the tour's result.
+        # Put the cluster file in a temporary folder, where other commands will not find it. Their
+        # writes would change the tour's result.
         tempfile.TemporaryDirectory() as folder,
         Demo(
             len(NODES),

@@ -32,13 +32,13 @@ class Application:
         except (RuntimeError, KeyError, struct.error):
             raise ImageError(_DAMAGED) from None
 
-        # Copy the segments into mutable ones. The first holds the read-only data.
+        # Make mutable copies of the segments. The first segment holds the read-only data.
         segments = [
             ELFSection(b"", segment.addr, bytearray(segment.data), 0)
             for segment in self._image.segments
         ]
         self._constants = segments[0]
-        # esptool writes the segment with this name first.
+        # This special name makes esptool put the segment first in the image.
         self._constants.name = ".flash.appdesc"
         self._image.segments = sorted(segments, key=lambda segment: segment.addr)
         # Rejoin the RAM segments, which were split to fill gaps between the flash-mapped segments.

@@ -73,7 +73,7 @@ def with_fast_flash(image: Image) -> Image:
 
 
 def app_modules(app: dict[str, bytes]) -> dict[str, bytes]:
-    """Return the modules to freeze for an app, given as {module path: .mpy data}.
+    """Return the modules to freeze for an app. `app` is {module path: .mpy data}.
 
     Modules that cannot be frozen are left out. On a board, firmware.board.app_mount.mount finds
     the frozen ones by their digests.

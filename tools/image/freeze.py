@@ -120,7 +120,7 @@ def _register_modules(
 
 
 def _append_tables(image: Application, region_at: int, tables: "Tables") -> None:
-    """Append `tables` to the read-only data, whose memory region is described at `region_at`."""
+    """Append `tables` to the read-only data. `region_at` points to ESP-IDF's _REGION record."""
     # ESP-IDF treats the pages after the read-only data as free address space. Shrink that free
     # region by the pages that the new tables take.
     taken = _round_up(len(tables.data), _PAGE)
@@ -259,7 +259,7 @@ class Interpreter:
         return self.strings[number]
 
     def _find_region(self) -> int:
-        """Return the address of ESP-IDF's record of the flash region with the read-only data."""
+        """Find the flash region that holds the read-only data. Return its descriptor's address."""
         start = self._application.start
         end = self._application.end
         matches = []
@@ -268,7 +268,7 @@ class Interpreter:
             is_aligned = region_start % _PAGE == 0 and size % _PAGE == 0
             is_region = is_aligned and region_end == region_start + size
             contains_constants = region_start <= (start & _REGION_ADDRESS_MASK) < region_end
-            # The value 1 means only flash, and 3 means flash and other memory.
+            # `memory_types` is 1 if the region maps only flash, or 3 if it maps other memory too.
             is_flash = memory_types in (1, 3)
             if is_region and contains_constants and is_flash:
                 matches.append(at)
@@ -358,7 +358,7 @@ class Tables:
         sizes_at = self.add(bytes(map(len, new_texts)))
         pointers = [self.add(text + b"\0", step=1) for text in new_texts]
 
-        # An empty pool is not marked as sorted, because MicroPython would search it forever.
+        # Never mark an empty pool as sorted, or MicroPython's search would loop forever.
         flag = _SORTED if new_texts else 0
         length = len(new_texts)
         capacity = length
@@ -367,7 +367,7 @@ class Tables:
 
     def add_module(self, module: Module) -> int:
         """Add a module, and return its address."""
-        # A static qstr is a number already. Any other is a text, whose number is looked up.
+        # Convert each string to its qstr number. The static qstrs are numbers already.
         numbers = [
             entry if isinstance(entry, int) else self._qstr_numbers[entry]
             for entry in module.strings

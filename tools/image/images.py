@@ -103,7 +103,7 @@ class Image:
             major, minor = OLDEST
             raise ImageError(f"{source} is older than MicroPython {major}.{minor}")
 
-        # The image must have one application partition: the official one, or ours.
+        # The image must have exactly one application partition, in the official layout or in ours.
         table_start = partitions.TABLE_ADDRESS - kind.offset
         table = data[table_start : table_start + partitions.TABLE_BYTES]
         applications = [
@@ -174,7 +174,7 @@ def _load_official(kind: Kind) -> bytes:
         data = b""  # This fails the check below, which reports the error.
         why = str(error)
     else:
-        # This is reported only if the check below fails, as it does for a captive portal's page.
+        # The check below may still fail, for example if a captive portal sent its login page.
         why = "the checksum does not match"
 
     if not _is_official(kind, data):

@@ -66,7 +66,7 @@ def pack(partitions: Iterable[PartitionEntry]) -> bytes:
 
 
 def unpack(table: bytes) -> list[PartitionEntry]:
-    """Decode the TABLE_BYTES of a table. The result is empty if they hold no table."""
+    """Decode a partition table, which is TABLE_BYTES long. Return [] if it is not a table."""
     partitions = []
     for magic, kind, subtype, offset, size, label, _ in _ENTRY.iter_unpack(table):
         if magic != _ENTRY_MAGIC:
@@ -79,7 +79,7 @@ def unpack(table: bytes) -> list[PartitionEntry]:
 def with_file_system(partitions: Iterable[PartitionEntry]) -> list[PartitionEntry]:
     """Return `partitions` plus the partition `vfs`, which MicroPython adds at boot.
 
-    `vfs` takes the rest of the flash. Its size assumes the smallest supported flash.
+    `vfs` takes the rest of the flash. Here it is sized for the smallest supported flash chip.
     """
     partitions = list(partitions)
     end = max(partition.end for partition in partitions)

@@ -136,7 +136,7 @@ class SimulatedNode:
         """Schedule any work that all `nodes` share. World's constructor calls this last."""
 
     def close(self) -> None:
-        """Free the threads and event loops that this kind of node has."""
+        """Free the node's threads and event loops, if it has any."""
 
     # State
 
@@ -207,7 +207,7 @@ class SimulatedNode:
         self.durable = DurableView()
 
     def receive_app_chunk(self, message: Message) -> None:
-        """Hand the node an APP_CHUNK without the radio, and finish its file operations at once."""
+        """Deliver an APP_CHUNK directly, not by radio, and finish the file operations at once."""
         self.apps.on_app_chunk(message)
         jobs = self.running.replica.jobs
         while jobs:
@@ -348,8 +348,8 @@ class SimulatedNode:
     def stall(self, ms: float) -> None:
         """Pause the processor of a running node for `ms`.
 
-        The next step begins with the time from before the pause, as if the driver had been paused
-        just after it read its clock.
+        At the start of the next step, the clock still shows the time from before the pause. This
+        imitates a pause just after the driver has read its clock.
         """
         if self.alive:
             self._paused_us = self.world.now_us
@@ -474,7 +474,7 @@ class SimulatedNode:
     def _note_time(self) -> None:
         """Give the console's latest output a timestamp, as a board does.
 
-        This happens only after the second in which the output was printed has ended.
+        The timestamp is added later, once the clock has moved on to a new second.
         """
         if self.clock_ms() // 1000 > self._printed_s:
             self.console.note_time(self._printed_s)

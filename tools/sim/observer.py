@@ -42,7 +42,7 @@ class SimulatedRead:
 
 
 class Observer(Generic[Node]):
-    """The events of a world. Override those that you need, and join its `observers`."""
+    """The events of a world. Override the ones you need, and add the object to `observers`."""
 
     # Nodes
 
@@ -117,7 +117,7 @@ class Observer(Generic[Node]):
     def output_changed(self, node: Node) -> None:
         """An app has changed an output.
 
-        This method is called from the app's code. If it raises an error, the app might catch it.
+        This method is called from the app's code. So the app might catch an error raised here.
         """
 
     def app_failed(self, node: Node, error: BaseException) -> None:

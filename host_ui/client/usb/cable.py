@@ -12,7 +12,7 @@ from raftnow.host_ui.client.usb.line import SILENT_MS, Line, NodeState, Notice
 STEP_S = 0.005  # Ports are polled, because `select` cannot wait for them on Windows.
 _READ_BYTES = 4096
 _WRITE_S = 0.2
-# `close` waits this long for the node to close its tap.
+# `close` waits this long for the node to stop forwarding frames.
 _GOODBYE_MS = 300
 # A board gets this long to identify itself. That is enough even if opening its port restarts it.
 _IDENTIFY_MS = 3000
@@ -60,7 +60,10 @@ class Cable:
         return node if node and node.cluster in cluster.hashes else None
 
     def wait_for_node(self, cluster: ClusterConfig) -> int | None:
-        """Return the id of the node of `cluster` here, or None if none answers in a few seconds."""
+        """Return the id of the node on this port.
+
+        Return None if no node of `cluster` answers within a few seconds.
+        """
         end_ms = now_ms() + _IDENTIFY_MS
         while now_ms() < end_ms and not self.refusal_text(cluster):
             self.exchange()
@@ -70,7 +73,7 @@ class Cable:
         return None
 
     def refusal_text(self, cluster: ClusterConfig) -> str:
-        """Return why this port cannot lead to `cluster`, or "" if a node may still answer here."""
+        """Say why `cluster` is unreachable through this port. Return "" if it is worth waiting."""
         if self.is_broken:
             return f"the board at {self.port} is gone: plug it in again"
         if self.line.notice == Notice.NO_MEMORY:

@@ -17,7 +17,7 @@ _UNACKNOWLEDGED_MS = 300  # After this long, the KNOCKs in flight count as lost.
 _SEGMENT_BYTES = 62  # At most this many bytes are sent before each KNOCK.
 # At most this many KNOCKs may be unacknowledged at a time.
 _WINDOW = usb_tap.CONSOLE_BYTES // (_SEGMENT_BYTES + 1)
-_UNSENT_MAX = 1024  # With more bytes than this in the queue, further frames are rejected.
+_UNSENT_MAX = 1024  # New frames are rejected while the queue holds more bytes than this.
 _TEXT_MAX = 4096  # At most this many bytes of an incomplete line are kept.
 # This probe detects a board at the REPL, which echoes the "#". The backspace then erases the "#"
 # from the REPL's input. The firmware ignores both bytes.
@@ -82,7 +82,7 @@ class Line:
         return True
 
     def outgoing(self, now_ms: int) -> bytes:
-        """Return the bytes to write now. Their number is limited to fit the node's input buffer."""
+        """Return the bytes to write now, but no more than fit in the node's input buffer."""
         data = b""
         if now_ms - self.heard_ms >= SILENT_MS and not self._has_probed:
             # The node has gone silent. If the board is at the REPL, it will echo _ECHO_PROBE.
@@ -112,7 +112,7 @@ class Line:
 
     def take(self, data: bytes, now_ms: int) -> None:
         """Parse bytes read from the board. They may be damaged, or mixed with the app's output."""
-        # Continue the incomplete last line. Its length is limited, because it may never end.
+        # Append `data` to the unfinished line. Cap that line, in case no newline ever comes.
         text = self._text[-_TEXT_MAX:] + data
         *lines, self._text = text.split(b"\n")
         for line in lines:
@@ -140,7 +140,7 @@ class Line:
 
     def _take_chunk(self, chunk: bytes, now_ms: int) -> None:
         """Decode the records that `chunk` completes. Each holds a frame or the node's state."""
-        # Continue the incomplete last record. Its length is limited, because its END may be lost.
+        # Append `chunk` to the unfinished record. Cap that record, in case its END was lost.
         data = self._partial[: usb_tap.RECORD_MAX] + chunk
         *records, self._partial = data.split(usb_tap.END)
         for encoded in records:

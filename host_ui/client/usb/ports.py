@@ -56,7 +56,7 @@ _CLAIM_S = 3
 _RETRY_S = 0.02  # the interval between attempts to claim a port
 _RETURN_S = 10  # A port is back within this time after a reset.
 _LOOK_S = 0.1  # the interval between attempts to find and open a port
-# Before a port is closed, unsent bytes get this long to leave.
+# Pending output gets this long to be sent before the port is closed.
 _DRAIN_S = 0.05
 
 
@@ -88,7 +88,7 @@ class Port:
         return _port_of(adapter) if adapter else cls(name)
 
     def find_again(self) -> bool:
-        """Update `name`, which may change when a board restarts. Return False if it is absent."""
+        """Update `name`, which a restart may change. Return False if the port is gone."""
         if not self._is_on_usb():
             return True  # Such a port cannot be searched for, so it is assumed to be unchanged.
         names = [port.name for port in map(_port_of, _adapters()) if self._is_same_as(port)]
@@ -181,8 +181,8 @@ def _adapters() -> list[ListPortInfo]:
     """Return one port for each serial adapter on USB."""
     present = [port for port in _system_ports() if port.vid]  # Only USB ports have a vendor id.
 
-    # An adapter has two ports if both its maker's driver and the system's driver serve it. Only
-    # the maker's port is then kept.
+    # An adapter shows up as two ports if it has two drivers: the maker's and the system's. Keep
+    # only the maker's port.
     makers_ports = [port for port in present if port.device.startswith(_MAKERS_PORTS)]
     makers_locations = {port.location for port in makers_ports}
     return [
@@ -191,10 +191,10 @@ def _adapters() -> list[ListPortInfo]:
 
 
 def identity_of(name: str) -> str:
-    """Return the string by which `locate` finds the port `name` again, or "" if it is gone.
+    """Return a stable id for the port `name`, or "" if the port is gone.
 
-    The name of a USB port can change. So the string contains the adapter's serial number or,
-    failing that, the USB socket into which the adapter is plugged.
+    The name of a USB port can change, so `locate` searches by this id. The id contains the
+    adapter's serial number or, failing that, its USB socket.
     """
     if adapter := _adapter_at(name):
         return _identity(adapter)
@@ -224,9 +224,9 @@ def try_claim(name: str) -> BinaryIO | None:
 
 
 def _try_want(name: str) -> BinaryIO | None:
-    """Take the lock that tells other processes that this one is waiting for the port `name`.
+    """Take the "wanted" lock of the port `name`. Return None if the lock is already held.
 
-    Return None if the lock is already held.
+    The lock tells other processes that someone is waiting for the port.
     """
     return try_lock(shared_file(_canonical_name(name), "wanted"))
 
@@ -286,7 +286,7 @@ def open_port(name: str, read_s: float, write_s: float) -> SerialTransport:
         serial.serial_for_url(name, exclusive=True).close()
     except (*PORT_ERRORS, ValueError) as error:
         raise BoardError(open_error_text(name, error)) from None
-    # The direct opening has succeeded, so the reason for mpremote's failure is unknown.
+    # pyserial could open the port, so it is unknown why mpremote could not.
     raise BoardError(f"{name} cannot be opened: try again")
 
 
@@ -354,7 +354,7 @@ def serial_of(transport: SerialTransport) -> serial.SerialBase:
 def open_error_text(name: str, error: Exception) -> str:
     """Return the message for the OS `error` from opening the port `name`."""
     number = getattr(error, "errno", None)
-    text = str(error)  # Windows provides only the text.
+    text = str(error)  # On Windows, the error number appears only in this text.
     is_windows_error_31 = re.search(r"None, 31\)", text)  # ERROR_GEN_FAILURE (esptool#879)
     if is_windows_error_31:
         return (

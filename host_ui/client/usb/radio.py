@@ -23,7 +23,7 @@ _SEARCH_MS = 400
 _BOOT_MS = 3000
 # If the board at a port could not serve as the link, the port is opened again after this long.
 _RETRY_MS = 2000
-# The next three times apply while one node serves as the link, and a better node is sought.
+# The `_BETTER_` constants apply when the link already has a node and looks for a better one.
 _BETTER_SEARCH_MS = 1000  # This replaces _SEARCH_MS, and is longer than an election takes.
 _BETTER_SILENT_MS = 3000  # An unused port is closed after this much silence.
 _BETTER_RETRY_MS = 60_000  # This replaces _RETRY_MS.
@@ -47,7 +47,8 @@ class _Failure(NamedTuple):
     at_ms: int
     # The text is empty if the port did not fail, but was closed because it was not needed.
     text: str
-    # True if the port was opened. Each opening costs the board time, so the next one is delayed.
+    # True if the port did open. The retry is then delayed, because opening a port costs the board
+    # time.
     was_open: bool
     # This is True if opening the port has restarted its board.
     was_reset: bool = False
@@ -61,7 +62,7 @@ class UsbRadio:
         cable: The cable in use, or None.
     """
 
-    # The tap does not send the senders' MAC addresses, to save time on the serial line.
+    # The tap omits the senders' MAC addresses, because the serial line is slow.
     mac = bytes(6)
 
     def __init__(self, cluster: ClusterConfig) -> None:
@@ -179,12 +180,12 @@ class UsbRadio:
         if rank == Rank.SILENT:
             best = None  # No node of this cluster answers at any open port.
         elif best and self.cable and best is not self.cable:
-            # The link changes cables. The frames queued on the new one are duplicates of frames
-            # from the previous one.
+            # The link is switching cables. Drop the new cable's queued frames, because the old
+            # cable has already delivered them.
             best.line.frames.clear()
 
         if rank != self._rank:
-            # Without a node, search at once. The search for a better node can wait.
+            # Search at once if no node is in use. Otherwise there is no hurry.
             self._search_due_ms = now_ms + (_BETTER_SEARCH_MS if best else 0)
             # A node that was passed over may now be better than the node in use, so it may be tried
             # again.

@@ -90,8 +90,8 @@ class UsbServer:
         return f"{self.cluster.name} {self.cluster.secret.hex()}"
 
     def _stand_by(self, report_file: Path) -> None:
-        """Read the report of the command that serves the link, and wait a moment."""
-        # The file may be missing or incomplete while the serving command writes it.
+        """Another raftnow process runs the USB link. Read its report, and wait a moment."""
+        # The file may be missing or incomplete while that process writes it.
         with contextlib.suppress(FileNotFoundError, ValueError, TypeError):
             self.report = UsbReport(*json.loads(report_file.read_bytes()))
         self._reload()

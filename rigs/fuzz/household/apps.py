@@ -118,7 +118,7 @@ def modules(name: str, version: int, features: Sequence[str]) -> dict[str, bytes
     """
     statements = indent((GOOD | BAD)[name], 4 * " ")
     values = {"version": version, "features": features, "statements": statements}
-    # An app that imports `network` gets a thread, which makes its steps slower.
+    # Import `network` only if needed. The import gives the app a thread, and so slows it down.
     values["network"] = ", network" if "wifi" in features else ""
     # The template also uses this module's constants, such as LOCKS.
     source = _APP % (globals() | values)

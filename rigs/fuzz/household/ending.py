@@ -33,7 +33,7 @@ from rigs.fuzz.household.owner import Owner
 
 # When the nodes stand in a row, an election takes about 10 s, and may need several attempts.
 _LIMIT_MS = 40_000
-# Anything that depends on the firmware's long timers may take this long.
+# The time limit for anything that waits for one of the firmware's long timers.
 _PATIENT_MS = 200_000
 _POLL_MS = 100
 # These bits of metadata[TURN] hold a node id.
@@ -135,7 +135,7 @@ class Ending:
             self._demand_write_of(node)
 
     def _demand_write_of(self, node: HouseNode) -> None:
-        """Demand that `node` commits a write. It deletes a missing key, which needs no space."""
+        """Demand that `node` commits a write. Use a delete, which works even in a full store."""
         boots = node.boots
         write = self._world.propose(node.id, delete_command("nothing"))
 
@@ -155,8 +155,8 @@ class Ending:
     def _report_late_failures(self) -> None:
         """Let all nodes falsely report that the current app and settings fail.
 
-        Both have passed their trials, so the leader must ignore the reports. The invariants catch a
-        rollback.
+        Both have passed their trials, so the leader must ignore the reports. If it rolls back
+        anyway, an invariant fails.
         """
 
         def report_failure(number: int, driver: Driver) -> None:
@@ -164,7 +164,7 @@ class Ending:
 
         metadata = self._world.checks.metadata
         for node in self._world.alive():
-            # Skip a number of 0, which means that no pushed app or settings are in use.
+            # Each pushed app or set of settings has a number. Skip 0: it means none is in use.
             for number in filter(None, (metadata[APP], metadata[SETTINGS])):
                 node.call(partial(report_failure, number))
         self._world.run(300)  # time for the reports to reach the leader
@@ -270,7 +270,7 @@ class Ending:
         return [each.channel for each in self._house.wifi.broker.in_range_of(node.id)]
 
     def _follow_router_advice(self) -> None:
-        """If the router reaches no node, or only the leader, do what `status` advises."""
+        """Follow the advice of `status` if no follower is in range of the router."""
         near = [node for node in self._house.nodes() if self._router_channels(node)]
         if not near:
             self._note("the router is moved nearer")
@@ -317,7 +317,7 @@ class Ending:
             is_answered = self._owner.command("status", collect_problems)
             if is_answered and not problems:
                 return
-            # Other problems may pass with time, but one that `status` calls a bug does not.
+            # Stop retrying if `status` reports a bug, because waiting will not fix it.
             if any("bug" in problem["do"] for problem in problems):
                 break
             self._world.run(5000)

@@ -26,8 +26,8 @@ from rigs.wifi import GATEWAY_SETTINGS, Wifi
 
 # This maps the name of each feature to the share of the runs that have it.
 FEATURES = {
-    "row": 0.4,  # A board reaches only those in its own room and in the next.
-    "weak_links": 0.3,  # Each link always loses some frames, and long ones more often.
+    "row": 0.4,  # A board's radio reaches only its own room and the adjacent rooms.
+    "weak_links": 0.3,  # Every link is lossy, especially for long frames.
     # The house has an extra board that sleeps.
     "battery": 0.4,
     # The house has an extra board that may become a voter.
@@ -48,7 +48,7 @@ _SHORT_SETTINGS = {"promote_ms": 3000, "replace_ms": 30_000}
 # Even the small store must hold all keys except the apps' log. Each of six nodes needs 60 bytes,
 # and the shared keys need another 60.
 _SMALL_STORE = 450
-# An app gets a turn this often. With a turn every 10 ms, a run would take twice as long.
+# The time between two turns of an app. At 10 ms, a run would take twice as long.
 _TURN_US = 50_000
 _WEAK_LOSS = 0.3  # The weakest link loses this share of the longest frames.
 _REPEATER_SHARE = 0.3  # This share of the houses has a second access point.
@@ -106,7 +106,7 @@ class HouseNode(AppNode):
     has_crashed = False
 
     def install(self, board: Board, settings: dict) -> None:
-        """Make this node run on `board` from its next boot on. `settings` is the board's config."""
+        """Move this node to `board`, whose config is `settings`. This applies at the next boot."""
         # A new board gets its own random stream. Otherwise it could draw the same epoch as an
         # earlier board with this node id.
         is_new_board = board.node is None
@@ -324,7 +324,7 @@ class House(Observer[HouseNode]):
         if sender is None or receiver is None:  # The collector is in range of every node.
             return True
         if "weak_links" in self.features:
-            # Each link keeps its first random loss rate. Longer frames are lost more often.
+            # A link's loss rate is drawn once, on first use. Longer frames are lost more often.
             link = frozenset((sender.mac, receiver.mac))
             random = self._random.random
             full_frame_loss = self._link_losses.setdefault(link, _WEAK_LOSS * random())
@@ -360,7 +360,7 @@ class House(Observer[HouseNode]):
         if text == apps.CRASH:
             node.crash_soon()
         elif text == apps.WRONG_FILES:
-            # Raise the violation in a later event, because the app could catch it here.
+            # Defer the violation. If it were raised here, the app could catch it.
             self.world.after(0, self.world.checks.fail, "own files", f"node {node.id} {text}")
 
     def repaired(self) -> None:

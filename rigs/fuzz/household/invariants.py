@@ -80,7 +80,7 @@ class _Generation(Checks):
         intact = {node.durable.identity for node in nodes}
         configurations = [self.configuration]
         for node in nodes:
-            # A node uses a configuration as soon as it is in its log, even before the commit.
+            # A node uses the latest configuration in its log, whether committed or not.
             if node.alive and node.raft.configuration_index > len(self.committed):
                 configurations.append(node.raft.configuration)
         return all(len(intact.intersection(c.voters)) >= c.majority for c in configurations)
@@ -187,7 +187,7 @@ class Invariants(Observer[HouseNode]):
         check_linearizability(self.world)
 
     def booted(self, node: HouseNode) -> None:
-        """Begin the checks anew after a recovery, and record the requests of a gateway."""
+        """Reset the checks after a recovery. If `node` has a gateway, record its requests."""
         generation = node.running.replica.generation
         older = self.checks
         is_first_boot_after_recovery = generation > older.generation
@@ -220,7 +220,7 @@ class Invariants(Observer[HouseNode]):
         if field := _FIELDS.get(message.operation):
             request = (field, message.argument)
             self.requests.append(request)
-            # A request for the current app or settings changes nothing, so it permits nothing.
+            # Permit the switch, unless the cluster already uses the requested app or settings.
             if message.argument != self.checks.metadata[field]:
                 self.permitted.add(request)
 
@@ -236,6 +236,6 @@ class Invariants(Observer[HouseNode]):
             if is_sole_holder:
                 self.checks.counts["locks"] += 1
             if len(holders) > 1:
-                # Raise the violation in a later event, because the app could catch it here.
+                # Defer the violation. If it were raised here, the app could catch it.
                 facts = f"nodes {holders} switch on the {lock}"
                 self.world.after(0, self.checks.fail, "one output", facts)

@@ -43,11 +43,12 @@ from rigs.fuzz.household.invariants import DAMAGED, SERIAL, Invariants
 _REJECTED = re.compile(
     "nothing (has|was) changed|nothing to recover|no previous app", re.IGNORECASE
 )
-# For this long after a node is lost, the leader may still rely on it in a membership change.
+# The leader needs `_SILENT_MS` to notice that a node is gone. Until then, a membership change may
+# still rely on that node.
 _SILENT_MS = 1000
-_MISTAKE_SHARE = 0.3  # A careless owner makes a mistake at this share of the opportunities.
+_MISTAKE_SHARE = 0.3  # the probability that a careless owner makes a possible mistake
 _UNKNOWN_NODE = 44
-# `_USER_FILE` names a file that is put on each board before a command, to detect data loss.
+# This file is put on each board before a command runs, so that data loss can be detected.
 _USER_FILE = "meter.csv"
 _DELETES_FILES = "all other files"
 _ELECTION_MS = 3000
@@ -228,14 +229,14 @@ class Owner:
 
     def _push_settings(self, remark: str = "") -> bool:
         """Run `config push`, and return whether it succeeds. `remark` is for the diary."""
-        self._settings = None  # The settings still need a push, unless this one succeeds.
+        self._settings = None  # The settings count as not pushed until the command succeeds.
         push = partial(config_commands.push, yes=True, cluster=self.file)
         if self.command("config push " + remark, push):
             self._settings = self._world.checks.metadata[SETTINGS]
         return self._settings is not None
 
     def do_push_settings(self) -> bool:
-        """Give one of two harmless settings a new value in the cluster file, and push it."""
+        """Change a harmless setting in the cluster file, and push the change."""
         name, values = self.random.choice((("ephemeral_s", (2, 4)), ("planned_voters", (1, 3, 5))))
         with self._editing() as cluster:
             others = [value for value in values if value != cluster.settings[name]]
@@ -442,7 +443,7 @@ class Owner:
         def recover() -> None:
             cluster = ClusterConfig.load(self.file)
             survey = recovery.examine(cluster)
-            # The seed is the node from whose data the cluster starts again.
+            # Recovery rebuilds the cluster from the data of one node, called the seed.
             seed_id = survey.seed[0]
             with self.host.usb(self._world.nodes[seed_id].board.mac) as board:
                 recovery.recover(cluster, self.file, survey, board)
@@ -511,7 +512,10 @@ class Owner:
         return self._rotate(boards)
 
     def do_lock_out(self) -> bool:
-        """Have a board stolen, maybe replace it, lock it out, and check that a push still works."""
+        """Simulate a theft, lock out the stolen board, and check that a push still works.
+
+        Sometimes the owner adds a replacement board before the lockout.
+        """
         node = self._choose_dispensable_node()
         if node is None:
             return False

@@ -22,7 +22,7 @@ from rigs.fuzz.runs import Plan
 
 ACTIONS = [name.removeprefix("do_") for name in vars(Owner) if name.startswith("do_")]
 FAULTS = [name.removeprefix("fault_") for name in vars(House) if name.startswith("fault_")]
-# Idle time is as slow to simulate as any other, so most runs shorten the firmware's long timers.
+# Most runs shorten the firmware's long timers, because the simulator cannot skip over idle time.
 SHORT_TIMERS: dict[object, dict] = {
     trial_and_rollback: {"_APP_TRIAL_MS": 8000, "_APP_TRIAL_MAX_MS": 16_000},
     runner: {"_STABLE_MS": 8000},
@@ -81,7 +81,7 @@ class HouseholdRun:
         if not all(word.isdigit() or word in known for word in words):
             raise ValueError("unknown feature or step; choose from: " + ",".join(known))
 
-        # The features are drawn even if `words` replace them, so that the steps stay the same.
+        # Draw the features even if `words` overrides them. Skipping this would change the steps.
         features = [name for name, share in FEATURES.items() if random.random() < share]
         if words:
             features = [name for name in FEATURES if name in words]

@@ -13,8 +13,8 @@ import airlink
 import utime
 
 # The heap grows in large steps when a garbage collection frees too little, and takes that memory
-# from ESP-IDF. Each pair is (the most bytes of heap in use at this step, the bytes that ESP-IDF
-# then has left). The figures were measured with the official image.
+# from ESP-IDF. Each pair describes one step: (the heap's capacity, the memory that ESP-IDF has
+# left), both in bytes. The figures were measured with the official image.
 _GROWTH_STEPS = ((51_000, 98_304), (112_000, 41_000))
 _LEFT_AT_LAST = 100
 _TIMERS = 4
@@ -30,15 +30,16 @@ flash = None
 # Each partition is (type, subtype, address, size in bytes, label).
 partitions = []
 rtc = None
-# This dict has the key "offset_us" once the RTC has been set. Unlike on a chip, a reset loses it.
+# This dict has the key "offset_us" once the RTC has been set. A reset clears the dict, although a
+# real chip would keep its time.
 rtc_time = {}
 supervisor = None
-# `router` is an open file. It is empty until the router changes channel, and then holds the number.
+# `router` is an open file that holds the router's channel. It is empty until the channel changes.
 router = None
 link = None
 # This many bytes are in use before the firmware starts.
 heap_of_fakes = 0
-# These objects fill the part of the heap that a chip does not have.
+# The heap is larger here than on a chip. These objects fill the extra space.
 ballast = None
 # The frames in the transmit queue hold this many bytes of ESP-IDF's memory.
 in_frames = 0
@@ -49,8 +50,8 @@ _timers = {}
 _starts = 0
 # This holds any additional I2C devices by their address.
 i2c = {}
-# This maps each pin to two levels: the one that the chip drives, and the one of its pull resistor.
-# The first is None if the chip does not drive the pin.
+# This maps each pin to (output level, level of the pull resistor). The output level is None if the
+# chip does not drive the pin.
 pads = {}
 # The wake sources are ignored: only the timer ends a virtual board's deep sleep.
 wake_sources = {}
@@ -110,7 +111,7 @@ def watch(pin: int, on_edge: object) -> None:
 
 
 def explain(text: str, advice: str) -> str:
-    """Return an error's `text` without the `advice`, which a real chip would not give."""
+    """Return only the error's `text`, because a real chip would not add the `advice`."""
     return text
 
 
@@ -142,7 +143,7 @@ def _on_timer(activation: int) -> None:
 
 
 def memory_left() -> int:
-    """Return how many bytes ESP-IDF has left for Wi-Fi, after MicroPython has taken its heap.
+    """Return how many bytes remain for Wi-Fi, once MicroPython has taken its heap from ESP-IDF.
 
     The heap grows in _GROWTH_STEPS. As on a chip, garbage is collected only when the heap would
     have to grow. Collecting at every call would take most of a node's time.

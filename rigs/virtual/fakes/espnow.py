@@ -67,7 +67,7 @@ _MEMORY_CACHE_MS = const(100)
 _LEAK_AFTER = _chip.settings.get("leak_after", 0)
 _TORN_EVERY = _chip.settings.get("torn_every", 700)
 _WAKE = bytes((airlink.WAKE,))
-# The requests of a stream (py/stream.h).
+# These are request codes for a stream's `ioctl` (py/stream.h).
 _POLL = const(3)
 _GET_FILENO = const(10)
 # The fields in the second word of a dict (py/obj.h).
@@ -127,7 +127,7 @@ class _PeersTable(dict):
         self._is_locked = bool(word & _READ_ONLY)
 
     def record_sender(self, mac: bytes, rssi: int, ms: int) -> bytes:
-        """Record a sender's RSSI and time. Return the table's own object for that MAC."""
+        """Record a sender's RSSI and time. Return the table's key object that equals `mac`."""
         for known in self:
             if known == mac:
                 self[known][:] = rssi, ms
@@ -169,11 +169,11 @@ class _ESPNow(io.IOBase):
         self._measured_at_ms = None
         self._broadcasts = 0
         self._serial = 0
-        # Only the completions of frames after this serial number are counted.
+        # A frame's completion counts only if the frame's serial number is higher than this.
         self._answered_serial = 0
         self._is_polled = False
         self._is_wake_pending = False
-        # These buffers were truncated to a short message. The next call restores their length.
+        # Each of these buffers was shortened to fit a message. The next call restores their length.
         self._shortened = deque((), 8)
         # irecv() and recv() reuse this list.
         self._items = [None, bytearray(MAX_DATA_LEN)]
@@ -259,7 +259,7 @@ class _ESPNow(io.IOBase):
         return (None, None) if mac is None else [mac, bytes(message)]
 
     def recvinto(self, items: list, timeout_ms: int = _FOR_EVER_MS) -> int:
-        """Move the next frame into `items`, and return its length, or 0 after `timeout_ms`.
+        """Move the next frame into `items`, and return its length. Return 0 on a timeout.
 
         `items` is [sender's MAC, message buffer], optionally followed by the RSSI and the time of
         arrival in ms. Raises ValueError if `items` is invalid or the frame cannot be read whole.
@@ -385,7 +385,8 @@ class _ESPNow(io.IOBase):
     def ioctl(self, request: int, flags: int) -> int:
         """Implement the stream ioctls that `poll` uses.
 
-        `poll` waits on the host's socket to the simulated air. An active radio is always writable.
+        `poll` watches the socket that connects this board to the simulated air. An active radio is
+        always writable.
         """
         self._is_polled = True
         if request == _GET_FILENO:
@@ -467,7 +468,7 @@ class _ESPNow(io.IOBase):
         """Handle a transmit completion."""
         if self._sizes:
             _chip.in_frames -= self._sizes.popleft()
-        # Ignore the completion of a frame that `active(False)` has forgotten. Serial numbers wrap
+        # Ignore a completion if the frame was queued before `active(False)`. Serial numbers wrap
         # at 16 bits, so a newer one is ahead by at most half of that range.
         ahead = (serial - self._answered_serial) & 0xFFFF
         is_newer = 0 < ahead <= 0x8000
@@ -476,7 +477,7 @@ class _ESPNow(io.IOBase):
             self._answered += 1
 
     def _memory_left(self) -> int:
-        """Return the memory that Wi-Fi has left. The result is cached for _MEMORY_CACHE_MS."""
+        """Return how many bytes are free for Wi-Fi. The result is cached for _MEMORY_CACHE_MS."""
         now_ms = utime.ticks_ms()
         if (
             self._measured_at_ms is None

@@ -17,7 +17,7 @@ _AI_NUMERICHOST = 4
 _EAI_NONAME = -200
 _EAI_FAIL = -202
 _NAME_SERVERS = (("127.0.0.1", 53), ("224.0.0.251", 5353))
-# The requests of a stream (py/stream.h).
+# These are request codes for a stream's `ioctl` (py/stream.h).
 _POLL = 3
 _CLOSE = 4
 _GET_FILENO = 10
@@ -43,7 +43,7 @@ def getaddrinfo(
 
 
 def _loopback_address(address: tuple) -> bytes:
-    """Return the host's socket address that stands in for (host, port).
+    """Translate `address`, a (host, port) pair, into a loopback socket address.
 
     Name servers map to the board's `dns_port`. Other addresses beyond loopback are unreachable.
     """

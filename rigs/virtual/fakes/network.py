@@ -139,7 +139,7 @@ class WLAN:
             offset = 1 if self._number == AP_IF else 0
             return mac[:5] + bytes([(mac[5] + offset) & 0xFF])
         if name == "channel":
-            # Bring a running scan up to date, because it changes the channel.
+            # A scan hops between channels, so bring the station up to date first.
             driver.station.advance()
             is_started = any(map(driver.is_active, (STA_IF, AP_IF)))
             return driver.channel if is_started or self._number == AP_IF else 0

@@ -57,7 +57,7 @@ class Notes:
         if command.state == DONE:
             code = COMMITTED
         elif command.state == STATE_REJECTED:
-            # REJECTED is the lowest rejection code. It stands in if the command has none.
+            # REJECTED is the lowest rejection code. Use it if the command has no rejection code.
             code = max(command.code, REJECTED)
         else:
             code = INDETERMINATE
@@ -97,7 +97,7 @@ class Notes:
         """Record when each command in the boards' `applied_log` was first applied."""
         lines = [line.split(" ") for line in log.read_text().splitlines()]
         first_applications = {}
-        # Sort the lines by their time, so that `setdefault` keeps the earliest of each command.
+        # Sort the lines by their time, so that `setdefault` keeps each command's earliest line.
         for at_us, index, position, command in sorted(lines, key=lambda line: int(line[0])):
             applied = Applied(int(at_us), int(index), bytes.fromhex(command))
             first_applications.setdefault((index, position, command), applied)

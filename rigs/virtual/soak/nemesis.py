@@ -39,7 +39,8 @@ def schedule(seed: int, seconds: float) -> list[tuple[float, str]]:
     random = Random(f"{seed}/schedule")
     events = []
     begin_s = _FIRST_S
-    # In each phase, up to three faults begin in the first half. A heal and a rest follow the phase.
+    # Up to three faults begin in the first half of each phase. After the phase, the cluster is
+    # healed and gets time to rest.
     while begin_s < seconds:
         for _ in range(random.randint(1, 3)):
             at_s = random.uniform(begin_s, begin_s + _FAULT_PHASE_S / 2)
@@ -131,7 +132,7 @@ class Nemesis:
         """Switch all boards on. Removed nodes rejoin by themselves, and other faults expire."""
         self.is_healed = True
         for node in self._nodes:
-            # Only the start of a board that is "off" counts as planned. A "dead" board has exited
+            # A boot counts as planned only if the board was "off". A "dead" board has exited
             # by itself, so `resets` must count its next boot as a crash.
             if self._demo.boards.state(self._demo.board(node)) == "off":
                 self._planned_boots += 1

@@ -88,7 +88,8 @@ def run(
             soak.notes.load_applied(applied_log)
             history.write_text(str(soak.notes.history))
 
-    # `soak.leaders` has one item for each term that had a leader. The first is not a change.
+    # `soak.leaders` has one item for each term that had a leader. The first election does not count
+    # as a change of leader.
     changes = len(soak.leaders) - 1
     if calm and changes:
         wrong.append(f"the leader changed {changes} times, though there were no faults")
@@ -152,7 +153,7 @@ class _Soak:
             if self.nemesis.is_healed:
                 # The next event begins a new series of faults.
                 self._commit_marker()
-                # Delay the rest of the schedule by the time that this write has taken.
+                # Delay the rest of the schedule by the duration of this write.
                 begin_s = time.monotonic() - next_s
             self.nemesis.step()
         self._step_until(begin_s + seconds)

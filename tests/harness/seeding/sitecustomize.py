@@ -32,7 +32,7 @@ def _urandom(size: int) -> bytes:
 
 
 def _seed_generator(generator: random.Random, a=None, version: int = 2) -> None:
-    """Replace `Random.seed`, so that a generator without a seed `a` is repeatable too."""
+    """Replace `Random.seed`, so that a generator is repeatable even if its seed, `a`, is None."""
     _real_seed(generator, _urandom(32) if a is None else a, version)
 
 

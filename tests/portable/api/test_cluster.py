@@ -11,8 +11,7 @@ from rigs.rng import Rng
 from tests.portable.app_nodes import TURN_MS, Nodes, together
 from tests.portable.network import raises
 
-# `QUORUM_BOUND_MS` is the time within which `has_quorum` notices a lost quorum, as its
-# documentation promises.
+# The docs promise that `has_quorum` becomes false at most this long after the quorum is lost.
 QUORUM_BOUND_MS = 2000
 
 
@@ -128,7 +127,7 @@ def test_more_calls_than_the_queues_hold_wait_for_their_turn():
 
     assert sums == list(range(1, count + 1))
 
-    # Reads have a smaller queue of their own.
+    # Reads have their own queue, which is smaller than the write queue.
     reads = [cluster.get("n") for _ in range(30)]
     assert nodes.do(together(*reads), ms=3000) == [count] * len(reads)
 
@@ -220,7 +219,7 @@ def test_watch_yields_the_current_values_and_then_only_changes():
 
 
 def test_watcher_converges_on_the_store_despite_snapshots_overflows_and_cancellations():
-    """Each write has a higher value, so the test notices an old or repeated change."""
+    """The values grow with each write, so the test notices an old or repeated change."""
     nodes = Nodes()
     store = nodes.testbed[1].driver.state_machine
     random = Rng(1)
@@ -259,7 +258,8 @@ def test_watcher_converges_on_the_store_despite_snapshots_overflows_and_cancella
                 other.restore([store.snapshot()])
                 change(other, 10)
                 store.restore([other.snapshot()])
-            # Every tenth task gets the time to catch up. The others are cancelled at random.
+            # Every tenth task runs long enough to catch up. The others are cancelled at a random
+            # point.
             may_finish = number % 10 == 0
             turns = 400 if may_finish else random.below(30)
             for _ in range(turns):
@@ -271,7 +271,7 @@ def test_watcher_converges_on_the_store_despite_snapshots_overflows_and_cancella
             task.cancel()
 
     for prefix in ("", "a"):
-        # A Cluster object works in only one event loop, so each `asyncio.run` needs a new one.
+        # A Cluster object works in only one event loop, so each `asyncio.run` needs a new Cluster.
         nodes.start_app(1)
         asyncio.run(scenario(prefix))
 
@@ -351,7 +351,7 @@ def test_follower_that_is_not_heard_has_no_quorum():
             nodes.testbed.cut.add((leader, mute))
 
         nodes.do(nodes[leader].set("lamp", True))
-        # From now on, the follower hears the leader in both cases.
+        # From now on, the follower hears the leader, with or without `has_gap`.
         nodes.testbed.cut = unheard
         nodes.run(bound_ms)
         sees_the_write = nodes.do(nodes[mute].get("lamp", False, stale=True))

@@ -18,7 +18,7 @@ from tests.portable.odd_arguments import (
 
 
 def with_one_odd_value(valid):
-    """Yield the arguments `valid`, with each of them in turn replaced by each odd value."""
+    """Yield every variant of `valid` in which one argument is replaced by an unusual value."""
     for position in range(len(valid)):
         for odd in ODD_VALUES:
             yield valid[:position] + (odd,) + valid[position + 1 :]
@@ -33,7 +33,7 @@ def test_odd_values_in_any_argument_do_not_reach_the_node():
             result = finish(nodes, use(nodes[node_id], name, valid))
             assert not isinstance(result, Exception), name
 
-            # An odd value may be accepted or rejected, but the cluster must keep working.
+            # An unusual value may be accepted or rejected, but the cluster must keep working.
             for arguments in with_one_odd_value(valid):
                 result = finish(nodes, use(nodes[node_id], name, arguments))
                 if isinstance(result, Exception):

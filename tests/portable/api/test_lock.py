@@ -103,7 +103,8 @@ def errors_of_a_holder(body, steps):
         holder = asyncio.create_task(hold())
         await nodes.sleep(400)
         nodes.isolate(cluster.node.id)
-        # The lease runs out during this call. The holder cannot react, as only the nodes run.
+        # The lease runs out during this call. The holder cannot react, because `testbed.run` runs
+        # no app tasks.
         nodes.testbed.run(600)
         for step in steps:
             if step == "cancel":
@@ -147,7 +148,7 @@ def test_update_with_a_lock_commits_only_while_it_is_held():
             await nodes.sleep(200)
             # Make the leader believe that the lock's TTL of two seconds has passed.
             nodes.testbed.leader().leases.tick(nodes.testbed.now_ms + 2001)
-            # This update follows the lock's expiry in the log.
+            # In the log, this update comes after the entry that expires the lock.
             await cluster.update({"a": 3}, expect=expect, lock=lock)
 
     # The update raises LockLost even if its expectation fails too.
@@ -246,7 +247,7 @@ def test_ephemeral_key_of_an_unreachable_node_is_deleted_until_it_is_set_again()
     nodes.run(800)
     assert nodes.do(leader.get("a")) == 1
 
-    # The key expires, and does not come back when its node does.
+    # The key expires. It stays deleted after its node reconnects.
     nodes.run(300)
     nodes.testbed.heal()
     nodes.run(300)
@@ -276,7 +277,8 @@ def test_timeout_limits_the_wait_but_not_the_body():
     nodes = Nodes()
 
     async def main():
-        # Node 1 holds the lock for 1 s, which is far longer than its own timeout.
+        # Node 1 holds the lock for 1 s, which is far longer than its `timeout`. The timeout limits
+        # only the wait for the lock.
         holder = asyncio.create_task(try_to_lock(nodes, 1, timeout=0.2, body_ms=1000))
         await nodes.sleep(200)
         # Meanwhile, attempts with a short timeout give up on time.

@@ -25,7 +25,7 @@ class AppFolder(TemporaryFolder):
     """An empty folder for app files. On MicroPython it is a littlefs whose `disk` counts erases."""
 
     def __enter__(self):
-        """Enter a simulated flash (`disk`) on MicroPython, and a temporary folder on CPython."""
+        """Use a simulated flash (`disk`) on MicroPython, or a temporary folder on CPython."""
         self.disk = None
         if sys.implementation.name != "micropython":
             return super().__enter__()
@@ -229,7 +229,8 @@ def test_download_succeeds_while_the_running_app_fills_the_flash():
                 assert FILES.reserve_kb() == full_reserve_kb
 
         assert True in download.check()
-        # Only on MicroPython's simulated flash has the download run out of space.
+        # The download has used part of the reserve, but only on MicroPython, where the simulated
+        # flash is full.
         if folder.disk:
             assert 0 < FILES.reserve_kb() < full_reserve_kb
 
@@ -296,7 +297,7 @@ def test_power_cut_at_any_flash_operation_leaves_the_old_files_or_the_new_ones()
                 break
             except FlashPowerCut:
                 image_after_cut = folder.disk.image
-            # Starting from the flash as the cut left it, either app must unpack correctly.
+            # Try both apps on the flash that the power cut left behind. Each must unpack correctly.
             for number, files in apps:
                 folder.mount(image_after_cut)
                 assert unpack_and_read(number, files) == files, operation
@@ -342,7 +343,7 @@ def test_file_that_does_not_fit_changes_nothing():
 
 
 def use_all_space(folder):
-    """Fill the simulated flash, as an app with a growing log does. CPython has none to fill."""
+    """Fill the simulated flash, like an app whose log keeps growing. On CPython, do nothing."""
     if not folder.disk:
         return
     try:

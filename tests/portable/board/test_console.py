@@ -6,7 +6,7 @@ from raftnow.firmware.board import crashes
 from raftnow.firmware.board.console import HEAD, POSITION_MASK, QUERY, Console
 from raftnow.tools.sim.hardware.memory_storage import MemoryFiles
 
-# The numbers by which a query names a log.
+# A query selects a log with one of these numbers.
 OUTPUT = 0
 CRASH_LOG = 1
 OLD_CRASH_LOG = 2

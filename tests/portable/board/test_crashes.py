@@ -83,7 +83,7 @@ def test_power_cuts_and_crashes_count_as_restarts_until_the_node_sleeps():
 
     for cause in (POWER_ON, POWER_ON, WATCHDOG):
         boot(nvs, cause)
-    # A node stops cleanly before it is flashed, for example.
+    # The node stops cleanly, as it does before it is flashed.
     Crashes(nvs).record_clean_stop()
     boot(nvs, POWER_ON)
     # Neither the very first boot nor the boot after the clean stop counts.

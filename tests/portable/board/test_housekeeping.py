@@ -83,7 +83,7 @@ def test_radio_that_cannot_send_is_detected_immediately():
 
 
 def test_silence_restarts_only_espnow_and_only_once_a_minute():
-    """The count of received frames stands still for 200 s. That matters only without a leader."""
+    """No frame arrives for 200 s. ESP-NOW is restarted only if the node has no leader."""
     for has_leader, restarts in (False, 3), (True, 0):
         radio = CountingRadio()
         check = RadioCheck(radio)
@@ -125,7 +125,8 @@ def test_garbage_is_collected_in_quiet_moments_before_the_threshold_is_reached()
         idle_gc.collect_if_quiet(received, lambda is_quiet=is_quiet: is_quiet)
 
     assert heap.size - lowest_free < GARBAGE_MAX
-    # There are about 1000 quiet moments. Only every second one finds enough garbage to collect.
+    # There are about 1000 quiet moments. IdleGc skips half of them, because there is too little
+    # garbage.
     assert heap.collections == 500
 
 
@@ -180,7 +181,8 @@ def test_no_garbage_is_collected_while_busy_or_if_there_is_little():
     """The first IdleGc is never quiet. The second is always quiet, but sees no frames."""
     heap = Heap(120_000)
     idle_gc = IdleGc(heap.collect, heap.free)
-    # Stay below 512 frames. Beyond that, even a busy node soon collects, to measure its free heap.
+    # Stay below 512 frames. Beyond that, even a busy node soon collects garbage in order to measure
+    # its free heap.
     for received in range(512):
         idle_gc.collect_if_quiet(received, lambda: False)
 

@@ -126,7 +126,7 @@ def test_a_damaged_journal_can_be_reset():
 
 
 def test_a_flipped_bit_in_an_acknowledged_record_is_damage():
-    """The exception is a record's first byte, the mark. It is read by a majority of its bits."""
+    """Only a record's first byte, the mark, survives a flip: the majority of its bits decides."""
     for backend in backends():
         records = write_all_kinds(backend)
         for mark_at, end in records:
@@ -151,7 +151,7 @@ def test_a_missing_record_is_damage():
 
 
 def test_records_that_the_firmware_never_writes_are_damage():
-    # The first record is entry 2 without an entry 1. The second is a snapshot at index 0.
+    # The first case writes entry 2 without an entry 1. The second writes a snapshot at index 0.
     for write, reason in (
         (lambda journal: journal.entry(2, (1, NOOP, b"")), "gap"),
         (lambda journal: journal.snapshot(Snapshot(0, 3, [b"x"])), "replaces no entries"),
@@ -164,7 +164,7 @@ def test_records_that_the_firmware_never_writes_are_damage():
 
 
 def test_growing_journal_requests_compaction():
-    """Elections alone make the journal grow, without any snapshot that would compact it."""
+    """Elections make the journal grow, but they trigger no snapshot that would compact it."""
     for backend in backends():
         journal = journal_with_identity(backend)
         for term in range(1, 4000):

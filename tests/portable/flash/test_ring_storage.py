@@ -121,7 +121,7 @@ def test_one_flipped_bit_neither_sets_nor_clears_a_mark():
         assert recover(chip).term == 3, "the further record counts as torn"
 
         # Flip one bit in the mark of the last whole record, and one in its body. The mark still
-        # counts as set, so the record is damaged and not torn.
+        # counts as set, so recovery reports damage instead of a torn write.
         chip.image[last_mark_at] ^= 1 << bit
         chip.image[last_mark_at + 11] ^= 1 << bit
         raises(JournalDamaged, open_journal, chip)
@@ -204,8 +204,8 @@ def test_wear_is_levelled_and_counted():
     lifetime_s = endurance * uptime_s // incurred
     assert storage.years(uptime_s) == lifetime_s // year_s
     assert storage.years(uptime_s) > 2
-    # If the same wear took only a minute, the flash would last less than a year. That is rounded up
-    # to 1.
+    # If the same number of erases happened every minute, the flash would last less than a year.
+    # That is rounded up to 1.
     assert storage.years(60) == 1, "0 would be reported as unknown"
 
 
@@ -410,7 +410,7 @@ def test_a_half_erased_sector_is_not_taken_for_an_erased_one():
 
 
 def test_a_missing_page_is_damage_not_a_torn_record():
-    """A record's mark is missing, as if it were torn. But no records could follow a torn one."""
+    """A record without its mark looks torn. But more records follow it, so it must be damaged."""
     chip, journal = journal_with_terms_below(60)
     at = journal.storage._newest * SECTOR + RECORDS_AT + 10 * RECORD_SIZE
 
@@ -430,7 +430,8 @@ def test_missing_marks_are_completed_at_the_next_start():
     # The rewritten journal spans two sectors.
     first, second = journal.storage._chain
 
-    # A mark is 0 when fully programmed, and 0xFF when missing. In between, it is partly programmed.
+    # A mark is 0 when fully programmed, and 0xFF when missing. Any other value is a partly
+    # programmed mark.
     for sector, at, torn in (
         (replaced, CLOSED_MARK_AT, 0xFF),
         (first, COMPLETE_MARK_AT, 0x07),
@@ -557,7 +558,7 @@ def test_spool_survives_a_compaction_and_leaves_nothing_behind():
 
 
 def test_spool_does_not_return_to_a_sector_with_a_stuck_bit():
-    """A second attempt must use another sector, even though the journal has not moved on."""
+    """The spool must retry in another sector, even if the journal still ends in the same one."""
     chip, journal = journal_with_terms_below(2, StuckBit)
     storage = journal.storage
     data = bytes(100)
@@ -582,7 +583,7 @@ def test_journal_takes_precedence_over_the_spool():
     spool = journal.storage.spool
 
     # The journal occupies one of the eight sectors, so the spool can get only seven. A sector
-    # holds about 4000 bytes. A `size` of 0 means that the spool has got no space.
+    # holds about 4000 bytes. A `size` of 0 means that `reset` could not reserve the space.
     spool.reset(8 * 4000)
     assert not spool.size
 

@@ -30,7 +30,7 @@ def test_neither_the_wait_nor_the_credit_grows_without_limit():
     share_percent = 1
     airtime = Airtime(share_percent, FAR)
 
-    # However far the share is exceeded, the wait is at most about a second.
+    # The node waits at most about a second, even if it has used far more than its share.
     for _ in range(10_000):
         airtime.used(250)
     assert 0 < airtime.wait_ms(now_ms=10) <= 1001

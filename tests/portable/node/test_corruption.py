@@ -137,7 +137,7 @@ def test_nodes_that_all_differ_stop_and_spread_nothing_until_they_are_repaired()
     repair(testbed, first_follower)
     assert not testbed.recorded(SNAPSHOT)
 
-    # Once the leader is repaired too, all nodes end up with its store.
+    # Once the leader is repaired too, all nodes end up with the leader's store.
     repair(testbed, leader)
     repair(testbed, second_follower)
     assert diverged_nodes(testbed) == []

@@ -217,7 +217,7 @@ def test_frames_for_others_are_skipped_unless_they_are_counted():
     node.driver.step()
     assert decoded_types == []
 
-    # After this poll, the node counts all frames for its link statistics.
+    # This poll turns on the node's link statistics, so the node now counts every frame.
     testbed.client_sends(POLL, 1, part=NEIGHBOURS)
     node.radio.inbox.append(poll_for_node_2)
     node.driver.step()
@@ -239,7 +239,7 @@ def test_redundant_acks_and_votes_are_skipped():
 
         assert node.driver.transport.can_skip(len(frame), testbed.now_ms)
 
-        # A follower with an uncommitted entry must not skip the same frame.
+        # The node becomes a follower with an uncommitted entry. Now it must not skip the frame.
         node.raft.become_follower(term=1, leader=leader)
         node.raft.log.append((1, NOOP, b""))
         assert not node.driver.transport.can_skip(len(frame), testbed.now_ms)
@@ -253,8 +253,8 @@ def test_overloaded_leader_drops_proposals():
     write = commands_entry(session, 1, 1, set_command(0, 5))
     poll = testbed.client_sends(POLL, leader.number)
 
-    # The leader reads at most 32 frames per step, so 40 overload it. After 100 ms of overload, it
-    # drops proposals.
+    # The leader reads at most 32 frames per step, so 40 frames per step are too many. After 100 ms
+    # of overload, the leader drops proposals.
     for _ in range(110):
         testbed.now_ms += 1
         leader.radio.inbox = [poll] * 40
@@ -275,7 +275,7 @@ def test_overloaded_leader_drops_proposals():
 
 
 def test_a_proposal_that_arrives_during_a_stall_is_accepted():
-    """A stall from a flash write, a sector erase or an app does not mean overload."""
+    """A flash write, a sector erase or an app can stall a node. That does not count as overload."""
     testbed = running_testbed()
     leader = testbed.leader()
     session = testbed.open_session(leader.number)
@@ -450,7 +450,7 @@ def test_leader_sends_heartbeats_while_it_saves_a_snapshot_or_rewrites_its_journ
         # The time since the last heartbeat counts as a gap too.
         beats_ms.append(testbed.now_ms)
         gaps_ms = [beats_ms[n + 1] - beats_ms[n] for n in range(len(beats_ms) - 1)]
-        # A heartbeat that is due waits at most for the record that is being written.
+        # A heartbeat is late by at most `record_ms`, the time it takes to write one record.
         assert max(gaps_ms) <= raft.settings.heartbeat_ms + record_ms
 
 
@@ -550,7 +550,8 @@ def test_lease_poll_after_a_stall_needs_a_new_lease():
     leader.off()
     testbed.run(1000)
     testbed.write(9)
-    # The old leader resumes with the state that it had, and has missed all frames since.
+    # The old leader resumes with the state that it had, and has missed every frame sent during its
+    # stall.
     leader.driver = stalled_driver
     leader.radio.inbox = []
     testbed.frames = []

@@ -18,7 +18,7 @@ def use_up_frame_numbers(testbed, number):
     new_epoch_due_ms = END_MS - EPOCH_MARGIN_MS
     skipped_ms = (new_epoch_due_ms - 100) - codec.clock(testbed.now_ms)
     codec.began_ms -= skipped_ms
-    # Have the transport ticked, so that it notices the earlier deadline.
+    # Schedule a tick of the transport, so that it notices the earlier deadline.
     testbed[number].driver.replica.schedule(testbed[number].driver.transport)
 
 
@@ -101,5 +101,5 @@ def test_a_collector_begins_new_epochs_too():
     for step in range(2 * END_MS // step_ms):
         finder.tick(step * step_ms)
 
-    # An epoch ends a little before END_MS, so twice that time reaches into a third epoch.
+    # An epoch ends a little before END_MS, so a run of 2 * END_MS ends in the third epoch.
     assert epochs == {0, 1, 2}

@@ -148,7 +148,7 @@ def test_replayed_hello_admits_no_node():
 
 
 def test_a_node_whose_identity_was_replaced_gets_a_new_one():
-    """The node keeps its log. This happens if two leaders admit it, and it accepts the first."""
+    """A second leader may admit a node again, and replace its identity. The node keeps its log."""
     testbed = bootstrapped_testbed()
     number = testbed.follower()
     node = testbed[number]
@@ -317,7 +317,7 @@ def test_idle_learner_can_be_promoted_at_any_moment_while_a_voter_is_dead():
 
 
 def test_stale_leader_does_not_assign_an_identity_twice():
-    """Node identity rule: a voter that has lost its votes must not get its identity back.
+    """Node identity rule: a voter that has forgotten how it voted must not get its identity back.
 
     A leader admits node 4 with incarnation 1, and then stalls. Another leader promotes node 4,
     which acks entries as a voter and then loses its flash. When the first leader resumes, it must
@@ -369,7 +369,7 @@ def test_stale_leader_does_not_assign_an_identity_twice():
 
 
 def test_node_with_an_older_image_of_its_flash_reports_no_write_that_was_not_applied():
-    """The node repeats an epoch, whose session has results for the same sequence numbers."""
+    """The node reuses an epoch. That epoch's session holds old results for its sequence numbers."""
     testbed = bootstrapped_testbed()
     node = testbed[testbed.follower()]
     image = bytes(node.storage.image)
@@ -397,7 +397,7 @@ def test_boards_can_be_replaced_for_ever_and_no_identity_is_used_twice():
     # Use more ids than a configuration holds, and then one of the early ids again.
     node_ids = list(range(first, MEMBERS_MAX + 4)) + [first + 1]
     for node_id in node_ids:
-        # The testbed knows each of these boards by the number 100 + its id.
+        # In the testbed, each of these boards has the number 100 + `node_id`.
         testbed.join(number=100 + node_id, node_id=node_id)
         testbed.run(500)
         node = testbed[100 + node_id]

@@ -96,7 +96,7 @@ def test_initial_voter_with_unknown_chip_is_admitted_promptly():
     testbed.run(2500)
 
     testbed.boot(3)
-    # Stop at `replace_ms` after the start of the test. A wait of that length cannot be over yet.
+    # Node 3 gets less than `replace_ms` to join, so the test fails if it has to wait that long.
     testbed.run(QUICK["replace_ms"] - 2500)
 
     assert testbed[3].state == JOINED
@@ -108,7 +108,7 @@ def test_new_chip_gets_id_of_dead_node_although_leaders_keep_changing():
     testbed[dead].wipe()
 
     testbed.join(number=4, node_id=dead)
-    # For twice `replace_ms`, the leader changes every two seconds.
+    # Change the leader every two seconds, until 2 * `replace_ms` have passed.
     for _ in range(2 * QUICK["replace_ms"] // 2000):
         testbed.run(2000)
         testbed.leader().for_update().transfer_to_successor()

@@ -12,8 +12,7 @@ from rigs.rng import Rng
 from tests.portable import testbed as testbeds
 from tests.portable.network import make_message, raises
 
-# `ONLINE_BOUND_MS` is the time within which `Node.online` reflects a change, as its documentation
-# promises.
+# The documentation promises that `Node.online` shows a change within ONLINE_BOUND_MS.
 ONLINE_BOUND_MS = 4000
 NAMES = {1: "shed", 2: "K\u00fcche", 4: "x" * NAME_MAX_BYTES}
 
@@ -187,7 +186,8 @@ def test_voter_that_the_others_cannot_spare_hands_its_vote_to_a_learner():
         leader = testbed.leader().number
 
         if is_alone:
-            # Both followers give up their votes. Node 4 is off meanwhile, so it takes over neither.
+            # Both followers give up their votes. Node 4 is off, so it cannot replace them as a
+            # voter.
             testbed[4].off()
             for node_id in {1, 2, 3} - {leader}:
                 testbed[node_id].raft.renounce_vote()

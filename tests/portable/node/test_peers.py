@@ -112,16 +112,16 @@ def test_an_erased_node_may_have_any_epoch():
     before_erasure = pair.hello(sent_ms=100, echoed_ms=95, sender_epoch=9)
     assert pair.peers.drop_reason(before_erasure, now_ms=100) is None
 
-    # Node 2 returns in epoch 1, with its clock reset. Here, `sent_ms` only serves to give its two
-    # Hellos the timestamps 100 and 500.
+    # Node 2 returns in epoch 1, with its clock reset. The two Hellos below get the timestamps 100
+    # and 500 (`sent_ms` + `ahead_ms`).
     pair.ahead_ms = -5000
 
     # So soon after the previous Hello, node 1 cannot tell the new Hello from a replay.
     early_hello = pair.hello(sent_ms=5100, echoed_ms=200)
     assert pair.peers.drop_reason(early_hello, now_ms=205) == "unverified"
 
-    # This Hello echoes a time more than LATE_MS after the last frame of epoch 9, which proves that
-    # it comes from a later boot.
+    # This Hello must come from a later boot: the time that it echoes is more than LATE_MS after the
+    # last frame of epoch 9.
     later_hello = pair.hello(sent_ms=5500, echoed_ms=500)
     assert pair.peers.drop_reason(later_hello, now_ms=505) is None
 
@@ -217,8 +217,8 @@ def test_clock_jump_does_not_make_old_frames_acceptable():
         # A replay is rejected.
         assert pair.peers.drop_reason(hello, now_ms=111) is not None
 
-        # An attacker holds a frame back until it is too old, and for at least as long as the jump.
-        # By the clock offset from before the jump, that frame would look fresh.
+        # An attacker delays a frame until it is too old. The jump must not hide that delay, as it
+        # would if node 1 still used the old clock offset.
         held_ms = max(jump_ms, LATE_MS + 1)
         assert pair.peers.drop_reason(pair.message_at(120), now_ms=120 + held_ms) == "unverified"
 
@@ -257,7 +257,7 @@ def client_hello(number, echoed_ms):
 def test_hello_for_the_leader_is_not_addressed_to_a_client_that_has_left():
     peers = Pair().peers
     hello = make_message(HELLO, src=1, dst=EVERYONE)
-    # This poll leaves node 1 with an echo to send to the client.
+    # After this poll, node 1 owes the client an echo.
     peers.drop_reason(client_message(0), now_ms=100)
 
     peers.schedule_hello(now_ms=100)
@@ -500,7 +500,8 @@ def test_replayed_hellos_trigger_few_hellos():
         testbed.start_all(ms=1000)
     recorded = testbed.recorded(HELLO)
 
-    # Replay the Hellos in two rounds. The first only uses up the burst that each node may send.
+    # Replay the Hellos in two rounds. Each node may send an initial burst of Hellos, and the first
+    # round uses up that allowance.
     for _ in range(2):
         testbed.frames = []
         for number in range(100):

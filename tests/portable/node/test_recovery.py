@@ -255,5 +255,5 @@ def test_replay_of_a_later_generation_delays_only_one_election():
         testbed.boot(leader)
         testbed.run(1000)
         leader = testbed.leader().number
-        # The attack goes on only at the follower that has already seen the replay.
+        # Keep attacking the node that is still a follower. It has already seen the replay.
         attacked_nodes = [n for n in attacked_nodes if n != leader]

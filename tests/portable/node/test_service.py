@@ -65,8 +65,8 @@ def test_a_new_service_has_a_timer_a_frame_type_a_status_part_and_an_operation()
         testbed.run(950)
         # The node must ignore this PING, because it comes from a client.
         testbed.client_sends(PING, 1, index=99)
-        # Node 2 tells node 1 to forget node 3. Node 1 then reports only one number: that of the
-        # last ping from node 2.
+        # Node 2 tells node 1 to forget node 3. After that, node 1 reports only the number of node
+        # 2's last ping.
         testbed[2].driver.replica.send_admin(1, FORGET, 3)
         testbed.run(5)
         reports = [bytes(status.data) for status in testbed.poll(1, part=PINGS_HEARD)]
@@ -90,7 +90,7 @@ def test_a_service_is_woken_by_its_events_and_no_others():
         replica.add(service)
 
     def woken_services():
-        """Run for a second, and return the names of the services ticked since the last call."""
+        """Run for a second. Return the names of the services that ticked since the last call."""
         testbed.run(1000)
         names = {name for name, service in services.items() if service.ticks > 0}
         for service in services.values():
@@ -111,7 +111,7 @@ def test_a_service_is_woken_by_its_events_and_no_others():
 
 
 def stall_in_syncs(testbed, node, ms, meanwhile=lambda: None):
-    """Make each journal sync of `node` take `ms`, in which the other nodes keep running.
+    """Make each journal sync of `node` last `ms`. The other nodes keep running during a sync.
 
     `meanwhile` is called in every millisecond of a sync.
     """

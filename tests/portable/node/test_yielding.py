@@ -38,7 +38,7 @@ def test_leadership_that_keeps_coming_back_is_yielded_ever_more_rarely():
 
         most_yields = max(len(times_ms) for times_ms in yield_times_ms.values())
         assert most_yields >= 3
-        # Each time a node yields the leadership, its minimum pause before the next time doubles.
+        # A node must pause between two yields, and the minimum pause doubles each time.
         for times_ms in yield_times_ms.values():
             for count in range(len(times_ms) - 1):
                 pause_ms = times_ms[count + 1] - times_ms[count]

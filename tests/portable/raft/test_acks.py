@@ -36,12 +36,12 @@ def mask_of(*node_ids):
 
 
 def ack(src, index, term=1, flags=SUCCESS, **fields):
-    """Return an ack from node `src` to leader 1, which other followers may overhear."""
+    """Return an ack from node `src` to leader 1. Other followers may overhear the ack."""
     return make_message(ACK, src, term, dst=1, flags=flags, index=index, **fields)
 
 
 def with_follower(entries=1, durable_index=1, ack_mask=0):
-    """Return (network, node 5), which has persisted `entries` entries from leader 1 in term 1."""
+    """Return (network, node 5). Node 5 has persisted `entries` entries from leader 1 in term 1."""
     network = Network(5, scheduled_acks=True)
     receive(
         network, append_entries([ENTRY] * entries, durable_index=durable_index, ack_mask=ack_mask)
@@ -185,7 +185,7 @@ def test_overheard_acks_do_not_commit_an_entry_of_an_older_term():
 
 
 def test_overheard_commit_stops_at_matched_prefix():
-    """The follower's stale entries at these indexes differ from the acknowledged ones."""
+    """The follower has entries at the acked indexes, but they differ from the leader's entries."""
     network, raft = with_follower(entries=3, durable_index=0)
     raft.become_follower(term=2, leader=NOBODY)
     # Give entry 3 (position 2 in these lists) the current term. Now only one thing prevents its
@@ -394,7 +394,7 @@ def test_idle_heartbeats_request_few_acks_and_cover_all_nodes_in_four_rounds():
 def mark_as_lagging(network, node_ids):
     """Make leader 1 believe that these followers are still catching up."""
     for node_id in node_ids:
-        # A follower counts as behind until it has acked this index, which no log here reaches.
+        # A follower is behind until it acks `catch_up_index`. No log here gets as far as 99.
         network[1].followers[identity_of(node_id)].catch_up_index = 99
 
 
@@ -439,7 +439,7 @@ def test_no_new_entries_are_broadcast_while_a_majority_lags():
     assert [len(message.entries) for message in appends_to(network, 2)] == [0]
     assert network[1].sent_index == sent_index
 
-    # Mark node 2 as caught up. With node 5 and the leader, a majority can now take the entry.
+    # Mark node 2 as caught up. Nodes 1, 2 and 5, a majority, are now ready for the entry.
     network[1].followers[identity_of(2)].catch_up_index = 0
     network.tick(50, only=[1])
     assert network[1].sent_index == sent_index + 1
@@ -482,7 +482,7 @@ def test_a_retransmission_carries_no_more_than_what_was_broadcast():
 
 
 def test_retransmission_is_repeated_only_for_a_newer_gap_report():
-    """An old report causes no repeat, even if it was queued for a long time at a busy leader."""
+    """The leader does not retransmit again for an old report, even one that it reads late."""
     network = idle_network()
     network.cut = {(1, 4)}
     network[1].propose(set_command(0, 1))

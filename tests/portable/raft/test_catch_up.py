@@ -21,7 +21,7 @@ def with_lagging_node():
 
 
 def make_leaderless(network):
-    """Put all nodes in the state of having had no leader for longer than elections take."""
+    """Pretend that the nodes lost their leader long ago, and that elections have failed since."""
     network.frames.clear()
     network.wait(3 * LONG_MS)
     for node_id in network.node_ids:
@@ -60,7 +60,7 @@ def test_catch_up_is_accepted_only_from_a_more_up_to_date_log():
     """§5.4.1: a log with an older last term may lack committed entries, even if it is longer."""
     network = with_leader()
     network.write(1, set_command(0, 1))
-    # Node 2 appends entries in term 2 that reach no other node. Then the others commit in term 3.
+    # In term 2, node 2 appends entries that reach no other node. Then the others commit in term 3.
     network.cut = {(1, 2), (3, 2), (2, 1), (2, 3)}
     network[2].become_candidate()
     network[2].become_leader()
@@ -138,9 +138,9 @@ def test_candidate_backtracks_if_logs_diverge_before_the_catch_up():
 def test_catch_up_never_replaces_committed_entries():
     """A more up-to-date log can still conflict with a committed entry.
 
-    A leader of term 3 committed entry 3 of term 1. Node 3 learned of that commit before it received
-    the leader's own entry. Node 2 has a different entry 3, from term 2, so its log is more up to
-    date than that of node 3.
+    At node 3, entry 3 is from term 1. The leader of term 3 committed it, and node 3 learned of the
+    commit without receiving any entry of term 3. At node 2, entry 3 is from term 2, so node 2 has
+    the more up-to-date log.
     """
     network = with_lagging_node()
     network.settle()
@@ -168,7 +168,7 @@ def test_catch_up_never_replaces_committed_entries():
 
 
 def test_candidate_accepts_entries_only_after_its_election_has_ended():
-    """A candidate must count votes under the configuration with which it requested them."""
+    """A candidate's configuration must not change between requesting votes and counting them."""
     network = with_lagging_node()
     raft = network[3]
     (catch_up,) = request_pre_votes(network, candidate=3, voter=2)

@@ -57,7 +57,7 @@ def test_malformed_configuration_is_rejected():
 
     duplicate_ids = member(2) + member(2)
     descending_ids = member(2) + member(1)
-    # The error names the wrong member by its position, not by its id.
+    # "member 2" in the error means the second member in the list, whatever its id.
     for data in (duplicate_ids, descending_ids):
         assert "member 2" in str(raises(ValueError, decode, data))
 
@@ -91,7 +91,7 @@ def test_a_removed_id_keeps_its_incarnation():
 
 
 def with_extra_members(others):
-    """Return (a network whose configuration also has the members `others`, its leader)."""
+    """Return (network, leader). The configuration has `others` as additional members."""
     network = with_leader()
     members = list(network[1].configuration.members) + others
     network[1].append_as_leader(CONFIGURATION, Configuration(members).encode())

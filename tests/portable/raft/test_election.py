@@ -177,7 +177,8 @@ def test_isolated_candidate_does_not_flood_the_channel():
 def test_one_of_two_simultaneous_pre_candidates_defers():
     """If both went on to campaign, the vote would be split."""
     network = Network(5)
-    # The two pre-candidates hear each other, but reach different voters: node 3, and nodes 4 and 5.
+    # The two pre-candidates hear each other. Node 1 also reaches node 3, while node 2 reaches nodes
+    # 4 and 5.
     network.cut = {(1, 4), (1, 5), (2, 3)}
 
     network.run(300, only=[1, 2])
@@ -351,8 +352,9 @@ def test_transfer_target_must_be_another_voter():
 def test_single_voter_leads_only_once_its_vote_is_durable():
     """Figure 2: no AppendEntries may be sent before the term and vote are durable.
 
-    Found by the simulator: the last remaining voter campaigned and led in one step, lost its vote
-    in a power cut, and then voted in the same term for a node whose removal was uncommitted.
+    Found by the simulator: the last remaining voter campaigned and became leader in one step. A
+    power cut then erased its vote. In the same term, it voted again, for a node whose removal was
+    not yet committed.
     """
     network = Network(1)
     raft = network[1]
@@ -395,7 +397,8 @@ def test_election_timeout_grows_on_a_lossy_link():
 
     assert timeout_after([50, 150, 50]) == usual_ms, "two lost heartbeats are tolerated"
 
-    # Four lost heartbeats leave a gap of 250 ms. The timeout grows by more, but not without limit.
+    # Four lost heartbeats leave a gap of 250 ms. The timeout grows by more than that gap, up to a
+    # limit.
     extension_ms = timeout_after([50, 250, 50]) - usual_ms
     election_max_ms = 300
     assert 250 < extension_ms <= 3 * election_max_ms

@@ -120,14 +120,14 @@ def test_implausibly_high_term_is_ignored():
 
 
 def with_full_follower(**settings):
-    """Return (network, node 2), after a leader that never commits has filled that node's log."""
+    """Return (network, node 2). A leader has filled the log of node 2, and committed nothing."""
     network = Network(3, Settings(**settings))
     raft = network[2]
     # If the setting `log_bytes` is given, each entry has a sixteenth of that size. Otherwise the
     # entries are empty, and only their number can fill the log.
     entry = (2, COMMAND, bytes(settings.get("log_bytes", 0) // 16))
 
-    # Node 3 leads term 2, and sends one entry at a time. `index` counts those stored so far.
+    # Node 3 leads term 2, and sends one entry at a time. Node 2 has stored `index` entries so far.
     for index in range(5000):
         message = make_message(
             APPEND, src=3, term=2, prev_index=index, prev_term=2 if index else 0, entries=[entry]
@@ -190,7 +190,7 @@ def test_log_of_a_correct_leader_always_fits_a_follower():
     assert network[1].log.last_index - network[1].log.base_index > 60
     assert network[2].log.last_index == network[1].log.last_index
 
-    # With that log, the follower can still be elected and commit.
+    # Even with all these uncommitted entries, node 2 can win an election and then commit.
     network.heal()
     network.elect(2)
     assert network[2].role == LEADER

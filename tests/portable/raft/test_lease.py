@@ -64,7 +64,7 @@ def exchange_heartbeat(network, *nodes):
 
 
 def with_expired_lease(n=3):
-    """Return a network in which node 1 leads, and its lease and all grants have expired."""
+    """Return a network led by node 1. The lease and all lease grants have expired."""
     network = with_leader(n)
     network.wait(LONG_MS)
     for follower in network[1].followers.values():
@@ -96,7 +96,8 @@ def test_lease_lasts_for_the_grant_minus_clock_drift():
     for drift, lease_ms in ((0, 149), (2, 146), (10, 134), (50, 74)):
         assert Settings(drift_percent=drift).lease_ms == lease_ms
 
-    # No permitted drift rounds the lease up. Both sides are in hundredths of a millisecond.
+    # The lease is never rounded up, whatever the drift. The assertion compares hundredths of a
+    # millisecond.
     for drift in range(51):
         settings = Settings(election_min_ms=1000, election_max_ms=2000, drift_percent=drift)
         assert settings.lease_ms * 100 <= (settings.lease_grant_ms - 1) * (100 - drift)
@@ -134,8 +135,8 @@ def test_lease_starts_at_the_oldest_heartbeat_acked_by_the_majority():
 
     network.now_ms = first_ms + 100
     exchange_heartbeat(network, 4)
-    # The lease now rests on the acks of nodes 3 and 4. It is counted from the older of the two, at
-    # 60 ms.
+    # The lease now depends on nodes 3 and 4. Node 3 acked the older heartbeat, sent at 60 ms, so
+    # the lease starts then.
     assert has_lease_at(network, first_ms + 60 + LEASE_MS - 1)
     assert not has_lease_at(network, first_ms + 60 + LEASE_MS)
 
@@ -144,7 +145,7 @@ def test_lease_starts_at_the_oldest_heartbeat_acked_by_the_majority():
 
 
 def test_only_acks_with_a_lease_grant_count():
-    """Leader lease rule: a node omits the flag if it cannot honour a grant of that length."""
+    """Leader lease rule: a node omits LEASE_GRANTED if the leader asks for too long a grant."""
     network = with_expired_lease()
     # Discard the heartbeat, and build an ack for it that lacks the flag LEASE_GRANTED.
     send_heartbeat(network)
@@ -158,7 +159,7 @@ def test_only_acks_with_a_lease_grant_count():
 
 
 def test_follower_grants_no_lease_longer_than_its_restart_vote_delay():
-    """After a restart, a node withholds its vote only for its own longest grant.
+    """A node's own settings decide how long it withholds its vote after a restart.
 
     See the restart vote delay and leader lease rules.
     """
@@ -166,7 +167,7 @@ def test_follower_grants_no_lease_longer_than_its_restart_vote_delay():
     # Node 2 gets a shorter election timeout than the leader's, and so a shorter vote delay.
     short = Settings(election_min_ms=100, heartbeat_ms=50)
     network.members[2] = Member(2, network.node_ids, network.members[2].durable, short)
-    # Start it in the past, so that this delay is over.
+    # Start node 2 in the past, so that its vote delay is already over.
     network[2].start(network.now_ms - LONG_MS)
     network[2].now_ms = network.now_ms
 

@@ -21,7 +21,7 @@ def test_index_0_has_term_0():
 
 
 def test_up_to_date_compares_last_term_then_length():
-    """`is_up_to_date` says whether another log, given by its end, is at least as new as this."""
+    """`is_up_to_date` returns True if the other node's log is at least as up to date as `log`."""
     log = log_of(1, 1, 2)
 
     assert log.is_up_to_date(last_index=3, last_term=2)

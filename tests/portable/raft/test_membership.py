@@ -240,8 +240,9 @@ def test_node_that_never_acked_this_leader_counts_as_unreachable():
 def test_delayed_ack_does_not_count_as_recent_contact():
     """Found by the fuzzer, seed 10387 (liveness).
 
-    Node 3 dies while its last ack is queued at a stalled leader. If the ack counted as contact when
-    it is read, the leader would demote another voter, leaving a quorum that needs node 3.
+    Node 3 dies while its last ack is queued at a stalled leader. When the leader reads that ack, it
+    must not conclude that node 3 is alive. Otherwise it would demote another voter, and the quorum
+    would then depend on the dead node.
     """
     network = with_leader(3)
     network.run_heartbeats(1)
@@ -314,7 +315,7 @@ def test_learner_votes_since_it_may_have_been_promoted_without_knowing():
 
 
 def test_learner_that_the_candidate_does_not_count_does_not_vote():
-    """Not even a lagging learner votes: many such votes would keep all nodes too busy to win."""
+    """This holds for a lagging learner too. Many useless votes would stall the election."""
     for is_behind in (False, True):
         network = with_leader()
         network.join(leader=1, node_id=4)
@@ -382,7 +383,7 @@ def test_removed_leader_retries_timeout_now():
 def test_non_voter_candidate_does_not_count_itself():
     """Thesis 4.2.2: a node may campaign until its removal is committed."""
     network = with_leader(3)
-    # Only node 2 receives the removal of node 1, and its ack is lost.
+    # Only node 2 receives the entry that removes node 1. The ack from node 2 is lost.
     network.isolate(3)
     network.cut |= {(2, 1)}
 
@@ -532,7 +533,7 @@ def test_a_learner_that_lags_is_not_promoted():
     """Each commit would have to wait for the lagging node (thesis 4.2.1)."""
     network = with_leader(2, QUICK)
     network.join(leader=1, node_id=3)
-    # This is the smallest lag, in entries, at which a learner does not count as caught up.
+    # A learner that is `lag` or more entries behind does not count as caught up.
     lag = network[1].settings.window // 4 + 1
     follower = network[1].followers[identity_of(3)]
 
@@ -574,8 +575,8 @@ def test_no_majority_is_made_to_rely_on_a_node_that_receives_no_entries():
 def test_learner_counts_as_caught_up_only_while_reachable():
     """A learner must be caught up continuously for `promote_ms`.
 
-    If only a lagging ack reset `caught_up_ms`, a learner that was briefly online and then switched
-    off would be promoted on its first ack after that time.
+    Silence must therefore reset `caught_up_ms`, just as a lagging ack does. Otherwise a learner
+    could be off for nearly all of `promote_ms`, and be promoted as soon as it returns.
     """
     network = with_leader(2, Settings(promote_ms=2000))
     network.join(leader=1, node_id=3)
@@ -700,8 +701,7 @@ def test_a_learner_that_has_not_answered_the_new_leader_is_not_promoted():
     network[1].transfer(2)
     network.run_heartbeats(1, rounds=1)
     network.run_heartbeats(2, rounds=1)
-    # Make the number of voters even, so that the leader would promote node 4 if it regarded that
-    # node as ready.
+    # Make the number of voters even. The leader now promotes any learner that it considers ready.
     network.change_role(2, 3, LEARNER)
     network.run_heartbeats(2, rounds=4)
 
@@ -717,7 +717,7 @@ def test_timers_that_the_leader_no_longer_reports_are_not_inherited():
     network.run_heartbeats(1, rounds=4)
     # The leader sends a single report that the silence has ended. Pretend that it was lost.
     network[1].timer_report.data = b""
-    # In these 20 s, the last report that the followers did receive expires.
+    # The followers still hold an older report. Wait 20 s for it to expire.
     network.run_heartbeats(1, rounds=400)
 
     # Node 3 goes silent again. The new leader must not count the earlier silence.

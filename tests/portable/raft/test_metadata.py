@@ -91,7 +91,7 @@ def test_restarted_node_does_not_treat_snapshot_metadata_as_current():
 
 
 def test_metadata_that_does_not_fit_into_a_frame_is_ignored():
-    """Otherwise a node would crash whenever it sends that number, even after a restart."""
+    """Otherwise a node would crash whenever it sends the oversized value, even after a restart."""
     network = with_leader()
     too_large = (6, 0, 0, 0, 0, 0, COUNTER_LIMIT)
     propose_and_replicate(network, 1, FIRST)

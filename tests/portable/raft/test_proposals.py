@@ -43,7 +43,7 @@ def with_sessions(n=3, settings=None):
     """Return a network in which node 1 leads and every node has an open session."""
     network = with_leader(n, settings)
     for node_id in network.node_ids:
-        # A node opens its session for its first command, whatever that command is.
+        # Any first command makes the node open its session.
         answers = propose(network, node_id, add_command(4, 1))
         network.run_heartbeats(1, rounds=6)
         assert codes_of(answers) == [COMMITTED], (node_id, answers)
@@ -75,7 +75,7 @@ def test_fence_affects_only_its_own_command():
         network.run_heartbeats(1, rounds=20)
         expected = [FENCED if fence == false_fence else COMMITTED for fence in fences]
         assert [codes_of(each) for each in answers] == [[code] for code in expected]
-        # Each node adds to a key of its own, so that key counts the commands that were applied.
+        # Each node increments its own key. The value is the number of applied commands.
         assert network[2].state_machine.get(node_id) == expected.count(COMMITTED)
 
 
@@ -102,7 +102,7 @@ def test_the_first_command_of_a_node_opens_its_session():
 
 
 def test_command_is_numbered_only_once_its_session_is_applied():
-    """Until then, another leader may open another node's session at the same index."""
+    """Until the session is applied, a new leader may give its log index to another session."""
     network = with_leader()
     network.frames.clear()
 
@@ -199,7 +199,7 @@ def test_command_is_forwarded_again_only_while_it_is_not_in_the_log():
             count += len([frame for _, _, frame in network.take() if frame[TYPE_AT] == FORWARD])
         return count
 
-    # The first command reaches the log of node 2, but no majority, so it stays pending.
+    # The first command reaches the log of node 2. It stays pending, because no majority has it.
     network.cut = {(1, 3), (1, 4), (1, 5)}
 
     propose(network, 2, add_command(0, 1))
@@ -342,7 +342,7 @@ def test_client_gets_accepted_then_committed_and_retries_change_nothing():
     last_index = network[1].log.last_index
     command = commands_entry(session, 1, 0, add_command(0, 1))
 
-    # The client sends its request number 77, and retries it before the commit.
+    # The client sends request 77, and retries it before the commit.
     proposals.on_forward(forward(77, command))
     proposals.on_forward(forward(77, command))
     assert take_results(network, 1) == [(77, ACCEPTED, last_index + 1)] * 2
@@ -430,7 +430,7 @@ def test_batched_commands_get_individual_results():
     network.frames.clear()
 
     succeeding = set_command(1, 1)
-    overflowing = add_command(0, 0x7FFFFFFF)  # This adds the largest integer to the value 1.
+    overflowing = add_command(0, 0x7FFFFFFF)  # Key 0 was set to 1 above, so the sum overflows.
     answers = [propose(network, 2, command) for command in (succeeding, overflowing)]
     network.now_ms += 200  # The retry becomes due.
     network.flush(2)
@@ -491,7 +491,7 @@ def test_own_command_is_not_applied_twice_after_session_eviction():
         """Return whether node 2 has a session, and has sent its command in that session."""
         return network.members[2].proposals._sequence > 0
 
-    # Deliver one frame at a time, so as to stop while that Forward is still in flight.
+    # Deliver one frame at a time. Stop when node 2 has sent its command, before the leader gets it.
     for _ in range(40):
         if has_forwarded():
             break
@@ -553,7 +553,8 @@ def test_own_command_is_sent_again_if_its_idle_session_was_evicted_before_it_arr
 def test_forward_too_large_for_an_append_entries_is_rejected():
     """A Forward can carry more data than an AppendEntries.
 
-    If the leader appended it, `replication.broadcast` would never reach the end of the log.
+    If the leader appended an entry of that size, `replication.broadcast` could never send it, and
+    would never reach the end of the log.
     """
     network = with_sessions()
     session = open_session(network)

@@ -57,8 +57,8 @@ def test_restart_keeps_term_and_vote():
     followers = [node_id for node_id in cluster.ids if node_id != leader_id]
     voter_id = [node_id for node_id in followers if term_and_vote(node_id) == winning_vote][0]
 
-    # The next write makes the node persist its state again, which would reveal a vote lost in the
-    # restart.
+    # Restart the node, and write so that it persists its state again. If the restart lost the vote,
+    # the new record will show that.
     cluster.start(voter_id)
     cluster.write(cluster.nodes[voter_id], b"command")
 
@@ -121,7 +121,7 @@ def test_roles_and_results_print_as_their_names_and_all_differ():
 
     assert len(set(constants)) == len(constants)
     for constant in constants:
-        # This module imports each constant under its own name.
+        # `str` must return the constant's name, as imported at the top of this file.
         assert globals()[str(constant)] is constant
     assert "role=FOLLOWER" in str(RawNode(1, [1], History()).status())
 

@@ -86,7 +86,10 @@ def test_throttled_follower_delays_its_read_request():
 
 
 def test_read_does_not_hide_that_a_heartbeat_is_overdue():
-    """A driver stops reading frames for an overdue heartbeat, so that reads cause no election."""
+    """When a heartbeat is overdue, the driver must stop receiving frames and send it.
+
+    Otherwise a flood of read requests could cause an election.
+    """
     network = with_leader()
     leader = network[1]
     due_ms = leader.heartbeat_at_ms
@@ -206,7 +209,8 @@ def test_lease_read_is_repeated_sooner_than_a_linearizable_one():
         receivers = [delivery.dst for delivery in network.in_flight(READ)]
         counts[level] = receivers.count(1)
 
-    # After its first request, a linearizable read retries every 100 ms, a lease read every 50 ms.
+    # A linearizable read is retried every 100 ms, and a lease read is retried every 50 ms. The
+    # counts include the first request.
     assert counts == {LINEARIZABLE: 2, LEASE: 3}
 
 
@@ -241,7 +245,7 @@ def test_read_waits_for_entries_that_a_single_voter_committed_but_has_not_sent()
 
 
 def test_stale_acks_do_not_confirm_a_read():
-    """etcd #20418: acks of heartbeats sent before the read came in, duplicated and delayed."""
+    """etcd #20418: delayed, duplicated acks answer heartbeats that are older than the read."""
     network = with_committed_write()
     network.tick(50, only=[1])
     network.deliver_round()
@@ -261,8 +265,8 @@ def test_stale_acks_do_not_confirm_a_read():
 def test_read_waits_for_the_sent_index_not_the_commit_index():
     """Read index rule: followers may know of a commit before the leader does.
 
-    Nodes 4 and 5 hold the entry and may have exposed it, but their acks were lost. Only 2 and 3,
-    which lack it, confirm the leadership.
+    Nodes 4 and 5 hold the newest entry, and readers there may have seen it. But their acks were
+    lost. The leader confirms its leadership with nodes 2 and 3, which lack the entry.
     """
     network = with_leader(5)
     network.write(1, set_command(0, 5))

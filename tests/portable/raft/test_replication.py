@@ -97,9 +97,9 @@ def test_an_entry_of_an_older_term_is_not_committed_by_counting():
 
 
 def test_conflicting_uncommitted_suffix_is_replaced_entirely():
-    """§5.3, Figure 7; mofa #1150: a shorter batch over a longer old tail."""
+    """§5.3, Figure 7; mofa #1150: a few new entries must replace a longer run of stale ones."""
     network = with_leader(5)
-    # The isolated leader appends six writes to key 0 that reach nobody.
+    # The isolated leader appends six writes to key 0. No other node receives them.
     network.isolate(1)
     for i in range(6):
         network[1].propose(set_command(0, 100 + i))
@@ -179,7 +179,7 @@ def test_ack_reports_the_match_index_not_the_last_log_index():
 
 
 def test_follower_commits_only_up_to_the_matched_index():
-    """§5.3, Figure 2 rule 5; atomix #265: a high commit index over a divergent tail."""
+    """§5.3, Figure 2 rule 5; atomix #265: a high commit index must not commit stale entries."""
     network = with_leader()
     follower = network[2]
     # The follower has entries 2 and 3, but the heartbeat below confirms only entry 1.
@@ -310,7 +310,7 @@ def test_at_most_two_bursts_of_entries_are_uncommitted():
 
 
 def test_new_configuration_is_sent_even_if_two_bursts_are_uncommitted():
-    """A follower needs the leader's newest configuration to tell whether it is asked to ack.
+    """Without the newest configuration, a follower cannot tell whether it is asked to ack.
 
     A node's bit in an ack mask is its slot in the configuration. The leader uses the new slots as
     soon as it has appended a configuration.
@@ -344,7 +344,7 @@ def test_new_configuration_is_sent_even_if_two_bursts_are_uncommitted():
 
 
 def with_follower_far_behind():
-    """Return a network in which the isolated node 3 lacks 40 entries, each of a whole frame."""
+    """Return a network in which node 3 is isolated and lacks 40 entries. Each fills a frame."""
     settings = Settings(snapshot_entries=1000, log_bytes=20_000, retransmit_frames=3)
     network = with_leader(3, settings)
     network.isolate(3)

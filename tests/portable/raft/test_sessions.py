@@ -26,7 +26,7 @@ from raftnow.raft.sessions import (
 from raftnow.raft.snapshot import Snapshot
 from tests.portable.network import raises
 
-# The sizes (bytes) of the parts of a session table in a snapshot.
+# How many bytes each part of the session table takes in a snapshot.
 METADATA_SIZE = 28
 SESSION_SIZE = 24
 RESULT_SIZE = 9
@@ -62,7 +62,7 @@ def table_with(*clients):
 def apply_command(sessions, index, session, sequence, waiting=0, command=b"c"):
     """Apply command `sequence` of `session` at `index`, and return its result.
 
-    `waiting` says how many sequence numbers before `sequence` the client may still be waiting for.
+    The client may still be waiting for the results of the previous `waiting` commands.
     """
     return sessions.apply(
         index, SESSION_COMMAND, commands_entry(session, sequence, waiting, command)
@@ -256,7 +256,7 @@ def full_table():
 
 
 def test_least_recently_used_session_is_evicted():
-    """Thesis 6.3: all nodes must evict the same session, so the log alone determines it."""
+    """Thesis 6.3: all nodes must evict the same session, so the choice depends only on the log."""
     sessions = full_table()
     # Using session 1 makes session 2 the least recently used.
     apply_command(sessions, index=100, session=1, sequence=1)
@@ -327,7 +327,7 @@ def apply_mixed_entries(sessions, begin, steps):
 
 
 def test_restored_sessions_behave_like_the_originals():
-    """redisraft #568: results and evictions must not depend on a restore from a snapshot."""
+    """redisraft #568: a restored table must give the same results and evict the same sessions."""
     sessions = full_table()
     apply_mixed_entries(sessions, begin=100, steps=200)
     copy = restored_copy(sessions)
@@ -389,7 +389,7 @@ def test_fenced_command_is_applied_only_while_the_metadata_matches():
     sessions = table_with(ALICE)
 
     def apply(index, sequence, field, value):
-        """Apply a command that is fenced on `field` having `value`. Its one byte is `sequence`."""
+        """Apply the one-byte command `sequence`, with the fence `metadata[field] == value`."""
         fence = metadata_fence(field, value)
         data = commands_entry(1, sequence, sequence - 1, bytes([sequence]), fence=fence)
         return sessions.apply(index, SESSION_COMMAND, data)

@@ -39,7 +39,7 @@ def short_log_settings():
 
 
 def with_lagging_nodes(size=5, n=3, behind=(3,), scheduled_acks=False):
-    """Return a network in which the nodes `behind` lag behind the leader's compacted log.
+    """Return a network whose leader has compacted entries that the nodes in `behind` lack.
 
     The network has `n` nodes, and each store has `size` keys.
     """
@@ -83,7 +83,10 @@ def test_the_log_is_bounded_in_bytes_too():
 
 
 def test_sole_voter_accepts_proposals_again_once_its_full_log_has_been_sent():
-    """A sole voter applies entries before it has sent them, so no snapshot is due afterwards."""
+    """A sole voter applies entries before it sends them.
+
+    Once they are sent, it must free space in its log, even though no new snapshot is due.
+    """
     network = with_leader(1, Settings(log_bytes=1024))
     command = set_command(0, "x" * 120)
 
@@ -333,14 +336,14 @@ def test_append_entries_that_overlaps_the_snapshot_truncates_nothing():
     message.entries = [(1, COMMAND, set_command(0, 0))] * 3 + [follower.log.entry(base + 1)]
     on_append(follower, message)
     answers = drain(follower, "flags", "index")
-    # The follower already knows that its whole log matches the leader's, so both acks name its last
-    # index.
+    # Both acks carry the index `last`, because the follower already knows that its whole log
+    # matches the leader's.
     assert [(flags & SUCCESS, index) for flags, index in answers] == [(SUCCESS, last)] * 2
     assert (follower.log.base_index, follower.log.last_index) == (base, last)
 
 
 def chunk(snapshot, offset, data, term=1, src=1, dst=2):
-    """Return a message that carries `data` as the chunk of `snapshot` at `offset`."""
+    """Return a message with one chunk of `snapshot`: the bytes `data`, starting at `offset`."""
     message = make_message(SNAPSHOT, src, term, dst=dst, offset=offset, data=data)
     message.last_index = snapshot.index
     message.last_term = snapshot.term
@@ -504,7 +507,7 @@ def test_follower_that_never_catches_up_pauses_the_leader_for_at_most_a_quarter_
 
 def test_overloaded_leader_ends_its_pause_sooner_so_that_no_write_times_out():
     network = with_paused_leader()
-    # Signal the overload: acks may be read 300 ms late.
+    # Tell the leader that it is overloaded, and may read acks 300 ms late.
     network[1].expect_late_acks(300)
 
     # Without the overload, the pause would last for 30 rounds.
@@ -586,7 +589,10 @@ def test_rejection_of_a_stale_frame_is_not_a_gap_report():
 
 
 def test_entries_after_an_installed_snapshot_are_retained():
-    """Figure 13, 6: if the log has the snapshot's last entry, later ones stay, uncommitted."""
+    """Figure 13, rule 6: if a log has the snapshot's last entry, it keeps the entries after it.
+
+    Installing the snapshot does not commit those later entries.
+    """
     network = with_leader()
     raft = network[2]
     # Append the entries 2 to 5. The first snapshot ends at entry 3, with the same term.

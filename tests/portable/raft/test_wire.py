@@ -18,7 +18,8 @@ from raftnow.raft.message import (
 from tests.portable.network import SECRET, raises
 from tests.portable.wire_codec import codec
 
-# Maps the size of a Forward's data to the expected bytes after the frame's cleartext header.
+# Each key is the size of a Forward's data. Its value is the frame that we expect, without the
+# cleartext header.
 SEALED = {
     0: b"7e183f016ba16b451ea0e87148309fe1ef3fd694f916f89f",
     23: b"22055c90f3817c6181f0cacf2bb442ba7829bdfafd422c868725b2189122b3d90fae615f32f1dab7"
@@ -174,7 +175,7 @@ def test_authentic_but_malformed_frame_is_a_counted_drop():
             buf = bytearray(frame[:cut]) + bytearray(wire.TAG_SIZE)
             ring.seal(buf, cut)
             peer_codec.decode(buf, len(buf), Message())
-        # Overwrite each byte after the cluster's hash.
+        # Overwrite one byte at a time. Skip bytes 0 to 3, which end with the cluster's hash.
         for at in range(4, end):
             buf = bytearray(frame)
             buf[at] = 0xFF

@@ -29,7 +29,7 @@ class ChannelNode:
         self.channels = Channels(self.replica, self.codec, self, self.saved_channels.append)
 
     def tune(self, channel):
-        """Try to tune to `channel`, and return whether that worked. A router's channel prevails."""
+        """Tune to `channel`, unless a router keeps the radio on another. Return True on success."""
         self.channel = self.router_channel or channel
         return self.channel == channel
 
@@ -88,7 +88,7 @@ def test_a_node_that_gets_answers_stays_on_its_channel():
     """
     node = ChannelNode()
 
-    # An answer postpones the scan every 1.5 s. The scan would begin after 2 s without one.
+    # The scan begins after 2 s without an answer. Here an answer arrives every 1.5 s.
     for _ in range(6):
         sent = node.run(1500)
         assert sent == []
@@ -176,7 +176,7 @@ def test_node_with_a_pending_proposal_does_not_scan():
 
 def test_no_visit_begins_while_the_radio_is_lent_or_just_afterwards():
     """Regression: a probe and a visit in a row made `has_quorum` false on a far node."""
-    # The scan is due after 2000 ms. The radio is returned at several times from then on.
+    # The scan is due after 2000 ms. Lend the radio until then, or for up to 200 ms longer.
     for lent_ms in range(2000, 2250, 50):
         node = ChannelNode()
         assert node.channels.lend_radio(lambda: None)
@@ -194,7 +194,7 @@ def test_node_connected_to_a_router_does_not_scan():
     assert node.run(10_000) == []
 
     node.router_channel = None
-    # This call returns only once the node scans again.
+    # `visit` would hang if the node did not resume its scan.
     node.visit()
 
 

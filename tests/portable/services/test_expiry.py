@@ -79,7 +79,7 @@ def test_expiry_is_void_after_any_later_write_even_if_the_key_was_deleted_in_bet
         for command in later_commands:
             assert store.apply(command) == codes.COMMITTED
 
-        # This expiry still names the timer of the first write.
+        # This expiry is outdated: it refers to the timer of the first write.
         expiry = swap_command(key, timer, None)
         assert store.apply(expiry) == MISMATCH
         assert store.get("k") == 1
@@ -130,7 +130,7 @@ def test_unsorted_snapshot_does_not_stop_the_leader():
 
 def test_elections_do_not_delay_the_expiry():
     testbed = start_cluster()
-    # For 10 s after a boot, a node takes any new timer for a restarted one. Wait that time out.
+    # Wait 10 s. Until then, a node assumes that any timer it starts dates from before its boot.
     testbed.run(10_000)
     write(testbed, set_command("k", 1), ttl=3)
 
@@ -160,7 +160,7 @@ def test_key_expires_although_each_node_restarts_more_often_than_its_ttl():
 
 def test_key_expires_although_each_leader_has_just_installed_a_snapshot():
     testbed = start_cluster(step_ms=20, snapshot_entries=2, keep_entries=0)
-    # For 10 s after a boot, a node takes any new timer for a restarted one. Wait that time out.
+    # Wait 10 s. Until then, a node assumes that any timer it starts dates from before its boot.
     testbed.run(10_000)
     write(testbed, set_command("k", 1), ttl=12)
     began_ms = testbed.now_ms
@@ -186,7 +186,7 @@ def test_power_cut_of_all_nodes_delays_a_long_ttl_by_five_minutes_at_most():
     write(testbed, set_command("k", 1), ttl=700)
     testbed.run(650_000)
 
-    # Booting the only node again is a power cut of the whole cluster.
+    # The cluster has one node, so this reboot is like cutting the power to the whole cluster.
     testbed.boot(1)
 
     remaining_ms = 700_000 - 650_000

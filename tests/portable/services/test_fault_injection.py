@@ -82,7 +82,7 @@ def test_a_node_can_be_deaf_to_some_nodes_only():
     testbed.run(1000)
     assert testbed.leader().number == leader
 
-    # A node that cannot hear the leader gives it up, but disturbs nobody else.
+    # A node that cannot hear the leader stops following it, but disturbs nobody else.
     term_before = testbed[deaf].raft.term
     assert testbed.inject(deaf, DEAFEN, amount=100, lasts_s=600, members=(leader,)) == ACCEPTED
 

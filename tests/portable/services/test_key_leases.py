@@ -149,7 +149,7 @@ def test_a_renewal_counts_only_once_an_entry_of_the_current_term_is_applied():
         read.index = held.node.raft.applied_index
         read.term = held.other.raft.term
     reads.begin = lambda done, level: done(codes.COMMITTED)
-    # Run until the last renewal of the old term no longer keeps the claim valid.
+    # Run until the last renewal from the old term has expired.
     held.testbed.run(1400)
 
     assert held.node.raft.term == held.other.raft.term
@@ -190,7 +190,7 @@ def test_a_deposed_leader_does_not_forward_its_expiry():
 
 def test_a_late_release_does_not_end_the_next_lease_of_the_same_node():
     held = HeldLock()
-    # Keep a copy of the first lease's release, to commit it during the second lease.
+    # Build the command that releases the first lease. It will be committed during the second lease.
     late_release = swap_command(KEY, held.claim.lease, None)
     held.leases.release(held.claim)
     held.claim = held.leases.claim(KEY, 2000)
@@ -301,7 +301,8 @@ def test_only_its_lease_or_a_newer_one_of_its_node_changes_an_ephemeral_key():
 
     assert store.snapshot() == before
 
-    # A newer lease of the same node may write the key, also after a restore from a snapshot.
+    # The same node may write the key with a newer lease, even after the store has been restored
+    # from a snapshot.
     store = KeyValueStore()
     store.restore([before])
     newer = with_header(AS_EPHEMERAL, lease_of(node_id=2, serial=6), set_command(key, 1))

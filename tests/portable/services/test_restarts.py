@@ -8,7 +8,7 @@ from tests.portable.testbed import bootstrapped_testbed
 
 
 def test_repeated_request_restarts_a_node_once():
-    """The request names the node's epoch, so it no longer applies after the restart."""
+    """The request is valid for one epoch only, and the restart begins a new epoch."""
     testbed = bootstrapped_testbed()
     epoch = testbed[2].raft.epoch
 
@@ -16,7 +16,7 @@ def test_repeated_request_restarts_a_node_once():
         testbed.introduce(2)
         testbed.client_sends(ADMIN_REQUEST, 2, request=9, operation=ADMIN_RESTART, argument=epoch)
         testbed.run(500)
-        # The list is not cleared, so the second request must have added nothing.
+        # After the second request, the list must still hold only the first restart.
         assert testbed.interruptions == [(2, "requested by a client")]
 
         # The testbed only records a restart, so carry it out here.

@@ -80,7 +80,7 @@ def test_restarted_follower_has_the_time_before_the_next_periodic_broadcast():
     nodes.restart(nodes.follower())
     assert None in nodes.times()
 
-    # The periodic broadcasts are 2 s apart, so none falls into this time.
+    # The periodic broadcasts are 2 s apart, so there is none in the next 500 ms.
     nodes.run(500)
     assert nodes.times() == [NOON] * 3
 
@@ -279,7 +279,7 @@ SERVER = "10.1.2.3"
 
 
 def ntp_reply(request, unix_s, head=b"\x24\2"):
-    """Return a response to `request` whose time is half a second after `unix_s`.
+    """Return a response to `request`. It reports the time `unix_s` + 0.5 s.
 
     The default `head` says: NTP version 4, from a synchronised server of stratum 2.
     """
@@ -301,7 +301,8 @@ def dns_record(name, kind, data):
 
 def dns_reply(query):
     """Return a response with an alias, and then the address SERVER."""
-    # In a name, the byte 0xC0 and an offset refer to earlier text: here, to the question.
+    # In a DNS name, 0xC0 followed by an offset is a pointer to earlier text. Both pointers here
+    # lead into the question.
     asked_name = b"\xc0\x0c"  # pool.ntp.org
     real_name = b"\3ntp\xc0\x11"  # ntp.ntp.org
     alias = dns_record(asked_name, DNS_CNAME, real_name)
@@ -348,14 +349,14 @@ class Internet(GatewayTestbed):
 
 
 def test_gateway_gets_the_time_by_sntp_and_allows_for_the_round_trip():
-    # The second of these times is after NTP's count of seconds wraps around in 2036.
+    # NTP timestamps wrap around in 2036. The time 2_100_000_000 is after that wrap.
     for unix_s in NOON, 2_100_000_000:
         # The response arrives after a round trip of 400 ms.
         testbed = Internet(lambda request: [(400, ntp_reply(request, unix_s))])  # noqa: B023
 
         testbed.run(1000)
 
-        # The server answers after half the round trip, with a time 500 ms after `unix_s`.
+        # The server answers halfway through the round trip. It reports the time `unix_s` + 0.5 s.
         answered_ms = testbed.asked_ms[0] + 200
         expected_ms = 1000 * unix_s + 500 + (testbed.now_ms - answered_ms)
         assert abs(testbed.unix_ms() - expected_ms) <= 10
@@ -392,7 +393,7 @@ def test_forged_late_or_unsynchronised_sntp_response_leaves_the_time_unknown():
 
 
 def test_forged_sntp_response_does_not_hide_the_real_one():
-    # The forgery does not echo the request. It arrives at once, and the real response after 50 ms.
+    # The forgery does not echo the request. It arrives 50 ms before the real response.
     forged = ntp_reply(bytes(48), NOON + HOUR)
     testbed = Internet(lambda request: [(0, forged), (50, ntp_reply(request, NOON))])
 

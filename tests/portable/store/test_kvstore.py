@@ -228,7 +228,7 @@ def test_random_commands_agree_with_a_dict():
 def test_a_float_that_was_read_is_written_with_the_same_bits():
     rng = Rng(1)
     for _ in range(300):
-        # An upper half below 0x7F80 excludes infinity and NaN.
+        # Keep the upper 16 bits below 0x7F80, so that the float is neither infinite nor NaN.
         bits = pack("<HH", rng.below(0x10000), rng.below(0x7F80))
         store = store_with({"k": unpack("<f", bits)[0]})
         assert set_command("k", store.get("k"))[-4:] == bits
@@ -241,7 +241,7 @@ def test_add_counts_from_0_and_never_leaves_32_bits():
     assert store.apply(add_command("n", -8)) == COMMITTED
     assert store.get("n") == -3
 
-    # Only an integer can be added to. (`store_with([value])` stores `value` under key 0.)
+    # `add` works only on integers. (`store_with([value])` stores `value` under key 0.)
     assert store.apply(add_command("text", 1)) == NOT_AN_INTEGER
     assert store.get("text") == "7"
     for value in (True, 1.0, b"1"):
@@ -260,7 +260,7 @@ def test_invalid_key_or_value_raises_a_descriptive_error():
     for build in (set_command, add_command, lambda key, value: update_command({key: value})):
         for key in (None, b"lamp", True, 1.0):
             assert "a key must be" in str(raises(TypeError, build, key, 1)), key
-        # The limits count bytes: "é" takes two, and the key 10**32 has 33 digits.
+        # Key length is measured in bytes: "é" takes 2, and the key 10**32 takes 33.
         for key in ("", "k" * (KEY_MAX_BYTES + 1), "é" * 17, 10**32):
             assert "1 to 32 bytes" in str(raises(ValueError, build, key, 1)), key
         for value in (HIGHEST + 1, LOWEST - 1):
@@ -294,8 +294,8 @@ def test_the_longest_command_fits_into_every_frame():
     assert "at most %d" % COMMAND_MAX in str(raises(ValueError, cas_command, name, text, text))
     assert cas_command(name, 1, text) == update_command({name: text}, {name: 1})
 
-    # `space` is what remains for the expected and the new string. The rest of this command takes
-    # 2 bytes for its operations, 1 for the key "k", and 4 for lengths.
+    # The expected string and the new string share `space` bytes. The rest of the command takes 2
+    # bytes for its operations, 1 for the key "k", and 4 for lengths.
     space = COMMAND_MAX - 2 - 1 - 4
     expected = "e" * (space - 60)  # This leaves exactly 60 bytes for the new string.
     assert len(cas_command("k", expected, "v" * 60)) == COMMAND_MAX
@@ -321,7 +321,7 @@ def test_a_bad_command_changes_nothing():
         assert store.apply(command + b"\x00") == BAD_COMMAND
         assert store.apply(b"\x04" + command[1:]) == BAD_COMMAND
 
-    # A clause is the operation (1 sets, 2 adds), the key's length, the key, and a tagged value.
+    # A clause has an operation (1 = set, 2 = add), the key's length, the key, and a tagged value.
     bad = [
         b"\x01\xff\x011",  # no key
         b"\x01\x00\x011",  # an empty key
@@ -387,7 +387,7 @@ def test_snapshot_and_digest_are_independent_of_insertion_order():
     new = KeyValueStore()
     assert (new.digest(), new.snapshot(), list(new.items()), new.next_key()) == (0, b"", [], None)
 
-    # These values are fixed, so both interpreters must agree on them.
+    # CPython and MicroPython must both produce exactly these values.
     store = store_with({"é": "on", 258: -2})
     assert store.snapshot() == b"\x03258\xfe\xfe\xff\xff\xff\x02\xc3\xa9\x02on"
     assert store.digest() == 882036042

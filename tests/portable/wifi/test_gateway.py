@@ -60,7 +60,7 @@ def test_only_the_named_nodes_become_the_gateway():
     testbed.kill(first)
     testbed.until(lambda: testbed.is_online() and testbed.gateway_id() == second)
 
-    # Three nodes are still running, but none of them may be the gateway.
+    # Three nodes are still running, but none of them is allowed to be the gateway.
     testbed.kill(second)
     testbed.until(lambda: testbed.status().state == NO_NODE)
 
@@ -144,7 +144,7 @@ def test_follower_becomes_the_active_gateway():
     assert testbed.retained("store/lamp") == "OFF", "a switch whose key was never set"
     assert "homeassistant/switch/raftnow_demo/store_lamp/config" in testbed.broker.retained
 
-    # The gateway publishes writes from both sides: first one by MQTT, then one from a node.
+    # The gateway publishes a write whether it comes from MQTT or from a node.
     testbed.request_write("lamp", "1")
     testbed.until(lambda: testbed.retained("store/lamp") == "ON")
     testbed.write(7)
@@ -270,7 +270,7 @@ def test_stalled_gateway_is_replaced():
 
     failover_ms = testbed.until(lambda: testbed.gateway_id() != first and testbed.is_online())
 
-    # The leader waits 4 s for a report from the gateway. Then the successor must still connect.
+    # The leader waits 4 s for a report from the gateway. Then the successor needs time to connect.
     assert failover_ms < 7000
 
 
@@ -329,7 +329,7 @@ def test_status_tells_an_absent_router_from_a_wrong_password_and_a_missing_addre
     testbed.until(lambda: testbed.status().detail in WRONG_PASSWORD, ms=10_000)
 
     testbed.broker.key = None  # The router accepts any password again.
-    # DHCP takes longer than any node waits.
+    # DHCP is so slow that every node gives up before it gets an address.
     testbed.broker.address_ms = 1_000_000
     testbed.until(lambda: testbed.has_status(NO_ROUTER, NO_ADDRESS), ms=40_000)
 
@@ -381,7 +381,7 @@ def test_gateway_retries_busy_reads_without_blocking():
         done(BUSY if len(reads_ms) < 50 else COMMITTED)
 
     testbed[testbed.gateway_id()].driver.replica.read = read
-    # Make the gateway reconnect, for which it needs a read.
+    # Make the gateway reconnect. It has to complete a read first.
     testbed.broker.connection.send_packet(DISCONNECT, bytes([SERVER_SHUTTING_DOWN]))
     testbed.until(lambda: len(reads_ms) >= 50)
 
@@ -405,8 +405,8 @@ def test_gateway_recovers_from_router_restarts_channel_changes_and_rejections():
     testbed = GatewayTestbed(5)
     term = testbed.leader().raft.term
 
-    # Each outage is (new channel, rejection code, duration in ms). The router is off for 2 s, and
-    # then rejects all nodes with that code for that duration. With code 0, it stays off instead.
+    # Each outage begins with the router off for 2 s. Then, for `outage_ms`, it rejects all nodes
+    # with the code `rejection`, or stays off if the code is 0. `channel` is its new channel.
     outages = ((6, 5, 7000), (11, 15, 30_000), (1, 203, 60_000), (6, 0, 180_000), (11, 5, 2000))
     for value, (channel, rejection, outage_ms) in enumerate(outages, 1):
         testbed.broker.has_router = False
@@ -552,7 +552,7 @@ def test_incoming_backlog_stays_in_the_socket_instead_of_the_heap():
     while received < 90:
         if client.poll(0) is not None:
             received += 1
-        # The client holds at most one read of 512 bytes, and part of a message.
+        # The client buffers at most 512 bytes from its last read, plus an incomplete message.
         buffered_bytes = stream.taken - received * len(stream.MESSAGE)
         assert buffered_bytes < 600
 

@@ -150,7 +150,7 @@ def options_of(key: str, entities: dict) -> dict:
 
 
 def expected_entity(home: Home, key: str, entities: dict) -> tuple | None:
-    """Return (component, state topic, payload) as the guide promises them for `key`, or None."""
+    """Return the (component, state topic, payload) that the docs promise for `key`, or None."""
     value = home.store.get(key)
     options = options_of(key, entities)
     component = options.get("component", DEFAULTS.get(type(value)))
@@ -230,8 +230,8 @@ def allow_for_new_gateway(before: dict, entities: dict, must_stay: dict, may_sta
             # The new settings decide on this key's entity, so the old entity need not stay.
             must_stay.pop(key, None)
         if entities.get(key, {}).get("component") in SENSORS:
-            # To the gateway, a configured sensor without a value looks like one whose ephemeral
-            # key is gone. So one entity may stay.
+            # The gateway cannot tell a configured sensor that has no value from a sensor whose
+            # ephemeral key is gone. So one entity may stay.
             may_stay.setdefault(key, 1)
         if key in may_stay and is_changed:
             # One more entity may stay if the settings change back before the resync ends.
@@ -252,7 +252,7 @@ def note_ephemeral_keys(home: Home, entities: dict, must_stay: dict, may_stay: d
         if topic.startswith("ephemeral"):
             # At most one entity may outlive this key.
             may_stay[key] = 1
-            # The current entity even has to, unless the settings list the key by name.
+            # The current entity must outlive the key, unless the settings list the key by name.
             if component and key not in entities:
                 must_stay[key] = (component, topic)
         else:
@@ -280,8 +280,7 @@ def run_with_random_changes(seed: int) -> int:
         for _ in range(rng.pick((5, 50, 200))):
             key = rng.pick(KEYS)
             value = rng.pick(VALUES)
-            # A write to a key before "k3" is ephemeral three times out of four. The other keys are
-            # never ephemeral.
+            # Only keys that sort before "k3" can be ephemeral. Three in four of their writes are.
             header = AS_EPHEMERAL if key < "k3" and rng.below(4) else AS_OWNER
             home.set(key, value, header)
             if header == AS_EPHEMERAL:
@@ -292,13 +291,13 @@ def run_with_random_changes(seed: int) -> int:
             # After about one write in 30, disturb the gateway.
             event = rng.below(300)
             if event == 0:
-                # Install a snapshot that lacks the keys before "k3", and thus all ephemeral keys.
+                # Install a snapshot that starts at the key "k3". This deletes all ephemeral keys.
                 records, _ = home.store.records(first=b"k3", end=RESERVED, size=1000)
                 home.store.restore([records])
             elif event < 3 and home.broker.connection is not None:
                 home.restart_home_assistant()
             elif event < 10:
-                # Replace the gateway, at times with one that has other settings.
+                # Replace the gateway. Sometimes the new gateway has different settings.
                 home.lose_connection_after(rng.below(10))
                 before = entities
                 if event < 6:
@@ -306,7 +305,7 @@ def run_with_random_changes(seed: int) -> int:
                 allow_for_new_gateway(before, entities, must_stay, may_stay)
                 home.connect(entities)
 
-            # The gateway gets to run after only one write in three, so changes pile up.
+            # Two times out of three, the gateway does not run after the write, so changes pile up.
             if rng.below(3) == 2:
                 home.run(home.poll_ms)
 
@@ -363,7 +362,7 @@ def test_switch_with_a_ttl_turns_off_and_can_be_switched_on_again():
 
 
 def event_counts(home):
-    """Run for a second, and return the counts in all events of the key "bell" so far."""
+    """Run for a second. Then return the count from each "bell" event published so far."""
     home.run(1000)
     topic = BASE + "store/bell/event"
     assert topic not in home.broker.retained

@@ -69,7 +69,7 @@ def test_write_from_an_earlier_appointment_of_the_same_node_is_fenced():
     testbed.request_write(1, "1")
     testbed.write_by_mqtt(1, "2")
 
-    # Have the first node appointed again, and only then let its old write through.
+    # Make `first` the gateway again, and only then let its old write through.
     testbed.isolate(testbed.gateway_id())
     testbed.until(lambda: testbed.gateway_id() == first)
     testbed.drop = None
@@ -107,7 +107,7 @@ def test_write_from_a_lost_connection_does_not_overwrite_newer_ones():
 
 
 def test_only_the_last_change_is_repeated_when_acknowledgements_are_lost():
-    """The next gateway may repeat the last write, which changes nothing, but no older one."""
+    """The next gateway must not repeat older writes. Repeating the last write is harmless."""
     testbed = GatewayTestbed(5)
     values = record_changes(testbed, key=1)
     testbed.run(500)
@@ -386,7 +386,7 @@ def test_messages_on_unexpected_topics_are_ignored():
 def test_connection_is_closed_if_the_broker_sends_but_answers_no_ping():
     testbed = GatewayTestbed()
     connection = testbed.broker.connection
-    # Each write of the gateway seems to succeed, but never reaches the broker.
+    # The gateway's socket writes seem to succeed, but no data reaches the broker.
     connection.write = len
     # The broker tolerates that silence, so only the gateway can end the connection.
     testbed.broker.check_keep_alive = lambda stream: None
@@ -400,7 +400,7 @@ def test_connection_is_closed_if_the_broker_sends_but_answers_no_ping():
 
 
 def test_repeated_birth_messages_do_not_starve_any_key():
-    """Home Assistant sends its birth message, "online", at each start, which causes a resync."""
+    """Home Assistant sends the birth message "online" at each start. Each one causes a resync."""
     testbed = GatewayTestbed()
     for key in range(10, 40):
         testbed.at_leader(lambda raft: raft.propose(set_command(key, 1)))  # noqa: B023
@@ -437,7 +437,7 @@ def test_gateway_clears_a_flood_of_stale_topics_gradually_and_still_serves_write
     for number in range(3000):
         testbed.broker.retained[BASE + "store/junk %d" % number] = "1"
 
-    # A gateway receives the retained topics when it subscribes, so force a new one to take over.
+    # Force a failover. The new gateway will receive the retained topics when it subscribes.
     testbed.kill(testbed.gateway_id())
     # This call returns only once the write has been committed and published.
     testbed.write_by_mqtt(1, "7", ms=30_000)

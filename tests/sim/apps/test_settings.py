@@ -28,7 +28,7 @@ from tests.support.worlds import world_with_leader
 
 MUTE = {"txpower": 2}
 OFF_MS = 400
-# New settings count as proven this long after the last node has tried them.
+# Once the last node has tried new settings, it takes PROVEN_MS until they count as proven.
 PROVEN_MS = 7000
 
 
@@ -105,7 +105,7 @@ class Board(SimulatedNode):
 
     @property
     def trial(self):
-        """A number that is positive during a trial of settings, and negative if they failed."""
+        """Positive while new settings are on trial, and negative if their trial failed."""
         return self.identity.numbers.get(nvs.TRIAL)
 
 
@@ -254,8 +254,8 @@ def test_crashes_with_settings_that_were_given_up_do_not_disable_the_app(resets)
     weak = site.followers()[0]
     site.start_rollout(1, {weak.id: MUTE})
 
-    # Reset the board each time that it has booted with revision 1. Count each reset as a crash,
-    # except one that would put the board in safe mode.
+    # Reset the board whenever it boots with revision 1. Record each reset as a crash, unless one
+    # more crash would put the board in safe mode.
     for boots in range(1, resets + 1):
         assert site.world.run_until_true(lambda n=boots: weak.revisions.count(1) == n, 10_000)
         if not weak.crashes.is_last_try():
@@ -359,7 +359,7 @@ def test_only_the_node_that_keeps_crashing_with_proven_settings_returns_to_its_f
     site.world.run(PROVEN_MS)
     flashed, crashing = site.followers()
     flashed.flash(flashed.first_settings | marks_of(2))
-    # A node calls `give_up` after repeated crashes. It returns whether pushed settings were in use.
+    # `give_up` returns whether pushed settings were in use. Nodes call it after repeated crashes.
     assert not give_up(flashed.files, flashed.identity.numbers)
 
     site.world.reset(flashed.id)
@@ -431,8 +431,7 @@ def test_power_cut_in_any_write_leaves_old_or_new_settings(case, cuts_all):
             assert site.roll_out(2, {}) == [2, 2, 2]
         # After its first boot, no node may fall back to the flashed settings, which are revision 0.
         assert all(0 not in node.revisions[1:] for node in site.world.nodes.values())
-        # If the power cut has not happened, it was scheduled after the last write. A cut has then
-        # been tried at every write.
+        # Stop once a run ends before its power cut. By then, every write has been interrupted.
         is_cut_still_ahead = victim.operations_until_cut != 0
         if is_cut_still_ahead:
             break

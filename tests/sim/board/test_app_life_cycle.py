@@ -189,13 +189,16 @@ def test_tasks_and_calls_never_take_more_than_is_free(monkeypatch, seed):
     spare_bytes = []
 
     def free_memory(platform):
-        """Return the free bytes. Record them in `spare_bytes`, less what cancelling would need."""
+        """Return the free bytes.
+
+        Also record in `spare_bytes` how many would be left if the tasks had to be cancelled.
+        """
         run = platform._runner.run
         started = len(run._tasks) if run else 0
         calls = run.backend.calls if run else 0
         free_bytes = heap_bytes - calls * call_bytes - started * task_bytes
-        # Cancelling tasks needs memory too. Assume 160 bytes for each task beyond the tenth, which
-        # is less than a node reserves for this.
+        # Cancelling tasks needs memory too. Assume 160 bytes for each task beyond the tenth. A node
+        # reserves more than that.
         bytes_to_cancel_tasks = 160 * max(0, started - 10)
         spare_bytes.append(free_bytes - bytes_to_cancel_tasks)
         return free_bytes
@@ -487,8 +490,8 @@ def test_examples_switch_their_outputs_off_when_they_are_replaced(name):
     # The only node runs the greenhouse's fan.
     world, _ = world_running(source.replace('"fan"', '"node1"'))
 
-    # Give every example a reason to switch on. The greenhouse needs heat, and the irrigation needs
-    # the right time of day.
+    # Give every example a reason to switch its output on: a high temperature for the greenhouse,
+    # and the right time of day for the irrigation.
     world.propose(1, set_command("temp/node1", 35.5))
     world.run(1500)
     world.admin.set_time(int(datetime(2026, 6, 1, 6).timestamp()))
@@ -532,13 +535,13 @@ def test_starting_a_task_does_not_examine_all_others():
     for _ in range(200):
         run.create_task(Mock())
 
-    # Examining all earlier tasks would take about 100 calls for each new task.
+    # If `create_task` checked all earlier tasks, it would call `done` 100 times on average.
     calls_per_task = task.done.call_count / 200
     assert calls_per_task < 12
 
 
 def test_app_that_is_being_replaced_is_polled_although_it_has_not_failed():
-    """Stopping an app takes several cancellations. Without polling, each would come late."""
+    """It takes several cancellations to stop an app. Polling delivers each of them on time."""
     testbed = Testbed()
     testbed.boot(1)
     run = Run(testbed[1].driver.replica, None)

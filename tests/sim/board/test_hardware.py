@@ -156,7 +156,8 @@ def test_only_a_change_of_level_interrupts(simulate):
             sim.nodes[0].press(0)
             sim.run(0.2)
 
-        # Pin 0 is never released, so only its first press interrupts. Pin 4 rises once, at 0.7 s.
+        # Pin 0 is never released, so only its first press causes an interrupt. Pin 4 rises once, at
+        # 0.7 s.
         assert sim.nodes[0].output == ["1", "Pin(4)"]
 
 
@@ -165,7 +166,7 @@ def test_time_pulse_us_measures_an_echo(output):
         sent_us = -(10**9)  # This is so long ago that no echo is pending.
 
         def echo():
-            """Return the level of a pulse of 5800 µs, which begins 400 µs after pin 5 was high."""
+            """Return the echo's level. It rises 400 µs after pin 5 was high, and lasts 5800 µs."""
             nonlocal sent_us
             if board.output(5):
                 sent_us = board.now_us
@@ -442,8 +443,8 @@ async def main(cluster):
 
         def watch(seconds):
             for _ in range(2 * seconds):
-                # Poll so rarely that the node is asleep again before the host can start a handshake
-                # with it.
+                # Poll rarely, so that the node is asleep again before the host can start a
+                # handshake.
                 time.sleep(0.5)
                 watching.poll()
 

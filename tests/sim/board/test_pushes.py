@@ -52,7 +52,8 @@ def test_far_battery_node_stays_awake_only_while_its_download_advances(has_space
     sleeper = world.nodes[4]
     assert world.run_until_true(lambda: sleeper.is_asleep, 20_000)
 
-    # Push a large app while the sleeper is off. It will then reach only node 3, over a lossy link.
+    # Push a large app while the sleeper is off. Afterwards, the sleeper has only a lossy link to
+    # node 3.
     sleeper.kill()
     if not has_space:
         sleeper.files.put("log", bytes(990 * 1024))  # leaves too little space for the app

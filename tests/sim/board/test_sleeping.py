@@ -19,7 +19,7 @@ ADVICE = "look for a slow call, or a loop without await"
 
 
 def blocking_app(pause_s, block_ms, condition="True"):
-    """Return an app that pauses and then, if `condition` is true, blocks its node, in a loop."""
+    """Return an app that loops: it pauses, and then blocks its node if `condition` is true."""
     return f"""
 import asyncio, time
 async def main(cluster):
@@ -89,7 +89,7 @@ def test_holder_in_a_long_sleep_is_cancelled_as_soon_as_one_that_awaits():
 
 def test_app_that_never_yields_is_replaced(slow_chip):
     world, output = world_running("async def main(cluster):\n    while True: pass", nodes=3)
-    # Each node prints two lines: that it has stopped the app, and when the app restarts.
+    # Each node prints two lines. One says that the app was stopped, the other when it will restart.
     assert world.run_until_true(lambda: len(output) == 3 * 2, 10_000)
 
     push(world, "idle", IDLE)
@@ -115,8 +115,8 @@ def test_holders_that_never_await_are_replaced(slow_chip, work):
 def test_one_push_outlasts_nodes_that_block_in_turn(delays, wait_s, tmp_path, monkeypatch):
     monkeypatch.setattr(Link, "is_simulated", True)
     (tmp_path / "idle.py").write_text(IDLE)
-    # Each node blocks after its own delay, in seconds. With `wait_s`, the delays decide which step
-    # of the push is hit: see the names of the cases.
+    # Each node blocks after its own delay, in seconds. `delays` and `wait_s` together decide which
+    # step of the push is held up. Each test case is named after that step.
     source = blocking_app(pause_s=f"{delays!r}[cluster.node.id - 1]", block_ms=20_000)
     with DemoCluster(3) as cluster:
         cluster.world.own_app = {"app": source.encode()}

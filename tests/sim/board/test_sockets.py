@@ -32,7 +32,7 @@ def switch_servers_off(sim):
 
 
 def output_of(folder, call, prepare=switch_servers_off, calls=1):
-    """Return the output of an app that evaluates `call` at a depth of `calls` nested calls."""
+    """Return the output of an app that evaluates `call`, nested `calls` functions deep."""
     with Simulation(write(folder, {"a.py": CALLS.format(call=call, calls=calls)}), nodes=1) as sim:
         prepare(sim)
         sim.run_until(lambda: "after" in str(sim.nodes[0].output), timeout=20)

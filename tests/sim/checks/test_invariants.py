@@ -105,7 +105,7 @@ def read_on_isolated_leader(seed, drift_ppm):
 @pytest.mark.parametrize("seed", range(1, 11))
 @pytest.mark.slow
 def test_lease_expires_in_time_with_bounded_clock_drift(seed):
-    """Each clock drifts by up to 1 %, so two differ by up to 2 %, the `drift_percent` setting."""
+    """Two clocks that each drift by 1 % can differ by 2 %, which `drift_percent` allows for."""
     # The world's checks raise on a stale read.
     world = read_on_isolated_leader(seed, drift_ppm=10_000)
     assert world.checks.counts["reads"] > 0
@@ -122,7 +122,7 @@ def test_stale_read_from_excessive_clock_drift_is_caught():
 
 @pytest.mark.slow
 def test_stale_read_is_caught_by_the_linearizability_check_alone(monkeypatch):
-    """The check that inspects the nodes is disabled, so only the client history can tell."""
+    """The check that inspects the nodes is off, so only the client history reveals the bug."""
     monkeypatch.setattr(Checks, "read_confirmed", lambda *_: None)
 
     with pytest.raises(Violation) as violation:

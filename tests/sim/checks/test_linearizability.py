@@ -27,10 +27,10 @@ ADD = add_command("a", 1)
 
 
 def write(command, called, applied, returned, code=COMMITTED, **more):
-    """Return the events of one write: a Write, and an Applied for each time in the list `applied`.
+    """Return the events of one write: one Write, and any number of Applied events.
 
-    `called` and `returned` are times too. `returned` is None if the client never got a result.
-    The time of each Applied also serves as its log index.
+    `called` and `returned` are times. `returned` is None if the client never got a result.
+    `applied` lists the times of the Applied events. Each of them uses its time as its log index.
     """
     if returned is None:
         code = INDETERMINATE

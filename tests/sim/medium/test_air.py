@@ -218,7 +218,7 @@ def test_hidden_terminals_collide_at_a_third_station():
     air = new_air("radio", positions=HIDDEN)
 
     air.submit(0, A, length=250)
-    # A has long begun by now, but B cannot sense that.
+    # A is already transmitting, but B cannot sense that.
     air.submit(900, B, length=250)
     assert receivers(air) == [[], []]
 
@@ -354,7 +354,7 @@ def test_jamming_destroys_frames_and_defers_senders(profile):
     assert receivers(air, until_us=5000) == [[]]
     assert air.lost["jammed"] == 2
 
-    # A frame that is submitted during the jam waits for its end.
+    # A frame that is submitted during the jam waits until the jam is over.
     air.submit(10_000, A, length=50)
     _, frame, _, _ = run_air(air)[0]
     assert frame.begin_us >= 50_000

@@ -56,7 +56,7 @@ def test_cost_table_is_not_stale():
 
 
 def test_every_kind_of_work_is_charged(monkeypatch):
-    """A probe is silently bypassed if the firmware keeps a reference to the original method."""
+    """If the firmware keeps a reference to an unwrapped method, its calls go uncharged."""
     charged = set()
     charge = Processor.charge
 

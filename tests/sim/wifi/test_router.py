@@ -57,7 +57,7 @@ def test_router_on_the_last_channel_is_found_although_every_node_holds_a_short_l
 
 
 def gateway_id(world: World) -> int:
-    """Return the id of the gateway, which is the low byte of its field in the metadata."""
+    """Return the gateway's node id: the low byte of the gateway field in the metadata."""
     return world.checks.metadata[GATEWAY] & 0xFF
 
 
@@ -110,7 +110,7 @@ def test_slow_router_gets_a_gateway():
 @pytest.mark.costly
 @pytest.mark.parametrize("channel", [2, 6, 11])
 def test_no_node_probes_elsewhere_just_after_a_move(channel):
-    """Regression: a move and a probe right after it kept a node away until its lock expired."""
+    """Regression: a node probed right after a move, and was away until its lock expired."""
     world, wifi = world_with_gateway()
     wifi.set_router(NO_ROUTER)
     # The gateway notices the loss after LOSS_MS. Then the nodes search for the router.
@@ -174,7 +174,7 @@ def test_node_that_stalls_during_a_probe_returns_from_wherever_the_driver_has_go
     node = next(node for node in world.alive() if node.id != world.leader())
     assert world.run_until_true(lambda: not node.radio.router.wlan.is_idle(), 1000)
 
-    # During the stall, the Wi-Fi driver scans on to other channels by itself.
+    # During the stall, the Wi-Fi driver keeps scanning, and so leaves the cluster's channel.
     world.hardware.stall(node.id, 500)
     world.run(490)  # until just before the stall ends
     node.radio.router.wlan.advance()  # brings the simulated driver up to date
@@ -210,8 +210,8 @@ def test_renewal_that_is_lost_on_a_visit_to_another_channel_is_repeated_at_once(
     holder = keep_own_lock(world, node.id, ttl_ms=1000)
     world.run(1000)
     token = holder.token
-    # Pretend that 20 nodes renew leases, which delays an ordinary retry by 500 ms. That is half of
-    # the TTL, so a node that waited for that retry could lose its lock.
+    # Pretend that 20 nodes renew leases. An ordinary retry then comes 500 ms later, which is half
+    # the TTL. Waiting so long could cost the node its lock.
     node.running.replica.reads.renewing_nodes = 20
     # Pretend that a collector was here just now. The node then often seeks it on other channels.
     node.running.replica.find(Channels).collector_ms = node.raft.now_ms

@@ -102,7 +102,7 @@ def test_every_forged_read_that_mixes_two_moments_is_detected():
         states.append(state)
     forged = 0
 
-    # Each forged read is a real state in which one key has its value from four writes later.
+    # To forge a read, take a real state and change one key to the value it has four writes later.
     for old, new in zip(states, states[4:], strict=False):
         changed = [key for key in new if new[key] != old.get(key)]
         if not changed:

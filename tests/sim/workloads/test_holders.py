@@ -26,7 +26,7 @@ def test_a_holder_that_is_paused_beyond_the_margin_is_excused_but_has_the_lower_
     world, holder = world_with_holder()
 
     def has_newer_holder():
-        """Return whether another node has entered while `holder` still has its token (not 0)."""
+        """Return whether another node has the lock while `holder` still thinks it holds it."""
         newest_token = world.checks.token
         return 0 < holder.token < newest_token
 

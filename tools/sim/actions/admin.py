@@ -13,8 +13,8 @@ from raftnow.raft.message import FIRST_CLIENT_ID, Message
 from raftnow.tools.sim.actions.action import Actions, action
 from raftnow.tools.sim.node import leader_of, running
 
-# The admin request that activates a push is retried at this interval. It is not a multiple of the
-# heartbeat period, or every retry could find the leader busy.
+# The request to activate a push is retried at this interval. If the interval were a multiple of the
+# heartbeat period, every retry could find the leader busy.
 _RETRY_US = 97_000
 # The activation request is retried for this long.
 _REQUEST_TIMEOUT_US = 5_000_000
@@ -52,7 +52,7 @@ class AdminActions(Actions):
     @action("app N")
     def app(self, number: int) -> None:
         """Deploy app N to all nodes."""
-        # This dummy bundle has one module, `app`, whose 500 bytes differ for each number.
+        # This dummy bundle has one module, `app`. Its content is `number`, padded to 500 bytes.
         self.push(b"app 500\n" + b"%500d" % number)
 
     def push(self, bundle: bytes, operation: int = ADMIN_RUN) -> None:
@@ -75,7 +75,7 @@ class AdminActions(Actions):
         self._request_activation(message.digest, operation)
 
     def _request_activation(self, digest: int, operation: int) -> None:
-        """Ask the leader to activate the bundle `digest`, until it accepts or the time is up."""
+        """Ask the leader to activate a bundle. Retry until the leader accepts or the time is up."""
         retry_until_us = self.environment.now_us + _REQUEST_TIMEOUT_US
 
         def activate(raft: Raft) -> None:

@@ -182,7 +182,7 @@ def find(table: dict[str, Any], line: str, nodes: list[int] | None) -> tuple[Any
 
 
 def format_command(forms: tuple[str, ...], arguments: tuple) -> str:
-    """Format `arguments` as a scenario line, using the form with that many arguments."""
+    """Format `arguments` as a scenario line. The number of arguments selects one of `forms`."""
     form = next(form for form in forms if len(_PLACEHOLDER.findall(form)) == len(arguments))
     remaining_arguments = iter(arguments)
 
@@ -201,7 +201,7 @@ def _parse_argument(name: str, text: str, nodes: list[int] | None) -> list:
     if read := _ARGUMENT_TYPES[name].read:
         return [read(text)]
 
-    # An argument type without a `read` function names nodes.
+    # There is no `read` function, so this argument is one or more node ids.
     if not nodes:
         raise CommandError("there are no nodes yet: begin with 'nodes 5'")
     if text == "*":

@@ -61,7 +61,7 @@ class AppNode(SimulatedNode):
         self._reset_cause = PWRON_RESET
         # `_restart_at_us` is the time at which the node starts again by itself.
         self._restart_at_us: int | None = None
-        # This sums the node's completed periods of being awake. `awake_us` adds the current one.
+        # This is the total time awake, not counting the current boot. `awake_us` counts that too.
         self._awake_us = 0
         self._is_awake = False
         self._is_polled = False
@@ -240,7 +240,7 @@ class AppNode(SimulatedNode):
         """Stop the firmware for a reset or a deep sleep, as `cause` says. The board keeps power."""
         self._cancel_restart()
         self.is_restarting = True
-        # `power_off` calls `halt`, which reads `_reset_cause`. Any other `halt` is a power cut.
+        # `power_off` calls `halt`. Tell it the real cause, or it would report a power cut.
         self._reset_cause = cause
         super().power_off()
         self._reset_cause = PWRON_RESET
@@ -269,7 +269,7 @@ class AppNode(SimulatedNode):
         self._schedule_restart(BOOT_MS)
 
     def _schedule_restart(self, ms: float) -> None:
-        """Schedule the node to wake or start after `ms`, in place of any earlier schedule."""
+        """Schedule the node to wake or start after `ms`. This cancels any pending restart."""
         self._restart_at_us = self.world.now_us + round(1000 * ms)
         self.world.at(self._restart_at_us, self._restart_if_scheduled, self._restart_at_us)
 

@@ -50,7 +50,7 @@ class Loop(asyncio.BaseEventLoop):
         self._is_idle = False
 
     def select(self, timeout: float | None) -> tuple[()]:
-        """Stop the loop, where a real selector would wait for I/O.
+        """Stop the loop. A real selector would wait for I/O at this point.
 
         asyncio passes a `timeout` of 0 if more callbacks are ready. Any other value means that the
         loop is idle.
@@ -124,8 +124,8 @@ class SimulatedPlatform:
         self._seen_node_state: tuple = ()
         self._idle_until_us = 0
         self._has_warned_of_stack = False  # Each run of an app gets one warning.
-        # This maps each pin that wakes the node to its button. These buttons remain after the app
-        # has ended.
+        # These buttons can wake the node, so they remain after the app has ended. The keys are
+        # their pin numbers.
         self._wake_buttons: dict[int, dict] = {}
         # open() sets these two for each run of an app.
         self._loop: Loop
@@ -172,7 +172,7 @@ class SimulatedPlatform:
         return not (self._loop.is_due(now_us) or self._runner.run.needs_polling())
 
     def _node_state(self, builtin_app: dict[str, bytes]) -> tuple:
-        """Return the values whose change may wake or stop an app, for comparison between steps."""
+        """Return the state that `is_idle` watches. A change in it may wake or stop the app."""
         driver = self._node.running
         state = driver.raft.applied_index, driver.raft.leader, driver.replica.is_diverged
         return state, self._node.apps.running_app, self._node.apps.must_restart, builtin_app
@@ -184,8 +184,8 @@ class SimulatedPlatform:
             builtin_app: The built-in app, as in World.own_app.
         """
         if self._is_in_time_sleep:
-            # The sleep keeps the other tasks from running in this step. Record that they have seen
-            # nothing, so that `is_idle` is False after the sleep.
+            # While one task sleeps, the others cannot react to changes. Clear the saved state, so
+            # that `is_idle` returns False and they get a turn after the sleep.
             self._seen_node_state = ()
         else:
             self._seen_node_state = self._node_state(builtin_app)
@@ -205,7 +205,7 @@ class SimulatedPlatform:
             runner.finish()
 
     def _run_time_slice(self, runner: Runner) -> None:
-        """Run the app's tasks, and report a new failure of the app.
+        """Run the app's tasks. If the app fails during this time slice, report the failure.
 
         Then stall the node for as long as the tasks have kept the processor busy.
         """
@@ -344,7 +344,8 @@ class SimulatedPlatform:
     def _call_guarded(self, run: Run, call: Callable[[], object]) -> None:
         """Call `call()`. If it raises an exception, mark `run` as failed.
 
-        The chip replaces the host's trace function to count lines, so restore it afterwards.
+        The chip installs its own trace function to count lines. The original is restored at the
+        end.
         """
         host_trace = sys.gettrace()
         try:
@@ -394,8 +395,8 @@ class SimulatedPlatform:
     def _has_stack_for(self, ms: int, library_calls: int) -> bool:
         """Return True if a board would have enough stack left to run the node during a sleep.
 
-        If not, the sleep of `ms` blocks the node. A warning is printed the first time that such a
-        sleep is long.
+        Without enough stack, the node is blocked for the whole sleep, which lasts `ms`. If that is
+        a long time, print a warning, but only once per run of the app.
         """
         if not stack.is_too_deep(self._modules.names, library_calls):
             return True

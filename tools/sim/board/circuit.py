@@ -56,7 +56,7 @@ class Circuit:
         self.outputs: dict[int, dict] = {}
         self.rtc = BytesIO(bytes(RTC_BYTES))
         self.rtc_time: dict[str, int] = {}
-        # Each watched pin has its last level, and the function to call at an edge.
+        # This maps each watched pin to (its last level, the function to call at an edge).
         self._watchers: dict[int, tuple[int, Callable[[int], object]]] = {}
 
     # Pins
@@ -142,7 +142,7 @@ class Circuit:
             raise ValueError("wake-up pin not supported")
 
     def pin_wake_reason(self) -> int:
-        """Return the wake reason if the levels of the pins end a deep sleep now, or else 0."""
+        """Return the wake reason if a pin would wake the chip from deep sleep now, or else 0."""
         for source, (pins, wake_level) in self.wake_sources.items():
             # With WAKEUP_ALL_LOW, a plain ESP32 wakes when all pins are low. The other chips wake
             # when any pin is low.

@@ -41,10 +41,10 @@ _APP_TIME = ROOT / "firmware" / "board" / "app_time.py"
 _NO_HINTS = __future__.annotations.compiler_flag  # MicroPython does not evaluate type hints
 _SCHEDULER_DEPTH = 8  # MicroPython drops an interrupt if this many handlers are waiting
 _LINE_US = 10  # A real chip executes about 100 lines per ms.
-# In each step, this much of the app's execution costs no simulated time, because it fits in the
-# interval between steps.
+# In each step, the app can run for `_FREE_US` without delaying the node, because that time fits
+# between two steps.
 _FREE_US = 10_000
-# A board has these parts of raftnow.
+# These packages of raftnow are installed on a board.
 BOARD_PACKAGES = ("raftnow.raft.", "raftnow.firmware.")
 _CHECKPOINT = "__checkpoint__"  # the name of FakeChip.checkpoint in an app
 
@@ -130,9 +130,9 @@ class FakeChip:
         self.words: dict = {}
         # This maps each pin to its peripheral, such as a lamp or a button.
         self.parts: dict[int, dict] = {}
-        # The current step has blocked the node for this long.
+        # `held_us` is how long the current step has blocked the node.
         self.held_us = 0
-        # Blocked has been raised this many times during the current step.
+        # This counts the Blocked exceptions raised during the current step.
         self.times_blocked = 0
         self.is_in_handler = False  # True while a pin or timer handler runs
         self.is_sleeping_in_handler = False
@@ -142,11 +142,11 @@ class FakeChip:
         self._app_files: set[str] = set()
         # `_began_ms` is the time at which the step began, on the firmware's clock.
         self._began_ms = 0
-        # On a real chip, the step would have taken this long so far.
+        # `busy_us` is how long the step would have taken so far on a real chip.
         self.busy_us = 0
         # This is the app's call stack at the last check, as `frames` returned it.
         self.busy_at: list[tuple[str, int]] = []
-        # `busy_us` had this value when the time slice began.
+        # This is the value of `busy_us` at the start of the time slice.
         self._slice_began_us = 0
         # This maps the number of each running timer to its handler.
         self._timers: dict[int, Callable] = {}
@@ -171,7 +171,7 @@ class FakeChip:
         if pin in self.parts:
             name = self.parts[pin]["name"]
         elif kind == "display":
-            name = kind  # The app's variable names the bus, not the display.
+            name = kind  # The app's variable holds the bus, so its name would not suit a display.
         else:
             name = name_in_caller(self.node.sources)
         self.parts[pin] = {"kind": kind, "pin": pin, "name": name, **state}
@@ -283,7 +283,7 @@ class FakeChip:
         if self.halted is not None:
             raise self.halted
         self.resume_counting()
-        # That covers only new calls. The caller is running already, so trace its frame directly.
+        # `resume_counting` traces only new calls. The caller is already running, so trace it here.
         sys._getframe(1).f_trace = self._on_line  # noqa: SLF001  documented, despite its name
 
     def _on_call(self, frame: FrameType, event: str, argument: object) -> Callable | None:
@@ -436,7 +436,7 @@ class Modules:
         return self._assemble_module(name, exists_on_board=bool(full_name))
 
     def _assemble_module(self, name: str, exists_on_board: bool) -> ModuleType:
-        """Build a module that no file implements, from library functions and the user's fakes."""
+        """Build a module from library functions and the user's fakes. It has no source file."""
         names = (
             self._library_contents(name)
             | self._chip.networking.contents(name)
@@ -561,7 +561,7 @@ class Modules:
 def _compile_app(source: bytes, file: str) -> CodeType:
     """Compile an app's module, with calls of `FakeChip.checkpoint` inserted.
 
-    Such a call begins each `except` and `finally` block, and the body of each one-line `while`.
+    The calls go at the start of each `except` block, `finally` block and one-line `while` body.
     """
     tree = stdlib.Checks().visit(parse(source, file))
     for node in ast.walk(tree):
@@ -590,7 +590,7 @@ def _show_in_tracebacks(source: bytes, file: str) -> None:
     They could not read `file` themselves, because it is a path on a board.
     """
     lines = [line.decode(errors="replace") + "\n" for line in source.splitlines()]
-    # Without a modification time, the cache does not compare its entry with a file on the host.
+    # The modification time is None, so `linecache` does not look for the file on the host.
     linecache.cache[file] = (len(source), None, lines, file)
 
 

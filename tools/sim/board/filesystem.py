@@ -225,7 +225,8 @@ class File:
         return data if "b" in self._mode else data.decode()
 
     def read(self, size: int = -1) -> Any:
-        # In text mode, `size` counts characters, so convert it to bytes. A character has up to 4.
+        # In text mode, `size` counts characters, so convert it to bytes. A character takes up to 4
+        # bytes.
         if "b" not in self._mode and size > 0:
             start = self.tell()
             next_bytes = self._data.getvalue()[start : start + 4 * size]

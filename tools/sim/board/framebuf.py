@@ -31,7 +31,8 @@ def text_columns(text: str | bytes) -> bytes:
         raise TypeError(f"can't convert '{type(text).__name__}' object to str implicitly")
     # As in C, the text ends at the first NUL.
     codes, _, _ = data.partition(b"\0")
-    # The font begins with the space. Its last glyph stands for all unknown characters.
+    # The font's first glyph is the space (code 32). Its last glyph stands for all unknown
+    # characters.
     return b"".join(_FONT[code - 32] if 32 <= code < 128 else _FONT[-1] for code in codes)
 
 
@@ -53,9 +54,9 @@ class _Canvas:
         self.format = format
         self.bits = _BITS[format]
         self.mask = (1 << self.bits) - 1
-        # `stride` is the distance between rows, in pixels. Round it up to whole bytes. In the
-        # format MONO_VLSB, each byte is a column of eight pixels, so a row of bytes has `stride`
-        # bytes, and holds eight rows of pixels.
+        # `stride` is the distance between rows, in pixels. `row_bytes` is that distance in bytes,
+        # rounded up. MONO_VLSB is different: each byte is a column of eight pixels, so eight rows
+        # share `stride` bytes.
         self.row_bytes = stride if format == MONO_VLSB else math.ceil(stride * self.bits / 8)
         last_offset, _ = self._locate(width - 1, height - 1)
         self.size = last_offset + math.ceil(self.bits / 8)
@@ -303,7 +304,7 @@ class FrameBuffer:
             for dx in range(source.width):
                 colour = source.get(dx, dy) or 0
                 if palette_canvas is not None:
-                    # A palette is one row of pixels. Its pixel number `colour` is the new colour.
+                    # A palette is one row of pixels. The old colour is an index into that row.
                     colour = palette_canvas.get(colour, 0) or 0
                 if colour != key:
                     self._framebuf_canvas.put(x + dx, y + dy, colour)

@@ -44,7 +44,7 @@ class Board:
         """The simulated time in microseconds. It also advances while the app blocks."""
         chip = self._node.platform.chip
         chip_us = chip.ticks_us() if chip else 0
-        # The previous result is included, so that the time never goes backwards.
+        # `max` includes the previous result, so that the time never goes backwards.
         self._now_us = max(self._now_us, self._node.world.now_us, chip_us)
         return self._now_us
 
@@ -60,12 +60,12 @@ class Board:
             choices = ", ".join(MODELS)
             raise ValueError(f"there is no chip {name!r}: choose one of {choices}")
         self._circuit.chip = name
-        # The pins of earlier calls of `drive` must exist on the new chip too.
+        # Any pin already passed to `drive` must exist on the new chip too.
         for pin in self._circuit.drivers:
             self._check_pin(pin)
 
     def output(self, pin: int) -> float | None:
-        """Return what the chip drives at `pin`: 0, 1, or the duty cycle of a PWM from 0 to 1.
+        """Return the output level of `pin`: 0 or 1. For PWM, return the duty cycle, from 0 to 1.
 
         The result is None if the chip does not drive the pin. That is the case for an input, for an
         open-drain output that is high, and for any pin while the board is asleep or off.
@@ -75,15 +75,15 @@ class Board:
     def drive(self, pin: int, value: Callable[[], float | None]) -> None:
         """Connect the input at `pin` to your function `value()`.
 
-        The function `value` is called every 10 ms, whenever the app reads the pin, and whenever an
-        output or a control changes. A change of its result triggers the pin's interrupt, or wakes
-        the chip.
+        The function `value` is called every 10 ms. It is also called when the app reads the pin,
+        and when an output, a button or a slider changes. If its result has changed, that triggers
+        the pin's interrupt or wakes the chip.
 
         Args:
             pin: The pin's number.
             value: For a digital input, it returns 0 or 1, or None to let the pull resistor decide.
-                For an ADC, it returns a fraction from 0 to 1, and for a DHT or a DS18X20, degrees
-                Celsius.
+                For an ADC, it returns a fraction from 0 to 1. For a DHT or a DS18X20, it returns
+                degrees Celsius.
 
         Raises:
             ValueError: The chip has no such pin.
@@ -158,7 +158,8 @@ def attach_to(board: Board, function: Callable[[Board], object]) -> None:
     """Call the user's `function(board)`. Raises TypeError or ValueError for its mistakes."""
     if iscoroutinefunction(function):
         raise TypeError("`attach` must be a plain function: remove `async`")
-    # The circuit shares these two dicts with `board`, so it would not see a replacement.
+    # `function` must change these two dicts in place. If it replaced one, the circuit would keep
+    # using the old dict.
     i2c = board.i2c
     modules = board.modules
     function(board)
@@ -182,7 +183,7 @@ def attach(file: Path, nodes: Iterable[AppNode]) -> None:
     except UserError:
         raise
     except Exception as error:
-        # Name the innermost line of the user's file that the error passed through.
+        # Report the last line in the traceback that belongs to the user's file.
         frames = walk_tb(error.__traceback__)
         lines = [line for frame, line in frames if frame.f_code.co_filename == str(file)]
         where = f"{file}, line {lines[-1]}" if lines else file

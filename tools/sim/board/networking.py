@@ -20,7 +20,7 @@ from raftnow.tools.sim.medium.memory_router import MemoryRouter
 
 # This is practically infinite: such a wait ends only when the node stops its app.
 _FOREVER_US = 1 << 40
-# Asking a name server and then a time server takes this long.
+# This is the total time for a DNS lookup and an NTP request.
 _ROUND_TRIPS_MS = 50
 # When an app on a board waits for the network, this many nested calls lie between the app's code
 # and time.sleep_ms. They count towards the stack depth.
@@ -101,7 +101,7 @@ class Networking:
         return self.router is not None and self.router.has_address()
 
     def contents(self, module: str) -> dict[str, Any]:
-        """Return the networking names of `module` as {name: value}, except for `network.WLAN`."""
+        """Return the network fakes in `module` as {name: value}. `network.WLAN` is left out."""
         match module:
             case "network":
                 settings = {"hostname": "mpy-esp32", "country": "XX"}
@@ -263,7 +263,7 @@ class WLAN:
     def __init__(self, network: Networking, interface: int) -> None:
         self._network = network
         self._is_ap = interface == self.IF_AP
-        # The access point (interface 1) has the address after that of the station (interface 0).
+        # The access point (interface 1) has the station's MAC address plus 1.
         mac = network.mac[:5] + bytes([network.mac[5] + interface])
         self._values = {
             "mac": mac,
@@ -295,7 +295,7 @@ class WLAN:
         return settings[name]
 
     def ifconfig(self, *addresses: Any) -> tuple[str, ...] | None:
-        """Return (address, mask, gateway, name server), or set them to a tuple or to "dhcp"."""
+        """Return (address, mask, gateway, name server). To set them, pass a tuple or "dhcp"."""
         if addresses:
             self._static_addresses = () if addresses[0] == "dhcp" else tuple(addresses[0])
             return None
@@ -354,7 +354,7 @@ class socket:
         self._timeout_s = None if blocks else 0
 
     def connect(self, address: tuple) -> None:
-        """Raise OSError, except for a UDP socket with Wi-Fi, which needs no answer to connect."""
+        """Raise OSError, unless the socket is UDP and Wi-Fi is up. UDP needs no handshake."""
         if not (self._is_udp and self._network.is_connected()):
             self._network.connect(_as_str(address[0]), self._timeout_s, _SOCKET_CALLS)
 

@@ -22,7 +22,8 @@ def name_in_caller(sources: Mapping[str, bytes]) -> str:
     for frame, _ in walk_stack(inspect.currentframe()):
         source = sources.get(frame.f_code.co_filename.removesuffix(".py"))
         if source is not None:
-            # Find where the running call ends. `f_lasti` counts bytes, and an instruction has two.
+            # Find where the current call ends in the source. `f_lasti` is a byte offset, and each
+            # instruction takes two bytes.
             positions = list(frame.f_code.co_positions())
             _, end_line, _, end_column = positions[frame.f_lasti // 2]
             if name := _call_names(source).get((end_line, end_column)):
@@ -32,13 +33,13 @@ def name_in_caller(sources: Mapping[str, bytes]) -> str:
 
 @lru_cache(16)
 def _call_names(source: bytes) -> dict[tuple[int | None, int | None], str]:
-    """Return {(line, column) at which a call ends: the variable that the call belongs to}.
+    """Map each call in `source` to a variable name. The key is the call's end (line, column).
 
     The variable is `fan` for both `fan = Pin(4)` and `fan.on()`.
     """
     names = {}
     # In `x = sensor.read()`, the call should be named `sensor`, not `x`. The walk visits the
-    # assignment first and the call later, so the object's name overwrites the variable's.
+    # assignment first and the call later, so `sensor` overwrites `x`.
     for node in ast.walk(parse(source)):
         if isinstance(node, ast.Assign):
             for target, value in _assigned_pairs(node):

@@ -55,9 +55,9 @@ _BUFFER = "__as_buffer__"
 
 
 def why_not_simulated(path: str, fake_path: str = "") -> str:
-    """Return the error for the name `path`, which only real boards have.
+    """Return an error message saying that `path` exists only on real boards.
 
-    The error advises the user to supply a fake of `fake_path`, by default of `path` itself.
+    The error advises the user to supply a fake for `fake_path`, which defaults to `path`.
     """
     name = path.removeprefix("builtins.")
     fake = f'board.modules["{fake_path or path}"]'
@@ -225,7 +225,8 @@ def contents(
                 attribute: _adapt_struct_function(getattr(struct, attribute))
                 for attribute in subset.STRUCT_FUNCTIONS
             }
-            # MicroPython's `unpack` accepts a longer buffer, and drivers rely on that.
+            # MicroPython's `unpack` ignores extra bytes at the end of the buffer, and drivers rely
+            # on that.
             names["unpack"] = names["unpack_from"]
         case "sys":
             names = vars(sys) | _platform_identity()
@@ -248,7 +249,7 @@ def keep_board_names(owner: str, names: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _platform_identity() -> dict[str, object]:
-    """Return the names in `sys` by which a library chooses its code for a board."""
+    """Return the `sys` attributes that libraries check to find out which platform they run on."""
     # These are the values in tests/golden/identity.txt.
     implementation = SimpleNamespace(
         name="micropython",
@@ -280,7 +281,7 @@ def _do_nothing(*arguments: object) -> None:
 
 
 def _adapt_struct_function(function: Callable) -> Callable:
-    """Give a function of `struct` the formats, the sizes and the errors of a board."""
+    """Wrap a `struct` function so that its formats, sizes and errors match a board's."""
 
     def call(layout: str | bytes, *arguments: Any) -> Any:
         layout = layout if isinstance(layout, str) else layout.decode()
@@ -306,7 +307,8 @@ class Partition:
     _table = {entry.label: entry for entry in partitions.with_file_system(partitions.RAFTNOW)}
 
     def __init__(self, which: int | str, block_size: int = 4096) -> None:
-        # `which` is a label, or else BOOT or RUNNING, which both mean the only application.
+        # `which` is a label, BOOT or RUNNING. There is only one application partition, so BOOT and
+        # RUNNING both select it.
         self._label = which if isinstance(which, str) else partitions.APPLICATION.label
         if self._label not in self._table:
             raise os_error(errno.ENOENT)
@@ -509,8 +511,8 @@ def _builtin_class_providing(value: object, name: str) -> type | None:
     """
     for kind in _classes(value):
         if kind in subset.HOST_TYPES:
-            # An instance's `__dict__` holds what the app has set. That of a class or an event loop
-            # also has the host's attributes.
+            # An instance's `__dict__` holds what the app has set. The `__dict__` of a class or an
+            # event loop also has the host's attributes.
             is_plain_instance = not isinstance(value, type | asyncio.BaseEventLoop)
             is_set_by_app = is_plain_instance and name in getattr(value, "__dict__", ())
             if is_set_by_app or not hasattr(kind, name):

@@ -26,7 +26,7 @@ _RELAYS_BEATS = 70
 # A node considers an election stuck 60 heartbeats after the first RequestVote. The checker's limit
 # is a little lower, to leave a margin.
 _STUCK_BEATS = 55
-# The checker remembers this many frames, which is more than are sent within _CLIENT_AGE_US.
+# The checker remembers this many frames. That covers more than the last _CLIENT_AGE_US.
 _FRAMES_KEPT = 5000
 
 # A frame counts as a repetition if it equals an earlier frame in the fields listed for its type.
@@ -60,9 +60,9 @@ class FrameChecks(Observer[SimulatedNode]):
         self._sent_at = {}
         # This maps a node's id to the last frame that the node has accepted and not yet relayed.
         self._accepted = {}
-        # This maps (node id, boot) to the node's clock when the node was last asked to relay.
+        # This maps (node id, boot) to the time of the last relay request, on that node's clock.
         self._relay_requested_ms = {}
-        # This is the sum of all clock jumps. A frame may appear newer than it is by this much.
+        # This is the sum of all clock jumps. The jumps can make a frame look that much newer.
         self._jumped_us = 0
         # `_seq_lead_us` is the furthest that any frame's `seq` has been ahead of its sender's
         # clock.
@@ -123,7 +123,8 @@ class FrameChecks(Observer[SimulatedNode]):
 
     def _check_age(self, node: SimulatedNode, message: Message, sent_us: int) -> None:
         """Check that `message`, which was sent at `sent_us`, is new enough for `node` to accept."""
-        # The age is taken when the node reads the frame, because handling it can take any time.
+        # Measure the age at the moment when the node read the frame. Handling the frame may have
+        # taken a long time.
         age_us = self._world.real_us + node.radio.read_us - sent_us
         # The sender's and the receiver's clocks may drift in opposite directions.
         relative_drift_ppm = 2 * self._drift_ppm

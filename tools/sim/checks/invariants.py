@@ -88,8 +88,8 @@ from raftnow.tools.sim.observer import Observer, Proposal, SimulatedRead
 
 # A restart may undo only the entries that the node applied in its last _RESTART_LOSS_MS of running.
 _RESTART_LOSS_MS = 5000
-# A node that claims to be up to date may lag by this many times the longest election timeout (the
-# freshness rule). With a timeout of 300 ms, that is 4 s.
+# A node that claims to be up to date may lag by at most `_FRESH_TIMEOUTS` times the longest
+# election timeout (the freshness rule). With a timeout of 300 ms, that is 4 s.
 _FRESH_TIMEOUTS = 4000 / 300
 
 
@@ -130,7 +130,7 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
         self._commands_in_step = []
         # This lists (node, Snapshot) for each snapshot that is new in the current step.
         self._fresh_snapshots = []
-        # `self.store` is applying the entry with this index.
+        # This is the index of the entry that `self.store` is applying.
         self._index = 0
         # When a node's flash is erased, its last DurableView is kept here.
         self._erased = []
@@ -147,7 +147,7 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
         self._configurations = [config.initial_configuration]
         # This lists the commit time of each entry, in log order.
         self._committed_us = []
-        # The cluster has committed the apps with these numbers.
+        # This holds the number of each app that the cluster has committed.
         self.committed_apps = {0}
         # For each log index, this maps the commands that were applied there to their result codes.
         self._executions = {}
@@ -194,7 +194,7 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
         self._commands_in_step.append((node.raft.applied_index + 1, command))
 
     def sending(self, node: SimulatedNode, frame: bytes) -> None:
-        """Check that `node` has on its flash the term, vote or entries that `frame` reports."""
+        """Check that the term, vote or entries reported in `frame` are on the node's flash."""
         message = self.world.message_of(frame)
         # Check only AppendEntries, Ack, RequestVote and Vote, and skip relayed copies.
         if message is None or message.type > VOTE or original_of(frame) != frame:
@@ -358,7 +358,7 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
         )
 
     def finish(self) -> None:
-        """Check that each running node's log has all committed entries that it has not compacted.
+        """Check that each running node has every committed entry, unless it was compacted.
 
         Call this once all nodes have converged.
         """
@@ -435,8 +435,8 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
             self.fail("state machine safety", template, node.id, base, log.base_term, commit_index)
         if base != seen.base_index:
             # `seen.entries` mirrors the node's whole log, including the compacted part. Fill that
-            # part from the committed entries. If the base lies beyond them, the check above has
-            # shown that `seen` already has the rest.
+            # part from the committed entries. If the base lies beyond `commit_index`, `seen`
+            # already has the entries in between, as checked above.
             seen.base_index = base
             end = min(base, commit_index)
             seen.entries[:end] = self.committed[:end]
@@ -444,7 +444,7 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
     def _has_skipped_commands(self, old_applied_index: int, snapshot_index: int) -> bool:
         """Return True if the node has reached `snapshot_index` without applying every command.
 
-        The node must then have installed another node's snapshot, instead of taking its own.
+        That means the snapshot came from another node.
         """
         indexes = range(old_applied_index + 1, snapshot_index + 1)
         with_commands = {at for at in indexes if at in self._executions}
@@ -474,7 +474,7 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
         super().record_leader(term, node_id)
 
     def _check_vote(self, node: SimulatedNode, term: int, voter: int, candidate: int) -> None:
-        """Check a vote: it must be the only one of `voter` in `term`, and must be on flash.
+        """Check that `voter` votes for only one candidate in `term`, and has the vote on flash.
 
         `voter` and `candidate` are identities, not node ids.
         """
@@ -500,7 +500,7 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
 
     def record_commit(self, node_id: int, raft: Raft, seen: Seen, index: int) -> None:
         super().record_commit(node_id, raft, seen, index)
-        # The reference store applies an entry only when the first node commits it.
+        # Many nodes commit the same entry. The reference store applies it only the first time.
         next_index_to_apply = len(self._digests)  # There is a digest for index 0 too.
         if index == next_index_to_apply:
             self._apply_committed(index)

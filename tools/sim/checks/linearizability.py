@@ -47,7 +47,7 @@ from raftnow.host_ui.client.store_text import command_text, decode_command, deco
 from raftnow.raft.message import BAD_COMMAND, COMMITTED, INDETERMINATE, LEASE, LINEARIZABLE, STALE
 
 Values = dict[Any, Any]  # the contents of a store
-# Only an applied write has one of these result codes.
+# Each of these result codes means that the write reached the store.
 _STORE_CODES = COMMITTED, MISMATCH, NOT_AN_INTEGER, OVERFLOW, FULL, NOT_OWNER, NOT_HELD
 # The keys of leases and timers begin with these prefixes.
 _LOCK = decode_key(LOCK)
@@ -239,7 +239,8 @@ def _outgrows_capacity(before: Values, after: Values, bytes_max: int) -> bool:
 
 def _may_change(store: Values, command: bytes, changes: Values) -> bool:
     """Return False if `command` changes an ephemeral key, but is not from the key's owner."""
-    # Only these two kinds of command carry a lease. Others get b"", which compares as the oldest.
+    # Only these two kinds of command carry a lease. Other commands get b"", which counts as older
+    # than any lease.
     lease = command[1 : 1 + LEASE_SIZE] if command[0] in (AS_OWNER, AS_EPHEMERAL) else b""
     for key in changes:
         owner_lease = store.get(_OWNER_OF + key)
@@ -252,7 +253,7 @@ def _may_change(store: Values, command: bytes, changes: Values) -> bool:
 
 
 def _size(store: Values) -> int:
-    """Return the encoded size of `store` in bytes. Each key has one more byte for its length."""
+    """Return the encoded size of `store` in bytes. This includes a length byte for each key."""
     return sum(
         1 + len(key.encode(errors="surrogateescape")) + len(encode_value(value))
         for key, value in store.items()
@@ -265,8 +266,8 @@ def _side_effects(store: Values, command: bytes, key: str, value: Any) -> Values
     header = command[1 : 1 + LEASE_SIZE]
     if key.startswith(_LEASE_PREFIXES):
         # This is an internal key. Its first character says what it holds: a lock, an owner or a
-        # timer. An owner or a timer belongs to the ordinary key `key[1:]`, and deleting it deletes
-        # that key too.
+        # timer. Deleting an owner or a timer also deletes `key[1:]`, the ordinary key that it
+        # belongs to.
         has_ended = value is None and key in store
         if has_ended and not key.startswith(_LOCK):
             leased_key = key[1:]
@@ -360,12 +361,12 @@ def _check_reads(history: OperationHistory, states: list[Values]) -> None:
     floors = defaultdict(lambda: [(-inf, 0)])
     for read in sorted(history.reads, key=attrgetter("returned_us")):
         boot_floors = floors[read.boot]
-        # Only the reads that had returned when this read was called limit what it may see.
+        # Take the floor from the last read that returned before this read was called.
         # With `inf`, the search includes a read that returned at the very time of this call.
         last_returned = bisect_right(boot_floors, (read.called_us, inf)) - 1
         _, oldest = boot_floors[last_returned]
         if read.level != STALE:
-            # Such a read must also see every write that was applied before its call.
+            # A read that is not stale must also see every write that was applied before its call.
             state_at_call = bisect_left(apply_times_us, read.called_us)
             oldest = max(oldest, state_at_call)
         state_at_return = bisect_right(apply_times_us, read.returned_us)

@@ -111,8 +111,8 @@ class SafetyChecks:
     def _check_stable_candidate(self, node_id: int, raft: Raft, seen: Seen) -> None:
         """Check that a candidate's log, and so its configuration, is unchanged during its term.
 
-        A changed log leads to two leaders only if two voter changes follow, which is rare. So check
-        for the cause, instead of waiting for that effect.
+        If the log changed, two leaders could be elected, but only after two more voter changes.
+        That is rare, so check the log itself instead of waiting for two leaders.
         """
         last_term = 0
         if seen.entries:

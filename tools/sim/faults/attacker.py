@@ -46,7 +46,7 @@ class Attacker:
     def hold_back(self, node_id: int) -> None:
         """Intercept the node's frames for a moment, and deliver them later.
 
-        The delivery comes after 1 to 20 times the length of the interception.
+        The delay is 1 to 20 times as long as the interception.
         """
         held_ms = self._random.randrange(5, 300)
         self._world.links.hold_back(node_id, held_ms)
@@ -64,7 +64,7 @@ class Attacker:
             self._later(1000 * delay_ms, self._world.links.give_back, node_id)
 
     def send_bad_frame(self) -> None:
-        """Send a node a recorded frame with flipped bits, a truncated frame, or random bytes."""
+        """Send a node random bytes, or a recorded frame that is truncated or has flipped bits."""
         random = self._random
         recorded = self._world.sent
         if recorded and random.random() < 0.8:

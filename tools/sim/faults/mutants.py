@@ -160,7 +160,7 @@ def _occurrences(code: str, function: str = "") -> Iterator[tuple[str, str, ast.
     definition = "def " + function.split(".")[-1]
     for file, text in _sources().items():
         if definition not in text:
-            continue  # Skip the file without parsing it, which is slow.
+            continue  # Parsing is slow, so skip a file that cannot contain the function.
         for name, tree in _functions(text):
             name_without_class = name.split(".")[-1]
             if not function or function in (name, name_without_class):

@@ -42,8 +42,8 @@ _SHARES = {
     "settings": 0.3,
     "bare_majorities": 0.15,
 }
-# The owner of a cluster may make these edits to a config. Nodes that differ in one of the last
-# four do not work together.
+# The owner of a cluster may make these edits to a config. Nodes work together only if they agree on
+# the last four settings.
 _EDITS = (
     "relay=false",
     "rate=far",
@@ -72,7 +72,8 @@ _POLL_US = 2000
 _LEASE_US = 150_000  # approximate duration of a leader lease
 # `_probe_old_leader` schedules this many reads, writes and late deliveries.
 _PROBES = 8
-# In a burst, an app makes several writes without waiting. Their number is drawn from these sizes.
+# In a burst, an app makes several writes without waiting. The number of writes is drawn from this
+# tuple.
 _BURST_SIZES = (1, 1, 1, 2, 3, 20)
 
 
@@ -216,7 +217,7 @@ class RandomFaults:
             self.world.hardware.slow(node_id, write_us / 1000, stall_share, stall_us / 1000)
 
     def kind_replays(self, strength: float) -> None:
-        """Replay frames, as an attacker without the secret can. Part of every run.
+        """Replay frames, which an attacker can do without the secret. Every run includes this.
 
         Replays continue after all other faults are cleared. Frames are also delivered late, even to
         nodes that were unreachable when the frames were sent.
@@ -269,7 +270,7 @@ class RandomFaults:
             self.world.hardware.rxbuf(node_id, int(300 + 2000 * (1 - strength)))
 
     def kind_clients(self, strength: float) -> None:
-        """Run 1 to 3 clients that write, and retry unanswered writes through any node."""
+        """Run 1 to 3 clients that make writes. They retry unanswered writes through any node."""
         for _ in range(1 + int(3 * strength)):
             start_client(self.world, self.random.randrange(50, 1000))
 
@@ -278,7 +279,7 @@ class RandomFaults:
         self._every(_interpolate(100, 10, strength), self._attacker.send_bad_frame)
 
     def kind_radio(self, strength: float) -> None:
-        """Use the 802.11 model with random positions, and perhaps jamming and moving nodes."""
+        """Use the 802.11 model, with nodes at random positions. Some runs add jamming or motion."""
         self._side_m = _interpolate(10, 110, strength)
         world = self.world
         world.links.radio()
@@ -337,7 +338,7 @@ class RandomFaults:
             self.world.hardware.age(node_id, left_ms)
 
     def kind_locks(self, strength: float) -> None:
-        """Run apps that compete for a lock, and cut off its holder. Part of every run."""
+        """Run apps that compete for a lock. Cut off the lock's holder. Every run includes this."""
         for node_id in self.random.sample(self._ids, min(3, len(self._ids))):
             self._start_holder(self.world, node_id)
         self._every(_interpolate(15_000, 5000, strength), self._isolate_holder)
@@ -473,7 +474,7 @@ class RandomFaults:
     ) -> None:
         """Schedule a call as `_later` does, but only if it is due before the faults end.
 
-        A later call would disturb `settle`, which waits for the cluster to recover.
+        A call after that would disturb `settle`, which waits for the cluster to recover.
         """
         if self.world.now_us + delay_us < self._end_us:
             self.world.after(delay_us, function, *arguments)
@@ -491,7 +492,7 @@ class RandomFaults:
     def _roll_out_settings(self) -> None:
         """Restart most nodes, one after another, with the same random edits to their configs."""
         random = self.random
-        edit_count = random.choice((0, 0, 1, 1, 3))  # With 0, the original config returns.
+        edit_count = random.choice((0, 0, 1, 1, 3))  # 0 restores the original config.
         edits = random.sample(_EDITS, edit_count)
         words = " ".join(edits).split()
         apart_us = random.choice((1, 100_000, 1_000_000))
@@ -511,7 +512,7 @@ class RandomFaults:
         if words:
             self.world.configure(node_id, words)
         else:
-            # Omit the empty argument, so that a transcript uses the action's form without WORDS.
+            # Leave out the empty `words`, so that the transcript shows the action without WORDS.
             self.world.configure(node_id)
         self.world.restart(node_id)
 
@@ -599,7 +600,7 @@ class RandomFaults:
         self.world.read(node_id, LINEARIZABLE if is_unsafe else level)
 
     def _leave_bare_majority(self) -> None:
-        """Lose most frames, and erase nodes until only a bare majority of the voters is intact."""
+        """Drop most frames, and erase nodes until only a bare majority of the voters is intact."""
         self.world.links.lose(0.9)
         for node_id in self.random.sample(self._ids, len(self._ids)):
             # `_wipe` crashes every node, but does not erase a node that is needed for a majority.

@@ -25,7 +25,8 @@ class NodeClock:
         # In each second of the world's time, this clock advances by `_rate` microseconds.
         self._rate = _MILLION + drift_ppm
         self._zero_us = 0
-        # The clock never reads less than this, so a jump back stops it instead of reversing it.
+        # The clock never shows less than `_stopped_ms`. So after a backward jump, the clock stands
+        # still for a while.
         self._stopped_ms = 0
 
     def restart(self, zero_us: int) -> None:
@@ -74,6 +75,6 @@ class NodeClock:
             # To stop the clock, set it back, and keep reporting the current reading until the clock
             # reaches that reading again.
             self._stopped_ms = self.local_ms(max(self._world.now_us, self.time_us))
-        # The earlier a clock was at zero, the later the time that it shows.
+        # To move the clock forward, move its starting point `_zero_us` back.
         shift_in_world_us = round(ms * 1000) * _MILLION // self._rate
         self._zero_us -= shift_in_world_us

@@ -43,7 +43,7 @@ _BLOCK_COUNT = 4
 _BLOCK_SIZE = 5
 _ERASE_BLOCK = 6
 
-# An operation that a power cut interrupts has one of these effects.
+# If the power fails during a write or an erase, the outcome is one of these.
 _EFFECTS = 5
 _NOTHING, _EVERYTHING, _A_PART, _RANDOM_BITS, _NEARLY_ALL = range(_EFFECTS)
 
@@ -168,15 +168,15 @@ def apply_operation(
 
 
 def _as_integer(data: "Buffer") -> int:
-    """Return `data` as one integer, on which bit operations are far faster than byte by byte."""
+    """Return `data` as one integer. Bit operations on it are far faster than a loop over bytes."""
     return int.from_bytes(data, "little")
 
 
 def _update_weak_bits(weak: "dict[int, int]", at: int, data: "bytes | None") -> None:
     """Forget the weak bits that a complete operation has made stable.
 
-    An erase (`data` is None) makes its whole sector stable. A write makes only those bits stable
-    that it clears.
+    An erase (`data` is None) makes its whole sector stable. A write stabilizes only the bits that
+    it clears.
     """
     for address in list(weak):
         if data is None:
@@ -205,10 +205,10 @@ def apply_interrupted(
         _apply_with_weak_bits(image, operation, rng, weak)
     elif data is None:  # an erase, with the effect _A_PART or _RANDOM_BITS
         _erase_partly(image, at, effect, rng)
-    elif effect == _A_PART:  # of a write
+    elif effect == _A_PART:  # a write, with the effect _A_PART
         written_bytes = rng.below(len(data))
         apply_operation(image, (at, data[:written_bytes]), weak)
-    else:  # _RANDOM_BITS of a write
+    else:  # a write, with the effect _RANDOM_BITS
         # Write some whole bursts, and then random bits of the next burst.
         whole_bursts = rng.below(len(data)) // BURST
         written_bytes = whole_bursts * BURST

@@ -23,7 +23,7 @@ class MemorySpool:
         self._data = bytearray(b"\xff" * size)
 
     def write(self, offset: int, data: "Buffer") -> None:
-        """Write as flash does, which can only clear bits. Data beyond the end is dropped."""
+        """Write `data`. As on flash, this can only clear bits. Data beyond the end is dropped."""
         old = self.read(offset, len(data))
         is_blank = old == b"\xff" * len(old)
         if is_blank:

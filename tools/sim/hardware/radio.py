@@ -96,7 +96,7 @@ class SimulatedRadio:
         return self.router
 
     def _time_us(self) -> int:
-        """Return the world's time, or the node's if its current work has run ahead of that."""
+        """Return the world's time or the node's, whichever is later."""
         return max(self._world.now_us, self._clock.time_us)
 
     def _follow_wifi(self, channel: int) -> None:
@@ -137,7 +137,7 @@ class SimulatedRadio:
         return length
 
     def send(self, view: Buffer) -> bool:
-        """Transmit a frame when the node has finished the work that came before it in this step.
+        """Transmit a frame as soon as the node has finished its earlier work in this step.
 
         If the power is cut before then, the frame is lost.
         """

@@ -36,12 +36,13 @@ _NEAR_DBM = -40
 _SENT_DBM = 20  # ESP-IDF's default maximum transmit power
 # A signal loses this much over its first metre, as in free space at 2.44 GHz.
 _FIRST_METRE_DB = 40
-# A signal loses this much more at ten times the distance. The figure is 20 in free space, and 40
-# with walls.
+# Each tenfold increase in distance costs this many dB. It would be 20 in free space, and 40 with
+# walls.
 _DECADE_DB = 30
-# A station senses the channel as busy from this level on (the CCA threshold of 802.11 OFDM).
+# The channel counts as busy if a signal is at least this strong (the CCA threshold of 802.11 OFDM).
 _SENSED_DBM = -82
-# A frame survives a collision if it is stronger by this much, as in the simulator ns-2.
+# A frame survives a collision if it is this much stronger than the interference, as in the
+# simulator ns-2.
 _MARGIN_DB = 10
 
 
@@ -51,7 +52,8 @@ class Profile(NamedTuple):
     difs_us: int  # The channel must be idle for this long before the backoff begins.
     slots: int  # the longest backoff, in slots
     blind_us: int  # A transmission is not sensed until this long after its start.
-    # A radio begins its frames at least this far apart. The value was measured at 54 Mbit/s.
+    # `frame_us` is the shortest time between the starts of two frames from one radio. The value was
+    # measured at 54 Mbit/s.
     frame_us: int
 
 
@@ -71,7 +73,7 @@ class _Medium:
     channel: int
     # These frames are on the air. They are ordered by their start time.
     active: list["Frame"] = field(default_factory=list)
-    # At least one station has been transmitting for this long in total.
+    # `busy_us` is the total time during which the channel has carried a transmission.
     busy_us: int = 0
     busy_until_us: int = 0
 
@@ -106,7 +108,7 @@ class Frame:
     sender: Station
     length: int
     token: Any
-    # Of the frames that may begin at the same time, the one with the lowest order goes first.
+    # If several frames are ready at the same time, the one with the lowest `order` goes first.
     order: int
     medium: _Medium
     # The next three fields are set when the transmission begins.
@@ -413,7 +415,7 @@ class Air(Links):
     def _try_to_receive(self, frame: Frame, station: Station) -> tuple[int, str | None]:
         """Return (RSSI in dBm, reason for the loss), with reason None if `frame` is received."""
         level = self._signal_dbm(frame.sender, station)
-        # Only radios in long range mode (below 1 Mbit/s) receive long range frames.
+        # A long-range frame (below 1 Mbit/s) needs a receiver that is in long-range mode.
         lacks_long_range = frame.rate < 1 <= station.rate
         if level < RATES[frame.rate].dbm or lacks_long_range:
             return level, "weak"
@@ -471,7 +473,7 @@ class Air(Links):
         self.set_delay(0, 0)
         self.set_duplicate(0.0)
 
-        # End any jamming now, so that the waiting stations need not wait for its planned end.
+        # Stop any jamming early, so that the waiting stations can send.
         self._run(now_us)
         self._jammed_until_us = 0
         for station in self._contending:

@@ -3,7 +3,7 @@
 from collections import Counter
 from random import Random
 
-# The stations that a partition does not list form this group.
+# During a partition, all unlisted stations belong to this group.
 _IN_NONE = frozenset((-1,))
 
 

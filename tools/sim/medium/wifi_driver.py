@@ -22,7 +22,7 @@ CALL_MS = 3  # `connect`, `disconnect` and setting the channel take 2 to 5 ms.
 # When a router first answers, the driver derives the key from the password. That blocks the next
 # call for this long.
 KEY_MS = 235
-# `isconnected()` becomes true this long after the router's answer, plus the time that DHCP takes.
+# After the router answers, `isconnected()` stays false for `JOIN_MS` plus the DHCP time.
 JOIN_MS = 1100
 LOSS_MS = 8500  # The driver notices a lost router after this time.
 _ANSWER_MS = 17
@@ -108,7 +108,7 @@ class WifiDriver:
         # The scan has yet to visit these channels.
         self._remaining: list[int] = []
         self._answering: AccessPoint | None = None
-        # `_silent_since_ms` is the time since which the router has been missing.
+        # `_silent_since_ms` is when the router went missing.
         self._silent_since_ms: float | None = None
 
     # The methods of `network.WLAN`.
@@ -180,7 +180,7 @@ class WifiDriver:
         return self._state == _IDLE
 
     def has_link(self) -> bool:
-        """Return True if packets reach the router. `isconnected` notices a loss much later."""
+        """Return True if packets reach the router. `isconnected` is slow to see an outage."""
         self.advance()
         return self._state == _CONNECTED and self._silent_since_ms is None
 
@@ -234,7 +234,7 @@ class WifiDriver:
         return self._since_ms + _ANSWER_MS
 
     def _access_point(self) -> "AccessPoint | None":
-        """Return an access point in range with the current channel and the wanted SSID, or None."""
+        """Return a reachable access point that matches the channel and the SSID, or None."""
         for router in self._in_range():
             # An access point whose `ssid` is None answers to any SSID.
             if router.channel == self.channel and router.ssid in (None, self.ssid):
@@ -245,8 +245,9 @@ class WifiDriver:
         """Advance a connection: it gets an address, is rejected, or loses its router."""
         router = self._access_point()
         if self._silent_since_ms is not None:
-            # The router was missing before. The connection ends after LOSS_MS. It also ends if the
-            # router comes back sooner, because we assume that the router has forgotten its clients.
+            # The router went missing earlier. The connection ends after LOSS_MS. It also ends if
+            # the router comes back sooner, because we assume that the router has forgotten its
+            # clients.
             if router is not None or now_ms - self._silent_since_ms >= LOSS_MS:
                 self._fail(STAT_BEACON_TIMEOUT, now_ms)
         elif router is None:  # The router has just gone missing.

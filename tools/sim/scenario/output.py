@@ -205,7 +205,7 @@ class ScenarioOutput(ABC):
         if kinds:
             sent = [frame for frame in sent if any(frame.fits(kind) for kind in kinds)]
         counts = Counter(frame.text for frame in sent)
-        self.forget()  # The next `frames` begins after these.
+        self.forget()  # The next `frames` command prints only newer frames.
         lines = [f"{text}  ({n} times)" if n > 1 else text for text, n in counts.items()]
         return lines or ["none"]
 

@@ -86,7 +86,7 @@ class StateRecorder(Recorder):
         self.report()
 
     def report(self) -> None:
-        """Record the true state of each node, where it differs from what the frames have shown."""
+        """Record a node's true state if it differs from the state inferred from the frames."""
         for node in self._world.nodes.values():
             self.live.report(report_of(self._world, node))
 

@@ -117,7 +117,7 @@ class _Rule:
     It applies to the next `count` frames, or to all if `count` is None.
     """
 
-    # A frame that is kept can be released later. Otherwise it is lost.
+    # If `keep` is true, matching frames are held until `release`. Otherwise they are dropped.
     keep: bool
     kind: str
     src: int | None
@@ -205,7 +205,7 @@ class ScenarioRunner(ScenarioOutput):
         self.created_world = None
         self.events = _Events()
         self._frames = []
-        # The command `frames` has already printed this many of `_frames`.
+        # `_shown` counts the items of `_frames` that the `frames` command has already printed.
         self._shown = 0
         # This lists (SentFrame, receiver's id) for each held frame. The oldest comes first.
         self._held = []
@@ -360,7 +360,7 @@ class ScenarioRunner(ScenarioOutput):
         new_command = _CHANGES[words[0]]
         commands = []
         for step in range(count):
-            # A range such as `1..9` advances with each write, while a single number stays.
+            # A range such as `1..9` advances with each write, while a single number is repeated.
             numbers = [span[0] + step if len(span) > 1 else span[0] for span in spans]
             commands.append(new_command(*numbers))
 
@@ -438,7 +438,7 @@ class ScenarioRunner(ScenarioOutput):
         """`play back Ack 3 -> 1`: replay the last Ack from node 3 to node 1. `play back all * * ->
         *`: replay all frames to all nodes.
         """
-        # An optional word such as `all` arrives in `which`, as a slice of the matching frames.
+        # If the command has a word such as `all`, `which` holds a slice that selects the frames.
         *which, kind, src, dst = selector
         check_kind(kind)
         matching = [sent for sent in self._frames if sent.fits(kind) and src in (None, sent.src)]
@@ -490,7 +490,8 @@ def _commands_of(owner: type) -> list[Callable]:
     return [method for method in vars(owner).values() if hasattr(method, "forms")]
 
 
-# This maps each action to a function that returns the part of a World on which it is called.
+# Each action is called on the World or on one of its parts. This maps the action to a function that
+# returns that object.
 _ACTIONS: dict[Callable, Callable[[World], object]] = {
     **dict.fromkeys([*_commands_of(World), start_client, start_holder], lambda world: world),
     **dict.fromkeys(_commands_of(AdminActions), lambda world: world.admin),

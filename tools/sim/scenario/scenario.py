@@ -91,8 +91,8 @@ class Scenario:
             new_lines.append(line)
             if before is not None and line != _DIVIDER:
                 before(runner, line)
-            # A divider is followed by all output since the previous divider. An empty line ends
-            # that output.
+            # Below a divider, write everything that the commands have printed since the previous
+            # divider. The block ends at an empty line.
             if line == _DIVIDER:
                 new_lines += output or ["ok"]
                 output = []

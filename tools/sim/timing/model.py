@@ -92,8 +92,8 @@ class Costs:
     def counts(self, kind: str, frame_type: int, is_leader: bool, size: int) -> list[float]:
         """Return the [instructions, cache misses, allocated bytes] of some work.
 
-        If `size` lies between two measured sizes, the result is interpolated. If the frame type was
-        measured neither on a leader nor on a follower, the cost of an AppendEntries is used.
+        If `size` lies between two measured sizes, the result is interpolated. A frame type that has
+        no measurements for either role costs as much as an AppendEntries.
         """
         # The names are in order of preference: this frame type and this role come first.
         names = [
@@ -211,7 +211,7 @@ class Processor:
         """Schedule `resume()` for the moment at which the app's call would return on a board.
 
         The driver has just found the call's result, but on a board the app would not run at once.
-        The main loop first goes through its wait `return_waits` more times.
+        It runs only after the main loop has waited `return_waits` more times.
         """
         self._results.append((self._waits + self._costs.return_waits, resume))
 
@@ -254,8 +254,8 @@ class Processor:
         sleep_ms = 0 if has_input else self._driver.sleep_ms()
         self._poll_us = TICK_US if sleep_ms else _WATCH_US
 
-        # The loop sleeps if it can. If it must stay awake, the next step comes at once when there
-        # is work, and otherwise at the driver's next deadline.
+        # The loop sleeps if it can. An awake loop runs the next step at once if it has work.
+        # Without work, it waits for the driver's next deadline.
         if sleep_ms:
             return self.notices_us(now_us + 1000 * sleep_ms)
         if has_input or self._results:
@@ -275,7 +275,7 @@ def erased_partition() -> MemoryFlash:
     """Return a journal partition whose sectors are all ready for use."""
     flash = MemoryFlash(SECTORS)
     storage = RingStorage(flash)
-    storage.find()  # This scans the sectors, and counts in `dirty` those that need an erase.
+    storage.find()  # This scans the sectors, and sets `dirty` to how many need an erase.
     while storage.dirty:
         storage.background_erase()
     return flash

@@ -32,8 +32,8 @@ LABEL = 3  # The innermost work continues; its kind and size are only known now.
 # These bits of a frame's second byte hold the frame's type.
 _TYPE = 0x1F
 
-# Each kind of work has two texts. The first says what the work includes, and the second says what
-# its size counts.
+# Each kind of work has two texts. The first says what the work includes, and the second gives the
+# unit of its size.
 KINDS = {
     "step": ("a step of the driver without frames or work", ""),
     "skip": ("a frame that is read, until it is dropped or decoded", ""),
@@ -199,7 +199,7 @@ def _attach_spool(spool: "Spool", mark: "Mark") -> None:
 def _attach_leases(replica: "Replica", mark: "Mark") -> None:
     """Attach to the node's Leases service, now or when it is added.
 
-    The class is recognised by its name, because importing it would cost a board memory.
+    The class is recognised by its name, because importing it would use up memory on a board.
     """
     add = replica.add
 
@@ -298,7 +298,7 @@ def _attach_frames(driver: "Driver", mark: "Mark") -> None:
         return send(radio, frame)
 
     def marked_sleep(us: int) -> None:
-        # Leave a busy wait out of the measured work, because the simulator adds the waiting time
+        # Do not count the busy-wait as work, because the simulator adds the waiting time
         # separately.
         mark(ENTER, None, 0, 0)
         sleep_us(radio, us)
@@ -323,7 +323,7 @@ def _attach_state_machine(driver: "Driver", mark: "Mark") -> None:
 
     def marked_apply_entries(applied: "Callable") -> None:
         nonlocal position
-        # `marked_apply` counts the commands of this call in `position`.
+        # `marked_apply` adds 1 to `position` for each command.
         position = 0
         mark(ENTER, "apply", 0, 0)
         apply_entries(applied)

@@ -21,7 +21,7 @@ _CACHE = 128
 # littlefs appends each change of a folder to a log, and compacts the log after this many commits.
 _COMMITS_MAX = 61
 # Listing, renaming and compacting each read a folder's whole log once per file (`_charge_scan`).
-# Each record of the log then takes this many flash reads.
+# The next three constants give the number of flash reads per log record.
 _LIST_READS = 2.4
 _RENAME_READS = 3.6
 _COMPACT_READS = 10
@@ -112,8 +112,8 @@ class _TimedFile:
 
     def read(self, size: int = -1) -> bytes:
         data = self._file.read(size)
-        # `charge_read` counts in reads of 32 bytes. Each _CACHE bytes of data cost as much as four
-        # such reads, and the call itself costs one more.
+        # `charge_read` takes a number of 32-byte reads. Charge four for every _CACHE bytes, plus
+        # one for the call itself.
         requested_bytes = max(size, len(data))
         self._files.charge_read(requested_bytes * 4 // _CACHE + 1)
         return data
@@ -131,7 +131,7 @@ class _TimedFile:
 
         if not self._has_block:
             # Before it appends to a file, littlefs copies the contents of the file's last block to
-            # a new block. So the write counts from the beginning of that block.
+            # a new block. So charge for the copied bytes too.
             self._has_block = True
             start = start - start % _BLOCK
             self._files.charge_erase()

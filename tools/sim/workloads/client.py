@@ -115,7 +115,7 @@ class SimulatedClient:
             self._start()
         self._value += 1
         data = self._workload.command(self.random, self._value)
-        # Every second command is not bound to a node, so its retries may go to any node.
+        # Half of the commands are not bound to a node, so their retries may go to any node.
         node_id = None if self._value % 2 else self._random_node()
         self.write(node_id, data)
 
@@ -139,7 +139,7 @@ class SimulatedClient:
         return self.random.choice(list(self.world.nodes))
 
     def _overhear(self, frame: bytes) -> None:
-        """Handle a node's Hello, or its frame for this client. Miss it with probability `loss`."""
+        """Handle a Hello or a frame for this client. Each is dropped with probability `loss`."""
         is_relevant = frame[DST_AT] == self.me or frame[TYPE_AT] == HELLO
         if not is_relevant or self.random.random() < self.loss:
             return

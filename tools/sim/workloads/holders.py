@@ -101,7 +101,7 @@ class _Retention(Observer[SimulatedNode]):
                 self._last_leading_us[node.id] = self._world.now_us
 
     def _blocked_by_wifi(self, since_us: int) -> set[int]:
-        """Return the ids of the nodes that have blocked to derive a Wi-Fi key since `since_us`."""
+        """Return the ids of the nodes that stalled after `since_us` to derive a Wi-Fi key."""
         blocked = set()
         for node in self._world.nodes.values():
             derived_ms = node.radio.router.wlan.derived_ms if node.radio.router else None
@@ -110,11 +110,11 @@ class _Retention(Observer[SimulatedNode]):
         return blocked
 
     def lock_lost(self, node: SimulatedNode, claim: LockClaim) -> None:
-        """Raise a Violation unless a fault explains that `node` has just lost the lock."""
+        """Raise a Violation unless a fault explains why `node` has just lost the lock."""
         self._sample_nodes()
         world = self._world
         configuration = node.raft.configuration
-        # Only faults since shortly before the lock's last renewal can explain the loss.
+        # Ignore faults that ended more than _RECOVERY_US before the lock's last renewal.
         since_us = node.clock.world_us(claim.renewed_ms) - _RECOVERY_US
         off = {node_id for node_id, at_us in self._last_off_us.items() if at_us >= since_us}
         leaders = {node_id for node_id, at_us in self._last_leading_us.items() if at_us >= since_us}
@@ -147,7 +147,7 @@ class Holder:
 
     key = KEY
     hold_mean_s = 4.0
-    # While the app holds the lock, it writes at each poll with this probability.
+    # This is the chance of a write at each poll, while the app holds the lock.
     write_share = 0.03
 
     def __init__(

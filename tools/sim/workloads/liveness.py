@@ -7,7 +7,8 @@ from raftnow.tools.sim.workloads.writes import unconditional_command
 from raftnow.tools.sim.world import World
 
 LIVENESS_MS = 10_000  # 33 times the longest election timeout
-# The final writes use values from this one upwards, which no write during the faults has used.
+# The values of the final writes start at `_LAST_VALUES`, so they differ from the values written
+# during the faults.
 _LAST_VALUES = 1 << 24
 
 
@@ -51,8 +52,7 @@ def _write_poller(world: World) -> Callable[[], bool]:
 
     def has_failed() -> bool:
         last = tries[-1]
-        # An app can restart its node. A write that was pending then never gets an answer, so it
-        # counts as failed.
+        # If an app restarts its node, a pending write gets no answer. Count that write as failed.
         is_pending = not last.code
         if is_pending:
             has_restarted = world.nodes[last.node].boots != boots[-1]

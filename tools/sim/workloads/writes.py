@@ -20,7 +20,7 @@ class Workload:
     """A generator of random commands for `store`. The number of keys scales with its capacity."""
 
     def __init__(self, store: KeyValueStore) -> None:
-        """Choose the keys: edge cases, and a number of plain keys that grows with the capacity."""
+        """Choose edge-case keys and plain keys. A larger store gets more plain keys."""
         self._keys = [*range(6), 0xFFFF, "lamp", "größe", "x" * KEY_MAX_BYTES]
         self._keys += [f"name {n}" for n in range(store.bytes_max // 100)]
 

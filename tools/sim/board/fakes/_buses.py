@@ -186,7 +186,7 @@ class UART:
             raise ValueError("UART(%d) does not exist" % id)
         self._timeout_ms = 0
         self._txbuf = 256
-        # The last byte will have been sent at this time.
+        # `_sent_at_us` is when the UART will finish sending its last byte.
         self._sent_at_us = 0
         self.init(baudrate, **options)
 

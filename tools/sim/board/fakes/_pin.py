@@ -94,7 +94,7 @@ class Pin:
         if self._mode in _OUTPUTS:
             _chip.tell({"pin": self._id, "level": self._level})
         elif mode is not None:
-            # This call has made the pin an input. Reading it is what registers the button.
+            # The pin has just become an input. `read_input` registers it as a button.
             _chip.read_input(self._id, "button", 0)
         self._set_pad()
 

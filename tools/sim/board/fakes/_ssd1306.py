@@ -85,7 +85,7 @@ class SSD1306:
             self._column = next_column
             if column_wraps:
                 self._page = next_page
-        else:  # Page mode stays on its page.
+        else:  # In page mode, the cursor stays on the same page.
             self._column = next_column
 
     def _collect(self, byte: int) -> None:

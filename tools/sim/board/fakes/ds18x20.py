@@ -17,7 +17,7 @@ class DS18X20:
     def __init__(self, onewire: OneWire) -> None:
         self.ow = onewire
         self._celsius = _AT_POWER_ON
-        # The conversion in progress will have this result.
+        # `_next_celsius` becomes the reading when the current conversion ends.
         self._next_celsius = _AT_POWER_ON
         self._begun_ms = None
         # The first two bytes are alarm limits. The third selects a resolution of 12 bits.
@@ -32,7 +32,7 @@ class DS18X20:
         return self.ow.scan()
 
     def _dropped_bits(self) -> int:
-        """Return how many of the 12 bits of a temperature the configured resolution drops."""
+        """Return how many of a temperature's 12 bits are unused at the configured resolution."""
         resolution = (self._settings[2] >> 5) & 3  # 0 means 9 bits, and 3 means all 12.
         return 3 - resolution
 

@@ -124,8 +124,8 @@ class WDT:
         return "<WDT>"
 
     def feed(self) -> None:
-        # The firmware feeds the watchdog in every loop iteration. To save messages, tell the chip
-        # only if an eighth of the timeout has passed since the last message.
+        # The firmware feeds the watchdog in every loop iteration. To send fewer messages, tell the
+        # chip only if an eighth of the timeout has passed since the last message.
         now = time.ticks_ms()
         if time.ticks_diff(now, WDT._reported_ms) * 8 >= WDT._timeout_ms:
             WDT._reported_ms = now
@@ -173,7 +173,7 @@ class Timer:
         freq: float | None = None,
         hard: bool = False,
     ) -> None:
-        """Restart the timer, at `freq` Hz or else with a `period` in ticks of `tick_hz`.
+        """Restart the timer. It expires after `1 / freq` seconds, or else `period / tick_hz`.
 
         This follows ports/esp32/machine_timer.c, but rounds the period to milliseconds. As on a
         chip, a timer without a `callback` raises TypeError when it expires.

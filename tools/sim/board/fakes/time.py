@@ -63,8 +63,8 @@ def sleep_ms(ms: int) -> None:
 
 def sleep_us(us: int) -> None:
     end = _host.ticks_us() + us
-    # Sleep in a loop, because the host's sleep ends early when a function is scheduled. MicroPython
-    # runs the scheduled function between two iterations.
+    # The host's sleep ends early when a callback is scheduled. MicroPython runs the callback, and
+    # this loop then sleeps for the remaining time.
     while us > 0:
         _host.sleep_us(min(us, _HALF))
         us = end - _host.ticks_us()
