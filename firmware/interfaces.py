@@ -458,7 +458,7 @@ class Hardware(Protocol):
         ...
 
     def set_rtc(self, ms: int, /) -> None:
-        """Set the real-time clock. Only apps use it. `ms` counts from 2000-01-01 00:00 UTC."""
+        """Set the real-time clock. Only apps read it. `ms` counts from 2000-01-01 00:00 UTC."""
         ...
 
     def random_below(self, n: int, /) -> int:

@@ -265,8 +265,9 @@ class Cluster(StoreApi):
             ephemeral: Tie the key to this app on this node. The key is deleted when the app is
                 stopped, or when the leader has not heard the node for 5 s (the setting
                 `ephemeral_s`). An election restarts those 5 s. The key stays deleted even if the
-                node returns. Only this app can change the key, and writing it again without
-                `ephemeral` does not make it permanent. An ephemeral key cannot also have a `ttl`.
+                node returns. While the key exists, only this app can change it, and writing it
+                again without `ephemeral` does not make it permanent. An ephemeral key cannot also
+                have a `ttl`.
 
         Raises:
             Unavailable: There is no quorum. Nothing was changed.

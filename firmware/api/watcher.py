@@ -17,7 +17,7 @@ _VALUE = b"\xfe"
 
 
 class Watcher:
-    """Yields (key, value) for each watched key that has changed since it was last yielded.
+    """Yields (key, value) for each watched key whose value differs from the one last yielded.
 
     Nothing is queued for a watcher, and the node keeps no reference to it. So a slow reader costs
     no memory, and `break` needs no clean-up. Cancelling the wait for a pair does not lose the pair.

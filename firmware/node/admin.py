@@ -53,5 +53,5 @@ BAD_CHANGE = const(29)
 NOT_NOW = const(30)
 NO_FAULTS = const(31)
 MAY_NOT_VOTE = const(32)
-# A diverged node also returns this code when a POLL asks for a linearizable read.
+# A diverged node also returns this code when a POLL asks for a linearizable read of the store.
 DIVERGED = const(33)

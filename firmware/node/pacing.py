@@ -55,8 +55,8 @@ class Pacing:
     def note_late_request(self, now_ms: int, is_dropped: bool) -> None:
         """Record that a request has waited too long in the leader's receive buffer.
 
-        _LATE_MAX late requests in one period mean overload. `is_dropped` says that the request was
-        too late to be handled. One such request is enough to mean overload.
+        `is_dropped` is True if the leader has discarded the request. The leader is overloaded after
+        one dropped request, or after _LATE_MAX late requests in one period.
         """
         self._late_requests += _LATE_MAX if is_dropped else 1
         # `tick` normally runs once per period. At the first overload, run it at once, so that

@@ -394,8 +394,8 @@ class Peers:
             slot = self._random_below(_ECHOES_MAX if is_exempt else self._offered)
             if slot >= _ECHOES_MAX:
                 return
-            # Sorting makes the choice depend on `slot` alone. In MicroPython, the order of tuples
-            # in a dict depends on a memory address, so a run could not be repeated from its seed.
+            # Sort the keys, so that a test with the same seed always evicts the same echo. Without
+            # sorting, their order in MicroPython would depend on a memory address.
             del echoes[sorted(echoes)[slot]]
         echoes[src, epoch] = [seq, asks]
 

@@ -12,9 +12,9 @@ if TYPE_CHECKING:
     from raftnow.firmware.node.replica import Replica
     from raftnow.raft.core import Raft
 
-# Apps are promised that the applied index is durable within 5 s. The index is written after 3 s,
-# which leaves 2 s for a slow flash or a blocking app. Each entry's record includes the applied
-# index too, so the write is skipped if an entry is saved first.
+# The applied index is saved with every log entry. If the index advances and no entry is saved
+# within 3 s, the index gets a record of its own. Apps are promised 5 s, which leaves 2 s for a slow
+# flash or a blocking app.
 _APPLIED_DELAY_MS = const(3000)
 
 

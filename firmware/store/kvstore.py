@@ -15,7 +15,7 @@ SET gives a key length of 0.
 
 Two kinds of values are stored under reserved keys. A lease names the owner of a lock or of an
 ephemeral key, and a timer says when a key expires. To change a reserved key directly, a command
-must be a single compare-and-set. A user's key and its lease or timer are always deleted together.
+must be a single compare-and-set. A user's key is always deleted together with its lease or timer.
 
 Only the owner may change an ephemeral key. To prove its ownership, the writer includes its lease in
 the command. The writer's lease must be the key's current lease, or a newer one with the same node

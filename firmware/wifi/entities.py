@@ -391,7 +391,7 @@ class BrokerConnection:
         must_announce = must_announce or key in self._reshaped
 
         # If the key has left its section, clear its old topic. We do not know which component it
-        # had, so withdraw every possible one. But a deleted ephemeral key keeps its entity.
+        # had, so withdraw all but its current one. But a deleted ephemeral key keeps its entity.
         old_section = self._reshaped.pop(key, None)
         if old_section is not None and old_section != section:
             self._publish_value(old_section, key, None)

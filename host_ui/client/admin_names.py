@@ -22,7 +22,7 @@ ADMIN_TEXTS = {
     admin.ADMIN_PACE: "tell all followers to send fewer requests",
     admin.ADMIN_RELIEVE: "ask a voter to take over from a leader whose app keeps blocking",
     admin.ADMIN_SET_TIME: "set the time of day",
-    admin.ADMIN_WIFI_FOUND: "report that some node has joined the router on the cluster's channel",
+    admin.ADMIN_WIFI_FOUND: "report that some node has found the router on the cluster's channel",
 }
 
 # The meaning of the `argument` field for each operation.

@@ -41,7 +41,7 @@ _TIME_OUT_MAX_MS = 0xFFFF
 # This maps each kind of fault to its description and the firmware's code for it. The code is None
 # for admin requests and power faults.
 KINDS = {
-    "mute": ("frames from the node are lost, except handshakes", MUTE),
+    "mute": ("frames from the node are lost", MUTE),
     "deafen": ("all frames to the node are lost", DEAFEN),
     "cut": ("frames from the first node do not reach the second", DEAFEN),
     "partition": ("nodes reach only the nodes of their own group", DEAFEN),

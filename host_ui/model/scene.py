@@ -208,7 +208,7 @@ def _ring(count: int) -> list[tuple[float, float]]:
 
 
 def _leader_headline(model: Model, leader: int) -> str:
-    """Return a headline like `Node 3 leads`. A node's own name is not capitalized."""
+    """Return `kitchen leads`, or `Node 3 leads` if the node has no name."""
     return f"{model.label(leader)} leads".replace(f"node {leader} ", f"Node {leader} ")
 
 

@@ -72,7 +72,7 @@ RESERVED = ["cluster.toml", "Cluster.TOML~", "boot.py", "app.py", "app.mpy", "ra
 def test_secret_and_the_files_of_the_firmware_are_never_sent(folder, root, indent):
     """A file is normally sent if the app mentions it or its folder. This app mentions both.
 
-    The RESERVED files, which belong to the firmware, must be left out all the same. So must "copy"
+    The RESERVED files, which belong to raftnow, must be left out all the same. So must "copy"
     and "link", which hold the secret: they are a copy of the cluster file and a link to it.
     """
     names = [folder + name for name in (*RESERVED, "copy", "link", "page")]

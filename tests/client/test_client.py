@@ -156,7 +156,7 @@ def test_command_is_retransmitted_until_its_result_arrives(client, node):
 
 
 def test_a_command_that_no_node_accepted_is_certainly_rejected(client):
-    """Two commands time out: a write with no session, and an admin request with no handshake."""
+    """A write times out with no session, and an admin request times out with no handshake."""
     command = client.set(node=3, key=0, value=1, now_ms=0)
     admin_request = client.admin_request(4, ADMIN_TRANSFER, target=5, now_ms=0)
     client._on_handshake(node=3, epoch=1, now_ms=10)

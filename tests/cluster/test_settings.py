@@ -117,16 +117,16 @@ def test_owner_is_warned_of_fewer_voters_and_of_less_memory_for_the_app(garden):
     assert "writes pause" not in output
     assert f"warning: an app may then hold only {chips.WIFI_APP_KB} on" in output
 
-    # After the push there would be only two voters. With one of them down, there is no majority.
+    # With one of the three voters down, there is no majority while another one restarts.
     garden.kill(3)
     assert "writes pause" in garden.preview()
 
     # Settings without any voter are refused, and cause no restart.
-    def take_all_votes(cluster):
+    def make_all_non_voters(cluster):
         for board in cluster.boards:
             board.vote = False
 
-    garden.edit(take_all_votes)
+    garden.edit(make_all_non_voters)
     output = garden.push(code=1)
     assert "no node could vote" in output
     assert garden.nodes[1].boots == 1

@@ -179,10 +179,11 @@ def test_error_banner_reports_app_errors_frame_loss_and_version_mismatch(window,
     qtbot.waitUntil(lose_frames_until_reported)
     assert window.error_banner.isVisible()
 
-    # Node 9 sends a frame in protocol version 2. The version is in the first byte.
+    # Node 9 sends a frame in protocol version 2. The version is the first byte's high four bits.
     batch = protocol.Batch()
     cluster_and_sender = cluster_hash(cluster.name).to_bytes(2, "little") + bytes([9])
-    frame = b"\x20\1" + cluster_and_sender + bytes(40)
+    version_and_type = bytes([2 << 4, 1])
+    frame = version_and_type + cluster_and_sender + bytes(40)
     timestamp, rssi, mac = 1, -40, bytes(6)
     batch.add(timestamp, rssi, mac, frame, len(frame))
     cluster.inject(bytes(batch.take()))

@@ -173,12 +173,14 @@ def test_lesson_waits_for_a_guess_and_history_can_be_replayed(page, address):
     page.get_by_text("step 5 of 6").wait_for()
     page.locator(".placed .arrow").first.wait_for()
 
-    # Back in the demo, replace the leader, go back to its election, and return to the present.
+    # Leave the lesson, and switch the leader off.
     page.click("#leave")
     page.wait_for_selector("#lesson", state="hidden")
     first = wait_for_leader(page)
     page.get_by_role("switch", name=f"Power of node {first}").click()
     second = wait_for_leader(page, other_than=first)
+
+    # Rewind to the election of the first leader.
     event = page.locator("#events li", has_text=f"node {first} leads term 1")
     event.get_by_role("button").click()
     assert wait_for_leader(page, other_than=second) == first

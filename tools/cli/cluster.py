@@ -155,7 +155,7 @@ def recover(
 ) -> None:
     """Recover a cluster that has permanently lost its majority.
 
-    Find the board that has the newest data, and connect it by USB. The command
+    Connect the board with the newest data by USB. The command names that node,
     shows which data may be lost, and asks for confirmation. After the recovery,
     the other nodes rejoin automatically.
     """

@@ -39,7 +39,7 @@ def _choose_steps(random: Random, seconds: float, words: list[str]) -> dict[int,
     """Draw the steps of a run, and return {step number: name of a fault or action}.
 
     `words` come from `--only`. If they name faults or actions, as in "power,erase", all steps are
-    drawn from those. Other words select steps by number: "2,5" keeps only the steps 2 and 5.
+    drawn from those. Otherwise, any words select steps by number: "2,5" keeps only steps 2 and 5.
     """
     named = [word for word in words if word in FAULTS + ACTIONS]
     steps = {}

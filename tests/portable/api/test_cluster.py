@@ -258,14 +258,14 @@ def test_watcher_converges_on_the_store_despite_snapshots_overflows_and_cancella
                 other.restore([store.snapshot()])
                 change(other, 10)
                 store.restore([other.snapshot()])
-            # Every tenth task runs long enough to catch up. The others are cancelled at a random
-            # point.
-            may_finish = number % 10 == 0
-            turns = 400 if may_finish else random.below(30)
+            # Every tenth task is cancelled only after it has caught up. The others are cancelled
+            # at a random point.
+            must_catch_up = number % 10 == 0
+            turns = 400 if must_catch_up else random.below(30)
             for _ in range(turns):
                 nodes[1]._backend.wake_tasks()
                 await asyncio.sleep(0)
-            if may_finish:
+            if must_catch_up:
                 assert copy == dict(store.items(prefix))
             assert not task.done()
             task.cancel()

@@ -350,7 +350,7 @@ def test_node_that_a_push_leaves_out_keeps_its_pushed_settings(site):
     site.world.run(1000)
 
     assert sorted(site.await_revisions()) == [1, 2, 2]
-    # The node has restarted for the push, but again with revision 1.
+    # `revisions` has one item per boot. The push restarted this node too, but it kept revision 1.
     assert left_out.revisions == [0, 1, 1]
 
 

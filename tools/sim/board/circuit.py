@@ -69,7 +69,7 @@ class Circuit:
     def level(self, pin: int) -> int:
         """Return the digital level at `pin`.
 
-        If the pin is an output, the chip sets the level. Otherwise the pin's function in `drivers`
+        If the chip drives the pin, it sets the level. Otherwise the pin's function in `drivers`
         does. Failing that, the pull resistor sets the level, and a pressed button inverts it.
         """
         output, pull = self.pads.get(pin, _UNUSED)

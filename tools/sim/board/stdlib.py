@@ -73,8 +73,8 @@ def why_absent(owner: str, name: str) -> str | None:
     if name not in subset.names_in(owner) and not has_unknown_contents:
         return None
 
-    # Boards have the name, or may have it, so suggest that the user supplies a fake. A module's
-    # function can be faked alone, but a method only with its whole class.
+    # The attribute may exist on a real board, so suggest a fake. A function can be faked on its
+    # own. To fake a method, the user must fake its whole class.
     path = f"{owner}.{name}"
     fake_path = path if subset.module_named(owner) else owner
     return why_not_simulated(path, fake_path)
