@@ -293,6 +293,10 @@ class VirtualBoards:
         for name in self.names:
             self.start(name)
 
+    def isolate(self, name: str) -> None:
+        """Take the board `name` out of radio range of all other boards."""
+        self.air.partition([[other for other in self.names if other != name]])
+
     def kill(self, name: str) -> None:
         """Cut the power. Everything outside flash is lost, including RTC memory."""
         with self._lock:

@@ -133,7 +133,7 @@ def test_body_that_stays_in_a_lost_lock_is_ended_by_force(body):
     with Pumps(lock_apps.source(body), nodes=3) as pumps:
         holder = pumps.active_boards()[0]
         # Cut the holder off from the other boards, so that it loses the lock.
-        pumps.boards.air.partition([[name for name in pumps.boards.names if name != holder]])
+        pumps.boards.isolate(holder)
         pumps.boards.wait_for(holder, LATE)
 
         assert holder not in pumps.active_boards()

@@ -99,7 +99,7 @@ def test_never_two_outputs_on_when_the_holder_is_killed_cut_off_blocked_or_repla
         pumps.start(killed)
 
         # Cut that successor off from all other boards.
-        pumps.boards.air.partition([[n for n in pumps.boards.names if n != pumps.board(cut_off)]])
+        pumps.boards.isolate(pumps.board(cut_off))
         pumps.await_holder(other_than=cut_off)
         pumps.boards.air.heal()
 

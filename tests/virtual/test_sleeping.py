@@ -16,11 +16,6 @@ from tests.virtual.pumps import Pumps
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 
 
-def cut_off(pumps: Pumps, board: str) -> None:
-    """Take `board` out of radio range of all other boards."""
-    pumps.boards.air.partition([[name for name in pumps.boards.names if name != board]])
-
-
 def test_sleeping_apps_cause_no_election_and_keep_their_locks():
     with VirtualCluster("sleeping", nodes=3, app=sleeping.APP % 750) as running:
         boards = running.boards
@@ -80,7 +75,7 @@ def test_holder_that_is_cut_off_in_a_sleep_leaves_well_before_the_next_enters(bo
     source = lock_apps.source(body).replace("time.sleep(0.1)", "pass")
     with Pumps(source, nodes=3) as pumps:
         [holder] = pumps.active_boards()
-        cut_off(pumps, holder)
+        pumps.boards.isolate(holder)
         wait_until(lambda: holder not in pumps.active_boards())
 
         # The holder has left the lock. Measure the time until another node enters.
@@ -94,7 +89,7 @@ def test_holder_that_is_cut_off_in_a_sleep_leaves_well_before_the_next_enters(bo
 def test_correct_holder_is_not_ended_by_force_because_another_task_sleeps():
     with Pumps(sleeping_apps.MEASURES_WHILE_LEAVING, nodes=3) as pumps:
         [holder] = pumps.active_boards()
-        cut_off(pumps, holder)
+        pumps.boards.isolate(holder)
         # Wait until another board has the lock.
         wait_until(lambda: set(pumps.active_boards()) - {holder})
 

@@ -120,7 +120,7 @@ class Network:
 
     def overlaps_after_cutting_off(self, holder: str) -> bool:
         """Cut `holder` off. Return whether its output is still on when another one switches on."""
-        self.boards.air.partition([[name for name in self.boards.names if name != holder]])
+        self.boards.isolate(holder)
         wait_until(lambda: set(self.active_boards()) - {holder})
         return holder in self.active_boards()
 

@@ -76,6 +76,11 @@ class _Voters(NamedTuple):
     def majority(self) -> int:
         return len(self.all) // 2 + 1
 
+    @property
+    def are_known(self) -> bool:
+        """False if no node has reported the membership."""
+        return bool(self.all)
+
 
 def collect(cluster: ClusterConfig, seconds: float = LISTEN_S) -> dict:
     """Collect the status of a cluster.
@@ -349,8 +354,7 @@ def build_summary(
         *_leader_problems(nodes, voters, leader, facts),
         *_problems_by_node(nodes, leader, agreed, facts),
     ]
-    is_membership_known = bool(voters.all)
-    if leader and is_membership_known:
+    if leader and voters.are_known:
         problems += _absent_boards(nodes, names, facts)
     problems += _joining_problems(nodes, agreed, facts)
     problems += _cluster_file_problems(agreed, facts)
@@ -458,12 +462,11 @@ def _leader_problems(
     nodes: list[dict], voters: _Voters, leader: int | None, facts: dict
 ) -> Iterator[Problem]:
     """Yield a problem if there is no leader, or if the membership is unknown."""
-    is_membership_known = bool(voters.all)
-    if leader is None and not is_membership_known:
+    if leader is None and not voters.are_known:
         yield "no node answers", facts.get("advice", "switch the nodes on")
     elif leader is None:
         yield _describe_no_leader(voters)
-    elif not is_membership_known:
+    elif not voters.are_known:
         what = f"{_label(nodes, leader)} is the leader, but did not report the membership"
         yield what, "run this again in a moment"
 
