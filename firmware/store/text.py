@@ -59,7 +59,7 @@ def parse_text(text: str, current: "Value | None" = None) -> "Value":
         if not fraction.strip("0") and _is_integer(digits):
             # Convert the digits, not the float: a board's float has only 24 bits of precision.
             return int(digits)
-        # A text such as "1e3" is an integer too, but a board's float is exact only below 2**24.
+        # The string "1e3" is an integer too, but a board's float is exact only below 2**24.
         is_exact_integer = abs(value) < 1 << 24 and value % 1 == 0
         return int(value) if is_exact_integer else value
     else:

@@ -272,7 +272,7 @@ class BrokerConnection:
             if key is None or key in self._reshaped:
                 return
             if len(self._reshaped) < _RESHAPED_MAX:
-                self._reshaped[key] = self._entity(key)[0]  # its section before the change
+                self._reshaped[key] = self._entity(key)[0]  # the key's section before the change
                 return
         self._needs_resync = True
         self._resync_ms = 0  # Skip the pause between resyncs.

@@ -236,7 +236,7 @@ def _draw_elided(painter: QPainter, box: QRectF, text: str, font: QFont) -> None
 
 
 def _role_text(node: NodeState) -> str | None:
-    """Return a text such as "♛ leader" or "✕ crashed", or None if the role is unknown."""
+    """Return a label such as "♛ leader" or "✕ crashed", or None if the role is unknown."""
     if node.is_off:
         return f"✕ {node.role_name}"  # Here, the role name is "crashed" or "removed".
     if node.silent:

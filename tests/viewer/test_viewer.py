@@ -184,7 +184,9 @@ def test_error_banner_reports_app_errors_frame_loss_and_version_mismatch(window,
     cluster_and_sender = cluster_hash(cluster.name).to_bytes(2, "little") + bytes([9])
     version_and_type = bytes([2 << 4, 1])
     frame = version_and_type + cluster_and_sender + bytes(40)
-    timestamp, rssi, mac = 1, -40, bytes(6)
+    timestamp = 1
+    rssi = -40
+    mac = bytes(6)
     batch.add(timestamp, rssi, mac, frame, len(frame))
     cluster.inject(bytes(batch.take()))
     qtbot.waitUntil(lambda: "node 9 uses version 2" in window.error_banner.label.text())

@@ -150,7 +150,9 @@ def test_batched_commands_are_applied_in_order_and_once_each():
     sessions = table_with(ALICE)
     # Command 2 arrives alone, and then again in a batch of the commands 1 to 4.
     apply_command(sessions, index=2, session=1, sequence=2, waiting=1, command=b"two")
-    session, first_sequence, waiting = 1, 1, 0
+    session = 1
+    first_sequence = 1
+    waiting = 0
     batch = commands_entry(session, first_sequence, waiting, b"one", b"two", b"", b"four")
 
     assert sessions.apply(3, SESSION_COMMAND, batch) == COMMITTED
@@ -169,7 +171,9 @@ def test_batch_is_applied_only_up_to_the_session_window():
     sessions = table_with(ALICE)
 
     # The batch begins at sequence number 4, while the client still waits for commands 1 to 3.
-    session, first_sequence, waiting = 1, 4, 3
+    session = 1
+    first_sequence = 4
+    waiting = 3
     commands = [b"c"] * WINDOW
     sessions.apply(2, SESSION_COMMAND, commands_entry(session, first_sequence, waiting, *commands))
 

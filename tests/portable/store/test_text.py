@@ -31,7 +31,7 @@ def test_text_for_a_new_key_takes_the_type_that_it_looks_like():
 
 
 def test_text_takes_the_type_of_the_current_value():
-    # The first argument is the current value. Each pair is a text and what it is parsed as.
+    # The first argument is the current value. Each pair is a string and what it is parsed as.
     assert_parsed(False, ("1", True), ("0", False), ("1.0", True), ("on", True), ("OFF", False))
     assert_parsed(0.5, ("21", 21.0), ("on", 1.0))
     assert_parsed(
