@@ -9,6 +9,7 @@ from unittest import mock
 import pytest
 
 from raftnow.host_ui.client.link import Link
+from raftnow.host_ui.client.simulation_control import SimulationControl
 from raftnow.tools.sim.scenario.scenario import run_scenario
 from tests.harness import needs
 from tests.harness.waiting import wait_until
@@ -68,7 +69,8 @@ def qtbot(qtbot, simulated_time, monkeypatch):
 @pytest.fixture
 def simulated(monkeypatch):
     """Make a window treat its cluster as simulated, and return the mock of its controls."""
-    controls = mock.MagicMock(state=None)
+    # Since Python 3.12, a mock matches a protocol only if its methods exist before their first use.
+    controls = mock.create_autospec(SimulationControl, instance=True, state=None)
     monkeypatch.setattr("raftnow.host_ui.viewer.feed.SimulationControl", lambda link: controls)
     return controls
 
