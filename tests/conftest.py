@@ -2,6 +2,7 @@
 
 import os
 import signal
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -113,6 +114,12 @@ def simulated_time():
 
     with demos_in_simulated_time():
         yield
+
+
+@pytest.fixture
+def worker_thread(monkeypatch):
+    """Run a campaign in one thread. Unlike worker processes, it sees what the test has patched."""
+    monkeypatch.setattr("rigs.workers.ProcessPoolExecutor", lambda **_: ThreadPoolExecutor(1))
 
 
 @pytest.fixture

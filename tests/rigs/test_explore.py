@@ -10,11 +10,13 @@ from raftnow.raft.message import COMMAND, CONFIGURATION, FOLLOWER, LEADER, NOBOD
 from raftnow.raft.wire import APPEND_DATA_MAX
 from rigs.explore import model
 from rigs.explore.model import StateSpace, dump, load
-from rigs.explore.search import explore
+from rigs.explore.search import _model_for, explore
 from tests.support.broken import inject
 
 
 def explore_quietly(budget, **options):
+    # A worker thread must not reuse the cores of an earlier test, which may have had a bug.
+    _model_for.cache_clear()
     return explore(budget=budget, on_progress=lambda text: None, **options)
 
 
@@ -66,7 +68,7 @@ def test_a_small_exploration_is_complete():
 
 
 @pytest.mark.slow
-def test_a_forgotten_vote_is_found_with_its_path(monkeypatch):
+def test_a_forgotten_vote_is_found_with_its_path(worker_thread, monkeypatch):
     """The bug shows only after a vote, a power cut, and a second candidate in the same term."""
     unpack = model.unpack
 
@@ -97,13 +99,13 @@ def assert_violation_is_found(what, budget, **options):
 
 @pytest.mark.real_time
 @pytest.mark.costly
-def test_voting_twice_is_found(monkeypatch):
+def test_voting_twice_is_found(worker_thread, monkeypatch):
     inject("a node votes twice in one term", monkeypatch)
     assert_violation_is_found("election safety", {"timeout": 2})
 
 
 @pytest.mark.slow
-def test_truncation_without_a_conflict_is_found(monkeypatch):
+def test_truncation_without_a_conflict_is_found(worker_thread, monkeypatch):
     inject("the log is truncated without a conflict", monkeypatch)
     budget = {"timeout": 1, "propose": 2, "duplicate": 1}
 
@@ -113,7 +115,7 @@ def test_truncation_without_a_conflict_is_found(monkeypatch):
 
 
 @pytest.mark.real_time
-def test_follower_that_is_never_brought_up_to_date_is_found(monkeypatch):
+def test_follower_that_is_never_brought_up_to_date_is_found(worker_thread, monkeypatch):
     inject("a leader ignores a valid rejection", monkeypatch)
     assert_violation_is_found("progress: leader 1 does not bring node", {"timeout": 1})
 

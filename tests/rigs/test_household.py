@@ -1,7 +1,5 @@
 """The checks of a household's run. `make mutants` covers checks that need a firmware bug."""
 
-from concurrent.futures import ThreadPoolExecutor
-
 import pytest
 
 from raftnow.firmware.wifi import station
@@ -75,13 +73,12 @@ def test_node_that_never_tries_other_channels_is_detected(monkeypatch):
 
 
 @pytest.mark.real_time
-def test_campaign_fails_if_an_action_never_succeeds(monkeypatch):
+def test_campaign_fails_if_an_action_never_succeeds(worker_thread, monkeypatch):
     # Every run returns this made-up result, in which each action but "recover" succeeded once.
     actions = dict.fromkeys(run.ACTIONS, 1) | {"recover": 0}
     result = {"ok": True, "expired": [], "profile": "household", "nodes": 3, "actions": actions}
     result |= dict.fromkeys(["seconds", *campaign._SUMS], 1)
     monkeypatch.setattr(campaign, "run", lambda seed, **options: result)
-    monkeypatch.setattr(campaign, "workers", ThreadPoolExecutor)
 
     report = campaign.fuzz(200, profile="household")
 

@@ -5,7 +5,6 @@ import os
 import subprocess
 import sys
 from collections import Counter
-from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from typer.testing import CliRunner
@@ -72,7 +71,7 @@ def test_no_violation(nodes, runs):
 
 
 @pytest.mark.real_time
-def test_an_event_that_is_too_rare_is_reported(monkeypatch):
+def test_an_event_that_is_too_rare_is_reported(worker_thread, monkeypatch):
     # A fuzz campaign looks for rare events only if it has at least `_COVERAGE_RUNS` runs.
     monkeypatch.setattr(campaign, "_COVERAGE_RUNS", 2)
     # These runs are too short for any node to install a snapshot.
@@ -84,13 +83,12 @@ def test_an_event_that_is_too_rare_is_reported(monkeypatch):
 
 
 @pytest.mark.real_time
-def test_a_campaign_fails_if_a_timer_never_expires(monkeypatch):
+def test_a_campaign_fails_if_a_timer_never_expires(worker_thread, monkeypatch):
     # Every run returns this made-up result, in which all timers but one have expired.
     *reached, missed = [name for profile in PROFILES.values() for name in profile.timers]
     result = {"ok": True, "expired": reached, "profile": "protocol", "nodes": 3}
     result |= dict.fromkeys(["seconds", *campaign._SUMS], 1)
     monkeypatch.setattr(campaign, "run", lambda seed, **options: result)
-    monkeypatch.setattr(campaign, "workers", ThreadPoolExecutor)
 
     report = fuzz(runs=1000)
 

@@ -2,7 +2,6 @@
 
 import re
 import subprocess
-from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -16,7 +15,7 @@ from raftnow.tools.sim.checks.invariants import Checks
 from raftnow.tools.sim.environment import Violation
 from raftnow.tools.sim.workloads.histories import LINEARIZABILITY, check_linearizability
 from raftnow.tools.sim.world import World
-from rigs.fuzz import api_runs, campaign, expiry_runs, fixed_house, output_runs
+from rigs.fuzz import api_runs, expiry_runs, fixed_house, output_runs
 from rigs.fuzz.campaign import fuzz
 from rigs.fuzz.household import invariants as household
 from rigs.mutants.campaign import catalogue
@@ -134,10 +133,8 @@ def test_stale_read_is_caught_by_the_linearizability_check_alone(monkeypatch):
 
 @pytest.mark.real_time
 @pytest.mark.costly
-def test_violation_includes_a_command_that_reproduces_it(monkeypatch, capsys):
+def test_violation_includes_a_command_that_reproduces_it(worker_thread, monkeypatch, capsys):
     inject("no node campaigns", monkeypatch)
-    # Unlike worker processes, threads see the injected bug.
-    monkeypatch.setattr(campaign, "workers", ThreadPoolExecutor)
 
     fuzzed = fuzz(runs=1, seconds=2, first_seed=7)
     assert not fuzzed["ok"]
