@@ -180,10 +180,10 @@ $(VENV)/%.installed: requirements/%.txt $(VENV)/base.installed
 
 # If one of these downloads fails, the tests that need it are skipped.
 libraries: $(VENV)/base.installed
-	-@$(BIN)/python -m rigs.libraries
+	@$(BIN)/python -m rigs.libraries
 
 images: $(VENV)/base.installed
-	-@$(BIN)/python -m rigs.official_images
+	@$(BIN)/python -m rigs.official_images
 
 # As root on Debian, install those of Qt's system libraries that are missing. For other users, the
 # viewer says what to install. A package that Debian has renamed provides its old name.

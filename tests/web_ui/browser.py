@@ -1,11 +1,7 @@
-"""Web servers for browser tests: static files, and the web UI of a demo in simulated time."""
+"""A web server for browser tests: the web UI of a demo in simulated time."""
 
 import asyncio
-import contextlib
-import functools
-import http.server
 import threading
-from collections.abc import Iterator
 from concurrent.futures import Future, ThreadPoolExecutor, as_completed
 from pathlib import Path
 
@@ -17,23 +13,6 @@ from rigs.demo_clock import demos_in_simulated_time
 from rigs.ports import free_tcp_port
 
 _STEP_S = 0.02
-
-
-class _Silent(http.server.SimpleHTTPRequestHandler):
-    def log_message(self, *_):
-        pass
-
-
-@contextlib.contextmanager
-def serve_folder(folder: Path) -> Iterator[str]:
-    """Serve `folder` over HTTP, and yield its URL."""
-    handler = functools.partial(_Silent, directory=folder)
-    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), handler) as server:
-        thread = threading.Thread(target=server.serve_forever)
-        thread.start()
-        yield f"http://127.0.0.1:{server.server_port}/"
-        server.shutdown()
-        thread.join()
 
 
 class DemoSite:

@@ -6,7 +6,7 @@ import pytest
 
 from rigs.docs import demo_page
 from rigs.docs.browsing import wait_for_leader
-from tests.web_ui.browser import serve_folder
+from tests.support.web_folder import serve_folder
 
 pytestmark = pytest.mark.slow
 
