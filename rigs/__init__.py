@@ -8,6 +8,7 @@ mutants/             puts known bugs into the firmware; the tests must detect ea
 explore/             visits every state that three cores can reach
 spec/                model-checks spec/*.tla, and validates simulator runs against it
 flaky.py             runs the fast tests with other seeds, and in other orders
+bare.py              runs the tests with system libraries, programs and fonts hidden
 powercuts.py         cuts the power at every flash operation
 scenarios.py         finds all scenario files
 chip/                an emulated chip that runs the official MicroPython image

@@ -25,6 +25,7 @@ Nodes = Annotated[
     int, typer.Option(min=0, max=20, help="The number of nodes; 0: the seed chooses.")
 ]
 Seconds = Annotated[float, typer.Option(min=0.1, help="Simulated seconds with faults in a run.")]
+TestPaths = Annotated[list[str] | None, typer.Argument(help="Only these files or folders.")]
 FirstSeed = Annotated[int, typer.Option(min=0, help="The first seed; 0: a new one each time.")]
 
 
@@ -81,7 +82,7 @@ def fuzz(
 
 @group.command()
 def flaky(
-    paths: Annotated[list[str] | None, typer.Argument(help="Only these files or folders.")] = None,
+    paths: TestPaths = None,
     runs: Annotated[int, typer.Option(min=1, help="The number of seeds.")] = 3,
     seed: FirstSeed = 0,
 ) -> None:
@@ -93,6 +94,17 @@ def flaky(
 
     seed = seed or int(time.time())
     report(hunt(range(seed, seed + runs), paths or (), progress))
+
+
+@group.command()
+def bare(
+    paths: TestPaths = None,
+    name: Annotated[list[str] | None, typer.Option(help="Only this computer.")] = None,
+) -> None:
+    """Run the tests as on computers that lack system libraries, programs or fonts."""
+    from rigs.bare import COMPUTERS, run
+
+    report(run(name or list(COMPUTERS), paths or (), progress))
 
 
 @group.command()

@@ -10,8 +10,8 @@ from collections.abc import Callable, Iterable, Sequence
 from raftnow.host_ui.client.errors import UserError
 from raftnow.tools.build import ROOT
 
-_PYTEST = sys.executable, "-m", "pytest", "-m", "not slow or costly"
-_ON_ALL_CORES = "-n", "auto", "--maxprocesses", "8", "--dist", "loadgroup"
+PYTEST = sys.executable, "-m", "pytest"
+ON_ALL_CORES = "-n", "auto", "--maxprocesses", "8", "--dist", "loadgroup"
 # This extracts a test's id from pytest's summary, without the "@group" suffix or the message.
 _FAILED = re.compile(r"^(?:FAILED|ERROR) (.+?)(?:@\w+)?(?: - .*)?$", re.MULTILINE)
 
@@ -25,7 +25,7 @@ def hunt(seeds: Iterable[int], paths: Sequence[str], on_progress: Callable[[str]
     seeds = list(seeds)
     commands = []
     for seed in seeds:
-        failed = _failed_tests(seed, *_ON_ALL_CORES, "--shuffle", *paths)
+        failed = _failed_tests(seed, *ON_ALL_CORES, "--shuffle", *paths)
         on_progress(f"seed {seed}: {len(failed)} failed")
         for test in failed:
             commands.append(_command_to_repeat(seed, test, paths))
@@ -54,7 +54,7 @@ def _command_to_repeat(seed: int, test: str, paths: Sequence[str]) -> str:
 def _failed_tests(seed: int, *arguments: str) -> list[str]:
     """Run pytest with `arguments`, and return the id of each failed test once."""
     environment = os.environ | {"PYTHONHASHSEED": str(seed)}
-    command = *_PYTEST, *arguments
+    command = *PYTEST, "-m", "not slow or costly", *arguments
     process = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True)
     failed = list(dict.fromkeys(_FAILED.findall(process.stdout)))
     if process.returncode and not failed:

@@ -6,6 +6,6 @@ virtual/    the firmware on virtual boards; golden/ has sessions with the offici
 scenarios/  scenario files, which sim/test_scenarios.py plays
 web_ui/     the web UI and the website, in a browser
 project/    the package's layout, its set-up and its type checkers
-harness/    what every test runs in: seeds, simulated time, leak checks, skipping and waiting
+harness/    what every test runs in: the same computer, seeds, simulated time, leak checks, skipping
 support/    apps, clusters and random data that tests in several folders use
 """

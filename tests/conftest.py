@@ -2,7 +2,9 @@
 
 import os
 import signal
+import socket
 from concurrent.futures import ThreadPoolExecutor
+from unittest.mock import Mock
 
 import pytest
 
@@ -13,9 +15,6 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     # Shells start background jobs with SIGINT ignored. Child processes would inherit that, so tests
     # could not interrupt them.
     signal.signal(signal.SIGINT, signal.default_int_handler)
-
-# Some tests run make, which must not inherit the options of `make test ARGS=...`.
-os.environ.pop("MAKEFLAGS", None)
 
 # By default, pytest shows the values in a failed assertion only in test files, not in helpers.
 pytest.register_assert_rewrite(
@@ -28,10 +27,15 @@ pytest.register_assert_rewrite(
     "tests.virtual",
 )
 
-pytest_plugins = ["pytester", "tests.harness.isolation"]
-# Without Qt, pytest-qt would abort the whole run, so pyproject.toml disables its autoloading.
+pytest_plugins = ["pytester", "tests.harness.computer", "tests.harness.isolation"]
+# Without Qt, pytest-qt would abort the whole run.
 if not needs.missing("qt"):
     pytest_plugins.append("pytestqt.plugin")
+
+
+def pytest_addoption(parser):
+    parser.addoption("--no-skips", action="store_true", help="fail a test that lacks something")
+    parser.addoption("--exhaustive", action="store_true", help="kill `flash` at every step")
 
 
 def pytest_configure():
@@ -47,56 +51,38 @@ def pytest_configure():
 # This hook must run before xdist reads the groups, and before -m reads the marks.
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items):
-    """Defer the costly tests, and keep each file in one process to share its fixtures."""
+    """Add derived marks, and keep each file in one process to share its fixtures."""
     marks.defer_costly(items)
     for item in items:
+        if not needs.of(item).isdisjoint(needs.SYSTEM):
+            item.add_marker(pytest.mark.system)
         if item.get_closest_marker("xdist_group") is None:
             item.add_marker(pytest.mark.xdist_group(item.path.stem))
 
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_setup(item):
-    for marker in item.iter_markers("needs"):
-        needs.skip_without(*marker.args)
+    needs.skip_without(*sorted(needs.of(item)))
 
 
-def _fail_if_skipped_in_ci(report):
-    """In CI, which has everything installed, turn a skip into a failure. Return the report."""
+def _fail_if_skipped(report, config):
+    """With --no-skips, turn a skip into a failure. Return the report."""
     # pytest also reports an expected failure (xfail) as skipped. Such a report has `wasxfail`.
-    if report.skipped and os.environ.get("CI") and not hasattr(report, "wasxfail"):
+    if report.skipped and config.getoption("no_skips") and not hasattr(report, "wasxfail"):
         report.outcome = "failed"
         _, _, reason = report.longrepr
-        report.longrepr = f"no test may be skipped in CI. {reason}"
+        report.longrepr = f"no test may be skipped. {reason}"
     return report
 
 
 @pytest.hookimpl(wrapper=True, tryfirst=True)
-def pytest_runtest_makereport():
-    return _fail_if_skipped_in_ci((yield))
+def pytest_runtest_makereport(item):
+    return _fail_if_skipped((yield), item.config)
 
 
 @pytest.hookimpl(wrapper=True, tryfirst=True)
-def pytest_make_collect_report():
-    return _fail_if_skipped_in_ci((yield))
-
-
-@pytest.fixture(autouse=True, scope="session")
-def isolated_user_config(tmp_path_factory):
-    """Keep the viewer's preferences and the USB link's state out of the user's folders."""
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setenv("XDG_CONFIG_HOME", str(tmp_path_factory.mktemp("config")))
-        patch.setenv("XDG_STATE_HOME", str(tmp_path_factory.mktemp("state")))
-        yield
-
-
-@pytest.fixture(autouse=True)
-def own_demo(request, tmp_path_factory, monkeypatch):
-    """Keep commands from finding the demo of another worker, or the user's."""
-    # Slow tests keep the real file, because their child processes would not see the patch.
-    if marks.runs_like_a_fast_test(request.node):
-        file = tmp_path_factory.getbasetemp() / "demo" / "cluster.toml"
-        for module in ("demo.running_demo", "cli.common", "connect"):
-            monkeypatch.setattr(f"raftnow.tools.{module}.CLUSTER_FILE", file)
+def pytest_make_collect_report(collector):
+    return _fail_if_skipped((yield), collector.config)
 
 
 @pytest.fixture(autouse=True)
@@ -120,6 +106,13 @@ def simulated_time():
 def worker_thread(monkeypatch):
     """Run a campaign in one thread. Unlike worker processes, it sees what the test has patched."""
     monkeypatch.setattr("rigs.workers.ProcessPoolExecutor", lambda **_: ThreadPoolExecutor(1))
+
+
+@pytest.fixture
+def no_name_server(monkeypatch):
+    """Fail each lookup at once. A real name server may be slow, or may answer for any name."""
+    for function in ("getaddrinfo", "gethostbyname"):
+        monkeypatch.setattr(socket, function, Mock(side_effect=socket.gaierror("unknown name")))
 
 
 @pytest.fixture

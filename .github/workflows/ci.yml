@@ -17,7 +17,7 @@ jobs:
     timeout-minutes: 180
     steps:
       - uses: actions/checkout@v4
-      - run: git config --global --add safe.directory "$PWD"
+      - run: git config --system --add safe.directory "$PWD"
       - run: .ci/run
 
   spec:

@@ -12,6 +12,9 @@ from pathlib import Path
 
 from raftnow.tools.build import ROOT
 
+# A user may keep other Markdown files in the clone's top folder.
+_TOP_LEVEL = ("CHANGELOG.md", "CONTRIBUTING.md", "README.md", "SECURITY.md")
+DOCUMENTS = [*(ROOT / name for name in _TOP_LEVEL), *sorted((ROOT / "docs").rglob("*.md"))]
 # The demo page exists only on the website. In the repository, links to the demo lead to a section
 # that describes it. On the website, they are redirected to the page.
 WEBSITE_ONLY = {"docs/how-to/install.md#the-demo-in-a-browser": "try/index.html"}
@@ -26,7 +29,7 @@ def collect(folder: Path) -> None:
     """Fill `folder` with the documents, their images and the linked source files."""
     shutil.rmtree(folder, ignore_errors=True)
     shutil.copytree(ROOT / "docs", folder / "docs")
-    for document in (*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md")):
+    for document in DOCUMENTS:
         name = document.relative_to(ROOT).as_posix()
         text = _relink_all(document.read_text(), name, folder)
         (folder / _MOVED.get(name, name)).write_text(text)

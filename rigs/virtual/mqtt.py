@@ -25,8 +25,7 @@ class Mosquitto:
     """A mosquitto process that can be killed. It has no persistence."""
 
     def __init__(self, folder: Path) -> None:
-        # Debian installs mosquitto in /usr/sbin, which is only on root's PATH.
-        program = shutil.which("mosquitto") or shutil.which("mosquitto", path="/usr/sbin")
+        program = shutil.which("mosquitto")
         if program is None:
             raise VirtualBoardError("mosquitto is missing: run 'apt install mosquitto'")
         self.port = free_tcp_port()

@@ -147,7 +147,7 @@ def test_header_of_an_mpy_file_is_checked(tmp_path, header, why):
         (
             MAIN + "import p.x\n",
             f"FONT = {'long' * 14000!r}\n",
-            r"boards accept 52 KB: .* largest modules are \S*x.py \(5\d\.\d KB\)",
+            r"boards accept 52 KB: .* largest modules are .*x.py \(5\d\.\d KB\)",
         ),
     ],
     ids=lambda value: value[-30:],

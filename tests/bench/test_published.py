@@ -30,7 +30,7 @@ def test_published_memory_figures_met_their_limits():
     assert HEAP["ok"], HEAP["missed"]
 
 
-@pytest.mark.needs("images")
+@pytest.mark.needs("images", "compiler")
 def test_heap_in_use_is_as_published():
     measured = measure.idle_memory(lambda text: None) | measure.task_memory()
 
@@ -38,7 +38,7 @@ def test_heap_in_use_is_as_published():
     assert measured == pytest.approx(published, abs=HEAP_SLACK_BYTES), "run 'make ram'"
 
 
-@pytest.mark.needs("images")
+@pytest.mark.needs("images", "compiler")
 def test_store_operations_take_as_long_as_published():
     measured = {name + "_ms": time_ms for name, time_ms in store_times().items()}
 
@@ -46,7 +46,7 @@ def test_store_operations_take_as_long_as_published():
     assert measured == pytest.approx(published, rel=TIME_SLACK, abs=0.3), "run 'make ram'"
 
 
-@pytest.mark.needs("images")
+@pytest.mark.needs("images", "compiler")
 def test_idle_load_of_the_emulated_chip_is_that_of_the_cost_table():
     table = costs().observed
     measured = Everyday(table["mhz"], lambda text: None).observed

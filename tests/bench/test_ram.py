@@ -7,7 +7,7 @@ import pytest
 from rigs.ram.board import FIRST_AREA_BYTES, second_area_bytes
 from rigs.ram.life import Case, Overload
 
-pytestmark = [pytest.mark.slow, pytest.mark.needs("images")]
+pytestmark = [pytest.mark.slow, pytest.mark.needs("images", "compiler")]
 
 
 def test_app_with_too_many_tasks_or_data_is_stopped_and_runs_again_without_a_node_restart():

@@ -227,7 +227,7 @@ def test_official_micropython_is_restored_if_the_board_crashes(bench, file):
     start, application = images.get(ESP32).application
     assert board.flash.data[start : start + len(application)] == application
 
-    (console_log,) = Path(re.search(r"Its console output is in (\S+):", error)[1]).iterdir()
+    (console_log,) = Path(re.search(r"Its console output is in (.+?):", error)[1]).iterdir()
     # The file name starts with "port-", because Windows 10 would treat COM3.txt as the port itself.
     assert console_log.name == "port-ttyBENCH0.txt"
     assert "Guru Meditation" in console_log.read_text()
@@ -286,12 +286,16 @@ def test_wiped_board_rejoins_as_learner_and_destroy_wipes_all_boards(monkeypatch
 KILL_STEPS = range(1, 25)
 
 
-@pytest.mark.parametrize("step", KILL_STEPS if os.environ.get("ALL") else [20])
-def test_a_run_that_was_killed_is_completed_by_the_next(bench, file, step):
-    """By default, only one sample step is tried. Set the environment variable ALL to try each."""
+def pytest_generate_tests(metafunc):
+    if "kill_step" in metafunc.fixturenames:
+        is_exhaustive = metafunc.config.getoption("exhaustive")
+        metafunc.parametrize("kill_step", KILL_STEPS if is_exhaustive else [20])
+
+
+def test_a_run_that_was_killed_is_completed_by_the_next(bench, file, kill_step):
     words = ("flash", "--all", "--cluster", file)
     bench.add()
-    bench.run(*words, kill_at=step, code=KILLED)
+    bench.run(*words, kill_at=kill_step, code=KILLED)
 
     completed = bench.run(*words)
     again = bench.run(*words)

@@ -175,7 +175,7 @@ def test_no_diagnosis_during_startup(link):
     assert diagnoses == {""}
 
 
-def test_unknown_host_is_reported():
+def test_unknown_host_is_reported(no_name_server):
     with pytest.raises(LinkError, match="cannot reach"):
         Link("no such host", 5310, "test", b"x" * 32)
 

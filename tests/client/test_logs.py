@@ -39,7 +39,8 @@ async def main(cluster):
         finally:
             print("leaves")
 """
-TIME = r"\d\d:\d\d:\d\d  "
+# A line from before midnight also has its date.
+TIME = r"(?:\d{4}-\d\d-\d\d )?\d\d:\d\d:\d\d  "
 
 
 class LogReader(Viewer):

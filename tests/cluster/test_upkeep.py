@@ -169,18 +169,18 @@ def test_flash_asks_before_it_deletes_the_source_of_an_app(home, app_file):
     hall = home.boards[0]
     hall.files.put("app.py", b"# the only copy")
 
-    assert "Delete it?" in home.run(f"flash --app {app}", answers="n", usb=[hall], code=1)
+    assert "Delete it?" in home.run(f"flash --app '{app}'", answers="n", usb=[hall], code=1)
     assert "app.py" in hall.files.contents
 
 
 def test_restore_names_every_key_that_it_deletes(home, tmp_path):
-    home.run(f"backup {tmp_path}/empty.json")
+    home.run(f"backup '{tmp_path}/empty.json'")
     keys = [f"key_{letter}" for letter in "abcdefghijkl"]
     for key in keys:
         home.world.propose(1, set_command(key, 1))
         home.world.run(100)
 
-    output = home.run(f"restore {tmp_path}/empty.json", answers="n", code=1)
+    output = home.run(f"restore '{tmp_path}/empty.json'", answers="n", code=1)
 
     assert [key for key in keys if key not in output] == []
 

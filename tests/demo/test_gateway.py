@@ -94,6 +94,11 @@ def test_the_address_of_a_broker_is_parsed():
     assert gateway["port"] == 1884
     assert "user" not in gateway_settings_at("127.0.0.1")
     assert gateway_settings_at("127.0.0.1")["port"] == 1883
-    for wrong in ("", "127.0.0.1:x", "no such name"):
+    for wrong in ("", "127.0.0.1:x"):
         with pytest.raises(DemoError, match="cannot find the broker"):
             gateway_settings_at(wrong)
+
+
+def test_unknown_name_of_a_broker_is_reported(no_name_server):
+    with pytest.raises(DemoError, match="cannot find the broker"):
+        gateway_settings_at("nowhere.invalid")

@@ -1,6 +1,5 @@
 """The tour, which the demo plays when it has neither a screen nor a terminal."""
 
-import os
 import re
 import socket
 import subprocess
@@ -85,7 +84,6 @@ def test_other_options_keep_the_demo_running(option, no_screen, monkeypatch):
 
 @pytest.mark.slow
 def test_demo_in_a_pipe_ends_although_its_usual_port_is_taken():
-    environment = {key: value for key, value in os.environ.items() if "DISPLAY" not in key}
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as taken:
         try:
             taken.bind(("127.0.0.1", view.DEMO_PORT))
@@ -95,7 +93,6 @@ def test_demo_in_a_pipe_ends_although_its_usual_port_is_taken():
         output = subprocess.check_output(
             [sys.executable, "-m", "raftnow", "demo"],
             stdin=subprocess.DEVNULL,
-            env=environment,
             text=True,
             timeout=REAL_WAIT_S,
         )

@@ -1,11 +1,7 @@
-"""The project's Markdown documents, and the code in them."""
+"""The code in the project's Markdown documents."""
 
 import re
 from pathlib import Path
-
-from raftnow.tools.build import ROOT
-
-DOCUMENTS = [*sorted(ROOT.glob("*.md")), *sorted((ROOT / "docs").rglob("*.md"))]
 
 
 def python_files(document: Path) -> dict[str, str]:

@@ -14,7 +14,8 @@ from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.testing import Simulation
 from raftnow.tools.build import ROOT
 from rigs.docs import tables
-from tests.docs.documents import DOCUMENTS, python_files
+from rigs.docs.site import DOCUMENTS
+from tests.docs.documents import python_files
 from tests.support.demo_cluster import DemoCluster
 
 # The code on this page needs a third-party driver, so test_real_project.py tests it.

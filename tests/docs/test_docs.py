@@ -16,7 +16,7 @@ from raftnow.host_ui.client.cluster_config import BoardEntry, ClusterConfig
 from raftnow.raft import wire
 from raftnow.tools.build import ROOT
 from rigs.docs import site, tables
-from tests.docs.documents import DOCUMENTS
+from rigs.docs.site import DOCUMENTS
 
 PROTOCOL = (ROOT / "docs" / "design" / "protocol.md").read_text()
 RULES = re.findall(r"^\| .* \| .* \| `([\w.]+)` \| `(test_\w+)` \|", PROTOCOL, re.M)
@@ -127,6 +127,7 @@ def test_the_path_of_a_write_names_functions_that_exist():
     assert all(callable(pkgutil.resolve_name("raftnow." + step)) for step in steps)
 
 
+@pytest.mark.needs("git")
 def test_no_file_names_a_machine_or_a_package_host():
     tracked = subprocess.run(
         ["git", "ls-files", "-z"], cwd=ROOT, capture_output=True, text=True, check=True
@@ -143,6 +144,7 @@ def test_no_file_names_a_machine_or_a_package_host():
 
 
 @pytest.mark.slow
+@pytest.mark.needs("make", "website")
 def test_site_builds_with_working_links_and_no_external_resources():
     # An empty DOCS_NEEDS keeps `make` from installing anything.
     done = subprocess.run(["make", "docs", "DOCS_NEEDS="], cwd=ROOT, capture_output=True, text=True)

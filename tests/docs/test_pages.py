@@ -63,6 +63,7 @@ def check_command(words):
 
 
 @pytest.mark.parametrize("page", PAGES)
+@pytest.mark.needs("make")
 def test_commands_exist_and_take_these_arguments(page, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     # Some arguments are file names. Create those files, because the parser checks that they exist.
@@ -113,6 +114,7 @@ def test_tutorial_commands_succeed(page, tmp_path, monkeypatch, simulated_time):
 
 
 @pytest.mark.parametrize("line", ["raftnow gets", "raftnow get --bord 3", "make demos"])
+@pytest.mark.needs("make")
 def test_a_wrong_command_is_noticed(line):
     with pytest.raises((KeyError, TyperException, subprocess.CalledProcessError)):
         check_command(line.split())

@@ -21,7 +21,7 @@ PAGE = ROOT / "docs" / "tutorial" / "a-real-project.md"
 TEXT = PAGE.read_text()
 FAN = 4
 
-pytestmark = pytest.mark.needs("libraries")
+pytestmark = pytest.mark.needs("libraries", "coreutils")
 
 
 def first_code_block(language: str) -> str:
@@ -77,7 +77,7 @@ def test_logs_show_the_fault_and_the_pushed_fix_ends_it(simulated_time):
         assert [fan_level_at_humidity(percent) for percent in (66, 64, 66)] == [1, 0, 1]
 
         # Apart from the times, the log has the lines that the page shows.
-        clock = re.compile(r"\d\d:\d\d:\d\d")
+        clock = re.compile(r"(\d{4}-\d\d-\d\d )?\d\d:\d\d:\d\d")
         assert clock.sub("", first_code_block("text")) in clock.sub("", run("logs"))
 
         # With the page's fix, the fan keeps running until the humidity has fallen further.

@@ -7,7 +7,7 @@ from raftnow.host_ui.client.requests import DONE
 from raftnow.host_ui.model.model import SILENT_MS
 from rigs.ram.usb_link import WatchedLife
 
-pytestmark = [pytest.mark.slow, pytest.mark.needs("images")]
+pytestmark = [pytest.mark.slow, pytest.mark.needs("images", "compiler")]
 
 KEYS = 200
 # The simulated peers take no time to compute, so the test slows its writes to the pace of real

@@ -33,7 +33,7 @@ def defer_costly(items: Iterable[pytest.Item]) -> None:
 
 
 def runs_like_a_fast_test(item: pytest.Item) -> bool:
-    """Return whether the test gets simulated time, short waits and a demo file of its own."""
+    """Return whether the test gets simulated time and short waits."""
     slow = item.get_closest_marker("slow")
     # `defer_costly` sets `is_only_costly`. Such a test is deferred, but otherwise treated as fast.
     return slow is None or "is_only_costly" in slow.kwargs

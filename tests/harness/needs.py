@@ -1,26 +1,59 @@
 """Test dependencies beyond requirements/test.txt, declared as `@pytest.mark.needs("broker")`."""
 
+import ctypes
 import functools
 import importlib
 import importlib.util
+import os
 import shutil
+import subprocess
 import sys
 from collections.abc import Callable
+from pathlib import Path
 
 import pytest
 
-from raftnow.tools.image import images
+from raftnow.tools.build import ROOT
 from rigs import libraries, official_images
-from rigs.docs.browsing import CHROMIUM
+from rigs.docs import browsing, demo_page
 from rigs.interpreter import InterpreterMissing, library, micropython
+
+_INSTALL_QT = "install the packages in host_ui/viewer/debian-packages.txt"
+_FONT_FILES = ("DejaVuSans.ttf", "DejaVuSans-Bold.ttf")
 
 
 def _check_qt() -> str | None:
     try:
         importlib.import_module("PyQt6.QtWidgets")
     except ImportError as error:
-        return f"needs Qt: install the packages in host_ui/viewer/debian-packages.txt ({error})"
+        return f"needs Qt: {_INSTALL_QT} ({error})"
     return None
+
+
+def _check_x11() -> str | None:
+    """Load Qt's plugin for X11, which needs more libraries than importing Qt does."""
+    if sys.platform != "linux":
+        return "needs Linux, for X11"
+    if hint := missing("qt"):
+        return hint
+    from PyQt6.QtCore import QLibraryInfo
+
+    plugins = QLibraryInfo.path(QLibraryInfo.LibraryPath.PluginsPath)
+    try:
+        ctypes.CDLL(f"{plugins}/platforms/libqxcb.so")
+    except OSError as error:
+        return f"needs Qt's libraries for X11: {_INSTALL_QT} ({error})"
+    return None
+
+
+@functools.cache
+def font_files() -> list[Path]:
+    """Return all files of the font in which the tests draw text, or none."""
+    for folder in (os.environ.get("XDG_DATA_DIRS") or "/usr/local/share:/usr/share").split(":"):
+        found = {file.name: file for file in Path(folder, "fonts").rglob("*.ttf")}
+        if all(name in found for name in _FONT_FILES):
+            return [found[name] for name in _FONT_FILES]
+    return []
 
 
 def _check_interpreter(find: Callable[[], object]) -> str | None:
@@ -37,46 +70,63 @@ def _check_virtual_boards() -> str | None:
     return _check_interpreter(library)
 
 
-def _check_images() -> str | None:
-    if all(map(images.is_cached, images.KINDS.values())):
-        return None
-    return "needs the official MicroPython images: build/venv/bin/python -m rigs.official_images"
+def _check(is_there: object, hint: str) -> str | None:
+    return None if is_there else "needs " + hint
 
 
-def _check_other_images() -> str | None:
-    return (
-        "needs more MicroPython images: make images" if official_images.missing_images() else None
-    )
+def _check_program(program: str, package: str = "") -> str | None:
+    return _check(shutil.which(program), f"{program} on the PATH: install {package or program}")
 
 
-def _check_libraries() -> str | None:
-    return None if libraries.are_fetched() else "needs MicroPython libraries: make libraries"
+def _check_package(module: str) -> str | None:
+    return _check(importlib.util.find_spec(module), f"{module}: 'make test-all' installs it")
 
 
-def _check_program(path: str | None, package: str) -> str | None:
-    return None if path else "needs a system package: install " + package
+def _check_git() -> str | None:
+    if hint := _check_program("git"):
+        return hint
+    listed = subprocess.run(["git", "ls-files", "Makefile"], cwd=ROOT, capture_output=True).stdout
+    return _check(listed, "a git repository that belongs to you: get raftnow with 'git clone'")
 
 
 def _check_browser() -> str | None:
-    if importlib.util.find_spec("playwright") is None:
-        return "needs playwright: 'make test-all' installs it"
-    return _check_program(CHROMIUM, "chromium")
+    return (
+        _check_package("playwright")
+        or _check(browsing.CHROMIUM, "a browser: install chromium")
+        or missing("font")
+    )
 
 
 # Each check returns an installation hint, or None if the dependency is available.
-_CHECKS = {
+PROGRAMS = {
+    "broker": lambda: _check_program("mosquitto"),
+    "browser": _check_browser,
+    "compiler": lambda: _check_program("cc", "gcc"),
+    "coreutils": lambda: _check_program("cp", "coreutils"),
+    "git": _check_git,
+    "make": lambda: _check_program("make"),
+    "xvfb": lambda: _check_program("xvfb-run", "xvfb") or _check_program("xauth"),
+}
+SYSTEM = PROGRAMS | {
     "qt": _check_qt,
+    "x11": _check_x11,
+    "font": lambda: _check(font_files(), "the font DejaVu Sans: install fonts-dejavu-core"),
+}
+_CHECKS = SYSTEM | {
     "micropython": lambda: _check_interpreter(micropython),
     "virtual boards": _check_virtual_boards,
-    "images": _check_images,
-    "other images": _check_other_images,
-    "libraries": _check_libraries,
-    "browser": _check_browser,
-    "broker": lambda: _check_program(
-        shutil.which("mosquitto") or shutil.which("mosquitto", path="/usr/sbin"), "mosquitto"
+    "images": lambda: _check(
+        not official_images.missing_images(), "MicroPython's images: make images"
     ),
-    "xvfb": lambda: _check_program(shutil.which("xvfb-run"), "xvfb"),
+    "libraries": lambda: _check(libraries.are_fetched(), "MicroPython libraries: make libraries"),
+    "type checker": lambda: _check((ROOT / "build" / "stubs").exists(), "the linters: make lint"),
+    "website": lambda: _check(demo_page.are_fetched(), "the website's packages: make docs"),
 }
+
+
+def of(test: pytest.Item) -> set[str]:
+    """Return the needs that `test` declares."""
+    return {need for marker in test.iter_markers("needs") for need in marker.args}
 
 
 @functools.cache

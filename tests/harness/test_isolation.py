@@ -48,7 +48,8 @@ def test_innocent(): socket.socket().close()
 
 
 def run_pytest(*arguments: object, seed: int = 1) -> str:
-    command = [sys.executable, "-m", "pytest", "-c", ROOT / "pyproject.toml", *arguments]
+    """Return pytest's output. It is unbuffered, to keep its order with that of child processes."""
+    command = [sys.executable, "-u", "-m", "pytest", "-c", ROOT / "pyproject.toml", *arguments]
     environment = os.environ | {"PYTHONHASHSEED": str(seed)}
     return subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True).stdout
 

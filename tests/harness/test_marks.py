@@ -28,7 +28,7 @@ def test_long(): pass
 def test_each_case_is_either_fast_or_slow(pytester, selection, names):
     pytester.makeini("[pytest]\nmarkers =\n slow\n costly")
     pytester.makepyfile(TESTS)
-    options = "--collect-only", "-q", "-m", selection, "-p", "no:pytest-qt"
+    options = "--collect-only", "-q", "-m", selection, "--disable-plugin-autoload"
 
     result = pytester.runpytest_inprocess(*options, plugins=[conftest])
 

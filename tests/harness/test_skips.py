@@ -1,4 +1,4 @@
-"""A test with a missing dependency is skipped with a hint, except in CI, where it fails."""
+"""A test with a missing dependency is skipped with a hint, or fails with --no-skips."""
 
 import pytest
 
@@ -12,25 +12,25 @@ SKIPPED = {
 }
 
 
-def run_without_mosquitto(pytester, monkeypatch, source):
+def run_without_mosquitto(pytester, monkeypatch, source, *options):
     monkeypatch.setattr(needs, "missing", lambda need: "install mosquitto")
-    pytester.makeini("[pytest]\nmarkers = needs")
+    pytester.makeini("[pytest]\nmarkers =\n needs\n system")
     pytester.makepyfile(source)
-    return pytester.runpytest_inprocess("-rs", "-p", "no:pytest-qt", plugins=[conftest])
+    return pytester.runpytest_inprocess(
+        "-rs", "--disable-plugin-autoload", *options, plugins=[conftest]
+    )
 
 
 @pytest.mark.parametrize("how", SKIPPED)
 def test_a_skip_says_what_to_install(pytester, monkeypatch, how):
-    monkeypatch.delenv("CI", raising=False)
     result = run_without_mosquitto(pytester, monkeypatch, SKIPPED[how])
     result.assert_outcomes(skipped=1)
     result.stdout.fnmatch_lines(["SKIPPED*install mosquitto"])
 
 
 @pytest.mark.parametrize("how", SKIPPED)
-def test_a_skip_fails_in_ci(pytester, monkeypatch, how):
-    monkeypatch.setenv("CI", "true")
-    result = run_without_mosquitto(pytester, monkeypatch, SKIPPED[how])
+def test_skips_can_be_forbidden(pytester, monkeypatch, how):
+    result = run_without_mosquitto(pytester, monkeypatch, SKIPPED[how], "--no-skips")
     assert result.ret != pytest.ExitCode.OK
     assert "skipped" not in result.parseoutcomes()
-    result.stdout.fnmatch_lines(["no test may be skipped in CI*install mosquitto"])
+    result.stdout.fnmatch_lines(["no test may be skipped*install mosquitto"])

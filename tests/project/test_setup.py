@@ -78,7 +78,7 @@ def test_lock_file_pins_every_declared_dependency(name):
 
 
 @pytest.mark.slow
-@pytest.mark.needs("qt")
+@pytest.mark.needs("qt", "make", "website")
 @pytest.mark.parametrize("target", IMPORTS)
 def test_make_target_installs_everything_that_its_command_imports(target):
     command = ["make", "--dry-run", "--always-make", target]
@@ -108,6 +108,7 @@ def make(*arguments: str) -> str:
     return subprocess.check_output(command, cwd=ROOT, text=True)
 
 
+@pytest.mark.needs("make")
 def test_make_lists_the_targets_for_users_first():
     heading, *rows = make().split("\n\n")[0].splitlines()
     targets = {row.split()[0] for row in rows}
@@ -118,6 +119,7 @@ def test_make_lists_the_targets_for_users_first():
 
 
 @pytest.mark.parametrize("missing", [[], ["libxcb-cursor0"]])
+@pytest.mark.needs("make")
 def test_root_installs_only_the_debian_packages_that_are_missing(missing, tmp_path, monkeypatch):
     """`make qt` runs with fakes of `dpkg-query`, `id` (which says root) and `apt-get`."""
     needed = (ROOT / "host_ui" / "viewer" / "debian-packages.txt").read_text().split()

@@ -9,7 +9,7 @@ import pytest
 
 from raftnow.tools.build import ROOT
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.needs("type checker")]
 
 WRONG_ON_A_BOARD = """\
 import espnow, esp32, machine, os, time

@@ -98,10 +98,6 @@ def desk_with(count: int, folder: Path, **settings: object) -> Iterator[Desk]:
 
         patch.setattr("serial.tools.list_ports.comports", desk.comports)
         patch.setattr("raftnow.tools.boards.flash._parallel_map", parallel_map)
-        # Look for the cluster on loopback only.
-        patch.setattr("raftnow.host_ui.client.link.NEAR", ("127.0.0.1",))
-        # Under make, the tools would suggest make targets instead of their own commands.
-        patch.delenv("MAKELEVEL", raising=False)
 
         for _ in range(count):
             desk.add()

@@ -1,5 +1,6 @@
 """A simulated house in which a test runs the real commands, by radio and by USB."""
 
+import shlex
 from collections.abc import Sequence
 from pathlib import Path
 from types import SimpleNamespace
@@ -74,4 +75,4 @@ class Home(House):
             patch.object(serial, "SerialBoard", lambda port: self._host.usb(port.name)),
             patch.object(reporter, "sys", _TERMINAL),
         ):
-            return output_of(*words.split(), on=self, code=code, typed="\n".join(answers))
+            return output_of(*shlex.split(words), on=self, code=code, typed="\n".join(answers))

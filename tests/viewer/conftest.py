@@ -2,7 +2,6 @@
 
 import contextlib
 import functools
-import os
 import time
 from unittest import mock
 
@@ -14,14 +13,15 @@ from raftnow.tools.sim.scenario.scenario import run_scenario
 from tests.harness import needs
 from tests.harness.waiting import wait_until
 
-# Qt draws offscreen, because a window system would run in real time.
-os.environ["QT_QPA_PLATFORM"] = "offscreen"
-
 FRAME_S = 0.05
 
 
 def pytest_pycollect_makemodule():
     needs.skip_without("qt")
+
+
+def pytest_itemcollected(item):
+    item.add_marker(pytest.mark.needs("qt"))
 
 
 @pytest.fixture(scope="session")
@@ -85,6 +85,7 @@ def open_window(qapp, qtbot, tmp_path):
         link = links.enter_context(Link.to(demo.cluster)) if demo else None
         options |= {"run_scenario": run_scenario, "recordings": tmp_path / "recordings"}
         window = Window(link, "raftnow", look, **options)
+        window.setAnimated(False)  # Qt would move the docks in real time.
         qtbot.addWidget(window)
         window.show()
         window.activateWindow()

@@ -54,6 +54,7 @@ def picture(window):
 
 @pytest.mark.parametrize("name", LESSONS)
 @pytest.mark.costly(fast_cases=1)
+@pytest.mark.needs("font")
 def test_viewer_shows_what_each_step_says(name, open_window, qtbot):
     scenario = Scenario(path_of(name))
     window = open_lesson(name, open_window)

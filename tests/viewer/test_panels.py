@@ -262,6 +262,7 @@ def settle(window, qtbot):
 
 
 @pytest.mark.slow
+@pytest.mark.needs("font")
 def test_nothing_is_cut_off_on_a_small_laptop(open_window, cluster, qtbot):
     window = open_window(cluster, offers_examples=True)
     window.resize(1366, 768)
@@ -276,6 +277,7 @@ def test_nothing_is_cut_off_on_a_small_laptop(open_window, cluster, qtbot):
         assert_nothing_is_cut_off(window)
 
 
+@pytest.mark.needs("font")
 def test_a_new_window_fits_on_the_screen_with_its_title_bar(window):
     space = window.screen().availableSize()
 

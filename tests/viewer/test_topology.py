@@ -26,6 +26,7 @@ def overlap(start, length, other_start, other_length):
 @pytest.mark.parametrize("percent", [100, 140])
 @pytest.mark.parametrize("nodes", [5, 20])
 @pytest.mark.slow
+@pytest.mark.needs("font")
 def test_texts_do_not_overlap_and_are_inside_the_topology_view(
     open_window, qtbot, tmp_path, nodes, percent
 ):
@@ -60,6 +61,7 @@ def test_texts_do_not_overlap_and_are_inside_the_topology_view(
 
 @pytest.mark.parametrize("size", [(900, 620), (600, 450)])
 @pytest.mark.parametrize("nodes", [2, 3, 4, 5, 8, 20])
+@pytest.mark.needs("font")
 def test_cards_do_not_touch_and_no_frame_crosses_one(qtbot, nodes, size):
     model = Model(has_client=True)
     model.nodes = {n: NodeState(n, 0, role=FOLLOWER, name="n") for n in range(1, nodes + 1)}

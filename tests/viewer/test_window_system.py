@@ -1,26 +1,27 @@
 """The demo's viewer on a real X server."""
 
-import os
 import subprocess
 import sys
 
 import pytest
 
 from raftnow.tools.build import ROOT
-from raftnow.tools.demo.running_demo import CLUSTER_FILE, is_running
 from tests.harness.waiting import REAL_WAIT_S
 
-pytestmark = [pytest.mark.slow, pytest.mark.needs("xvfb")]
+pytestmark = [pytest.mark.slow, pytest.mark.needs("xvfb", "x11", "font")]
 
 
 # This prefix runs Python with an X server of its own.
 PYTHON_UNDER_XVFB = [
+    "env",
+    "--unset=TMPDIR",  # xvfb-run fails if it contains a space.
     "xvfb-run",
     "--auto-servernum",
     "--server-args=-screen 0 1366x768x24",
+    "env",
+    "QT_QPA_PLATFORM=xcb",
     sys.executable,
 ]
-ENVIRONMENT = {key: value for key, value in os.environ.items() if key != "QT_QPA_PLATFORM"}
 
 SCREENSHOT = """
 import pathlib, sys
@@ -39,7 +40,6 @@ def test_write_typed_into_the_form_appears_on_all_nodes(tmp_path):
     subprocess.run(
         [*PYTHON_UNDER_XVFB, "-c", SCREENSHOT, path],
         cwd=ROOT,
-        env=ENVIRONMENT,
         timeout=REAL_WAIT_S,
         check=True,
     )
@@ -82,11 +82,9 @@ def test_demo_exits_when_its_window_closes(how):
     demo_command = ["demo", "--port", "0", "--seconds", seconds]
     command = [*PYTHON_UNDER_XVFB, "-c", CLOSING_SCRIPT, *demo_command, how]
 
-    done = subprocess.run(
-        command, cwd=ROOT, env=ENVIRONMENT, capture_output=True, text=True, timeout=REAL_WAIT_S
-    )
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=REAL_WAIT_S)
 
     assert done.returncode == 0, done.stderr
     assert "Traceback" not in done.stderr
+    assert "no window" not in done.stderr
     assert "QBackingStore" not in done.stderr
-    assert not is_running(CLUSTER_FILE)

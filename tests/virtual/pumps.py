@@ -1,7 +1,5 @@
 """Virtual boards whose app drives an output that only one of them may switch on."""
 
-import os
-
 from rigs.lock_apps import OUTPUT
 from rigs.virtual.cluster import VirtualCluster
 from tests.harness.waiting import wait_until
@@ -11,9 +9,7 @@ class Pumps(VirtualCluster):
     """Virtual boards that run `source`, one of which has switched its output on."""
 
     def __init__(self, source: str, nodes: int = 1):
-        # Several test files use this class in parallel, so each worker needs its own name.
-        worker = os.environ.get("PYTEST_XDIST_WORKER", "")
-        super().__init__("test-leaving" + worker, nodes=nodes, app=source)
+        super().__init__("test-leaving", nodes=nodes, app=source)
         try:
             wait_until(self.active_boards)
         except BaseException:

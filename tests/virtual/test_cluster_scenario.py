@@ -175,11 +175,9 @@ def test_a_port_that_is_in_use_is_reported_in_one_line():
 
 @pytest.mark.xdist_group("demo")
 def test_the_demo_without_a_screen_prints_lines_until_ctrl_c():
-    environment = {k: v for k, v in os.environ.items() if k not in ("DISPLAY", "WAYLAND_DISPLAY")}
     demo = subprocess.Popen(
         [*RAFTNOW, "demo", "--port", "0", "--seconds", "60"],
         cwd=ROOT,
-        env=environment,
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
         text=True,

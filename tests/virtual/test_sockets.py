@@ -1,6 +1,5 @@
 """Apps that wait on sockets, on virtual boards. Their servers are on the loopback interface."""
 
-import os
 import shutil
 import socket
 import time
@@ -95,7 +94,7 @@ class Network:
         """Start boards whose `main` joins the network, and then runs `body`."""
         ports = self.server.getsockname()[1], self._dead.getsockname()[1], self.free_port
         cluster = VirtualCluster(
-            "test-sockets" + os.environ.get("PYTEST_XDIST_WORKER", ""),
+            "test-sockets",
             nodes,
             root,
             app=APP.format(ports=ports, output=OUTPUT, body=indent(dedent(body), 4 * " ")),

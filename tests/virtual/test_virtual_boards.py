@@ -30,14 +30,9 @@ def run_main(boards, source):
 def is_running(pid):
     """Return whether the process is running. A zombie does not count."""
     try:
-        os.kill(pid, 0)  # Signal 0 only checks that the process exists.
-    except ProcessLookupError:
+        _, _, state = Path(f"/proc/{pid}/stat").read_text().rpartition(") ")
+    except (FileNotFoundError, ProcessLookupError):
         return False
-    status = Path(f"/proc/{pid}/stat")
-    if not status.exists():
-        # Without /proc, as on macOS, a zombie cannot be told from a running process.
-        return True
-    _, _, state = status.read_text().rpartition(") ")
     return not state.startswith("Z")
 
 
@@ -173,6 +168,7 @@ time.sleep(99)
     assert '"main.py", line 4' in boards.wait_for("board", ">>> ")
 
 
+@pytest.mark.needs("coreutils")
 def test_board_misses_no_deadline_while_its_process_is_suspended(boards):
     main = """
 import asyncio, machine, time

@@ -3,7 +3,11 @@
 import pytest
 
 from rigs.docs import browsing
-from tests.harness import needs
+
+
+def pytest_itemcollected(item):
+    if "chromium" in item.fixturenames:
+        item.add_marker(pytest.mark.needs("browser"))
 
 
 @pytest.fixture(scope="module")
@@ -15,7 +19,6 @@ def chromium_log(tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def chromium(chromium_log):
-    needs.skip_without("browser")
     with browsing.chromium(chromium_log) as chromium:
         yield chromium
 

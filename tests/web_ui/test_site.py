@@ -6,11 +6,13 @@ import pytest
 
 from rigs.docs import demo_page
 from rigs.docs.browsing import wait_for_leader
+from tests.harness.waiting import REAL_WAIT_S, wait_until
 from tests.support.web_folder import serve_folder
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.needs("website")]
 
 MB_MAX = 8
+READ_CLIPBOARD = "navigator.clipboard.readText()"
 EDITOR = ".cm-content"
 # This script releases the button right after pressing it, because a held button would switch the
 # lamps repeatedly.
@@ -136,10 +138,10 @@ def test_app_from_a_link_runs_only_after_a_click(page, address):
     page.context.grant_permissions(["clipboard-read", "clipboard-write"])
     page.fill(EDITOR, "async def main(cluster):\n    print('täglich', cluster.node.id)\n")
     page.click("#share")
-    page.get_by_text("Copied").wait_for()
+    wait_until(lambda: page.evaluate(READ_CLIPBOARD).startswith(address), REAL_WAIT_S)
 
     # Open that link. The editor shows the app, with a warning.
-    link = page.evaluate("navigator.clipboard.readText()")
+    link = page.evaluate(READ_CLIPBOARD)
     page.goto("about:blank")
     page.goto(link)
     wait_for_leader(page)

@@ -133,6 +133,7 @@ def test_stale_read_is_caught_by_the_linearizability_check_alone(monkeypatch):
 
 @pytest.mark.real_time
 @pytest.mark.costly
+@pytest.mark.needs("make")
 def test_violation_includes_a_command_that_reproduces_it(worker_thread, monkeypatch, capsys):
     inject("no node campaigns", monkeypatch)
 

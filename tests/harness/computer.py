@@ -1,0 +1,97 @@
+"""A pytest plugin that shows every test the same computer, whichever one it really runs on.
+
+That computer has an empty home folder, UTC, UTF-8, one font, and no screen, serial device or local
+network. It has programs only for the tests that declare one (needs.py).
+"""
+
+import html
+import os
+import re
+import sys
+import tempfile
+import time
+import zoneinfo
+from pathlib import Path
+
+import pytest
+
+from rigs import interpreter
+from tests.harness import needs
+
+# All other environment variables are removed. These say where things are, or how to run the tests.
+_INHERITED = re.compile(
+    "PATH|LD_LIBRARY_PATH|XDG_DATA_DIRS|TMPDIR|CHROMIUM"
+    f"|PYTEST_.*|PYTHONHASHSEED|{interpreter.VARIABLE}"
+)
+_FIXED = {
+    "TZ": "UTC",
+    "LC_ALL": "C.UTF-8",
+    "PYTHONUTF8": "1",
+    "PYTHONTZPATH": "",  # Time zones come from the pinned package tzdata.
+    "QT_QPA_PLATFORM": "offscreen",
+}
+_FONTS_CONF = """<fontconfig>
+  <dir>{folder}</dir>
+  <cachedir prefix="xdg">fontconfig</cachedir>
+</fontconfig>"""
+
+
+# By now, pytest has read the user's terminal settings. xdist has not yet started its workers.
+@pytest.hookimpl(tryfirst=True)
+def pytest_sessionstart(session):
+    home = tempfile.TemporaryDirectory(prefix="raftnow-home-")
+    session.config.add_cleanup(home.cleanup)
+    patch = pytest.MonkeyPatch()
+    session.config.add_cleanup(patch.undo)
+
+    for name in list(os.environ):
+        if not _INHERITED.fullmatch(name):
+            patch.delenv(name)
+    for name, value in _FIXED.items():
+        patch.setenv(name, value)
+    patch.setenv("HOME", home.name)
+    patch.setenv("FONTCONFIG_FILE", str(_install_font(Path(home.name))))
+    time.tzset()
+    zoneinfo.reset_tzpath()
+
+
+def _install_font(home: Path) -> Path:
+    """Write a configuration for Fontconfig that has no font but the tests', and return its path."""
+    folder = home / "fonts"
+    folder.mkdir()
+    for file in needs.font_files():
+        (folder / file.name).symlink_to(file)
+    config = home / "fonts.conf"
+    config.write_text(_FONTS_CONF.format(folder=html.escape(str(folder))), "utf-8")
+    return config
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_protocol(item):
+    """Hide all programs from a test that declares none, so that it fails for its author too."""
+    with pytest.MonkeyPatch.context() as patch:
+        if needs.of(item).isdisjoint(needs.PROGRAMS):
+            patch.setenv("PATH", os.devnull)
+        return (yield)
+
+
+@pytest.fixture(autouse=True, scope="session")
+def no_real_boards():
+    """Keep the tests away from the user's boards and collectors."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("serial.tools.list_ports.comports", list)
+        patch.setattr("raftnow.host_ui.client.link.NEAR", ("127.0.0.1",))
+        yield
+
+
+@pytest.fixture(autouse=True, scope="session")
+def own_clusters(tmp_path_factory):
+    """Keep the demo and the virtual boards apart from those of another worker, or the user's."""
+    folder = tmp_path_factory.mktemp("clusters")
+    with pytest.MonkeyPatch.context() as patch:
+        for module in ("demo.running_demo", "cli.common", "connect"):
+            patch.setattr(f"raftnow.tools.{module}.CLUSTER_FILE", folder / "demo" / "cluster.toml")
+        # Virtual boards need Linux, so their module is patched only if a test has imported it.
+        if virtual := sys.modules.get("rigs.virtual.cluster"):
+            patch.setattr(virtual, "BUILD", folder / "virtual")
+        yield
