@@ -1,7 +1,8 @@
 """A pytest plugin that shows every test the same computer, whichever one it really runs on.
 
 That computer has an empty home folder, UTC, UTF-8, one font, and no screen, serial device or local
-network. It has programs only for the tests that declare one (needs.py).
+network. It has programs only for the tests that declare one (needs.py). Its virtual boards compute
+in no time, so its speed does not matter.
 """
 
 import html
@@ -68,10 +69,14 @@ def _install_font(home: Path) -> Path:
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_protocol(item):
-    """Hide all programs from a test that declares none, so that it fails for its author too."""
+    """Withhold what a test does not declare, so that its author notices a missing mark."""
     with pytest.MonkeyPatch.context() as patch:
         if needs.of(item).isdisjoint(needs.PROGRAMS):
             patch.setenv("PATH", os.devnull)
+        # Virtual boards need Linux, so their module is patched only if a test has imported it.
+        boards = sys.modules.get("rigs.virtual.process")
+        if boards and not item.get_closest_marker("busy_loop"):
+            patch.setattr(boards, "SLICE_US", 0)
         return (yield)
 
 

@@ -10,7 +10,6 @@ import hashlib
 import io
 import os
 import socket
-import sys
 import threading
 from collections.abc import Iterator
 
@@ -167,8 +166,4 @@ def _without_real_time() -> Iterator[None]:
 
     with clock.simulated_time(), pytest.MonkeyPatch.context() as patch:
         patch.setattr(threading.Thread, "start", start_participant)
-        # Virtual boards need Linux, so their module is patched only if a test has imported it.
-        if boards := sys.modules.get("rigs.virtual.process"):
-            # With time slices, the timing of virtual boards would depend on the host's speed.
-            patch.setattr(boards, "SLICE_US", 0)
         yield

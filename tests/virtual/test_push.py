@@ -14,6 +14,7 @@ from raftnow.host_ui.client.link import Link
 from raftnow.tools.app.packing import PackedApp
 from raftnow.tools.cli import apps
 from raftnow.tools.cluster.push import send
+from raftnow.tools.sim.timing.model import ERASE_US
 from rigs.clock import call_later
 from rigs.virtual.cluster import COLLECTOR, VirtualCluster
 from tests.harness.waiting import WAIT_S, wait_until
@@ -56,7 +57,7 @@ async def main(cluster):
             if cluster.node.id == 1:
                 raise
             await asyncio.sleep(1)
-        await asyncio.sleep(0)
+        await asyncio.sleep(0.2)  # An app that blocks most of the time would be stopped.
 """
 BLOCKS_ON_ONE = {
     "house.py": "import rooms\nasync def main(cluster):\n    rooms.heat(cluster.node.id)\n",
@@ -71,8 +72,8 @@ def heat(me):
 
 
 class PushSite(VirtualCluster):
-    def __init__(self, folder):
-        super().__init__("test-push", nodes=3)
+    def __init__(self, folder, **options):
+        super().__init__("test-push", nodes=3, **options)
         self.folder = folder
 
     def push(self, source, code=0):
@@ -87,6 +88,12 @@ class PushSite(VirtualCluster):
 @pytest.fixture
 def site(tmp_path):
     with PushSite(tmp_path) as site:
+        yield site
+
+
+@pytest.fixture
+def site_with_slow_flash(tmp_path):
+    with PushSite(tmp_path, erase_us=ERASE_US) as site:
         yield site
 
 
@@ -132,9 +139,11 @@ def test_pushed_app_runs_and_is_rolled_back_if_it_fails(site):
     assert "which takes precedence: 'raftnow app push" in output, output
 
 
-def test_an_app_that_fills_the_flash_and_nvs_can_be_replaced(site):
+def test_an_app_that_fills_the_flash_and_nvs_can_be_replaced(site_with_slow_flash):
+    """A node reserves flash while its first app runs. No real flash fills up before that."""
+    site = site_with_slow_flash
     run_cli("app", "push", write(site.folder / "fills", {"example.py": FILLS}), on=site)
-    wait_until(lambda: all("FULL" in console for console in site.consoles()))
+    wait_until(lambda: all("FULL" in console for console in site.consoles()), 2 * WAIT_S)
     assert all("NVS_NOT_ENOUGH_SPACE" in console for console in site.consoles())
 
     output = run_cli("app", on=site).output

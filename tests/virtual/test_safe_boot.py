@@ -310,6 +310,7 @@ def test_ctrl_c_and_power_cuts_are_not_crashes(boards):
         "return self._due_ms",
     ],
 )
+@pytest.mark.busy_loop
 def test_a_driver_that_makes_no_progress_is_restarted(boards, text):
     start_board(boards, plant_in_step(text), watchdog_s=2)
     console = wait_for_prompt(boards)
@@ -335,6 +336,7 @@ def test_the_watchdog_is_fed_and_does_not_disturb_the_prompt(boards):
     assert boards.boots("board") == 1
 
 
+@pytest.mark.busy_loop
 def test_a_collector_has_a_watchdog_too(boards):
     # Plant an endless loop in the collector's code.
     source = built_source("collector/bridge.py")

@@ -125,6 +125,7 @@ def test_the_heap_is_as_small_as_a_chips(boards):
 # --- power ---
 
 
+@pytest.mark.busy_loop
 def test_a_power_cut_loses_exactly_what_was_not_flushed(boards):
     """Flushed data survives, unflushed data does not, and the file system is intact."""
     main = """
@@ -193,6 +194,7 @@ asyncio.run(main())
     assert time.monotonic() - began_s == pytest.approx(1, abs=0.1)
 
 
+@pytest.mark.busy_loop
 def test_timers_and_the_watchdog_reach_a_board_that_never_waits(boards):
     """The watchdog fires even inside a timer's callback."""
     main = """
@@ -208,6 +210,7 @@ while True: pass
     boards.wait_for("board", "rings\nTask watchdog got triggered", 1)
 
 
+@pytest.mark.busy_loop
 def test_an_interrupt_during_garbage_collection_leaves_the_heap_usable(boards):
     main = "import gc\nprint('begins')\nwhile True: gc.collect()\n"
     run_main(boards, main)
