@@ -6,7 +6,7 @@ BIN := $(VENV)/bin
 RAFTNOW := $(BIN)/raftnow
 RIGS := $(BIN)/python -m rigs
 PIP := $(BIN)/python -m pip install --quiet --disable-pip-version-check --no-deps
-PYTEST = PYTHONHASHSEED=$(or $(SEED),1) $(BIN)/python -m pytest -n auto --maxprocesses 8 --dist loadgroup
+PYTEST = PYTHONHASHSEED=$(or $(SEED),1) $(BIN)/python -X utf8 -m pytest -n auto --maxprocesses 8 --dist loadgroup
 
 # Container images often set this. Each process that a test starts would compile everything again.
 unexport PYTHONDONTWRITEBYTECODE
@@ -197,14 +197,15 @@ build/npm/fetched: $(wildcard rigs/docs/npm/*.json) | $(VENV)/docs.installed
 		ci --ignore-scripts --prefer-offline --silent --prefix $(@D) && touch $@ \
 		|| echo "cannot fetch the website's packages from npm: 'make docs' tries again" >&2
 
-# As root on Debian, install those of Qt's system libraries that are missing. For other users, the
-# viewer says what to install. A package that Debian has renamed provides its old name.
+# As root on Debian, install those of Qt's system libraries that are missing. For other users, or if
+# that fails, the viewer says what to install. A package that Debian has renamed provides its old name.
 qt: $(VENV)/viewer.installed
 	@[ "$$(id -u)" = 0 ] && command -v apt-get >/dev/null || exit 0; \
 	missing=$$(dpkg-query --show --showformat '$${db:Status-Status} $${Package} $${Provides}\n' \
 		| grep '^installed ' | tr ', ' '\n\n' | grep -vxF -f - host_ui/viewer/debian-packages.txt); \
 	[ -z "$$missing" ] \
-		|| (set -x; apt-get update -qq && apt-get install -qq --no-install-recommends --no-upgrade $$missing)
+		|| (set -x; apt-get update -qq && apt-get install -qq --no-install-recommends --no-upgrade $$missing) \
+		|| echo "cannot install the viewer's libraries: going on without them" >&2
 
 EXPORT := uv export --quiet --no-header --no-annotate --no-emit-project --no-default-groups
 WITHOUT = $$(sed -n 's/^\([^ ]*\)==.*/--no-emit-package \1/p' $(1:%=requirements/%.txt))

@@ -43,7 +43,7 @@ COMPUTERS = {
 }
 # Each computer also has these settings, none of which may reach a test.
 ODD_SETTINGS = {
-    "TZ": "Pacific/Auckland",
+    "TZ": "NZST-12",
     "LC_ALL": "C",
     "PYTHONUTF8": "0",
     "DISPLAY": ":4711",

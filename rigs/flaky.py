@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Sequence
 from raftnow.host_ui.client.errors import UserError
 from raftnow.tools.build import ROOT
 
-PYTEST = sys.executable, "-m", "pytest"
+PYTEST = sys.executable, "-X", "utf8", "-m", "pytest"
 ON_ALL_CORES = "-n", "auto", "--maxprocesses", "8", "--dist", "loadgroup"
 # This extracts a test's id from pytest's summary, without the "@group" suffix or the message.
 _FAILED = re.compile(r"^(?:FAILED|ERROR) (.+?)(?:@\w+)?(?: - .*)?$", re.MULTILINE)

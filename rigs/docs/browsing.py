@@ -19,7 +19,7 @@ from rigs.ports import free_tcp_port
 if TYPE_CHECKING:
     from playwright.sync_api import Browser, Page
 
-CHROMIUM = os.environ.get("CHROMIUM") or shutil.which("chromium") or shutil.which("google-chrome")
+CHROMIUM = shutil.which(os.environ.get("CHROMIUM", "chromium")) or shutil.which("google-chrome")
 _DISABLED_FEATURES = ("quic", "background-networking", "component-update", "sync", "gpu")
 APP = ROOT / "examples" / "lamp.py"
 # `WAIT_MS` is a generous timeout, because a browser runs in real time and the host may be slow.
@@ -45,7 +45,11 @@ def chromium(log: pathlib.Path | None = None) -> Iterator["Browser"]:
         options = ["--disable-" + feature for feature in _DISABLED_FEATURES]
         if log is not None:
             options += ["--enable-logging", f"--log-file={log}"]
-        browser = playwright.chromium.launch(executable_path=CHROMIUM, args=options)
+        # Chromium puts a socket into TMPDIR, and aborts if that path is long.
+        environment: dict = {name: value for name, value in os.environ.items() if name != "TMPDIR"}
+        browser = playwright.chromium.launch(
+            executable_path=CHROMIUM, args=options, env=environment
+        )
         yield browser
         browser.close()
 

@@ -19,6 +19,8 @@ from rigs.mutants.killers import Killer
 CATALOGUES = (bugs.MUTANTS, pathlib.Path(__file__).with_name("catalogue.txt"))
 # A mutant that exceeds this CPU time is assumed to hang, and counts as detected.
 LIMIT_S = 300
+# The unmodified firmware runs nearly all killers in one process.
+_BASELINE_LIMIT_S = 1800
 
 
 @dataclass
@@ -102,9 +104,7 @@ def _run_trial(mutant: Mutant | None, killers: Sequence[str]) -> Trial:
     """Run `killers` on `mutant` in a subprocess. If `mutant` is None, the firmware is unchanged."""
     trial = Trial(mutant)
     texts = json.dumps(mutant.texts() if mutant else {}).encode()
-    # Every 40 killers add another LIMIT_S, because the trial of the unmodified firmware runs
-    # nearly all killers in one process.
-    limit_s = LIMIT_S * (1 + len(killers) // 40)
+    limit_s = LIMIT_S if mutant else _BASELINE_LIMIT_S
     command = [sys.executable, "-m", "rigs.mutants", str(limit_s), *killers]
     process = subprocess.run(command, input=texts, cwd=ROOT, capture_output=True)
     # SIGPROF ends the process when it has used up its CPU time.

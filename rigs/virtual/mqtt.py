@@ -93,6 +93,8 @@ class MqttUser(MqttClient):
 
     def process(self) -> None:
         """Take the messages that the broker has sent."""
+        # Unlike a node, never give up on a slow broker. `until` has the only time limit.
+        self._waits_since_ms = self._now_ms()
         while (received := self.poll(self._now_ms())) is not None:
             topic, data, _ = received
             self.payloads.setdefault(topic.removeprefix(self._base), []).append(data.decode())

@@ -13,7 +13,6 @@ from raftnow.host_ui.client import admin, requests
 from raftnow.host_ui.client import link as link_module
 from raftnow.host_ui.client.client import ReceivedFrame
 from raftnow.host_ui.client.link import Link, LinkError
-from rigs.ports import free_udp_port
 from tests.harness.waiting import WAIT_S
 from tests.support.demo_cluster import is_forward
 
@@ -43,6 +42,7 @@ def test_wait_leader_returns_a_leader_that_falls_silent_right_after_it_was_seen(
         assert link.wait_leader(timeout_s=0) == 3
 
 
+@pytest.mark.costly
 def test_write_and_read_succeed_over_a_slow_network(cluster, link):
     cluster.network.delay_ms = 250
 
@@ -119,9 +119,14 @@ def test_a_node_that_does_not_exist_is_named(link):
 
 def test_closed_port_is_reported(monkeypatch, simulated_time):
     monkeypatch.setattr(link_module, "COLLECTOR_SILENT_MS", 300)
-    with Link("127.0.0.1", free_udp_port(), "test", b"x" * 32) as link:
-        with pytest.raises(LinkError, match="nothing is listening"):
-            link.wait_leader(WAIT_S)
+    with socket.socket(type=socket.SOCK_DGRAM) as placeholder:
+        # No other program can take this port, and it accepts datagrams only from itself.
+        placeholder.bind(("127.0.0.1", 0))
+        placeholder.connect(placeholder.getsockname())
+
+        with Link(*placeholder.getsockname(), "test", b"x" * 32) as link:
+            with pytest.raises(LinkError, match="nothing is listening"):
+                link.wait_leader(WAIT_S)
 
 
 def test_silent_collector_is_reported(cluster, link, monkeypatch):

@@ -35,7 +35,8 @@ def project(tmp_path, monkeypatch):
     for name in ("build", "examples"):
         Path(name).symlink_to(ROOT / name)
     # Skip `make libraries`, whose results are in the linked build folder already.
-    subprocess.run(first_code_block("sh").removeprefix("make libraries\n"), shell=True, check=True)
+    commands = first_code_block("sh").removeprefix("make libraries\n")
+    subprocess.run("set -e\n" + commands, shell=True, check=True)
     for name, source in python_files(PAGE).items():
         Path(name).write_text(source)
 

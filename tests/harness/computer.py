@@ -16,6 +16,8 @@ from pathlib import Path
 
 import pytest
 
+from raftnow.tools import connect
+from raftnow.tools.build import ROOT
 from rigs import interpreter
 from tests.harness import needs
 
@@ -91,9 +93,22 @@ def no_real_boards():
 
 @pytest.fixture(autouse=True, scope="session")
 def own_clusters(tmp_path_factory):
-    """Keep the demo and the virtual boards apart from those of another worker, or the user's."""
+    """Keep the tests' clusters apart from those of another worker, or the user's."""
     folder = tmp_path_factory.mktemp("clusters")
+    temporary = Path(tempfile.gettempdir()).resolve()
+    users_folders = {ROOT, *ROOT.parents, temporary, *temporary.parents}
+    nearest_cluster_file = connect.nearest_cluster_file
+
+    def nearest_file_of_a_test() -> Path:
+        """Act as if none of `users_folders` had a cluster.toml."""
+        if Path.cwd() in users_folders:
+            return folder / connect.PATH
+        nearest = nearest_cluster_file()
+        return connect.PATH if nearest.absolute().parent in users_folders else nearest
+
     with pytest.MonkeyPatch.context() as patch:
+        for module in ("cli.common", "connect"):
+            patch.setattr(f"raftnow.tools.{module}.nearest_cluster_file", nearest_file_of_a_test)
         for module in ("demo.running_demo", "cli.common", "connect"):
             patch.setattr(f"raftnow.tools.{module}.CLUSTER_FILE", folder / "demo" / "cluster.toml")
         # Virtual boards need Linux, so their module is patched only if a test has imported it.

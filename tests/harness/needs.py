@@ -8,6 +8,7 @@ import os
 import shutil
 import subprocess
 import sys
+import tempfile
 from collections.abc import Callable
 from pathlib import Path
 
@@ -78,6 +79,24 @@ def _check_program(program: str, package: str = "") -> str | None:
     return _check(shutil.which(program), f"{program} on the PATH: install {package or program}")
 
 
+def _succeeds(*command: str | Path) -> bool:
+    return subprocess.run(command, capture_output=True).returncode == 0
+
+
+def _check_executable_files() -> str | None:
+    is_forbidden = os.statvfs(tempfile.gettempdir()).f_flag & getattr(os, "ST_NOEXEC", 0)
+    return _check(not is_forbidden, "to run temporary files: set TMPDIR to a folder without noexec")
+
+
+def _check_compiler() -> str | None:
+    source = ROOT / "rigs" / "chip" / "counter.c"
+    return (
+        _check_program("cc", "gcc")
+        or _check(_succeeds("cc", "-fsyntax-only", source), "C's headers: install libc6-dev")
+        or missing("executable files")
+    )
+
+
 def _check_package(module: str) -> str | None:
     return _check(importlib.util.find_spec(module), f"{module}: 'make test-all' installs it")
 
@@ -90,9 +109,10 @@ def _check_git() -> str | None:
 
 
 def _check_browser() -> str | None:
+    browser = browsing.CHROMIUM
     return (
         _check_package("playwright")
-        or _check(browsing.CHROMIUM, "a browser: install chromium")
+        or _check(browser and _succeeds(browser, "--version"), "a browser: install chromium")
         or missing("font")
     )
 
@@ -101,7 +121,7 @@ def _check_browser() -> str | None:
 PROGRAMS = {
     "broker": lambda: _check_program("mosquitto"),
     "browser": _check_browser,
-    "compiler": lambda: _check_program("cc", "gcc"),
+    "compiler": _check_compiler,
     "coreutils": lambda: _check_program("cp", "coreutils"),
     "git": _check_git,
     "make": lambda: _check_program("make"),
@@ -114,6 +134,7 @@ SYSTEM = PROGRAMS | {
 }
 _CHECKS = SYSTEM | {
     "micropython": lambda: _check_interpreter(micropython),
+    "executable files": _check_executable_files,
     "virtual boards": _check_virtual_boards,
     "images": lambda: _check(
         not official_images.missing_images(), "MicroPython's images: make images"

@@ -118,9 +118,13 @@ def test_make_lists_the_targets_for_users_first():
     assert "fuzz" not in targets
 
 
-@pytest.mark.parametrize("missing", [[], ["libxcb-cursor0"]])
-@pytest.mark.needs("make")
-def test_root_installs_only_the_debian_packages_that_are_missing(missing, tmp_path, monkeypatch):
+@pytest.mark.parametrize(
+    ("missing", "apt_exit_code"), [([], 0), (["libxcb-cursor0"], 0), (["libxcb-cursor0"], 100)]
+)
+@pytest.mark.needs("make", "executable files")
+def test_root_installs_only_the_missing_debian_packages_and_goes_on_if_that_fails(
+    missing, apt_exit_code, tmp_path, monkeypatch
+):
     """`make qt` runs with fakes of `dpkg-query`, `id` (which says root) and `apt-get`."""
     needed = (ROOT / "host_ui" / "viewer" / "debian-packages.txt").read_text().split()
     rows = {name: f"installed {name} " for name in needed}
@@ -130,7 +134,7 @@ def test_root_installs_only_the_debian_packages_that_are_missing(missing, tmp_pa
     rows |= {name: f"config-files {name} " for name in missing}
     write_program(tmp_path / "dpkg-query", "\n".join(f"echo '{row}'" for row in rows.values()))
     write_program(tmp_path / "id", "echo 0")
-    write_program(tmp_path / "apt-get", 'echo "$@"')
+    write_program(tmp_path / "apt-get", f'echo "$@"; [ $1 = update ] || exit {apt_exit_code}')
     monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
 
     # --old-file keeps `make` from installing the viewer's Python packages.
@@ -140,6 +144,7 @@ def test_root_installs_only_the_debian_packages_that_are_missing(missing, tmp_pa
     assert ("install" in words) == bool(missing)
 
 
+@pytest.mark.needs("executable files")
 def test_another_micropython_can_be_chosen(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv(interpreter.VARIABLE, "./mine")

@@ -176,7 +176,7 @@ def test_a_port_that_is_in_use_is_reported_in_one_line():
 @pytest.mark.xdist_group("demo")
 def test_the_demo_without_a_screen_prints_lines_until_ctrl_c():
     demo = subprocess.Popen(
-        [*RAFTNOW, "demo", "--port", "0", "--seconds", "60"],
+        [*RAFTNOW, "demo", "--port", "0", "--seconds", "0"],
         cwd=ROOT,
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
