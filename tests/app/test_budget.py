@@ -65,6 +65,7 @@ def test_app_that_exceeds_only_the_worst_case_budget_gets_a_note(tmp_path):
     assert note.startswith(f"that exceeds the {GATEWAY_BUDGET_KB.worst} KB of the worst case")
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("command", ["demo --plain --seconds 0.1 --port 0", "flash --dry-run"])
 def test_commands_name_the_largest_modules_of_an_app_that_is_too_large(
     tmp_path, monkeypatch, simulated_time, command
@@ -79,6 +80,7 @@ def test_commands_name_the_largest_modules_of_an_app_that_is_too_large(
     assert re.search(r"warning: .* because of many.py .*: use fewer modules", done.output)
 
 
+@pytest.mark.costly
 @pytest.mark.filterwarnings("error")
 def test_simulation_warns_only_if_flashing_does_not_help(tmp_path, capsys):
     """A flashed constant takes no heap, whereas flashed functions still do."""

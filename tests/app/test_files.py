@@ -169,7 +169,7 @@ def world_running_app_a(nodes: int, **options) -> tuple[World, list]:
 
 
 @pytest.mark.parametrize("final_version", "ab")
-@pytest.mark.costly(fast_cases=1)
+@pytest.mark.costly
 def test_power_cut_at_any_time_of_a_push_leaves_an_app_with_its_own_files(final_version):
     """The push of app "b" is interrupted. After the restart, `final_version` is pushed."""
     for cut_after_ms in range(0, 1000, 50):

@@ -294,6 +294,7 @@ def test_real_libraries_pass_without_a_warning_and_can_be_imported(tmp_path):
         sim.run(seconds=0.5)
 
 
+@pytest.mark.costly
 def test_every_module_of_a_board_can_be_imported(tmp_path):
     """The app imports each module and each public name. An import that fails ends the run."""
     names = re.findall(r"(?m)^(?:module|alias) ([a-z]\S*):", subset.TABLE.read_text())

@@ -87,6 +87,7 @@ def test_node_fetches_an_app_while_all_others_write_without_a_pause():
     assert len(world.checks.leaders) == 1, "the download must not cause an election"
 
 
+@pytest.mark.costly
 def test_concurrent_tasks_commit_more_writes():
     one_task, eight_tasks = chip.throughput(tasks=(1, 8), seconds=1, nodes=3)
 
@@ -131,6 +132,7 @@ def test_largest_cluster_settles_after_each_failover():
         world.restart(dead)
 
 
+@pytest.mark.costly
 def test_writes_continue_during_a_leadership_transfer():
     (row,) = benchmarks.hand_over(times=10, nodes=5, losses=(0.0,))
 
@@ -172,6 +174,7 @@ def test_concurrent_writes_are_cheaper_than_single_ones():
     assert calls_per_write(32) < calls_per_write(16) < 50
 
 
+@pytest.mark.costly
 def test_two_nodes_share_the_chunks_of_a_snapshot():
     """The leader sends each chunk about once, and not once for each node that needs it."""
     cluster = BenchCluster(5)
@@ -294,6 +297,7 @@ def test_writes_stay_within_the_airtime_limit():
         assert used_share < limit_percent / 100 * burst_factor + slow_tolerance
 
 
+@pytest.mark.costly
 def test_reads_stay_within_the_airtime_limit():
     cluster = BenchCluster(5, rate=FARTHEST)
 

@@ -14,6 +14,7 @@ from tests.support.demo_cluster import DemoCluster
 NAMES = ["house", "shed", "gate"]
 
 
+@pytest.mark.costly
 def test_status_radio_and_the_views_show_names():
     model = Model()
     with DemoCluster(3, names=NAMES) as demo:

@@ -215,6 +215,7 @@ def test_push_without_a_majority_names_the_silent_nodes(testbed):
     assert push.problem == expected
 
 
+@pytest.mark.costly
 def test_push_needs_no_learner_that_is_asleep(testbed):
     bundle = bundle_of(b"a")
     sleepers = [4, 5, 6]
@@ -313,6 +314,7 @@ def test_node_that_was_off_fetches_the_app_from_its_peers(make_testbed):
     assert chunks_sent < 1.6 * app_files.count_chunks(SIZE)
 
 
+@pytest.mark.costly
 def test_push_resumes_after_all_nodes_were_unreachable(make_testbed):
     testbed = make_testbed()
     push = testbed.push(bundle_of(b"a"))
@@ -367,6 +369,7 @@ def test_replayed_admin_requests_do_not_bring_back_an_earlier_app(testbed):
     assert testbed.apps() == {number_of(NEW)}
 
 
+@pytest.mark.costly
 def test_replayed_chunk_does_not_suppress_chunk_requests(testbed):
     """Node 1 misses a push. It must fetch the app, although it hears an old chunk every second."""
     testbed[1].off()
@@ -470,6 +473,7 @@ def test_fetch_moves_on_from_a_peer_with_a_corrupt_copy(testbed):
     assert testbed.run(20_000, testbed.has_converged)
 
 
+@pytest.mark.costly
 def test_node_stops_asking_for_a_previous_app_that_no_node_has(testbed, monkeypatch):
     # Let the nodes give up after 2 s of asking.
     monkeypatch.setattr(deploy, "_PREFETCH_MS", 2000)
@@ -501,6 +505,7 @@ def test_download_that_always_fails_its_check_is_repeated_with_a_backoff(testbed
     assert 1 < len(checks) < 5
 
 
+@pytest.mark.costly
 def test_node_with_full_flash_writes_nothing_and_backs_off(testbed):
     # Node 1 misses the push, and returns with no space for the app.
     testbed[1].off()
@@ -623,6 +628,7 @@ def test_node_serves_chunks_at_a_limited_rate(testbed):
     assert 0 < len(testbed.recorded(APP_CHUNK)) <= 20
 
 
+@pytest.mark.costly
 def test_node_frees_an_idle_deployment_but_still_serves_a_peer_that_asks_rarely(testbed):
     bundle = bundle_of(b"a", 2000)
     testbed.deploy(bundle)

@@ -469,6 +469,7 @@ def test_frames_with_a_wrong_secret_are_counted_and_ignored():
     assert received.reason == "tag"
 
 
+@pytest.mark.costly
 def test_polls_use_only_their_share_of_the_airtime(client):
     nodes = [FakeNode(node_id) for node_id in range(1, 6)]
     used_us = 0

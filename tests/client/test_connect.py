@@ -75,7 +75,7 @@ async def test_script_has_the_store_api_of_an_app(cluster, demo):
 
 
 @pytest.mark.parametrize("node", [None, 2])
-@pytest.mark.costly(fast_cases=1)
+@pytest.mark.costly
 def test_script_that_has_lost_its_session_during_a_pause_writes_exactly_once(demo, node):
     """The write is lost once, and its retransmission is rejected because the session is gone.
 
@@ -196,6 +196,7 @@ async def test_cancelled_write_is_not_sent_again(cluster, demo):
     assert await cluster.get("lamp") is None
 
 
+@pytest.mark.costly
 @as_script
 async def test_watcher_never_goes_back_when_it_fails_over_to_a_node_that_is_behind(cluster, demo):
     seen = []
@@ -235,6 +236,7 @@ def test_connect_says_what_to_do_if_there_is_no_cluster(demo, tmp_path):
         run(None, timeout=3)
 
 
+@pytest.mark.costly
 def test_csv_logger_example_logs_each_change(demo, capsys):
     logger = runpy.run_path(str(ROOT / "examples" / "host" / "csv_logger.py"))
 
@@ -279,6 +281,7 @@ def test_script_reaches_the_demo_only_if_it_asks_for_it(demo, tmp_path, monkeypa
         run(script, demo=True)
 
 
+@pytest.mark.costly
 @as_script
 async def test_script_writes_keys_that_expire(cluster, demo):
     await cluster.set("heat", True, ttl=1.5)

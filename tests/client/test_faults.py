@@ -118,6 +118,7 @@ def test_fault_that_the_client_cannot_inject_is_explained():
             FaultInjector(RecordingClient()).do(parse(text), 0)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("kinds", ["mute", "deafen", "mute deafen"])
 def test_new_client_heals_a_node_whose_peers_have_restarted(kinds):
     """The victim answers the client by broadcast, because its peers need a handshake too."""
@@ -136,6 +137,7 @@ def test_new_client_heals_a_node_whose_peers_have_restarted(kinds):
         assert "5 of 5 voters reachable" in output_of("status", on=demo)
 
 
+@pytest.mark.costly
 def test_heal_reaches_a_silent_node_and_reports_a_dead_one():
     with DemoCluster(3) as demo:
         output_of("fault", "mute", 3, on=demo)
@@ -147,6 +149,7 @@ def test_heal_reaches_a_silent_node_and_reports_a_dead_one():
     assert output.splitlines() == ["node 1: done", "node 3: done", "node 2: no answer"]
 
 
+@pytest.mark.costly(fast_cases=1)
 @pytest.mark.parametrize("words", ["heal", "heal 1"])
 def test_heal_works_when_all_nodes_are_silent(words):
     with DemoCluster(1) as demo:

@@ -95,6 +95,7 @@ def test_watch_raises_within_its_timeout_only_if_it_is_behind(demo, situation):
     asyncio.run(script())
 
 
+@pytest.mark.costly
 def test_script_that_blocks_is_not_told_that_its_watch_is_behind(demo):
     async def script():
         async with raftnow.connect(demo.cluster.path, timeout=5) as cluster:
@@ -123,6 +124,7 @@ def test_watch_command_says_when_it_falls_behind_and_when_it_catches_up(demo):
     assert "up to date again" in current
 
 
+@pytest.mark.costly(fast_cases=1)
 @pytest.mark.parametrize("situation", ["minority", "unheard node", "far leader"])
 def test_stale_get_command_warns_if_its_node_has_no_quorum(demo, situation):
     cut_and_write(demo, situation)

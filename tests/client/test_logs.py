@@ -127,6 +127,7 @@ def test_no_line_is_lost_at_five_lines_a_second(seed):
         assert len(texts_of(reader, node)) >= 55
 
 
+@pytest.mark.costly
 def test_skip_to_works_for_a_node_that_the_host_has_not_seen_yet():
     world, early, _ = world_with_log_reader(1)
     # Each app prints one line, and then pauses for 60 s, which outlasts the test.
@@ -231,6 +232,7 @@ def test_admission_of_a_node_is_not_marked_as_a_restart():
     assert texts_of(reader, 3) == []
 
 
+@pytest.mark.costly
 def test_new_epoch_without_a_restart_repeats_no_line():
     world, reader, printed = world_with_log_reader(1)
     # Restart a follower so that its epoch runs out while the app is printing.
@@ -249,6 +251,7 @@ def test_new_epoch_without_a_restart_repeats_no_line():
     assert texts_of(reader, node.id) == [text for source, text in printed if source == node.id]
 
 
+@pytest.mark.costly
 def test_node_that_is_followed_sends_its_last_lines_before_a_deep_sleep():
     source = """
 import asyncio, machine
@@ -338,6 +341,7 @@ def test_logs_names_the_nodes_that_do_not_answer_or_are_unknown(demo):
     assert "one of fan, shed" in run_cli("logs", "porch", on=demo).stderr
 
 
+@pytest.mark.costly
 def test_follow_shows_new_lines_of_the_named_node_only(demo):
     demo.world.own_app = {"app": (COUNTING_APP % 0.2).encode()}
 

@@ -695,6 +695,7 @@ def test_commands_use_the_current_members_and_not_the_initial_voters(founders):
         assert "node 2 does not answer" in run_cli("logs", on=demo).stderr
 
 
+@pytest.mark.costly
 def test_learners_are_found_after_the_loss_of_all_voters():
     """Without a leader, learners send nothing unless they are asked."""
     with DemoCluster(1, learners=["shed", "cellar"]) as demo:
@@ -725,7 +726,7 @@ def test_rolling_update_goes_on_if_no_other_node_can_lead(demo):
 
 
 @pytest.mark.parametrize("listed", [[(3, 1, VOTER, 99)], []], ids=["its predecessor", "nobody"])
-@pytest.mark.costly(fast_cases=1)
+@pytest.mark.costly
 def test_recovery_uses_the_present_identity_of_a_node_that_is_still_catching_up(demo, listed):
     """The node's log may list another chip under its id.
 

@@ -250,6 +250,7 @@ async def main(cluster):
     assert sleeper.identity.numbers.get("settings") == garden.nodes[1].config.pushed
 
 
+@pytest.mark.costly
 def test_push_after_the_last_revision_leaves_the_cluster_file_valid(garden):
     # A push adds 1 to the revision, so the nodes get the highest possible one, 2**30 - 1.
     garden.edit(lambda cluster: setattr(cluster, "revision", 2**30 - 2))

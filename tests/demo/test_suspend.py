@@ -14,7 +14,7 @@ STEP_MS = 10
 
 @pytest.mark.parametrize("suspended_ms", [4_000, 3_600_000])
 @pytest.mark.parametrize("monotonic_stops", [False, True])
-@pytest.mark.costly(fast_cases=1)
+@pytest.mark.costly
 def test_demo_resumes_after_a_suspension(monkeypatch, suspended_ms, monotonic_stops):
     """On Linux, time.monotonic() stops while the computer sleeps. The client's clock runs on."""
     clock = SimpleNamespace(client_ms=1000, monotonic_ms=1000)

@@ -1,5 +1,6 @@
 """All commands in README and docs/ exist, and those in the tutorials run successfully."""
 
+import functools
 import re
 import shlex
 import subprocess
@@ -29,6 +30,8 @@ NOT_RUN = (
 # These commands read a file, and take no --cluster.
 CLUSTERLESS = {"replay", "check", "export", "play", "lesson"}
 
+parser_of = functools.cache(typer.main.get_command)
+
 
 def commands_in_blocks(page):
     """Return the commands in a page's code blocks, in order, as lists of words."""
@@ -50,7 +53,7 @@ def check_command(words):
         for line in re.findall(r"bin/(?:python -m )?((?:raftnow|rigs) .*)", done.stdout):
             check_command(shlex.split(line))
     elif words[0] in ("raftnow", "rigs"):
-        command = typer.main.get_command(cli.app if words[0] == "raftnow" else rigs.group)
+        command = parser_of(cli.app if words[0] == "raftnow" else rigs.group)
         name, *words = words
         # Descend through the command groups, such as `cluster` in `raftnow cluster recover`.
         while words and hasattr(command, "commands"):

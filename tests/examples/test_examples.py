@@ -62,7 +62,7 @@ def test_wall_switch_works_alone_and_the_others_follow_when_the_quorum_is_back()
 
 
 @pytest.mark.parametrize("seed", range(3))
-@pytest.mark.costly(fast_cases=1)
+@pytest.mark.costly
 def test_only_one_quiz_buzzer_sounds_when_all_are_pressed_at_once(seed):
     with start_example("buzzer", seed=seed) as sim:
         # Play two rounds. Deleting the winner starts the next round.
@@ -76,6 +76,7 @@ def test_only_one_quiz_buzzer_sounds_when_all_are_pressed_at_once(seed):
             sim.delete("winner")
 
 
+@pytest.mark.costly
 def test_greenhouse_nodes_measure_report_and_ventilate():
     with start_example(
         "greenhouse", nodes=["fan", "display", "east", "west"], allow=raftnow.Error
@@ -199,6 +200,7 @@ def test_pump_keeps_running_when_a_leader_that_does_not_hold_its_lock_dies():
         sim.run(3)
 
 
+@pytest.mark.costly
 def test_standby_takes_over_and_the_count_never_goes_down():
     with start_example("standby") as sim:
         counts = [0]
@@ -253,7 +255,7 @@ async def main(cluster):
         ("__import__('time').sleep_us(20_000_000)", BLOCKED_MS / 1000 + 2),
     ],
 )
-@pytest.mark.costly(fast_cases=1)
+@pytest.mark.costly
 def test_leases_end_with_their_app_long_before_the_ttl(app_file, ending, timeout):
     """On node 1, the app holds the pump's lock and the ephemeral key "here" until it ends."""
     with Simulation(app_file(ENDING_APP % ending), allow=BaseException) as sim:

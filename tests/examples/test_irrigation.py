@@ -54,6 +54,7 @@ def test_irrigation_is_at_six_on_each_day_around_a_change_of_daylight_saving_tim
         ]
 
 
+@pytest.mark.costly
 def test_irrigation_runs_once_in_the_hour_that_repeats_when_clocks_go_back(app):
     app.write_text(app.read_text().replace("HOUR = 6", "HOUR = 2"))
     with Simulation(app, timezone="Europe/Berlin") as sim:
@@ -77,6 +78,7 @@ async def main(cluster, main=main):
 """
 
 
+@pytest.mark.costly
 def test_irrigation_is_not_repeated_after_a_failed_claim_while_the_date_was_wrong(app):
     """The date jumps to 2 June, and the claim fails. Then the date jumps back to a watered day."""
     app.write_text(app.read_text() + OUTAGE_ON_2_JUNE)
@@ -123,6 +125,7 @@ def test_leader_death_at_six_skips_irrigation_only_if_the_leader_had_claimed_the
             assert waterings(sim).count(today) in allowed_counts
 
 
+@pytest.mark.costly
 def test_irrigation_happens_although_the_result_of_its_claim_was_lost(app):
     with Simulation(app, nodes=5) as sim:
         sim.set_time("05:59:58")
@@ -141,6 +144,7 @@ def test_irrigation_happens_although_the_result_of_its_claim_was_lost(app):
         assert waterings(sim) == ["2026-01-01"]
 
 
+@pytest.mark.costly
 def test_irrigation_waits_for_the_time_after_a_power_cut_of_all_nodes_and_says_why():
     with Simulation(APP) as sim:
         # All nodes restart a second before the watering is due, and so forget the time.

@@ -14,8 +14,8 @@ pytestmark = pytest.mark.needs("micropython")
 # `make test` runs every module on CPython, but only these on MicroPython: most tests of the core,
 # and a few others.
 FAST = {name for name in MODULES if name.startswith(("raft.", "board.", "config."))}
-FAST -= {"raft.test_snapshot", "raft.test_membership"}
-FAST |= {"node.test_service", "services.test_restarts", "flash.test_journal", "store.test_text"}
+FAST -= {"raft.test_snapshot", "raft.test_membership", "raft.test_raw_node", "raft.test_proposals"}
+FAST |= {"services.test_restarts", "flash.test_journal", "store.test_text"}
 
 
 @pytest.fixture(scope="module")

@@ -206,6 +206,7 @@ def test_config_is_usable_or_rejected_with_a_one_line_message(changed, more):
         testbed.run(5)
 
 
+@pytest.mark.costly
 @given(st.one_of(any_file, json_values.map(lambda value: json.dumps(value).encode())))
 @SMALL
 def test_arbitrary_config_file_is_rejected(tmp_path_factory, data):
@@ -228,6 +229,7 @@ def test_a_deeply_nested_file_is_rejected(tmp_path):
         ClusterConfig.load(path)
 
 
+@pytest.mark.costly
 @given(any_file)
 @SMALL
 def test_arbitrary_cluster_file_is_rejected(tmp_path_factory, data):
@@ -241,6 +243,7 @@ def test_arbitrary_cluster_file_is_rejected(tmp_path_factory, data):
 names = st.text(st.characters(exclude_categories=["Cc", "Cs"]), min_size=1, max_size=10)
 
 
+@pytest.mark.costly
 @given(names, st.text())
 @SMALL
 def test_cluster_file_round_trips_every_encodable_name(tmp_path_factory, name, host):
@@ -296,6 +299,7 @@ def journal(draw):
     return bytes(storage.image), ends
 
 
+@pytest.mark.costly
 @given(journal(), st.data())
 @SMALL
 def test_corrupted_journal_is_reported_or_recovers_a_prefix(written, data):
@@ -362,6 +366,7 @@ def test_well_framed_but_invalid_record_is_damage(kind, payload, why):
 COMMANDS = [set_command(1, "v"), add_command("größe", 300), delete_command(2)]
 
 
+@pytest.mark.costly
 @given(st.data())
 @SMALL
 def test_the_store_survives_every_command_and_snapshot(data):
@@ -476,6 +481,7 @@ def test_client_memory_does_not_grow_with_received_frames():
     assert memory_growth(receive_frames, TURNS) < TURNS * BYTES_PER_TURN_MAX
 
 
+@pytest.mark.costly
 @given(st.lists(valid_or_damaged(some_datagram)))
 @SMALL
 def test_a_client_survives_every_datagram(received):

@@ -193,12 +193,14 @@ def test_an_application_can_extend_beyond_the_stock_partition(chip):
         assert address + len(data) <= next_address
 
 
+@pytest.mark.costly
 def test_a_firmware_that_does_not_fit_is_rejected():
     modules = {"big.py": build.compiled("big.py", b"big = b'%s'" % (b"0" * 500_000))}
     with pytest.raises(ImageError, match="with our firmware in it is .* bytes too long"):
         firmware_image(official_image("ESP32-C6"), modules)
 
 
+@pytest.mark.costly
 def test_a_module_that_cannot_be_frozen_is_rejected():
     native = b"import micropython\n@micropython.native\ndef f(): pass"
     for path, data, why in (

@@ -62,6 +62,7 @@ def history():
     return live
 
 
+@pytest.mark.costly
 def test_reverse_iteration_yields_each_item_once_in_order(history):
     """The history has 1800 items, which are numbered from 1."""
     newest_first = list(history.items_back_from(1800))

@@ -34,6 +34,7 @@ def test_live_player_shows_the_newest_state(player, live, items):
     assert player.at_ms == live.last_ms
 
 
+@pytest.mark.costly
 def test_playback_resumes_where_it_was_paused(player, live, items):
     player.advance(0)
     # Pause. Neither new frames nor the passing time may change what the player shows.
@@ -86,6 +87,7 @@ def test_slow_motion_leaves_live_mode_and_fast_forward_returns_to_it(player, liv
     assert player.live
 
 
+@pytest.mark.costly
 def test_fractions_of_a_ms_add_up(player, live):
     """At a hundredth of the speed, 1000 steps of 1 ms advance the playback by 10 ms."""
     live.tick(live.last_ms + 1000)

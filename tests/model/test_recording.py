@@ -45,6 +45,7 @@ def file(tmp_path, items):
     return path
 
 
+@pytest.mark.costly
 def test_random_recording_covers_all_event_kinds(items):
     model = model_after(items)
 
@@ -55,6 +56,7 @@ def test_random_recording_covers_all_event_kinds(items):
     assert len(drop_reasons) > 3
 
 
+@pytest.mark.costly
 def test_state_does_not_depend_on_tick_frequency(items):
     model = Model()
     ticked_model = Model()
@@ -109,6 +111,7 @@ def test_live_recording_includes_earlier_and_later_items(tmp_path, items):
     assert history.count == live.count
 
 
+@pytest.mark.costly
 def test_corruption_loses_only_the_affected_lines(items, tmp_path):
     """The file is truncated anywhere, as after a power cut, or has a corrupt byte."""
     lines = [HEADER, *map(pack, items[:40])]

@@ -63,6 +63,7 @@ def test_cursor_rebuilds_the_state_at_any_time(request, items, kind):
     assert state(history.model) == state(model_after(items))
 
 
+@pytest.mark.costly
 def test_cursor_steps_forward_and_back(live, items):
     cursor = Cursor(live)
     model = Model()
@@ -134,7 +135,7 @@ def test_cursor_skips_evicted_items(items):
 
 
 @pytest.mark.parametrize("keep_ms", [10_000, 10**9])
-@pytest.mark.costly(fast_cases=1)
+@pytest.mark.costly
 def test_memory_is_bounded(monkeypatch, keep_ms):
     """If `keep_ms` is 10 s, the age limit evicts items. If it is longer, the count limit does."""
     monkeypatch.setattr(timeline, "LINES_MAX", 500)

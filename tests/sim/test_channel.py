@@ -163,6 +163,7 @@ def test_after_a_power_cut_nodes_start_on_the_same_channel():
     assert world.run_until_true(lambda: world.leader() is not None, 2000)
 
 
+@pytest.mark.costly
 def test_nodes_on_different_channels_find_each_other():
     """Two nodes know the new channel, two do not, and one is off."""
     world = settled_world(2)
@@ -232,6 +233,7 @@ def test_frames_on_other_channels_do_not_count_as_lost():
     assert max(missed for _, _, missed in overheard.values()) <= 1, overheard
 
 
+@pytest.mark.costly
 def test_a_collector_stays_on_the_channel_on_which_nodes_answer():
     """A collector may also hear an adjacent channel, or another cluster with the same name."""
     world = settled_world(4)

@@ -53,6 +53,7 @@ def test_frames_pass_through_two_relay_nodes():
     assert can_write(world, 5)
 
 
+@pytest.mark.costly
 def test_relay_node_that_the_leader_does_not_hear_uses_a_relay_node():
     world = led_by(leader=2, nodes=5)
 
@@ -67,7 +68,7 @@ def test_relay_node_that_the_leader_does_not_hear_uses_a_relay_node():
 
 
 @pytest.mark.parametrize("helper", [2, 3, 4, 5, 6])
-@pytest.mark.costly(fast_cases=1)
+@pytest.mark.costly
 def test_far_node_finds_the_only_neighbour_that_hears_it(helper):
     """Regression: the far node alternated between the two neighbours whose acks came first."""
     world = led_by(leader=1, nodes=7)
@@ -90,6 +91,7 @@ def test_another_node_takes_over_from_a_dead_relay_node():
     assert can_write(world, 5)
 
 
+@pytest.mark.costly
 def test_far_nodes_share_a_relay_node():
     world = led_by(leader=1, nodes=7)
     world.links.cut_link(1, 6)
@@ -144,7 +146,7 @@ def test_short_outage_of_a_relay_node_causes_no_election():
 
 @pytest.mark.parametrize("nodes", [3, 5])
 @pytest.mark.parametrize("link", [(1, 3), (3, 1)])
-@pytest.mark.costly(fast_cases=1)
+@pytest.mark.costly
 def test_node_on_a_one_way_link_is_served_without_interruption(link, nodes):
     world = led_by(leader=1, nodes=nodes)
 
@@ -188,6 +190,7 @@ def test_new_node_that_the_leader_does_not_hear_joins():
     assert can_write(world, 4)
 
 
+@pytest.mark.costly
 def test_new_nodes_that_have_long_waited_for_a_leader_ask_for_no_relay():
     world = led_by(leader=1, nodes=3)
 
@@ -492,6 +495,7 @@ def test_far_node_follows_a_channel_change():
     assert can_write(world, 3)
 
 
+@pytest.mark.costly
 def test_far_nodes_write_through_two_relay_nodes_that_cannot_sense_each_other():
     """Nodes 1 to 3 are close together. Node 6 reaches them through 4, and node 7 through 5."""
     world = led_by(leader=1, nodes=7, timing=Timing())

@@ -60,6 +60,7 @@ def test_node_restarts_to_join_a_cluster_that_was_recovered_without_it():
     assert world.run_until_true(lambda: world.nodes[2].running.replica.generation == 2, 5000)
 
 
+@pytest.mark.costly
 def test_steady_writes_cost_no_extra_journal_record():
     world = world_after_a_write(ms=1000)
     storage = world.nodes[1].storage

@@ -112,6 +112,7 @@ def test_seeds_combine_each_timing_with_each_last_phase():
     assert len(combinations) == len(timings) * len(last_phases)
 
 
+@pytest.mark.costly
 @pytest.mark.real_time
 def test_profile_can_be_chosen():
     words = "--seed", "3", "--seconds", "1", "--profile"
@@ -222,7 +223,7 @@ def test_unknown_kind_of_fault_is_rejected():
 
 @pytest.mark.parametrize("kind", [VOTE_REQUEST, DISCOVER])
 @pytest.mark.parametrize("mhz, apart_ms", [(None, 4), (240, 20)])
-@pytest.mark.costly(fast_cases=1)
+@pytest.mark.costly
 def test_replayed_requests_do_not_starve_writes(kind, mhz, apart_ms):
     """An attacker replays frames from a leadership transfer or a channel scan.
 
@@ -257,6 +258,7 @@ def test_replayed_requests_do_not_starve_writes(kind, mhz, apart_ms):
     assert [proposal.code for proposal in proposals].count(COMMITTED) >= 95
 
 
+@pytest.mark.costly
 def test_replayed_discover_gets_one_answer_from_the_entire_cluster():
     world = world_with_leader(nodes=7)
     # Wait until a follower has visited another channel, which happens every 10 s.
@@ -308,6 +310,7 @@ def test_wiped_node_rejoins_quickly():
     assert world.run_until_true(lambda: world.nodes[follower].driver.joining.is_participating, 500)
 
 
+@pytest.mark.costly(fast_cases=1)
 @pytest.mark.parametrize("seed", range(3))
 @pytest.mark.parametrize("group", ["voters", "learners"])
 def test_random_wipe_waits_until_a_slow_leader_has_noticed_the_silence(group, seed):

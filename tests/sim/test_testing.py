@@ -102,6 +102,7 @@ def test_ends_of_a_row_depend_on_the_node_between_them(app):
             sim.set("x", 2, timeout=1)
 
 
+@pytest.mark.costly
 def test_seed_determines_the_run_even_if_simulations_are_interleaved(app):
     path = app(*PRINTS_RANDOM_NUMBERS)
 

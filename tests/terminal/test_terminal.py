@@ -69,17 +69,20 @@ async def until(pilot, condition):
         await pilot.pause(0.05)
 
 
+@pytest.mark.costly
 @on_screen(3)
 async def test_no_widget_hides_a_method_of_textual(pilot, app, cluster):
     hidden_methods = [name for name in vars(app) if inspect.isfunction(getattr(App, name, None))]
     assert hidden_methods == []
 
 
+@pytest.mark.costly
 @on_screen(1, hints=["try this"])
 async def test_hints_of_the_demo_appear_among_the_events(pilot, app, cluster):
     await until(pilot, lambda: any("try this" in line for line in screen_lines(app)))
 
 
+@pytest.mark.costly
 @on_screen(2, names=["fan", "shed"])
 async def test_node_with_an_app_error_does_not_look_healthy(pilot, app, cluster):
     await until(pilot, lambda: "2 of 2 nodes follow" in screen_lines(app)[0])
@@ -91,6 +94,7 @@ async def test_node_with_an_app_error_does_not_look_healthy(pilot, app, cluster)
     assert row_of_node_2.split()[:3] == ["⚠", "shed", "(2)"]
 
 
+@pytest.mark.costly
 @on_screen(3)
 async def test_free_memory_is_shown_once_a_node_reports_it(pilot, app, cluster):
     # Node 2 has 9000 bytes free now, and its minimum was 2100. The screen shows whole KB.
@@ -99,6 +103,7 @@ async def test_free_memory_is_shown_once_a_node_reports_it(pilot, app, cluster):
     await until(pilot, lambda: any("node 2 is low on memory" in line for line in screen_lines(app)))
 
 
+@pytest.mark.costly
 @on_screen(5)
 async def test_everything_fits_in_80_by_24_characters(pilot, app, cluster):
     # Line 0 is the summary, line 1 the table's header, and one line per node follows.
@@ -145,6 +150,7 @@ async def test_each_key_has_a_column(pilot, app, cluster):
     await until(pilot, lambda: screen_lines(app)[2].split()[-1] == "on")
 
 
+@pytest.mark.costly
 @on_screen(5)
 async def test_control_characters_from_nodes_are_escaped(pilot, app, cluster):
     # Put an escape sequence into a note, a key and a value. Line 1 shows keys, and line 2 values.
@@ -201,6 +207,7 @@ def test_keys_press_a_button_and_switch_a_node_off_and_on(tmp_path, simulated_ti
         asyncio.run(main(watching))
 
 
+@pytest.mark.costly
 @on_screen(1)
 async def test_real_boards_are_offered_no_power_switch(pilot, app, cluster):
     # These nodes look real to a client, so the demo's keys "k" (power) and "b" (button) do nothing.
@@ -210,6 +217,7 @@ async def test_real_boards_are_offered_no_power_switch(pilot, app, cluster):
     assert cluster.nodes[1].alive
 
 
+@pytest.mark.costly
 def test_simulated_node_in_deep_sleep_is_shown_as_asleep(tmp_path, simulated_time):
     async def main(watching):
         app = Terminal(watching)

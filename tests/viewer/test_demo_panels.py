@@ -196,6 +196,7 @@ def test_example_replaces_the_users_app_and_its_output(open_window, qtbot, tmp_p
         assert not any("that app" in event.text for event in window.model.events)
 
 
+@pytest.mark.costly
 def test_output_and_app_errors_of_real_boards_are_shown(open_window, qtbot):
     with DemoCluster(2, names=["fan", "shed"]) as cluster:
         window = open_window(cluster)

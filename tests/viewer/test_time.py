@@ -87,6 +87,7 @@ def test_timeline_shows_leaders_and_click_seeks(recorded, qtbot, cluster):
     assert recorded.player.model.leader() == 1
 
 
+@pytest.mark.costly
 def test_click_on_an_event_seeks_to_its_time(recorded, qtbot):
     recorded.commands.by_name["details"].trigger()
     rows = recorded.panels.events.model

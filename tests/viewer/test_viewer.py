@@ -233,6 +233,7 @@ def test_frame_loss_is_blamed_on_a_busy_host_or_a_serial_line(counter, cause):
     assert cause in status.diagnosis()
 
 
+@pytest.mark.costly
 def test_collector_outage_and_recovery_are_reported(window, qtbot, cluster, monkeypatch):
     monkeypatch.setattr(link_module, "COLLECTOR_SILENT_MS", 400)
     cluster.network.is_down = True
@@ -243,6 +244,7 @@ def test_collector_outage_and_recovery_are_reported(window, qtbot, cluster, monk
     assert any(event.text == "the link works again" for event in window.model.events)
 
 
+@pytest.mark.costly
 def test_viewer_keeps_up_with_a_flood_of_frames(open_window, qtbot):
     with DemoCluster(nodes=7) as cluster:
         window = open_window(cluster)
@@ -271,6 +273,7 @@ def test_viewer_keeps_up_with_a_flood_of_frames(open_window, qtbot):
         assert frames_processed > 0.8 * len(node_frames)
 
 
+@pytest.mark.costly
 def test_stall_of_the_viewer_does_not_mark_nodes_silent(window, qtbot, cluster):
     count = window.history.count
     # The window stops polling for longer than the silence timeout. The cluster keeps running.

@@ -14,7 +14,7 @@ WRITES = 40
 
 
 def test_acknowledged_writes_survive_failover_and_a_power_cut():
-    with VirtualCluster("smoke") as running:
+    with VirtualCluster("smoke", nodes=3) as running:
         nodes = running.cluster.nodes
         with Link.to(running.cluster) as link:
             write(link, range(WRITES // 2))

@@ -17,6 +17,7 @@ def running_apps(world):
     return {node.apps.running_app for node in world.alive()}
 
 
+@pytest.mark.costly
 def test_a_node_has_the_sources_of_its_app(tmp_path):
     """A node that was down during the push fetches the sources, and they survive a power cut."""
     (tmp_path / "house.py").write_text(MAIN)

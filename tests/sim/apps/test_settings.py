@@ -248,7 +248,7 @@ def test_board_that_keeps_losing_power_with_the_new_settings_gives_them_up():
 
 
 @pytest.mark.parametrize("resets", [TRIAL_BOOTS_MAX - 1, TRIAL_BOOTS_MAX])
-@pytest.mark.costly(fast_cases=1)
+@pytest.mark.costly
 def test_crashes_with_settings_that_were_given_up_do_not_disable_the_app(resets):
     site = Site()
     weak = site.followers()[0]
@@ -372,6 +372,7 @@ def test_only_the_node_that_keeps_crashing_with_proven_settings_returns_to_its_f
     assert site.roll_out(3) == [3, 3, 3]
 
 
+@pytest.mark.costly
 def test_new_board_that_is_unplugged_after_its_restart_rolls_nothing_back(site):
     site.world.join(4)
     # Node 4 restarts to try revision 1, and then reaches nobody until its trial has failed.

@@ -261,6 +261,7 @@ def test_any_exception_is_reported_and_the_node_stays_up(statement):
     assert boots(world) == [1]
 
 
+@pytest.mark.costly(fast_cases=1)
 @pytest.mark.parametrize("source", [CRASHES_THE_NODE, CRASHES_THE_RUNNER])
 def test_nodes_in_a_crash_loop_come_up_without_the_app_and_accept_the_next(source):
     world, output = world_running(source, nodes=3, for_ms=5000)
@@ -312,6 +313,7 @@ def test_pushed_app_that_resets_or_blocks_its_nodes_is_rolled_back(statement):
     assert world.run_until_true(lambda: texts(output).count("idle") == 3, 12_000), output
 
 
+@pytest.mark.costly
 def test_crashes_far_apart_do_not_disable_the_app():
     world, output = world_running(IDLE)
 
@@ -412,6 +414,7 @@ def channels_visited(world, node, is_done, limit_ms):
     return visited
 
 
+@pytest.mark.costly
 def test_each_wake_up_continues_the_search_for_the_channel():
     world, sleeper = world_with_sleeper()
     world.links.partition([[1, 2, 3], [LEARNER_ID]])

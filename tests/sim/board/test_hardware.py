@@ -358,6 +358,7 @@ def test_deep_sleep_rejects_a_pin_that_cannot_wake_the_chip(simulate):
         sim.run_until(lambda: "gpio pins not supported" in "".join(sim.nodes[1].output))
 
 
+@pytest.mark.costly
 def test_chaos_never_wakes_a_sleeper_except_by_a_power_cut(simulate):
     outputs = []
 

@@ -53,7 +53,7 @@ def outputs(app, seed: int) -> list[list[str]]:
 
 
 @pytest.mark.parametrize("seed", [10, 12, 19])
-@pytest.mark.costly(fast_cases=1)
+@pytest.mark.costly
 def test_app_sees_the_same_whether_or_not_idle_steps_are_skipped(app_file, monkeypatch, seed):
     app = app_file(APP)
     # A node pauses briefly after each step. An idle step could thus delay a frame and change the

@@ -94,7 +94,7 @@ def test_body_that_leaves_in_time_causes_no_restart(body):
         ("busy when cancelled", "while True: pass"),
     ],
 )
-@pytest.mark.costly(fast_cases=2)
+@pytest.mark.costly(fast_cases=1)
 def test_body_that_keeps_running_without_its_lock_is_reported_with_its_line(body, statement):
     pumps = Pumps(lock_apps.source(body))
 
@@ -107,7 +107,7 @@ def test_body_that_keeps_running_without_its_lock_is_reported_with_its_line(body
 
 @pytest.mark.parametrize("ending", ENDINGS)
 @pytest.mark.parametrize("body", ["bare except", "busy when cancelled"])
-@pytest.mark.costly(fast_cases=2)
+@pytest.mark.costly(fast_cases=1)
 def test_output_is_off_even_without_memory_for_the_report(monkeypatch, body, ending):
     def fail(policy, frames):
         raise MemoryError
@@ -155,6 +155,7 @@ def test_app_that_is_being_stopped_cannot_enter_again():
     assert boots(pumps.world) == [1, 1, 1]
 
 
+@pytest.mark.costly
 def test_body_is_not_cancelled_twice_if_it_loses_its_lock_while_its_app_is_stopped():
     source = lock_apps.source("short finally", ttl=1)
     # Try several delays, so that in one case the lock is lost just as the app is being stopped.

@@ -39,6 +39,7 @@ def test_sleeping_apps_cause_no_election_and_keep_their_locks(sleep_ms):
     assert longest_heartbeat_gap_ms <= 130
 
 
+@pytest.mark.costly(fast_cases=1)
 @pytest.mark.parametrize("body", ["sleeps", "sleeps briefly", "another task sleeps"])
 def test_holder_that_is_cut_off_in_a_sleep_leaves_well_before_the_next_enters(body):
     # The body "sleeps" also sleeps for 0.1 s before it switches its output off. Remove that sleep.
@@ -87,6 +88,7 @@ def test_holder_in_a_long_sleep_is_cancelled_as_soon_as_one_that_awaits():
     assert sleeping_ms <= awaiting_ms + app_platform.STEP_MS
 
 
+@pytest.mark.costly
 def test_app_that_never_yields_is_replaced(slow_chip):
     world, output = world_running("async def main(cluster):\n    while True: pass", nodes=3)
     # Each node prints two lines. One says that the app was stopped, the other when it will restart.
@@ -96,6 +98,7 @@ def test_app_that_never_yields_is_replaced(slow_chip):
     assert world.run_until_true(lambda: texts(output).count("idle") == 3, 5000)
 
 
+@pytest.mark.costly(fast_cases=1)
 @pytest.mark.parametrize("work", ["pass", "time.sleep(1)"])
 def test_holders_that_never_await_are_replaced(slow_chip, work):
     world, output = world_running(sleeping_apps.EACH_HOLDS_A_LOCK % work, nodes=3)
@@ -125,6 +128,7 @@ def test_one_push_outlasts_nodes_that_block_in_turn(delays, wait_s, tmp_path, mo
         output_of("app", "push", tmp_path / "idle.py", on=cluster)
 
 
+@pytest.mark.costly
 def test_app_that_sleeps_in_a_bare_except_is_replaced():
     world, output = world_running(sleeping_apps.BARE_EXCEPT, for_ms=500)
     push(world, "idle", IDLE)
@@ -147,6 +151,7 @@ def test_without_threads_a_sleep_blocks_the_node(monkeypatch):
     assert texts(output) == ["app.py line 3 blocked this node for 750 ms: " + ADVICE]
 
 
+@pytest.mark.costly
 def test_app_may_block_for_seconds_while_the_cluster_goes_on():
     source = blocking_app(pause_s=3, block_ms=5000, condition="cluster.node.id == 1")
     world, output = world_running(source, nodes=3, for_ms=5000)
@@ -160,6 +165,7 @@ def test_app_may_block_for_seconds_while_the_cluster_goes_on():
     assert errors == ["app.py line 7 blocked this node for 5000 ms: " + ADVICE, "", ""]
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("seconds", [1, 5])
 def test_holder_may_block_if_its_ttl_is_as_long_as_the_guide_says(seconds):
     work = f"while True: await asyncio.sleep(2); time.sleep_us({seconds}_000_000)"

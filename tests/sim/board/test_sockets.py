@@ -39,6 +39,7 @@ def output_of(folder, call, prepare=switch_servers_off, calls=1):
     return sim.nodes[0].output
 
 
+@pytest.mark.costly(fast_cases=1)
 @pytest.mark.parametrize(
     "call, error, seconds",
     [
@@ -64,6 +65,7 @@ def test_ntptime_needs_wifi(tmp_path):
     assert "-202" in output_of(tmp_path, call, Simulation.router_off)[0]
 
 
+@pytest.mark.costly(fast_cases=1)
 @pytest.mark.parametrize(
     "call, calls",
     [

@@ -109,6 +109,7 @@ def test_all_nodes_join_and_the_cluster_follows_the_router(way):
     assert {node.channels.home for node in world.alive()} == {world.network.channel}
 
 
+@pytest.mark.costly
 def test_app_leaves_the_connection_of_the_active_gateway_alone():
     world, wifi, _ = start_retrying_apps("waits", nodes=3, channel=1, settings=GATEWAY_SETTINGS)
     assert world.run_until_true(

@@ -129,7 +129,7 @@ def test_wrong_log_index_is_rejected():
 
 
 @pytest.mark.parametrize("bytes_max", [100, 300])
-@pytest.mark.costly(fast_cases=1)
+@pytest.mark.costly
 def test_specification_agrees_with_the_store_on_random_commands(bytes_max):
     store = KeyValueStore(bytes_max)
     random = Random(bytes_max)

@@ -120,6 +120,7 @@ def test_only_a_sleeping_loop_waits_for_a_tick(monkeypatch):
     assert node.processor.notices_us(now_us) < now_us + 1000
 
 
+@pytest.mark.costly
 def test_sectors_are_erased_in_the_background_when_idle():
     world = idle_world()
     storage = world.nodes[world.leader()].driver.persistence.journal.storage

@@ -32,6 +32,7 @@ def world_with_gateway(nodes: int = 3, **settings) -> tuple[World, Wifi]:
     return world, wifi
 
 
+@pytest.mark.costly
 def test_router_on_the_last_channel_is_found_although_every_node_holds_a_short_lock():
     world, wifi = world_with_gateway(ephemeral_s=1)
     # Each node holds a lock and an ephemeral key. Both expire after 1 s without a renewal.
@@ -185,6 +186,7 @@ def test_node_that_stalls_during_a_probe_returns_from_wherever_the_driver_has_go
     assert node.radio.channel == 1
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     "fault, value, text",
     [
@@ -204,6 +206,7 @@ def test_console_says_once_why_there_is_no_wifi(capsys, fault, value, text):
     assert capsys.readouterr().out == f"raftnow: the Wi-Fi home {text}\n"
 
 
+@pytest.mark.costly
 def test_renewal_that_is_lost_on_a_visit_to_another_channel_is_repeated_at_once():
     world, wifi = world_with_gateway()
     (node,) = [n for n in world.alive() if n.id not in (world.leader(), gateway_id(world))]
