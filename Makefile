@@ -5,7 +5,8 @@ VENV := build/venv
 BIN := $(VENV)/bin
 RAFTNOW := $(BIN)/raftnow
 RIGS := $(BIN)/python -m rigs
-PIP := $(BIN)/python -m pip install --quiet --disable-pip-version-check --no-deps
+# Most installed modules are never imported, so each is compiled only at its first use.
+PIP := $(BIN)/python -m pip install --quiet --disable-pip-version-check --no-deps --no-compile
 PYTEST = PYTHONHASHSEED=$(or $(SEED),1) $(BIN)/python -X utf8 -m pytest -n auto --maxprocesses 8 --dist loadgroup
 
 # Container images often set this. Each process that a test starts would compile everything again.
@@ -181,7 +182,7 @@ $(VENV)/stubs.installed: requirements/stubs.txt $(VENV)/base.installed
 $(VENV)/test.installed: $(VENV)/viewer.installed $(VENV)/flash.installed $(VENV)/web.installed
 $(VENV)/docs.installed: $(VENV)/flash.installed
 $(VENV)/%.installed: requirements/%.txt $(VENV)/base.installed
-	@$(call PROGRESS,installing $<) $(PIP) --no-compile --no-build-isolation --requirement $<
+	@$(call PROGRESS,installing $<) $(PIP) --no-build-isolation --requirement $<
 	@touch $@
 
 # If one of these downloads fails, the tests that need it are skipped.
