@@ -69,6 +69,7 @@ RESERVED = ["cluster.toml", "Cluster.TOML~", "boot.py", "app.py", "app.mpy", "ra
 
 
 @given(FOLDERS.map("".join), st.sampled_from(["", "/", "./"]), st.text(" \t", max_size=2))
+@pytest.mark.costly
 def test_secret_and_the_files_of_the_firmware_are_never_sent(folder, root, indent):
     """A file is normally sent if the app mentions it or its folder. This app mentions both.
 

@@ -75,6 +75,7 @@ class TestOnBoth:
         assert mismatches == {}
 
     @pytest.mark.parametrize("section", SECTIONS)
+    @pytest.mark.costly
     def test_snippets_raise_on_a_board_unless_they_are_in_the_section_works(
         self, section, on_board
     ):
@@ -90,6 +91,7 @@ class TestOnBoth:
         else:
             assert raising == outcomes
 
+    @pytest.mark.costly
     def test_known_differences_are_as_documented(self, on_board, simulated):
         observed = [
             difference._replace(

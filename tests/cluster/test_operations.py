@@ -570,6 +570,7 @@ def test_cluster_recovers_from_the_loss_of_its_majority():
         (False, "drift_percent=0", "drift_percent = 0 instead of 2"),
     ],
 )
+@pytest.mark.costly
 def test_status_says_why_the_others_refuse_a_node(demo, is_wiped, setting, difference):
     if is_wiped:
         demo.world.wipe(3)
@@ -646,6 +647,7 @@ def test_status_names_a_diverged_node_and_the_command_that_repairs_it():
         assert status.collect(demo.cluster)["problems"] == []
 
 
+@pytest.mark.costly
 def test_reads_and_recovery_prefer_a_healthy_copy_to_a_diverged_one():
     with DemoCluster(5) as demo:
         demo.nodes[2].running.state_machine.apply(set_command("damage", True))

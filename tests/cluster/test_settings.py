@@ -106,6 +106,7 @@ def test_setting_that_needs_usb_stops_the_whole_push(garden):
     assert not any(node.files.names() for node in garden.nodes.values()), "no file was sent"
 
 
+@pytest.mark.costly
 def test_owner_is_warned_of_fewer_voters_and_of_less_memory_for_the_app(garden):
     def change(cluster):
         cluster.boards[1].vote = False
@@ -132,6 +133,7 @@ def test_owner_is_warned_of_fewer_voters_and_of_less_memory_for_the_app(garden):
     assert garden.nodes[1].boots == 1
 
 
+@pytest.mark.costly
 def test_edit_made_during_the_confirmation_prompt_is_not_overwritten(garden, monkeypatch):
     def confirm(reporter, question):
         garden.edit(lambda cluster: cluster.settings.update(led=2))

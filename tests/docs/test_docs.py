@@ -128,6 +128,7 @@ def test_the_path_of_a_write_names_functions_that_exist():
 
 
 @pytest.mark.needs("git")
+@pytest.mark.costly
 def test_no_file_names_a_machine_or_a_package_host():
     tracked = subprocess.run(
         ["git", "ls-files", "-z"], cwd=ROOT, capture_output=True, text=True, check=True

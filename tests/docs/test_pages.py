@@ -67,6 +67,7 @@ def check_command(words):
 
 @pytest.mark.parametrize("page", PAGES)
 @pytest.mark.needs("make")
+@pytest.mark.costly(fast_cases=3)
 def test_commands_exist_and_take_these_arguments(page, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     # Some arguments are file names. Create those files, because the parser checks that they exist.

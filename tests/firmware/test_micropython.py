@@ -15,6 +15,7 @@ pytestmark = pytest.mark.needs("micropython")
 # and a few others.
 FAST = {name for name in MODULES if name.startswith(("raft.", "board.", "config."))}
 FAST -= {"raft.test_snapshot", "raft.test_membership", "raft.test_raw_node", "raft.test_proposals"}
+FAST -= {"raft.test_invalid_frames"}
 FAST |= {"services.test_restarts", "flash.test_journal", "store.test_text"}
 
 
@@ -84,6 +85,7 @@ raft.truncate(1)
 """
 
 
+@pytest.mark.costly
 def test_safety_checks_raise_in_the_bytecode_that_ships(tmp_path):
     for name, bytecode in modules().items():
         path = (tmp_path / name).with_suffix(".mpy")

@@ -410,6 +410,7 @@ def test_a_configuration_is_decoded_or_rejected(data):
 
 @given(st.lists(some_frame(src=st.integers(0, 4), dst=st.sampled_from((1, 255))), max_size=30))
 @settings(max_examples=60, deadline=None)
+@pytest.mark.costly
 def test_a_node_survives_every_signed_frame(received):
     testbed = Testbed()
     testbed.boot(1)

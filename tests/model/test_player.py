@@ -59,6 +59,7 @@ def test_playback_resumes_where_it_was_paused(player, live, items):
     assert player.model is live.model
 
 
+@pytest.mark.costly
 def test_slow_motion_leaves_live_mode_and_fast_forward_returns_to_it(player, live):
     # `change_speed(1)` asks for the next higher speed in SPEEDS. A live view cannot go any faster.
     player.change_speed(1)
@@ -103,6 +104,7 @@ def test_fractions_of_a_ms_add_up(player, live):
     assert player.at_ms == pytest.approx(begin_ms + 10, abs=0.001)
 
 
+@pytest.mark.costly
 def test_stepping_and_jumping_to_an_event_pause_playback(player, live, items):
     """The history ends at items[999]."""
     player.step(-1)

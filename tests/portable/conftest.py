@@ -30,6 +30,7 @@ COSTLY = {
     "test_restarted_node_catches_up_under_sustained_large_writes",
     "test_returned_node_is_online_even_if_the_report_of_that_is_lost",
     "test_snapshot_with_a_malformed_lease_is_not_installed",
+    "test_status_tells_an_absent_router_from_a_wrong_password_and_a_missing_address",
     "test_three_nodes_fail_over_to_a_router_on_channel_11",
     "test_timers_that_the_leader_no_longer_reports_are_not_inherited",
     "test_transfer_ends_whenever_either_end_restarts_or_its_spool_fails",

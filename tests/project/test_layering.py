@@ -69,6 +69,7 @@ def test_board_code_imports_only_what_a_board_has(path):
     assert foreign_imports(path.read_text(), allowed) == set()
 
 
+@pytest.mark.costly
 def test_board_modules_have_no_import_cycle():
     graph = {}
     for path in BOARD_FILES:
@@ -80,7 +81,7 @@ def test_board_modules_have_no_import_cycle():
 
 
 @pytest.mark.parametrize("module", ["interfaces", "raw_node"])
-@pytest.mark.costly(fast_cases=1)
+@pytest.mark.costly
 def test_host_only_modules_of_the_core_are_neither_frozen_nor_imported_by_board_code(module):
     assert "/raftnow/raft/core.py" in firmware_files()
     assert f"/raftnow/raft/{module}.py" not in firmware_files()

@@ -38,6 +38,7 @@ def run_mutants(only=""):
 
 
 @pytest.mark.parametrize("mutant", catalogue(), ids=lambda mutant: mutant.name)
+@pytest.mark.costly(fast_cases=3)
 def test_each_mutant_applies_and_its_killers_exist(mutant):
     # `texts` raises if the mutant does not apply, and `find` raises if a killer does not exist.
     assert mutant.texts()

@@ -203,6 +203,7 @@ def test_a_router_moves_the_collector_and_the_nodes_follow():
     assert max(times_ms) < 12000, times_ms
 
 
+@pytest.mark.costly
 def test_frames_on_other_channels_do_not_count_as_lost():
     """Nodes often scan for a missing collector. These scans must not show up as frame loss."""
     world = settled_world(1)

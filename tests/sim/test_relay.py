@@ -511,7 +511,7 @@ def test_far_nodes_write_through_two_relay_nodes_that_cannot_sense_each_other():
 
 
 @pytest.mark.parametrize("loss", [0, 0.05])
-@pytest.mark.costly(fast_cases=1)
+@pytest.mark.costly
 def test_relay_setting_changes_no_frame_in_a_fully_connected_cluster(loss):
     """This covers the first start, writes, a failover, a dead node and a node that joins."""
     sent = []

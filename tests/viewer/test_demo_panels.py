@@ -175,6 +175,7 @@ def test_titles_of_a_partition_stay_on_their_sides_in_a_small_window(window, qtb
         assert left + width < side_right - margin
 
 
+@pytest.mark.costly
 def test_example_replaces_the_users_app_and_its_output(open_window, qtbot, tmp_path):
     app = {"app": b"async def main(c):\n  print('mine')"}
     with Demo(3, app=app, file=tmp_path / "cluster.toml") as demo:

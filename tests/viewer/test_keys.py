@@ -102,6 +102,7 @@ def test_every_shortcut_triggers_its_action(open_window, cluster, simulated, qtb
         qtbot.waitUntil(has_changed)
 
 
+@pytest.mark.costly
 def test_shortcuts_work_while_their_menu_is_open(window, qtbot):
     """Left and Right are exempt: they open the adjacent menu."""
     pressed = []

@@ -73,6 +73,7 @@ def test_corrupt_preferences_are_ignored(open_window, cluster, load_preferences)
     assert window.appearance.percent == 100
 
 
+@pytest.mark.costly
 def test_click_on_a_log_entry_shows_its_frame(window, qtbot):
     submit(window, qtbot, "set", 2, 34)
     window.commands.by_name["details"].trigger()
@@ -161,6 +162,7 @@ def test_node_health_is_shown_and_recorded(window, qtbot, cluster, tmp_path):
     assert load_history(tmp_path / "one.raftlog").model.nodes[3].wear["years"] == 1
 
 
+@pytest.mark.costly
 def test_a_click_on_a_mark_shows_its_frame(window, qtbot):
     topology = window.topology
     window.commands.by_name["details"].trigger()

@@ -159,6 +159,7 @@ def test_a_recording_is_opened_from_the_menu(recorded, qtbot, tmp_path, monkeypa
     assert not replay_window.isVisible()
 
 
+@pytest.mark.costly
 def test_only_the_first_alarm_saves_a_recording(recorded, qtbot, tmp_path):
     recorded.history.model.alarms += 1
 

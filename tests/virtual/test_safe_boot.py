@@ -93,19 +93,20 @@ def plant_at_import(text):
     return {path: built_source(path) + f"\n{text}\n"}
 
 
+# These are functions, because building the firmware would slow down the collection of all tests.
 BROKEN = {
-    "a module lacks an imported name": ({"firmware/board/start.py": ""}, "ImportError"),
-    "a module raises": (plant_at_import("raise RuntimeError('planted')"), "RuntimeError"),
-    "a module exits": (plant_at_import("raise SystemExit"), "SystemExit"),
-    "a module takes all memory": (plant_at_import("x = bytearray(10**7)"), "MemoryError"),
+    "a module lacks an imported name": (lambda: {"firmware/board/start.py": ""}, "ImportError"),
+    "a module raises": (lambda: plant_at_import("raise RuntimeError('planted')"), "RuntimeError"),
+    "a module exits": (lambda: plant_at_import("raise SystemExit"), "SystemExit"),
+    "a module takes all memory": (lambda: plant_at_import("x = bytearray(10**7)"), "MemoryError"),
 }
 
 
 @pytest.mark.parametrize("what", BROKEN)
 def test_broken_firmware_restarts_three_times_and_then_stays_at_the_prompt(boards, what):
-    # `planted` breaks the firmware, and `why` is the error text that it causes.
-    planted, why = BROKEN[what]
-    start_board(boards, planted)
+    # `plant` breaks the firmware, and `why` is the error text that it causes.
+    plant, why = BROKEN[what]
+    start_board(boards, plant())
     console = wait_for_prompt(boards)
     assert boards.boots("board") == CRASHES_MAX + 1
     assert console.count(why) >= CRASHES_MAX
