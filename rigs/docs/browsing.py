@@ -31,6 +31,10 @@ SHOTS = {
     "phone.png": (390, 720, ""),
     "wall.png": (900, 420, "#wall"),
 }
+_LEADER_IN_TITLE = """other => {
+  const id = Number(title.textContent.match(/^Node ([0-9]+) leads/)?.[1]);
+  return id !== other && id;
+}"""
 
 
 @contextlib.contextmanager
@@ -99,14 +103,9 @@ def serving(cluster_file: pathlib.Path, port: int) -> Iterator[str]:
 
 def wait_for_leader(page: "Page", other_than: int = 0) -> int:
     """Wait until `page` shows a leader that is not node `other_than`, and return its id."""
-    # Wait for a title like "Node 3 leads" that does not contain `old`. If any leader will do, `old`
-    # is "none", which excludes no title.
-    page.wait_for_function(
-        "old => /^Node [0-9]+ leads/.test(title.textContent) && !title.textContent.includes(old)",
-        arg=other_than or "none",
-        timeout=WAIT_MS,
-    )
-    return int(page.inner_text("#title").split()[1])
+    # The id comes from the wait itself, because the title may change before a second look.
+    leader = page.wait_for_function(_LEADER_IN_TITLE, arg=other_than, timeout=WAIT_MS)
+    return leader.json_value()
 
 
 def take(folder: pathlib.Path) -> None:
