@@ -19,7 +19,7 @@ from rigs.ports import free_tcp_port
 if TYPE_CHECKING:
     from playwright.sync_api import Browser, Page
 
-CHROMIUM = shutil.which(os.environ.get("CHROMIUM", "chromium")) or shutil.which("google-chrome")
+CHROMIUM = shutil.which(os.environ.get("CHROMIUM") or "chromium") or shutil.which("google-chrome")
 _DISABLED_FEATURES = ("quic", "background-networking", "component-update", "sync", "gpu")
 APP = ROOT / "examples" / "lamp.py"
 # `WAIT_MS` is a generous timeout, because a browser runs in real time and the host may be slow.

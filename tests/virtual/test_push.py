@@ -140,7 +140,7 @@ def test_pushed_app_runs_and_is_rolled_back_if_it_fails(site):
 
 
 def test_an_app_that_fills_the_flash_and_nvs_can_be_replaced(site_with_slow_flash):
-    """A node reserves flash while its first app runs. No real flash fills up before that."""
+    """A node reserves flash while its first app runs. An instant flash would fill up first."""
     site = site_with_slow_flash
     run_cli("app", "push", write(site.folder / "fills", {"example.py": FILLS}), on=site)
     wait_until(lambda: all("FULL" in console for console in site.consoles()), 2 * WAIT_S)

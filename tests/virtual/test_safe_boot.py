@@ -93,7 +93,7 @@ def plant_at_import(text):
     return {path: built_source(path) + f"\n{text}\n"}
 
 
-# These are functions, because building the firmware would slow down the collection of all tests.
+# Deferred by lambdas, because building the firmware would slow down the collection of all tests.
 BROKEN = {
     "a module lacks an imported name": (lambda: {"firmware/board/start.py": ""}, "ImportError"),
     "a module raises": (lambda: plant_at_import("raise RuntimeError('planted')"), "RuntimeError"),
