@@ -29,7 +29,6 @@ RUNS :=
 SECONDS :=
 SEED :=
 SEEDS :=
-STATES :=
 FOR := viewer flash web
 
 # The tests read this variable (rigs/interpreter.py).
@@ -44,7 +43,7 @@ DOCS_NEEDS := $(VENV)/docs.installed build/npm/fetched
 
 .DEFAULT_GOAL := help
 .PHONY: help demo weather alarm flash collector viewer web setup test test-all flaky bare \
-	lint sim fuzz shrink explore spec powercuts mutants \
+	lint sim fuzz shrink spec powercuts mutants \
 	soak home-assistant bench costs ram regen screenshots platforms docs lock images libraries qt clean
 
 help:
@@ -109,9 +108,6 @@ fuzz: $(VENV)/flash.installed ## RUNS=n simulator runs, until one violates an in
 
 shrink: $(VENV)/flash.installed ## reduce the failing fuzz run SEED=n to a short scenario
 	@$(RIGS) shrink $(SEED) $(PROFILE:%=--profile %) $(NODES:%=--nodes %) $(SECONDS:%=--seconds %) $(ARGS)
-
-explore: $(VENV)/base.installed ## visit the states that three nodes can reach, up to STATES=n
-	@$(RIGS) explore $(STATES:%=--states %) $(ARGS)
 
 spec: $(VENV)/base.installed ## check the TLA+ specification, and runs against it; TLA2TOOLS=its jar
 	@$(RIGS) spec $(SEED:%=--seed %) $(ARGS)

@@ -5,7 +5,6 @@ The make targets run them through __main__.py: `python -m rigs --help`.
 virtual/             virtual boards: the firmware in MicroPython processes, and soak tests on them
 fuzz/                simulator runs with random faults, and the shrinking of a failing one
 mutants/             puts known bugs into the firmware; the tests must detect each
-explore/             visits every state that three cores can reach
 spec/                model-checks spec/*.tla, and validates simulator runs against it
 flaky.py             runs the fast tests with other seeds, and in other orders
 bare.py              runs the tests with system libraries, programs and fonts hidden

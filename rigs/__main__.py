@@ -125,17 +125,6 @@ def shrink(
 
 
 @group.command()
-def explore(
-    states: Annotated[int, typer.Option(min=1, help="Stop after this many states.")] = 1_500_000,
-    seconds: Annotated[float, typer.Option(min=1, help="Stop after this many seconds.")] = 600,
-) -> None:
-    """Visit every state that three nodes can reach, up to a limit."""
-    from rigs.explore.search import explore as run
-
-    report(run(states, seconds, on_progress=progress))
-
-
-@group.command()
 def spec(
     parts: Annotated[
         list[str] | None,

@@ -19,6 +19,7 @@ COSTLY = {
     "test_gateway_sends_in_small_bursts",
     "test_gateway_that_the_broker_rejects_is_replaced_only_after_a_minute",
     "test_idle_learner_can_be_promoted_at_any_moment_while_a_voter_is_dead",
+    "test_leader_brings_every_follower_up_to_date_after_any_faults",
     "test_leadership_that_keeps_coming_back_is_yielded_ever_more_rarely",
     "test_no_node_has_a_quorum_while_heartbeats_arrive_but_entries_do_not",
     "test_node_with_vote_false_never_becomes_a_voter",

@@ -1,7 +1,6 @@
 """Raft's safety invariants: Figure 3 of the paper, and single-server membership changes.
 
-The simulator (invariants.py) and the state space explorer (rigs.explore) share this checker. It
-inspects a core after each step, and compares each committed entry only once.
+The checker inspects a core after each step, and compares each committed entry only once.
 """
 
 from collections import Counter
