@@ -16,7 +16,7 @@ import raftnow
 
 # The folder that contains raft/, firmware/ and boot.py: a clone, or the installed package.
 ROOT = pathlib.Path(__file__).resolve().parent.parent
-# DATA holds recordings, images and virtual boards' files. In a clone, `make clean` deletes it.
+# DATA holds recordings, images and other downloads. In a clone, `make clean` deletes it.
 IN_CLONE = (ROOT / "Makefile").exists()
 DATA = ROOT / "build" if IN_CLONE else platformdirs.user_data_path("raftnow")
 FOLDERS = ("raft", "firmware", "collector")  # folders with code for boards

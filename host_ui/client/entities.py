@@ -1,8 +1,8 @@
 """Home Assistant's components: what an entry of `entities` in cluster.toml means for a gateway.
 
 A gateway knows only the default entity of each type of value. `expand` gives it everything else, in
-the form that firmware.config.gateway describes. tests/firmware/home_assistant.py checks the tables
-here against Home Assistant's own.
+the form that firmware.config.gateway describes. A test checks the tables here against Home
+Assistant's own.
 """
 
 import difflib

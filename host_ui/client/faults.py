@@ -268,7 +268,7 @@ def examples(node: int, others: Sequence[int]) -> Iterator[Fault]:
 
 
 class PowerSwitch(Protocol):
-    """What powers simulated or virtual nodes off and on."""
+    """What powers simulated nodes off and on."""
 
     def kill(self, node: int, /) -> None:
         """Power `node` off.

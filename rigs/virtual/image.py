@@ -22,6 +22,7 @@ from rigs.interpreter import installed_micropython
 
 HERE = Path(__file__).resolve().parent
 LAYOUTS = {"raft": partitions.RAFTNOW, "stock": partitions.STOCK}
+_SECTOR_BYTES = 4096
 ENVIRONMENT = {
     "MICROPYPATH": f"{HERE}:.frozen",
     "TZ": "UTC0",
@@ -80,14 +81,16 @@ def create(path: Path, files: dict | None = None, layout: str = "raft") -> None:
 def create_blank(path: Path, table: Sequence[PartitionEntry]) -> None:
     """Write the image of an erased flash with this partition table.
 
-    Application partitions are left as holes in the file, so that they take no disk space.
+    Of an application partition, only the first sector is written. The rest is a hole in the file,
+    which takes no disk space. The erased header names no chip, so `raftnow flash` keeps the
+    board's firmware.
     """
     with open(path, "wb") as image:
         image.write(b"\xff" * partitions.TABLE_ADDRESS + partitions.pack(table))
         for partition in partitions.with_file_system(table):
-            if partition.type != partitions.TYPE_APP:
-                image.seek(partition.address)
-                image.write(b"\xff" * partition.size)
+            is_application = partition.type == partitions.TYPE_APP
+            image.seek(partition.address)
+            image.write(b"\xff" * (_SECTOR_BYTES if is_application else partition.size))
 
 
 def read_partitions(path: Path) -> list[PartitionEntry]:

@@ -1,7 +1,7 @@
 """Estimates of the heap that an app's code takes, compared with what an app may hold.
 
 The estimates cover the imported modules, not the data that the app creates when it runs.
-tests/image/test_frozen_apps.py compares them with the official MicroPython image.
+A test compares them with the official MicroPython image.
 """
 
 from collections.abc import Collection, Iterator

@@ -1,7 +1,7 @@
 """The `raftnow measure` command: benchmarks a board, and compares it with the timing model.
 
-The project has no physical boards. Users' measurements show where the simulator, the benchmarks and
-the virtual boards are inaccurate.
+The project has no physical boards. Users' measurements show where the simulator and the benchmarks
+are inaccurate.
 """
 
 import ast
@@ -168,9 +168,7 @@ def _prepare(board: SerialBoard) -> dict:
             f"the board at {board.port} does not have our firmware: run 'raftnow flash' first"
         )
     board.run(CODE.read_text("utf-8"))
-    is_virtual = identity.number is None
-    kind = "a virtual board" if is_virtual else identity.machine
-    return {"board": kind, "MicroPython": _evaluate(board, "repr(os.uname().version)")}
+    return {"board": identity.machine, "MicroPython": _evaluate(board, "repr(os.uname().version)")}
 
 
 def _evaluate(board: SerialBoard, call: str) -> Any:

@@ -1,36 +1,22 @@
 """The choice of the serial ports on which a command works."""
 
-import json
-import pathlib
-
 from raftnow.host_ui.client.usb import ports
 from raftnow.host_ui.client.usb.ports import Port
 from raftnow.tools.boards import BoardError
 
 
-def _virtual_port(path: pathlib.Path) -> Port:
-    """Return the Port of a virtual board (see rigs/virtual/process.py)."""
-    settings = json.loads(path.with_name("settings.json").read_text("utf-8"))
-    return Port(str(path), mac=settings["mac"])
-
-
-def choose(
-    named: list[str] | None, want_all: bool, cluster: str = "", suggests_all: bool = True
-) -> list[Port]:
+def choose(named: list[str] | None, want_all: bool, suggests_all: bool = True) -> list[Port]:
     """Select the ports to work on.
 
     Args:
         named: Port names given by the user. If empty, ports are discovered.
         want_all: Accept more than one discovered port.
-        cluster: The cluster file. If its folder holds virtual boards, only their ports are found.
         suggests_all: Whether the error about several boards suggests the option --all.
 
     Raises:
         BoardError: No board was found, or several without `want_all`.
     """
-    virtual = sorted(pathlib.Path(cluster).parent.glob("*/port")) if cluster else []
-    available = [_virtual_port(path) for path in virtual] if virtual else ports.find()
-    by_name = {port.name: port for port in available}
+    by_name = {port.name: port for port in ports.find()}
 
     if named:
         return [by_name.get(name) or Port.named(name) for name in named]

@@ -62,7 +62,7 @@ print(json.dumps([
     os.uname().machine,
     is_ours,
     number("joined") == 1,
-    head[12] if head[0] == 0xE9 else None,
+    head[12],
     any(region[0] > 1000000 for region in esp32.idf_heap_info(esp32.HEAP_DATA)),
     frozen,
     number({nvs.APP!r}),
@@ -124,8 +124,8 @@ class BoardIdentity(NamedTuple):
     is_ours: bool = True
     # Whether the board has had a journal since its flash was erased.
     has_joined: bool = True
-    # This number identifies the chip model, as in images.Kind. A virtual board has None.
-    number: int | None = None
+    # The chip model, as in images.Kind.
+    number: int = -1
     has_psram: bool = False
     # This text lists the digests of the app's frozen modules, separated by spaces.
     frozen: str = ""
@@ -134,12 +134,12 @@ class BoardIdentity(NamedTuple):
 
     @property
     def kind(self) -> images.Kind | None:
-        """The chip model, or None for a virtual board."""
-        return None if self.number is None else images.BY_NUMBER.get(self.number)
+        """The chip model, or None if we have no image for it."""
+        return images.BY_NUMBER.get(self.number)
 
     @property
     def model(self) -> str:
-        """The name of the chip for `chips.model`, or "" for a virtual board."""
+        """The name of the chip for `chips.model`, or "" if it is unknown."""
         if self.kind is None:
             return ""
         if self.has_psram:

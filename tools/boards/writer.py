@@ -58,7 +58,7 @@ class ImageWriter:
         if not identity.is_ours:
             return False
         if identity.kind is None:
-            return True  # A virtual board has no image, so it is always current.
+            return True  # We have no image for this chip, so its owner has built the firmware.
 
         file = self._file_for(identity.chip)
         image = self.image(identity.kind, app, file)

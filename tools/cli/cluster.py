@@ -166,7 +166,7 @@ def recover(
     for text in recovery.warnings(survivors, config.names):
         progress(text)
 
-    chosen_port = ports.choose(port, want_all=False, cluster=cluster, suggests_all=False)[0]
+    chosen_port = ports.choose(port, want_all=False, suggests_all=False)[0]
     ConsoleReporter(yes).confirm(
         f"Are the others permanently lost, and should node {survivors.seed_id} continue"
         " without them?"
@@ -207,7 +207,7 @@ def rotate_secret(
     from raftnow.tools.boards.update import usb_targets
 
     config = ClusterConfig.load(cluster)
-    chosen_ports = ports.choose(port, want_all=True, cluster=cluster)
+    chosen_ports = ports.choose(port, want_all=True)
     reporter = ConsoleReporter(yes)
 
     def is_stolen(board: BoardEntry) -> bool:

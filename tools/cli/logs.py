@@ -44,7 +44,7 @@ def logs(
     if port or every:
         if nodes or follow:
             fail("by USB, only the crash log can be read: leave out the nodes and --follow")
-        _read_by_usb(port, every, cluster)
+        _read_by_usb(port, every)
         return
 
     config = ClusterConfig.load(cluster)
@@ -124,11 +124,11 @@ def _print_lines(link: Link, lines: list[Line]) -> None:
         echo(text if line.is_crash_log else with_time(text, line.at_ms, link.now_ms()), sys.stdout)
 
 
-def _read_by_usb(port: list[str] | None, every: bool, cluster: str) -> None:
+def _read_by_usb(port: list[str] | None, every: bool) -> None:
     """Print the crash logs of the chosen boards on USB. Reading them restarts each board."""
     from raftnow.tools.boards import ports, provision
 
-    chosen = ports.choose(port, every, cluster)
+    chosen = ports.choose(port, every)
     progress("the boards restart now, one after another, so that the cluster keeps working")
     for board in chosen:
         crash_logs = provision.logs(board)

@@ -1,7 +1,7 @@
 """The fake chip and the modules available to an app on a simulated node.
 
-Each node has its own module instances, so `machine.Pin(2)` is a pin of that node. Virtual boards
-also use the modules in `fakes/`, with a different `_chip` (rigs.virtual).
+Each node has its own module instances, so `machine.Pin(2)` is a pin of that node. The modules in
+`fakes/` reach the node only through `_chip`.
 """
 
 import __future__
@@ -126,7 +126,7 @@ class FakeChip:
             "uptime_us": node.uptime_us,
             "high_pins": [pin for pin, out in circuit.outputs.items() if out.get("level") == 1],
         }
-        # These are the contents of machine.mem32. Only virtual boards fill them in.
+        # The contents of machine.mem32.
         self.words: dict = {}
         # This maps each pin to its peripheral, such as a lamp or a button.
         self.parts: dict[int, dict] = {}

@@ -250,7 +250,7 @@ def keep_board_names(owner: str, names: Mapping[str, Any]) -> dict[str, Any]:
 
 def _platform_identity() -> dict[str, object]:
     """Return the `sys` attributes that libraries check to find out which platform they run on."""
-    # These are the values in tests/golden/identity.txt.
+    # The official image reports these values.
     implementation = SimpleNamespace(
         name="micropython",
         version=(*subset.version(), ""),

@@ -39,7 +39,7 @@ It covers Figure 3 of the Raft paper, plus properties of the clients, the radio 
                            for a short time after a request; it relays unasked, or relays votes and
                            vote requests, only when it has long had no leader
     airtime                a node repeats a frame at most 40 times per second, and replayed frames
-                           trigger few Hellos (rigs.fuzz.endurance)
+                           trigger few Hellos
     liveness               within a time limit after the last fault, there is a leader and all
                            stores converge
 

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
         def append(self, __operation: Operation) -> object: ...
 
     class Rng(Protocol):
-        """A source of random numbers, such as rigs.rng.Rng."""
+        """A source of random numbers."""
 
         def below(self, __n: int) -> int: ...
         def pick(self, __some: Sequence[int]) -> int: ...
@@ -57,7 +57,7 @@ class MemoryFlash:
 
     Args:
         sectors: The size in sectors, if no `image` is given.
-        rng: A random source, like rigs.rng.Rng, that chooses the effect of a power cut.
+        rng: A random source that chooses the effect of a power cut.
         image: The initial contents, a bytearray.
 
     Attributes:

@@ -8,8 +8,7 @@
             print(frame.token, deliveries)           # "hello", received by B
 
 The model has no clock and does no I/O: the caller supplies the time in microseconds and a
-`random.Random`, so the same calls with the same seed give the same result. Both the simulator and
-virtual boards use it.
+`random.Random`, so the same calls with the same seed give the same result.
 
 `submit` queues a frame in a station's radio. Its receivers are known only when the transmission
 ends: `next_us` returns the time of the next event, and `advance` returns the events up to a given

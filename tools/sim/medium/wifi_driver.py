@@ -1,4 +1,4 @@
-"""A model of the ESP32's Wi-Fi driver as a station, for simulated nodes and virtual boards.
+"""A model of the ESP32's Wi-Fi driver as a station.
 
 Its times, statuses and errors were measured on the official ESP32_GENERIC v1.27.0 with Espressif's
 driver, in an emulated ESP32 with a WPA2 router. What was not measured is marked as assumed.

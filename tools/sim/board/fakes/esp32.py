@@ -1,4 +1,4 @@
-"""Fake `esp32`: the pins that end a deep sleep. Virtual boards have another module of this name."""
+"""Fake `esp32`: the pins that end a deep sleep."""
 
 import _chip
 import _pin

@@ -91,5 +91,5 @@ localtime = gmtime
 
 
 def mktime(fields: tuple[int, ...]) -> int:
-    # The host's `mktime` uses the time zone, which a virtual board's supervisor has set.
+    # The host's `mktime` uses the time zone, which must be UTC.
     return _host.mktime(fields) - _EPOCH_2000
