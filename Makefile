@@ -29,7 +29,7 @@ RUNS :=
 SECONDS :=
 SEED :=
 SEEDS :=
-FOR := viewer flash web
+FOR := viewer flash
 
 # The tests read this variable (rigs/interpreter.py).
 export RAFTNOW_MICROPYTHON := $(MICROPYTHON)
@@ -37,12 +37,12 @@ export RAFTNOW_MICROPYTHON := $(MICROPYTHON)
 # Debian installs Mosquitto in this folder, which is only on root's PATH.
 export PATH := $(PATH):/usr/sbin
 
-# Without a screen, the demo runs in the terminal and does not need Qt.
+# Without a screen, the demo prints text and does not need Qt.
 SCREEN := $(DISPLAY)$(WAYLAND_DISPLAY)$(filter Darwin,$(shell uname))
 DOCS_NEEDS := $(VENV)/docs.installed build/npm/fetched
 
 .DEFAULT_GOAL := help
-.PHONY: help demo weather alarm flash collector viewer web setup test test-all flaky bare \
+.PHONY: help demo flash collector viewer setup test test-all flaky bare \
 	lint sim fuzz shrink spec powercuts mutants \
 	soak home-assistant bench costs ram regen screenshots platforms docs lock images libraries qt clean
 
@@ -52,14 +52,12 @@ help:
 
 ##@ Use raftnow
 
-demo: $(VENV)/base.installed $(if $(SCREEN),qt) ## try it without hardware; APP=file runs your app, EXAMPLE=integers none
-	@$(RAFTNOW) demo $(if $(APP),--app "$(APP)") $(EXAMPLE:%=--example %) $(NODES:%=--nodes %) $(SECONDS:%=--seconds %) $(ARGS)
+# Two examples need drivers, simulated hardware and named nodes.
+DEMO_weather := --app build/weather --hardware examples/host/weather_hardware.py --nodes garden,cellar,attic,hall
+DEMO_alarm := --app build/alarm --hardware examples/host/alarm_hardware.py --nodes panel,siren,kitchen --learners door
 
-weather: libraries $(if $(SCREEN),qt) ## the demo with a weather station, whose drivers it fetches into build/weather
-	@$(RAFTNOW) demo --app build/weather --hardware examples/host/weather_hardware.py --nodes garden,cellar,attic,hall $(ARGS)
-
-alarm: libraries $(if $(SCREEN),qt) ## the demo with a home alarm, whose driver it fetches into build/alarm
-	@$(RAFTNOW) demo --app build/alarm --hardware examples/host/alarm_hardware.py --nodes panel,siren,kitchen --learners door $(ARGS)
+demo: $(VENV)/base.installed $(if $(SCREEN),qt) $(if $(DEMO_$(EXAMPLE)),libraries) ## try it without hardware; APP=file runs your app, EXAMPLE=weather one of ours
+	@$(RAFTNOW) demo $(if $(APP),--app "$(APP)") $(or $(DEMO_$(EXAMPLE)),$(EXAMPLE:%=--example %)) $(NODES:%=--nodes %) $(SECONDS:%=--seconds %) $(ARGS)
 
 flash: $(VENV)/flash.installed ## make a cluster of the boards on USB; APP=file, PORT=one serial port
 	@$(RAFTNOW) flash $(if $(PORT),--port "$(PORT)",--all) $(if $(APP),--app "$(APP)") $(ARGS)
@@ -70,10 +68,7 @@ viewer: qt ## show your cluster in the desktop viewer
 collector: $(VENV)/flash.installed ## flash one board as a collector, to watch without a cable; PORT=its serial port
 	@$(RAFTNOW) flash --role collector $(if $(PORT),--port "$(PORT)") $(ARGS)
 
-web: $(VENV)/web.installed ## show your cluster in a browser
-	@$(RAFTNOW) web $(ARGS)
-
-setup: $(FOR:%=$(VENV)/%.installed) ## only install what the commands need; FOR=web: for one extra
+setup: $(FOR:%=$(VENV)/%.installed) ## only install what the commands need; FOR=flash: for one extra
 
 ##@ Test it
 
@@ -141,7 +136,7 @@ platforms: $(VENV)/test.installed ## test the wheel on emulated Windows and Rasp
 regen: $(VENV)/test.installed images ## update the generated parts of docs/ and the scenarios; read the diff
 	@$(RIGS) regen
 
-screenshots: qt $(VENV)/test.installed $(VENV)/docs.installed ## take the screenshots in docs/
+screenshots: qt $(VENV)/test.installed $(DOCS_NEEDS) ## take the screenshots in docs/
 	@$(RIGS) screenshots
 
 docs: $(DOCS_NEEDS) ## build the website in build/site
@@ -175,7 +170,7 @@ $(VENV)/stubs.installed: requirements/stubs.txt $(VENV)/base.installed
 	@touch $@
 
 # A lock file omits the packages of those that are installed before it.
-$(VENV)/test.installed: $(VENV)/viewer.installed $(VENV)/flash.installed $(VENV)/web.installed
+$(VENV)/test.installed: $(VENV)/viewer.installed $(VENV)/flash.installed
 $(VENV)/docs.installed: $(VENV)/flash.installed
 $(VENV)/%.installed: requirements/%.txt $(VENV)/base.installed
 	@$(call PROGRESS,installing $<) $(PIP) --no-build-isolation --requirement $<
@@ -208,8 +203,8 @@ EXPORT := uv export --quiet --no-header --no-annotate --no-emit-project --no-def
 WITHOUT = $$(sed -n 's/^\([^ ]*\)==.*/--no-emit-package \1/p' $(1:%=requirements/%.txt))
 lock: ## update requirements/ from pyproject.toml; needs uv
 	$(EXPORT) --group build --output-file requirements/base.txt
-	for extra in viewer flash web; do $(EXPORT) --extra $$extra $(call WITHOUT,base) --output-file requirements/$$extra.txt; done
-	$(EXPORT) --only-group test $(call WITHOUT,base viewer flash web) --output-file requirements/test.txt
+	for extra in viewer flash; do $(EXPORT) --extra $$extra $(call WITHOUT,base) --output-file requirements/$$extra.txt; done
+	$(EXPORT) --only-group test $(call WITHOUT,base viewer flash) --output-file requirements/test.txt
 	$(EXPORT) --only-group docs $(call WITHOUT,base flash) --output-file requirements/docs.txt
 	for group in lint stubs; do $(EXPORT) --only-group $$group $(call WITHOUT,base) --output-file requirements/$$group.txt; done
 

@@ -1,10 +1,10 @@
-"""Text views of a cluster: the terminal UI, or one line per event."""
+"""A cluster or a recording as text, with one line per event."""
 
 import contextlib
 import os
 import sys
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 
 from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.printing import echo, printable
@@ -33,40 +33,21 @@ def suppress_interruption() -> Iterator[None]:
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
 
 
-def has_terminal() -> bool:
-    """Return whether the terminal UI can run. Textual draws on standard error."""
-    return all(stream and stream.isatty() for stream in (sys.stdin, sys.stdout, sys.stderr))
-
-
 def watch(
-    cluster: ClusterConfig,
-    seconds: float = 0,
-    plain: bool = False,
-    record: str | None = None,
-    with_output: bool = False,
-    hints: Sequence[str] = (),
+    cluster: ClusterConfig, seconds: float = 0, record: str | None = None, with_output: bool = False
 ) -> None:
-    """Show `cluster` in the terminal UI, or as plain lines if there is no terminal.
+    """Print the events of `cluster` as they happen.
 
     Args:
         cluster: The cluster to watch.
         seconds: How long to run; 0 until the user stops it.
-        plain: Print lines even in a terminal.
         record: The path of a new recording to write, if any.
         with_output: Show what the nodes print among the events.
-        hints: Lines that were printed earlier. The terminal UI covers them, so it repeats them.
 
     Raises:
         LinkError: If the collector's address is unusable.
         RecordingError: If the recording cannot be written.
     """
-    if not plain and has_terminal():
-        from raftnow.host_ui.terminal import Terminal
-
-        with Watch(cluster, record, with_output) as watching:
-            Terminal(watching, seconds, hints).run()
-        return
-
     with suppress_interruption(), Watch(cluster, record, with_output) as watching:
         runs_forever = not seconds
         while runs_forever or watching.link.now_ms() - watching.started_ms < seconds * 1000:

@@ -4,7 +4,7 @@ On the keypad, 1234* arms it and 1234# disarms it. The nodes are named panel, si
 door. Flash the door with `--no-vote`, so that it may sleep.
 
 It needs bme280.py, from the package micropython-bme280 on PyPI, in a folder `lib` beside this file.
-`make alarm` fetches that, and starts the demo.
+`make demo EXAMPLE=alarm` fetches that, and starts the demo.
 """
 
 import asyncio

@@ -1,8 +1,8 @@
 """A weather station: nodes with a BME280 measure, and nodes with an SSD1306 show all readings.
 
 It needs two drivers in a folder `lib` beside this file: bme280.py and ssd1306.py, from the packages
-micropython-bme280 and micropython-ssd1306 on PyPI. `make weather` fetches them, and starts the
-demo. docs/how-to/home-assistant.md shows the readings in Home Assistant.
+micropython-bme280 and micropython-ssd1306 on PyPI. `make demo EXAMPLE=weather` fetches them, and
+starts the demo. docs/how-to/home-assistant.md shows the readings in Home Assistant.
 """
 
 import asyncio

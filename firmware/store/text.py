@@ -1,4 +1,4 @@
-"""Values as text: one rule for the command line, the viewer, the web UI and MQTT.
+"""Values as text: one rule for the command line, the viewer and MQTT.
 
 Text takes the type that its key already has, if it can. For a new key, it takes the type that it
 looks like:

@@ -22,7 +22,7 @@ FIELDS = ("type", "node")  # A user can filter events by these fields.
 class Event:
     """Something that has happened. `node` is None if it concerns no particular node.
 
-    The viewer and the web UI show an event that `is_detail` only to a user who asks for details.
+    The viewer and the demo page show an event that `is_detail` only to a user who asks for details.
     """
 
     at_ms: int

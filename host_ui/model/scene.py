@@ -1,4 +1,4 @@
-"""The topology view as plain data, which both the viewer and the web UI draw."""
+"""The topology view as plain data, which both the viewer and the demo page draw."""
 
 import math
 from collections.abc import Collection, Iterable, Iterator

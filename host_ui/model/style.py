@@ -1,4 +1,4 @@
-"""The colours, signs and subtitles of the viewer and the web UI.
+"""The colours, signs and subtitles of the viewer and the demo page.
 
 Frames and terms use the Okabe-Ito palette, which is colour-blind safe. Colour is never the only
 cue: there is always a shape or a label, too. Text does not use the palette, because most of its

@@ -1,4 +1,4 @@
-"""A live cluster, as the terminal and the web server follow it."""
+"""A live cluster, followed without a window."""
 
 from typing import Self
 

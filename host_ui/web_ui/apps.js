@@ -1,4 +1,4 @@
-// The in-browser demo's examples, editor and app output.
+// The examples, the editor and the app's output.
 //
 // Each example has its own draft in the browser's local storage, so choosing another example or
 // closing the page loses no text.

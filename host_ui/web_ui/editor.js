@@ -1,4 +1,4 @@
-// The code editor: CodeMirror, which rigs/docs/demo_page.py bundles into this file.
+// The code editor: CodeMirror, which the website's build bundles into this file.
 
 import { defaultKeymap, history, historyKeymap, indentWithTab } from "@codemirror/commands";
 import { pythonLanguage } from "@codemirror/lang-python";

@@ -1,9 +1,6 @@
-"""The web UI's presenter. View states and commands are plain, JSON-serializable data."""
+"""The demo page's presenter. View states and commands are plain, JSON-serializable data."""
 
-import inspect
-import time
 from collections.abc import Callable, Collection
-from typing import Any
 
 from raftnow.host_ui.client.faults import FaultError, parse
 from raftnow.host_ui.client.link import Link, clock_ms
@@ -17,7 +14,6 @@ from raftnow.host_ui.model.lessons import FLIGHT_MS, LESSONS, Lesson
 from raftnow.host_ui.model.log_table import log_table
 from raftnow.host_ui.model.model import Model
 from raftnow.host_ui.model.node_actions import NodeActions, is_news
-from raftnow.host_ui.model.node_state import NodeState
 from raftnow.host_ui.model.player import Player
 from raftnow.host_ui.model.progress import write
 from raftnow.host_ui.model.scene import (
@@ -42,22 +38,18 @@ EVENTS_MAX = 60
 MARKS_MAX = 60
 # At most this many entries of each node's log are shown.
 ENTRIES_MAX = 16
-NUMBER_MAX = 1 << 53  # JavaScript's integers are exact up to this value.
 
 
 class Presenter:
     """Builds the view states for one browser page, and executes its commands.
 
     Args:
-        link: The connection to the cluster.
+        link: The connection to the simulated nodes.
         live: The history of everything received over `link`.
-        run_scenario: `run_scenario(name)` runs a lesson and returns its History. None disables
-            lessons.
+        run_scenario: `run_scenario(name)` runs a lesson and returns its History.
     """
 
-    def __init__(
-        self, link: Link, live: Live, run_scenario: Callable[[str], History] | None = None
-    ) -> None:
+    def __init__(self, link: Link, live: Live, run_scenario: Callable[[str], History]) -> None:
         self._link = link
         self._live = live
         self._run_scenario = run_scenario
@@ -67,7 +59,6 @@ class Presenter:
         self._commands: list[Command] = []
         # These notices are still to be shown to the user. Each is a pair of a kind and a text.
         self._notices: list[tuple[str, str]] = []
-        self._executed = 0  # number of commands from the page
         # This many lines of output have been sent already.
         self._sent_lines = 0
         self._clears = live.output.clears  # the value of `output.clears` in the last view state
@@ -132,8 +123,6 @@ class Presenter:
             "time": self._time_state(),
             "lesson": self._lesson_state(self._lesson) if self._lesson else None,
             "notices": self._take_notices(),
-            # This counts the finished commands. If the page has sent more, a result is pending.
-            "finished": self._executed - len(self._commands),
         }
 
     def _switch_to(self, model: Model) -> bool:
@@ -194,7 +183,7 @@ class Presenter:
         term = "" if node.term is None else f"term {node.term}"
         return card._asdict() | {
             "parts": [_part_state(part) for part in card.parts],
-            "facts": [term, _memory_text(node), node.app_error],
+            "facts": [term, node.app_error],
             # "power" is left out, because the card has a switch for it.
             "offers": [offer for name, offer in offers.items() if name != "power"],
         }
@@ -285,28 +274,13 @@ class Presenter:
 
     # Commands.
 
-    def execute(self, command: object) -> None:
-        """Execute a user command. Errors are reported as notices in the next view state.
-
-        Args:
-            command: Untrusted. A list [name, *args], which stands for the call `do_<name>(*args)`.
-        """
-        self._executed += 1
+    def execute(self, name: str, *args: object) -> None:
+        """Call `do_<name>(*args)`. Errors are reported as notices in the next view state."""
         try:
-            method, args = self._parse(command)
-            method(*args)
+            getattr(self, f"do_{name}")(*args)
             self._link.flush()
         except (FaultError, ValueError) as error:
             self._notices.append(("bad", str(error)))
-
-    def _parse(self, command: object) -> tuple[Callable, list]:
-        """Return the method and the arguments of an untrusted `command`. Raises ValueError."""
-        if isinstance(command, list | tuple) and command:
-            name, *args = command
-            method = getattr(self, f"do_{name}", None) if isinstance(name, str) else None
-            if method is not None and _matches_signature(method, args):
-                return method, args
-        raise ValueError("the page has sent a malformed command: reload it")
 
     def do_set(self, key: str, value: str) -> None:
         """Set a key. Both arguments are parsed as user input."""
@@ -316,20 +290,12 @@ class Presenter:
         """Delete a key."""
         self._commands.append(write(self._link, self._live.model, "delete", read_key(key)))
 
-    def do_set_time(self) -> None:
-        """Give the cluster the time of day of the host that serves the page."""
-        self._commands.append(self._link.client.set_time(time.time(), self._link.now_ms()))
-
     def do_fault(self, words: str) -> None:
         """Inject a fault into simulated nodes. `words` describes it, for example "kill 3"."""
-        if not self._simulated:
-            raise FaultError("the web UI can only inject faults into simulated nodes")
         self._commands += self._actions.do(parse(words), self._link.now_ms())
 
     def do_set_input(self, node: int, pin: int, value: float) -> None:
         """Set an input of a simulated node: a button (1 pressed, 0 released) or a slider."""
-        if not self._simulated:
-            raise FaultError("only simulated nodes have inputs that the web UI can set")
         self._simulated.set_input(node, pin, value)
 
     def do_go(self, at_ms: float) -> None:
@@ -349,7 +315,7 @@ class Presenter:
         self._use_player(Player(self._live, live=True))
 
     def do_lesson(self, name: str) -> None:
-        if self._run_scenario is None or name not in LESSONS:
+        if name not in LESSONS:
             raise ValueError(f"there is no lesson “{name}” here")
         player = Player(self._run_scenario(name), live=False)
         self._lesson = Lesson(name, player)
@@ -368,30 +334,6 @@ class Presenter:
         """Play a lesson until its next step."""
         if self._lesson:
             self._lesson.resume()
-
-
-def _matches_signature(method: Callable, args: list) -> bool:
-    """Return whether `args` have the types in the signature of `method`, and are not huge."""
-    kinds = [parameter.annotation for parameter in inspect.signature(method).parameters.values()]
-    if len(args) != len(kinds):
-        return False
-    return all(_is_valid(arg, kind) for arg, kind in zip(args, kinds, strict=True))
-
-
-def _is_valid(arg: Any, kind: type) -> bool:
-    """Return whether `arg` has the type `kind`. A number must also lie within ±NUMBER_MAX."""
-    if kind is str:
-        return type(arg) is str
-    allowed = (int, float) if kind is float else (kind,)
-    # The comparison also rejects NaN.
-    return type(arg) in allowed and abs(arg) < NUMBER_MAX
-
-
-def _memory_text(node: NodeState) -> str:
-    if node.free_kb is None:
-        return ""
-    text = f"{node.free_kb} KB free for the app, lowest {node.lowest_free_kb} KB"
-    return f"⚠ {text}" if node.is_low_on_memory else text
 
 
 def _part_state(part: dict) -> dict:

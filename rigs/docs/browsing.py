@@ -1,36 +1,28 @@
-"""Take the web UI's screenshots for docs/, from `raftnow web` on the demo, in Chromium."""
+"""Open the demo page in Chromium, for its tests and its screenshots in docs/."""
 
 import contextlib
+import functools
+import http.server
 import os
 import pathlib
 import shutil
-import signal
-import subprocess
-import sys
+import tempfile
+import threading
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from raftnow.host_ui.client.errors import UserError
-from raftnow.host_ui.client.link import Link
-from raftnow.tools.build import DATA, ROOT
-from raftnow.tools.demo.demo import Demo
-from rigs.ports import free_tcp_port
+from rigs.docs import demo_page
 
 if TYPE_CHECKING:
     from playwright.sync_api import Browser, Page
 
 CHROMIUM = shutil.which(os.environ.get("CHROMIUM") or "chromium") or shutil.which("google-chrome")
 _DISABLED_FEATURES = ("quic", "background-networking", "component-update", "sync", "gpu")
-APP = ROOT / "examples" / "lamp.py"
 # `WAIT_MS` is a generous timeout, because a browser runs in real time and the host may be slow.
 WAIT_MS = 120_000
-# This maps the file name of each screenshot to its width, its height and the part of the web UI
-# that it shows.
-SHOTS = {
-    "browser.png": (1100, 720, ""),
-    "phone.png": (390, 720, ""),
-    "wall.png": (900, 420, "#wall"),
-}
+# The width and height of each screenshot.
+SHOTS = {"browser.png": (1100, 720), "phone.png": (390, 720)}
 _LEADER_IN_TITLE = """other => {
   const id = Number(title.textContent.match(/^Node ([0-9]+) leads/)?.[1]);
   return id !== other && id;
@@ -84,21 +76,23 @@ def strict_page(browser: "Browser") -> Iterator["Page"]:
         assert not errors, "\n".join(errors)
 
 
+class _Silent(http.server.SimpleHTTPRequestHandler):
+    def log_message(self, format: str, *args: object) -> None:
+        pass
+
+
 @contextlib.contextmanager
-def serving(cluster_file: pathlib.Path, port: int) -> Iterator[str]:
-    """Run `raftnow web` for a `with` block, and yield its URL."""
-    options = ["web", "--cluster", str(cluster_file), "--port", str(port)]
-    command = [sys.executable, "-m", "raftnow", *options]
-    with subprocess.Popen(command, cwd=ROOT, stderr=subprocess.PIPE, text=True) as process:
-        assert process.stderr is not None
+def serve_folder(folder: pathlib.Path) -> Iterator[str]:
+    """Serve `folder` over HTTP, and yield its URL."""
+    handler = functools.partial(_Silent, directory=str(folder))
+    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), handler) as server:
+        thread = threading.Thread(target=server.serve_forever, kwargs={"poll_interval": 0.05})
+        thread.start()
         try:
-            address = f"http://localhost:{port}"
-            first_line = process.stderr.readline()
-            assert address in first_line, first_line
-            yield address + "/"
+            yield f"http://127.0.0.1:{server.server_port}/"
         finally:
-            process.send_signal(signal.SIGINT)
-        assert process.wait(30) == 0, process.stderr.read()
+            server.shutdown()
+            thread.join()
 
 
 def wait_for_leader(page: "Page", other_than: int = 0) -> int:
@@ -110,21 +104,17 @@ def wait_for_leader(page: "Page", other_than: int = 0) -> int:
 
 def take(folder: pathlib.Path) -> None:
     """Save the screenshots in `folder`. They show the lamps lit and the first leader dead."""
-    modules = {APP.stem: APP.read_bytes()}
-    file = DATA / "screenshots" / "cluster.toml"
-    with chromium() as browser, Demo(app=modules, file=file) as demo:
-        with Link.to(demo.cluster) as link, serving(file, free_tcp_port()) as address:
+    with tempfile.TemporaryDirectory() as site:
+        demo_page.make(pathlib.Path(site, "try"))
+        with serve_folder(pathlib.Path(site)) as address, chromium() as browser:
             page = browser.new_page(color_scheme="light")
-            page.goto(address)
+            page.goto(address + "try/")
             first_leader = wait_for_leader(page)
-            link.set(node=None, key="lamp", value=True, timeout_s=30)
-            link.set(node=None, key="goal", value=21, timeout_s=30)
+            page.get_by_role("button", name="lamp on").nth(4).wait_for()
             page.get_by_role("switch", name=f"Power of node {first_leader}").click()
             wait_for_leader(page, other_than=first_leader)
-            for name, (width, height, url_suffix) in SHOTS.items():
+            for name, (width, height) in SHOTS.items():
                 page.set_viewport_size({"width": width, "height": height})
-                page.goto(address + url_suffix)
-                wait_for_leader(page)
                 # Wait for the animations to end.
-                page.wait_for_timeout(2000)
+                page.wait_for_timeout(3000)
                 page.screenshot(path=folder / name)

@@ -121,7 +121,7 @@ def make(folder: Path) -> int:
     # Add up the size of the initial download. Leave out the compiler, which is loaded on first use.
     downloads = (file for file in folder.rglob("*") if file.is_file() and file.name not in COMPILER)
     size = sum(file.stat().st_size for file in downloads)
-    (folder / "source.json").write_text(json.dumps({"bytes": size}))
+    (folder / "size.json").write_text(json.dumps({"bytes": size}))
     return size
 
 

@@ -6,9 +6,7 @@ import pytest
 
 import raftnow
 from raftnow.firmware.store.kvstore import set_command
-from raftnow.host_ui import terminal
 from raftnow.host_ui.model.watch import Watch
-from raftnow.host_ui.web_ui.presenter import Presenter
 from raftnow.tools.sim.environment import OUTSIDER
 from raftnow.tools.sim.node import mac_of
 from tests.support.cli import run_cli
@@ -140,29 +138,24 @@ def test_stale_get_command_warns_if_its_node_has_no_quorum(demo, situation):
 @pytest.mark.costly(fast_cases=1)
 def test_viewers_warn_within_five_seconds_only_if_they_are_behind(demo, situation):
     with Watch(demo.cluster) as watching:
-        presenter = Presenter(watching.link, watching.live)
         events = []
 
-        def warnings_after(seconds):
-            """Run for `seconds`. Return whether the web page and the terminal each warn."""
+        def warns_after(seconds):
+            """Run for `seconds`. Return whether the views warn."""
             for _ in range(round(seconds / 0.05)):
                 events.extend(event.text for event in watching.poll())
                 demo.sleep(0.05)
-            texts = (
-                presenter.view_state()["error"],
-                terminal._status_line(watching.live, watching.link),
-            )
-            return ["may be out of date" in text for text in texts]
+            return "may be out of date" in watching.live.warning
 
-        assert warnings_after(2) == [False, False]
+        assert not warns_after(2)
 
-        # If the cut leaves the client behind, both viewers warn, and one event reports it.
+        # If the cut leaves the client behind, the views warn, and one event reports it.
         # Otherwise, no warning may appear even well after the five seconds.
         cut_and_write(demo, situation)
         is_behind = situation in BEHIND
-        assert warnings_after(5.1 if is_behind else 8) == [is_behind, is_behind]
+        assert warns_after(5.1 if is_behind else 8) == is_behind
         warning_events = [text for text in events if "may be out of date" in text]
         assert len(warning_events) == (1 if is_behind else 0)
 
         heal(demo)
-        assert warnings_after(4) == [False, False]
+        assert not warns_after(4)

@@ -159,7 +159,7 @@ async def main(cluster):
     garden.world.own_app = {"app": source}
     # Only node 1 has a name, "shed". It dies after 3 s, which causes more events about it.
     garden.world.at(garden.world.now_us + 3_000_000, garden.kill, 1)
-    watch(garden.cluster, 6, plain=True)
+    watch(garden.cluster, 6)
     out = capsys.readouterr().out
 
     assert 'shed acquires lock "shed" if it is free' in out

@@ -10,6 +10,7 @@ from raftnow.host_ui.model.active_faults import active_faults
 from raftnow.host_ui.model.watch import Watch
 from raftnow.host_ui.web_ui.presenter import Presenter
 from raftnow.tools.build import ROOT
+from raftnow.tools.demo.browser_demo import run_scenario
 from raftnow.tools.demo.demo import Demo
 from raftnow.tools.demo.running_demo import DemoError, is_running
 from raftnow.tools.sim.board.hardware import attach
@@ -102,7 +103,7 @@ def test_heal_ends_the_faults_of_other_clients_and_their_views_show_that(demo):
     with Watch(demo.cluster) as watching:
         link = watching.link
         model = watching.live.model
-        presenter = Presenter(link, watching.live)
+        presenter = Presenter(link, watching.live, run_scenario)
 
         def wait(condition):
             def holds_after_a_refresh():
@@ -116,7 +117,7 @@ def test_heal_ends_the_faults_of_other_clients_and_their_views_show_that(demo):
         wait(lambda: len(model.followers()) == 3)
         # Cause two faults: cut node 1 off, and have this viewer mute node 2.
         SimulationControl(link).part([[1], [2, 3]])
-        presenter.execute(["fault", "mute 2 1%"])
+        presenter.execute("fault", "mute 2 1%")
         wait(lambda: model.followers() == [2, 3] and active_faults(model, link.now_ms()))
 
         # The last check asks which faults are active at `before_heal_ms`. If it used the current
@@ -134,12 +135,12 @@ def test_fan_of_the_tutorial_has_no_sliders(tmp_path):
         assert sliders_per_node == [2, 2, 0]
 
 
-def test_web_ui_reports_a_rejected_fault(demo):
+def test_page_reports_a_rejected_fault(demo):
     with Watch(demo.cluster) as watching:
         link = watching.link
-        presenter = Presenter(link, watching.live)
+        presenter = Presenter(link, watching.live, run_scenario)
         link.wait_leader(WAIT_S)
-        presenter.execute(["fault", "transfer 9"])
+        presenter.execute("fault", "transfer 9")
 
         assert link.run(link.client.finished, WAIT_S)
         [(severity, _)] = presenter.view_state()["notices"]

@@ -1,4 +1,4 @@
-"""The tour, which the demo plays when it has neither a screen nor a terminal."""
+"""The tour, which the demo plays when it has no screen."""
 
 import re
 import socket

@@ -209,7 +209,7 @@ def test_lines_that_go_back_in_time_are_skipped(tmp_path):
 def test_watch_can_record(tmp_path, capsys):
     path = tmp_path / "watched.raftlog"
     with DemoCluster() as cluster:
-        watch(cluster.cluster, 1.5, plain=True, record=path)
+        watch(cluster.cluster, 1.5, record=path)
     history = load_history(path)
     assert history.model.leader() == 1
     assert len(history.model.nodes) == 5
@@ -224,7 +224,7 @@ def test_watch_can_record(tmp_path, capsys):
         assert text.endswith(event.text)
     # An existing recording is never overwritten.
     with pytest.raises(RecordingError, match="exists already"):
-        watch(cluster.cluster, 1, plain=True, record=path)
+        watch(cluster.cluster, 1, record=path)
 
 
 @pytest.mark.costly

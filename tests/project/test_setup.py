@@ -23,7 +23,6 @@ IMPORTS = {
     "demo": "raftnow.tools.demo.demo",
     "flash": "raftnow.tools.boards.flash",
     "viewer": "raftnow.host_ui.viewer.app",
-    "web": "raftnow.host_ui.web_server",
     "fuzz": "rigs.fuzz.campaign",
     "mutants": "rigs.mutants.campaign",
     "bench": "rigs.bench.report",

@@ -7,7 +7,7 @@ import shutil
 import pytest
 
 from rigs import libraries, official_images
-from tests.support.web_folder import serve_folder
+from rigs.docs.browsing import serve_folder
 
 pytestmark = pytest.mark.real_time
 

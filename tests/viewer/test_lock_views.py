@@ -4,11 +4,10 @@ from dataclasses import replace
 
 import pytest
 
-from raftnow.host_ui import terminal
 from raftnow.host_ui.client.link import Link
+from raftnow.host_ui.model.progress import write
 from raftnow.host_ui.model.store_table import store_table
 from raftnow.host_ui.model.timeline import Live
-from raftnow.host_ui.web_ui.presenter import Presenter
 from raftnow.tools.build import ROOT
 from raftnow.tools.cluster import status
 from tests.support.cli import run_cli
@@ -68,7 +67,7 @@ def test_views_follow_a_lock_to_its_next_holder(demo):
         link.run(lambda: len(live.model.ephemeral_owners()) == 2, 15)
         holder = NAMES[pumping_node(demo) - 1]
         dead = NAMES[first - 1]
-        assert f"{holder} holds pump" in terminal._status_line(live, link)
+        assert live.model.lock_holders() == {"pump": pumping_node(demo)}
 
         listen(link, seconds=1)
         rows = {row.head: row.cells for row in store_table(live.model, link.now_ms())}
@@ -95,10 +94,10 @@ def test_new_key_is_a_string_if_its_entity_needs_one(demo, tmp_path):
     live = Live(demo.cluster.name, 0)
     cluster.save(tmp_path / "cluster.toml")
     with Link.to(cluster, lambda received: live.take((received,))) as link:
-        # Write "off" to new keys: three times from the command line, and once from the web UI.
+        # Write "off" to new keys: three times from the command line, and once as the viewer does.
         for words in ["mode/a"], ["mode/b", "--if", "nothing"], ["plain"]:
             assert run_cli("set", *words, "off", "--cluster", cluster.path).exit_code == 0
-        Presenter(link, live).do_set("mode/c", "off")
+        write(link, live.model, "set", "mode/c", "off")
         assert link.run(lambda: "mode/c" in live.model.keys(), 5)
 
     values = live.model.newest_store().values

@@ -1,4 +1,4 @@
-"""At every step of a lesson, the terminal and the web UI show what the text says."""
+"""At every step of a lesson, `raftnow play` and the demo page show what the text says."""
 
 import json
 import re
@@ -69,7 +69,7 @@ def web_steps(name: str) -> Iterator[tuple[str, Picture]]:
 
 
 @pytest.mark.parametrize("name", LESSONS)
-def test_terminal_shows_what_each_step_says(name):
+def test_play_shows_what_each_step_says(name):
     steps = list(printed_steps(name))
 
     assert len(steps) >= 4
@@ -79,7 +79,7 @@ def test_terminal_shows_what_each_step_says(name):
 
 @pytest.mark.parametrize("name", LESSONS)
 @pytest.mark.costly(fast_cases=2)
-def test_web_ui_shows_what_each_step_says_and_agrees_with_the_simulator(name, simulated_time):
+def test_page_shows_what_each_step_says_and_agrees_with_the_simulator(name, simulated_time):
     def facts(picture):
         """Return each node's role, term and log, and its vote if the lesson shows votes."""
         shows_votes = "votes" in Scenario(path_of(name)).shows
@@ -90,7 +90,7 @@ def test_web_ui_shows_what_each_step_says_and_agrees_with_the_simulator(name, si
             rows.append((node.role, node.term, vote, log))
         return rows
 
-    # `text` and `shown` come from the web UI. `printed` and `actual` come from the simulator.
+    # `text` and `shown` come from the page. `printed` and `actual` come from the simulator.
     for (text, shown), (printed, actual) in zip(web_steps(name), printed_steps(name), strict=True):
         assert text.endswith(printed), text
         assert disagreements(text, shown) == [], text

@@ -5,9 +5,8 @@ import json
 import pytest
 
 from rigs.docs import demo_page
-from rigs.docs.browsing import wait_for_leader
+from rigs.docs.browsing import serve_folder, wait_for_leader
 from tests.harness.waiting import REAL_WAIT_S, wait_until
-from tests.support.web_folder import serve_folder
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("website")]
 
@@ -20,6 +19,15 @@ PRESS = """button => {
   button.dispatchEvent(new KeyboardEvent("keydown", { key: "Enter" }));
   button.dispatchEvent(new KeyboardEvent("keyup", { key: "Enter" }));
 }"""
+# This script keeps the page's worker, and the newest view state that the worker has sent.
+NOTE_THE_WORKER = """
+self.Worker = class extends Worker {
+  constructor(...options) {
+    super(...options);
+    self.worker = this;
+    this.addEventListener("message", ({ data }) => (self.viewState = data.viewState ?? ""));
+  }
+};"""
 
 
 @pytest.fixture(scope="module")
@@ -55,7 +63,7 @@ def test_lamps_stay_on_when_the_leader_dies(page, address, folder):
     requested_urls = []
     page.on("request", lambda request: requested_urls.append(request.url))
     page.goto(address)
-    size = json.loads((folder / "source.json").read_text())["bytes"]
+    size = json.loads((folder / "size.json").read_text())["bytes"]
     first = wait_for_leader(page)
     assert size < MB_MAX * 1e6
     assert f"{size / 1e6:.1f} MB" in page.text_content("#size")
@@ -227,6 +235,45 @@ def test_failing_line_is_marked_and_edits_are_never_lost(page, address):
 
     page.keyboard.press("ControlOrMeta+z")
     assert "1 / 0" in page.inner_text(EDITOR)
+
+
+@pytest.mark.parametrize("device", ["mouse", "keyboard"])
+def test_click_survives_a_change_between_press_and_release(page, address, device):
+    page.add_init_script(NOTE_THE_WORKER)
+    page.goto(address)
+    row = page.get_by_role("button", name="lamp: true")
+    row.hover()
+    row.focus()
+
+    # Press, let a new key arrive, and only then release.
+    if device == "mouse":
+        page.mouse.down()
+    else:
+        page.keyboard.down(" ")
+    page.evaluate("worker.postMessage(['set', 'another', '1'])")
+    page.wait_for_function("self.viewState.includes('another')")
+    if device == "mouse":
+        page.mouse.up()
+    else:
+        page.keyboard.up(" ")
+
+    assert page.input_value("#key") == "lamp"
+    page.get_by_role("button", name="another: 1").wait_for()
+
+
+def test_form_writes_and_says_why_it_rejects_a_value(page, address):
+    page.goto(address)
+    wait_for_leader(page)
+    choose(page, "Five integers")
+
+    page.get_by_role("button", name="2: 0. Change it").click()
+    page.fill("#value", "34")
+    page.keyboard.press("Enter")
+    page.get_by_role("button", name="2: 34. Change it").wait_for()
+
+    page.fill("#value", "many")
+    page.keyboard.press("Enter")
+    assert "a number" in page.inner_text("#result .bad")
 
 
 def test_a_frozen_tab_is_not_mistaken_for_a_blocking_app(page, address):

@@ -1,4 +1,4 @@
-"""Commands that show a cluster or a recording: in the viewer, in the terminal, or as CSV."""
+"""Commands that show a cluster or a recording: in the viewer, as text, or as CSV."""
 
 import contextlib
 import os
@@ -18,12 +18,7 @@ from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.node_names import read_node
 from raftnow.host_ui.client.printing import echo
 from raftnow.host_ui.model.examples import EXAMPLES, FIRST, NO_APP
-from raftnow.host_ui.watch import (
-    format_event,
-    has_terminal,
-    invariant_report,
-    suppress_interruption,
-)
+from raftnow.host_ui.watch import format_event, invariant_report, suppress_interruption
 from raftnow.host_ui.watch import watch as show
 from raftnow.tools.build import ROOT
 from raftnow.tools.cli.common import ClusterFile, fail, has_screen, how_to_install, progress
@@ -41,7 +36,6 @@ SCREEN_S = 10  # timeout for connecting to the display
 # The demo suggests a command that suits its example. For any other app, it suggests `status`.
 SUGGESTIONS = {"lamp": "set lamp false", "thermostat": "set goal 25", NO_APP: "set 2 34"}
 Recording = Annotated[str, typer.Argument(help="A recording (a .raftlog file).")]
-Plain = Annotated[bool, typer.Option("--plain", help="Print one line for each event.")]
 
 
 def _parse_nodes(nodes: str, learners: str) -> tuple[list[str], list[str]]:
@@ -147,18 +141,18 @@ def demo(
     plain: Annotated[
         bool,
         typer.Option(
-            "--plain", help="Keep running, and print one line for each event: for scripts."
+            "--plain", help="Open no window, but keep running, and print a line for each event."
         ),
     ] = False,
     bug: Annotated[
         str, typer.Option(help="For lessons: give node 3 this bug, for example double-vote.")
     ] = "",
 ) -> None:
-    """Run a cluster of simulated nodes, in the viewer or the terminal.
+    """Run a cluster of simulated nodes, and show it in the viewer.
 
     With --tour, the demo prints a short tour and exits. The exit code is 0 if all copies of the
-    store agree. The demo also prints the tour if it has neither a screen nor a terminal, as in a
-    pipe. Passing any option other than --port or --seed turns this fallback off.
+    store agree. The demo also prints the tour if it has no screen. With any option other than
+    --port or --seed, it keeps running instead, and prints the events and what the apps print.
     """
     from raftnow.tools.app.budget import Footprint
     from raftnow.tools.app.packing import sources
@@ -185,9 +179,7 @@ def demo(
 
     modules = sources(app) if app else {}
     viewer = None if plain or tour else _viewer_if_possible()
-    is_unattended = viewer is None and not has_terminal()
-    # Without a screen or a terminal, play the tour, unless an option asks for something else.
-    if tour or (is_unattended and typed_options <= {"port", "seed"}):
+    if tour or (viewer is None and typed_options <= {"port", "seed"}):
         tour_port = port if "port" in typed_options else 0  # 0 picks a free port.
         _play_tour(tour_port, seed, bug)
         return
@@ -238,7 +230,7 @@ def demo(
         progress("\n".join(hints))
 
         if viewer is None:
-            show(cluster, seconds, plain, with_output=True, hints=hints)
+            show(cluster, seconds, with_output=True)
             return
         exit_code = viewer.run(
             cluster,
@@ -287,7 +279,7 @@ def _play_tour(port: int, seed: int, bug: str) -> None:
     tour.play(say, port, seed or None, BUGS[bug].node_overrides() if bug else None)
     command = _own_command()
     say("\nTry next:")
-    say(f"   {command} demo          on a desktop or in a terminal: play with the nodes")
+    say(f"   {command} demo          on a desktop: play with the nodes in a window")
     say(f"   {command} demo --plain  keeps them running, for 'set', 'get' and scripts")
     say(f"   {command} flash --all   makes a cluster of the real boards on USB")
     say(f"   {command} viewer        then shows them, through a USB cable")
@@ -403,15 +395,14 @@ def watch(
     cluster: ClusterFile = "",
     seconds: Annotated[float, typer.Option(help="Exit after this many seconds; 0: never.")] = 0,
     record: Annotated[str, typer.Option(help="Also record all frames to this new file.")] = "",
-    plain: Plain = False,
     as_json: Annotated[
         bool, typer.Option("--json", help="Print each key, then each change, as a line of JSON.")
     ] = False,
 ) -> None:
-    """Show your cluster in the terminal."""
+    """Print what happens in your cluster, one line for each event."""
     wants_only_values = as_json or key
     if not wants_only_values:
-        show(ClusterConfig.load(cluster), seconds, plain, record)
+        show(ClusterConfig.load(cluster), seconds, record)
         return
     if record:
         fail("cannot record with a key or --json: run a second 'raftnow watch' with --record")
@@ -424,7 +415,7 @@ def watch(
 @group.command()
 def replay(
     file: Recording,
-    plain: Plain = False,
+    plain: Annotated[bool, typer.Option("--plain", help="Print one line for each event.")] = False,
 ) -> None:
     """Replay a recording in the viewer, where you can pause and seek."""
     if not plain:

@@ -60,7 +60,7 @@ def pipe() -> tuple[End, End]:
 
 
 class BrowserDemo:
-    """A simulated cluster that produces view states for the web UI."""
+    """A simulated cluster that produces view states for the page."""
 
     def __init__(self) -> None:
         self.cluster = ClusterConfig.create("demo", range(1, NODES + 1), faults=True)
@@ -80,13 +80,13 @@ class BrowserDemo:
         self._next_view_at_s = 0.0
 
     def about(self) -> str:
-        """Return the web UI's static information (lessons and example apps) as JSON."""
+        """Return the page's static information (lessons and example apps) as JSON."""
         examples = []
         for name, (title, hint, _) in EXAMPLES.items():
             source = example_app(name).get(name, b"").decode()
             examples.append({"name": name, "title": title, "hint": hint, "source": source})
         return json.dumps(
-            {"name": "", "purpose": ABOUT, "lessons": LESSONS, "examples": examples, "first": FIRST}
+            {"purpose": ABOUT, "lessons": LESSONS, "examples": examples, "first": FIRST}
         )
 
     def step(self) -> str:
@@ -104,12 +104,12 @@ class BrowserDemo:
         return json.dumps(self._presenter.view_state())
 
     def execute(self, command: str) -> None:
-        """Execute a JSON-encoded command from the web UI."""
+        """Execute a JSON-encoded command from the page."""
         name, *args = json.loads(command)
         if name == "run":
             self._run(*args)
         else:
-            self._presenter.execute((name, *args))
+            self._presenter.execute(name, *args)
 
     def _run(self, name: str, source: str) -> None:
         """Run `source`, the user's version of the example `name`. Blank source means no app."""

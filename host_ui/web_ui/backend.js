@@ -1,17 +1,14 @@
-// The backends, which produce view states and execute commands. Both classes call
-//   listener.onConnect(about)        with static information, such as the cluster's name
+// The backend produces view states and executes commands. It calls
+//   listener.onConnect(about)        with static information, such as the lessons' titles
 //   listener.onViewState(viewState)  with each view state from host_ui/web_ui/presenter.py
 //   listener.onProgress(bytes)       with the download progress
-//   listener.onDisconnect(reason)    when the backend is lost; it recovers automatically if it can
-// Both provide sendCommand(name, ...args). A command is lost if the backend is disconnected.
+//   listener.onDisconnect(reason)    when the nodes have stopped; it restarts them if it can
 
-const SILENT_MS = 2500;
-const RECONNECT_MS = 1000;
 // This timeout is generous, because a lesson's scenario takes long on a slow phone.
 const STUCK_S = 20;
 
 /** Simulated nodes that run in a web worker. */
-export class Demo {
+export class Backend {
   constructor(listener) {
     this.listener = listener;
     this.connect();
@@ -55,44 +52,5 @@ export class Demo {
 
   sendCommand(...command) {
     this.worker.postMessage(command);
-  }
-}
-
-/** A cluster served by `raftnow web`, over a WebSocket. */
-export class Cluster {
-  constructor(listener) {
-    this.listener = listener;
-    this.connect();
-  }
-
-  connect() {
-    this.socket = new WebSocket(new URL("socket", location.href.replace(/^http/, "ws")));
-    this.armWatchdog();
-    this.socket.onmessage = ({ data }) => {
-      this.armWatchdog();
-      const { about, viewState } = JSON.parse(data);
-      if (about) this.listener.onConnect(about);
-      else this.listener.onViewState(viewState);
-    };
-    this.socket.onclose = ({ reason }) => this.reconnect(reason);
-  }
-
-  /** Reset the timeout for the next view state. */
-  armWatchdog() {
-    clearTimeout(this.watchdog);
-    this.watchdog = setTimeout(() => this.reconnect(), SILENT_MS);
-  }
-
-  reconnect(reason) {
-    clearTimeout(this.watchdog);
-    this.socket.onclose = null;
-    this.socket.onmessage = null;
-    this.socket.close();
-    this.listener.onDisconnect(reason || "The computer that runs raftnow does not answer. Reconnecting…");
-    setTimeout(() => this.connect(), RECONNECT_MS);
-  }
-
-  sendCommand(...command) {
-    this.socket.send(JSON.stringify(command));
   }
 }
