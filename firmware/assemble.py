@@ -2,7 +2,7 @@
 
 from raftnow.firmware.apps.settings import SettingsManager
 from raftnow.firmware.apps.trial_and_rollback import AppManager
-from raftnow.firmware.auth import SecretRing, cluster_hash, network_name
+from raftnow.firmware.auth import FrameSealer, cluster_hash, network_name
 from raftnow.firmware.flash.journal import Journal
 from raftnow.firmware.frame_types import Codec
 from raftnow.firmware.node import admin
@@ -21,7 +21,7 @@ from raftnow.firmware.node.requests import Requests
 from raftnow.firmware.node.restore import restore
 from raftnow.firmware.node.status import Status
 from raftnow.firmware.node.transport import Transport
-from raftnow.firmware.services import add_expiry, add_leases
+from raftnow.firmware.services import add_expiry, add_leases, inject_fault
 from raftnow.firmware.services.channels import Channels
 from raftnow.firmware.services.restarts import Restarts
 from raftnow.firmware.services.time_of_day import TimeOfDay
@@ -76,16 +76,8 @@ def assemble(
         on_demand=(add_leases, add_expiry),
     )
 
-    # The fault injector and the channel service come first, because they stand between
-    # the node and its radio.
-    inject = None
-    if config.faults:
-        from raftnow.firmware.services.fault_injection import FaultyRadio
-
-        # An injected pause must not trip the watchdog, so it may last only half of `watchdog_s`.
-        radio = FaultyRadio(replica, hardware, pause_max_ms=config.watchdog_s * 1000 // 2)
-        inject = radio.inject
-    channels = Channels(replica, codec, hardware.radio, identity.keep_channel)
+    # The channel service comes first, because it stands between the node and its radio.
+    channels = Channels(replica, codec, radio, identity.keep_channel)
 
     # A node needs these parts to elect and commit. Each part depends only on those above it.
     status = Status(replica, raft, hardware.free_heap)
@@ -114,8 +106,19 @@ def assemble(
             config.cluster, identity.chip, raft, codec, radio, journal, channels.extend_visit
         ),
     )
+    # An injected pause must not trip the watchdog, so it may last only half of `watchdog_s`.
+    pause_max_ms = config.watchdog_s * 1000 // 2
+    # A tuple takes less heap than a closure, or than keeping `hardware` and `config`.
+    fault_parts = (
+        transport,
+        hardware.free_heap,
+        hardware.random_below,
+        hardware.sleep_ms,
+        hardware.restart,
+        pause_max_ms,
+    )
     # `Requests` registers its handlers with the replica, which keeps the object alive.
-    Requests(replica, raft, status, journal.storage, hardware.read_log, inject)
+    Requests(replica, raft, status, journal.storage, hardware.read_log, inject_fault, fault_parts)
     for service in (transport, transport.pacing, persistence, joining, corruption):
         replica.add(service)
 
@@ -167,12 +170,7 @@ def _new_wifi(
 
 def _new_codec(config: "Config", hardware: "Hardware", raft: "Raft", generation: int) -> Codec:
     """Create the codec for the epoch that `raft` has just begun."""
-    if config.next_secret is None:
-        secrets = SecretRing(config.secret, config.secret_number)
-    else:
-        from raftnow.firmware.node.secret_rotation import RotatingSecretRing
-
-        secrets = RotatingSecretRing(config, hardware.identity.numbers)
+    sealer = FrameSealer(config.secret)
     cluster = cluster_hash(network_name(config.cluster, generation))
     incarnation = incarnation_of(raft.identity)
-    return Codec(cluster, secrets, raft.id, incarnation, raft.epoch, hardware.clock_ms())
+    return Codec(cluster, sealer, raft.id, incarnation, raft.epoch, hardware.clock_ms())

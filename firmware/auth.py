@@ -36,9 +36,6 @@ _INNER_PAD = const(0x36)  # "ipad" in RFC 2104
 _OUTER_PAD = const(0x5C)  # "opad" in RFC 2104
 _CMAC_POLYNOMIAL = const(0x87)  # "const_Rb" in RFC 4493
 _ZEROS = bytes(_BLOCK)
-# Secret number n has two seals in `SecretRing.seals`. The one at n + _DISCOVERY is for Discover and
-# Announce frames, and the one at n is for all other frames.
-_DISCOVERY = const(16)
 
 
 def network_name(name: str, generation: int) -> str:
@@ -127,6 +124,11 @@ def derive(secret: bytes, use: bytes) -> bytes:
     return Authenticator(secret).digest(use)
 
 
+def discovery_key_of(secret: bytes) -> bytes:
+    """Return the 32-byte discovery key. A collector gets this key, not the `secret`."""
+    return derive(secret, b"discovery")
+
+
 class _Seal:
     """The three AES keys derived from one secret: for the IV, the encryption and the tag."""
 
@@ -170,86 +172,53 @@ class _Seal:
         return scratch[-_BLOCK:-TAG_SIZE]
 
 
-class SecretRing:
-    """The cluster secret and, during a secret rotation, the next one.
-
-    Incoming frames are accepted with any secret in the ring. Discover and Announce frames use the
-    discovery key, which is derived from the secret.
+class FrameSealer:
+    """The raft.interfaces.Sealer of a cluster. Discover and Announce frames use the discovery key.
 
     Args:
-        secret: 16 to 64 bytes.
-        secret_number: The number of that secret, 0 to 15.
+        secret: The cluster secret, 16 to 64 bytes.
         only_discovery: True if `secret` is itself the discovery key. A collector holds nothing
             else.
 
-    Attributes:
-        secret_number: The number of the secret that seals outgoing frames.
+    Raises:
+        ValueError: `secret` is not 16 to 64 bytes long.
     """
 
-    def __init__(self, secret: bytes, secret_number: int = 0, only_discovery: bool = False) -> None:
-        self.secret_number = secret_number
-        self._only_discovery = only_discovery
-        self.secrets = {}
-        # This maps a secret's number to its _Seal, which is created on first use. For a discovery
-        # seal, _DISCOVERY is added to the number.
-        self.seals = {}
-        self._scratch = memoryview(bytearray(FRAME_MAX))
-        self.add(secret_number, secret)
-
-    def add(self, secret_number: int, secret: bytes) -> None:
-        """Add a secret to the ring, or replace the one with this number.
-
-        Raises:
-            ValueError: `secret` is not 16 to 64 bytes long.
-        """
+    def __init__(self, secret: bytes, only_discovery: bool = False) -> None:
         if not 16 <= len(secret) <= _HASH_BLOCK:
             raise ValueError("a cluster secret has 16 to 64 bytes, this one has %d" % len(secret))
-        self.secrets[secret_number] = secret
-        # Discard the cached seals that were derived from the replaced secret.
-        self.seals.pop(secret_number, None)
-        self.seals.pop(secret_number + _DISCOVERY, None)
+        self._secret = secret
+        self._seal = _Seal(secret)
+        # A node creates this seal on first use, to save heap.
+        self._discovery_seal = self._seal if only_discovery else None
+        # The sealed part of a frame consists of whole blocks.
+        self._scratch = memoryview(bytearray(FRAME_MAX - FRAME_MAX % _BLOCK))
 
-    def has(self, secret_number: int) -> bool:
-        """Return True if the ring holds a secret with this number."""
-        return secret_number in self.secrets
-
-    def discovery_key(self, secret_number: int) -> bytes:
-        """Return a secret's 32-byte discovery key. A collector gets this key, not the secret."""
-        return derive(self.secrets[secret_number], b"discovery")
-
-    def _seal_for(self, kind: int, secret_number: int) -> _Seal:
-        """Return the seal for frame type `kind`, creating it on first use."""
-        is_discovery = kind in (DISCOVER, ANNOUNCE)
-        slot = secret_number + _DISCOVERY if is_discovery else secret_number
-        if slot not in self.seals:
-            # With `only_discovery`, the ring's secret is already the discovery key.
-            if is_discovery and not self._only_discovery:
-                secret = self.discovery_key(secret_number)
-            else:
-                secret = self.secrets[secret_number]
-            self.seals[slot] = _Seal(secret)
-        return self.seals[slot]
+    def _seal_for(self, kind: int) -> _Seal:
+        """Return the seal for frame type `kind`."""
+        if kind not in (DISCOVER, ANNOUNCE):
+            return self._seal
+        if self._discovery_seal is None:
+            self._discovery_seal = _Seal(discovery_key_of(self._secret))
+        return self._discovery_seal
 
     def seal(self, buf: bytearray | memoryview, end: int) -> None:
         """Encrypt `buf[:end]` in place, and append the 8-byte tag. `end` is a multiple of 16."""
         sealed = memoryview(buf)[:end]
-        seal = self._seal_for(buf[TYPE_AT], self.secret_number)
+        seal = self._seal_for(buf[TYPE_AT])
         seal.encrypt(sealed)
         buf[end : end + TAG_SIZE] = seal.tag(sealed, self._scratch[:end])
 
-    def open(self, frame: "Buffer", end: int, secret_number: int) -> memoryview | None:
+    def open(self, frame: "Buffer", end: int) -> memoryview | None:
         """Authenticate and decrypt a frame.
 
         Args:
             frame: The received frame. It is not modified.
             end: The offset of the tag, a multiple of 16.
-            secret_number: The number from the frame's header. It must be in the ring.
 
         Returns:
             The plaintext of `frame[:end]`, which is valid until the next call of `seal` or `open`,
             or None if the tag is wrong.
         """
         frame = memoryview(frame)
-        return self._seal_for(frame[TYPE_AT], secret_number).open(
-            frame[:end], frame[end:], self._scratch[:end]
-        )
+        return self._seal_for(frame[TYPE_AT]).open(frame[:end], frame[end:], self._scratch[:end])

@@ -131,14 +131,7 @@ class Spool(Readable, Protocol):
 
 
 class Sealer(Protocol):
-    """What protects the frames of a `raft.wire.Codec`, such as a `SecretRing`."""
-
-    secret_number: int
-    """The number of the secret that seals outgoing frames."""
-
-    def has(self, secret_number: int, /) -> bool:
-        """Return True if frames with this secret number can be opened."""
-        ...
+    """What protects the frames of a `raft.wire.Codec`, such as a `FrameSealer`."""
 
     def seal(self, buf: bytearray | memoryview, end: int, /) -> None:
         """Encrypt `buf[:end]` in place, and write the 8-byte tag after it.
@@ -147,6 +140,6 @@ class Sealer(Protocol):
         """
         ...
 
-    def open(self, frame: Buffer, end: int, secret_number: int, /) -> memoryview | None:
+    def open(self, frame: Buffer, end: int, /) -> memoryview | None:
         """Return the plaintext of `frame[:end]`, or None if the tag after it is wrong."""
         ...

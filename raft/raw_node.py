@@ -583,15 +583,10 @@ class _MemorySpool:
 class _Checksum:
     """A `Sealer` without a secret. Frames stay in clear, and their tag is a CRC-32."""
 
-    secret_number = 0
-
-    def has(self, secret_number: int) -> bool:
-        return secret_number == self.secret_number
-
     def seal(self, buf: bytearray | memoryview, end: int) -> None:
         buf[end : end + wire.TAG_SIZE] = pack("<Q", crc32(buf[:end]))
 
-    def open(self, frame: "Buffer", end: int, secret_number: int) -> memoryview | None:
+    def open(self, frame: "Buffer", end: int) -> memoryview | None:
         is_intact = frame[end:] == pack("<Q", crc32(frame[:end]))
         return memoryview(frame)[:end] if is_intact else None
 

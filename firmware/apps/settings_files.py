@@ -56,7 +56,7 @@ PUSHED = (
 )
 # Only USB can change these settings. All nodes must agree on `rate` and `bytes_max`. A wrong
 # `button` would stop a board so early that it could not roll the settings back.
-USB_ONLY = ("rate", "bytes_max", "button", "faults")
+USB_ONLY = ("rate", "bytes_max", "button")
 _BLOCK = const(16)
 _CBC = const(2)
 
@@ -172,7 +172,7 @@ def _extract(flashed: dict, files: "Files", number: int, confirmed: int) -> None
     # needs nothing from the bundle, and may have a newer secret.
     revision = int(head.split()[1])  # `head` is like b"settings 7".
     if revision > flashed.get("revision", 0):
-        for node_ids, values in unseal(newest_secret(flashed), sealed):
+        for node_ids, values in unseal(secret_of(flashed), sealed):
             if flashed["id"] in node_ids:
                 own.update(values)
         # If the host's cluster file lacks this node, the node keeps its confirmed settings.
@@ -216,15 +216,12 @@ def comparable(values: dict) -> dict:
 def report(files: "Files", number: int) -> bytes:
     """Return this node's `comparable` settings, encrypted. `number` is their bundle number."""
     values = _merged(_read(files, FLASHED), files, number)
-    return seal(newest_secret(values), json.dumps(comparable(values)).encode())
+    return seal(secret_of(values), json.dumps(comparable(values)).encode())
 
 
-def newest_secret(values: dict) -> bytes:
-    """Return the secret that encrypts settings: `next_secret` if there is one, else `secret`.
-
-    A config still has its `next_secret` after a rotation of the secret is complete.
-    """
-    return unhexlify(values.get("next_secret") or values["secret"])
+def secret_of(values: dict) -> bytes:
+    """Return the cluster secret in a node's config."""
+    return unhexlify(values["secret"])
 
 
 def seal(secret: bytes, text: bytes) -> bytes:

@@ -49,15 +49,12 @@ class Config:
         txpower: The transmit power (2..20 dBm).
         rate: One of firmware.config.values.RATES.
         collector: A firmware.config.collector.CollectorSettings.
-        faults: True if clients may inject faults.
         relay: False if the node must neither relay frames nor ask another node to relay them.
         app_wifi: True if the app joins a Wi-Fi network, for which the node must leave memory.
         id: The node id (1..223).
         name: The node's name, or "" if it has none.
         cluster: The cluster's name.
         secret: The cluster secret, as bytes.
-        secret_number: The number of that secret (0..15).
-        next_secret: The new secret during a secret rotation, otherwise None.
         generation: The cluster's generation (firmware.node.recovery).
         initial_configuration: The Configuration that bootstraps a new cluster. It is empty on a
             node that joins an existing one.
@@ -101,7 +98,6 @@ class Config:
                 raise ConfigError("unknown setting %r" % name)
             return
 
-        self.faults = pop_choice(values, "faults", (False, True))
         self.relay = pop_choice(values, "relay", (True, False))
         self.app_wifi = pop_choice(values, "app_wifi", (False, True))
         self.id = pop_int(values, "id", 1, FIRST_CLIENT_ID - 1)
@@ -110,11 +106,7 @@ class Config:
         if not isinstance(self.cluster, str) or not 1 <= len(self.cluster) <= 32:
             raise ConfigError("cluster must be a name of 1 to 32 characters")
 
-        self.secret = parse_secret("secret", values.pop("secret", None))
-        self.secret_number = pop_int(values, "secret_number", 0, 15, 0)
-        self.next_secret = None
-        if "next_secret" in values:
-            self.next_secret = parse_secret("next_secret", values.pop("next_secret"))
+        self.secret = parse_secret(values.pop("secret", None))
 
         self.generation = pop_int(values, "generation", 1, 65535, 1)
         self.initial_configuration = _initial_configuration(values.pop("voters", []), self.id)
@@ -234,15 +226,15 @@ def _zone_rules(text: str) -> bytes:
     raise ConfigError("zone_rules is damaged: set up the board again with 'raftnow flash'")
 
 
-def parse_secret(name: str, text: str) -> bytes:
-    """Decode the cluster secret in the setting `name`. Raises ConfigError."""
+def parse_secret(text: str) -> bytes:
+    """Decode the cluster secret. Raises ConfigError."""
     try:
         secret = unhexlify(text)
     except (ValueError, TypeError):
         secret = b""
     if not 16 <= len(secret) <= 64:
         raise ConfigError(
-            "%s must be 16 to 64 bytes, as 32 to 128 hexadecimal digits: restore it from a copy"
-            " of cluster.toml" % name
+            "secret must be 16 to 64 bytes, as 32 to 128 hexadecimal digits: restore it from a copy"
+            " of cluster.toml"
         )
     return secret

@@ -45,13 +45,16 @@ ADMIN_RELIEVE = const(17)
 ADMIN_SET_TIME = const(18)
 ADMIN_WIFI_FOUND = const(19)
 
+# The operation of a FAULT that clears all faults. firmware.services.fault_injection has the others.
+FAULT_HEAL = const(0)
+
 # Reasons for rejecting an ADMIN_REQUEST or a FAULT. They share one number space with the result
 # codes in raft.message and firmware.store.results.
 NOT_A_VOTER = const(26)
 BAD_ADMIN_REQUEST = const(27)
 BAD_CHANGE = const(29)
 NOT_NOW = const(30)
-NO_FAULTS = const(31)
+NO_HEAP = const(31)
 MAY_NOT_VOTE = const(32)
 # A diverged node also returns this code when a POLL asks for a linearizable read of the store.
 DIVERGED = const(33)

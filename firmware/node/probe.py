@@ -33,7 +33,7 @@ class Probe:
 
     def __init__(self, codec: "Codec", radio: "NodeRadio", chip: int) -> None:
         # This codec has incarnation 0, which means no identity. `on_frame` sets its cluster hash.
-        self._codec = Codec(0, codec.secrets, codec.src, 0, codec.epoch)
+        self._codec = Codec(0, codec.sealer, codec.src, 0, codec.epoch)
         self._radio = radio
         self._out = memoryview(bytearray(FRAME_MAX))
         self._chip = chip

@@ -190,8 +190,8 @@ class Repeater:
     ) -> None:
         self.relays: dict[int, int] = {}
         self.is_enabled = is_enabled
+        self.radio = radio
         self._raft = raft
-        self._radio = radio
         self._airtime = airtime
 
     def on_request(self, via: int, now_ms: int) -> None:
@@ -216,7 +216,7 @@ class Repeater:
 
     def send_copy(self, length: int) -> None:
         """Repeat the frame in the radio's buffer, which this node has just accepted."""
-        radio = self._radio
+        radio = self.radio
         frame = radio.frame
         # Wait a random time, or two relay nodes that cannot sense each other would send together.
         radio.sleep_us(self._raft.random_below(1000 * self._raft.settings.slot_ms))

@@ -13,12 +13,15 @@ from raftnow.raft.core import Busy
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Callable
+    from typing import TypeVar
 
     from raftnow.firmware.interfaces import JournalStorage
     from raftnow.firmware.node.replica import Replica
     from raftnow.firmware.node.status import Status
     from raftnow.raft.core import Raft
     from raftnow.raft.message import Message
+
+    Parts = TypeVar("Parts")
 
 _NEW_ROLES = {
     admin.ADMIN_REMOVE: codes.REMOVED,
@@ -31,8 +34,8 @@ class Requests:
     """Answers each request, or passes it to the service that has registered for it.
 
     The first four arguments are parts of the node, and `read_log` is `Hardware.read_log`.
-    `inject(message)` starts the fault that a FAULT frame asks for, and returns a result code.
-    `inject` is None if fault injection is disabled.
+    `inject(replica, fault_parts, message)` starts the fault that a FAULT frame asks for, and
+    returns a result code.
     """
 
     def __init__(
@@ -42,7 +45,8 @@ class Requests:
         status: "Status",
         storage: "JournalStorage",
         read_log: "Callable[[bytes, int], bytes]",
-        inject: "Callable[[Message], int] | None",
+        inject: "Callable[[Replica, Parts, Message], int]",
+        fault_parts: "Parts",
     ) -> None:
         self._replica = replica
         self._raft = raft
@@ -50,6 +54,7 @@ class Requests:
         self._storage = storage
         self._read_log = read_log
         self._inject = inject
+        self._fault_parts = fault_parts
         # Identifies the last admin request that was accepted, so that a retransmission is not
         # executed again.
         self._accepted = None
@@ -89,7 +94,7 @@ class Requests:
         if requester == self._accepted:  # a retransmission of the last accepted request
             code = codes.ACCEPTED
         elif message.type == frame_types.FAULT:
-            code = admin.NO_FAULTS if self._inject is None else self._inject(message)
+            code = self._inject(self._replica, self._fault_parts, message)
         else:
             code = self._execute(message.operation, message.sender, message.argument)
         if message.src < codes.FIRST_CLIENT_ID:

@@ -4,11 +4,19 @@ A service is given a firmware.node.replica.Replica, through which it reads the c
 changes. firmware.assemble adds it to a node.
 """
 
+from raftnow.firmware.node import admin
+from raftnow.raft.message import ACCEPTED, const
+
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from raftnow.firmware.node.replica import Replica
     from raftnow.firmware.services.expiry import Expiry
+    from raftnow.firmware.services.fault_injection import FaultParts
     from raftnow.firmware.services.leases import Leases
+    from raftnow.raft.message import Message
+
+# The fault injector is loaded only if this much of the app's heap is free.
+_INJECTOR_NEEDS_BYTES = const(4096)
 
 
 def add_leases(replica: "Replica") -> "Leases | None":
@@ -33,6 +41,29 @@ def add_expiry(replica: "Replica") -> "Expiry | None":
     from raftnow.firmware.services.expiry import Expiry
 
     return replica.find_or_add(Expiry)
+
+
+def inject_fault(replica: "Replica", parts: "FaultParts", message: "Message") -> int:
+    """Start the fault in a FAULT frame, and return a result code.
+
+    The first fault loads the injector, which is the transport's radio until the node restarts.
+    """
+    transport, free_heap = parts[:2]
+    if inject := getattr(transport.radio, "inject", None):
+        return inject(message)
+    if message.operation == admin.FAULT_HEAL:
+        return ACCEPTED
+
+    free = free_heap()
+    if free is not None and free[0] < _INJECTOR_NEEDS_BYTES:
+        return admin.NO_HEAP
+    try:
+        from raftnow.firmware.services.fault_injection import FaultyRadio
+
+        injector = FaultyRadio(replica, parts)
+    except MemoryError:  # The app may have grown since the heap was measured.
+        return admin.NO_HEAP
+    return injector.inject(message)
 
 
 def check_seconds(name: str, seconds: object) -> None:

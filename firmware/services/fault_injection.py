@@ -1,6 +1,6 @@
 """Fault injection: a client makes a node drop frames, pause or restart, to test the cluster.
 
-It is enabled only on nodes with `faults` in their config. `FaultyRadio` wraps the node's radio
+A node loads this module when the first fault arrives. `FaultyRadio` then wraps the node's radio
 and drops frames. Each fault expires after its duration, even if the client has gone away, and a
 restart clears all faults. A client can always heal the node, because no fault drops its handshake,
 its FAULT frame or the reply. So even a muted node sends its HELLOs.
@@ -8,8 +8,7 @@ its FAULT frame or the reply. So even a muted node sends its HELLOs.
 The payload of a FAULT frame is: amount u16, duration in seconds u16, then node ids.
 """
 
-from struct import pack, unpack_from
-
+# Importing `struct` here would search the folders of the running app, which is slow.
 from raftnow.firmware import frame_types
 from raftnow.firmware.node import admin
 from raftnow.raft import message as codes
@@ -18,13 +17,24 @@ from raftnow.raft.wire import DST_AT, HEADER_SIZE, SRC_AT, TYPE_AT
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Callable, Iterable
 
-    from raftnow.firmware.interfaces import Hardware
     from raftnow.firmware.node.replica import Replica
+    from raftnow.firmware.node.transport import Transport
     from raftnow.raft.message import Message
 
-HEAL = const(0)  # clear all faults
+    # The transport; `free_heap`, `random_below`, `sleep_ms` and `restart` of interfaces.Hardware;
+    # and the longest pause in ms that does not trigger the watchdog.
+    FaultParts = tuple[
+        Transport,
+        Callable[[], tuple[int, int] | None],
+        Callable[[int], int],
+        Callable[[int], None],
+        Callable[[str], None],
+        int,
+    ]
+
+HEAL = admin.FAULT_HEAL
 MUTE = const(1)  # Drop `amount` percent of outgoing frames.
 DEAFEN = const(2)  # Drop `amount` percent of frames from the listed nodes (default: all nodes).
 PAUSE = const(3)  # Stall for `amount` ms, while the clock keeps running.
@@ -41,26 +51,21 @@ def body(amount: int, lasts_s: int, members: "Iterable[int]" = ()) -> bytes:
     """Encode the payload of a FAULT. Raises ValueError if a number is out of range."""
     if not 0 <= amount <= 0xFFFF or not 0 < lasts_s <= LASTS_MAX_S:
         raise ValueError("a fault must last 1 to %d seconds, with amount 0..65535" % LASTS_MAX_S)
-    return pack("<HH", amount, lasts_s) + bytes(members)
+    return amount.to_bytes(2, "little") + lasts_s.to_bytes(2, "little") + bytes(members)
 
 
 class FaultyRadio:
-    """A radio wrapper that injects faults.
+    """A radio wrapper that injects faults. It puts itself between the node and its radio."""
 
-    Args:
-        replica: The node's replica.
-        hardware: The node's hardware, whose radio is wrapped.
-        pause_max_ms: The longest pause that does not trigger the watchdog.
-    """
-
-    def __init__(self, replica: "Replica", hardware: "Hardware", pause_max_ms: int) -> None:
+    def __init__(self, replica: "Replica", parts: "FaultParts") -> None:
+        transport, _, random_below, sleep_ms, restart, pause_max_ms = parts
         self._replica = replica
-        radio = hardware.radio
+        radio = transport.radio
         self._radio = radio
         self._clock_ms = replica.now_ms
-        self._random_below = hardware.random_below
-        self._sleep_ms = hardware.sleep_ms
-        self._restart = hardware.restart
+        self._random_below = random_below
+        self._sleep_ms = sleep_ms
+        self._restart = restart
         self._pause_max_ms = pause_max_ms
         self.frame = radio.frame
         self.rate = radio.rate
@@ -72,12 +77,16 @@ class FaultyRadio:
         # A pause or a restart waits here until the reply has been sent.
         self._deferred_action = None
         self._answered = False  # This is True once the reply has been sent.
+        # These come last, so that a MemoryError above leaves the node as it was.
+        transport.radio = self
+        transport.relay.repeater.radio = self
 
     def inject(self, message: "Message") -> int:
         """Handle a FAULT frame: start the requested fault, and return the result code."""
         if len(message.data) < _HEAD:
             return admin.BAD_ADMIN_REQUEST
-        amount, lasts_s = unpack_from("<HH", message.data)
+        amount = int.from_bytes(message.data[:2], "little")
+        lasts_s = int.from_bytes(message.data[2:_HEAD], "little")
         until_ms = self._clock_ms() + 1000 * min(lasts_s, LASTS_MAX_S)
         operation = message.operation
         if operation == HEAL:

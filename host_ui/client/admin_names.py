@@ -79,6 +79,6 @@ ALL_RESULT_TEXTS = RESULT_TEXTS | {
         " correct the cluster file and run 'raftnow config push'"
     ),
     admin.NOT_NOW: "rejected: a membership change is in progress, or the leader is new: try again",
-    admin.NO_FAULTS: "rejected: set faults = true in the cluster file, and flash the boards",
+    admin.NO_HEAP: "rejected: the node has too little heap to inject faults: use a smaller app",
     admin.DIVERGED: "rejected: the store of that node has diverged: see 'raftnow status'",
 }

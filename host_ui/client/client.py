@@ -20,7 +20,7 @@ from dataclasses import dataclass
 from typing import Any, Self
 
 from raftnow.collector import protocol
-from raftnow.firmware.auth import SecretRing, cluster_hash
+from raftnow.firmware.auth import FrameSealer, cluster_hash
 from raftnow.firmware.frame_types import (
     ANNOUNCE,
     APP_CHUNK,
@@ -73,8 +73,6 @@ LEADER_SILENCE_MAX_MS = 250
 # Request numbers count up from a random start. The start is limited to this value, so that at least
 # half of the numbers lie above it.
 FIRST_REQUEST_MAX = 1 << 29
-# The secret number is stored in the low 4 bits of a frame's first byte (raft.wire).
-_SECRET_NUMBERS = 16
 
 
 @dataclass(slots=True)
@@ -120,7 +118,7 @@ class ReceivedFrame:
         reason = codec.decode(original, len(original), message)
         if reason is not None:
             return cls(at_ms, frame, None, reason, ticks_ms, rssi, mac, ours)
-        plaintext = decrypted_frame(codec.secrets, original)
+        plaintext = decrypted_frame(codec.sealer, original)
         return cls(
             at_ms, plaintext, message, None, ticks_ms, rssi, mac, ours, is_copy=original != frame
         )
@@ -134,11 +132,10 @@ def original_of(frame: bytes) -> bytes:
     return bytes([frame[0], frame[1] - COPY, *frame[2:]])
 
 
-def decrypted_frame(secrets: Sealer, frame: bytes) -> bytes:
+def decrypted_frame(sealer: Sealer, frame: bytes) -> bytes:
     """Decrypt an authentic `frame`, keeping its tag."""
     tag_offset = len(frame) - TAG_SIZE
-    secret_number = frame[0] % _SECRET_NUMBERS
-    plaintext = secrets.open(frame, tag_offset, secret_number)
+    plaintext = sealer.open(frame, tag_offset)
     assert plaintext is not None
     return bytes(plaintext[:tag_offset]) + frame[tag_offset:]
 
@@ -150,8 +147,6 @@ class Client:
         cluster: The cluster's network name.
         secret: The cluster secret.
         random_bytes: A source of randomness, like `os.urandom`.
-        secret_number: How often the secret has been rotated. The client adopts the number that it
-            sees in the nodes' frames.
         names: {node: its name}. A name that a node announces replaces the name given here.
 
     Raises:
@@ -163,7 +158,6 @@ class Client:
         cluster: str,
         secret: bytes,
         random_bytes: Callable[[int], bytes],
-        secret_number: int = 0,
         names: dict[int, str] | None = None,
     ) -> None:
         self._random_bytes = random_bytes
@@ -172,13 +166,11 @@ class Client:
         incarnation = 1 + int.from_bytes(random_bytes(2), "little") % 0xFFFF
         epoch = 1 + self._draw_number() % (EPOCH_LIMIT // 2)
         self.codec = Codec(
-            cluster_hash(cluster), SecretRing(secret), self._draw_id(()), incarnation, epoch
+            cluster_hash(cluster), FrameSealer(secret), self._draw_id(()), incarnation, epoch
         )
 
-        self._secret = b""  # No secret yet: `use_secret` sets it below.
+        self._secret = secret
         self.subscription = Subscription(secret, random_bytes(protocol.NAME_SIZE))
-        self.use_secret(secret)
-        self.codec.secrets.secret_number = secret_number
 
         self._request = self._draw_number()
         self._commands = Commands(self.codec, self._send, self._new_request, self._choose_node)
@@ -208,11 +200,7 @@ class Client:
         if secret == self._secret:
             return
         self._secret = secret
-        # Frames carry a secret number, which counts rotations. This client has only the newest
-        # secret and does not know its number, so it registers the secret under every number.
-        self.codec.secrets = SecretRing(secret)
-        for secret_number in range(1, _SECRET_NUMBERS):
-            self.codec.secrets.add(secret_number, secret)
+        self.codec.sealer = FrameSealer(secret)
         self.subscription.use_secret(secret)
 
     @property
@@ -227,7 +215,7 @@ class Client:
     @property
     def wrong_secret_frames(self) -> int:
         """The number of frames with this cluster's hash that failed authentication."""
-        return self.codec.drops["tag"] + self.codec.drops["secret"]
+        return self.codec.drops["tag"]
 
     def label(self, node: int) -> str:
         """Return the name of `node` or, if it has none, `node 3`."""
@@ -489,7 +477,7 @@ class Client:
         self._outgoing.append(self.subscription.send(frame))
 
         # `received()` also reports the client's own frames.
-        plaintext = decrypted_frame(self.codec.secrets, frame)
+        plaintext = decrypted_frame(self.codec.sealer, frame)
         self._received.append(ReceivedFrame(now_ms, plaintext, message, ours=True))
         return length
 
@@ -519,11 +507,6 @@ class Client:
         if message.src == NOBODY or message.type in (DISCOVER, ANNOUNCE):
             # Discovery frames are not trusted, because an old secret may have authenticated them.
             return
-        is_from_node = message.src < FIRST_CLIENT_ID
-        if is_from_node:
-            # A node drops a frame whose secret number it does not know. So from now on, use the
-            # same secret number as `frame`.
-            self.codec.secrets.secret_number = frame[0] % _SECRET_NUMBERS
 
         # An AppendEntries reveals the leader, so note its sender even if the frame is dropped.
         if message.type == APPEND:
@@ -531,7 +514,7 @@ class Client:
         received.reason = self._handshake.drop_reason(message, now_ms)
         if received.reason is not None:
             received.message = None  # This marks the recorded frame as dropped.
-        elif is_from_node:
+        elif message.src < FIRST_CLIENT_ID:
             self._on_node_frame(received, message, now_ms)
 
     def _on_node_frame(self, received: ReceivedFrame, message: Message, now_ms: int) -> None:
@@ -550,7 +533,7 @@ class Client:
     def _note_other_version(self, frame: bytes) -> None:
         """Record the protocol version of a frame's sender, if it belongs to this cluster."""
         # The codec has rejected the frame, so the header is read here (raft.wire.HEADER_FIELDS).
-        version = frame[0] >> 4
+        version = frame[0]
         cluster = int.from_bytes(frame[2:4], "little")
         if cluster == self.codec.cluster:
             sender = frame[4]

@@ -27,8 +27,6 @@ rate = ""
 channel = 0
 # The time zone of the nodes, like "Europe/Berlin".
 timezone = ""
-# Whether the viewer and 'raftnow fault' may inject faults, such as a partition.
-faults = false
 # Whether a plain ESP32 runs its flash at 80 MHz, which not every board can do.
 fast_flash = false
 

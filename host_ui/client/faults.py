@@ -58,10 +58,10 @@ KINDS = {
 }
 ADMIN_OPERATIONS = {"transfer": ADMIN_TRANSFER, "add": ADMIN_PROMOTE, "remove": ADMIN_REMOVE}
 POWER = ("kill", "start")
-ALWAYS_ALLOWED = (*ADMIN_OPERATIONS, "reboot")  # Boards accept these without `faults = true`.
 # These network faults last for some time. Their amount is the percentage of frames that are lost.
 LASTING = ("mute", "deafen", "cut", "partition")
 TIMED = ("pause", "time-out")  # The amount of these faults is in milliseconds.
+REAL_BOARDS_QUESTION = "This disturbs real boards and their apps. Continue?"
 _TOKEN = re.compile(
     r"\s*(?:"
     r"(->|to\b|\||/)"  # a separator between groups
@@ -163,6 +163,11 @@ class Fault:
     def lasts_ms(self) -> float:
         """The duration; inf if it lasts until another fault ends it."""
         return inf if self.lasts_s is None else 1000 * self.lasts_s
+
+    @property
+    def needs_consent(self) -> bool:
+        """Whether the user must be asked before the fault is injected into real boards."""
+        return self.kind not in ("heal", *POWER)  # Real boards have no power switch.
 
     def ends(self, other: "Fault") -> bool:
         """Return True if injecting this fault ends `other`."""
@@ -345,7 +350,7 @@ class FaultInjector:
         return [self.client.admin_request(leader, operation, node, now_ms) for node in fault.nodes]
 
     def _restart(self, node: int, now_ms: int) -> Command:
-        """Restart a board as `raftnow restart` does. This works even if faults are disabled."""
+        """Restart a board as `raftnow restart` does. That needs no heap for the injector."""
         if node not in self.client.nodes:
             raise FaultError(f"{self.client.label(node)} does not answer: is it on?")
         _, epoch = self.client.nodes[node].boot

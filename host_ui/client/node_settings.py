@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from raftnow.firmware.apps.app_files import number_of
 from raftnow.firmware.apps.settings import STATUS
-from raftnow.firmware.apps.settings_files import PUSHED, USB_ONLY, newest_secret, seal, tag
+from raftnow.firmware.apps.settings_files import PUSHED, USB_ONLY, seal, secret_of, tag
 
 
 class SettingsStatus(NamedTuple):
@@ -62,7 +62,7 @@ def digests(config: dict) -> dict[str, int]:
         """Hash the settings listed in `names`. Skip "digest" and "revision"."""
         values = {name: config.get(name) for name in names if name not in ("digest", "revision")}
         encoded = json.dumps(values, sort_keys=True).encode()
-        return number_of(tag(newest_secret(config), encoded))
+        return number_of(tag(secret_of(config), encoded))
 
     return {"digest": digest(PUSHED), "usb_digest": digest(USB_ONLY)}
 
@@ -86,5 +86,5 @@ def bundle_of(configs: Mapping[int, dict]) -> bytes:
         groups.setdefault(tuple(node_ids), {}).update(json.loads(setting))
 
     first = next(iter(configs.values()))
-    sealed = seal(newest_secret(first), json_for_board(list(groups.items())))
+    sealed = seal(secret_of(first), json_for_board(list(groups.items())))
     return b"settings %d\n" % first["revision"] + sealed

@@ -1,7 +1,7 @@
 """This host's subscription to the frames that a collector receives (collector.protocol)."""
 
 from raftnow.collector import protocol
-from raftnow.firmware.auth import SecretRing
+from raftnow.firmware.auth import discovery_key_of
 from raftnow.host_ui.client import simulated
 
 EVERY_MS = 1000
@@ -46,7 +46,7 @@ class Subscription:
 
     def use_secret(self, secret: bytes) -> None:
         """Switch to another cluster secret."""
-        self._authenticator = protocol.authenticator(SecretRing(secret).discovery_key(0))
+        self._authenticator = protocol.authenticator(discovery_key_of(secret))
 
     def restart(self) -> None:
         """Subscribe at once to another collector, which has counters of its own."""

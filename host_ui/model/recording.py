@@ -3,7 +3,7 @@
 The format is JSON Lines. In the header line, `cluster` is the hash of the cluster's name, and
 `wall_ms` is the offset from the recording's times to Unix time:
 
-    {"raftnow": "recording 3", "cluster": 34463, "wall_ms": 1700000000000}
+    {"raftnow": "recording 4", "cluster": 34463, "wall_ms": 1700000000000}
 
 Every other line is a frame, with the fields of a `ReceivedFrame`, or a note from this host:
 
@@ -24,7 +24,6 @@ from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, fields
 
-from raftnow.firmware.auth import SecretRing
 from raftnow.firmware.frame_types import Codec
 from raftnow.host_ui.client.client import ReceivedFrame
 from raftnow.host_ui.client.errors import UserError
@@ -33,7 +32,7 @@ from raftnow.host_ui.model.report import Report
 from raftnow.raft.message import Message
 
 SUFFIX = ".raftlog"
-VERSION = "recording 3"
+VERSION = "recording 4"
 HEADER_MAX = 1000  # bytes
 # `MS_MAX` bounds the times in a recording to about 2,000 years, because `datetime` cannot show much
 # later times.
@@ -123,7 +122,7 @@ class Unpacker:
     """A decoder for the lines of a recording. `cluster` is the hash of the cluster's name."""
 
     def __init__(self, cluster: int) -> None:
-        self._codec = Codec(cluster, _AcceptAllSecrets(), 0, 0)
+        self._codec = Codec(cluster, _AlreadyOpen(), 0, 0)
 
     def unpack(self, line: bytes) -> Item:
         """Decode a line from `pack`. Raises ValueError if it is corrupt."""
@@ -142,20 +141,14 @@ class Unpacker:
         return item
 
 
-class _AcceptAllSecrets(SecretRing):
-    """A secret ring that accepts everything: recorded frames are already verified and decrypted."""
+class _AlreadyOpen:
+    """A raft.interfaces.Sealer for recorded frames, which are already verified and decrypted."""
 
-    def __init__(self) -> None:
-        # Skip the base class's `__init__`, because this class needs no secrets.
-        self.secret_number = 0
+    def seal(self, buf: bytearray | memoryview, end: int) -> None:
+        """Leave the frame in clear."""
 
-    def has(self, secret_number: int) -> bool:
-        return True
-
-    def open(
-        self, frame: bytes | bytearray | memoryview, end: int, secret_number: int
-    ) -> memoryview:
-        """Return the frame without its tag. A recorded frame is already decrypted."""
+    def open(self, frame: bytes | bytearray | memoryview, end: int) -> memoryview:
+        """Return the frame without its tag."""
         return memoryview(bytearray(frame[:end]))
 
 

@@ -50,9 +50,7 @@ class ClusterControls:
         self._menu = actions.menus[NODE]
         links = not_null(self._menu.insertMenu(actions.by_name["fault"], faults.links))
         links.setEnabled(feed is not None)
-        self._menu.addAction(faults.hint)
         self._menu.aboutToShow.connect(lambda: faults.update_labels(actions.by_name))
-        self._menu.aboutToHide.connect(lambda: faults.enable_shortcuts(actions.by_name))
 
         # Handle the user's clicks in the topology view.
         topology.switched.connect(faults.switch)

@@ -21,11 +21,11 @@ from PyQt6.QtWidgets import (
 )
 
 from raftnow.host_ui.client.faults import (
-    ALWAYS_ALLOWED,
     KINDS,
     LASTING,
     LASTS_S,
     POWER,
+    REAL_BOARDS_QUESTION,
     Fault,
     FaultError,
     examples,
@@ -43,7 +43,6 @@ from raftnow.host_ui.viewer.qt import not_null
 from raftnow.host_ui.viewer.topology import TopologyView
 
 HELP = "Select a fault. You can edit it below, for example: mute 3 30% for 10 s"
-HOW_TO_ALLOW = "To allow faults, set faults = true in cluster.toml, and flash the boards again"
 IN_THE_PAST = "The past cannot be changed: press End to return to now, and try again."
 
 
@@ -80,9 +79,6 @@ class FaultBanner(Banner):
             self._actions = NodeActions(player.history, link.client, simulated)
 
         self.links = QMenu("Cut its link to", self)
-        self.hint = QAction(HOW_TO_ALLOW, self)  # the last line of the Node menu
-        self.hint.setEnabled(False)
-        self.hint.setVisible(False)
 
     def tick(self, now_ms: int) -> None:
         """Show the active faults."""
@@ -104,14 +100,9 @@ class FaultBanner(Banner):
         self.show_text(escape(" · ".join(texts)))
 
     def update_labels(self, actions: dict[str, QAction]) -> None:
-        """Update the Node menu's labels for the selected node, and grey out what would fail."""
-        for name, (label, words) in self._offers().items():
+        """Update the Node menu's labels for the selected node."""
+        for name, (label, _) in self._offers().items():
             actions[name].setText(label)
-            fault_kind = words.split()[0]
-            actions[name].setEnabled(self._is_allowed(fault_kind))
-        if self._link is not None:
-            self.links.setEnabled(self._is_allowed("cut"))
-            self.hint.setVisible(not self._is_allowed("cut"))
 
         # List the other nodes in the submenu that cuts a link.
         model = self._model
@@ -121,21 +112,6 @@ class FaultBanner(Banner):
             if node is not None and other != node:
                 action = not_null(self.links.addAction(model.label(other)))
                 action.triggered.connect(lambda _, other=other: self._cut(node, other))
-
-    def enable_shortcuts(self, actions: dict[str, QAction]) -> None:
-        """Enable the actions that `update_labels` has greyed out. Call this when the menu closes.
-
-        A disabled action would silently ignore its shortcut. An enabled one shows an error that
-        tells the user why the fault is rejected.
-        """
-        for name in self._offers():
-            actions[name].setEnabled(True)
-
-    def _is_allowed(self, kind: str) -> bool:
-        """Return False if the boards would reject a fault of `kind`."""
-        config = self._link.reload_config() if self._link else None
-        # If there is no cluster file, assume that the fault is allowed.
-        return config is None or config.faults or kind in (*ALWAYS_ALLOWED, *POWER)
 
     def _cut(self, one: int | None, other: int) -> None:
         """Cut the link between two nodes in both directions."""
@@ -182,12 +158,9 @@ class FaultBanner(Banner):
         fault = parse(words, names)
         if not (self._actions and self._link and self._player.live):
             raise FaultError(IN_THE_PAST)  # The window shows a replay, or an earlier time.
-        if not self._is_allowed(fault.kind):
-            raise FaultError(f"These boards reject faults. {HOW_TO_ALLOW}.")
 
-        if not (self._is_confirmed or self._simulated):
-            question = "This disturbs real boards and their apps. Continue?"
-            answer = QMessageBox.question(self.window(), "Faults", question)
+        if fault.needs_consent and not (self._is_confirmed or self._simulated):
+            answer = QMessageBox.question(self.window(), "Faults", REAL_BOARDS_QUESTION)
             self._is_confirmed = answer == QMessageBox.StandardButton.Yes
             if not self._is_confirmed:
                 return
@@ -203,7 +176,7 @@ class FaultBanner(Banner):
         faults = examples(node, [other for other in nodes if other != node])
         # Only simulated nodes can be switched on and off.
         possible = [fault for fault in faults if self._simulated or fault.kind not in POWER]
-        FaultDialog(self.window(), possible, self._inject_or_raise, self._is_allowed).open()
+        FaultDialog(self.window(), possible, self._inject_or_raise).open()
 
     def heal(self) -> None:
         """End all faults."""
@@ -211,47 +184,36 @@ class FaultBanner(Banner):
 
 
 class FaultDialog(QDialog):
-    """A dialog that lists and explains `faults`, and calls `inject_or_raise` with the chosen one.
-
-    A fault is greyed out unless `is_allowed(its kind)`.
-    """
+    """A dialog that explains `faults`, and calls `inject_or_raise` with the chosen one."""
 
     def __init__(
         self,
         parent: QWidget | None,
         faults: Sequence[Fault],
         inject_or_raise: Callable[[str], object],
-        is_allowed: Callable[[str], bool],
     ) -> None:
         super().__init__(parent)
         self._inject_or_raise = inject_or_raise
         self.setWindowTitle("Inject a fault")
         self.setAttribute(Qt.WidgetAttribute.WA_DeleteOnClose)
 
-        # List the faults, and grey out those that the boards would reject.
         self.list = QTreeWidget()
         self.list.setColumnCount(2)
         self.list.setHeaderHidden(True)
         self.list.setRootIsDecorated(False)
         self.list.setAccessibleName("faults")
-        items = []
         for fault in faults:
             description, _ = KINDS[fault.kind]
-            item = QTreeWidgetItem([str(fault), description])
-            self.list.addTopLevelItem(item)
-            item.setDisabled(not is_allowed(fault.kind))
-            items.append(item)
-        allowed = [item for item in items if not item.isDisabled()]
+            self.list.addTopLevelItem(QTreeWidgetItem([str(fault), description]))
 
         # Selecting a fault copies it to the input line, where the user can edit it.
         self.line = QLineEdit()
         self.line.setAccessibleName("fault")
-        are_all_allowed = allowed == items
-        self.error_label = QLabel("" if are_all_allowed else f"{HOW_TO_ALLOW}.")
+        self.error_label = QLabel()
         self.error_label.setWordWrap(True)
         self.list.currentItemChanged.connect(lambda item: self.line.setText(item.text(0)))
         self.list.itemDoubleClicked.connect(self.accept)
-        self.list.setCurrentItem(allowed[0])
+        self.list.setCurrentItem(self.list.topLevelItem(0))
 
         buttons = QDialogButtonBox()
         accept = buttons.addButton("Inject", QDialogButtonBox.ButtonRole.AcceptRole)

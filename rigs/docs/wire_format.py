@@ -112,14 +112,14 @@ def _example_parts() -> dict[str, str]:
     message.time_ms = 60_000
     message.entries = [(message.term, SESSION_COMMAND, entry)]
 
-    secrets = auth.SecretRing(_SECRET)
-    codec = wire.Codec(auth.cluster_hash(_NETWORK_NAME), secrets, src=1, incarnation=1, epoch=5)
+    sealer = auth.FrameSealer(_SECRET)
+    codec = wire.Codec(auth.cluster_hash(_NETWORK_NAME), sealer, src=1, incarnation=1, epoch=5)
     codec.now_ms = 1000
     buffer = bytearray(wire.FRAME_MAX)
     length = codec.encode(message, buffer)
     frame = bytes(buffer[:length])
     # The codec yields only the encrypted frame, so decrypt it to show the plaintext.
-    plaintext = bytes(secrets.open(frame, len(frame) - wire.TAG_SIZE, 0) or b"")
+    plaintext = bytes(sealer.open(frame, len(frame) - wire.TAG_SIZE) or b"")
     return {
         "example": _example_table(plaintext, entry, command),
         "test vector": _test_vector(plaintext, frame),

@@ -12,7 +12,7 @@ from types import SimpleNamespace
 from typing import Any
 
 from raftnow.collector.finder import ChannelAnnouncer
-from raftnow.firmware.auth import SecretRing, cluster_hash
+from raftnow.firmware.auth import cluster_hash, discovery_key_of
 from raftnow.firmware.node import peers
 from raftnow.firmware.services import channels
 from raftnow.raft.membership import NODES_MAX, Configuration
@@ -127,14 +127,13 @@ class Endurance:
         radio: Any = SimpleNamespace(
             channel=config.channel, send=lambda view: world.send_from_outside(bytes(view))
         )
-        discovery_key = SecretRing(config.secret).discovery_key(0)
+        discovery_key = discovery_key_of(config.secret)
         station: Any = SimpleNamespace(
             is_connected=True, visit=lambda channel: None, settle=lambda channel: None
         )
         announcer = ChannelAnnouncer(
             [cluster_hash(config.cluster)],
             discovery_key,
-            config.secret_number,
             radio,
             self._random.randbytes,
             int(world.now_ms),

@@ -721,7 +721,7 @@ def test_cluster_is_reported_lost_only_if_no_board_remembers_it(boards, file, po
     [
         ({"boards": []}, "is not in it"),
         ({"generation": 1}, "knows of a later recovery"),
-        ({"secret_number": 0}, "has another secret"),
+        ({"secret": bytes(32)}, "has another secret"),
         ({"revision": 2}, "has newer settings"),
         ({"name": "house"}, "belongs to cluster garden"),
     ],
@@ -731,7 +731,7 @@ def test_board_is_not_flashed_from_an_outdated_or_foreign_cluster_file(
 ):
     """The board is provisioned from `newest`. The file differs from that by `file_changes`."""
     old = ClusterConfig.load(file)
-    newest = replace(old, generation=2, secret_number=1, revision=2)
+    newest = replace(old, generation=2, revision=2)
     with serial.SerialBoard(port.name) as board:
         provision.provision(board, {}, newest.node_config(1))
         if "revision" in file_changes:

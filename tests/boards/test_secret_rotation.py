@@ -60,7 +60,7 @@ def rotate_secret(demo, *ports, is_stolen=False, code=0):
     return output_of("cluster", "rotate-secret", *words, on=demo, code=code)
 
 
-def test_secret_is_rotated_without_downtime():
+def test_secret_is_rotated_board_by_board():
     with VirtualCluster("rotated", 3) as demo:
         boards = demo.boards
         file = demo.boards.directory / "cluster.toml"
@@ -71,15 +71,12 @@ def test_secret_is_rotated_without_downtime():
 
         old.save(file)
         with BackgroundWriter(ClusterConfig.load(file)) as writer:
-            # The old secret keeps working until the last board has the new one.
-            for ports, remaining_work in (
-                (["node1"], "new secret yet: node 2, node 3."),
-                (["node2", "node3"], "plug in the collector"),
-            ):
-                assert remaining_work in rotate_secret(demo, *ports, code=1)
-                with Link.to(old) as link:
-                    command = link.set(link.wait_leader(WAIT_S), key=1, value=6, timeout_s=WAIT_S)
-                    assert command.state == "committed"
+            # The nodes with the old secret work for as long as they are a majority.
+            assert "new secret: node 2, node 3, coll" in rotate_secret(demo, "node1", code=1)
+            with Link(old.host, old.port, old.network_name, old.secret) as link:
+                command = link.set(link.wait_leader(WAIT_S), key=1, value=6, timeout_s=WAIT_S)
+                assert command.state == "committed"
+            assert "new secret: collector" in rotate_secret(demo, "node2", "node3", code=1)
             assert "all boards use the new secret" in rotate_secret(demo, "collector")
 
             # The background writer keeps committing, but a client with only the old secret is
@@ -117,19 +114,17 @@ def test_nothing_that_a_thief_has_pushed_survives_or_sees_the_new_secret(tmp_pat
         owner_config.save(file)
         output_of("app", "push", tmp_path / "spy.py", on=demo)
 
-        # A rotation was already under way, so the stolen node 3 may know the next secret too.
-        owner_config.begin_secret_rotation()
         owner_config.boards[2].name = "shed"
         # The owner has pushed settings on top of the thief's.
         owner_config.revision = highest_revision
         owner_config.save(file)
-        assert "new secret yet: node 2," in rotate_secret(demo, "node1", is_stolen=True, code=1)
+        assert "new secret: node 2," in rotate_secret(demo, "node1", is_stolen=True, code=1)
 
         # Give the other nodes time to send the thief's app to node 1, if they can.
         time.sleep(5)
         rotate_secret(demo, "node2", "collector")
         cluster = ClusterConfig.load(file)
-        assert cluster.secret not in (owner_config.secret, owner_config.next_secret)
+        assert cluster.secret != owner_config.secret
         assert not cluster.is_compromised
 
         with Link.to(cluster) as link:

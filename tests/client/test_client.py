@@ -641,7 +641,7 @@ def test_rejected_frames_are_counted_and_explained(client):
 
 def test_the_old_version_of_a_node_is_forgotten_after_its_update(client, node):
     # This frame from node 3 has another protocol version.
-    version_byte = (VERSION + 1) << 4
+    version_byte = VERSION + 1
     any_type = 1
     sender = 3
     header = bytes([version_byte, any_type, *cluster_hash(NAME).to_bytes(2, "little"), sender])

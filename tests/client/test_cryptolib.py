@@ -8,7 +8,7 @@ from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 from cryptography.hazmat.primitives.cmac import CMAC
 
 from raftnow._cryptolib import aes
-from raftnow.firmware.auth import SecretRing
+from raftnow.firmware.auth import FrameSealer
 from raftnow.raft.message import FORWARD
 
 KEY = b"0123456789abcdef"
@@ -46,8 +46,8 @@ def test_sealed_frame_matches_the_protocol_specification(end):
     # CMAC derives its subkey in one of two ways, depending on a carry bit. Each value of `end`
     # gives a different secret, so that both ways are covered.
     secret = KEY + bytes([end])
-    ring = SecretRing(secret)
-    ring.seal(frame, end)
+    sealer = FrameSealer(secret)
+    sealer.seal(frame, end)
 
     def derive(purpose):
         return hmac.digest(secret, purpose, "sha256")
@@ -63,4 +63,4 @@ def test_sealed_frame_matches_the_protocol_specification(end):
     cmac.update(expected)
 
     assert frame == expected + cmac.finalize()[:8]
-    assert ring.open(frame, end, 0)[:end] == plaintext[:end]
+    assert sealer.open(frame, end)[:end] == plaintext[:end]

@@ -126,8 +126,8 @@ def test_new_client_heals_a_node_whose_peers_have_restarted(kinds):
     restarted = others[: random.randint(1, len(others))]
     with DemoCluster(5) as demo:
         for kind in kinds.split():
-            output_of("fault", kind, victim, on=demo)
-        output_of("fault", "reboot", *restarted, on=demo)
+            output_of("fault", "--yes", kind, victim, on=demo)
+        output_of("fault", "--yes", "reboot", *restarted, on=demo)
         demo.sleep(random.uniform(0, 10))
 
         output = output_of("fault", "heal", on=demo)
@@ -140,8 +140,8 @@ def test_new_client_heals_a_node_whose_peers_have_restarted(kinds):
 @pytest.mark.costly
 def test_heal_reaches_a_silent_node_and_reports_a_dead_one():
     with DemoCluster(3) as demo:
-        output_of("fault", "mute", 3, on=demo)
-        output_of("fault", "deafen", 3, on=demo)
+        output_of("fault", "--yes", "mute", 3, on=demo)
+        output_of("fault", "--yes", "deafen", 3, on=demo)
         demo.kill(2)
 
         output = output_of("fault", "heal", on=demo)
@@ -153,8 +153,8 @@ def test_heal_reaches_a_silent_node_and_reports_a_dead_one():
 @pytest.mark.parametrize("words", ["heal", "heal 1"])
 def test_heal_works_when_all_nodes_are_silent(words):
     with DemoCluster(1) as demo:
-        output_of("fault", "deafen", 1, on=demo)
-        output_of("fault", "mute", 1, on=demo)
+        output_of("fault", "--yes", "deafen", 1, on=demo)
+        output_of("fault", "--yes", "mute", 1, on=demo)
 
         output = output_of("fault", *words.split(), on=demo)
 
@@ -196,5 +196,6 @@ def test_a_mute_leader_is_replaced_and_recovers_without_the_client(tmp_path):
         assert demo.boards.boots(demo.board(old)) == 1
 
         # In contrast, the fault "reboot" does restart it.
-        output_of("fault", "reboot", old, on=demo)
+        assert "real boards" in output_of("fault", "reboot", old, on=demo, code=1)
+        output_of("fault", "--yes", "reboot", old, on=demo)
         assert link.run(lambda: demo.boards.boots(demo.board(old)) == 2, WAIT_S)

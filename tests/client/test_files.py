@@ -133,8 +133,7 @@ def test_a_router_may_have_no_password(file):
     """An empty password stays empty. Only a missing one gets a default."""
     file.write_text('link = "station"\nssid = "cafe"\npassword = ""\n' + COMMENTED)
     cluster = ClusterConfig.load(file)
-    cluster.begin_secret_rotation()
-    cluster = cluster.with_next_secret()
+    cluster = cluster.with_new_secret()
 
     assert cluster.password == cluster.collector_config()["password"] == ""
     assert Config(cluster.collector_config()).collector.password == ""
@@ -167,8 +166,7 @@ def test_a_default_password_cannot_be_guessed_and_changes_with_the_secret(file):
     first = cluster.password
     assert len(first) == 20
 
-    cluster.begin_secret_rotation()
-    cluster = cluster.with_next_secret()
+    cluster = cluster.with_new_secret()
     assert len(cluster.password) == 20
     assert cluster.password != first
 

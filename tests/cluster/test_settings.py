@@ -318,7 +318,6 @@ def test_every_setting_of_a_node_can_be_pushed_or_needs_usb():
         "id",
         "cluster",
         "secret",
-        "secret_number",
         "generation",
         "voters",
         "channel",

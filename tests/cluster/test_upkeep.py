@@ -1,5 +1,7 @@
 """Boards die, are stolen and are replaced, and their owner makes mistakes."""
 
+import json
+
 import pytest
 
 from raftnow.firmware.apps.settings_files import FLASHED
@@ -38,6 +40,79 @@ def test_secret_is_rotated_after_a_death_without_deleting_files(home):
     home.run("cluster remove shed", answers="y")
     assert "all boards use the new secret" in home.run("cluster rotate-secret")
     assert home.nodes_with_saved_file() == [1, 2, 3]
+
+
+def secret_on(board):
+    """Return the secret in the config of `board`."""
+    return bytes.fromhex(json.load(board.files.open(FLASHED, "rb"))["secret"])
+
+
+def test_rotation_first_says_that_writes_and_locks_may_pause(home):
+    output = home.run("cluster rotate-secret")
+
+    assert "writes and locks may pause until a majority" in output.splitlines()[0]
+    assert {secret_on(board) for board in home.boards} == {home.cluster.secret}
+
+
+def test_status_names_the_boards_that_wait_for_the_new_secret(home):
+    hall, attic, _, _ = home.boards
+    home.run("cluster rotate-secret", usb=[hall], code=1)
+    # The collector has the old secret too, so the host cannot reach any node.
+    assert "waiting for the new secret: attic, cellar, shed, coll" in home.run("status", code=1)
+
+    home.run("cluster rotate-secret", usb=[home.collector], code=1)
+    report = home.run("status", code=1)
+    assert "waiting for the new secret: attic, cellar, shed:" in report
+    assert "cluster recover" not in report
+
+    home.run("cluster rotate-secret", usb=[attic], code=1)
+    report = home.run("status", code=DEGRADED)
+    assert "waiting for the new secret: cellar, shed:" in report
+    assert "is silent" not in report
+
+
+@pytest.mark.parametrize("option", ["", "--stolen"])
+def test_recovery_is_refused_until_the_waiting_boards_are_declared_lost(home, option):
+    hall = home.boards[0]
+    home.run(f"cluster rotate-secret --yes {option}", usb=[hall, home.collector], code=1)
+    assert home.world.run_until_true(home.world.leader, 5000), "the old majority still runs"
+
+    output = home.run("cluster recover --yes", code=1)
+    assert "waiting for the new secret: attic, cellar, shed" in output
+    assert home.cluster.generation == 1
+
+    home.lose(2, 3, 4)
+    for name in "attic", "cellar", "shed":
+        home.run("cluster recover --yes", code=1)
+        assert "lost for good" in home.run(f"cluster remove {name}", answers="y")
+    home.run("cluster recover --yes")
+    assert "all boards use the new secret" in home.run("cluster rotate-secret")
+
+
+@pytest.mark.parametrize("option", ["", "--stolen"])
+def test_board_that_is_removed_during_a_rotation_does_not_keep_the_new_secret(home, option):
+    hall, attic, cellar, _ = home.boards
+    command = f"cluster rotate-secret --yes {option}"
+    home.run(command, usb=[hall, attic, cellar, home.collector], code=1)
+    home.lose(3)
+    home.run("cluster remove cellar --yes")
+
+    home.run(command)
+
+    assert secret_on(cellar) != home.cluster.secret
+    assert {secret_on(board) for board in home.boards} == {home.cluster.secret}
+
+
+def test_removal_of_a_board_that_never_got_the_new_secret_keeps_that_secret(home):
+    home.lose(4)
+    home.run("cluster rotate-secret", code=1)
+    secret = home.cluster.secret
+
+    home.run("cluster remove shed --yes")
+    home.run("cluster rotate-secret")
+
+    assert home.cluster.secret == secret
+    home.run("status")
 
 
 @pytest.mark.parametrize(
@@ -102,7 +177,7 @@ def test_lock_out_with_one_cable_asks_before_each_deletion(home):
     hall, attic, cellar, _ = home.boards
     # Of the four unplugged boards, only the last (shed) is gone. The final "y" allows the deletion.
     output = home.run(LOCK_OUT_COMMAND, answers="nnnyy", usb=[hall], code=1)
-    assert "new secret yet: attic, cellar" in output
+    assert "waiting for the new secret: attic, cellar" in output
 
     # Both commands continue the lock-out, so both ask before they delete the files of the next
     # board.

@@ -65,7 +65,7 @@ def test_new_cluster_file_accepts_every_documented_setting(tmp_path):
     documented = set()
     for document in (ROOT / "docs").rglob("*.md"):
         documented |= set(re.findall(r"`([a-z_]+) = ([^`]+)`", document.read_text()))
-    assert {"led", "txpower", "button", "faults"} <= {name for name, _ in documented}
+    assert {"led", "txpower", "button", "fast_flash"} <= {name for name, _ in documented}
 
     # Put each setting into a new cluster file, and check that it takes effect.
     for name, value in documented:

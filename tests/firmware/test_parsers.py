@@ -17,7 +17,7 @@ from hypothesis import strategies as st
 from raftnow import _cryptolib
 from raftnow.collector import protocol
 from raftnow.firmware import config as config_file
-from raftnow.firmware.auth import SecretRing, cluster_hash
+from raftnow.firmware.auth import FrameSealer, cluster_hash
 from raftnow.firmware.config import Config, ConfigError
 from raftnow.firmware.flash.journal import Journal
 from raftnow.firmware.flash.records import JournalDamaged
@@ -96,7 +96,7 @@ def test_the_codec_survives_every_frame(frame):
 
     The re-encoded frame must equal the original. If it has entries, only the entries are compared.
     """
-    reader = wire.Codec(cluster_hash(CLUSTER), SecretRing(SECRET), 7, 1)
+    reader = wire.Codec(cluster_hash(CLUSTER), FrameSealer(SECRET), 7, 1)
     message = Message()
     decoded_again = Message()
     reason = reader.decode(frame, len(frame), message)
@@ -107,7 +107,7 @@ def test_the_codec_survives_every_frame(frame):
         return
 
     # Encoding increments the counters, so each starts one below its value in the frame.
-    writer = wire.Codec(reader.cluster, reader.secrets, message.src, message.incarnation)
+    writer = wire.Codec(reader.cluster, reader.sealer, message.src, message.incarnation)
     writer.epoch = message.epoch
     writer.seq = message.seq - 1
     writer.count = message.count - 1

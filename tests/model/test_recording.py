@@ -157,7 +157,7 @@ def test_arbitrary_line_content_does_not_crash(valid_line, name, value):
         (b"", "is not a recording of raftnow"),
         (b"\x7fELF" + bytes(90), "is not a recording of raftnow"),
         (b"[" * 5000, "is not a recording of raftnow"),
-        (b'{"raftnow":"recording 1"}\n', "is a recording 1, and this raftnow reads a recording 3"),
+        (b'{"raftnow":"recording 1"}\n', "is a recording 1, and this raftnow reads a recording 4"),
         (HEADER.replace(b"77", b"1e999"), "first line of .* is damaged"),
         (None, "No such file"),
     ],

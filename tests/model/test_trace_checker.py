@@ -2,7 +2,7 @@
 
 import pytest
 
-from raftnow.firmware.auth import SecretRing, cluster_hash
+from raftnow.firmware.auth import FrameSealer, cluster_hash
 from raftnow.firmware.frame_types import POLL, STATUS, Codec
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.host_ui.client.client import ReceivedFrame
@@ -233,7 +233,7 @@ def test_faults_alone_cause_no_alarm(seed, timing, until_ms):
     """
     world = FaultRun(plan_run(seed, only=timing)).world
     config = next(iter(world.nodes.values())).config
-    codec = Codec(cluster_hash(config.cluster), SecretRing(config.secret), 0, 0)
+    codec = Codec(cluster_hash(config.cluster), FrameSealer(config.secret), 0, 0)
     checker = TraceChecker()
 
     class Sniffer(Observer):

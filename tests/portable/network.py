@@ -5,7 +5,7 @@ Runs on CPython and on MicroPython.
 
 from collections import namedtuple
 
-from raftnow.firmware.auth import SecretRing
+from raftnow.firmware.auth import FrameSealer
 from raftnow.firmware.frame_types import Codec
 from raftnow.firmware.store.kvstore import KeyValueStore, delete_command, set_command
 from raftnow.raft.acks import reply_if_due
@@ -132,7 +132,7 @@ class Member:
         self.proposals = Proposals(self.raft)
         self.reads = ReadQueue(self.raft)
         self.codec = Codec(
-            cluster=1, secrets=SecretRing(SECRET), src=node_id, incarnation=1, epoch=1
+            cluster=1, sealer=FrameSealer(SECRET), src=node_id, incarnation=1, epoch=1
         )
         self.applied = []
 
@@ -181,7 +181,7 @@ class Network:
         self.now_ms = begin_ms
         self.members = {}
         self.frames = []
-        self.decoder = Codec(cluster=1, secrets=SecretRing(SECRET), src=0, incarnation=1, epoch=1)
+        self.decoder = Codec(cluster=1, sealer=FrameSealer(SECRET), src=0, incarnation=1, epoch=1)
         self.cut = set()
         self.drop = None
         self.sent_results = []

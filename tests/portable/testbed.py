@@ -2,7 +2,7 @@
 
 from raftnow.firmware.apps.trial_and_rollback import AppManager
 from raftnow.firmware.assemble import assemble
-from raftnow.firmware.auth import SecretRing, cluster_hash
+from raftnow.firmware.auth import FrameSealer, cluster_hash
 from raftnow.firmware.board.console import Console
 from raftnow.firmware.config import Config
 from raftnow.firmware.config.values import FAST
@@ -91,6 +91,7 @@ class DriverNode:
         self.storage = MemoryStorage()
         self.identity = MemoryIdentity(chip_of(number))
         self.files = MemoryFiles()
+        self.heap = None  # what `free_heap` returns
         self.boots = 0
         self.driver = None
 
@@ -127,7 +128,7 @@ class DriverNode:
         return self.number * 40 % n
 
     def free_heap(self):
-        return None
+        return self.heap
 
     def sleep_ms(self, ms):
         """Record the requested pause, without pausing."""
@@ -227,7 +228,7 @@ class Testbed:
         self.frames = []
         self.interruptions = []
         self.client_codec = Codec(
-            cluster_hash("demo"), SecretRing(SECRET), CLIENT_ID, CLIENT_INCARNATION, epoch=1
+            cluster_hash("demo"), FrameSealer(SECRET), CLIENT_ID, CLIENT_INCARNATION, epoch=1
         )
 
     def __getitem__(self, number):
@@ -364,7 +365,7 @@ class Testbed:
 
     def forge(self, type, src, incarnation=1, **fields):
         """Forge an authentic frame from node `src`."""
-        codec = Codec(self.client_codec.cluster, SecretRing(SECRET), src, incarnation, epoch=9)
+        codec = Codec(self.client_codec.cluster, FrameSealer(SECRET), src, incarnation, epoch=9)
         return self.seal(codec, type, fields)
 
     def hello(self, src, incarnation, state, chip, answers=(), dst=EVERYONE):

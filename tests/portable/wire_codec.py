@@ -1,10 +1,10 @@
 """A codec for tests of the wire format."""
 
-from raftnow.firmware.auth import SecretRing
+from raftnow.firmware.auth import FrameSealer
 from raftnow.raft import wire
 from tests.portable.network import SECRET
 
 
-def codec(src=1, secret=SECRET, secret_number=0, cluster=7):
+def codec(src=1, secret=SECRET, cluster=7):
     """Return the codec of node `src`, in incarnation 3 and epoch 9."""
-    return wire.Codec(cluster, SecretRing(secret, secret_number), src, 3, 9)
+    return wire.Codec(cluster, FrameSealer(secret), src, 3, 9)

@@ -1,10 +1,14 @@
 """The checks of a household's run. `make mutants` covers checks that need a firmware bug."""
 
+from dataclasses import replace
+
 import pytest
 
 from raftnow.firmware.wifi import station
-from raftnow.tools.boards import BoardError, flash, provision
+from raftnow.host_ui.client.cluster_config import ClusterConfig
+from raftnow.tools.boards import BoardError, flash, provision, recovery
 from raftnow.tools.cli import store
+from raftnow.tools.cluster import status
 from raftnow.tools.sim.workloads.liveness import settle
 from raftnow.tools.sim.world import World
 from rigs.fuzz import campaign
@@ -60,6 +64,37 @@ def test_command_that_deletes_files_unasked_is_detected(monkeypatch):
     monkeypatch.setattr(flash.Flasher, "confirm_deletion", lambda *_: None)
     # Flashing now deletes files without asking, which the run must report.
     assert play_household("spare,lock_out")["violation"]["property"] == "data loss"
+
+
+def first_violation_in_slow_rotations():
+    results = (
+        campaign.run(seed, nodes=3, seconds=5, only="rotate_slowly", profile="household")
+        for seed in range(1, 100)
+    )
+    return next(result["violation"] for result in results if not result["ok"])
+
+
+@pytest.mark.slow
+def test_recovery_beside_nodes_with_the_old_secret_is_detected(monkeypatch):
+    examine = recovery.examine
+    # Without any boards in the file, none is waiting.
+    monkeypatch.setattr(recovery, "examine", lambda cluster: examine(replace(cluster, boards=[])))
+
+    assert first_violation_in_slow_rotations()["property"] == "one cluster"
+
+
+@pytest.mark.slow
+def test_removed_board_with_the_new_secret_is_detected(monkeypatch):
+    monkeypatch.setattr(ClusterConfig, "is_secret_leaked", False)
+
+    assert first_violation_in_slow_rotations()["property"] == "new secret"
+
+
+@pytest.mark.slow
+def test_status_that_omits_a_waiting_board_is_detected(monkeypatch):
+    monkeypatch.setattr(status, "_rotation_problems", lambda facts: ())
+
+    assert first_violation_in_slow_rotations()["property"] == "waiting boards"
 
 
 @pytest.mark.slow

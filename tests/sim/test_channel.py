@@ -6,14 +6,14 @@ import statistics
 import pytest
 
 from raftnow.collector.finder import ChannelAnnouncer, ChannelFinder
-from raftnow.firmware.auth import SecretRing, cluster_hash, network_name
+from raftnow.firmware.auth import FrameSealer, cluster_hash, discovery_key_of, network_name
 from raftnow.firmware.frame_types import ANNOUNCE, DISCOVER, Codec
 from raftnow.firmware.node.neighbours import Neighbours
 from raftnow.host_ui.client.counters import decode_neighbours as decode
 from raftnow.raft.message import COMMITTED, Message
 from raftnow.raft.wire import SRC_AT
 from raftnow.tools.sim.environment import OUTSIDER
-from raftnow.tools.sim.world import CLUSTER, SECRET_HEX, World
+from raftnow.tools.sim.world import CLUSTER, SECRET_HEX
 from tests.sim.listening import record_frames, record_times_us
 from tests.support.worlds import settled_world, write
 
@@ -30,15 +30,15 @@ class FakeCollector:
     collector follows the nodes.
     """
 
-    def __init__(self, world, channel, secret=SECRET, is_free=False, secret_number=0):
+    def __init__(self, world, channel, secret=SECRET, is_free=False):
         """With `is_free`, no router dictates the channel, so the collector seeks the cluster."""
         self.world = world
         self.channel = channel
         world.add_listener(self.on_frame)
         world.air.station(OUTSIDER, channel)
-        discovery_key = SecretRing(secret).discovery_key(0)
+        discovery_key = discovery_key_of(secret)
         cluster_hashes = [cluster_hash(network_name(CLUSTER, generation)) for generation in (1, 2)]
-        arguments = cluster_hashes, discovery_key, secret_number, self, os.urandom, self.now_ms()
+        arguments = cluster_hashes, discovery_key, self, os.urandom, self.now_ms()
         self.is_connected = True
         if is_free:
             self.finder = ChannelFinder(*arguments, self.move, self.move)
@@ -111,27 +111,6 @@ def test_admin_request_moves_all_nodes_without_an_election():
         world.run(1000)
         assert world.nodes[world.leader()].raft.term == term, "no node may campaign"
         assert write(world, node_id=1, key=0, value=1) == COMMITTED
-
-
-@pytest.mark.parametrize("is_free", [False, True])
-def test_collector_with_the_next_secret_makes_a_recovered_cluster_switch(is_free):
-    """The collector must reach the node without knowing its generation.
-
-    A recovery has moved the node to generation 2, so it ignores frames for generation 1. The
-    collector has only the next secret, so it cannot read the generation from the node's frames.
-    """
-    world = World(1, 1, is_checked=False)
-    node = world.nodes[world.run_until_true(world.leader, 5000)]
-    node.power_off()
-    node.flash(node.first_settings | {"generation": 2, "next_secret": "11" * 32})
-    node.power_on()
-    world.message_of = lambda frame: None
-
-    # The collector starts to run as soon as it is created.
-    FakeCollector(world, channel=1, secret=b"\x11" * 32, is_free=is_free, secret_number=1)
-
-    # The secret number is 0 until the node switches.
-    assert world.run_until_true(lambda: node.running.transport.codec.secrets.secret_number, 5000)
 
 
 @pytest.mark.costly
@@ -215,7 +194,7 @@ def test_frames_on_other_channels_do_not_count_as_lost():
     # Count the frames that an observer on channel 1 would regard as missed.
     table = Neighbours()
     message = Message()
-    codec = Codec(cluster_hash(CLUSTER), SecretRing(SECRET), 0xE0, 1)
+    codec = Codec(cluster_hash(CLUSTER), FrameSealer(SECRET), 0xE0, 1)
 
     def overhear(frame):
         if world.nodes[frame[SRC_AT]].radio.channel == 1:

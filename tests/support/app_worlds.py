@@ -15,7 +15,7 @@ IDLE = "async def main(cluster):\n    print('idle')\n"
 
 
 def live_cluster(nodes=3, seed=1, observers=()):
-    cluster = ClusterConfig.create("live", range(1, nodes + 1), faults=True)
+    cluster = ClusterConfig.create("live", range(1, nodes + 1))
     return LiveCluster(cluster, seed, observers=observers)
 
 

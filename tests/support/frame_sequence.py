@@ -1,6 +1,6 @@
 """Handwritten sequences of Raft frames, for testing the trace checker."""
 
-from raftnow.firmware.auth import SecretRing, cluster_hash
+from raftnow.firmware.auth import FrameSealer, cluster_hash
 from raftnow.firmware.frame_types import Codec
 from raftnow.host_ui.client.client import ReceivedFrame, decrypted_frame
 from raftnow.raft.message import ACK, APPEND, FIRST_CLIENT_ID, NOOP
@@ -27,9 +27,9 @@ class FrameSequence:
         """
         self.now_ms += 10
         identity = src, fields.pop("incarnation", 1)
-        secrets = SecretRing(SECRET)
+        sealer = FrameSealer(SECRET)
         codec = self._codecs.setdefault(
-            identity, Codec(cluster_hash(CLUSTER), secrets, *identity, epoch=1)
+            identity, Codec(cluster_hash(CLUSTER), sealer, *identity, epoch=1)
         )
         boot = fields.pop("boot", codec.epoch)
         if boot != codec.epoch:
@@ -45,7 +45,7 @@ class FrameSequence:
         message = make_message(kind, src, term, **fields)
         frame = bytearray(FRAME_MAX)
         length = codec.encode(message, frame)
-        plaintext = decrypted_frame(secrets, bytes(frame[:length]))
+        plaintext = decrypted_frame(sealer, bytes(frame[:length]))
         return ReceivedFrame(self.now_ms, plaintext, message, None, ours=src >= CLIENT_ID)
 
 

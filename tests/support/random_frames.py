@@ -1,6 +1,6 @@
 """Authentic frames with random content, built from the tables in raft.wire."""
 
-from raftnow.firmware.auth import SecretRing
+from raftnow.firmware.auth import FrameSealer
 from raftnow.host_ui.client.names import TYPE_NAMES
 from raftnow.raft import wire
 from raftnow.raft.message import COMMAND, NOOP, Message
@@ -17,9 +17,9 @@ class RandomFrames:
 
     def __init__(self, rng, cluster, secret):
         self._rng = rng
-        self._secrets = SecretRing(secret)
-        self._codec = wire.Codec(cluster, SecretRing(secret), 1, 1)
-        self._head = {"version_secret": wire.VERSION << 4, "cluster": cluster}
+        self._sealer = FrameSealer(secret)
+        self._codec = wire.Codec(cluster, FrameSealer(secret), 1, 1)
+        self._head = {"version": wire.VERSION, "cluster": cluster}
         self.data = []
 
     def random_frame(self, **given):
@@ -68,7 +68,7 @@ class RandomFrames:
         padding = 16 - len(content) % 16
         content += bytes([padding]) * padding
         buf = bytearray(content) + bytearray(wire.TAG_SIZE)
-        self._secrets.seal(buf, len(content))
+        self._sealer.seal(buf, len(content))
         return bytes(buf)
 
     def _some_data(self):
@@ -100,6 +100,6 @@ class RandomFrames:
             # Decrypt the frame again, and cut the entries out of it.
             start = wire.HEADER_SIZE + wire.BODY_SIZES[kind]
             end = length - wire.TAG_SIZE
-            clear = self._secrets.open(buf, end, 0)
+            clear = self._sealer.open(buf, end)
             padding = clear[-1]  # the last byte gives the length of the padding
             return bytes(clear[start : end - padding])

@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from raftnow.firmware.auth import SecretRing, cluster_hash
+from raftnow.firmware.auth import FrameSealer, cluster_hash
 from raftnow.firmware.frame_types import POLL, STATUS, Codec
 from raftnow.firmware.store.kvstore import KeyValueStore, set_command
 from raftnow.host_ui.client.client import ReceivedFrame
@@ -44,9 +44,9 @@ class RandomRecording:
     def __init__(self, seed):
         self._rng = Rng(seed)
         self._frames = RandomFrames(self._rng, cluster_hash(CLUSTER), SECRET)
-        secrets = SecretRing(SECRET)
+        sealer = FrameSealer(SECRET)
         # Each node encodes with its own codec. The host decodes with codec 0.
-        self._codecs = {n: Codec(cluster_hash(CLUSTER), secrets, n, 1, 1) for n in range(NODES + 1)}
+        self._codecs = {n: Codec(cluster_hash(CLUSTER), sealer, n, 1, 1) for n in range(NODES + 1)}
         self._term = 1
         self._leader = 1
         self._log = [(1, NOOP, b"")]

@@ -7,6 +7,7 @@ from PyQt6.QtCore import Qt
 from PyQt6.QtWidgets import QDialog, QMessageBox
 
 from raftnow.firmware import frame_types
+from raftnow.firmware.node.admin import NO_HEAP
 from raftnow.host_ui.client.faults import KINDS, POWER, Fault, FaultInjector
 from raftnow.host_ui.model.active_faults import active_faults
 from raftnow.host_ui.model.model import Model
@@ -59,8 +60,8 @@ def test_node_menu_cuts_one_link_in_both_directions(window, qtbot):
 def test_rejected_fault_is_not_shown_as_active(window, qtbot, cluster):
     # Make every node reject faults, and then try to partition node 4.
     for node in cluster.nodes.values():
-        fault_service = node.driver.replica.client_routes[frame_types.FAULT].__self__
-        fault_service._inject = None
+        requests = node.driver.replica.client_routes[frame_types.FAULT].__self__
+        requests._inject = lambda *_: NO_HEAP
     press(qtbot, window, "4P")
     rejected = re.compile(r"partition 4 / 1 2 3 5: node \d: rejected")
 

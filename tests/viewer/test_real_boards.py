@@ -5,9 +5,8 @@ from PyQt6.QtCore import Qt
 from PyQt6.QtWidgets import QMessageBox
 
 from raftnow.host_ui.viewer.empty_store import ADD
-from raftnow.host_ui.viewer.faults import FaultDialog
-from raftnow.host_ui.viewer.keys import NODE
 from tests.support.desk import desk_with
+from tests.viewer.user import injected_faults
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 
@@ -70,8 +69,9 @@ def test_viewer_without_a_link_says_what_to_do_and_recovers(desk, open_window, q
     assert not window.error_banner.isVisible()
 
 
-def test_faults_are_greyed_out_but_restart_works(desk, open_window, qtbot, monkeypatch):
-    monkeypatch.setattr(QMessageBox, "question", lambda *_: QMessageBox.StandardButton.Yes)
+def test_fault_is_injected_only_after_consent(desk, open_window, qtbot, monkeypatch):
+    answers = [QMessageBox.StandardButton.No, QMessageBox.StandardButton.Yes]
+    monkeypatch.setattr(QMessageBox, "question", lambda *_: answers.pop(0))
     window = open_window(desk)
     qtbot.waitUntil(lambda: window.model.leader() and len(window.model.nodes) == 3)
 
@@ -79,17 +79,11 @@ def test_faults_are_greyed_out_but_restart_works(desk, open_window, qtbot, monke
     window.navigation.select(follower)
     boots = desk.boards.boots(str(follower))
 
-    # Update the actions of the Node menu, as if the user had opened it.
-    window.commands.menus[NODE].aboutToShow.emit()
-    # On a real board, the action "power" restarts the node.
-    window.commands.by_name["power"].trigger()
-    # Open the dialog that lists the other faults.
-    window.faults.ask()
+    window.faults.inject(f"deafen {follower}")
+    window.faults.inject(f"mute {follower} 1%")
 
-    enabled = [
-        action.text() for action in window.commands.menus[NODE].actions() if action.isEnabled()
-    ]
-    assert enabled == ["Restart", "Make it leader", "Other faults…"]
-    assert window.faults.hint.isVisible()
-    assert window.findChild(FaultDialog).list.topLevelItem(0).isDisabled()
+    qtbot.waitUntil(lambda: injected_faults(window) == [f"mute {follower} 1%"])
+
+    # The viewer does not ask again. On a real board, the action "power" restarts the node.
+    window.commands.by_name["power"].trigger()
     qtbot.waitUntil(lambda: desk.boards.boots(str(follower)) == boots + 1)

@@ -179,10 +179,10 @@ def test_error_banner_reports_app_errors_frame_loss_and_version_mismatch(window,
     qtbot.waitUntil(lose_frames_until_reported)
     assert window.error_banner.isVisible()
 
-    # Node 9 sends a frame in protocol version 2. The version is the first byte's high four bits.
+    # Node 9 sends a frame in protocol version 2.
     batch = protocol.Batch()
     cluster_and_sender = cluster_hash(cluster.name).to_bytes(2, "little") + bytes([9])
-    version_and_type = bytes([2 << 4, 1])
+    version_and_type = bytes([2, 1])
     frame = version_and_type + cluster_and_sender + bytes(40)
     timestamp = 1
     rssi = -40

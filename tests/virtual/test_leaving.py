@@ -84,7 +84,7 @@ def test_ctrl_c_forcibly_ends_a_lock_body_that_ignores_its_cancellation():
 
 def test_restart_by_radio_switches_the_output_off():
     with Pumps(app_with_lock_body("await forever()")) as pumps:
-        output_of("fault", "reboot", "1", on=pumps)
+        output_of("fault", "--yes", "reboot", "1", on=pumps)
         console = pumps.console_after_restart()
 
         assert LATE not in console

@@ -227,7 +227,7 @@ def test_a_foreign_board_at_full_rate_does_no_harm():
             ]
             # The client has decrypted the frame. Seal it again, to get the bytes that were sent.
             sealed = bytearray(broadcasts[-1])
-            link.client.codec.secrets.seal(sealed, len(sealed) - TAG_SIZE)
+            link.client.codec.sealer.seal(sealed, len(sealed) - TAG_SIZE)
             real = bytes(sealed)
             wrong_tag = real[:-TAG_SIZE] + bytes(TAG_SIZE)
             too_short = real[:20]

@@ -70,7 +70,7 @@ async def main(cluster):
 
 @pytest.fixture
 def desk(tmp_path):
-    with desk_with(3, tmp_path, faults=True) as desk:
+    with desk_with(3, tmp_path) as desk:
         desk.run("flash", "--all")
         yield desk
 
@@ -249,7 +249,7 @@ def test_faults_on_the_linked_node_do_not_cut_the_host_off(desk):
     with desk.link() as link:
         for fault in "mute 1", "deafen 1", "partition 1 / 2 3", "pause 1 for 3 s", "reboot 1":
             timed_write(link, 1)
-            desk.run("fault", *fault.split())
+            desk.run("fault", "--yes", *fault.split())
             timed_write(link, 2)
             idle(link, 2)
             desk.run("fault", "heal")

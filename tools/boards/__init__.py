@@ -7,8 +7,7 @@ The modules reach a board with esptool and mpremote.
     roles.py            chooses a board as the collector, and takes it out of the cluster
     summary.py          reports what flashing has made
     update.py           performs a rolling firmware update
-    secret_rotation.py  rotates the cluster secret
-    lock_out.py         rotates the secret after a theft, and deletes what the thief may have pushed
+    secret_rotation.py  rotates the cluster secret, and locks out stolen boards
     recovery.py         recovers from a permanent loss of quorum
     ports.py            chooses the serial ports on which a command works
     chip.py             reads and writes flash through the bootloader (esptool)

@@ -58,10 +58,7 @@ def usb_targets(
 
 
 def update_one_by_one(
-    link: Link,
-    boards: Iterable[Target],
-    on_progress: Callable[[str], object],
-    is_done: Callable[[], bool] = lambda: False,
+    link: Link, boards: Iterable[Target], on_progress: Callable[[str], object]
 ) -> None:
     """Update the boards of a running cluster, one at a time.
 
@@ -69,7 +66,6 @@ def update_one_by_one(
         link: The link to the cluster.
         boards: The boards that are connected.
         on_progress: Called with a message at each step.
-        is_done: Called before each board. If it returns True, the remaining boards are skipped.
 
     Raises:
         BoardError: A voter is unreachable, or a board did not come back. The remaining boards are
@@ -78,7 +74,7 @@ def update_one_by_one(
     voters = [node for node, role in link.members().items() if role == VOTER]
     waiting = list(boards)
     updated = []
-    while waiting and not is_done():
+    while waiting:
         _require_all_voters(link, voters)
         leader = link.wait_leader(LEADER_S)
         # Choose the leader's board only if no other board is left.

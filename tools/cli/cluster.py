@@ -188,41 +188,30 @@ def rotate_secret(
     ] = False,
     cluster: ClusterFile = "",
 ) -> None:
-    """Rotate the cluster secret, one board at a time, without downtime.
+    """Replace the cluster secret, by USB.
 
     The secret is the key with which the boards encrypt their radio traffic.
     This command gives a new one to the boards that are on USB now. Connect the
-    others later, and run the command again. Once all boards have the new
-    secret, the old one stops working.
+    others later, and run the command again. Writes and locks may pause until a
+    majority of the voters have the new secret.
 
     With --stolen, the command asks which of the unplugged boards to lock out.
     Once you confirm, it deletes the apps and other files from the boards that
-    you keep. The cluster is unavailable until a majority of the voters have the
-    new secret. For a board that has merely died, use 'raftnow cluster remove'.
+    you keep. For a board that has merely died, use 'raftnow cluster remove'.
     """
-    flashing = import_extra("raftnow.tools.boards.flash")
+    rotation = import_extra("raftnow.tools.boards.secret_rotation")
     from raftnow.tools.boards import ports
-    from raftnow.tools.boards.lock_out import lock_out
-    from raftnow.tools.boards.secret_rotation import run_rotation
-    from raftnow.tools.boards.update import usb_targets
 
-    config = ClusterConfig.load(cluster)
+    ClusterConfig.load(cluster)  # Report a bad file before looking for boards.
     chosen_ports = ports.choose(port, want_all=True)
     reporter = ConsoleReporter(yes)
 
     def is_stolen(board: BoardEntry) -> bool:
-        """Ask the user whether to lock out an unplugged board. Without --stolen, return False."""
         question = f"{board.label} is not plugged in. Is it gone, and should this lock it out?"
-        return stolen and reporter.ask(question)
+        return reporter.ask(question)
 
     with reporter:
-        # `is_compromised` means that an earlier run with --stolen is unfinished.
-        if stolen or config.is_compromised:
-            lock_out(cluster, chosen_ports, reporter, is_stolen)
-        else:
-            flasher = flashing.Flasher(cluster, reporter)
-            boards = usb_targets(chosen_ports, config, flasher.update)
-            run_rotation(cluster, boards, lambda text: reporter.info(config.name, text))
+        rotation.run_rotation(cluster, chosen_ports, reporter, is_stolen if stolen else None)
 
 
 @members.command()

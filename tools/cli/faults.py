@@ -4,11 +4,20 @@ from typing import Annotated
 
 import typer
 
-from raftnow.host_ui.client.faults import KINDS, POWER, Fault, FaultError, FaultInjector, parse
+from raftnow.host_ui.client.faults import (
+    KINDS,
+    POWER,
+    REAL_BOARDS_QUESTION,
+    Fault,
+    FaultError,
+    FaultInjector,
+    parse,
+)
 from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.client.printing import echo
 from raftnow.host_ui.client.simulation_control import SimulationControl
-from raftnow.tools.cli.common import ClusterFile, connect, fail
+from raftnow.tools.boards.reporter import ConsoleReporter
+from raftnow.tools.cli.common import ClusterFile, Yes, connect, fail
 
 group = typer.Typer()
 WAIT_S = 10
@@ -21,6 +30,7 @@ SILENT_S = 2
 @group.command(context_settings={"ignore_unknown_options": True})
 def fault(
     words: Annotated[list[str], typer.Argument(help="For example: mute 3 for 10 s")],
+    yes: Yes = False,
     cluster: ClusterFile = "",
 ) -> None:
     """Inject a fault, to see how the cluster handles it.
@@ -40,7 +50,8 @@ def fault(
     heal                   end network faults; a killed node stays off
 
     You can write a node's name, or 'leader', instead of an id. Most faults last
-    one minute, unless you give a duration: mute 3 for 10 s.
+    one minute, unless you give a duration: mute 3 for 10 s. On real boards, the
+    command asks first.
     """
     with connect(cluster) as link:
         simulated = SimulationControl(link)
@@ -60,6 +71,9 @@ def fault(
                 # Discover the other nodes. A muted node shows itself only in a handshake.
                 link.call_nodes()
                 link.run(lambda: False, DISCOVER_S)
+            # A demo identifies itself to each new subscriber at once, so it has done that by now.
+            if wanted.needs_consent and not simulated:
+                ConsoleReporter(yes).confirm(REAL_BOARDS_QUESTION)
             commands = injector.do(wanted, link.now_ms())
         except FaultError as error:
             fail(error)

@@ -94,10 +94,6 @@ def read_reports(link: Link, nodes: Iterable[int], timeout_s: float) -> dict[int
 
 def problems(cluster: ClusterConfig, reports: dict[int, SettingsStatus]) -> list[tuple[str, str]]:
     """Return (problem, advice) for the nodes that differ from the cluster file."""
-    if cluster.next_secret:
-        # The digests depend on the secret, so they cannot be compared during a rotation.
-        return []
-
     # Skip the nodes that report no digest of their settings, because they cannot be compared.
     configs = {node: cluster.node_config(node) for node in reports if reports[node].digest}
     need_push = [node for node in configs if reports[node].digest != configs[node]["digest"]]
@@ -129,7 +125,7 @@ def plan(link: Link, cluster: ClusterConfig) -> Plan:
     Raises:
         UserError: The cluster is unreachable, or the file is not fit for a push.
     """
-    if cluster.next_secret or cluster.is_compromised:
+    if cluster.is_rotating_secret:
         raise UserError("a new secret needs USB: first finish 'raftnow cluster rotate-secret'")
     try:
         members = link.current_members()

@@ -19,7 +19,7 @@ from raftnow.firmware.services.restarts import STABLE_MS
 from raftnow.host_ui.client import gateway_status
 from raftnow.host_ui.client.app_status import app_error_texts
 from raftnow.host_ui.client.client import ReceivedFrame
-from raftnow.host_ui.client.cluster_config import ClusterConfig
+from raftnow.host_ui.client.cluster_config import WAITING_ADVICE, ClusterConfig
 from raftnow.host_ui.client.link import Link, LinkError
 from raftnow.host_ui.client.names import MEMBER_NAMES
 from raftnow.host_ui.client.printing import node_label, printable
@@ -60,6 +60,7 @@ HEALTHY = "healthy"
 DEGRADED = "degraded"
 DOWN = "down"
 EXIT_CODES = {HEALTHY: 0, DOWN: 1, DEGRADED: 3}
+_WAITING = "waiting"  # the role of a node that does not have the new secret yet
 
 # A problem is two strings: what is wrong, and what to do about it.
 Problem = tuple[str, str]
@@ -98,6 +99,16 @@ def collect(cluster: ClusterConfig, seconds: float = LISTEN_S) -> dict:
     Raises:
         LinkError: The cluster is unreachable from this host.
     """
+    try:
+        return _collect(cluster, seconds)
+    except LinkError as error:
+        # The collector, or every node in range, may still have the old secret.
+        if waiting := cluster.waiting_text():
+            raise LinkError(f"{waiting}: {WAITING_ADVICE}. Until then: {error}") from None
+        raise
+
+
+def _collect(cluster: ClusterConfig, seconds: float) -> dict:
     model = Model()
     # This maps the (node id, chip id) of each board to its latest join state.
     hellos: dict[tuple[int, int], int] = {}
@@ -178,12 +189,15 @@ def _general_facts(
     facts = {
         "lost_datagrams": link.client.subscription.lost,
         "wrong_secret_frames": link.client.wrong_secret_frames,
-        "is_rotating_secret": bool(cluster.next_secret) or cluster.is_compromised,
+        "is_rotating_secret": cluster.is_rotating_secret,
         "bytes_max": cluster.bytes_max,
         "may_sleep": cluster.sleepers,
         "flashed": [board.id for board in cluster.boards if board.id and board.is_ready],
         "via": link.via(),
     }
+    if waiting := cluster.waiting_text():
+        node_ids = [board.id for board in cluster.waiting_boards if board.id]
+        facts["waiting_for_secret"] = {"nodes": node_ids, "what": waiting}
     if not members:
         facts["advice"] = link.advice_without_nodes()
     if simulation := link.client.subscription.state:
@@ -351,6 +365,7 @@ def build_summary(
     voters = _classify_voters(model, nodes, leader, agreed, facts)
 
     problems = [
+        *_rotation_problems(facts),
         *_leader_problems(nodes, voters, leader, facts),
         *_problems_by_node(nodes, leader, agreed, facts),
     ]
@@ -423,7 +438,7 @@ def _explain_silence(nodes: list[dict], facts: dict) -> None:
     """Correct the entries of `nodes` that are silent for a harmless reason.
 
     A node beyond this host's range is shown as a follower. A silent learner that may sleep is shown
-    as asleep.
+    as asleep, and a node that has the old secret as waiting.
     """
     for node in nodes:
         if node["id"] in facts.get("distant", ()):
@@ -435,6 +450,12 @@ def _explain_silence(nodes: list[dict], facts: dict) -> None:
         if may_sleep and node["silent"] and not is_off:
             # This is a guess, because a node with a flat battery looks the same.
             node["role"] = ASLEEP
+        if node["silent"] and node["id"] in _nodes_waiting_for_secret(facts):
+            node["role"] = _WAITING
+
+
+def _nodes_waiting_for_secret(facts: dict) -> list[int]:
+    return facts["waiting_for_secret"]["nodes"] if "waiting_for_secret" in facts else []
 
 
 def _classify_voters(
@@ -462,7 +483,9 @@ def _leader_problems(
     nodes: list[dict], voters: _Voters, leader: int | None, facts: dict
 ) -> Iterator[Problem]:
     """Yield a problem if there is no leader, or if the membership is unknown."""
-    if leader is None and not voters.are_known:
+    if leader is None and "waiting_for_secret" in facts:
+        yield "no leader has the new secret", "give it to a majority of the voters"
+    elif leader is None and not voters.are_known:
         yield "no node answers", facts.get("advice", "switch the nodes on")
     elif leader is None:
         yield _describe_no_leader(voters)
@@ -474,7 +497,7 @@ def _leader_problems(
 def _problems_by_node(
     nodes: list[dict], leader: int | None, agreed: dict | None, facts: dict
 ) -> Iterator[Problem]:
-    """Yield the problems of each node in turn. A sleeping node has none."""
+    """Yield the problems of each node in turn. A sleeping or waiting node has none."""
     for node in nodes:
         node_id = node["id"]
         label = _label(nodes, node_id)
@@ -485,7 +508,7 @@ def _problems_by_node(
         elif node_id in facts.get("distant", ()):
             what = f"{label} works, but is out of this host's range"
             yield what, "to see its details, watch through a board nearer to it"
-        elif node["role"] != ASLEEP:
+        elif node["role"] not in (ASLEEP, _WAITING):
             yield from _node_problems(node, leader)
 
 
@@ -572,7 +595,7 @@ def _general_problems(model: Model, facts: dict) -> Iterator[Problem]:
             advice += "; then run 'raftnow cluster repair' for the node whose data are wrong"
         yield alarms[-1], advice
 
-    if facts["wrong_secret_frames"]:
+    if facts["wrong_secret_frames"] and "waiting_for_secret" not in facts:
         advice = (
             "a board has another secret. If it was stolen, leave it locked out. If it has only"
             " missed a rotation, connect it by USB, and run 'raftnow flash'"
@@ -583,9 +606,13 @@ def _general_problems(model: Model, facts: dict) -> Iterator[Problem]:
     if gateway and gateway["what"]:
         yield gateway["what"], gateway["do"]
 
-    if facts["is_rotating_secret"]:
-        what = "the old secret still works: not all nodes have the new one"
-        yield what, "'raftnow cluster rotate-secret' lists them"
+
+def _rotation_problems(facts: dict) -> Iterator[Problem]:
+    """Yield a problem if a rotation of the secret is unfinished."""
+    if waiting := facts.get("waiting_for_secret"):
+        yield waiting["what"], WAITING_ADVICE
+    elif facts["is_rotating_secret"]:
+        yield "a rotation of the secret is unfinished", "run 'raftnow cluster rotate-secret'"
 
 
 def _node_status(model: Model, members: dict[int, int], node_id: int, now_ms: int) -> dict:

@@ -63,7 +63,7 @@ class BrowserDemo:
     """A simulated cluster that produces view states for the page."""
 
     def __init__(self) -> None:
-        self.cluster = ClusterConfig.create("demo", range(1, NODES + 1), faults=True)
+        self.cluster = ClusterConfig.create("demo", range(1, NODES + 1))
         self._nodes = LiveCluster(self.cluster, SEED, awaits_client=True)
         self.world = self._nodes.world
         collector_end, host_end = pipe()

@@ -83,9 +83,7 @@ class Demo:
             # Another demo has taken this file name. Append our port number to make it unique.
             file = file.with_stem(f"{file.stem}-{port}")
 
-        self.cluster = ClusterConfig.create(
-            "demo", range(1, nodes + 1), port=port, faults=True, **settings
-        )
+        self.cluster = ClusterConfig.create("demo", range(1, nodes + 1), port=port, **settings)
         # The voters get the first ids, and the learners get the ids after them.
         unnamed = [""] * (nodes - len(names))
         for node_id, name in enumerate([*names, *unnamed, *learners], 1):

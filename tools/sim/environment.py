@@ -15,7 +15,7 @@ from random import Random
 from struct import pack
 from typing import NamedTuple, TypeVar, TypeVarTuple
 
-from raftnow.firmware.auth import SecretRing, cluster_hash
+from raftnow.firmware.auth import FrameSealer, cluster_hash
 from raftnow.firmware.config import Config
 from raftnow.firmware.frame_types import Codec
 from raftnow.host_ui.client.client import original_of
@@ -64,8 +64,7 @@ class Interception(NamedTuple):
 
 def codec_of(config: Config, *station: int) -> Codec:
     """Return a Codec for this cluster. `station` is the id, incarnation and epoch."""
-    secrets = SecretRing(config.secret, config.secret_number)
-    return Codec(cluster_hash(config.cluster), secrets, *station)
+    return Codec(cluster_hash(config.cluster), FrameSealer(config.secret), *station)
 
 
 def reader_of(codec: Codec) -> Callable[[bytes], Message | None]:

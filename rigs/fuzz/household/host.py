@@ -45,9 +45,13 @@ _CHANGE = link.Link.change
 
 
 class Usb:
-    """The stand-in for a SerialBoard that is connected to `board`."""
+    """The stand-in for a SerialBoard that is connected to `board`.
 
-    def __init__(self, house: House, board: Board) -> None:
+    It calls `check_cable()` before and after it writes a config.
+    """
+
+    def __init__(self, house: House, board: Board, check_cable: Callable[[], None]) -> None:
+        self._check_cable = check_cable
         self.port = board.mac
         self._house = house
         self._board = board
@@ -83,7 +87,11 @@ class Usb:
         return self._board.files.open(path[1:], "rb").read()
 
     def write(self, path: str, data: bytes) -> None:
+        if path == provision.CONFIG:
+            self._check_cable()
         self._board.files.put(path[1:], data)
+        if path == provision.CONFIG:
+            self._check_cable()
 
     def run(self, code: str) -> str:
         """Run a MicroPython snippet with fakes of `os` and `esp32`, and return its output."""
@@ -144,6 +152,8 @@ class Host:
     Attributes:
         agreed: Patterns for the questions that it accepts instead.
         accepted: The questions that it has accepted in the last command.
+        cable_lasts: A cable is pulled at this check: 1 is just before the next config is written,
+            2 just after that, and so on. With 0, no cable is pulled.
     """
 
     def __init__(self, house: House) -> None:
@@ -151,6 +161,7 @@ class Host:
         self._world = house.world
         self.agreed: list[str] = []
         self.accepted: list[str] = []
+        self.cable_lasts = 0
         self._radio = CollectorRadio(house.world)
         self._random = Random(f"{house.world.seed}/host")
         self._collector: Collector
@@ -160,7 +171,14 @@ class Host:
     def usb(self, mac: str) -> Any:
         """Return a fake SerialBoard for the board with the address `mac`."""
         boards = [*self._house.boards, self._house.collector]
-        return Usb(self._house, next(board for board in boards if board.mac == mac))
+        board = next(board for board in boards if board.mac == mac)
+        return Usb(self._house, board, self._check_cable)
+
+    def _check_cable(self) -> None:
+        if self.cable_lasts:
+            self.cable_lasts -= 1
+            if not self.cable_lasts:
+                raise BoardError("the cable is pulled")
 
     def unix_s(self) -> float:
         return (self._world.now_us + self._world.unix_offset_us) / 1e6
@@ -238,7 +256,6 @@ class Host:
         finder = ChannelFinder(
             config.clusters,
             config.discovery_key,
-            config.secret_number,
             radio,
             random_bytes,
             int(self._world.now_ms),

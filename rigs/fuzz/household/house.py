@@ -1,10 +1,12 @@
 """A house: its features, its boards, and the faults that befall them."""
 
+import json
 from collections.abc import Callable
 from random import Random
 from typing import Any, NamedTuple
 
-from raftnow.firmware.auth import SecretRing
+from raftnow.firmware.apps.settings_files import FLASHED
+from raftnow.firmware.auth import FrameSealer
 from raftnow.firmware.board.crashes import Crashes
 from raftnow.firmware.config.values import CHANNELS
 from raftnow.firmware.frame_types import Codec
@@ -12,7 +14,7 @@ from raftnow.host_ui.client.chip_id import chip_of
 from raftnow.host_ui.client.cluster_config import BoardEntry, ClusterConfig
 from raftnow.raft.interfaces import Buffer
 from raftnow.raft.message import Message
-from raftnow.raft.wire import FRAME_MAX, HEADER_SIZE, cluster_of
+from raftnow.raft.wire import FRAME_MAX
 from raftnow.tools.sim.board.app_node import AppNode
 from raftnow.tools.sim.environment import reader_of
 from raftnow.tools.sim.faults.random_faults import AssumedFaults
@@ -69,11 +71,6 @@ CRASHING = BadSetting("led", 6)
 UNHEARD = BadSetting("txpower", 2)
 
 
-def _cluster_and_secret_of(frame: Buffer) -> tuple[int, int]:
-    """Return the cluster hash and the number of the secret in a frame's header."""
-    return cluster_of(frame), frame[0] % 16  # The number is in the low four bits.
-
-
 class Board:
     """A board, with or without firmware.
 
@@ -96,12 +93,21 @@ class Board:
         if self.node is not None:
             self.node.wipe()
 
+    def has_secret_of(self, cluster: ClusterConfig) -> bool:
+        """Return True if the board has the secret of `cluster`, or its discovery key."""
+        if FLASHED not in self.files.contents:
+            return False
+        config = json.load(self.files.open(FLASHED, "rb"))
+        credential = config.get("secret") or config.get("discovery_key")
+        return credential in (cluster.secret.hex(), cluster.discovery_key.hex())
+
 
 class HouseNode(AppNode):
     """The node on a `board`. It does not boot while it `is_halted`: lost, or stopped by USB."""
 
     house: "House"
     board: Board
+    read: Callable[[bytes], Message | None]
     is_halted = False
     has_crashed = False
 
@@ -168,10 +174,9 @@ class HouseNode(AppNode):
         To save time, the world decodes each frame once for all nodes. That shared result is valid
         for this node only if the frame has this node's generation and secret.
         """
-        codec = self.running.transport.codec
-        if _cluster_and_secret_of(frame) == (codec.cluster, codec.secrets.secret_number):
+        if self.read(self.radio.original) is not None:
             return super()._decode(frame, length, message)
-        return Codec.decode(codec, frame, length, message)
+        return Codec.decode(self.running.transport.codec, frame, length, message)
 
 
 class House(Observer[HouseNode]):
@@ -180,6 +185,7 @@ class House(Observer[HouseNode]):
     Attributes:
         first_file: The cluster file with which the boards were flashed.
         boards: The nodes' boards that the owner has.
+        boards_ever: All boards so far, including the collector and the lost ones.
         is_logging: True while the apps fill the store.
     """
 
@@ -188,12 +194,12 @@ class House(Observer[HouseNode]):
         self.is_logging = "full" in features
         self.wifi = Wifi()
         self._random = Random(f"{seed}/house")
-        self._board_count = 0  # the number of boards so far
+        self.boards_ever: list[Board] = []
         self._length_max = FRAME_MAX  # Longer frames are lost.
         self._calm_ms = 0.0  # the time at which the last fault ends
         self._nodes: dict[bytes, HouseNode] = {}  # MAC -> node
         self._link_losses: dict[frozenset[bytes], float] = {}
-        self._readers: dict[tuple[int, int], Callable[[bytes], Message | None]] = {}
+        self._readers: dict[tuple[int, bytes], Callable[[bytes], Message | None]] = {}
 
         self.collector = self.new_board()
         self.boards: list[Board] = []
@@ -275,8 +281,9 @@ class House(Observer[HouseNode]):
     # Boards
 
     def new_board(self, room: int = 0, is_on_battery: bool = False) -> Board:
-        self._board_count += 1
-        return Board(self._board_count, room, is_on_battery)
+        board = Board(len(self.boards_ever) + 1, room, is_on_battery)
+        self.boards_ever.append(board)
+        return board
 
     def has_space(self) -> bool:
         """Return True if another board may be added.
@@ -340,21 +347,17 @@ class House(Observer[HouseNode]):
         self._nodes[node.mac] = node
 
     def booted(self, node: HouseNode) -> None:
-        """Create a decoder for each secret of `node`, for use by `_message_of`."""
-        config = node.config
+        """Give `node` the decoder for its generation and secret, which other nodes may share."""
         cluster = node.running.transport.codec.cluster
-        secrets = [secret for secret in (config.secret, config.next_secret) if secret]
-        for number, secret in enumerate(secrets, start=config.secret_number):
-            if (cluster, number) not in self._readers:
-                codec = Codec(cluster, SecretRing(secret, number), 0, 0)
-                self._readers[cluster, number] = reader_of(codec)
+        secret = node.config.secret
+        if (cluster, secret) not in self._readers:
+            self._readers[cluster, secret] = reader_of(Codec(cluster, FrameSealer(secret), 0, 0))
+        node.read = self._readers[cluster, secret]
 
     def _message_of(self, frame: bytes) -> Message | None:
         """Decode a frame of any generation, with any secret that a node has had."""
-        if len(frame) < HEADER_SIZE:
-            return None
-        read = self._readers.get(_cluster_and_secret_of(frame))
-        return read(frame) if read else None
+        messages = (read(frame) for read in reversed(self._readers.values()))
+        return next(filter(None, messages), None)
 
     def printed(self, node: HouseNode, text: str) -> None:
         if text == apps.CRASH:

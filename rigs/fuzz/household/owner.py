@@ -25,14 +25,13 @@ from raftnow.raft.message import REMOVED
 from raftnow.tools.app.packing import pack
 from raftnow.tools.boards import provision, recovery
 from raftnow.tools.boards.flash import Flasher
-from raftnow.tools.boards.lock_out import lock_out
 from raftnow.tools.boards.secret_rotation import run_rotation
-from raftnow.tools.boards.update import usb_targets
 from raftnow.tools.cli import apps as app_commands
 from raftnow.tools.cli import cluster as cluster_commands
 from raftnow.tools.cli import config as config_commands
 from raftnow.tools.cli import store as store_commands
 from raftnow.tools.cli.common import connect
+from raftnow.tools.cluster import status
 from raftnow.tools.cluster.removal import remove_node
 from raftnow.tools.sim.workloads.liveness import demand
 from rigs.fuzz.household import apps
@@ -51,6 +50,9 @@ _UNKNOWN_NODE = 44
 # This file is put on each board before a command runs, so that data loss can be detected.
 _USER_FILE = "meter.csv"
 _DELETES_FILES = "all other files"
+# A board can have a secret that the cluster file does not expect: after a pulled cable, or after it
+# was flashed from a copy of the file.
+_ANOTHER_SECRET = r"cluster\.toml .* has another secret"
 _ELECTION_MS = 3000
 _STEP_DOWN_MS = 10_000
 # A damaged store must be detected within `_DETECTION_MS`. The nodes might compare their stores only
@@ -81,6 +83,7 @@ class Owner:
         house.first_file.save(self.file)
         # `_file_versions` lists every version of the cluster file so far.
         self._file_versions = [Path(self.file).read_bytes()]
+        self._flashed_from_copy: set[Board] = set()
         self._backup = folder / "backup.json"
         self._app_version = 0
         self._bad_apps: set[int] = set()
@@ -422,7 +425,10 @@ class Owner:
         old = self._old_file
         old.write_bytes(self.random.choice(self._file_versions))
         if self.random.random() < 0.7:
-            is_accepted = self._flash(self.random.choice(self._house.boards), str(old))
+            board = self.random.choice(self._house.boards)
+            self._flashed_from_copy.add(board)
+            self.host.agreed.append(_ANOTHER_SECRET)
+            is_accepted = self._flash(board, str(old))
         else:
             # If this push succeeds, a later `flash` with the current file may find "newer settings"
             # on a board, and ask whether to continue. The owner will answer yes.
@@ -439,10 +445,21 @@ class Owner:
     def _lacks_majority(self) -> bool:
         return not self._invariants.checks.have_majority(self._house.nodes(with_battery=True))
 
-    def _recover(self) -> bool:
+    def _recover_at_once(self) -> bool:
+        """Run `cluster recover`, and check "one cluster": it leaves no board with an old secret."""
+
         def recover() -> None:
             cluster = ClusterConfig.load(self.file)
             survey = recovery.examine(cluster)
+            # Such a node would never learn of the recovery, and may be part of a running majority.
+            left_out = [
+                node.id
+                for node in self._house.nodes(with_battery=True)
+                if not node.board.has_secret_of(cluster)
+            ]
+            if left_out:
+                facts = f"'recover' is accepted while nodes {left_out} have an old secret"
+                raise self._world.violation("one cluster", facts)
             # Recovery rebuilds the cluster from the data of one node, called the seed.
             seed_id = survey.seed[0]
             with self.host.usb(self._world.nodes[seed_id].board.mac) as board:
@@ -450,8 +467,23 @@ class Owner:
 
         # The guide tells the owner to power on all remaining boards first.
         self._house.await_calm()
-        self._world.run_until_true(lambda: not self._world.leader(), _STEP_DOWN_MS)
         return self.command("cluster recover", recover)
+
+    def _recover(self) -> bool:
+        self._end_waiting()
+        self._house.await_calm()
+        self._world.run_until_true(lambda: not self._world.leader(), _STEP_DOWN_MS)
+        return self._recover_at_once()
+
+    def _end_waiting(self) -> bool:
+        """Give the new secret to the boards that wait for it, and declare the missing ones lost."""
+        if ClusterConfig.load(self.file).waiting_boards:
+            self._rotate(self._all_boards())
+        present = {board.mac for board in self._all_boards()}
+        for entry in ClusterConfig.load(self.file).waiting_boards:
+            if entry.chip not in present:
+                self._remove(entry.id)
+        return not ClusterConfig.load(self.file).waiting_boards
 
     def do_recover(self) -> bool:
         """Break so many voters that no majority is left, and recover the cluster."""
@@ -465,8 +497,10 @@ class Owner:
         is_recovered = self._recover()
         # At most one lost node comes back, because several could form a majority of the old
         # generation.
-        if self.random.random() < 0.5:
-            node = lost.pop()
+        node = lost.pop()
+        # A node that was declared lost during a rotation is locked out.
+        is_listed = node.id in ClusterConfig.load(self.file).node_ids
+        if self.random.random() < 0.5 and is_listed:
             self._note(f"node {node.id} comes back")
             self._house.boards.append(node.board)
             node.is_halted = False
@@ -483,21 +517,48 @@ class Owner:
         """Rotate the secret with `boards` plugged in. After a theft, lock out missing boards."""
 
         def is_stolen(entry: BoardEntry) -> bool:
-            return is_theft and all(board.mac != entry.chip for board in self._all_boards())
+            return all(board.mac != entry.chip for board in self._all_boards())
 
         def rotate() -> None:
-            cluster = ClusterConfig.load(self.file)
-            ports = [Port(board.mac, mac=board.mac) for board in boards]
-            if is_theft or cluster.is_compromised:
+            before = ClusterConfig.load(self.file)
+            if is_theft or before.is_compromised:
                 self._settings = None  # The settings must be pushed again later.
-                lock_out(self.file, ports, self.host, is_stolen)
-            else:
-                update = Flasher(self.file, self.host).update
-                run_rotation(self.file, usb_targets(ports, cluster, update), print)
+            ports = [Port(board.mac, mac=board.mac) for board in boards]
+            run_rotation(self.file, ports, self.host, is_stolen if is_theft else None)
+            self._check_rotated()
 
         words = "cluster rotate-secret --stolen" if is_theft else "cluster rotate-secret"
         plugged = [board.node.id if board.node else "collector" for board in boards]
         return self.command(f"{words} (on {plugged})", rotate)
+
+    def _check_rotated(self) -> None:
+        """Check "new secret": after a rotation, exactly the file's boards have the secret."""
+        cluster = ClusterConfig.load(self.file)
+        listed = {entry.chip for entry in cluster.boards}
+        for board in self._house.boards_ever:
+            has_secret = board.has_secret_of(cluster)
+            if board.mac in listed and not has_secret:
+                raise self._world.violation("new secret", f"the board {board.mac} lacks it")
+            # The cluster file cannot know what was done with a copy of it.
+            if board.mac not in listed and has_secret and board not in self._flashed_from_copy:
+                raise self._world.violation("new secret", f"the removed board {board.mac} has it")
+
+    def _check_status_names_waiting_boards(self) -> None:
+        """Check "waiting boards": `status` names each board that lacks the secret."""
+        cluster = ClusterConfig.load(self.file)
+        lacking = [board for board in self._all_boards() if not board.has_secret_of(cluster)]
+        texts = []
+
+        def collect() -> None:
+            texts.extend(problem["what"] for problem in status.collect(cluster)["problems"])
+
+        self._note("raftnow status")
+        error = self.host.run(collect)
+        waiting = " ".join(text for text in (*texts, error) if "waiting for the new" in text)
+        for board in lacking:
+            label = self._entry(cluster, board).label
+            if label not in waiting:
+                raise self._world.violation("waiting boards", f"'status' does not name {label}")
 
     def _lock_out(self) -> bool:
         return self._rotate(self._all_boards(), is_theft=True)
@@ -505,11 +566,37 @@ class Owner:
     def _all_boards(self) -> list[Board]:
         return [*self._house.boards, self._house.collector]
 
-    def do_rotate(self) -> bool:
+    def _rotate_some(self, is_theft: bool = False) -> bool:
+        """Begin or continue a rotation, but leave out some boards, or pull a cable."""
         boards = self._all_boards()
-        if self.random.random() < 0.5:  # The owner leaves some boards for another day.
+        if self.random.random() < 0.6:
             boards = self.random.sample(boards, self.random.randrange(1, len(boards)))
-        return self._rotate(boards)
+        else:
+            self.host.cable_lasts = self.random.randint(1, 2 * len(boards))
+            self.host.agreed.append(_ANOTHER_SECRET)
+        has_succeeded = self._rotate(boards, is_theft)
+        self.host.cable_lasts = 0
+        return has_succeeded
+
+    def do_rotate(self) -> bool:
+        if self.random.random() < 0.5:
+            return self._rotate_some()
+        return self._rotate(self._all_boards())
+
+    def do_rotate_slowly(self) -> bool:
+        """Do other things in the middle of a rotation. Return True if it is then finished."""
+        self._rotate_some(is_theft=self.random.random() < 0.2)
+        interludes = (
+            self._rotate_some,
+            self._check_status_names_waiting_boards,
+            self._recover_at_once,
+            self.do_remove,
+            self.do_recover,
+            self.do_lock_out,
+        )
+        for interlude in self.random.sample(interludes, 2):
+            interlude()
+        return self._rotate(self._all_boards())
 
     def do_lock_out(self) -> bool:
         """Simulate a theft, lock out the stolen board, and check that a push still works.
@@ -553,7 +640,8 @@ class Owner:
         nodes = [node for node in self._house.nodes() if node.alive]
         nodes = [node for node in nodes if node.running.replica.is_current()]
         identities = {node.raft.identity for node in nodes}
-        is_detectable = len(nodes) >= 3 and identities.issuperset(voters)
+        is_split = bool(ClusterConfig.load(self.file).waiting_boards)
+        is_detectable = len(nodes) >= 3 and identities.issuperset(voters) and not is_split
         # Damage one store at a time, and only if the key to damage, SERIAL, exists.
         if damaged or not is_detectable or not world.checks.store.get(SERIAL):
             return False
@@ -604,6 +692,8 @@ class Owner:
         nodes = self._house.nodes(with_battery=True)
         if self._lacks_majority():
             return self._recover
+        if cluster.waiting_boards:
+            return self._end_waiting
         if cluster.is_compromised:
             return self._lock_out
         # Remove the nodes that have left the house: first the members of the cluster, and then
@@ -616,8 +706,7 @@ class Owner:
 
         if gone := cluster.node_ids - {node.id for node in nodes}:
             return partial(self._remove, min(gone))
-        is_rotation_unfinished = bool(cluster.next_secret)
-        if is_rotation_unfinished:
+        if cluster.is_rotating_secret:
             return partial(self._rotate, self._all_boards())
         if checks.metadata[APP] in self._bad_apps:
             return self.do_push_app

@@ -3,7 +3,7 @@
 from struct import calcsize
 
 from raftnow.firmware.apps.trial_and_rollback import HEAD, AppManager
-from raftnow.firmware.auth import SecretRing
+from raftnow.firmware.auth import FrameSealer
 from raftnow.firmware.frame_types import ADMIN_REQUEST, HELLO, POLL, STATUS, Codec
 from raftnow.firmware.node.admin import ADMIN_TRANSFER, APP_STATUS, NEIGHBOURS, WEAR
 from raftnow.firmware.node.peers import echo
@@ -33,7 +33,6 @@ from raftnow.raft.wire import TYPE_AT
 from tests.portable.network import make_message, raises, store_with
 from tests.portable.testbed import (
     CLIENT,
-    CLIENT_ID,
     SECRET,
     Testbed,
     bootstrapped_testbed,
@@ -351,7 +350,7 @@ def test_a_second_leader_in_a_term_is_counted_and_ignored():
     leader = testbed.leader()
     genuine = testbed[testbed.follower()].driver.transport.codec
     impostor = Codec(
-        testbed.client_codec.cluster, SecretRing(SECRET), genuine.src, 1, genuine.epoch + 1
+        testbed.client_codec.cluster, FrameSealer(SECRET), genuine.src, 1, genuine.epoch + 1
     )
     # The impostor first passes the handshake, by echoing the leader's clock.
     received = make_message(
@@ -561,40 +560,6 @@ def test_lease_poll_after_a_stall_needs_a_new_lease():
     stale = testbed.client_receives(STATUS)
 
     assert not stale, "a lease read returns a value that was overwritten 300 ms ago"
-
-
-def test_node_deletes_the_old_secret_on_a_frame_with_the_next_secret():
-    """The rotation spreads from a client to one node, then to all. A thief has the old secret."""
-    next_secret = b"1" * 16
-    testbed = running_testbed(next_secret=next_secret.hex())
-
-    def poll_with(codec, node):
-        testbed.client_codec = codec
-        testbed.introduce(node)
-        return testbed.poll(node)
-
-    thief = testbed.client_codec
-    owner = Codec(thief.cluster, SecretRing(next_secret, 1), CLIENT_ID, incarnation=78, epoch=1)
-    leader = testbed.leader().number
-    assert poll_with(thief, leader), "the old secret is valid until the next one is used"
-    follower = leader % 3 + 1  # the node after the leader
-    assert poll_with(owner, follower)
-
-    # Let the rotation spread, and restart one node to check that the rotation is durable.
-    testbed.run(400)
-    testbed.boot(1)
-    testbed.run(400)
-    testbed.write(34)
-    for node_id, node in testbed.nodes.items():
-        assert node.values["0"] == 34
-
-        # Every node now rejects the thief's poll, and does not answer it.
-        rejected = node.driver.transport.codec.drops["secret"]
-        testbed.client_codec = thief
-        testbed.client_sends(POLL, node_id)
-        testbed.run(5)
-        assert node.driver.transport.codec.drops["secret"] == rejected + 1
-        assert not testbed.client_receives(HELLO)
 
 
 def test_a_change_between_two_steps_is_sent_by_the_next_step():

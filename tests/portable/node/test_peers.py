@@ -31,7 +31,7 @@ class Pair:
     """Node 1, receiving from node 2, whose clock is `ahead_ms` milliseconds ahead."""
 
     def __init__(self, ahead_ms=5000, random_below=lambda n: 0):
-        self.codec = Codec(cluster=1, secrets=None, src=1, incarnation=1, epoch=OWN_EPOCH)
+        self.codec = Codec(cluster=1, sealer=None, src=1, incarnation=1, epoch=OWN_EPOCH)
         self.peers = Peers(self.codec, LATE_MS, random_below)
         self.ahead_ms = ahead_ms
 
@@ -172,7 +172,7 @@ def test_replays_do_not_prevent_peer_verification():
 
     pair.peers.fill(hello, now_ms=112)
 
-    peer_codec = Codec(cluster=1, secrets=None, src=2, incarnation=1, epoch=1)
+    peer_codec = Codec(cluster=1, sealer=None, src=2, incarnation=1, epoch=1)
     # The Hello echoes the newest frame of the peer's current epoch, which is 1. `True` means that
     # the Hello asks for an echo in return.
     assert find_echo(hello, peer_codec) == (101 + pair.ahead_ms, True)
@@ -293,7 +293,7 @@ def test_well_timed_replays_do_not_crowd_a_peer_out_of_our_hellos():
                     pair.peers.drop_reason(pair.message_at(now_ms), now_ms)
             hello = make_message(HELLO, src=1)
             pair.peers.fill(hello, now_ms)
-            peer_codec = Codec(cluster=1, secrets=None, src=2, incarnation=1, epoch=1)
+            peer_codec = Codec(cluster=1, sealer=None, src=2, incarnation=1, epoch=1)
             peer_seq = now_ms + pair.ahead_ms
             asks_for_response = True
             if find_echo(hello, peer_codec) == (peer_seq, asks_for_response):

@@ -105,7 +105,7 @@ def test_nodes_work_together_whatever_their_other_settings_are():
     testbed = running_testbed()
 
     restart(testbed, 1, relay=False, planned_voters=1, ephemeral_s=60, rate="far", txpower=8)
-    restart(testbed, 2, faults=True, planned_voters=7, watchdog_s=5, cpu_mhz=80, channel=6)
+    restart(testbed, 2, planned_voters=7, watchdog_s=5, cpu_mhz=80, channel=6)
     testbed.run(1000)
     testbed.write(7)
 

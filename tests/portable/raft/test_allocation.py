@@ -43,7 +43,7 @@ def test_frame_without_entries_allocates_only_for_cryptography_and_one_tuple():
         length = sender.encode(message, buf)
         end = length - TAG_SIZE
         # Measure the unavoidable allocations on their own, for comparison with the codec's.
-        crypto_bytes = bytes_allocated(receiver.secrets.open, buf, end, 0)
+        crypto_bytes = bytes_allocated(receiver.sealer.open, buf, end)
         tuple_bytes = 0
         if kind in (APPEND, ACK):
             # Only these two types are decoded by `unpack_from`, which returns a tuple of fields.
@@ -51,7 +51,7 @@ def test_frame_without_entries_allocates_only_for_cryptography_and_one_tuple():
 
         decode_bytes = bytes_allocated(receiver.decode, buf, length, decoded)
         encode_bytes = bytes_allocated(sender.encode, message, buf)
-        seal_bytes = bytes_allocated(sender.secrets.seal, buf, end)
+        seal_bytes = bytes_allocated(sender.sealer.seal, buf, end)
 
         assert decode_bytes == crypto_bytes + tuple_bytes, kind
         assert encode_bytes == seal_bytes

@@ -302,7 +302,7 @@ def test_snapshot_transfer_survives_lost_and_duplicated_chunks():
             _, dst, frame = network.frames.pop(0)
             # A repeated frame has a new header, so it is recognised by its decrypted body.
             tag_at = len(frame) - TAG_SIZE
-            plaintext = network.members[dst].codec.secrets.open(frame, tag_at, 0)
+            plaintext = network.members[dst].codec.sealer.open(frame, tag_at)
             body = bytes(plaintext[HEADER_SIZE:tag_at])
             if frame[TYPE_AT] in (SNAPSHOT, SNAPSHOT_ACK) and body not in dropped:
                 dropped.add(body)

@@ -2,7 +2,7 @@
 
 from binascii import hexlify, unhexlify
 
-from raftnow.firmware.auth import Authenticator, Cmac, SecretRing, cluster_hash
+from raftnow.firmware.auth import Authenticator, Cmac, FrameSealer, cluster_hash
 from raftnow.raft import entries, wire
 from raftnow.raft.message import (
     ACK,
@@ -21,11 +21,11 @@ from tests.portable.wire_codec import codec
 # Each key is the size of a Forward's data. Its value is the frame that we expect, without the
 # cleartext header.
 SEALED = {
-    0: b"7e183f016ba16b451ea0e87148309fe1ef3fd694f916f89f",
-    23: b"22055c90f3817c6181f0cacf2bb442ba7829bdfafd422c868725b2189122b3d90fae615f32f1dab7"
-    b"44b0bad885ff80e857bebaf4383a6ee1",
-    40: b"22055c90f3817c6181f0cacf2bb442ba7829bdfafd422c868725b2189122b3d923d0a3bc277b76f8"
-    b"cf45a75e3938a124c0a5e166cd3ff94b30b8ae1d85fda5e81814ff5491b17036",
+    0: b"db37328384a0b1e06379f1125eea3d5f603530cd3e00fac3",
+    23: b"6cb037adff769c66a0ce5b51ff192353b33560cac1be59a7edf9797b0948076dc57349d3aa9536b4"
+    b"d30311c6762436f009d0dff7f7bd29ad",
+    40: b"6cb037adff769c66a0ce5b51ff192353b33560cac1be59a7edf9797b0948076dad1969fdd3ec4031"
+    b"f69cbb0a548bccde2da93f568c2138d227defcf8524c200e58ae5640dc810535",
 }
 
 
@@ -55,14 +55,14 @@ def encode_frame(message, peer_codec=None):
 
 def decrypted_frame(frame):
     tag_at = len(frame) - wire.TAG_SIZE
-    return bytes(SecretRing(SECRET).open(frame, tag_at, 0)) + frame[tag_at:]
+    return bytes(FrameSealer(SECRET).open(frame, tag_at)) + frame[tag_at:]
 
 
 def drop_reason_with_byte(kind, at, value):
     """Decode an authentic frame of type `kind` in which one byte of plaintext was replaced."""
     buf = bytearray(decrypted_frame(encode_frame(sample_message(kind))))
     buf[at] = value
-    SecretRing(SECRET).seal(buf, len(buf) - wire.TAG_SIZE)
+    FrameSealer(SECRET).seal(buf, len(buf) - wire.TAG_SIZE)
     return codec(2).decode(buf, len(buf), Message())
 
 
@@ -91,7 +91,7 @@ def test_every_field_is_where_the_field_table_says():
         frame = decrypted_frame(encode_frame(message))
         # These two header fields come from the codec. Set them, so that the loop below can read
         # them.
-        message.version_secret = wire.VERSION << 4
+        message.version = wire.VERSION
         message.cluster = 7
         expected = b""
 
@@ -164,7 +164,7 @@ def test_every_truncation_and_every_flipped_bit_is_a_counted_drop():
 def test_authentic_but_malformed_frame_is_a_counted_drop():
     """The frames have a valid tag, but invalid lengths or field values."""
     peer_codec = codec(2)
-    ring = SecretRing(SECRET)
+    sealer = FrameSealer(SECRET)
 
     for kind in wire.FIELDS:
         frame = decrypted_frame(encode_frame(sample_message(kind)))
@@ -173,13 +173,13 @@ def test_authentic_but_malformed_frame_is_a_counted_drop():
         # byte 32. No call of `decode` may raise.
         for cut in range(32, end, 16):
             buf = bytearray(frame[:cut]) + bytearray(wire.TAG_SIZE)
-            ring.seal(buf, cut)
+            sealer.seal(buf, cut)
             peer_codec.decode(buf, len(buf), Message())
         # Overwrite one byte at a time. Skip bytes 0 to 3, which end with the cluster's hash.
         for at in range(4, end):
             buf = bytearray(frame)
             buf[at] = 0xFF
-            ring.seal(buf, end)
+            sealer.seal(buf, end)
             peer_codec.decode(buf, len(buf), Message())
 
     assert peer_codec.drops["body"]
@@ -195,9 +195,7 @@ def test_decode_returns_each_drop_reason():
         bad[at] = value
         return codec(2).decode(bad, len(bad), decoded)
 
-    # Byte 0 holds the version (high nibble) and the number of the secret (low nibble).
     assert drop_reason_with(0, 0x70) == "version"
-    assert drop_reason_with(0, 0x15) == "secret"
     assert drop_reason_with(1, 99) == "type"
     assert drop_reason_with(2, frame[2] ^ 1) == "cluster"
     assert drop_reason_with(len(frame) - 1, frame[-1] ^ 1) == "tag"
@@ -233,21 +231,6 @@ def test_a_frame_never_exceeds_250_bytes():
     raises(wire.WireError, encode_frame, forward)
 
 
-def test_both_secrets_are_valid_during_a_rotation():
-    ring = SecretRing(b"the new secret, 1234", 1)
-    ring.add(0, SECRET)
-    peer_codec = wire.Codec(cluster=7, secrets=ring, src=2, incarnation=1, epoch=1)
-    decoded = Message()
-
-    old = encode_frame(sample_message(VOTE))
-    assert peer_codec.decode(old, len(old), decoded) is None
-
-    new = encode_frame(sample_message(VOTE), codec(secret=b"the new secret, 1234", secret_number=1))
-    assert peer_codec.decode(new, len(new), decoded) is None
-    # A node that has only the old secret drops the new frame.
-    assert codec(3).decode(new, len(new), decoded) == "secret"
-
-
 def test_digests_are_hmac_sha256():
     """RFC 4231, test cases 2 and 3."""
     digest = Authenticator(b"Jefe").digest(b"what do ya want for nothing?")
@@ -257,7 +240,7 @@ def test_digests_are_hmac_sha256():
     assert hexlify(digest)[:32] == b"773ea91e36800e46854db8ebd09181a7"
 
     # The RFC's key is too short to be a cluster's secret.
-    raises(ValueError, SecretRing, b"Jefe")
+    raises(ValueError, FrameSealer, b"Jefe")
 
 
 def test_tags_are_aes_cmac():

@@ -25,7 +25,7 @@ class ChannelNode:
         self.raft = new_core(1, first)
         self.replica = Replica(self.raft, self.raft.state_machine, lambda: self.now)
         self.proposals = self.replica.proposals
-        self.codec = Codec(cluster=1, secrets=None, src=1, incarnation=1, epoch=1)
+        self.codec = Codec(cluster=1, sealer=None, src=1, incarnation=1, epoch=1)
         self.channels = Channels(self.replica, self.codec, self, self.saved_channels.append)
 
     def tune(self, channel):

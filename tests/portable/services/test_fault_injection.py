@@ -1,7 +1,7 @@
 """Fault injection: each fault has the intended effect, and expires by itself."""
 
 from raftnow.firmware.frame_types import FAULT
-from raftnow.firmware.node.admin import BAD_ADMIN_REQUEST, NO_FAULTS
+from raftnow.firmware.node.admin import BAD_ADMIN_REQUEST, NO_HEAP
 from raftnow.firmware.services.fault_injection import (
     DEAFEN,
     HEAL,
@@ -18,10 +18,10 @@ from tests.portable.testbed import Testbed
 
 
 class FaultyTestbed(Testbed):
-    """A Testbed whose nodes accept faults from the client."""
+    """A Testbed whose client injects faults."""
 
     def __init__(self):
-        super().__init__(step_ms=1, faults=True)
+        super().__init__(step_ms=1)
         self.start_all(ms=800)
         for node_id in self.nodes:
             self.introduce(node_id)
@@ -171,10 +171,33 @@ def test_an_invalid_fault_is_rejected():
     for amount, lasts_s in ((-1, 5), (70000, 5), (1, 0), (1, 601)):
         raises(ValueError, body, amount, lasts_s)
 
-    # A node whose setting `faults` is off rejects even a valid fault.
-    testbed[node_id].configure(faults=False)
-    testbed.boot(node_id)
-    testbed.run(1000)
-    testbed.introduce(node_id)
-    assert testbed.inject(node_id, MUTE, amount=100) == NO_FAULTS
-    assert count_frames(testbed, node_id, ms=200) > 0
+
+def test_injector_is_loaded_by_the_first_fault_and_not_by_healing():
+    testbed = FaultyTestbed()
+    node = testbed.leader()
+    transport = node.driver.transport
+
+    assert testbed.inject(node.number, HEAL) == ACCEPTED
+    assert transport.radio is node.radio
+
+    assert testbed.inject(node.number, MUTE, amount=100) == ACCEPTED
+    assert transport.radio is not node.radio
+    assert transport.relay.repeater.radio is transport.radio, "relayed frames are muted too"
+
+
+def test_node_without_enough_heap_declines_a_fault():
+    testbed = FaultyTestbed()
+    node = testbed.leader()
+
+    node.heap = (3000, 3000)
+    assert testbed.inject(node.number, MUTE, amount=100) == NO_HEAP
+    assert count_frames(testbed, node.number, ms=200) > 0
+
+    # Only the present measurement counts, not the lowest one.
+    node.heap = (5000, 3000)
+    assert testbed.inject(node.number, MUTE, amount=100) == ACCEPTED
+
+    # A node that has loaded the injector can always be healed.
+    node.heap = (0, 0)
+    assert testbed.inject(node.number, HEAL) == ACCEPTED
+    assert count_frames(testbed, node.number, ms=200) > 0
