@@ -91,9 +91,9 @@ WRONG_SECRET = const(6)
 SUBSCRIBERS_MAX = const(4)
 REJECTION_TEXTS = {
     NOT_SUBSCRIBED: "this client is not subscribed: subscribe first",
-    TOO_FAST: "too many frames for the collector: slow down",
+    TOO_FAST: "too many frames at once: slow down",
     BAD_LENGTH: "a frame must have 28 to 250 bytes",
-    RADIO_FAILED: "the collector's radio could not send the frame",
+    RADIO_FAILED: "the radio could not send the frame",
     FULL: "the link serves %d clients already: close one of them" % SUBSCRIBERS_MAX,
     WRONG_SECRET: "wrong secret: is this the newest file of the collector's cluster?",
 }

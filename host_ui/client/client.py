@@ -50,6 +50,7 @@ from raftnow.host_ui.client.names import LAST_CLIENT_ID
 from raftnow.host_ui.client.printing import node_label
 from raftnow.host_ui.client.reads import REACHABLE_MS, ClientReads, KnownNode
 from raftnow.host_ui.client.requests import Command, Reading, check_node
+from raftnow.host_ui.client.simulated import REPORTS, ReceivedReport
 from raftnow.host_ui.client.store_text import CHANGES, Key, Value, command_text
 from raftnow.host_ui.client.subscription import Subscription
 from raftnow.raft.interfaces import Sealer
@@ -193,7 +194,7 @@ class Client:
         self._handshake = Handshake(self.codec, self._send, self._on_handshake)
         self._buf = bytearray(FRAME_MAX)
         self._outgoing: list[bytes] = []
-        self._received: list[ReceivedFrame] = []
+        self._received: list[ReceivedFrame | ReceivedReport] = []
 
     def use_secret(self, secret: bytes) -> None:
         """Switch to another cluster secret."""
@@ -227,8 +228,11 @@ class Client:
         self._outgoing = []
         return datagrams
 
-    def received(self) -> list[ReceivedFrame]:
-        """Drain the frames received or sent since the last call, oldest first."""
+    def received(self) -> list[ReceivedFrame | ReceivedReport]:
+        """Drain the frames received or sent since the last call, oldest first.
+
+        A simulator's reports are among them only after `SimulationControl.request_reports`.
+        """
         frames = self._received
         self._received = []
         return frames
@@ -254,6 +258,9 @@ class Client:
 
     def datagram(self, data: bytes, now_ms: int) -> None:
         """Process a received datagram, which may be untrusted."""
+        if protocol.kind_of(data) == REPORTS:
+            for ticks_ms, line in self.subscription.simulators_content(data) or ():
+                self._received.append(ReceivedReport(now_ms, ticks_ms, line))
         for record in self.subscription.take(data, now_ms):
             self._receive(record, now_ms)
 

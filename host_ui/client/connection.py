@@ -179,7 +179,7 @@ class Connection(StoreApi):
             self._copy_task.cancel()
 
     async def sleep(self, seconds: float) -> None:
-        """Wait for `seconds` of the cluster's time, which a demo may slow down or pause."""
+        """Wait for `seconds` of the cluster's time, which in a demo on a busy host runs slowly."""
         await self._wait(lambda: False, 1000 * seconds)
 
     async def reaches_quorum(self) -> bool:

@@ -105,6 +105,10 @@ class Fault:
         if problem:
             raise FaultError(f"{self.kind}: {problem}")
 
+    @property
+    def is_total_partition(self) -> bool:
+        return self.kind == "partition" and self.amount >= 100
+
     def _validation_error(self) -> str | None:
         if self.kind not in KINDS:
             return "no such fault; choose one of " + ", ".join(KINDS)
@@ -270,6 +274,17 @@ def examples(node: int, others: Sequence[int]) -> Iterator[Fault]:
         # Without a second node, "cut" and "partition" are invalid and are left out.
         with suppress(FaultError):
             yield parse(" ".join(map(str, words)))
+
+
+def read_deafening(operation: int, data: bytes) -> tuple[int, frozenset[int]] | None:
+    """Decode a FAULT frame. Return (seconds, nodes) if it drops all frames of those nodes."""
+    percent = int.from_bytes(data[:2], "little")
+    lasts_s = int.from_bytes(data[2:4], "little")
+    nodes = frozenset(data[4:])
+    are_nodes_valid = bool(nodes) and all(0 < node < FIRST_CLIENT_ID for node in nodes)
+    if operation == DEAFEN and percent >= 100 and 0 < lasts_s <= LASTS_MAX_S and are_nodes_valid:
+        return lasts_s, nodes
+    return None
 
 
 class PowerSwitch(Protocol):

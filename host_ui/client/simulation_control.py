@@ -1,4 +1,4 @@
-"""Control of what only simulated nodes have: a power switch, simulated inputs and virtual time."""
+"""Control of what only simulated nodes have: a power switch, inputs and reports."""
 
 import json
 from collections.abc import Sequence
@@ -45,9 +45,9 @@ class SimulationControl:
         """Remove the partition."""
         self._act("heal")
 
-    def run_at(self, speed: float) -> None:
-        """Set the speed of simulated time: 1 is real time, 0 pauses it."""
-        self._act("run_at", speed)
+    def request_reports(self) -> None:
+        """Ask for a report of each node's true state, now and whenever that changes."""
+        self._act("report")
 
     def run_example(self, name: str) -> None:
         """Make `name`, a key of host_ui.model.examples.EXAMPLES, the nodes' built-in app.
@@ -66,7 +66,7 @@ class SimulationControl:
             raise FaultError(silence)
 
     def _act_on(self, what: str, node: int, *args: object) -> None:
-        if self.state is not None and node not in self.state.nodes:
+        if self.state is not None and node not in self.state.power:
             raise FaultError(f"there is no node {node}")
         self._act(what, node, *args)
 

@@ -1,5 +1,7 @@
 """This host's subscription to the frames that a collector receives (collector.protocol)."""
 
+from typing import Any
+
 from raftnow.collector import protocol
 from raftnow.firmware.auth import discovery_key_of
 from raftnow.host_ui.client import simulated
@@ -89,7 +91,7 @@ class Subscription:
             if reason in (protocol.FULL, protocol.WRONG_SECRET):
                 self.denied = self.rejection
         elif kind == simulated.STATE:
-            state = simulated.SimulationState.read(datagram, self._authenticator, self.name)
+            state = simulated.SimulationState.read(self.simulators_content(datagram))
             if state is not None:
                 self.state = state
         elif kind == protocol.PROVE and self.take_challenge(datagram):
@@ -99,6 +101,10 @@ class Subscription:
                 # gone, for example because it expired while this host slept.
                 self.last_seen_ms = now_ms
         return []
+
+    def simulators_content(self, datagram: bytes) -> Any:
+        """Return the content of a datagram that only a simulator sends, or None if it is forged."""
+        return simulated.content_of(datagram, self._authenticator, self.name)
 
     def _take_welcome(self, datagram: bytes, now_ms: int) -> None:
         """Handle a WELCOME, with which the collector confirms the subscription."""

@@ -1,4 +1,4 @@
-"""Cluster events, and frame marks for the topology view."""
+"""Cluster events."""
 
 from dataclasses import dataclass
 
@@ -11,8 +11,9 @@ SILENT = "silent"
 BACK = "back"
 # A `FAILURE` event reports an error in a node's app, or warns that memory is low.
 FAILURE = "app"
+FAULT = "fault"  # A fault was injected, or a simulated node has lost power.
 ALARM = "alarm"
-# A `NOTE` event comes from this host. It reports a command's result or an injected fault.
+# A `NOTE` event comes from this host. It reports a command's result, for example.
 NOTE = "note"
 
 FIELDS = ("type", "node")  # A user can filter events by these fields.
@@ -22,7 +23,10 @@ FIELDS = ("type", "node")  # A user can filter events by these fields.
 class Event:
     """Something that has happened. `node` is None if it concerns no particular node.
 
-    The viewer and the demo page show an event that `is_detail` only to a user who asks for details.
+    Attributes:
+        text: The full description, with indexes and terms.
+        is_detail: True if only a user who asks for details should see the event.
+        brief: The description in a user's words, if that differs from `text`.
     """
 
     at_ms: int
@@ -30,24 +34,13 @@ class Event:
     node: int | None
     text: str
     is_detail: bool = False
+    brief: str = ""
+
+    @property
+    def words(self) -> str:
+        """What a list of events shows."""
+        return self.brief or self.text
 
     def field(self, name: str) -> object:
         """Return the value of one of FIELDS, for `Filter.matches`."""
         return self.kind if name == "type" else self.node
-
-
-@dataclass(slots=True, frozen=True)
-class Mark:
-    """A frame as the topology view shows it. `dst` is None for a broadcast."""
-
-    at_ms: int
-    type: int
-    src: int
-    dst: int | None
-    seq: int
-    term: int
-    # `is_notable` is False for routine frames: a heartbeat, an ack that reports no progress, a
-    # RESULT that only says ACCEPTED, and the frames of a pre-vote.
-    is_notable: bool
-    # For a relayed frame, `author` is the node that originally sent it.
-    author: int | None = None

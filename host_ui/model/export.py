@@ -5,10 +5,10 @@ import datetime
 import io
 from collections.abc import Iterable, Iterator
 
+from raftnow.host_ui.client.client import ReceivedFrame
 from raftnow.host_ui.client.printing import printable
 from raftnow.host_ui.model import frames
 from raftnow.host_ui.model.recording import Note, Recording
-from raftnow.host_ui.model.report import Report
 from raftnow.host_ui.model.timeline import History
 
 COLUMNS = ["utc", "seconds", *frames.NAMES, "note"]
@@ -20,7 +20,7 @@ def frames_csv(source: Recording | History) -> Iterator[bytes]:
     first_ms = None
     yield _encode_row(COLUMNS)
     for item in source.items():
-        if isinstance(item, Report):
+        if not isinstance(item, ReceivedFrame | Note):
             continue
         if first_ms is None:
             first_ms = item.at_ms

@@ -1,5 +1,6 @@
 """Lessons: recorded simulator scenarios that pause at each step (docs/how-to/teaching.md)."""
 
+import re
 from itertools import pairwise
 from typing import NamedTuple
 
@@ -28,10 +29,24 @@ TOPICS = {
     "timers": "each node's election timer",
 }
 
-# A frame is shown in flight for this long, which is the `latency` of the lessons' scenarios.
-FLIGHT_MS = 20
-# Changing the player's speed by this many steps makes it 20 times slower than real time.
-_SLOWLY = -4
+_LIST = r"(\d+(?:(?:, | and | to )\d+)*)"
+
+
+class Named(NamedTuple):
+    """What the text of a step names, and so what a view highlights."""
+
+    nodes: frozenset[int] = frozenset()
+    entries: frozenset[int] = frozenset()
+    keys: frozenset[int] = frozenset()
+
+
+def _numbers_after(word: str, text: str) -> frozenset[int]:
+    """Return the numbers in phrases like `nodes 2, 4 and 5` or `entries 2 to 4`."""
+    numbers = set()
+    for phrase in re.findall(rf"\b(?:{word}) {_LIST}", text, re.IGNORECASE):
+        listed = [int(digits) for digits in re.findall(r"\d{1,4}", phrase)]
+        numbers.update(range(listed[0], listed[1] + 1) if " to " in phrase else listed)
+    return frozenset(numbers)
 
 
 class Step(NamedTuple):
@@ -73,10 +88,10 @@ class Lesson:
                     self.steps[number] = Step(kind, note.text.removeprefix(kind))
 
         # Play slowly, pause at every step, and begin at the first step.
-        player.stops = {number: notes[number].at_ms for number in self.steps}
-        player.change_speed(_SLOWLY)
+        self._stops = {number: notes[number].at_ms for number in self.steps}
+        player.stops = self._stops
         if self.steps:
-            player.step(min(self.steps))
+            self._pause_at(min(self.steps))
 
     @property
     def step(self) -> Step | None:
@@ -84,8 +99,20 @@ class Lesson:
         number = self._player.number
         # Compare the time too: when playback leaves a step, `number` stays the same until the next
         # item.
-        is_there = number in self.steps and self._player.at_ms == self._player.stops[number]
+        is_there = number in self.steps and self._player.at_ms == self._stops[number]
         return self.steps[number] if is_there else None
+
+    @property
+    def named(self) -> Named:
+        """What the current step names. A list of all nodes singles none out, so it is ignored."""
+        text = self.step.text if self.step else ""
+        everybody = self._player.model.nodes.keys()
+        phrases = re.findall(rf"\bnodes? {_LIST}", text, re.IGNORECASE)
+        lists = [_numbers_after("nodes", f"nodes {phrase}") for phrase in phrases]
+        nodes = frozenset().union(*(ids for ids in lists if ids != everybody))
+        if nodes == everybody:
+            nodes = frozenset()
+        return Named(nodes, _numbers_after("entry|entries", text), _numbers_after("key", text))
 
     @property
     def position(self) -> str:

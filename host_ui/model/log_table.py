@@ -1,225 +1,166 @@
 """The nodes' logs side by side, as in Figure 6 of the Raft paper, as plain data."""
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection
 from typing import NamedTuple
 
-from raftnow.firmware.store.encoding import LOCK, RESERVED, decode_value
-from raftnow.firmware.store.kvstore import ADD, EXPECT, parse
-from raftnow.firmware.store.text import format_text
-from raftnow.host_ui.client.printing import printable
-from raftnow.host_ui.client.store_text import commands_of, entry_text, shorten
-from raftnow.host_ui.model.logs import ObservedLog
+from raftnow.host_ui.client.store_text import entry_text
+from raftnow.host_ui.model.entry_labels import entry_label, members_label
 from raftnow.host_ui.model.model import Model
 from raftnow.host_ui.model.node_state import NodeState
 from raftnow.host_ui.model.style import term_colour
-from raftnow.raft.membership import decode
-from raftnow.raft.message import CONFIGURATION, LEARNER, VOTER
+from raftnow.raft.message import CONFIGURATION
 
-LETTERS_MAX = 24  # A cell's text is cut to this length. Its tooltip has the whole entry.
 APPENDED = "appended"
+STORED = "stored"
 COMMITTED = "committed"
-APPLIED = "applied"
 SUPERSEDED = "conflicts"
-_SIGNS = {APPLIED: "✓", SUPERSEDED: "✕"}
 _MEANINGS = {
     APPENDED: "appended, but not committed yet",
-    COMMITTED: "committed, but not applied on this node yet",
-    APPLIED: "committed, and applied to the store of this node",
+    STORED: "committed, but this node does not know that yet",
+    COMMITTED: "committed",
     SUPERSEDED: "another entry is committed here, and will replace it",
 }
 
 
 class LogCell(NamedTuple):
-    """One entry in one node's log. It is drawn filled if it is committed, and otherwise dashed.
+    """One entry in one node's log, or all its entries before the first column.
 
     Attributes:
         colour: The name of its term's colour.
-        state: APPENDED, COMMITTED, APPLIED or SUPERSEDED.
-        text: What was written, like `lamp = true`. If it is empty, the entry is a small mark: no
-            user has written it, or this host has not seen it.
-        sign: A symbol to follow `text`, or "".
-        note: A second line in small letters, or "".
+        state: APPENDED, STORED, COMMITTED or SUPERSEDED. Only a COMMITTED cell is drawn filled.
+        text: What was written, like `lamp = true`.
+        note: A second line in small letters, which only a lesson has.
         tip: A description of the entry and its state.
     """
 
     term: int
     colour: str
     state: str
-    is_committed: bool
     text: str
-    sign: str
     note: str
     tip: str
 
+    @property
+    def is_committed(self) -> bool:
+        return self.state in (STORED, COMMITTED)
 
-def log_table(
-    model: Model, entries_max: int, shows: Collection[str] = ()
-) -> tuple[range, dict[int, list[LogCell | None]]]:
-    """Lay out the newest log entries as a table, with a row per node and a column per index.
 
-    Args:
-        model: The state of the cluster.
-        entries_max: The largest number of columns.
-        shows: In a lesson, its topics (`Lesson.shows`). Each cell then also names its term.
+class LogTable(NamedTuple):
+    """The newest log entries, with a row for each node and a column for each index.
 
-    Returns:
-        (the log indexes, {node id: its cells}). A cell is None where no entry is known.
+    Attributes:
+        indexes: The log index of each column.
+        rows: {node id: its cells}. A cell is None where no entry is known.
+        earlier: {node id: the cell for its entries before `indexes`, or None}.
+        commit_index: The highest index that is known to be committed.
+        copies: (voters that have the leader's first uncommitted entry, the majority), or None.
     """
+
+    indexes: range
+    rows: dict[int, list[LogCell | None]]
+    earlier: dict[int, LogCell | None]
+    commit_index: int
+    copies: tuple[int, int] | None
+
+    @property
+    def copies_text(self) -> str:
+        if self.copies is None:
+            return ""
+        count, needed = self.copies
+        return (
+            f"{count} of {needed} copies" if count <= needed else f"{count} copies, {needed} needed"
+        )
+
+
+def log_table(model: Model, entries_max: int, shows: Collection[str] = ()) -> LogTable:
+    """Lay out the logs of `model` in at most `entries_max` columns. `shows` is `Lesson.shows`."""
     logs = [node.log for node in model.nodes.values() if node.log]
     last = max((log.last for log in logs), default=0)
-    first_known = min((_first_known_index(model, log) for log in logs), default=1)
-    first_that_fits = last - entries_max + 1
-    first = max(1, first_known, first_that_fits)
+    first = max(1, model.example_index + 1, last - entries_max + 1)
+    # Entries from before this host was listening share one cell. A lesson shows their terms.
+    while not shows and first <= last and _is_unknown(model, first):
+        first += 1
     indexes = range(first, last + 1)
 
     # Most nodes have the same entries, so each distinct cell is made only once.
-    cells_by_entry = {}
+    cells = {}
 
     def cell(node: NodeState, index: int) -> LogCell | None:
         entry = _observed_entry(model, node, index)
-        if entry and entry not in cells_by_entry:
-            cells_by_entry[entry] = _make_cell(model, *entry, shows)
-        return cells_by_entry.get(entry)
+        if entry and entry not in cells:
+            cells[entry] = _make_cell(model, *entry, shows)
+        return cells.get(entry)
 
-    rows = {}
-    for node_id in model.node_ids():
-        rows[node_id] = [cell(model.nodes[node_id], index) for index in indexes]
-    return indexes, rows
+    nodes = [model.nodes[node_id] for node_id in model.node_ids()]
+    rows = {node.node_id: [cell(node, index) for index in indexes] for node in nodes}
+    earlier = {node.node_id: _earlier_cell(node, first - 1) for node in nodes}
+    commit_index = model.committed.last if model.committed else 0
+    return LogTable(indexes, rows, earlier, commit_index, _copies(model, commit_index + 1))
 
 
-def _first_known_index(model: Model, log: ObservedLog) -> int:
-    """Return the lowest index in `log` whose term is known.
+def _is_unknown(model: Model, index: int) -> bool:
+    """Return True if the entry at `index` is committed, and this host has not seen its content."""
+    if model.committed is None or index > model.committed.last:
+        return False
+    term = model.committed_term(index)
+    return term is None or model.entry(index, term) is None
 
-    That is normally the first entry that this host has observed. But if that entry is committed and
-    has term 1, all earlier entries have term 1 too, because terms never decrease along a log.
-    """
-    if log.term_at(log.first) == 1 and model.is_committed(log.first, 1):
-        return 1
-    return log.first
+
+def _copies(model: Model, first_index: int) -> tuple[int, int] | None:
+    """Return `LogTable.copies`. The entries from `first_index` on are not committed."""
+    leader = model.leader()
+    log = None if leader is None else model.nodes[leader].log
+    if log is None:
+        return None
+    # A leader counts the copies only of an entry of its own term (§5.4.2).
+    own_index, term = log.runs[-1]
+    index = max(first_index, own_index)
+    if term != model.term or index > log.last:
+        return None
+    holders = set(model.holders(index, term)).intersection(model.voters())
+    return len(holders), model.majority()
+
+
+def _earlier_cell(node: NodeState, last: int) -> LogCell | None:
+    """Return the cell for the node's entries up to `last`, or None if it has none."""
+    last = min(last, node.log.last if node.log else 0)
+    if last < 1:
+        return None
+    text = "1" if last == 1 else f"1 to {last}"
+    return LogCell(0, "field", COMMITTED, text, "", f"earlier entries: {text}")
 
 
 def _observed_entry(model: Model, node: NodeState, index: int) -> tuple[int, int, str] | None:
     """Return (index, term, state) of the node's entry at `index`, or None if none is known."""
-    if node.log is None or index < _first_known_index(model, node.log):
+    if node.log is None:
         return None
-    # `log.first` is the oldest observed entry, and stands in for any earlier one. An earlier
-    # `index` passes the check above only if both entries are committed and have term 1.
-    observed = max(index, node.log.first)
-    term = node.log.term_at(observed)
+    # An entry in the node's snapshot is committed, and so is the same on all nodes.
+    is_in_snapshot = index < node.log.first <= (node.commit_index or 0)
+    term = model.committed_term(index) if is_in_snapshot else node.log.term_at(index)
     if term is None:
         return None
 
-    if model.is_committed(observed, term):
-        is_applied = index <= (node.last_applied or 0)
-        state = APPLIED if is_applied else COMMITTED
-    elif model.is_overruled(observed, term):
-        state = SUPERSEDED
-    else:
-        state = APPENDED
-    return index, term, state
+    if model.is_committed(index, term):
+        # A real board tells its commit index only now and then.
+        is_aware = not node.is_reported or node.is_off or index <= (node.commit_index or 0)
+        return index, term, COMMITTED if is_aware else STORED
+    return index, term, SUPERSEDED if model.is_overruled(index, term) else APPENDED
 
 
 def _make_cell(model: Model, index: int, term: int, state: str, shows: Collection[str]) -> LogCell:
-    """Return the cell for entry `index` of `term`. `shows` holds a lesson's topics, if any."""
     entry = model.entry(index, term)
-    text = ""
+    text = f"term {term}"
     what = "written before this host was listening"
-    is_conditional = False
     if entry:
         kind, data = entry
-        clauses = _clauses(kind, data)
-        is_conditional = any(op == EXPECT for op, _, _ in clauses)
         what = entry_text(kind, data, model.names())
-        text = _summary(clauses)
         if "members" in shows and kind == CONFIGURATION:
-            text = _members_text(data)
-    if "terms" in shows:
-        text = f"term {term}"
+            text = members_label(data)
+        elif "terms" not in shows:
+            text = entry_label(kind, data)
 
-    is_lesson = bool(shows)
-    if is_lesson:
-        note = _lesson_note(text, term, state, shows)
-    else:
-        note = _note(text, state, is_conditional)
-    return LogCell(
-        term=term,
-        colour=term_colour(term),
-        state=state,
-        is_committed=state in (COMMITTED, APPLIED),
-        text=shorten(printable(text), LETTERS_MAX),
-        sign=_SIGNS.get(state, "") if text else "",
-        note=note,
-        tip=f"entry {index} of term {term}: {what}\n{_MEANINGS[state]}",
-    )
-
-
-def _note(text: str, state: str, is_conditional: bool) -> str:
-    """Return the second line of a cell whose first line is `text`."""
-    if not text:  # Such a cell is drawn as a small mark.
-        return ""
-    if state != APPLIED:
-        return state
-    # A conditional write may have changed nothing, although it was applied.
-    return "conditional" if is_conditional else ""
-
-
-def _lesson_note(text: str, term: int, state: str, shows: Collection[str]) -> str:
-    """Return the second line of a lesson's cell whose first line is `text`."""
-    if not text:  # Such a cell is drawn as a small mark, with room for only a number.
-        return str(term)
-    if "terms" in shows or "members" in shows:
-        return state
-    return f"term {term}, {state}"
-
-
-def _summary(clauses: list[tuple[int, bytes, bytes]]) -> str:
-    """Describe the first change in `clauses`, with an ellipsis if there are more."""
-    changes = list(_changes(clauses))
-    if not changes:
-        return ""
-    return changes[0] if len(changes) == 1 else f"{changes[0]}, …"
-
-
-def _clauses(kind: int, data: bytes) -> list[tuple[int, bytes, bytes]]:
-    """Return (operation, key, encoded value) for each clause of the commands in a log entry."""
-    clauses = []
-    for command in commands_of(kind, data):
-        if parsed := parse(command):
-            clauses += parsed
-    return clauses
-
-
-def _changes(clauses: list[tuple[int, bytes, bytes]]) -> Iterator[str]:
-    """Yield a short description of each change in `clauses`, except for internal changes."""
-    for op, key, encoded in clauses:
-        # A key's first byte tells its kind. Of the reserved kinds, users see only locks.
-        is_lock = key[:1] == LOCK
-        is_internal = key >= RESERVED and not is_lock
-        if op == EXPECT or is_internal:
-            continue
-
-        value = decode_value(encoded)
-        if is_lock:
-            verb = "lock" if value else "unlock"
-            yield f"{verb} {key[1:].decode()}"
-        elif value is None:
-            yield f"delete {_key_name(key)}"
-        else:
-            operator = "+=" if op == ADD else "="
-            yield f"{_key_name(key)} {operator} {format_text(value)}"
-
-
-def _key_name(key: bytes) -> str:
-    """Format a key. An integer gets brackets, because `0 = 7` would look like a false equation."""
-    name = key.decode()
-    return f"[{name}]" if name.removeprefix("-").isdecimal() else name
-
-
-def _members_text(data: bytes) -> str:
-    """Describe a configuration entry, like `voters 1 2 3, learner 4`."""
-    members = decode(data).members
-    words = []
-    for word, wanted in (("voters", VOTER), ("learner", LEARNER)):
-        if ids := [str(member) for member, _, role, _ in members if role == wanted]:
-            words.append(" ".join([word, *ids]))
-    return ", ".join(words)
+    note = ""
+    if shows:
+        note = state if text.startswith("term") else f"term {term}, {state}"
+    tip = f"entry {index} of term {term}: {what}\n{_MEANINGS[state]}"
+    return LogCell(term, term_colour(term), state, text, note, tip)

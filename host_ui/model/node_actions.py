@@ -5,13 +5,14 @@ The path from a click to a simulated node: `NodeActions.do`, `FaultInjector.do`
 `SimulatedCollector` (tools/demo).
 """
 
+from raftnow.firmware.frame_types import FAULT
 from raftnow.firmware.node.admin import ADMIN_SET_TIME
-from raftnow.host_ui.client.client import Client
-from raftnow.host_ui.client.faults import LASTING, Fault, FaultInjector
+from raftnow.firmware.services import fault_injection
+from raftnow.host_ui.client.client import Client, ReceivedFrame
+from raftnow.host_ui.client.faults import LASTING, POWER, Fault, FaultInjector, read_deafening
 from raftnow.host_ui.client.requests import DONE, STATE_INDETERMINATE, Command
 from raftnow.host_ui.client.simulation_control import SimulationControl
-from raftnow.host_ui.model.active_faults import active_faults
-from raftnow.host_ui.model.recording import FAULT
+from raftnow.host_ui.model.model import FAULT_NOTE
 from raftnow.host_ui.model.timeline import Live
 
 NOTICED_MS = 3000  # A partition takes at most this long to show up in every voter's frames.
@@ -43,8 +44,12 @@ class NodeActions:
         self._injector = FaultInjector(client, simulated)
         self._simulated = simulated
         self._pending_faults: dict[Fault, list[Command]] = {}
-        # This is the last `SimulationState.heals` that was seen.
-        self._heals: int | None = None
+        # {node: the nodes whose frames another host has told it to drop}
+        self._deaf: dict[int, frozenset[int]] = {}
+        self._told_ms = 0
+        # A partition, and the requests that end the previous one.
+        self._queued: tuple[Fault, list[Command]] | None = None
+        history.on_frame = self._overhear
 
     def offers(self, node: int, is_gone: bool, now_ms: int) -> dict[str, tuple[str, str]]:
         """Return the actions to offer the user for `node`, as {name: (label, fault to inject)}."""
@@ -85,62 +90,97 @@ class NodeActions:
 
     def _isolated_nodes(self, now_ms: int) -> set[int]:
         """Return the first group of the active partition, which is the side that was split off."""
-        for fault in active_faults(self._history.model, now_ms):
+        for fault in self._history.model.active_faults(now_ms):
             if fault.kind == "partition":
                 return set(fault.groups[0])
         return set()
 
     def do(self, fault: Fault, now_ms: int) -> list[Command]:
         """Inject `fault`, and return its requests. Raises FaultError if that is not possible."""
+        # A node adds each fault to the earlier ones, so a new partition must first end the old one.
+        is_partitioned = bool(self._isolated_nodes(now_ms))
+        if fault.kind == "partition" and is_partitioned:
+            self._queued = fault, self._inject(Fault("heal"), now_ms)
+            return self._queued[1]
+        return self._inject(fault, now_ms)
+
+    def _inject(self, fault: Fault, now_ms: int) -> list[Command]:
         commands = self._injector.do(fault, now_ms)
-        self._pending_faults[fault] = commands
-        self.tick(now_ms)  # This adds the note at once if the fault needs no requests.
+        # The simulator itself reports a change of power.
+        if fault.kind not in POWER:
+            self._pending_faults[fault] = commands
         return commands
 
     def tick(self, now_ms: int) -> None:
-        """Add a note when a fault takes effect, and when another host ends the faults."""
+        """Add a note when a fault takes effect, and when a partition has evidently ended."""
         self._note_begun_faults(now_ms)
-        self._note_healing(now_ms)
+        if self._queued is not None:
+            fault, healing = self._queued
+            # A node that is off never answers.
+            nodes = self._history.model.nodes
+            if all(one.finished or nodes[one.node or 0].silent for one in healing):
+                self._queued = None
+                self._inject(fault, now_ms)
+        for fault, at_ms in self._history.model.active_faults(now_ms).items():
+            if self._has_partition_ended(fault, age_ms=now_ms - at_ms):
+                self._note("heal", now_ms)
 
     def _note_begun_faults(self, now_ms: int) -> None:
         """Add a note for each pending fault that has begun, and forget those that have failed."""
         for fault, commands in list(self._pending_faults.items()):
-            # A fault that needs no commands, such as a kill, begins at once. Any other fault begins
-            # when one of its commands is done. An indeterminate command counts too, because the
-            # node may have executed it without responding.
-            has_begun = not commands or any(
-                command.state in (DONE, STATE_INDETERMINATE) for command in commands
-            )
-            if has_begun:
+            # An indeterminate command counts, because the node may have executed it silently.
+            has_begun = any(command.state in (DONE, STATE_INDETERMINATE) for command in commands)
+            if has_begun and not self._is_noted(fault, now_ms):
                 self._note(str(fault), now_ms)
             if has_begun or all(command.finished for command in commands):
                 del self._pending_faults[fault]
 
-    def _note_healing(self, now_ms: int) -> None:
-        """Add the note "heal" if another host has ended a network fault that is still shown."""
-        state = self._simulated.state if self._simulated else None
-        heals_before = self._heals
-        self._heals = state.heals if state else None
-        # A simulation counts how often its network has been healed.
-        is_healed = heals_before is not None and heals_before != self._heals
+    def _is_noted(self, fault: Fault, now_ms: int) -> bool:
+        """Return True if `fault` is a healing, and the history has no network fault to end."""
+        active = self._history.model.active_faults(now_ms)
+        return fault == Fault("heal") and not any(other.kind in LASTING for other in active)
 
-        for fault, at_ms in active_faults(self._history.model, now_ms).items():
-            if fault.kind not in LASTING:
-                continue
-            if is_healed or self._has_partition_ended(fault, age_ms=now_ms - at_ms):
+    def _overhear(self, received: ReceivedFrame) -> None:
+        """Add a note when the FAULT frames of another host partition the nodes, or heal them."""
+        message = received.message
+        if message is None or message.type != FAULT or received.ours:
+            return
+        now_ms = received.at_ms
+        model = self._history.model
+        if message.operation == fault_injection.HEAL:
+            self._deaf.clear()
+            if not self._is_noted(Fault("heal"), now_ms):
                 self._note("heal", now_ms)
-                return
+        elif deafening := read_deafening(message.operation, bytes(message.data)):
+            # The frames of one partition follow each other closely.
+            if now_ms - self._told_ms > NOTICED_MS:
+                self._deaf.clear()
+            self._told_ms = now_ms
+            lasts_s, self._deaf[message.dst] = deafening
+            groups = self._overheard_groups()
+            fault = Fault("partition", groups, 100, lasts_s) if groups else None
+            if fault and fault not in model.active_faults(now_ms):
+                self._note(str(fault), now_ms)
+
+    def _overheard_groups(self) -> tuple[tuple[int, ...], ...]:
+        """Return the sides of the partition that `_deaf` describes, or () if it is no partition."""
+        nodes = self._history.model.nodes
+        everybody = set(nodes).union(self._deaf, *self._deaf.values())
+        running = {node_id for node_id, node in nodes.items() if not node.silent}
+        groups = {tuple(sorted(everybody - others)) for others in self._deaf.values()}
+        is_split = len(groups) > 1 and sum(map(len, groups)) == len(everybody)
+        is_complete = running <= self._deaf.keys() and set().union(*groups) == everybody
+        return tuple(sorted(groups)) if is_split and is_complete else ()
 
     def _has_partition_ended(self, fault: Fault, age_ms: int) -> bool:
         """Return True if `fault` is a partition that has evidently ended.
 
-        The evidence is that voters on different sides follow the same leader. With real boards,
-        that is the only sign that another host has ended the partition.
+        The evidence is that voters on different sides follow the same leader. This host may
+        have missed the frames with which another host has ended the partition.
         """
         # A shared leader proves nothing if the partition lets some frames pass, or if the nodes
         # have not had time to notice it.
-        is_total_partition = fault.kind == "partition" and fault.amount >= 100
-        if not is_total_partition or age_ms < NOTICED_MS:
+        if not fault.is_total_partition or age_ms < NOTICED_MS:
             return False
         model = self._history.model
         nodes = [model.nodes[node] for node in model.followers()]
@@ -149,4 +189,4 @@ class NodeActions:
         return len(following_sides) > 1
 
     def _note(self, text: str, now_ms: int) -> None:
-        self._history.note(now_ms, None, FAULT + text)
+        self._history.note(now_ms, None, FAULT_NOTE + text)

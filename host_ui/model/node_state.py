@@ -2,11 +2,12 @@
 
 from dataclasses import dataclass, field
 
-from raftnow.host_ui.client import store_text
 from raftnow.host_ui.client.names import ROLE_NAMES
 from raftnow.host_ui.client.printing import node_label
-from raftnow.host_ui.client.store_text import Key, Value
+from raftnow.host_ui.client.store_text import Key
 from raftnow.host_ui.model.logs import ObservedLog
+from raftnow.host_ui.model.report import Hardware
+from raftnow.host_ui.model.stores import Store
 from raftnow.raft.message import FOLLOWER, LEADER
 
 # This maps each `NodeState.role_name` to the symbol that tables show for it.
@@ -29,43 +30,21 @@ YEARS_LOW = 2  # Users are warned if the flash would wear out within this many y
 WEARS_OUT = "at this rate, the flash of %s wears out in two years or less"
 WEARS_OUT_ADVICE = "write only values that have changed, and less often or several at once"
 APP_ERROR = "⚠ app error"  # This text is shown beside the role of a node with an `app_error`.
-
-
-@dataclass(slots=True, frozen=True)
-class Store:
-    """A node's store after entry `index`. Nodes and checkpoints share it, so it never changes."""
-
-    index: int
-    values: dict[Key, Value]
-    lock_holders: dict[str, int]  # lock: node id
-    ephemeral_owners: dict[Key, int]  # key: node id
-    # This maps a key to its TTL, formatted as text.
-    ttls: dict[Key, str]
-
-    @classmethod
-    def read(cls, index: int, snapshot: bytes) -> "Store":
-        """Decode snapshot data. Raises ValueError if it is corrupt."""
-        store = store_text.store_of(snapshot)
-        return cls(
-            index,
-            values=store_text.contents(store),
-            lock_holders=store_text.lock_holders(store),
-            ephemeral_owners=store_text.ephemeral_owners(store),
-            ttls=store_text.expiring_keys(store),
-        )
+ASLEEP = "asleep"
 
 
 @dataclass(slots=True)
 class NodeState:
     """The last known state of a node. A field is None while it is unknown.
 
-    Only a simulator's reports set `is_off`, `is_member` and `election_at_ms`.
+    Only a simulator sets `is_off`, `is_member`, `election_at_ms` and `hardware`.
     """
 
     node_id: int
     last_seen_ms: int
     # This is True if the node's frames no longer reach the collector.
     silent: bool = False
+    was_link_down: bool = False  # True if all nodes fell silent together with this one
     # This is True if the node is silent, but its frames still reach the leader.
     is_distant: bool = False
     # This is True if the node has no power.
@@ -75,6 +54,12 @@ class NodeState:
     is_member: bool = True
     # `election_at_ms` is the time at which the node's election timer expires.
     election_at_ms: int | None = None
+    timer_set_ms: int = 0  # when `election_at_ms` was reported
+    role_ms: int = 0  # when the node got its role
+    was_elected: bool = False  # True if it was seen as a candidate before it led
+    granted: int = 0  # the votes that it has received as a candidate, including its own
+    hardware: Hardware | None = None
+    write_ms: int = 0  # when `hardware.write` changed
     term: int | None = None
     # `vote` is the candidate that the node voted for in `term`, or NOBODY if it has not voted.
     vote: int | None = None
@@ -123,6 +108,11 @@ class NodeState:
         return node_label(self.node_id, self.name)
 
     @property
+    def is_reported(self) -> bool:
+        """True if a simulator reports the node's true state."""
+        return self.is_off is not None
+
+    @property
     def role_name(self) -> str | None:
         return self.reported_state or self._observed_role
 
@@ -160,8 +150,3 @@ class NodeState:
     def outdated(self) -> bool:
         """True if the node has applied more entries than `store` reflects."""
         return self.store is not None and (self.last_applied or 0) > self.store.index
-
-
-def followers_text(count: int, known: int) -> str:
-    """Say how many of the `known` nodes follow the leader. `count` includes the leader itself."""
-    return f"{count} of {known} nodes follow the leader" if known > 1 else "the only node"

@@ -9,6 +9,8 @@ counts only if its (incarnation, epoch, seq) is higher than that of the previous
 
 from collections.abc import Iterable
 from contextlib import suppress
+from dataclasses import replace
+from itertools import islice
 
 from raftnow.firmware.frame_types import ANNOUNCE, APP_CHUNK, DISCOVER, HELLO, RELAY_REQUEST, STATUS
 from raftnow.firmware.node.admin import APP_STATUS, MEMBERS, NEIGHBOURS, WEAR
@@ -18,30 +20,28 @@ from raftnow.host_ui.client.client import ReceivedFrame
 from raftnow.host_ui.client.counters import decode_neighbours, decode_wear
 from raftnow.host_ui.client.names import ROLE_NAMES
 from raftnow.host_ui.client.store_text import entry_text, is_same
+from raftnow.host_ui.model.entry_labels import has_condition, written_text
 from raftnow.host_ui.model.events import (
     ALARM,
     BACK,
     COMMIT,
     ELECTION,
     FAILURE,
+    FAULT,
     NOTE,
     REBOOT,
     ROLE,
-    Mark,
 )
-from raftnow.host_ui.model.journeys import DELAY_MAX_MS, HOP_MS
 from raftnow.host_ui.model.logs import ObservedLog
 from raftnow.host_ui.model.model import PUSH_MS, SILENT_MS, Model, NeighbourTable
-from raftnow.host_ui.model.node_state import LOW_MEMORY, NodeState, Store
-from raftnow.host_ui.model.report import Report
+from raftnow.host_ui.model.node_state import LOW_MEMORY, NodeState
+from raftnow.host_ui.model.report import NOT_SAVED, UNKNOWN, Absent, Hardware, Report, read_store
+from raftnow.host_ui.model.stores import Store
 from raftnow.raft.membership import decode
 from raftnow.raft.message import (
-    ACCEPTED,
     ACK,
     APPEND,
     CANDIDATE,
-    COMMAND,
-    EVERYONE,
     FIRST_CLIENT_ID,
     FOLLOWER,
     FORWARD,
@@ -52,7 +52,6 @@ from raftnow.raft.message import (
     PRE_VOTE,
     REMOVED,
     RESULT,
-    SESSION_COMMAND,
     SUCCESS,
     VOTE,
     VOTE_REQUEST,
@@ -62,10 +61,10 @@ from raftnow.raft.message import (
 from raftnow.raft.wire import SRC_AT
 
 VIA_MS = 3000  # A relay request is valid for this long (firmware.node.relay).
-MARK_MS = DELAY_MAX_MS + HOP_MS  # The topology view shows no mark older than this.
 COMMITS_MAX = 512  # One frame adds at most this many commit events.
 TERMS_MAX = 256
 STORES_MAX = 64
+ENTRIES_MAX = 256
 AGREED_SETTINGS = ("bytes_max", "election_min_ms", "drift_percent")  # fields of a HELLO
 
 
@@ -89,11 +88,10 @@ def apply_frame(model: Model, received: ReceivedFrame) -> None:
     if message.type == APP_CHUNK:
         model.app_size = message.total
         model.app_ms = received.at_ms
-    # A frame from a client gets a mark, but does not update any node's state.
+    model.frame_bytes_max = max(model.frame_bytes_max, len(received.frame))
     if received.ours or message.src >= FIRST_CLIENT_ID:
         if message.type == FORWARD:
             model.has_client = True
-        _add_mark(model, received, message)
         return
     if message.src == NOBODY or message.type in (DISCOVER, ANNOUNCE):
         # Skip a collector's own frames, which have NOBODY as their sender. Skip discovery frames
@@ -127,10 +125,16 @@ def _get_or_add_sender(model: Model, message: Message, now_ms: int) -> NodeState
 
 def _update_node(model: Model, node: NodeState, message: Message, received: ReceivedFrame) -> None:
     """Record what the newest frame of `node` reveals."""
-    _record_contact(model, node, received)
-    _record_term(model, node, message.term)
-    indexes_before = node.durable_index, node.applied_index
+    if not node.is_reported:
+        _infer_raft_state(model, node, message, received)
+    _record_telemetry(model, node, message, received.at_ms)
 
+
+def _infer_raft_state(
+    model: Model, node: NodeState, message: Message, received: ReceivedFrame
+) -> None:
+    _record_contact(model, node, received.at_ms)
+    _record_term(model, node, message.term)
     if message.type == APPEND:
         _on_append(model, node, message, received.at_ms)
     elif message.type == ACK:
@@ -144,75 +148,100 @@ def _update_node(model: Model, node: NodeState, message: Message, received: Rece
     elif message.type == RESULT:
         node.leader = message.leader
 
+
+def _record_telemetry(model: Model, node: NodeState, message: Message, now_ms: int) -> None:
+    """Record what a frame reveals besides the Raft state. No report of a simulator has that."""
+    node.last_seen_ms = now_ms
+    node.frames += 1
+    model.heard_ms = now_ms
+    if message.type == APPEND and message.term == model.term:
+        model.beat_ms = now_ms
+    elif message.type == ACK:
+        _record_heap(model, node, message.heap, now_ms)
+        # An RSSI of 0 means that the leader's frame was relayed.
+        node.leader_rssi = message.rssi or None
+    elif message.type == STATUS:
+        _record_heap(model, node, message.heap, now_ms)
+        node.uptime_s = message.uptime_s
+        _record_status_part(model, node, message, now_ms)
+
     # Track the relay node through which this node reaches the leader.
     if message.type == RELAY_REQUEST:
         node.via = message.via
-        node.via_ms = received.at_ms
-    elif received.at_ms - node.via_ms > VIA_MS or node.role == LEADER:
+        node.via_ms = now_ms
+    elif now_ms - node.via_ms > VIA_MS or node.role == LEADER:
         node.via = None  # The relay request has expired, or the node now leads.
 
-    has_progressed = indexes_before != (node.durable_index, node.applied_index)
-    _add_mark(model, received, message, has_progressed)
+
+def is_news(model: Model, item: Report | Hardware) -> bool:
+    """Return True if applying a simulator's `item` would change `model`."""
+    node = model.nodes.get(item.node)
+    if node is None:
+        return True
+    if isinstance(item, Hardware):
+        return node.hardware is None or replace(node.hardware, at_ms=item.at_ms) != item
+    has_new_store = item.store is not None and (node.store is None or node.outdated)
+    has_new_entry = any(model.entry(*position) is None for position in item.contents())
+    has_new_fact = any(getattr(node, name) != value for name, value in item.facts.items())
+    return has_new_store or has_new_entry or has_new_fact
 
 
 def apply_report(model: Model, report: Report) -> None:
     """Update `model` with a simulator's report of a node's true state."""
-    model.tick(report.at_ms)
-    node = model.nodes.setdefault(report.node, NodeState(report.node, report.at_ms))
+    now_ms = report.at_ms
+    model.tick(now_ms)
+    model.reported_entries |= report.contents()
+    _trim(model.reported_entries, ENTRIES_MAX)
+
+    node = model.nodes.setdefault(report.node, NodeState(report.node, now_ms))
     _record_term(model, node, report.term)
     if report.role is None:  # The node is not running.
         _reset_volatile(node)
+        _reset_telemetry(node)
     else:
-        node.last_seen_ms = report.at_ms
-        _record_role(model, node, report.role, report.at_ms)
-
-    # Call `_record_store` first: it needs the old `node.store`, which the loop below replaces.
-    if store := report.facts["store"]:
-        _record_store(node, store, report.at_ms)
+        _record_role(model, node, report.role, now_ms)
+        _record_applied(model, node, report.applied_index, report.digest, now_ms, report.store)
+    if report.election_at_ms != node.election_at_ms:
+        node.timer_set_ms = now_ms
     for name, value in report.facts.items():
         setattr(node, name, value)
+
     if report.role == LEADER:
-        model.leaders[report.term] = node.node_id
-        _record_commit(model, node, report.commit_index, report.at_ms)
+        _record_leader(model, node, report.term)
+    if report.role is not None:
+        _record_commit(model, node, report.commit_index, now_ms)
 
 
-def _add_mark(
-    model: Model, received: ReceivedFrame, message: Message, has_progressed: bool = False
-) -> None:
-    """Add a mark for the topology view, and evict the marks that are too old to be shown."""
-    is_notable = _is_notable(message, has_progressed)
-
-    dst = _addressee(model, message)
-    mark = Mark(
-        received.at_ms, message.type, message.src, dst, message.seq, message.term, is_notable
-    )
-    model.marks.append(mark)
-    model.mark_count += 1
-    while received.at_ms - model.marks[0].at_ms > MARK_MS:
-        model.marks.popleft()
-
-
-def _is_notable(message: Message, has_progressed: bool) -> bool:
-    """Return False for a routine frame, such as a heartbeat or an ack that reports no progress."""
-    if message.type == APPEND:
-        return bool(message.entries)
-    if message.type == ACK:
-        return has_progressed
-    if message.type in (VOTE_REQUEST, VOTE):
-        return not message.flags & PRE_VOTE
-    if message.type == RESULT:
-        return message.code != ACCEPTED
-    return True
+def apply_hardware(model: Model, hardware: Hardware) -> None:
+    """Update `model` with what a simulator shows of a board."""
+    now_ms = hardware.at_ms
+    model.tick(now_ms)
+    node = model.nodes.setdefault(hardware.node, NodeState(hardware.node, now_ms))
+    before = node.hardware or hardware
+    node.hardware = hardware
+    node.name = hardware.name
+    if hardware.write != before.write:
+        node.write_ms = now_ms
+        if hardware.write in (NOT_SAVED, UNKNOWN):
+            text = f"a write of {node.label} has failed: {hardware.write}"
+            model.add_event(now_ms, FAILURE, node.node_id, text)
+    if hardware.has_power != before.has_power:
+        kind, state = (BACK, "on") if hardware.has_power else (FAULT, "off")
+        model.add_event(now_ms, kind, node.node_id, f"{node.label} is switched {state}")
 
 
-def _addressee(model: Model, message: Message) -> int | None:
-    """Return a frame's destination, or None for a broadcast.
+def apply_absent(model: Model, item: Absent) -> None:
+    """Add a member of which no frame has arrived."""
+    model.tick(item.at_ms)
+    votes = model.members.get(item.absent, True)
+    node = NodeState(item.absent, item.at_ms, silent=True, votes=votes, name=item.name)
+    model.nodes.setdefault(item.absent, node)
 
-    The exception is a broadcast ack, which counts as addressed to the leader of its term.
-    """
-    if message.dst != EVERYONE:
-        return message.dst
-    return model.leaders.get(message.term) if message.type == ACK else None
+
+def _trim(cache: dict, size: int) -> None:
+    """Forget the oldest items of `cache`, so that at most `size` remain."""
+    for key in list(islice(cache, max(0, len(cache) - size))):
+        del cache[key]
 
 
 def _accept_if_newest(model: Model, node: NodeState, message: Message, now_ms: int) -> bool:
@@ -226,14 +255,15 @@ def _accept_if_newest(model: Model, node: NodeState, message: Message, now_ms: i
         if node.incarnation:
             text = f"{node.label} is back with an erased flash"
             model.add_event(now_ms, REBOOT, node.node_id, text)
-        _reset_volatile(node)
-        _reset_persistent(node)
+        _note_restart(node, is_erased=True)
     elif node.epoch is not None:  # An earlier frame of the same incarnation has been accepted.
         if (message.epoch, message.seq) <= (node.epoch, node.seq):
             return False  # The frame is a duplicate, or a newer frame has overtaken it.
         if message.epoch != node.epoch:
-            model.add_event(now_ms, REBOOT, node.node_id, f"{node.label} has restarted")
-            _reset_volatile(node)
+            # A node that was silent or switched off gets an event for its return anyway.
+            is_detail = node.silent or node.is_reported
+            model.add_event(now_ms, REBOOT, node.node_id, f"{node.label} has restarted", is_detail)
+            _note_restart(node, is_erased=False)
         else:
             # `count` numbers a node's frames modulo 256, so a jump shows how many were missed.
             expected_count = node.count + 1
@@ -244,6 +274,21 @@ def _accept_if_newest(model: Model, node: NodeState, message: Message, now_ms: i
     node.seq = message.seq
     node.count = message.count
     return True
+
+
+def _note_restart(node: NodeState, is_erased: bool) -> None:
+    _reset_telemetry(node)
+    if not node.is_reported:
+        _reset_volatile(node)
+        if is_erased:
+            _reset_persistent(node)
+
+
+def _reset_telemetry(node: NodeState) -> None:
+    node.uptime_s = None
+    node.wear = None
+    node.app = None
+    node.app_error = None
 
 
 def _reset_persistent(node: NodeState) -> None:
@@ -262,27 +307,22 @@ def _reset_volatile(node: NodeState) -> None:
     node.commit_index = None
     node.applied_index = None
     node.store = None
-    node.uptime_s = None
-    node.wear = None
-    node.app = None
-    node.app_error = None
     # Only the durable entries are sure to have survived.
     if node.log is not None and node.durable_index is not None:
         node.log = node.log.up_to(node.durable_index)
 
 
-def _record_contact(model: Model, node: NodeState, received: ReceivedFrame) -> None:
-    """Record a frame from `node`, and add an event if the node was silent before."""
+def _record_contact(model: Model, node: NodeState, now_ms: int) -> None:
+    """Record that `node` is not silent, and add an event if it was."""
     if node.silent:
-        away_s = (received.at_ms - node.last_seen_ms) / 1000
+        away_s = (now_ms - node.last_seen_ms) / 1000
         text = f"{node.label} is back after {away_s:.1f} s"
-        model.add_event(received.at_ms, BACK, node.node_id, text)
+        model.add_event(now_ms, BACK, node.node_id, text, node.was_link_down)
         node.silent = False
+        node.was_link_down = False
         node.is_distant = False
-    node.last_seen_ms = received.at_ms
     if model.silence_ms is None:  # No check for silent nodes is scheduled yet.
-        model.silence_ms = received.at_ms + SILENT_MS
-    node.frames += 1
+        model.silence_ms = now_ms + SILENT_MS
 
 
 def _record_term(model: Model, node: NodeState, term: int) -> None:
@@ -298,29 +338,43 @@ def _record_term(model: Model, node: NodeState, term: int) -> None:
 
 
 def _record_role(model: Model, node: NodeState, role: int, now_ms: int) -> None:
-    """Record the node's role, and add an event if the node is a new leader."""
-    if node.role == role:
+    """Record the node's role, and add an event if the node begins to campaign or to lead."""
+    before = node.role
+    if role == before:
         return
     node.role = role
+    node.role_ms = now_ms
     assert node.term is not None  # Every caller has run `_record_term`.
     if role == LEADER and model.leaders.get(node.term) != node.node_id:
         text = f"{node.label} leads term {node.term}"
-        model.add_event(now_ms, ROLE, node.node_id, text)
+        brief = f"{node.label} has a majority, and leads term {node.term}" if before else ""
+        node.was_elected = before == CANDIDATE
+        model.add_event(now_ms, ROLE, node.node_id, text, brief=brief)
+    elif role == CANDIDATE:
+        node.granted = 1  # A candidate votes for itself (§5.2).
+        text = f"{node.label} asks for votes in term {node.term}"
+        model.add_event(now_ms, ELECTION, node.node_id, text, brief=f"{node.label} asks for votes")
+    elif role == PRE_CANDIDATE and before != CANDIDATE:
+        text = f"{node.label} has no leader, and asks for pre-votes"
+        model.add_event(now_ms, ELECTION, node.node_id, text, is_detail=True)
+
+
+def _record_leader(model: Model, node: NodeState, term: int) -> None:
+    """Record that `node` leads `term`, and so has replaced the leaders of earlier terms."""
+    if term in model.leaders:
+        return
+    model.leaders[term] = node.node_id
+    if len(model.leaders) > TERMS_MAX:
+        del model.leaders[min(model.leaders)]
+    for other in model.nodes.values():
+        if other.role == LEADER and (other.term or 0) < term and not other.is_reported:
+            other.role = None  # The old leader may be a follower now, or dead.
 
 
 def _on_append(model: Model, node: NodeState, message: Message, now_ms: int) -> None:
     """Record what an AppendEntries reveals: its sender leads the term, and has these entries."""
-    term = message.term
     _record_role(model, node, LEADER, now_ms)
-    # The first AppendEntries of a term shows that the leaders of earlier terms have been replaced.
-    if term not in model.leaders:
-        model.leaders[term] = node.node_id
-        for other in model.nodes.values():
-            if other.role == LEADER and (other.term or 0) < term:
-                other.role = None  # The old leader may be a follower now, or dead.
-    if len(model.leaders) > TERMS_MAX:
-        del model.leaders[min(model.leaders)]
-
+    _record_leader(model, node, message.term)
     node.leader = node.node_id
     node.vote = node.node_id  # A leader has voted for itself.
     end = message.prev_index + len(message.entries)
@@ -331,17 +385,15 @@ def _on_append(model: Model, node: NodeState, message: Message, now_ms: int) -> 
     node.commit_index = message.commit_index
 
     _record_commit(model, node, message.commit_index, now_ms)
-    if term == model.term:
-        model.beat_ms = now_ms  # This frame is the newest heartbeat of the current leader.
 
 
-def _record_commit(model: Model, leader: NodeState, index: int, now_ms: int) -> None:
-    """Record that the log of `leader` is committed up to `index`."""
-    committed = leader.log.up_to(index) if leader.log else None
+def _record_commit(model: Model, node: NodeState, index: int, now_ms: int) -> None:
+    """Record that the log of `node` is committed up to `index`."""
+    committed = node.log.up_to(index) if node.log else None
     if committed is not None:
         before = model.committed
         model.committed = committed if before is None else before.with_segment(committed)
-    if leader.term == model.term:
+    if node.term == model.term:
         _advance_commit_index(model, index, now_ms)
 
 
@@ -402,13 +454,15 @@ def _advance_commit_index(model: Model, index: int, now_ms: int) -> None:
         entry = None if term is None else model.entry(entry_index, term)
         if entry is None:  # This host does not know the entry's content.
             text = f"entry {entry_index} is committed"
-            is_write = False
+            brief = ""
         else:
-            kind, data = entry
-            what = entry_text(kind, data, model.names())
+            what = entry_text(*entry, model.names())
             text = f"{what} (entry {entry_index} of term {term} is committed)"
-            is_write = kind in (COMMAND, SESSION_COMMAND)
-        model.add_event(now_ms, COMMIT, None, text, is_detail=not is_write)
+            brief = written_text(*entry)
+            # A write with a condition may have changed nothing.
+            if brief and has_condition(*entry) and not brief.endswith("…"):
+                brief = what
+        model.add_event(now_ms, COMMIT, None, text, is_detail=not brief, brief=brief)
 
 
 def _on_ack(model: Model, node: NodeState, message: Message, now_ms: int) -> None:
@@ -419,9 +473,6 @@ def _on_ack(model: Model, node: NodeState, message: Message, now_ms: int) -> Non
         node.durable_index = message.index
         _record_match(model, node, message.index, message.term)
         node.last_index = max(message.index, node.log.last if node.log else 0)
-    _record_heap(model, node, message.heap, now_ms)
-    # An RSSI of 0 means that the leader's frame was relayed.
-    node.leader_rssi = message.rssi or None
     _record_applied(model, node, message.applied_index, message.digest, now_ms)
 
 
@@ -462,10 +513,8 @@ def _record_applied(
     if snapshot is not None:
         # The snapshot data can be corrupt if the recording has been edited.
         with suppress(ValueError):
-            model.stores[index, digest] = Store.read(index, snapshot)
-        if len(model.stores) > STORES_MAX:
-            oldest = next(iter(model.stores))
-            del model.stores[oldest]
+            model.stores[index, digest] = read_store(index, snapshot)
+        _trim(model.stores, STORES_MAX)
     if store := model.stores.get((index, digest)):
         _record_store(node, store, now_ms)
 
@@ -487,21 +536,15 @@ def _record_store(node: NodeState, store: Store, now_ms: int) -> None:
 
 
 def _on_vote_request(model: Model, node: NodeState, message: Message, now_ms: int) -> None:
-    """Record that `node` campaigns, and add an event unless that was known already."""
+    """Record that `node` campaigns."""
     if message.flags & PRE_VOTE:
         # PreVote (thesis 9.6): the node has neither incremented its term nor voted yet.
-        if node.role not in (PRE_CANDIDATE, CANDIDATE):
-            text = f"{node.label} has no leader, and asks for pre-votes"
-            model.add_event(now_ms, ELECTION, node.node_id, text, is_detail=True)
         _record_role(model, node, PRE_CANDIDATE, now_ms)
         node.leader = NOBODY
         return
 
-    if node.role != CANDIDATE:
-        text = f"{node.label} asks for votes in term {message.term}"
-        model.add_event(now_ms, ELECTION, node.node_id, text)
     _record_role(model, node, CANDIDATE, now_ms)
-    node.vote = node.node_id  # A candidate votes for itself (§5.2).
+    node.vote = node.node_id
     node.leader = NOBODY
     _record_log_end(model, node, message)
 
@@ -514,6 +557,9 @@ def _on_vote(model: Model, node: NodeState, message: Message, now_ms: int) -> No
         if node.vote != message.dst:
             text = f"{node.label} votes for {model.label(message.dst)} in term {message.term}"
             model.add_event(now_ms, ELECTION, node.node_id, text, is_detail=True)
+            candidate = model.nodes.get(message.dst)
+            if candidate is not None and candidate.term == message.term:
+                candidate.granted += 1
         node.vote = message.dst
         _record_role(model, node, FOLLOWER, now_ms)
 
@@ -525,7 +571,8 @@ def _record_members(model: Model, members: Iterable[tuple]) -> None:
         return  # A new node does not know the members yet, and reports none.
     model.members = votes_by_member
     for node in model.nodes.values():
-        node.votes = votes_by_member.get(node.node_id, False)
+        if not node.is_reported:
+            node.votes = votes_by_member.get(node.node_id, False)
 
 
 def _mark_distant_nodes(model: Model, leader: NodeState, table: dict, now_ms: int) -> None:
@@ -547,7 +594,7 @@ def _mark_distant_nodes(model: Model, leader: NodeState, table: dict, now_ms: in
         # A node is distant if the leader has heard it since the previous table, but this host
         # considered it silent for that whole period.
         seen_ms = max(node.last_seen_ms, model.unverified_ms.get(node.node_id, node.last_seen_ms))
-        was_silent = node.silent and seen_ms + SILENT_MS <= before.at_ms
+        was_silent = node.silent and not node.is_reported and seen_ms + SILENT_MS <= before.at_ms
         reaches_leader = table.get(node.node_id) != before.links.get(node.node_id)
         is_distant = was_silent and reaches_leader
         if is_distant and not node.is_distant:
@@ -580,9 +627,13 @@ def _on_status(model: Model, node: NodeState, message: Message, received: Receiv
     _record_log_end(model, node, message)
     node.durable_index = message.durable_index
     node.commit_index = message.commit_index
-    _record_heap(model, node, message.heap, received.at_ms)
-    node.uptime_s = message.uptime_s
+    _record_applied(
+        model, node, message.applied_index, message.digest, received.at_ms, received.store
+    )
 
+
+def _record_status_part(model: Model, node: NodeState, message: Message, now_ms: int) -> None:
+    """Record the data of a STATUS frame."""
     # Decoding fails if the data spans several frames, because this frame has only one chunk.
     with suppress(ValueError):
         if message.part == WEAR:
@@ -590,10 +641,6 @@ def _on_status(model: Model, node: NodeState, message: Message, received: Receiv
         elif message.part == MEMBERS and message.term == model.term:
             _record_members(model, decode(message.data).members)
         elif message.part == NEIGHBOURS and node.role == LEADER and not message.offset:
-            _mark_distant_nodes(model, node, decode_neighbours(message.data), received.at_ms)
+            _mark_distant_nodes(model, node, decode_neighbours(message.data), now_ms)
         elif message.part == APP_STATUS:
-            _record_app_status(model, node, AppStatus.read(message.data), received.at_ms)
-
-    _record_applied(
-        model, node, message.applied_index, message.digest, received.at_ms, received.store
-    )
+            _record_app_status(model, node, AppStatus.read(message.data), now_ms)

@@ -1,7 +1,9 @@
 """The nodes' output for a user interface, with identical lines from several nodes merged."""
 
+import math
 import time
 from collections import deque
+from itertools import takewhile
 
 from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.client.logs import RESTARTED, ROUND_MS, Line, LogFollower
@@ -11,6 +13,13 @@ from raftnow.host_ui.client.printing import printable
 LINES_MAX = 1000
 # A line is held back for this long, in case other nodes print the same line.
 MERGE_MS = ROUND_MS + 200
+
+
+def clock_time(wall_ms: float, with_ms: bool = True) -> str:
+    """Format a Unix time in ms as local time of day, with or without its milliseconds."""
+    seconds, ms = divmod(int(wall_ms), 1000)
+    text = time.strftime("%H:%M:%S", time.localtime(seconds))
+    return f"{text}.{ms:03}" if with_ms else text
 
 
 def with_time(text: str, at_ms: int, now_ms: int) -> str:
@@ -38,7 +47,7 @@ class NodeOutput:
         self.clears = 0
         self.has_printed = False
         self._app_start: dict[int, int] | None = None  # the last `SimulationState.app_start`
-        self._lines: deque[str] = deque(maxlen=LINES_MAX)
+        self._lines: deque[tuple[int, str]] = deque(maxlen=LINES_MAX)
         self._follower: LogFollower | None = None
         # Each node's lines wait here to be merged, as (when the line is due, line).
         self._waiting: dict[int, deque[tuple[int, Line]]] = {}
@@ -82,17 +91,21 @@ class NodeOutput:
             self._waiting = {node: lines for node, lines in self._waiting.items() if lines}
 
             authors = node_names(nodes, node_count, link.client.names)
-            self._lines.append(
-                with_time(authors + ": " + printable(first.text), first.at_ms, now_ms)
-            )
+            self._lines.append((first.at_ms, f"{authors}: {printable(first.text)}"))
             self.count += 1
             if first.text != RESTARTED:
                 self.has_printed = True
 
-    def after(self, count: int) -> list[str]:
-        """Return the lines after the first `count`, except those already evicted."""
-        new_count = self.count - count
-        return list(self._lines)[-new_count:] if new_count else []
+    def after(self, count: int, until_ms: float = math.inf) -> tuple[int, list[tuple[int, str]]]:
+        """Return the lines after the first `count` that were printed by `until_ms`.
+
+        Returns:
+            The `count` for the next call, and (time in ms, text) of each line that is not evicted.
+        """
+        new_count = min(self.count - count, len(self._lines))
+        new_lines = list(self._lines)[-new_count:] if new_count > 0 else []
+        due = list(takewhile(lambda line: line[0] <= until_ms, new_lines))
+        return self.count - len(new_lines) + len(due), due
 
     def clear(self, positions: dict[int, int]) -> None:
         """Forget all lines. `positions` is {node id: where in its output to continue reading}."""

@@ -12,7 +12,7 @@ Every other line is a frame, with the fields of a `ReceivedFrame`, or a note fro
     {"at_ms": 5020, "frame": "2001...", "rssi": -61, "mac": "020000000007", "reason": "tag"}
     {"at_ms": 5030, "node": 3, "text": "fault: mute 3"}
 
-The recording of a scenario also has the simulator's reports, with the fields of a `Report`.
+The remaining lines have the fields of one of the classes in report.py.
 
 A recording does not contain the secret, and its frames are decrypted, so it can be shared and
 anyone can open it. The file is created readable only by its owner. Dropped frames have a `reason`.
@@ -23,12 +23,14 @@ import json
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, fields
+from types import UnionType
+from typing import Any, get_args, get_origin
 
 from raftnow.firmware.frame_types import Codec
 from raftnow.host_ui.client.client import ReceivedFrame
 from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.files import open_private
-from raftnow.host_ui.model.report import Report
+from raftnow.host_ui.model.report import Absent, Hardware, Report, Way
 from raftnow.raft.message import Message
 
 SUFFIX = ".raftlog"
@@ -38,8 +40,7 @@ HEADER_MAX = 1000  # bytes
 # later times.
 MS_MAX = 1 << 46
 
-# Prefixes of special notes: an injected fault, what a lesson shows, and its three kinds of step.
-FAULT = "fault: "
+# Prefixes of special notes: what a lesson shows, and its three kinds of step.
 SHOWS = "Shows: "
 STEP = "Step: "
 QUESTION = "Question: "
@@ -59,8 +60,7 @@ class Note:
     text: str
 
 
-Item = ReceivedFrame | Note | Report
-# The recorded fields of a ReceivedFrame, of a Note and of a Report.
+Item = ReceivedFrame | Note | Report | Hardware | Way | Absent
 _FRAME_FIELDS = {
     "at_ms": int,
     "frame": bytes,
@@ -71,8 +71,19 @@ _FRAME_FIELDS = {
     "is_copy": bool,
     "store": bytes,
 }
-_NOTE_FIELDS = {"at_ms": int, "node": int, "text": str}
-_REPORT_FIELDS = {one.name: int for one in fields(Report)} | {"terms": list, "store": bytes}
+# A line does not name its class. Each class but ReceivedFrame has a field that no other has.
+_CLASSES = {"text": Note, "terms": Report, "parts": Hardware, "way": Way, "absent": Absent}
+
+
+def _plain_type(hint: Any) -> type:
+    """Return `int` for `int | None`, and `list` for `list[int]`."""
+    return get_args(hint)[0] if isinstance(hint, UnionType) else get_origin(hint) or hint
+
+
+# The name and type of each recorded field, by class.
+_FIELDS = {
+    kind: {one.name: _plain_type(one.type) for one in fields(kind)} for kind in _CLASSES.values()
+}
 
 
 def header(cluster: int, wall_ms: int) -> bytes:
@@ -83,7 +94,7 @@ def header(cluster: int, wall_ms: int) -> bytes:
 def pack(item: Item) -> bytes:
     """Encode an item as one line of JSON, without the fields that are None or False."""
     values = {}
-    names = {Note: _NOTE_FIELDS, Report: _REPORT_FIELDS}.get(type(item), _FRAME_FIELDS)
+    names = _FIELDS.get(type(item), _FRAME_FIELDS)
     for name in names:
         value = getattr(item, name)
         if value is not None and value is not False:
@@ -97,12 +108,10 @@ def _json_line(values: dict) -> bytes:
 
 def _item_of(values: dict) -> Item:
     """Build the item that a line's JSON object describes."""
-    # A line does not name its type. Only a note has "text", and only a report has "terms".
-    if "text" in values:
-        values = {"node": None} | _decode_fields(values, _NOTE_FIELDS)
-        return Note(**values)
-    if "terms" in values:
-        return Report(**_decode_fields(values, _REPORT_FIELDS))
+    for field_name, kind in _CLASSES.items():
+        if field_name in values:
+            defaults: dict = {"node": None} if kind is Note else {}
+            return kind(**(defaults | _decode_fields(values, _FIELDS[kind])))
     return ReceivedFrame(message=None, **_decode_fields(values, _FRAME_FIELDS))
 
 

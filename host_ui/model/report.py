@@ -1,37 +1,49 @@
-"""A simulator's report of a node's true state.
+"""The items of a history that are not frames: what a simulator reports, and what this host knows.
 
-Frames tell only what a node has said, and nothing about a node that has no power. A lesson must
-show the true state, so its recording has a report wherever the frames fall short.
+Frames tell only what a node has said, and they tell it late. A simulator reports each node's true
+state instead. From its first report on, a node's frames no longer change the node in the model.
+
+Each class raises ValueError if a field is out of range, as it may be in an edited recording.
 """
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import lru_cache
 from typing import Any
 
 from raftnow.host_ui.client.names import ROLE_NAMES
+from raftnow.host_ui.client.simulated import check_part
 from raftnow.host_ui.model.logs import ObservedLog
-from raftnow.host_ui.model.node_state import NodeState, Store
+from raftnow.host_ui.model.stores import Store
 from raftnow.raft.message import REMOVED, VOTER
 
-_read_store = lru_cache(maxsize=16)(Store.read)
+read_store = lru_cache(maxsize=16)(Store.read)
+
+# What has become of an app's newest write. After a commit, it is "".
+WAITING = "write is waiting"
+NOT_SAVED = "not saved"
+UNKNOWN = "result unknown"
+
+# The ways from the cluster to this host.
+UDP = "UDP"
+USB = "USB"
+SIMULATED = "simulated"
 
 
 @dataclass(slots=True, frozen=True)
 class Report:
-    """The state of `node` at `at_ms`. For a node without power, this is the state on its flash.
+    """The Raft state of `node` at `at_ms`. For a node without power, the state on its flash.
 
     Attributes:
         vote: The id of the node for which it has voted in `term`, or NOBODY.
         first: The index of the first entry in `terms`.
         terms: The term of each entry. Entry 0, of term 0, precedes the first real entry.
         member: VOTER, LEARNER or REMOVED, in the newest configuration that any node has.
-        role: None if the node has no power. `store`, `leader` and `election_at_ms` are then None
-            too.
-        store: A snapshot of its store after entry `applied_index`.
-        election_at_ms: When its election timer expires.
-
-    Raises:
-        ValueError: A field is out of range.
+        role: None if the node is not running.
+        digest: The digest of its store after entry `applied_index`.
+        store: A snapshot of that store. None if an earlier report had the same one.
+        election_at_ms: When its election timer expires. May be None while heartbeats reset it.
+        granted: How many votes it has received as a candidate.
+        entries: [index, kind, data in hex] of the entries that no earlier report had.
     """
 
     at_ms: int
@@ -45,9 +57,12 @@ class Report:
     role: int | None = None
     commit_index: int = 0
     applied_index: int = 0
+    digest: int = 0
     store: bytes | None = None
     leader: int | None = None
     election_at_ms: int | None = None
+    granted: int = 0
+    entries: list[list] = field(default_factory=list)
 
     def __post_init__(self) -> None:
         numbers = self.node, self.term, self.vote, self.first, self.durable_index, self.commit_index
@@ -57,12 +72,23 @@ class Report:
         is_role_valid = self.role is None or self.role in range(len(ROLE_NAMES))
         if not (are_numbers_valid and self.terms and is_role_valid):
             raise ValueError("not the state of a node")
-        # This call raises ValueError if the snapshot data is corrupt.
-        _read_store(self.applied_index, self.store or b"")
+        # These calls raise ValueError if the data is corrupt.
+        self.contents()
+        if self.store is not None:
+            read_store(self.applied_index, self.store)
+
+    def contents(self) -> dict[tuple[int, int], tuple[int, bytes]]:
+        """Return `entries` as {(index, term): (kind, data)}."""
+        contents = {}
+        for index, kind, data in self.entries:
+            if not self.first < index < self.first + len(self.terms) or type(kind) is not int:
+                raise ValueError("not an entry of this log")
+            contents[index, self.terms[index - self.first]] = kind, bytes.fromhex(data)
+        return contents
 
     @property
     def facts(self) -> dict[str, Any]:
-        """The reported attributes of a NodeState, by name."""
+        """The reported attributes of a NodeState by name, except for its store."""
         log = ObservedLog.segment(self.first, self.terms[0], self.terms[1:])
         is_off = self.role is None
         return {
@@ -77,14 +103,58 @@ class Report:
             "is_member": self.member != REMOVED,
             "leader": self.leader,
             "election_at_ms": self.election_at_ms,
+            "granted": self.granted,
             "applied_index": self.applied_index,
-            "store": None if is_off else _read_store(self.applied_index, self.store or b""),
             "durable_index": self.durable_index,
             "commit_index": self.commit_index,
         }
 
-    def is_news(self, known: NodeState | None) -> bool:
-        """Return True if this differs from what is `known` of the node."""
-        if known is None:
-            return True
-        return any(getattr(known, name) != value for name, value in self.facts.items())
+
+@dataclass(slots=True, frozen=True)
+class Hardware:
+    """What can be seen of the simulated board `node` from outside.
+
+    Attributes:
+        parts: What is attached to its pins: see host_ui.client.simulated.
+        write: WAITING, NOT_SAVED, UNKNOWN or "".
+    """
+
+    at_ms: int
+    node: int
+    parts: list[dict]
+    name: str = ""
+    has_power: bool = False
+    is_asleep: bool = False
+    write: str = ""
+
+    def __post_init__(self) -> None:
+        for part in self.parts:
+            check_part(part)
+
+
+@dataclass(slots=True, frozen=True)
+class Way:
+    """How this host reaches the cluster.
+
+    Attributes:
+        way: UDP, USB or SIMULATED, or "" if no way has been found yet.
+        address: The collector's address, or the serial port.
+        node: The node on USB.
+        channel: The radio channel; 0 if it is unknown.
+    """
+
+    at_ms: int
+    way: str
+    address: str = ""
+    node: int = 0
+    channel: int = 0
+    is_up: bool = False
+
+
+@dataclass(slots=True, frozen=True)
+class Absent:
+    """The member `absent` has sent no frame since this host began to listen."""
+
+    at_ms: int
+    absent: int
+    name: str = ""

@@ -42,7 +42,7 @@ class Roles:
         elif isinstance(item, ReceivedFrame) and item.message:
             node = model.nodes.get(item.message.src)
             # If the sender still counts as silent, the frame was a replay.
-            if node and not node.silent:
+            if node and not node.silent and not node.is_reported:
                 self._record_role(node.node_id, item.at_ms, node.role, node.term)
 
     def _record_role(self, node: int, at_ms: int, role: int | None, term: int | None) -> None:

@@ -1,16 +1,20 @@
 """The nodes' stores side by side, as plain data."""
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import NamedTuple
 
 from raftnow.firmware.store.text import format_text
 from raftnow.host_ui.client.printing import printable
 from raftnow.host_ui.client.store_text import Key, key_text, shorten, value_text
+from raftnow.host_ui.model.entry_labels import key_label
 from raftnow.host_ui.model.model import Model
-from raftnow.host_ui.model.node_state import NodeState, Store
+from raftnow.host_ui.model.node_state import NodeState
+from raftnow.host_ui.model.scene import GONE, Scene, SceneNode
+from raftnow.host_ui.model.stores import Store
 
 # A changed value is highlighted for this long.
 FRESH_MS = 1500
+SPREADS_MS = 200
 # Above this many nodes, the columns get narrow and show symbols instead of words.
 WIDE_COLUMNS_MAX = 6
 UNKNOWN = "·"  # the symbol for an unknown value
@@ -34,6 +38,7 @@ class Line(NamedTuple):
     head: str
     tip: str
     cells: Sequence[Cell]
+    is_highlighted: bool = False
 
 
 def has_wide_columns(model: Model) -> bool:
@@ -41,25 +46,29 @@ def has_wide_columns(model: Model) -> bool:
     return len(model.nodes) <= WIDE_COLUMNS_MAX
 
 
-def node_heads(model: Model, is_narrow: bool = False) -> list[str]:
-    """Return a column header for each node.
+def head_colour(node: SceneNode) -> str:
+    """Return the colour of a node's name in a table."""
+    return "dim" if node.style == GONE else node.colour
 
-    If `is_narrow` is true and there are many nodes, the headers omit the word "node" and the crown.
-    """
-    nodes = model.node_ids()
-    leader = model.leader()
-    if is_narrow and not has_wide_columns(model):
-        return [model.label(node).removeprefix("node ") for node in nodes]
-    return [f"♛ {model.label(node)}" if node == leader else model.label(node) for node in nodes]
+
+def node_heads(scene: Scene) -> list[Cell]:
+    """Return a column header for each node. With many nodes, it omits the word "node"."""
+    is_narrow = len(scene.nodes) > WIDE_COLUMNS_MAX
+    heads = []
+    for node in scene.nodes.values():
+        text = node.title.removeprefix("node ") if is_narrow else node.title
+        heads.append(Cell(text, f"{node.title}: {node.word}", head_colour(node)))
+    return heads
 
 
 _NO_STORE = Cell(UNKNOWN, "this node has not sent its store yet", "dim", "field")
 
 
-def store_table(model: Model, now_ms: float) -> list[Line]:
+def store_table(model: Model, now_ms: float, named: Collection[int] = ()) -> list[Line]:
     """Return one row per key, followed by one row per lock. Each row has a cell for each node.
 
-    A value that differs from the most up-to-date store is marked by a symbol and a colour.
+    A value that differs from the most up-to-date store is marked by a word and a colour. The rows
+    of the `named` keys are highlighted.
     """
     newest = model.newest_store()
     keys = model.keys()
@@ -69,13 +78,17 @@ def store_table(model: Model, now_ms: float) -> list[Line]:
         why = "The store is empty." if newest else "No node has sent its store yet."
         return [Line("no values", why, [Cell(UNKNOWN, why, "dim")] * len(model.nodes))]
 
-    key_lines = [_key_line(model, key, newest, now_ms) for key in keys]
+    highlighted = set(map(str, named))
+    key_lines = [
+        _key_line(model, key, newest, now_ms)._replace(is_highlighted=key in highlighted)
+        for key in keys
+    ]
     lock_lines = [_lock_line(model, lock) for lock in locks]
     return key_lines + lock_lines
 
 
 def _key_line(model: Model, key: Key, newest: Store, now_ms: float) -> Line:
-    name = shorten(printable(str(key)))
+    name = key_label(shorten(printable(str(key))))
     tip = f"{key_text(key)}; click a value to change it"
     if key in newest.ephemeral_owners:
         owner = model.label(newest.ephemeral_owners[key])
@@ -135,7 +148,12 @@ def _value_cell(model: Model, node: NodeState, key: Key, newest: Store, now_ms: 
     # The background highlights a value that has just changed, or that is out of date.
     is_fresh = key in node.changed_ms and now_ms - node.changed_ms[key] < FRESH_MS
     ground = "fresh" if is_fresh else "field"
-    if model.differs(node.node_id, key, newest):
+    # While a write spreads, it is no fault that some nodes have it before the others.
+    is_spreading = any(
+        now_ms - other.changed_ms.get(key, -SPREADS_MS) < SPREADS_MS
+        for other in model.nodes.values()
+    )
+    if not is_spreading and model.differs(node.node_id, key, newest):
         text = f"{text} (old)"
         ground = "differs"
         latest = value_text(newest.values.get(key))

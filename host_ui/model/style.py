@@ -1,107 +1,72 @@
-"""The colours, signs and subtitles of the viewer and the demo page.
+"""The colours and subtitles of the viewer and the demo page.
 
-Frames and terms use the Okabe-Ito palette, which is colour-blind safe. Colour is never the only
-cue: there is always a shape or a label, too. Text does not use the palette, because most of its
-colours have too little contrast on white (below 4.5:1).
+Each bright colour has one meaning: gold leads, violet campaigns, green is committed or healthy, red
+is a fault, and light blue is in flight. Terms and controls have muted colours. Colour is never the
+only cue: there is always a shape or a label, too.
 """
-
-from typing import NamedTuple
 
 from raftnow.host_ui.model import events
 
-ORANGE = "#e69f00"
-SKY = "#56b4e9"
-GREEN = "#009e73"
-YELLOW = "#f0e442"
-BLUE = "#0072b2"
-VERMILION = "#d55e00"
-PURPLE = "#cc79a7"
-# These are the colours of term 0, term 1, and so on.
-TERMS = (YELLOW, SKY, PURPLE, GREEN, VERMILION, ORANGE, BLUE)
-
 # Each name maps to two colours: the first for the dark theme, the second for the light theme.
 _PAIRS = {
-    "window": ("#14171c", "#eef0f4"),
-    "panel": ("#1c2027", "#ffffff"),
-    "field": ("#262b34", "#f6f7f9"),
-    "line": ("#363d49", "#d3d8e0"),
-    "text": ("#e8ebf0", "#1b2027"),
-    "dim": ("#98a2b3", "#5b6572"),
-    "accent": (SKY, BLUE),
-    "on_accent": ("#0b1015", "#ffffff"),
-    "mark_line": ("#0d0f12", "#2b323b"),  # outline of marks
-    "light": (ORANGE, ORANGE),  # the light of a lamp
-    "differs": ("#7a3d10", "#ffd9b8"),  # background of a value that differs
-    "fresh": ("#1f5c48", "#bfead9"),  # background of a value that has just changed
-    "good": ("#35c79a", "#00734f"),
-    "bad": ("#ff8a5c", "#b84700"),
-    "warn": (ORANGE, "#8a5f00"),
-    "keyword": ("#e0a0c8", "#9a3f78"),  # keywords in source code
+    "window": ("#0f1217", "#eef1f5"),
+    "panel": ("#171b22", "#ffffff"),
+    "field": ("#222833", "#eef1f5"),
+    "line": ("#2e3643", "#d3d9e2"),
+    "text": ("#eef1f6", "#1b2027"),
+    "dim": ("#93a0b4", "#566170"),
+    # The meanings.
+    "lead": ("#ffc53d", "#8f6200"),
+    "campaign": ("#c39bff", "#7040c8"),
+    "good": ("#3ddc97", "#00734f"),
+    "bad": ("#ff7a66", "#c0301c"),
+    "flight": ("#6cc3ff", "#0a68b0"),
+    "on_bright": ("#0b1015", "#ffffff"),  # text on one of these, or on "text"
+    "crown": ("#ffc53d", "#f5b81c"),
+    # A board.
+    "board": ("#16222b", "#ffffff"),
+    "edge": ("#4a5668", "#a9b3c1"),
+    "copper": ("#7d7457", "#c2b58c"),
+    "timer": ("#aab6c8", "#6b7788"),
+    "light": ("#fff6dc", "#ffe9a6"),  # the light of a lamp
+    # The backgrounds of a value that differs, and of one that has just changed.
+    "differs": ("#5c2a24", "#ffdcd5"),
+    "fresh": ("#174a39", "#c4eedb"),
+    # The backgrounds of log entries, by term.
+    "term_0": ("#5d4a5e", "#e8d8e6"),
+    "term_1": ("#38516b", "#d2deec"),
+    "term_2": ("#665140", "#ecdfcf"),
+    "term_3": ("#2f5a5c", "#cde6e5"),
 }
-
-
-def _blend(colour: str, background: str) -> str:
-    """Mix one part of `colour` with two parts of `background`. All colours are #rrggbb."""
-    channels = zip(bytes.fromhex(colour[1:]), bytes.fromhex(background[1:]), strict=True)
-    mixed = bytes((front + 2 * back) // 3 for front, back in channels)
-    return "#" + mixed.hex()
-
-
-def _colours(column: int) -> dict[str, str]:
-    """Return {name: colour} of the theme in the given `column` of _PAIRS.
-
-    The result also has the colours for Raft terms, each with a paler version for backgrounds.
-    """
-    colours = {name: pair[column] for name, pair in _PAIRS.items()}
-    for term, colour in enumerate(TERMS):
-        colours[f"term_{term}"] = colour
-        colours[f"term_{term}_ground"] = _blend(colour, colours["panel"])
-    return colours
-
+TERM_COLOURS = 4
 
 # Each theme maps the names of the colours to values of the form #rrggbb.
-THEMES = {"dark": _colours(0), "light": _colours(1)}
+THEMES = {
+    theme: {name: pair[column] for name, pair in _PAIRS.items()}
+    for column, theme in enumerate(("dark", "light"))
+}
 
 
 def term_colour(term: int) -> str:
-    """Return the name of a Raft term's colour. Append "_ground" for the matching background."""
-    return f"term_{term % len(TERMS)}"
+    """Return the name of a Raft term's colour."""
+    return f"term_{term % TERM_COLOURS}"
 
 
-class Sign(NamedTuple):
-    """The mark of a kind of frame: a polygon of about radius 1 or, without corners, a circle."""
-
-    colour: str
-    corners: tuple[tuple[float, float], ...] = ()
-    is_hollow: bool = False
-
-
-FRAME_SIGNS = {
-    "heartbeat": Sign(SKY),
-    "entry": Sign(BLUE, ((-1, -1), (1, -1), (1, 1), (-1, 1))),
-    "ack": Sign(GREEN, is_hollow=True),
-    "vote request": Sign(ORANGE, ((0, -1.3), (1.2, 0.9), (-1.2, 0.9))),
-    "vote": Sign(YELLOW, ((0, -1.3), (1.3, 0), (0, 1.3), (-1.3, 0))),
-    "write or its result": Sign(VERMILION, ((0, 1.3), (1.2, -0.9), (-1.2, -0.9))),
-}
-# A moving Sign has an arrow through it. These two lists of points are the arrow's tail and head,
-# for a Sign that moves to the right.
-ARROW = (((-3.2, 0), (-1.5, 0)), ((1.5, -0.7), (2.3, 0), (1.5, 0.7)))
-# This maps each kind of event to its symbol and the name of its colour.
-EVENT_SIGNS = {
-    events.BACK: ("●", "text"),
-    events.COMMIT: ("✓", "text"),
-    events.NOTE: ("✎", "text"),
-    events.REBOOT: ("↻", "warn"),
-    events.ELECTION: ("▲", "warn"),
-    events.SILENT: ("✕", "bad"),
-    events.FAILURE: ("!", "bad"),
-    events.ROLE: ("♛", "accent"),
-    events.ALARM: ("⚠", "bad"),
+EVENT_COLOURS = {
+    events.BACK: "good",
+    events.COMMIT: "good",
+    events.NOTE: "dim",
+    events.REBOOT: "bad",
+    events.ELECTION: "campaign",
+    events.SILENT: "bad",
+    events.FAILURE: "bad",
+    events.FAULT: "bad",
+    events.ROLE: "lead",
+    events.ALARM: "bad",
 }
 SUBTITLES = {  # {panel: its subtitle}
-    "store": "each node's copy of the data",
-    "logs": "the writes in their agreed order, coloured by the leader's term",
+    "store": "each node's copy",
+    "logs": "coloured by term",
     "output": "what the apps print",
 }
 

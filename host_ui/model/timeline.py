@@ -6,23 +6,27 @@ preceding checkpoint.
 """
 
 import time
-from bisect import bisect_left, bisect_right
+from bisect import bisect_right
 from collections import deque
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, replace
 
 from raftnow.firmware.auth import cluster_hash
 from raftnow.firmware.node.admin import NEIGHBOURS
 from raftnow.host_ui.client.client import ReceivedFrame
 from raftnow.host_ui.client.link import Link
-from raftnow.host_ui.client.simulated import is_asleep
+from raftnow.host_ui.client.simulated import ReceivedReport
+from raftnow.host_ui.client.simulation_control import SimulationControl
 from raftnow.host_ui.model import observe
-from raftnow.host_ui.model.events import Event
 from raftnow.host_ui.model.freshness import WARNING, Freshness
-from raftnow.host_ui.model.model import SILENT_MS, Model
-from raftnow.host_ui.model.node_state import NodeState
+from raftnow.host_ui.model.marks import Marks
+from raftnow.host_ui.model.model import EXAMPLE_NOTE, SILENT_MS, Model
 from raftnow.host_ui.model.output import NodeOutput
 from raftnow.host_ui.model.recording import (
+    ANSWER,
+    QUESTION,
+    SHOWS,
+    STEP,
     Item,
     Note,
     Recording,
@@ -31,7 +35,7 @@ from raftnow.host_ui.model.recording import (
     header,
     pack,
 )
-from raftnow.host_ui.model.report import Report
+from raftnow.host_ui.model.report import SIMULATED, UDP, USB, Absent, Hardware, Report, Way
 from raftnow.host_ui.model.roles import Roles
 from raftnow.host_ui.model.series import Series
 from raftnow.raft.message import STALE
@@ -39,6 +43,8 @@ from raftnow.raft.message import STALE
 KEEP_MS = 600_000
 # This host asks the leader at this interval whether it still hears the silent nodes.
 NEIGHBOURS_MS = 2000
+# A simulator is asked for all its reports at this interval, in case one was lost.
+REPORTS_MS = 2000
 # `LINES_MAX` limits the lines that are kept, because each takes about 200 bytes of memory.
 LINES_MAX = 250_000
 # At first, checkpoints are this many items apart. The distance doubles whenever there are too many
@@ -47,6 +53,7 @@ CHECKPOINT_EVERY = 1000
 # `CHECKPOINTS_MAX` limits the checkpoints that are kept, because each takes about 200 KB of memory.
 CHECKPOINTS_MAX = 250
 EVENTS_MAX = 100_000
+_COPY_COST = 100  # Copying a checkpoint takes about as long as replaying this many items.
 
 
 @dataclass(slots=True)
@@ -65,6 +72,7 @@ class History:
         cluster: The hash of the cluster's name.
         wall_ms: The offset from the history's times to Unix time.
         model: The newest state.
+        marks: The frames that can be drawn.
         roles: The nodes' roles over time.
         series: The numeric keys' values over time.
     """
@@ -76,6 +84,7 @@ class History:
         # Items before the first checkpoint are evicted.
         self.checkpoints = [Checkpoint(Model(), 0, start_ms)]
         self.events = deque(maxlen=EVENTS_MAX)
+        self.marks = Marks()
         self.roles = Roles()
         self.series = Series()
         # This counts all items so far, including the evicted ones.
@@ -116,6 +125,8 @@ class History:
 
         apply(self.model, item)
         self._take_events()
+        if isinstance(item, ReceivedFrame):
+            self.marks.take(self.count, item, self.model)
         self.roles.take(self.model, item)
         self.series.take(self.model, item.at_ms, self.first_ms)
 
@@ -146,20 +157,13 @@ class History:
             yield number, self.item(number)
             number -= 1
 
-    def next_event(self, at_ms: float, back: bool = False) -> Event | None:
-        """Return the first event after `at_ms` (the last one before it if `back`), or None."""
-        if back:
-            position = bisect_left(self.events, at_ms, key=lambda event: event.at_ms) - 1
-        else:
-            position = bisect_right(self.events, at_ms, key=lambda event: event.at_ms)
-        return self.events[position] if 0 <= position < len(self.events) else None
-
 
 class Live(History):
     """The growing history of the cluster named `cluster`, limited to the last `keep_ms`.
 
     Attributes:
         output: What the nodes print. Each user interface that shows it calls its `follow`.
+        on_frame: Called with each frame, once it has been appended.
     """
 
     def __init__(self, cluster: str, now_ms: int, keep_ms: int = KEEP_MS) -> None:
@@ -168,11 +172,14 @@ class Live(History):
         wall_ms = max(0, unix_ms - now_ms)
         super().__init__(cluster_hash(cluster), wall_ms, now_ms)
         self.output = NodeOutput()
+        self.on_frame: Callable[[ReceivedFrame], object] = lambda received: None
         self._writers = []
         self._keep_ms = keep_ms
         self._now_ms = now_ms
         # This is the earliest time at which the leader's neighbour table may be read again.
         self._neighbours_due_ms = now_ms
+        self._reports_due_ms = now_ms
+        self._example: tuple[str, int] | None = None
         self._freshness = Freshness()
         # This is True while no node is reachable.
         self._has_lost_contact = False
@@ -205,6 +212,8 @@ class Live(History):
         """Poll `link`, and add its frames. Also add a note if contact is lost or regained."""
         self.take(link.poll())
         self.tick(now_ms)
+        self._follow_simulator(link, now_ms)
+        self._note_way(link, now_ms)
         self._add_absent_nodes(link, now_ms)
         self._ask_about_silent_nodes(link, now_ms)
         self._note_freshness(link, now_ms)
@@ -231,22 +240,44 @@ class Live(History):
             self._has_lost_contact = False
             self.note(now_ms, None, self._recovery_note)
 
-    def _add_absent_nodes(self, link: Link, now_ms: int) -> None:
-        """Add the nodes that have been asleep or off from the start, and so have sent no frame."""
-        nodes = self.model.nodes
-        state = link.client.subscription.state
-        simulated = state.nodes if state else {}
-        # A simulation also reports the nodes that are in deep sleep. The name of such a node is in
-        # the last item of `parts`.
-        for node_id, parts in simulated.items():
-            if parts and is_asleep(parts) and node_id not in nodes:
-                nodes[node_id] = NodeState(node_id, now_ms, silent=True, name=parts[-1]["name"])
+    def _follow_simulator(self, link: Link, now_ms: int) -> None:
+        """Keep a simulator's reports coming, and add a note when it starts another example."""
+        simulation = SimulationControl(link)
+        if simulation.state is None:
+            return
+        if now_ms >= self._reports_due_ms:
+            self._reports_due_ms = now_ms + REPORTS_MS
+            simulation.request_reports()
+        example = simulation.state.example, simulation.state.example_index
+        if self._example not in (None, example):
+            self.note(now_ms, None, f"{EXAMPLE_NOTE}{simulation.state.example_index}")
+        self._example = example
 
-        # Any other member is added once it has had enough time to send a frame.
-        for node_id, votes in self.model.members.items():
-            if node_id not in nodes and now_ms - self.first_ms > SILENT_MS:
-                name = link.client.names.get(node_id, "")
-                nodes[node_id] = NodeState(node_id, now_ms, silent=True, votes=votes, name=name)
+    def _note_way(self, link: Link, now_ms: int) -> None:
+        """Add an item whenever the way to the cluster changes, breaks, or works again."""
+        subscription = link.client.subscription
+        known = self.model.way or Way(now_ms, "")
+        answered_ms = subscription.last_seen_ms
+        is_up = (
+            answered_ms is not None and now_ms - max(answered_ms, self.model.heard_ms) < SILENT_MS
+        )
+        channel = subscription.channel or 0
+        if not is_up or (link.is_usb and not link.usb_node()):
+            way = replace(known, is_up=False)
+        elif usb := link.usb_node():
+            node, port = usb
+            way = Way(known.at_ms, USB, port, node, channel, is_up=True)
+        else:
+            kind = SIMULATED if link.is_simulated else UDP
+            way = Way(known.at_ms, kind, link.host, 0, channel, is_up=True)
+        if way != self.model.way:
+            self._take(replace(way, at_ms=now_ms))
+
+    def _add_absent_nodes(self, link: Link, now_ms: int) -> None:
+        """Add the members that have sent no frame, although they have had enough time."""
+        if now_ms - self.first_ms > SILENT_MS:
+            for node_id in self.model.members.keys() - self.model.nodes.keys():
+                self._take(Absent(now_ms, node_id, link.client.names.get(node_id, "")))
 
     def _ask_about_silent_nodes(self, link: Link, now_ms: int) -> None:
         """Ask the leader for its neighbour table, to learn whether it hears the silent nodes."""
@@ -257,18 +288,28 @@ class Live(History):
             # Ignore the return value: the answer reaches the model like any other frame.
             link.client.read(leader, link.now_ms(), STALE, NEIGHBOURS)
 
-    def take(self, frames: Iterable[ReceivedFrame]) -> None:
-        """Append frames."""
+    def take(self, frames: Iterable[ReceivedFrame | ReceivedReport]) -> None:
+        """Append frames, and a simulator's reports."""
         for received in frames:
-            self._take(received)
+            if isinstance(received, ReceivedFrame):
+                self._take(received)
+                self.on_frame(received)
+                continue
+            item = self._unpacker.unpack(received.line.encode())
+            assert isinstance(item, Report | Hardware)
+            if isinstance(item, Report) and item.election_at_ms is not None:
+                # The simulator's clock differs from this host's.
+                left_ms = item.election_at_ms - item.at_ms
+                item = replace(item, election_at_ms=max(received.at_ms, self.last_ms) + left_ms)
+            self.report(replace(item, at_ms=received.at_ms))
 
     def note(self, at_ms: int, node: int | None, text: str) -> None:
         """Append a note from this host."""
         self._take(Note(at_ms, node, text))
 
-    def report(self, report: Report) -> None:
+    def report(self, report: Report | Hardware) -> None:
         """Append a simulator's report, unless the model agrees with it already."""
-        if report.is_news(self.model.nodes.get(report.node)):
+        if observe.is_news(self.model, report):
             self._take(report)
 
     def tick(self, now_ms: int) -> None:
@@ -299,6 +340,7 @@ class Live(History):
                 return
 
             del self._lines[: end.number - start.number]
+            self.marks.evict(end.number)
             del checkpoints[0]
             while self.events and self.events[0].at_ms < self.first_ms:
                 self.events.popleft()
@@ -331,11 +373,19 @@ def load_history(path: str) -> Replay:
 
 
 def apply(model: Model, item: Item) -> None:
-    """Apply a frame, a note or a report to `model`."""
+    """Apply `item` to `model`."""
     if isinstance(item, Note):
-        model.note(item.at_ms, item.node, item.text)
+        # A lesson shows its own notes elsewhere.
+        is_of_lesson = item.text.startswith((SHOWS, STEP, QUESTION, ANSWER))
+        model.note(item.at_ms, item.node, item.text, is_detail=is_of_lesson)
     elif isinstance(item, Report):
         observe.apply_report(model, item)
+    elif isinstance(item, Hardware):
+        observe.apply_hardware(model, item)
+    elif isinstance(item, Absent):
+        observe.apply_absent(model, item)
+    elif isinstance(item, Way):
+        model.way = item
     else:
         observe.apply_frame(model, item)
 
@@ -359,8 +409,10 @@ class Cursor:
         position = bisect_right(history.checkpoints, at_ms, key=lambda point: point.at_ms)
         nearest = history.checkpoints[position - 1]  # the last checkpoint at or before `at_ms`
         # A model cannot be rewound, so a move backwards restarts from a checkpoint. A move forwards
-        # skips to a checkpoint if there is one on the way.
-        if at_ms < self.at_ms or self.number < nearest.number:
+        # skips to a checkpoint if that is cheaper than replaying the items on the way.
+        is_far = nearest.number - self.number > _COPY_COST
+        is_evicted = self.number < history.checkpoints[0].number
+        if at_ms < self.at_ms or is_far or is_evicted:
             self._begin_at(nearest)
 
         while self.number < history.count:

@@ -54,7 +54,8 @@ class Watch:
             output = self.live.output
             lines_before = self.live.output.count
             output.follow(self.link)
-            for text in output.after(lines_before):
+            _, lines = output.after(lines_before)
+            for _, text in lines:
                 self.live.note(self.link.now_ms(), None, text)
 
         model = self.live.model

@@ -2,11 +2,12 @@
 
 from collections.abc import Callable, Iterable
 
+from PyQt6.QtCore import Qt
 from PyQt6.QtGui import QAction, QKeySequence
-from PyQt6.QtWidgets import QWidget
+from PyQt6.QtWidgets import QFrame, QHBoxLayout, QMenuBar, QWidget
 
-from raftnow.host_ui.model.player import Player
-from raftnow.host_ui.viewer.keys import MENUS, NODE, TIME, Row
+from raftnow.host_ui.viewer import theme
+from raftnow.host_ui.viewer.keys import MENUS, NODE, Row
 from raftnow.host_ui.viewer.menu import Menu
 
 
@@ -53,17 +54,16 @@ class Actions:
             action.triggered.connect(lambda _, digit=digit: act(digit))
             self._window.addAction(action)
 
-
-def playback_rows(player: Player) -> list[Row]:
-    """Return the actions that move through the history."""
-    return [
-        Row("pause", TIME, "&Pause", "Space", player.toggle),
-        Row("back", TIME, "One frame &back", "Left", lambda: player.step(-1)),
-        Row("step", TIME, "One frame &forward", "Right; .", lambda: player.step(1)),
-        Row("before", TIME, "P&revious event", "Shift+N", lambda: player.jump(back=True)),
-        Row("next", TIME, "&Next event", "N", player.jump),
-        Row("slower", TIME, "&Slower", "[", lambda: player.change_speed(-1)),
-        Row("faster", TIME, "F&aster", "]", lambda: player.change_speed(1)),
-        Row("first", TIME, "To the be&ginning", "Home", lambda: player.go(0)),
-        Row("live", TIME, "To the &end", "End", player.go_live),
-    ]
+    def menu_bar(self, corner: QWidget) -> QFrame:
+        """Return a bar with all menus, and with `corner` on its right."""
+        bar = QFrame()
+        bar.setObjectName("menus")
+        menus = QMenuBar()
+        menus.setNativeMenuBar(False)
+        for menu in self.menus.values():
+            menus.addMenu(menu)
+        row = QHBoxLayout(bar)
+        row.setContentsMargins(theme.GAP, 4, theme.MARGIN, 4)
+        row.addWidget(menus, 1, Qt.AlignmentFlag.AlignVCenter)
+        row.addWidget(corner)
+        return bar

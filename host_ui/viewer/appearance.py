@@ -10,6 +10,7 @@ from raftnow.host_ui.viewer.preferences import Preferences
 FONT_PERCENT_MIN = 80
 FONT_PERCENT_MAX = 200
 FONT_PERCENT_STEP = 10
+POINTS_MIN = 10  # at 100 %
 
 
 class Appearance:
@@ -40,7 +41,7 @@ class Appearance:
         self._preferences.put("letters", self.percent)
         default = QFontDatabase.systemFont(QFontDatabase.SystemFont.GeneralFont)
         font = QApplication.font()
-        font.setPointSizeF(default.pointSizeF() * self.percent / 100)
+        font.setPointSizeF(max(default.pointSizeF(), POINTS_MIN) * self.percent / 100)
         QApplication.setFont(font)
         theme.apply(theme.look)  # The style sheet depends on the font size.
 

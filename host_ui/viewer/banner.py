@@ -1,9 +1,9 @@
-"""The base class of the banners above the topology view."""
+"""The base class of the banners beside the topology view."""
 
 from collections.abc import Callable, Mapping
 
 from PyQt6.QtCore import Qt
-from PyQt6.QtWidgets import QFrame, QHBoxLayout, QLabel, QPushButton, QSizePolicy
+from PyQt6.QtWidgets import QFrame, QHBoxLayout, QLabel, QPushButton, QSizePolicy, QVBoxLayout
 
 from raftnow.host_ui.viewer import theme
 
@@ -14,10 +14,14 @@ class Banner(QFrame):
     Args:
         name: The object name, which selects its colours in the style sheet.
         buttons: Maps each button's label to its click handler.
+        has_button_row: Whether the buttons go below the message, instead of beside it.
     """
 
     def __init__(
-        self, name: str, buttons: Mapping[str, Callable[[], object]] | None = None
+        self,
+        name: str,
+        buttons: Mapping[str, Callable[[], object]] | None = None,
+        has_button_row: bool = False,
     ) -> None:
         super().__init__()
         self.setObjectName(name)
@@ -26,10 +30,16 @@ class Banner(QFrame):
         self.label.setTextFormat(Qt.TextFormat.RichText)
         self.label.setSizePolicy(QSizePolicy.Policy.Ignored, QSizePolicy.Policy.Preferred)
 
-        layout = QHBoxLayout(self)
-        vertical_margin = theme.MARGIN if name == "guide" else 4
-        layout.setContentsMargins(theme.MARGIN, vertical_margin, theme.MARGIN, vertical_margin)
-        layout.addWidget(self.label, 1)
+        layout = QHBoxLayout()
+        whole = QVBoxLayout(self)
+        whole.setContentsMargins(theme.MARGIN, theme.GAP, theme.MARGIN, theme.GAP)
+        whole.setSpacing(theme.GAP if has_button_row else 0)
+        if has_button_row:
+            whole.addWidget(self.label, 1)
+            layout.addStretch(1)
+        else:
+            layout.addWidget(self.label, 1)
+        whole.addLayout(layout)
 
         self.buttons: dict[str, QPushButton] = {}
         for text, handler in (buttons or {}).items():
@@ -37,6 +47,7 @@ class Banner(QFrame):
             self.buttons[text] = button
             button.clicked.connect(lambda _, handler=handler: handler())
             layout.addWidget(button)
+        self._fitted: tuple = ()
         self.hide()
 
     def show_text(self, text: str, lines: int = 1) -> None:
@@ -44,12 +55,17 @@ class Banner(QFrame):
 
         Args:
             text: HTML. The caller must escape untrusted parts.
-            lines: Minimum height in lines, so that the topology view does not move when the text
-                changes.
+            lines: Minimum height in lines, so that the buttons stay in place when the text changes.
         """
-        self.label.setMinimumHeight(lines * self.label.fontMetrics().lineSpacing())
         if text != self.label.text():
             self.label.setText(text)
+        # Within a scroll area, Qt would not give wrapped text its whole height.
+        size = self.label.width(), self.label.fontMetrics().lineSpacing()
+        if (text, size) != self._fitted:
+            self._fitted = text, size
+            self.label.setMinimumHeight(0)
+            needed = self.label.heightForWidth(self.label.width()) if self.isVisible() else 0
+            self.label.setMinimumHeight(max(needed, lines * size[1]))
         is_shown = not self.isHidden()
         has_text = bool(text)
         if is_shown != has_text:

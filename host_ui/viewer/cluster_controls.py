@@ -1,4 +1,4 @@
-"""What the user can do to the nodes: the Node menu, their buttons, and their time."""
+"""What the user can do to the nodes: the Node menu, their buttons, and partitions."""
 
 import time
 from collections.abc import Callable
@@ -13,9 +13,6 @@ from raftnow.host_ui.viewer.feed import Feed
 from raftnow.host_ui.viewer.keys import NODE, TIME, Row
 from raftnow.host_ui.viewer.qt import not_null
 from raftnow.host_ui.viewer.topology import TopologyView
-
-# In slow motion, this many simulated seconds pass in each real second.
-SLOW = 0.1
 
 
 class ClusterControls:
@@ -55,23 +52,22 @@ class ClusterControls:
         # Handle the user's clicks in the topology view.
         topology.switched.connect(faults.switch)
         topology.menu_wanted.connect(self._open_menu)
-        if feed is not None:
-            topology.touched.connect(feed.simulated.set_input)
+        topology.divided.connect(faults.partition)
+        topology.wall_clicked.connect(faults.heal)
+        topology.touched.connect(self._set_input)
 
     def _rows(self) -> list[Row]:
         faults = self._faults
         return [
-            Row("slow", TIME, "Nodes in slow &motion", "S", lambda: self._run_nodes_at(SLOW)),
-            Row("still", TIME, "Stop the nodes' &time", "Shift+S", lambda: self._run_nodes_at(0)),
             Row("clock", TIME, "Set the time of &day from this computer", "", self._set_time),
             Row("power", NODE, "Switch off", "K", lambda: faults.apply_action("power")),
             Row("split", NODE, "Split off", "P", lambda: faults.apply_action("split")),
-            Row("stall", NODE, "Pause for 2 s", "U", lambda: faults.apply_action("stall")),
-            Row("lead", NODE, "Make it leader", "L", lambda: faults.apply_action("lead")),
-            Row("fault", NODE, "Other faults…", "O", faults.ask),
-            Row("press", "", "Press the selected node's button", "T", self._press),
-            Row("menu", "", "Open the selected node's menu", "Menu; Shift+F10", self._open_menu),
-            Row("heal", "", "End all faults", "B", faults.heal),
+            Row("stall", NODE, "Pause for 2 s", "", lambda: faults.apply_action("stall")),
+            Row("lead", NODE, "Make it leader", "", lambda: faults.apply_action("lead")),
+            Row("fault", NODE, "Other faults…", "", faults.ask),
+            Row("press", "", "Press the selected node's button", "B", self._press),
+            Row("menu", "", "Open the selected node's menu", "Shift+F10", self._open_menu),
+            Row("heal", "", "End all faults", "H", faults.heal),
         ]
 
     def _open_menu(self, where: QPoint | None = None) -> None:
@@ -82,14 +78,10 @@ class ClusterControls:
             middle = self._topology.mapToGlobal(self._topology.rect().center())
             self._menu.popup(where or middle)
 
-    def _run_nodes_at(self, speed: float) -> None:
-        """Toggle the speed of simulated time between `speed` and normal."""
-        assert self._feed is not None  # Without a feed, this action is disabled.
-        simulated = self._feed.simulated
-        if simulated.state is None:
-            self._show_error("Only simulated nodes can be slowed down or stopped.")
-        else:
-            simulated.run_at(1 if simulated.state.speed == speed else speed)
+    def _set_input(self, node: int, pin: int, value: float) -> None:
+        if self._feed is not None and self._player.live:
+            self._player.expect_write()
+            self._feed.simulated.set_input(node, pin, value)
 
     def _set_time(self) -> None:
         """Give the cluster this host's time of day. The result appears among the events."""

@@ -4,21 +4,27 @@ from html import escape
 
 from PyQt6.QtWidgets import QMenu
 
-from raftnow.host_ui.client.simulation_control import SimulationControl
 from raftnow.host_ui.model.examples import ABOUT, EXAMPLES
 from raftnow.host_ui.viewer.banner import Banner
+from raftnow.host_ui.viewer.feed import Feed
 from raftnow.host_ui.viewer.qt import not_null
-from raftnow.host_ui.viewer.theme import look
+from raftnow.host_ui.viewer.topology import TopologyView
 
 OWN_APP = "The nodes have your app. To replace it, drop its file or folder on this window."
 
 
 class DemoBanner(Banner):
-    """Says what raftnow is, and what to try with the running example. `menu` starts another."""
+    """Says what to try with the running example, until the user has acted on a node.
 
-    def __init__(self, simulated: SimulationControl) -> None:
+    Its `menu` starts another example.
+    """
+
+    def __init__(self, feed: Feed, topology: TopologyView) -> None:
         super().__init__("guide")
-        self._simulated = simulated
+        self._feed = feed
+        self._simulated = simulated = feed.simulated
+        for signal in (topology.touched, topology.switched, topology.divided):
+            signal.connect(self.note_obeyed)
         self.menu = QMenu("Examples", self)
         self.choices = {}
         for name, example in EXAMPLES.items():
@@ -33,16 +39,18 @@ class DemoBanner(Banner):
         state = self._simulated.state
         return state.example if state else None
 
+    def note_obeyed(self) -> None:
+        self._feed.obeyed_example = self.example
+
     def refresh(self) -> None:
         """Mark the example that the nodes report, and show its hint."""
         for name, action in self.choices.items():
             action.setChecked(name == self.example)
 
-        if self.example is None:  # The simulation has not reported its state.
-            hint = ""
-        elif self.example in EXAMPLES:
-            hint = EXAMPLES[self.example].hint
-        else:
-            hint = OWN_APP
-        hint = escape(hint, quote=False)
-        self.show_text(f"{ABOUT}<br><b style='color: {look.accent}'>{hint}</b>", lines=2)
+        if self.example in (None, self._feed.obeyed_example):
+            self.show_text("")
+            return
+        hint = EXAMPLES[self.example].hint if self.example in EXAMPLES else OWN_APP
+        is_first = self._feed.obeyed_example is None
+        about = f"{ABOUT}<br>" if is_first else ""
+        self.show_text(f"{about}<b>{escape(hint, quote=False)}</b>")

@@ -5,13 +5,15 @@ from collections.abc import Callable, Sequence
 from html import escape
 from typing import Any
 
-from PyQt6.QtCore import QAbstractListModel, QModelIndex, Qt, pyqtSignal
-from PyQt6.QtGui import QBrush
+from PyQt6.QtCore import QAbstractListModel, QModelIndex, QPointF, QRectF, QSize, Qt, pyqtSignal
+from PyQt6.QtGui import QBrush, QPainter
 from PyQt6.QtWidgets import (
     QLabel,
     QLineEdit,
     QListView,
     QSplitter,
+    QStyledItemDelegate,
+    QStyleOptionViewItem,
     QTextEdit,
     QVBoxLayout,
     QWidget,
@@ -19,13 +21,15 @@ from PyQt6.QtWidgets import (
 
 from raftnow.host_ui.client.client import ReceivedFrame
 from raftnow.host_ui.model import frames
-from raftnow.host_ui.model.active_faults import event_text
 from raftnow.host_ui.model.events import FIELDS, Event
 from raftnow.host_ui.model.filter import Filter, FilterError
 from raftnow.host_ui.model.model import Model
-from raftnow.host_ui.model.style import EVENT_SIGNS
+from raftnow.host_ui.model.output import clock_time
+from raftnow.host_ui.model.scene import capitalized
+from raftnow.host_ui.model.style import EVENT_COLOURS
 from raftnow.host_ui.model.timeline import History
 from raftnow.host_ui.viewer import theme
+from raftnow.host_ui.viewer.drawing import draw_circle, draw_text, text_width
 from raftnow.host_ui.viewer.qt import follow_end, not_null
 
 SEARCH_S = 0.005  # time budget for the frame search in each refresh
@@ -34,13 +38,7 @@ AT_ONCE_S = 0.2
 # A result of the frame search is (the frame's item number in the history, the frame).
 _Found = tuple[int, ReceivedFrame]
 NO_PARENT = QModelIndex()
-
-
-def clock_time(wall_ms: float, with_ms: bool = True) -> str:
-    """Format a Unix time in ms as local time of day, with or without its milliseconds."""
-    seconds, ms = divmod(int(wall_ms), 1000)
-    text = time.strftime("%H:%M:%S", time.localtime(seconds))
-    return f"{text}.{ms:03}" if with_ms else text
+EVENTS_MAX = 200
 
 
 class _Rows(QAbstractListModel):
@@ -122,9 +120,12 @@ class FilteredList(QWidget):
             signal.connect(lambda index: self.chosen.emit(self.model.rows[index.row()]))
 
         layout = QVBoxLayout(self)
-        layout.setContentsMargins(theme.GAP, 0, theme.GAP, theme.GAP)
+        layout.setContentsMargins(4, 0, theme.GAP, 0)
         for widget in (self.line, self.error_label, self.view):
             layout.addWidget(widget)
+
+    def sizeHint(self) -> QSize:
+        return self.minimumSizeHint()  # The list gets the height that the tables leave.
 
     def _set_filter(self, text: str) -> None:
         """Use `text` as the filter. If it is invalid, show the error and keep the old filter."""
@@ -165,33 +166,77 @@ class FilteredList(QWidget):
 
 
 class Events(FilteredList):
-    """The Events panel. `wall_ms` is the offset from model time to Unix time, in ms."""
+    """The Events panel. `wall_ms` is the offset from model time to Unix time, in ms.
 
-    def __init__(self, model: Model, wall_ms: float) -> None:
+    A row has an event's words, and its tooltip has the full text with indexes and terms.
+    """
+
+    def __init__(self, wall_ms: float) -> None:
+        self._wall_ms = wall_ms
         self._has_details = False
+        self._shown: tuple = ()
+        super().__init__(
+            "events",
+            "type:election node:4",
+            FIELDS,
+            text=lambda event: event.text,
+            colour=lambda event: EVENT_COLOURS[event.kind],
+        )
+        self.view.setItemDelegate(_EventPainter(self))
 
-        def text(event: Event) -> str:
-            at = clock_time(event.at_ms + wall_ms, with_ms=self._has_details)
-            sign, _ = EVENT_SIGNS[event.kind]
-            return f"{at}  {sign}  {event_text(model, event)}"
-
-        def colour(event: Event) -> str:
-            _, name = EVENT_SIGNS[event.kind]
-            return name
-
-        super().__init__("events", "type:election node:4", FIELDS, text, colour)
+    def texts_of(self, event: Event) -> tuple[str, str]:
+        """Return the time and the words in the row of `event`."""
+        at = clock_time(event.at_ms + self._wall_ms, with_ms=self._has_details)
+        return at, capitalized(event.text if self._has_details else event.words)
 
     def show_details(self, on: bool) -> None:
         """Show or hide the filter, the milliseconds, and the events that only an expert needs."""
         self._has_details = on
         self.line.clear()
         self.line.setVisible(on)
-        self.show_rows([])  # This makes the next `refresh` redraw all rows in the new format.
+        self._shown = ()
 
     def refresh(self, model: Model) -> None:
-        """Show the events of `model`."""
-        events = (event for event in model.events if self._has_details or not event.is_detail)
-        self.show_rows([event for event in events if self.filter.matches(event.text, event.field)])
+        """Show the newest events of `model`. Those of an earlier example are only in Details."""
+        shown = model.event_count, model.example_ms, self.filter
+        if shown == self._shown:
+            return
+        self._shown = shown
+        events = list(model.events)
+        if not self._has_details:
+            events = [e for e in events if not e.is_detail and e.at_ms >= model.example_ms]
+        events = [event for event in events if self.filter.matches(event.text, event.field)]
+        self.show_rows(events[-EVENTS_MAX:])
+
+
+class _EventPainter(QStyledItemDelegate):
+    """Paints an event as its time, a dot in its colour, and its words."""
+
+    def __init__(self, events: Events) -> None:
+        super().__init__(events)
+        self._events = events
+
+    def sizeHint(self, option: QStyleOptionViewItem, index: QModelIndex) -> QSize:
+        return QSize(100, round(1.8 * self._events.fontInfo().pixelSize()))
+
+    def paint(
+        self, painter: QPainter | None, option: QStyleOptionViewItem, index: QModelIndex
+    ) -> None:
+        painter = not_null(painter)
+        event = self._events.model.rows[index.row()]
+        at, words = self._events.texts_of(event)
+        px = self._events.fontInfo().pixelSize()
+        box = QRectF(option.rect)
+        painter.save()
+        painter.setRenderHint(QPainter.RenderHint.Antialiasing)
+        if index == self._events.view.currentIndex() and self._events.view.hasFocus():
+            painter.fillRect(box, theme.colour("field"))
+        draw_text(painter, box, at, "dim", px - 1)
+        box.adjust(text_width(at, px - 1) + 2 * px, 0, 0, 0)
+        dot = QPointF(box.left() - px, box.center().y())
+        draw_circle(painter, dot, 0.28 * px, EVENT_COLOURS[event.kind])
+        draw_text(painter, box, words, "text", px)
+        painter.restore()
 
 
 class Frames(QSplitter):

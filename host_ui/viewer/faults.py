@@ -31,14 +31,10 @@ from raftnow.host_ui.client.faults import (
     examples,
     parse,
 )
-from raftnow.host_ui.client.link import Link
-from raftnow.host_ui.client.simulation_control import SimulationControl
-from raftnow.host_ui.model.active_faults import active_faults
-from raftnow.host_ui.model.node_actions import NodeActions
 from raftnow.host_ui.model.player import Player
-from raftnow.host_ui.model.timeline import Live
 from raftnow.host_ui.viewer import theme
 from raftnow.host_ui.viewer.banner import Banner
+from raftnow.host_ui.viewer.feed import Feed
 from raftnow.host_ui.viewer.qt import not_null
 from raftnow.host_ui.viewer.topology import TopologyView
 
@@ -50,54 +46,37 @@ class FaultBanner(Banner):
     """Injects faults and lists the active ones.
 
     Args:
-        link: The connection to the cluster, or None for a replay.
+        feed: The live cluster, or None for a replay.
         player: Plays the cluster's history.
         topology: Tells which node is selected, and which ones are gone.
-        simulated: Falsy for real boards.
         show_error: Displays an error message.
     """
 
     def __init__(
         self,
-        link: Link | None,
+        feed: Feed | None,
         player: Player,
         topology: TopologyView,
-        simulated: SimulationControl | None,
         show_error: Callable[[str], None],
     ) -> None:
         super().__init__("fault", {"End all faults": self.heal})
-        self._link = link
+        self._feed = feed
         self._player = player
         self._model = player.history.model
         self._topology = topology
         self._show_error = show_error
-        self._simulated = simulated
-        # This is True once the user has agreed to inject faults on real boards.
-        self._is_confirmed = False
-        self._actions = None  # This stays None in a replay.
-        if link is not None and isinstance(player.history, Live):
-            self._actions = NodeActions(player.history, link.client, simulated)
-
         self.links = QMenu("Cut its link to", self)
 
-    def tick(self, now_ms: int) -> None:
-        """Show the active faults."""
-        if self._actions:  # A replay has no actions.
-            self._actions.tick(now_ms)
-
+    def refresh(self) -> None:
+        """List the network faults that are active at the displayed time."""
+        player = self._player
         texts = []
-        for fault, at_ms in active_faults(self._model, now_ms).items():
-            if fault.kind in LASTING:
-                end_ms = at_ms + fault.lasts_ms
-                left_s = math.ceil((end_ms - now_ms) / 1000)
-                # Show only the time left. `str(fault)` would add the total duration, like
-                # "for 5 s", unless `lasts_s` has its default value.
-                description = str(replace(fault, lasts_s=LASTS_S))
-                texts.append(f"{description}: {left_s} s left")
-        # The scene may have detected a partition that this host did not inject.
-        if not texts and self._topology.scene.groups:
-            texts = ["The network is partitioned."]
-        self.show_text(escape(" · ".join(texts)))
+        for fault, at_ms in player.model.active_faults(player.at_ms).items():
+            if fault.kind in LASTING and self._feed is not None:
+                left_s = math.ceil((at_ms + fault.lasts_ms - player.at_ms) / 1000)
+                # `str(fault)` would add the total duration, unless that has its default value.
+                texts.append(f"{replace(fault, lasts_s=LASTS_S)}: {left_s} s left")
+        self.show_text("<br>".join(map(escape, texts)))
 
     def update_labels(self, actions: dict[str, QAction]) -> None:
         """Update the Node menu's labels for the selected node."""
@@ -120,28 +99,32 @@ class FaultBanner(Banner):
 
     def _offers(self) -> dict[str, tuple[str, str]]:
         """Return {action name: (label, fault)} for the target node, or {} in a replay."""
-        if not (self._actions and self._link):
+        if self._feed is None:
             return {}
         node_id = self.node or 0  # No node has the id 0.
-        node = self._model.nodes.get(node_id)
-        is_gone = node is not None and self._topology.is_gone(node)
-        return self._actions.offers(node_id, is_gone, self._link.now_ms())
+        card = self._topology.scene.nodes.get(node_id)
+        is_off = card is not None and card.is_on is False
+        return self._feed.actions.offers(node_id, is_off, self._feed.link.now_ms())
 
     @property
     def node(self) -> int | None:
         """The target of the actions: the selected node, or else the leader."""
-        return self._topology.selected or self._model.leader()
+        return self._topology.selected or self._player.model.leader()
 
     def switch(self, node: int, on: bool) -> None:
         """Switch a simulated node on or off."""
         kind = "start" if on else "kill"
         self.inject(f"{kind} {node}")
 
+    def partition(self, one_side: list[int], other_side: list[int]) -> None:
+        """Separate two groups of nodes, in place of any earlier partition."""
+        self.inject(str(Fault("partition", (tuple(one_side), tuple(other_side)), 100)))
+
     def apply_action(self, name: str) -> None:
         """Apply the action `name`, a key of NodeActions.offers, to the target node."""
         if self.node is None:
             self._show_error("Select a node first: click it, or press its number.")
-        elif self._actions:  # A replay has no actions.
+        elif self._feed is not None:
             _, words = self._offers()[name]
             self.inject(words)
 
@@ -154,20 +137,19 @@ class FaultBanner(Banner):
 
     def _inject_or_raise(self, words: str) -> None:
         """Inject a fault, after confirmation if the boards are real. Raises FaultError."""
-        names = self._link.client.names if self._link else None
-        fault = parse(words, names)
-        if not (self._actions and self._link and self._player.live):
-            raise FaultError(IN_THE_PAST)  # The window shows a replay, or an earlier time.
+        feed = self._feed
+        if feed is None or not self._player.live:
+            raise FaultError(IN_THE_PAST)
+        fault = parse(words, feed.link.client.names)
 
-        if fault.needs_consent and not (self._is_confirmed or self._simulated):
+        if fault.needs_consent and not (feed.may_inject or feed.simulated):
             answer = QMessageBox.question(self.window(), "Faults", REAL_BOARDS_QUESTION)
-            self._is_confirmed = answer == QMessageBox.StandardButton.Yes
-            if not self._is_confirmed:
+            feed.may_inject = answer == QMessageBox.StandardButton.Yes
+            if not feed.may_inject:
                 return
 
-        self._actions.do(fault, self._link.now_ms())
-        self._link.flush()
-        self.tick(self._link.now_ms())
+        feed.actions.do(fault, feed.link.now_ms())
+        feed.link.flush()
 
     def ask(self) -> None:
         """Open the fault dialog."""
@@ -175,7 +157,8 @@ class FaultBanner(Banner):
         node = self.node or min(nodes, default=1)
         faults = examples(node, [other for other in nodes if other != node])
         # Only simulated nodes can be switched on and off.
-        possible = [fault for fault in faults if self._simulated or fault.kind not in POWER]
+        is_simulated = self._feed is not None and bool(self._feed.simulated)
+        possible = [fault for fault in faults if is_simulated or fault.kind not in POWER]
         FaultDialog(self.window(), possible, self._inject_or_raise).open()
 
     def heal(self) -> None:

@@ -5,7 +5,7 @@ from pathlib import Path
 from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.client.requests import DONE
 from raftnow.host_ui.client.simulation_control import SimulationControl
-from raftnow.host_ui.model.node_actions import is_news
+from raftnow.host_ui.model.node_actions import NodeActions, is_news
 from raftnow.host_ui.model.timeline import Live
 from raftnow.host_ui.viewer.recordings import save_alarm
 from raftnow.host_ui.viewer.status import StatusMonitor
@@ -24,12 +24,18 @@ class Feed:
     Attributes:
         history: Everything that has been received.
         simulated: Controls simulated nodes. It is falsy for real boards.
+        actions: Injects faults.
+        may_inject: True once the user has agreed to inject faults on real boards.
+        obeyed_example: The example of the demo whose hint the user has followed.
     """
 
     def __init__(self, link: Link, recordings: Path) -> None:
         self.link = link
         self.history = Live(link.cluster, link.now_ms())
         self.simulated = SimulationControl(link)
+        self.actions = NodeActions(self.history, link.client, self.simulated)
+        self.may_inject = False
+        self.obeyed_example: str | None = None
         self._status = StatusMonitor(link, self.simulated)
         self._recordings = recordings
         self._is_alarm_saved = False
@@ -40,6 +46,7 @@ class Feed:
         history = self.history
         history.follow(self.link, now_ms)
         history.output.follow(self.link)
+        self.actions.tick(now_ms)
 
         for command in self.link.client.finished():
             # A committed write needs no note, because its log entry already appears as an event.

@@ -1,4 +1,4 @@
-"""The form in the Store panel, which writes a key and shows the progress of the write."""
+"""The form in the Store panel, which writes a key and shows the result."""
 
 from collections.abc import Callable
 
@@ -6,11 +6,12 @@ from PyQt6.QtCore import Qt, pyqtSignal
 from PyQt6.QtGui import QKeyEvent
 from PyQt6.QtWidgets import (
     QComboBox,
-    QGridLayout,
+    QHBoxLayout,
     QLabel,
     QLineEdit,
     QPushButton,
     QSizePolicy,
+    QVBoxLayout,
     QWidget,
 )
 
@@ -18,8 +19,8 @@ from raftnow.host_ui.client import requests
 from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.client.node_names import read_node
 from raftnow.host_ui.client.store_text import Key, read_key
-from raftnow.host_ui.model.model import Model
-from raftnow.host_ui.model.progress import steps, write
+from raftnow.host_ui.model.player import Player
+from raftnow.host_ui.model.typed_write import write
 from raftnow.host_ui.viewer import theme
 from raftnow.host_ui.viewer.qt import not_null
 from raftnow.host_ui.viewer.theme import look
@@ -28,7 +29,7 @@ SIGNS = {requests.DONE: "✓", requests.STATE_REJECTED: "✕", requests.STATE_IN
 COLOURS = {
     requests.DONE: "good",
     requests.STATE_REJECTED: "bad",
-    requests.STATE_INDETERMINATE: "warn",
+    requests.STATE_INDETERMINATE: "bad",
 }
 SET = "set"
 ADD = "add"
@@ -44,31 +45,36 @@ WHAT = {
 
 
 class Form(QWidget):
-    """A form that sends writes through `link` and reads their progress from `model`."""
+    """A form that sends writes through `link`. A result appears once `player` has reached it."""
 
     escaped = pyqtSignal()  # The user has pressed Escape to leave the form.
+    sent = pyqtSignal()
 
-    def __init__(self, link: Link, model: Model) -> None:
+    def __init__(self, link: Link, player: Player) -> None:
         super().__init__()
         self._link = link
-        self._model = model
+        self._player = player
+        self._model = player.history.model
         self.command = None  # the most recent write
         self._shown = None  # the (text, colour) that `_show_text` has put into `result`
 
         self.what = QComboBox()
-        self.what.addItems(WHAT)
+        for what in WHAT:
+            self.what.addItem(f"{what} ▾", what)
         self.what.setAccessibleName("change")
-        self.what.currentTextChanged.connect(self._show_fields_for)
+        self.what.currentIndexChanged.connect(
+            lambda: self._show_fields_for(self.what.currentData())
+        )
 
-        self.key = self._make_field("key", "goal", "An integer, or a name of at most 32 bytes.")
+        self.key = self._make_field("key", "key", "An integer, or a name of at most 32 bytes.")
         tip = "If the current value differs, nothing changes. To expect no value, type: nothing"
-        self.expected = self._make_field("if it is", "20", tip)
+        self.expected = self._make_field("expected value", "old value", tip)
         tip = 'Such as 34, 21.5, true, hex:01ff, a string, or "0123". A key keeps its type.'
-        self.value = self._make_field("value", "21", tip)
+        self.value = self._make_field("value", "value", tip)
         tip = "The node that forwards the write to the leader. Leave it empty for any node."
-        self.node = self._make_field("node", "any", tip)
+        self.node = self._make_field("node", "any node", tip)
 
-        self.button = QPushButton("Change")
+        self.button = QPushButton("Write")
         self.button.setObjectName("main")
         self.button.setAutoDefault(True)
         self.button.clicked.connect(self.submit)
@@ -91,36 +97,42 @@ class Form(QWidget):
         field = QLineEdit()
         field.setPlaceholderText(example)
         field.setAccessibleName(name)
+        field.setMinimumWidth(30)
         field.setToolTip(tip)
         field.returnPressed.connect(self.submit)
         field.textEdited.connect(lambda: self._highlight(None))
         return field
 
     def _lay_out(self) -> None:
-        """Arrange the widgets in three rows: the labels, the fields, and the result."""
-        grid = QGridLayout(self)
-        grid.setContentsMargins(theme.MARGIN, theme.GAP, theme.MARGIN, theme.GAP)
-        grid.setHorizontalSpacing(theme.GAP)
-        grid.setVerticalSpacing(2)
-
+        """Arrange the fields as one sentence, above the result."""
+        row = QHBoxLayout()
+        row.setSpacing(6)
+        row.addWidget(self.what)
+        row.addWidget(self.key, 1)
         self._labels = {}
-        fields = (self.what, self.key, self.expected, self.value, self.node)
-        for column, field in enumerate(fields):
-            label = QLabel(field.accessibleName())
-            self._labels[field] = label
+        for word, field in (("from", self.expected), ("to", self.value), ("via", self.node)):
+            label = QLabel(word)
             label.setObjectName("dim")
-            label.setBuddy(field)
-            grid.addWidget(label, 0, column)
-            grid.addWidget(field, 1, column)
+            self._labels[field] = label
+            row.addWidget(label)
+            row.addWidget(field, 1)
+        row.addWidget(self.button)
 
-        grid.addWidget(self.button, 1, len(fields))
-        grid.addWidget(self.retry_button, 2, len(fields))
-        grid.addWidget(self.result, 2, 0, 1, len(fields))
+        below = QHBoxLayout()
+        below.addWidget(self.result, 1)
+        below.addWidget(self.retry_button)
         self.retry_button.hide()
+
+        layout = QVBoxLayout(self)
+        layout.setContentsMargins(theme.MARGIN, 0, theme.MARGIN, 2)
+        layout.setSpacing(4)
+        layout.addLayout(row)
+        layout.addLayout(below)
 
     def _show_fields_for(self, what: str) -> None:
         """Show only the fields that the operation `what` needs."""
         self.what.setToolTip(WHAT[what])
+        self._labels[self.value].setText("by" if what == ADD else "to")
         for field, is_shown in ((self.expected, what == CAS), (self.value, what != DELETE)):
             field.setVisible(is_shown)
             self._labels[field].setVisible(is_shown)
@@ -131,8 +143,8 @@ class Form(QWidget):
         self._shown = None
         for field in (self.key, self.expected, self.value):
             field.clear()
-        self.result.setText("Any node accepts a write. The leader replicates it to all nodes.")
-        self.result.setStyleSheet("")
+        self.result.setText("Any node passes a write on to the leader.")
+        self.result.setStyleSheet(f"color: {look.dim};")
 
     def fill(self, key: Key, node: int | None) -> None:
         """Fill in `key` and `node` (None for any), and move the focus to the value field."""
@@ -173,7 +185,7 @@ class Form(QWidget):
 
     def _submit(self) -> None:
         """Send the write that the fields describe. Raises ValueError if a field is invalid."""
-        what = self.what.currentText()
+        what = self.what.currentData()
         node = self._entered_node()
         key = read_key(_required_text(self.key, "key"))
         operands = []
@@ -185,6 +197,8 @@ class Form(QWidget):
         operation = "cas" if what == CAS else what
         self.command = write(self._link, self._model, operation, key, *operands, node=node)
         self._link.flush()
+        self._player.expect_write()
+        self.sent.emit()
 
     def _entered_node(self) -> int | None:
         """Return the id of the node entered in the form, or None for any node."""
@@ -207,25 +221,22 @@ class Form(QWidget):
 
     def refresh(self) -> None:
         """Show the state of the most recent write."""
-        # The sizes are set each time, because the user may have changed the font size.
-        metrics = self.fontMetrics()
-        for field in (self.key, self.expected, self.value, self.node):
-            field.setMinimumWidth(metrics.horizontalAdvance("leader") + 24)
-        self.result.setMinimumHeight(3 * metrics.height())
-
         command = self.command
-        self.retry_button.setVisible(
-            command is not None and command.state == requests.STATE_INDETERMINATE
+        # The playhead lags, and a result must not appear before the marks that have led to it.
+        has_result = (
+            command is not None
+            and command.finished
+            and command.started_ms + command.elapsed_ms <= self._player.at_ms
         )
+        is_unknown = command is not None and command.state == requests.STATE_INDETERMINATE
+        self.retry_button.setVisible(has_result and is_unknown)
         if command is None:
             return
-        text = f"{SIGNS.get(command.state, '→')}  {command.words}: {command.text}"
-        if command.state != requests.STATE_REJECTED:
-            stages = [
-                f"● {step}" if done else f"○ {step}" for step, done in steps(command, self._model)
-            ]
-            text += "\n" + "   ".join(stages)
-        self._show_text(text, COLOURS.get(command.state, "text"))
+        if has_result:
+            text = f"{SIGNS[command.state]}  {command.words}: {command.text}"
+            self._show_text(text, COLOURS[command.state])
+        else:
+            self._show_text(f"→  {command.words}: sent", "flight")
 
     def _highlight(self, wrong: QLineEdit | None) -> None:
         """Highlight and focus the invalid field `wrong`. With None, remove the highlight."""

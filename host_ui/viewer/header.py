@@ -1,37 +1,74 @@
-"""The top of the window: the headline, a few buttons, and the bar that Details opens."""
+"""The top of the window: the headline, and a few buttons."""
 
-from collections.abc import Iterable
-from html import escape
+from collections.abc import Callable, Iterable
 
-from PyQt6.QtCore import Qt
-from PyQt6.QtGui import QAction
-from PyQt6.QtWidgets import (
-    QFrame,
-    QHBoxLayout,
-    QLabel,
-    QMenu,
-    QMenuBar,
-    QPushButton,
-    QSizePolicy,
-    QWidget,
-)
+from PyQt6.QtCore import QPointF, QRectF, QSize
+from PyQt6.QtGui import QAction, QPainter, QPaintEvent
+from PyQt6.QtWidgets import QFrame, QHBoxLayout, QMenu, QPushButton, QWidget
 
 from raftnow.host_ui.model.scene import Scene
 from raftnow.host_ui.viewer import theme
+from raftnow.host_ui.viewer.drawing import draw_circle, draw_text, text_width
+
+BACK = "Back to the cluster"
+
+
+class Headline(QWidget):
+    """A coloured dot, who leads, and a summary that is shortened if it does not fit."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._texts = "", "", "dim"
+
+    def text(self) -> str:
+        headline, summary, _ = self._texts
+        return f"{headline}: {summary}"
+
+    def show_scene(self, scene: Scene) -> None:
+        texts = scene.headline, scene.summary, scene.colour
+        if texts != self._texts:
+            self._texts = texts
+            self.setAccessibleName(self.text())
+            self.update()
+
+    def minimumSizeHint(self) -> QSize:
+        return QSize(160, 2 * self.fontMetrics().height())
+
+    def paintEvent(self, _event: QPaintEvent) -> None:
+        painter = QPainter(self)
+        self.paint(painter)
+        painter.end()
+
+    def paint(self, painter: QPainter) -> None:
+        painter.setRenderHint(QPainter.RenderHint.Antialiasing)
+        headline, summary, shade = self._texts
+        px = self.fontInfo().pixelSize()
+        draw_circle(painter, QPointF(px, self.height() / 2), 0.47 * px, shade)
+        box = QRectF(self.rect()).adjusted(2.2 * px, 0, 0, 0)
+        is_alarming = shade == "bad"
+        draw_text(painter, box, headline, shade if is_alarming else "text", 1.4 * px, bold=True)
+        box.adjust(text_width(headline, 1.4 * px, bold=True) + px, 1, 0, 1)
+        if box.width() > 4 * px:
+            draw_text(painter, box, summary, "dim", 1.05 * px)
 
 
 class Header(QFrame):
-    """The headline, a button for each of `menus` that is not empty, and one for `details`."""
+    """The headline, a button for each of `menus` that is not empty, and one for `details`.
 
-    def __init__(self, menus: Iterable[QMenu], details: QAction) -> None:
+    If `leave` is given, a further button calls it to return to the live cluster.
+    """
+
+    def __init__(
+        self, menus: Iterable[QMenu], details: QAction, leave: Callable[[], None] | None
+    ) -> None:
         super().__init__()
         self.setObjectName("head")
-        self.label = QLabel()
-        self.label.setObjectName("big")
-        self.label.setSizePolicy(QSizePolicy.Policy.Ignored, QSizePolicy.Policy.Preferred)
-        self.via = QLabel()
+        self.label = Headline()
 
-        self.buttons = {}
+        self.buttons: dict[str, QPushButton] = {}
+        if leave is not None:
+            self.buttons[BACK] = QPushButton(BACK)
+            self.buttons[BACK].clicked.connect(lambda: leave())
         for menu in menus:
             if not menu.isEmpty():
                 button = QPushButton(f"{menu.title()} ▾")
@@ -40,45 +77,14 @@ class Header(QFrame):
 
         button = QPushButton("Details")
         self.buttons["Details"] = button
-        button.setToolTip("Show or hide the menus, the other panels, and all frames and events (D)")
+        button.setToolTip("Show or hide the menus, the other panels, and all events (D)")
         button.setCheckable(True)
         button.clicked.connect(details.setChecked)
         details.toggled.connect(button.setChecked)
 
         row = QHBoxLayout(self)
-        row.setContentsMargins(theme.MARGIN, theme.GAP, theme.MARGIN, theme.GAP)
+        row.setContentsMargins(theme.GAP, theme.GAP, theme.MARGIN, theme.GAP)
+        row.setSpacing(theme.GAP)
         row.addWidget(self.label, 1)
-        row.addWidget(self.via)
         for button in self.buttons.values():
             row.addWidget(button)
-
-    def refresh(self, scene: Scene, speed: float, via: str) -> None:
-        """Show the headline of `scene`.
-
-        Args:
-            scene: What the topology view shows.
-            speed: The speed of simulated time, which is shown unless it is 1.
-            via: The board through which the cluster is watched, or "".
-        """
-        self.via.setText(theme.dimmed(escape(f"through {via}")) if via else "")
-
-        summary = escape(scene.summary)
-        if speed == 0:
-            summary += " · time is stopped"
-        elif speed != 1:
-            summary += " · slow motion"
-        self.label.setText(f"<b>{escape(scene.headline)}</b> &nbsp; {theme.dimmed(summary)}")
-
-
-def details_bar(menus: Iterable[QMenu], buttons: Iterable[QWidget]) -> QFrame:
-    """Return a bar with `menus` on the left and `buttons` on the right."""
-    bar = QFrame()
-    menu_bar = QMenuBar()
-    for menu in menus:
-        menu_bar.addMenu(menu)
-    row = QHBoxLayout(bar)
-    row.setContentsMargins(2, 4, theme.MARGIN, 4)
-    row.addWidget(menu_bar, 1, Qt.AlignmentFlag.AlignVCenter)
-    for button in buttons:
-        row.addWidget(button)
-    return bar

@@ -6,9 +6,9 @@ from html import escape
 from PyQt6.QtWidgets import QPushButton
 
 from raftnow.host_ui.model.alarms import PROPERTIES, Alarm
+from raftnow.host_ui.model.output import clock_time
 from raftnow.host_ui.model.player import Player
 from raftnow.host_ui.viewer.banner import Banner
-from raftnow.host_ui.viewer.events import clock_time
 
 
 class InvariantBanner(Banner):
@@ -19,17 +19,18 @@ class InvariantBanner(Banner):
         explain: Opens the table of invariants.
 
     Attributes:
-        summary: A button for the status bar that shows whether all invariants hold.
+        summary: A button that shows whether all invariants hold.
     """
 
     def __init__(self, player: Player, explain: Callable[[], None]) -> None:
-        super().__init__("alarm", {"Show the moment": self._seek_to_alarm, "Close": self._dismiss})
+        buttons = {"Show the moment": self._seek_to_alarm, "Close": self._dismiss}
+        super().__init__("alarm", buttons, has_button_row=True)
         self._player = player
         # The user has dismissed this many alarms.
         self._dismissed = 0
         self._alarm = None  # the alarm on display
         self.summary = QPushButton()
-        self.summary.setToolTip("Show all safety invariants (F3)")
+        self.summary.setToolTip("Show all safety invariants")
         self.summary.clicked.connect(explain)
 
     def refresh(self) -> None:
@@ -38,9 +39,9 @@ class InvariantBanner(Banner):
         if checker.broken:
             text = f"✘ violated: {', '.join(checker.broken)}"
         elif checker.frames:
-            text = "✔ Safety invariants hold"
+            text = "✔ invariants hold"
         else:
-            text = "– Nothing is checked yet"
+            text = "– nothing checked"
         self.summary.setText(text)
 
         # `alarm_count` counts every alarm, but `alarms` keeps only the newest ones.

@@ -1,7 +1,7 @@
 """Action definitions, from which the menus, the shortcuts and the help sheet are built."""
 
 import math
-from collections.abc import Callable, Container, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from itertools import zip_longest
 
@@ -30,24 +30,11 @@ class Row:
     is_switch: bool = False
 
 
-# Name, title and shortcut of each panel.
-PANELS = (
-    ("store", "Store", "F4"),
-    ("nodes", "Nodes", "F5"),
-    ("logs", "Log", "F6"),
-    ("timeline", "Timeline", "F7"),
-    ("events", "Events", "F8"),
-    ("frames", "Frames", "F9"),
-    ("plot", "Plot", "G"),
-    ("output", "Output", "A"),
-)
 # The help sheet rewrites Qt's key names. Each pair is (Qt's text, the text to show).
 SHOWN_KEYS = (("Left", "←"), ("Right", "→"), ("+-", "+−"), (";", " "))
 
 
-def _shortcut_descriptions(
-    rows: Iterable[Row], panels: Container[str]
-) -> Iterator[tuple[str, str]]:
+def _shortcut_descriptions(rows: Iterable[Row]) -> Iterator[tuple[str, str]]:
     """Yield (shortcut, description) for the help sheet."""
     for row in rows:
         keys = row.keys
@@ -57,17 +44,13 @@ def _shortcut_descriptions(
             menu_prefix = f"{row.menu}: " if row.menu else ""
             # In Qt's labels, "&" marks the mnemonic letter.
             yield keys, f"{menu_prefix}{row.text}".replace("&", "")
-    for name, title, key in PANELS:
-        if name in panels:
-            yield key, f"Show or hide the {title} panel"
     yield "1 … 9", "Select that node"
 
 
-def help_text(rows: Iterable[Row], panels: Container[str]) -> str:
-    """Return the help sheet as HTML, for a window that has these `panels`."""
+def help_text(rows: Iterable[Row]) -> str:
+    """Return the help sheet as HTML."""
     cells = [
-        f"<td><b>{keys}</b> </td><td>{does} </td>"
-        for keys, does in _shortcut_descriptions(rows, panels)
+        f"<td><b>{keys}</b> </td><td>{does} </td>" for keys, does in _shortcut_descriptions(rows)
     ]
     # The sheet has two columns, so that it fits on a small screen.
     half = math.ceil(len(cells) / 2)

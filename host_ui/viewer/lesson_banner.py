@@ -4,12 +4,12 @@ from collections.abc import Callable
 from html import escape
 
 from PyQt6.QtCore import Qt
+from PyQt6.QtWidgets import QSizePolicy
 
 from raftnow.host_ui.model.lessons import Lesson
 from raftnow.host_ui.model.player import Player
 from raftnow.host_ui.viewer import theme
 from raftnow.host_ui.viewer.banner import Banner
-from raftnow.host_ui.viewer.qt import not_null
 
 
 class LessonBanner(Banner):
@@ -17,7 +17,7 @@ class LessonBanner(Banner):
 
     def __init__(self, name: str, player: Player, teach: Callable[[str], None]) -> None:
         super().__init__(
-            "guide",
+            "lesson",
             {
                 "&Back": lambda: self.lesson.back(),
                 "&Yes": lambda: self.lesson.guess("Yes"),
@@ -25,24 +25,24 @@ class LessonBanner(Banner):
                 "&Continue": lambda: self.lesson.resume(),
                 "Ne&xt lesson": lambda: self._open_next(teach),
             },
+            has_button_row=True,
         )
         self.lesson = Lesson(name, player)
         _back, *forward_buttons = self.buttons.values()
         for button in forward_buttons:
             button.setObjectName("main")
         self.label.setAlignment(Qt.AlignmentFlag.AlignTop)
-        # This is the step that was shown last.
+        self.setSizePolicy(QSizePolicy.Policy.Preferred, QSizePolicy.Policy.Maximum)
+        # The step that was shown last.
         self._step = None
 
     def _open_next(self, teach: Callable[[str], None]) -> None:
         assert self.lesson.following is not None  # In the last lesson, the button is hidden.
         teach(self.lesson.following)
-        not_null(self.window()).close()
 
     def refresh(self) -> None:
         """Update the text and the buttons for the displayed time."""
         lesson = self.lesson
-        lesson.hold_at_question()
 
         back, yes, no, resume, next_lesson = self.buttons.values()
         back.setEnabled(lesson.can_go_back)
@@ -56,10 +56,10 @@ class LessonBanner(Banner):
         verdict, rest = (escape(text, quote=False) for text in lesson.text)
         verdict = f"<b>{verdict}</b>" if verdict else ""
         title = escape(lesson.title, quote=False)
-        self.show_text(f"<b>{title}</b> &nbsp; {position}<br>{verdict}{rest}", lines=4)
+        self.show_text(f"<b>{title}</b> &nbsp; {position}<br>{verdict}{rest}", lines=6)
 
         # At each new step, a button gets the focus, so that the user can go on by keyboard.
         if lesson.step is not None and lesson.step != self._step:
-            button = yes if lesson.asks else resume
+            button = yes if lesson.asks else next_lesson if lesson.is_over else resume
             button.setFocus()
         self._step = lesson.step

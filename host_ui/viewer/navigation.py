@@ -2,16 +2,16 @@
 
 from collections.abc import Callable
 
-from raftnow.host_ui.model.events import Event, Mark
+from raftnow.host_ui.model.events import Event
 from raftnow.host_ui.model.examples import NO_APP
+from raftnow.host_ui.model.marks import Mark
 from raftnow.host_ui.model.player import Player
+from raftnow.host_ui.model.scene import GONE, UNKNOWN
 from raftnow.host_ui.viewer.actions import Actions
 from raftnow.host_ui.viewer.demo_panels import DemoBanner
-from raftnow.host_ui.viewer.docks import Docks
 from raftnow.host_ui.viewer.faults import IN_THE_PAST
 from raftnow.host_ui.viewer.keys import VIEW, Row
 from raftnow.host_ui.viewer.panels import Panels
-from raftnow.host_ui.viewer.qt import not_null
 from raftnow.host_ui.viewer.topology import TopologyView
 
 
@@ -22,7 +22,6 @@ class Navigation:
         player: Plays the cluster's history.
         topology: The view in which a node is selected.
         panels: The panels.
-        docks: Brings a panel on screen.
         actions: The window's actions, with "details". The keys that navigate are added to them.
         demo: The demo's banner, or None. Only the demo hides the form until it is needed.
         show_error: Displays an error message.
@@ -33,7 +32,6 @@ class Navigation:
         player: Player,
         topology: TopologyView,
         panels: Panels,
-        docks: Docks,
         actions: Actions,
         demo: DemoBanner | None,
         show_error: Callable[[str], None],
@@ -41,7 +39,6 @@ class Navigation:
         self._player = player
         self._topology = topology
         self._panels = panels
-        self._docks = docks
         self._details = actions.by_name["details"]
         self._demo = demo
         self._show_error = show_error
@@ -57,12 +54,13 @@ class Navigation:
         panels.store.chosen.connect(self._on_store_click)
         panels.logs.chosen.connect(self._on_log_click)
         panels.events.chosen.connect(self._on_event_click)
-        panels.timeline.lanes.moved.connect(player.hold_at)
+        panels.timeline.moved.connect(player.hold_at)
         panels.plot.curve.moved.connect(player.hold_at)
         if panels.form is not None:
             panels.form.escaped.connect(self.leave_form)
             if demo is not None:
                 demo.menu.triggered.connect(panels.form.clear)
+                panels.form.sent.connect(demo.note_obeyed)
 
     def select(self, node: int | None) -> None:
         """Select `node` as the target of the Node menu."""
@@ -93,7 +91,6 @@ class Navigation:
             self._is_form_wanted = True
             # Show the form at once, because the user may type before the next refresh.
             self.refresh_form()
-            self._docks.show("store")
             field = form.value if form.key.text() else form.key
             field.setFocus()
 
@@ -116,24 +113,21 @@ class Navigation:
         if is_key_row:
             self._panels.plot.choose(keys[row])
             if form is not None:
-                can_answer = not node.silent and not self._topology.is_gone(node)
+                can_answer = self._topology.scene.nodes[node.node_id].style not in (GONE, UNKNOWN)
                 form.fill(keys[row], node.node_id if can_answer else None)
 
-    def _on_log_click(self, row: int, column: int) -> None:
-        """Handle a click in the Log panel: if Details is on, list the frames with that entry.
-
-        `row` is negative for a click on the column's header.
-        """
-        if row >= 0 and self._details.isChecked():
-            index = not_null(self._panels.logs.horizontalHeaderItem(column)).text()
+    def _on_log_click(self, index: int) -> None:
+        """Handle a click in the Log panel: if Details is on, list the frames with that entry."""
+        if self._details.isChecked():
             self._show_frames(f"entry:{index}")
 
     def _on_mark_click(self, mark: Mark) -> None:
         """Show the frame that `mark` stands for in the Frames panel."""
-        self._show_frames(f"src:{mark.author or mark.src} seq:{mark.seq} term:{mark.term}")
+        self._show_frames(f"src:{mark.src} seq:{mark.seq} term:{mark.term}")
 
     def _show_frames(self, filter_text: str) -> None:
-        self._docks.show("frames")
+        self._details.setChecked(True)
+        self._panels.show("frames")
         self._panels.frames.show_only(filter_text, self._player.number)
 
     def _on_event_click(self, event: Event) -> None:

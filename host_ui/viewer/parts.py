@@ -1,26 +1,39 @@
-"""The peripherals of simulated nodes: lamps, and buttons and sliders operated by mouse."""
+"""The peripherals of simulated nodes: lamps, and buttons and sliders operated by mouse.
 
-from collections.abc import Callable
+Sizes are in px before the card is magnified.
+"""
+
+from collections.abc import Callable, Iterator
 from math import isqrt
 from typing import NamedTuple
 
-from PyQt6.QtCore import QPointF, QRectF, QSizeF, Qt
-from PyQt6.QtGui import QColor, QFontMetricsF, QImage, QPainter, QPen
+from PyQt6.QtCore import QPointF, QRectF, QSizeF
+from PyQt6.QtGui import QColor, QImage, QPainter
 
 from raftnow.host_ui.client.store_text import shorten
 from raftnow.host_ui.model.scene import RANGES, SceneNode, caption_of, label_of, range_of
-from raftnow.host_ui.viewer.theme import look
+from raftnow.host_ui.viewer.drawing import (
+    CENTRE,
+    draw_box,
+    draw_circle,
+    draw_line,
+    draw_text,
+    pen_of,
+    text_width,
+)
+from raftnow.host_ui.viewer.theme import colour
 
-# Every part except a display is this many px high.
-PART_HEIGHT = 28
-GAP = 12
-LED_PITCH = 14  # px between adjacent LEDs of a strip
-LIGHTS_MAX = 12  # Only this many LEDs of a strip are drawn.
-SLIDER_WIDTH = 64  # the width of a slider in px
-ROW_MAX = 8  # With more parts in one row, they would be too small to operate.
+HEIGHT = 28  # of every part but a display
+GAP = 8
+TEXT_PX = 12
+ROW_WIDTH_MAX = 230
+KEYPAD_MIN = 9  # This many of the user's own buttons are arranged in a square.
+LAMP_WIDTH = 26
+LED_PITCH = 14
+LIGHTS_MAX = 12  # Further LEDs of a strip are not drawn.
+SLIDER_WIDTH = 70
 DISPLAY_WIDTH = 128
 BEZEL = 3
-# The user can operate these kinds of parts.
 INPUT_KINDS = ("button", *RANGES)
 TOOLTIPS = {
     "lamp": "an output",
@@ -32,7 +45,7 @@ TOOLTIPS = {
 }
 
 
-class _Area(NamedTuple):
+class Area(NamedTuple):
     """The `box` on screen in which the mouse hits a `part` of `node`."""
 
     box: QRectF
@@ -43,120 +56,39 @@ class _Area(NamedTuple):
 class Parts:
     """Paints peripherals and handles mouse input on them.
 
+    The view lags behind the nodes, so the part that the user holds is drawn as the user has set it.
+
     Args:
         touch: Called as `touch(node, pin, value)` when the user operates a button or slider.
+
+    Attributes:
+        areas: The parts that were painted last.
     """
 
     def __init__(self, touch: Callable[[int, int, float], object]) -> None:
+        self.areas: list[Area] = []
         self._touch = touch
-        self._areas: list[_Area] = []
-        # This is the part that the mouse is holding.
-        self._held: _Area | None = None
-        # This is the height of a part's caption. A click on the caption counts as a click on the
-        # part.
-        self._caption_px = 0.0
-        # This is True if the button stays latched after the click.
-        self._is_latched = False
+        self._held: Area | None = None
+        self._held_value = 0.0
+        self._is_latched = False  # whether the held button stays down after the click
 
-    def begin(self) -> None:
-        """Clear the hit areas before a repaint."""
-        self._areas.clear()
+    def paint(self, painter: QPainter, node: SceneNode, top_left: QPointF) -> None:
+        """Draw the parts of `node` in rows, from `top_left` on."""
+        for part, box in _arranged(node.parts):
+            box.translate(top_left)
+            held = self._held
+            if held and (held.node, held.part["pin"]) == (node.node_id, part["pin"]):
+                part = part | {"value": self._held_value}
 
-    def paint(self, painter: QPainter, card: SceneNode, top: QPointF) -> None:
-        """Draw the parts of a node in rows, centred below `top`."""
-        metrics = QFontMetricsF(painter.font())
-        # `m11` is the painter's scale factor.
-        self._caption_px = metrics.height() * painter.transform().m11()
-        for row in _rows(card.parts):
-            left = top.x() - size_of(row, metrics).width() / 2
-            for part in row:
-                width = _full_width(part, metrics)
-                part_left = left + (width - _width(part)) / 2
-                box = QRectF(part_left, top.y(), _width(part), _height(part))
-                paint_part = getattr(self, "_paint_" + part["kind"])
-                paint_part(painter, box, part)
+            own_box = QRectF(box.topLeft(), QSizeF(_own_width(part), box.height()))
+            _PAINTERS[part["kind"]](painter, own_box, part)
+            if part["kind"] not in ("button", "display"):
+                caption_box = box.adjusted(own_box.width() + 5, 0, 1, 0)
+                draw_text(painter, caption_box, _caption(part), "dim", TEXT_PX)
+            self.areas.append(Area(painter.transform().mapRect(own_box), node.node_id, part))
 
-                painter.setPen(QColor(look.dim))
-                caption_box = QRectF(left - 1, box.bottom() + 1, width + 2, metrics.height())
-                painter.drawText(caption_box, Qt.AlignmentFlag.AlignCenter, _caption(part))
-
-                # Remember where the part is on screen, for mouse clicks.
-                self._areas.append(_Area(painter.transform().mapRect(box), card.node_id, part))
-                left += width + GAP
-            top = top + QPointF(0, size_of(row, metrics).height())
-
-    def _paint_lamp(self, painter: QPainter, box: QRectF, part: dict) -> None:
-        _draw_lamp(painter, box.center(), PART_HEIGHT / 2 - 3, QColor(look.light), part["level"])
-
-    def _paint_lights(self, painter: QPainter, box: QRectF, part: dict) -> None:
-        """Paint an LED strip. Each LED is a lamp with its colour and its brightness."""
-        for number, colour in enumerate(part["colours"][:LIGHTS_MAX]):
-            # An RGBW LED has a fourth channel, white, which adds to the other three.
-            red, green, blue, *white = colour
-            channels = [min(255, level + sum(white)) for level in (red, green, blue)]
-            brightest = max(channels)
-            # Scale the colour to full brightness, because `_draw_lamp` dims it.
-            full_colour = QColor()
-            if brightest:
-                full_colour = QColor(*(255 * level // brightest for level in channels))
-
-            middle = QPointF(box.left() + LED_PITCH * (number + 0.5), box.center().y())
-            # Brightness perception is nonlinear: a tenth of the power still looks bright.
-            brightness = (brightest / 255) ** 0.5
-            radius = LED_PITCH / 2 - 2
-            _draw_lamp(painter, middle, radius, full_colour, brightness)
-
-    def _paint_display(self, painter: QPainter, box: QRectF, part: dict) -> None:
-        """Paint a monochrome display. Each of its rows is a hex string with one bit per pixel."""
-        bits = bytes.fromhex("".join(part["rows"]))
-        size = DISPLAY_WIDTH, len(part["rows"])
-        bytes_per_row = DISPLAY_WIDTH // 8
-        image = QImage(bits, *size, bytes_per_row, QImage.Format.Format_Mono)
-        image.setColorTable([QColor("black").rgb(), QColor("white").rgb()])
-
-        painter.setPen(QPen(QColor(look.dim), 1.4))
-        painter.setBrush(QColor("black"))
-        painter.drawRoundedRect(box, BEZEL, BEZEL)
-
-        # Scaling down without smoothing would drop whole rows of pixels.
-        is_scaled_down = painter.transform().m11() < 1
-        painter.setRenderHint(painter.RenderHint.SmoothPixmapTransform, is_scaled_down)
-        painter.drawImage(box.adjusted(BEZEL, BEZEL, -BEZEL, -BEZEL), image)
-
-    def _paint_button(self, painter: QPainter, box: QRectF, part: dict) -> None:
-        painter.setPen(QPen(QColor(look.dim), 1))
-        painter.setBrush(QColor(look.field))
-        painter.drawRoundedRect(box, 6, 6)
-        painter.setPen(Qt.PenStyle.NoPen)
-        painter.setBrush(QColor(look.accent))
-        inset = 8 if part["value"] else 5  # A pressed button looks smaller.
-        radius = PART_HEIGHT / 2 - inset
-        painter.drawEllipse(box.center(), radius, radius)
-
-    def _paint_slider(self, painter: QPainter, box: QRectF, part: dict) -> None:
-        minimum, maximum = range_of(part) or (0, 1)
-        share = (part["value"] - minimum) / (maximum - minimum)
-        share = min(max(0.0, share), 1.0)  # The knob stays on the track.
-        middle = box.center().y()
-        painter.setPen(QPen(QColor(look.dim), 3))
-        painter.drawLine(QPointF(box.left(), middle), QPointF(box.right(), middle))
-        painter.setPen(QPen(QColor(look.text), 1.4))
-        painter.setBrush(QColor(look.accent))
-        painter.drawEllipse(QPointF(box.left() + share * box.width(), middle), 6, 6)
-
-    _paint_thermometer = _paint_slider
-
-    # Mouse.
-
-    def _area_at(self, point: QPointF) -> _Area | None:
-        """Return the area of the part at `point`.
-
-        A point on the part's caption, or within 4 px of the part, also counts as a hit.
-        """
-        for area in self._areas:
-            if area.box.adjusted(-4, -4, 4, self._caption_px).contains(point):
-                return area
-        return None
+    def _area_at(self, point: QPointF) -> Area | None:
+        return next((a for a in self.areas if a.box.adjusted(-3, -3, 3, 3).contains(point)), None)
 
     def press(self, point: QPointF, stays: bool = False) -> bool:
         """Handle a mouse press at `point`. With `stays`, a button stays down after the click.
@@ -164,39 +96,39 @@ class Parts:
         Returns:
             Whether there is a button or slider at `point`.
         """
-        self._held = self._area_at(point)
-        if self._held is None or self._held.part["kind"] not in INPUT_KINDS:
-            self._held = None
+        area = self._area_at(point)
+        self._held = area if area and area.part["kind"] in INPUT_KINDS else None
+        if self._held is None:
             return False
-        _, node, part = self._held
-        if part["kind"] == "button":
+        if self._held.part["kind"] == "button":
             # Clicking a button that is already down releases it, even with `stays`.
-            is_down = bool(part["value"])
-            self._is_latched = stays and not is_down
-            self._touch(node, part["pin"], 1)
+            self._is_latched = stays and not self._held.part["value"]
+            self._set(1)
         else:
-            self.drag(point)  # The part is a slider, whose knob jumps to the mouse.
+            self.drag(point)  # A slider's knob jumps to the mouse.
         return True
 
     def drag(self, point: QPointF) -> bool:
         """Handle a mouse move to `point`, and return whether a part is being held."""
         if self._held is None:
             return False
-        box, node, part = self._held
-        # A button has no range, so dragging it changes nothing.
+        box, _, part = self._held
         if limits := range_of(part):
             minimum, maximum = limits
-            share = (point.x() - box.left()) / box.width()
-            share = min(max(0.0, share), 1.0)  # The mouse may be beyond either end of the slider.
-            value = minimum + share * (maximum - minimum)
-            self._touch(node, part["pin"], round(value, 2))
+            share = min(max(0.0, (point.x() - box.left()) / box.width()), 1.0)
+            self._set(round(minimum + share * (maximum - minimum), 2))
         return True
 
     def release(self) -> None:
         """Handle a mouse release: let go of the held button, unless it is latched."""
         if self._held is not None and self._held.part["kind"] == "button" and not self._is_latched:
-            self._touch(self._held.node, self._held.part["pin"], 0)
+            self._set(0)
         self._held = None
+
+    def _set(self, value: float) -> None:
+        assert self._held is not None
+        self._held_value = value
+        self._touch(self._held.node, self._held.part["pin"], value)
 
     def tip_at(self, point: QPointF) -> str:
         """Return the tooltip for `point`, or "" if there is none."""
@@ -210,76 +142,123 @@ class Parts:
         return f"pin {part['pin']}: {TOOLTIPS[part['kind']]}"
 
 
-def size_of(parts: list[dict], metrics: QFontMetricsF) -> QSizeF:
-    """Return the size in px of the rows of `parts`, with their captions."""
-    width = 0.0
-    height = 0.0
-    for row in _rows(parts):
-        gaps_width = GAP * (len(row) - 1)
-        row_width = sum(_full_width(part, metrics) for part in row) + gaps_width
-        width = max(width, row_width)
-        caption_height = metrics.height() + 4
-        height += max(map(_height, row)) + caption_height
-    return QSizeF(width, height)
+# Layout.
+
+
+def size_of(parts: list[dict]) -> QSizeF:
+    """Return the size of the rows of `parts`, with their captions."""
+    boxes = [box for _, box in _arranged(parts)]
+    right = max((box.right() for box in boxes), default=0)
+    return QSizeF(right, max((box.bottom() for box in boxes), default=0))
+
+
+def _arranged(parts: list[dict]) -> Iterator[tuple[dict, QRectF]]:
+    """Yield each part with its box, which includes its caption."""
+    keys = [part for part in parts if part["pin"] < 0 and part["kind"] == "button"]
+    row_starts = keys[:: isqrt(len(keys))] if len(keys) >= KEYPAD_MIN else []
+    left = top = bottom = 0.0
+    for part in parts:
+        width = _own_width(part) + _caption_width(part)
+        if left and (left + width > ROW_WIDTH_MAX or part in row_starts):
+            left = 0
+            top = bottom + GAP / 2
+        height = len(part["rows"]) + 2 * BEZEL if part["kind"] == "display" else HEIGHT
+        yield part, QRectF(left, top, width, height)
+        left += width + GAP
+        bottom = max(bottom, top + height)
 
 
 def _caption(part: dict) -> str:
     return f"{shorten(caption_of(part))} {label_of(part)}".strip()
 
 
-def _full_width(part: dict, metrics: QFontMetricsF) -> float:
-    """Return the width in px of `part` or of its caption, whichever is wider."""
-    return max(_width(part), metrics.horizontalAdvance(_caption(part)))
+def _caption_width(part: dict) -> float:
+    """Return the width of the caption beside `part`, which does not change with its value."""
+    if part["kind"] in ("button", "display"):
+        return 0
+    has_value = "hz" in part or "range" in part or part["kind"] == "thermometer"
+    widest = shorten(caption_of(part)) + (" 0000.0" if has_value else "")
+    return text_width(widest, TEXT_PX) + 6
 
 
-def _rows(parts: list[dict]) -> list[list[dict]]:
-    """Split `parts` into rows.
-
-    A part with a negative pin number is a control of the user's own hardware. If there are too many
-    of these for one row, they are arranged in a square, like a keypad.
-    """
-    own_controls = [part for part in parts if part["pin"] < 0]
-    if len(own_controls) <= ROW_MAX:
-        return _split(parts, ROW_MAX)
-    on_pins = [part for part in parts if part not in own_controls]
-    square_side = isqrt(len(own_controls))
-    return _split(on_pins, ROW_MAX) + _split(own_controls, square_side)
-
-
-def _split(parts: list[dict], size: int) -> list[list[dict]]:
-    """Split `parts` into rows of at most `size`."""
-    return [parts[at : at + size] for at in range(0, len(parts), size)]
-
-
-def _height(part: dict) -> int:
-    """Return the height of `part` in px, without its caption. A display takes 1 px per row."""
-    return len(part["rows"]) + 2 * BEZEL if part["kind"] == "display" else PART_HEIGHT
-
-
-def _width(part: dict) -> int:
-    if part["kind"] == "display":
+def _own_width(part: dict) -> float:
+    kind = part["kind"]
+    if kind == "display":
         return DISPLAY_WIDTH + 2 * BEZEL
-    if part["kind"] == "lights":
+    if kind == "lights":
         return LED_PITCH * min(len(part["colours"]), LIGHTS_MAX)
-    return SLIDER_WIDTH if part["kind"] in RANGES else PART_HEIGHT
+    if kind == "button":
+        return max(HEIGHT, text_width(_caption(part), TEXT_PX) + 22)
+    return SLIDER_WIDTH if kind in RANGES else LAMP_WIDTH
+
+
+# Painting.
+
+
+def _paint_lamp(painter: QPainter, box: QRectF, part: dict) -> None:
+    _draw_lamp(painter, box.center(), 8, colour("light"), part["level"])
+
+
+def _paint_lights(painter: QPainter, box: QRectF, part: dict) -> None:
+    """Paint an LED strip. Each LED is a lamp with its colour and its brightness."""
+    for number, led in enumerate(part["colours"][:LIGHTS_MAX]):
+        # An RGBW LED has a fourth channel, white, which adds to the other three.
+        red, green, blue, *white = led
+        channels = [min(255, level + sum(white)) for level in (red, green, blue)]
+        brightest = max(channels)
+        # Scale the colour to full brightness, because `_draw_lamp` dims it.
+        full_colour = QColor(*(255 * level // max(1, brightest) for level in channels))
+        middle = QPointF(box.left() + LED_PITCH * (number + 0.5), box.center().y())
+        # To the eye, a tenth of the power still looks bright.
+        _draw_lamp(painter, middle, LED_PITCH / 2 - 2, full_colour, (brightest / 255) ** 0.5)
+
+
+def _paint_display(painter: QPainter, box: QRectF, part: dict) -> None:
+    """Paint a monochrome display. Each of its rows is a hex string with one bit per pixel."""
+    bits = bytes.fromhex("".join(part["rows"]))
+    size = DISPLAY_WIDTH, len(part["rows"])
+    image = QImage(bits, *size, DISPLAY_WIDTH // 8, QImage.Format.Format_Mono)
+    image.setColorTable([QColor("black").rgb(), QColor("white").rgb()])
+    draw_box(painter, box, BEZEL, QColor("black"), pen_of("edge", 1.4))
+
+    # Scaling down without smoothing would drop whole rows of pixels.
+    is_scaled_down = painter.transform().m11() < 1
+    painter.setRenderHint(painter.RenderHint.SmoothPixmapTransform, is_scaled_down)
+    painter.drawImage(box.adjusted(BEZEL, BEZEL, -BEZEL, -BEZEL), image)
+
+
+def _paint_button(painter: QPainter, box: QRectF, part: dict) -> None:
+    is_down = part["value"]
+    draw_box(painter, box, 6, "text" if is_down else "field", pen_of("edge", 1))
+    draw_text(painter, box, _caption(part), "on_bright" if is_down else "text", TEXT_PX, CENTRE)
+
+
+def _paint_slider(painter: QPainter, box: QRectF, part: dict) -> None:
+    minimum, maximum = range_of(part) or (0, 1)
+    share = min(max(0.0, (part["value"] - minimum) / (maximum - minimum)), 1.0)
+    start = QPointF(box.left() + 3, box.center().y())
+    track = QPointF(box.width() - 6, 0)
+    draw_line(painter, start, start + track, pen_of("edge", 3))
+    draw_circle(painter, start + track * share, 6, "text", pen_of("board", 1.5))
 
 
 def _draw_lamp(
-    painter: QPainter, middle: QPointF, radius: float, colour: QColor, level: float
+    painter: QPainter, middle: QPointF, radius: float, light: QColor, level: float
 ) -> None:
-    """Draw a lamp with the brightness `level`, 0 to 1. Its outline is always visible."""
+    """Draw a lamp with the brightness `level`, 0 to 1."""
+    draw_circle(painter, middle, radius, "line", pen_of("edge", 1.2))
     if level > 0:
-        glow = QColor(colour)
-        glow.setAlphaF(0.35 * level)
-        painter.setPen(Qt.PenStyle.NoPen)
-        painter.setBrush(glow)
-        painter.drawEllipse(middle, 1.5 * radius, 1.5 * radius)
+        light.setAlphaF(0.3 * level)
+        draw_circle(painter, middle, 1.6 * radius, light)
+        light.setAlphaF(0.25 + 0.75 * level)
+        draw_circle(painter, middle, radius, light, pen_of("copper", 1))
 
-    painter.setPen(QPen(QColor(look.text if level > 0 else look.dim), 1.4))
-    painter.setBrush(QColor(look.window))
-    painter.drawEllipse(middle, radius, radius)
-    if level > 0:
-        inner = QColor(colour)
-        inner.setAlphaF(0.25 + 0.75 * level)
-        painter.setBrush(inner)
-        painter.drawEllipse(middle, radius, radius)
+
+_PAINTERS = {
+    "lamp": _paint_lamp,
+    "lights": _paint_lights,
+    "display": _paint_display,
+    "button": _paint_button,
+    "slider": _paint_slider,
+    "thermometer": _paint_slider,
+}

@@ -72,7 +72,7 @@ class Curve(TimeChart):
                 path.moveTo(start)  # Leave a gap where the key held no numeric value.
             path.lineTo(self.x_of(end_ms), start.y())
             previous_end_ms = end_ms
-        painter.strokePath(path, QPen(QColor(look.accent), 2))
+        painter.strokePath(path, QPen(QColor(look.good), 2))
 
 
 def _lowest_and_highest(steps: list[tuple[float, float, float]]) -> tuple[float, ...]:

@@ -81,7 +81,8 @@ class StatusMonitor:
         # These are the counts of the last LOSS_S seconds.
         recent = self._counts[-1].since(self._counts[0])
         if recent.rejected:
-            return f"The collector rejected frames from this host: {client.subscription.rejection}"
+            bridge = "The USB link" if self._link.is_usb else "The collector"
+            return f"{bridge} rejected frames from this host: {client.subscription.rejection}"
         has_enough_samples = len(self._counts) > LOSS_S
         tolerated_misses = LOSS_MAX * max(1, recent.sent)
         if has_enough_samples and recent.missed > tolerated_misses:
@@ -98,7 +99,7 @@ class StatusMonitor:
             )
         if self._simulated:
             return "This host is too busy for so many nodes: close other programs."
-        if recent.lost_datagrams:
+        if recent.lost_datagrams and not self._link.is_usb:
             return "Check the network between the collector and this host."
         # The link to this host has lost nothing, so the frames were probably lost on the radio.
         board = "the node on USB" if self._link.is_usb else "the collector"

@@ -1,12 +1,14 @@
-"""The tables of the Nodes, Store and Log panels."""
+"""The tables of the Store and Nodes panels."""
 
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Sequence
 
-from PyQt6.QtCore import QModelIndex, QRectF, QSize, Qt, pyqtSignal
-from PyQt6.QtGui import QBrush, QFont, QFontMetrics, QPainter, QPen
+from PyQt6.QtCore import QModelIndex, QRect, QRectF, QSize, Qt, pyqtSignal
+from PyQt6.QtGui import QBrush, QPainter
 from PyQt6.QtWidgets import (
     QAbstractItemView,
     QHeaderView,
+    QSizePolicy,
+    QStyle,
     QStyledItemDelegate,
     QStyleOptionViewItem,
     QTableWidget,
@@ -14,42 +16,36 @@ from PyQt6.QtWidgets import (
 )
 
 from raftnow.host_ui.client.store_text import shorten
-from raftnow.host_ui.model.log_table import APPENDED, LogCell, log_table
 from raftnow.host_ui.model.model import Model
 from raftnow.host_ui.model.node_state import DISTANT, ROLE_SIGNS, NodeState
-from raftnow.host_ui.model.store_table import (
-    NOTHING,
-    UNKNOWN,
-    Cell,
-    Line,
-    has_wide_columns,
-    node_heads,
-)
+from raftnow.host_ui.model.store_table import NOTHING, UNKNOWN, Cell, Line, has_wide_columns
 from raftnow.host_ui.viewer import theme
-from raftnow.host_ui.viewer.qt import follow_end, not_null
+from raftnow.host_ui.viewer.drawing import CENTRE, draw_box, draw_text, pen_of, text_width
+from raftnow.host_ui.viewer.qt import not_null
 from raftnow.host_ui.viewer.theme import look
 from raftnow.raft.message import NOBODY
 
-ENTRIES_MAX = 60  # Only the newest log entries are shown.
-# An entry without a label is drawn as a square that is this many px wide.
-MARK = 10
+ROWS_MAX = 8  # A longer table scrolls, to leave room for the other panels.
 
 
 class Table(QTableWidget):
-    """A read-only table of Cells.
+    """A read-only table of Cells, which shows at least `rows_min` rows without scrolling.
 
     Emits `chosen(row, column)` when the user clicks a cell or presses Enter. Row -1 is the column
     header.
+
+    Attributes:
+        heads, lines: What is shown.
     """
 
-    row_padding: float = 6  # px
     chosen = pyqtSignal(int, int)
 
-    def __init__(
-        self, name: str, widths: QHeaderView.ResizeMode = QHeaderView.ResizeMode.Stretch
-    ) -> None:
+    def __init__(self, name: str, rows_min: int) -> None:
         super().__init__()
-        self._shown = None  # what `show_lines` drew last
+        self.heads: Sequence[Cell] = ()
+        self.lines: Sequence[Line] = ()
+        self._rows_min = rows_min
+        self._style: tuple = ()
         self.setAccessibleName(name)
         self.setShowGrid(False)
         self.setCornerButtonEnabled(False)
@@ -57,179 +53,99 @@ class Table(QTableWidget):
         self.setEditTriggers(QAbstractItemView.EditTrigger.NoEditTriggers)
         self.setSelectionMode(QAbstractItemView.SelectionMode.NoSelection)
         self.setHorizontalScrollMode(QAbstractItemView.ScrollMode.ScrollPerPixel)
-        self.setTextElideMode(Qt.TextElideMode.ElideNone)
+        self.setSizePolicy(QSizePolicy.Policy.Expanding, QSizePolicy.Policy.Preferred)
+        self.setItemDelegate(_CellPainter(self))
 
-        header = not_null(self.horizontalHeader())
-        header.setTextElideMode(Qt.TextElideMode.ElideRight)  # Long node names are shortened.
-        header.setSectionResizeMode(widths)
-        not_null(self.verticalHeader()).setSectionResizeMode(QHeaderView.ResizeMode.Fixed)
+        header = _Header(self)
+        self.setHorizontalHeader(header)
+        header.setSectionsClickable(True)
+        header.setSectionResizeMode(QHeaderView.ResizeMode.Stretch)
+        rows = not_null(self.verticalHeader())
+        rows.setSectionResizeMode(QHeaderView.ResizeMode.Fixed)
+        rows.setMinimumSectionSize(1)
 
         self.cellClicked.connect(self.chosen)
         self.cellActivated.connect(self.chosen)
-        # A click on the header is reported as row -1.
         header.sectionClicked.connect(lambda column: self.chosen.emit(-1, column))
 
-    def show_lines(self, heads: Sequence[str], lines: Sequence[Line]) -> bool:
-        """Show `lines` under the column headers `heads`, and return whether anything changed."""
-        # A new theme or font size needs a redraw too.
-        shown = heads, lines, look.name, self.fontMetrics().height()
-        if shown == self._shown:
-            return False
-        self._shown = shown
+    def show_lines(self, heads: Sequence[Cell], lines: Sequence[Line]) -> None:
+        """Show `lines` under the column headers `heads`."""
+        style = look.name, self.fontMetrics().height(), len(heads)
+        if (heads, lines, style) == (self.heads, self.lines, self._style):
+            return
+        old_lines = self.lines if style == self._style else ()
+        self.heads, self.lines, self._style = heads, lines, style
 
-        if (self.rowCount(), self.columnCount()) != (len(lines), len(heads)):
-            self.setRowCount(len(lines))
-            self.setColumnCount(len(heads))
-        self.setHorizontalHeaderLabels(heads)
+        self.setRowCount(len(lines))
+        self.setColumnCount(len(heads))
+        self.setHorizontalHeaderLabels([head.text for head in heads])
         for row, line in enumerate(lines):
-            head = QTableWidgetItem(line.head + "  ")
-            head.setToolTip(theme.plain(line.tip))
-            head.setTextAlignment(Qt.AlignmentFlag.AlignRight | Qt.AlignmentFlag.AlignVCenter)
-            self.setVerticalHeaderItem(row, head)
-            for column, cell in enumerate(line.cells):
-                self.setItem(row, column, self._item(cell))
+            if row >= len(old_lines) or line != old_lines[row]:
+                self._fill_row(row, line)
 
         # Make every column at least as wide as the widest cell.
-        widths = map(self.sizeHintForColumn, range(len(heads)))
-        not_null(self.horizontalHeader()).setMinimumSectionSize(max(widths, default=0))
-        row_height = self.fontMetrics().height() + round(self.row_padding)
-        not_null(self.verticalHeader()).setDefaultSectionSize(row_height)
+        px = self.fontInfo().pixelSize()
+        widths = [text_width(cell.text, px) for line in lines for cell in line.cells]
+        not_null(self.horizontalHeader()).setMinimumSectionSize(round(max(widths, default=0)) + 8)
+        not_null(self.verticalHeader()).setDefaultSectionSize(round(1.9 * px))
         self.updateGeometry()
-        return True
 
-    def _item(self, cell: Cell) -> QTableWidgetItem:
-        item = QTableWidgetItem(cell.text)
-        item.setToolTip(theme.plain(cell.tip))
-        item.setTextAlignment(Qt.AlignmentFlag.AlignCenter)
-        item.setForeground(QBrush(theme.colour(cell.colour)))
-        item.setBackground(QBrush(theme.colour(cell.ground)))
-        return item
+    def _fill_row(self, row: int, line: Line) -> None:
+        head = QTableWidgetItem(line.head + "  ")
+        head.setToolTip(theme.plain(line.tip))
+        head.setTextAlignment(Qt.AlignmentFlag.AlignRight | Qt.AlignmentFlag.AlignVCenter)
+        self.setVerticalHeaderItem(row, head)
+        for column, cell in enumerate(line.cells):
+            item = QTableWidgetItem(cell.text)
+            item.setToolTip(theme.plain(cell.tip))
+            item.setBackground(QBrush(theme.colour(cell.ground)))
+            self.setItem(row, column, item)
+
+    def _size_for(self, rows_max: int) -> QSize:
+        rows = not_null(self.verticalHeader()).defaultSectionSize() * min(self.rowCount(), rows_max)
+        header = not_null(self.horizontalHeader()).sizeHint().height()
+        return QSize(200, rows + header + theme.GAP)
 
     def minimumSizeHint(self) -> QSize:
-        """Return Qt's minimum size, capped at the size that fits all rows."""
-        return super().minimumSizeHint().boundedTo(self.sizeHint())
+        return self._size_for(self._rows_min)
 
     def sizeHint(self) -> QSize:
-        """Return a size that fits all rows."""
-        rows = not_null(self.verticalHeader()).defaultSectionSize() * self.rowCount()
-        header = not_null(self.horizontalHeader()).sizeHint().height()
-        return QSize(500, rows + header + theme.GAP)
+        return self._size_for(ROWS_MAX)
 
 
-class LogTable(Table):
-    """The Log panel: a row of entries for each node, which scrolls with the newest entry.
+class _Header(QHeaderView):
+    """The nodes' names, each in the colour of its role."""
 
-    Attributes:
-        cells: The entries, by row and column. See `log_table` for `shows`.
-    """
+    def __init__(self, table: Table) -> None:
+        super().__init__(Qt.Orientation.Horizontal, table)
+        self._table = table
 
-    def __init__(self, shows: Collection[str] = ()) -> None:
-        super().__init__("logs of the nodes", QHeaderView.ResizeMode.Fixed)
-        self._shows = shows
-        self.cells: list[list[LogCell | None]] = []
-        is_lesson = bool(shows)
-        self.row_padding = self.fontMetrics().height() * (2.6 if is_lesson else 1.3)
-        self.setItemDelegate(_EntryPainter(self))
-        follow_end(not_null(self.horizontalScrollBar()))
-        not_null(self.horizontalHeader()).setTextElideMode(Qt.TextElideMode.ElideNone)
-
-    def small_font(self) -> QFont:
-        font = QFont(self.font())
-        font.setPointSizeF(0.8 * font.pointSizeF())
-        return font
-
-    def refresh(self, model: Model) -> None:
-        """Show the logs of `model`."""
-        indexes, logs = log_table(model, ENTRIES_MAX, self._shows)
-        self.cells = list(logs.values())
-        lines = []
-        for head, log in zip(node_heads(model), self.cells, strict=True):
-            cells = [Cell(entry.text, entry.tip) if entry else Cell("") for entry in log]
-            lines.append(Line(head, "", cells))
-
-        has_changed = self.show_lines([str(index) for index in indexes], lines)
-        if has_changed:
-            # Fit each column to its header and its widest entry.
-            not_null(self.horizontalHeader()).setMinimumSectionSize(MARK)
-            for column, index in enumerate(indexes):
-                entries = {entry for log in self.cells if (entry := log[column])}
-                header_width = self.fontMetrics().horizontalAdvance(f"{index}  ")
-                self.setColumnWidth(column, max([header_width, *map(self._width, entries)]))
-
-    def _width(self, entry: LogCell) -> int:
-        """Return the width of `entry` in px, which does not depend on its state."""
-        # Measure the entry as if it were committed, because that is its widest state.
-        text = f"{entry.text} ✓" if entry.text else ""
-        note = entry.note.replace(entry.state, "committed")
-        if text and not note:
-            note = "committed"
-
-        text_px = self.fontMetrics().horizontalAdvance(text)
-        note_px = QFontMetrics(self.small_font()).horizontalAdvance(note)
-        padding_px = 16
-        return max(text_px, note_px) + padding_px
-
-    def sizeHintForColumn(self, column: int) -> int:
-        return 0  # `refresh` sets the widths of the columns.
-
-    def sizeHint(self) -> QSize:
-        # Leave space for the scroll bar, which appears when the log becomes long.
-        bar = not_null(self.horizontalScrollBar())
-        return super().sizeHint() + QSize(0, bar.sizeHint().height())
+    def paintSection(self, painter: QPainter | None, rect: QRect, logicalIndex: int) -> None:
+        head = self._table.heads[logicalIndex]
+        px = self.fontInfo().pixelSize()
+        box = QRectF(rect).adjusted(2, 0, -2, 0)
+        is_bold = head.colour != "dim"
+        draw_text(not_null(painter), box, head.text, head.colour, px, CENTRE, is_bold)
 
 
-class _EntryPainter(QStyledItemDelegate):
-    def __init__(self, table: LogTable) -> None:
+class _CellPainter(QStyledItemDelegate):
+    def __init__(self, table: Table) -> None:
         super().__init__(table)
         self._table = table
 
     def paint(
         self, painter: QPainter | None, option: QStyleOptionViewItem, index: QModelIndex
     ) -> None:
-        entry = self._table.cells[index.row()][index.column()]
         painter = not_null(painter)
-        if entry is None:
-            return
-
-        box = QRectF(option.rect).adjusted(2.5, 2.5, -2.5, -2.5)
-        if not entry.text:
-            # An entry without text is drawn as a small square, which is larger if it has a note.
-            side = min(box.width(), 2 * MARK) if entry.note else MARK
-            box = QRectF(box.center().x() - side / 2, box.center().y() - side / 2, side, side)
-
+        line = self._table.lines[index.row()]
+        cell = line.cells[index.column()]
+        box = QRectF(option.rect).adjusted(1.5, 1.5, -1.5, -1.5)
+        is_outlined = line.is_highlighted or QStyle.StateFlag.State_HasFocus in option.state
         painter.save()
         painter.setRenderHint(QPainter.RenderHint.Antialiasing)
-        self._paint_box(painter, entry, box)
-        box.setLeft(max(0, box.left()))  # The oldest entry in view may be partly scrolled out.
-        self._paint_texts(painter, entry, box, option.fontMetrics.height())
+        draw_box(painter, box, 5, cell.ground, pen_of("text", 1.2) if is_outlined else None)
+        draw_text(painter, box, cell.text, cell.colour, self._table.fontInfo().pixelSize(), CENTRE)
         painter.restore()
-
-    def _paint_box(self, painter: QPainter, entry: LogCell, box: QRectF) -> None:
-        """Draw a filled box for a committed entry, and a dotted outline for any other."""
-        if entry.is_committed:
-            ground = theme.colour(f"{entry.colour}_ground")
-            painter.setPen(QPen(ground))
-        else:
-            ground = theme.colour("panel")
-            line = theme.colour(entry.colour if entry.state == APPENDED else "bad")
-            painter.setPen(QPen(line, 2, Qt.PenStyle.DotLine))
-        painter.setBrush(ground)
-        painter.drawRoundedRect(box, 4, 4)
-
-    def _paint_texts(self, painter: QPainter, entry: LogCell, box: QRectF, line_px: int) -> None:
-        """Draw the entry's text above its note. If only one of the two exists, centre it."""
-        note_down_px = 0.45 * line_px if entry.text and entry.note else 0.0
-        text_up_px = 0.85 * note_down_px
-        text = f"{entry.text} {entry.sign}".strip()
-        painter.setPen(theme.colour("text"))
-        _draw_elided(painter, box.translated(0, -text_up_px), text, self._table.font())
-        _draw_elided(painter, box.translated(0, note_down_px), entry.note, self._table.small_font())
-
-
-def _draw_elided(painter: QPainter, box: QRectF, text: str, font: QFont) -> None:
-    painter.setFont(font)
-    text = painter.fontMetrics().elidedText(text, Qt.TextElideMode.ElideLeft, int(box.width()))
-    painter.drawText(box, Qt.AlignmentFlag.AlignCenter, text)
 
 
 # Nodes.

@@ -9,7 +9,7 @@ from PyQt6.QtWidgets import QToolTip, QWidget
 from raftnow.host_ui.model.style import THEMES
 from raftnow.host_ui.viewer.qt import application, not_null
 
-MARGIN = 12
+MARGIN = 16
 GAP = 8
 
 
@@ -18,7 +18,7 @@ class Theme(SimpleNamespace):
 
     def palette(self) -> QPalette:
         """Return the palette for Qt's Fusion style."""
-        palette = QPalette(QColor(self.panel), QColor(self.window))
+        palette = QPalette(QColor(self.panel), QColor(self.panel))
         role = QPalette.ColorRole
         for colour_role, colour in (
             (role.WindowText, self.text),
@@ -28,8 +28,8 @@ class Theme(SimpleNamespace):
             (role.ToolTipBase, self.panel),
             (role.ToolTipText, self.text),
             (role.PlaceholderText, self.dim),
-            (role.Highlight, self.accent),
-            (role.HighlightedText, self.on_accent),
+            (role.Highlight, self.text),
+            (role.HighlightedText, self.on_bright),
         ):
             palette.setColor(colour_role, QColor(colour))
         for colour_role in (role.Text, role.WindowText, role.ButtonText):
@@ -41,36 +41,36 @@ class Theme(SimpleNamespace):
         return f"""
             QToolTip {{ border: 1px solid {self.line}; padding: 4px; }}
             QMenuBar, QAbstractScrollArea::corner {{ background: transparent; }}
-            QMenuBar::item {{ padding: 6px 10px; }}
-            QMenuBar::item:selected, QMenu::item:selected {{ background: {self.accent};
-                color: {self.on_accent}; }}
+            QMenuBar::item {{ padding: 6px 7px; }}
+            QMenuBar::item:selected, QMenu::item:selected {{ background: {self.line}; }}
             QMenu {{ background: {self.panel}; border: 1px solid {self.line}; padding: 4px; }}
             QMenu::item {{ padding: 5px 24px; }}
-            QLabel#title {{ background: {self.panel}; padding: {MARGIN}px {GAP}px 4px; }}
-            QDockWidget > QWidget {{ background: {self.panel}; }}
-            QMainWindow::separator {{ background: {self.line}; width: 1px; height: 1px; }}
-            QMainWindow::separator:hover {{ background: {self.accent}; }}
-            QFrame#head, QFrame#guide, QFrame#alarm, QFrame#fault, QFrame#error {{
-                background: {self.panel}; border-bottom: 1px solid {self.line}; }}
-            QFrame#alarm, QFrame#fault, QFrame#error {{ border-left: 4px solid {self.warn}; }}
-            QFrame#alarm {{ border-left-color: {self.bad}; }}
-            QLabel#big, QFrame#guide QLabel {{ font-size: {points * 1.3:.1f}pt; }}
-            QFrame#head QPushButton, QFrame#guide QPushButton {{ padding: 6px 14px;
-                font-size: {points * 1.15:.1f}pt; }}
-            QPushButton::menu-indicator {{ width: 0; }}
-            *[large="true"], *[large="true"] QHeaderView {{ font-size: {points * 1.15:.1f}pt; }}
+            QScrollArea#side {{ border: none; border-left: 1px solid {self.line}; }}
+            QFrame#head, QFrame#guide, QFrame#lesson, QFrame#alarm, QFrame#fault, QFrame#error,
+                QFrame#section, QFrame#menus {{ background: {self.panel};
+                border: none; border-bottom: 1px solid {self.line}; }}
+            QFrame#foot {{ border-top: 1px solid {self.line}; }}
+            QFrame#guide {{ background: {self.field}; }}
+            QFrame#alarm, QFrame#fault, QFrame#error {{ border-left: 4px solid {self.bad}; }}
+            QFrame#lesson QLabel {{ font-size: {points * 1.3:.1f}pt; }}
+            QLabel#title {{ font-size: {points * 1.1:.1f}pt; font-weight: bold; }}
             QLabel#dim {{ color: {self.dim}; }}
-            QLineEdit, QPushButton, QToolButton {{ background: {self.field};
-                border: 1px solid {self.line}; border-radius: 5px; padding: 5px 8px; }}
-            QLineEdit:focus, QPushButton:hover, QPushButton:focus,
-                QToolButton:hover {{ border-color: {self.accent}; }}
+            QLineEdit, QComboBox, QPushButton, QToolButton {{ background: {self.field};
+                border: 1px solid {self.line}; border-radius: 6px; padding: 5px 8px; }}
+            QPushButton {{ padding: 6px 14px; }}
+            QToolButton {{ padding: 1px 4px; }}
+            QLineEdit {{ background: {self.window}; }}
+            QPushButton::menu-indicator {{ width: 0; }}
+            QComboBox::drop-down {{ border: none; width: 0; }}
+            QLineEdit:focus, QComboBox:focus, QPushButton:hover, QPushButton:focus,
+                QToolButton:hover {{ border-color: {self.dim}; }}
             QLineEdit[wrong="true"] {{ border-color: {self.bad}; }}
             QPushButton#main:enabled, QPushButton:checked, QToolButton:checked {{
-                background: {self.accent}; color: {self.on_accent}; }}
+                background: {self.text}; color: {self.on_bright}; }}
             QPushButton:disabled {{ background: {self.panel}; color: {self.dim}; }}
-            QTableView {{ background: {self.panel}; border: none; padding: 0 {GAP}px; }}
+            QTableView {{ background: {self.panel}; border: none; padding: 0 {MARGIN - 2}px; }}
             QListView, QPlainTextEdit {{ background: {self.panel}; border: none;
-                padding-left: {GAP}px; }}
+                padding-left: {MARGIN - 4}px; }}
             QListView::item {{ padding: 2px 0; }}
             QScrollBar {{ background: {self.panel}; width: 8px; height: 8px; }}
             QScrollBar::handle {{ background: {self.line}; border-radius: 4px; min-width: 24px;
@@ -85,7 +85,7 @@ class Theme(SimpleNamespace):
 
 DARK = Theme(name="dark", **THEMES["dark"])
 LIGHT = Theme(name="light", **THEMES["light"])
-# This is the active theme. All windows share it.
+# The active theme.
 look = Theme(**vars(DARK))
 
 

@@ -2,13 +2,13 @@
 
 import math
 
-from PyQt6.QtCore import QPointF, Qt, pyqtSignal
+from PyQt6.QtCore import QPointF, QSize, Qt, pyqtSignal
 from PyQt6.QtGui import QColor, QKeyEvent, QMouseEvent, QPainter, QPaintEvent, QPen, QWheelEvent
 from PyQt6.QtWidgets import QWidget
 
+from raftnow.host_ui.model.output import clock_time
 from raftnow.host_ui.model.player import Player
 from raftnow.host_ui.viewer import theme
-from raftnow.host_ui.viewer.events import clock_time
 from raftnow.host_ui.viewer.theme import look
 
 SPANS_S = (2, 5, 10, 30, 60, 120, 300, 600, 1800, 3600)  # the zoom levels
@@ -32,6 +32,9 @@ class TimeChart(QWidget):
         self.setMinimumHeight(80)
         self.setAccessibleName(name)
         self.setAccessibleDescription("The Events panel shows the same information as text")
+
+    def sizeHint(self) -> QSize:
+        return QSize(300, 180)
 
     def paint(self, painter: QPainter) -> None:
         """Draw the contents, above `bottom_px`."""
@@ -122,7 +125,7 @@ class TimeChart(QWidget):
 
         self.paint(painter)
         x = self.x_of(self.player.at_ms)
-        painter.setPen(QPen(QColor(look.good if self.player.live else look.warn), 2))
+        painter.setPen(QPen(QColor(look.text), 2))
         painter.drawLine(QPointF(x, 0), QPointF(x, bottom))
 
     def wheelEvent(self, event: QWheelEvent) -> None:

@@ -1,18 +1,16 @@
-"""The Timeline panel: one lane per node that shows its roles, and playback controls."""
+"""The Timeline panel: one lane per node, which shows its roles."""
 
 from collections.abc import Iterator
 
 from PyQt6.QtCore import QPointF, QRectF, Qt
-from PyQt6.QtGui import QAction, QColor, QFontMetricsF, QMouseEvent, QPainter, QPen
-from PyQt6.QtWidgets import QHBoxLayout, QLabel, QToolButton, QVBoxLayout, QWidget
+from PyQt6.QtGui import QColor, QFontMetricsF, QMouseEvent, QPainter, QPen
 
 from raftnow.host_ui.client.names import ROLE_NAMES
-from raftnow.host_ui.model.events import ALARM, COMMIT, NOTE, REBOOT, Event
+from raftnow.host_ui.model.events import ALARM, COMMIT, FAULT, NOTE, REBOOT, Event
 from raftnow.host_ui.model.player import Player
 from raftnow.host_ui.model.roles import Roles
 from raftnow.host_ui.model.style import term_colour
 from raftnow.host_ui.viewer import theme
-from raftnow.host_ui.viewer.events import clock_time
 from raftnow.host_ui.viewer.theme import look
 from raftnow.host_ui.viewer.time_chart import TimeChart
 from raftnow.raft.message import CANDIDATE, LEADER, PRE_CANDIDATE
@@ -20,7 +18,7 @@ from raftnow.raft.message import CANDIDATE, LEADER, PRE_CANDIDATE
 NEAR_PX = 5  # An event this close to the mouse appears in the tooltip.
 TIP_EVENTS_MAX = 8
 # This maps a kind of event to the colour of its dot.
-DOT_COLOURS = {REBOOT: "warn", NOTE: "text", ALARM: "bad"}
+DOT_COLOURS = {REBOOT: "bad", FAULT: "bad", NOTE: "text", ALARM: "bad"}
 
 
 class Lanes(TimeChart):
@@ -81,7 +79,7 @@ class Lanes(TimeChart):
                 # An event that belongs to no node goes in the top lane.
                 position = nodes.index(event.node) if event.node in nodes else 0
                 top, height = self._lane_extent(position)
-                painter.setPen(QPen(QColor(look.mark_line), 1))
+                painter.setPen(QPen(QColor(look.panel), 1))
                 painter.setBrush(QColor(getattr(look, DOT_COLOURS[event.kind])))
                 painter.drawEllipse(QPointF(self.x_of(event.at_ms), top + height / 2), 4, 4)
 
@@ -103,7 +101,7 @@ class Lanes(TimeChart):
             width = max(2.0, self.x_of(end_ms) - self.x_of(start_ms))
             if role == LEADER and term is not None:
                 box = QRectF(left, top + 2, width, height - 4)
-                painter.fillRect(box, theme.colour(term_colour(term) + "_ground"))
+                painter.fillRect(box, theme.colour(term_colour(term)))
                 text = f"leads term {term}"
                 is_wide_enough = width > metrics.horizontalAdvance(text) + 8
                 if is_wide_enough and height > metrics.height():
@@ -145,7 +143,7 @@ class Lanes(TimeChart):
 def _pen_for(role: int | None) -> QPen:
     """Return the pen for the lane of a node that is not the leader."""
     if role in (CANDIDATE, PRE_CANDIDATE):
-        pen = QPen(QColor(look.warn), 6)
+        pen = QPen(QColor(look.campaign), 6)
     elif role == Roles.SILENT:
         pen = QPen(QColor(look.bad), 1.6, Qt.PenStyle.DotLine)
     else:  # The node is a follower, or its role is unknown.
@@ -158,37 +156,3 @@ def _role_text(role: int | None, term: int | None) -> str:
     if role == Roles.SILENT:
         return "silent"
     return "role unknown" if role is None else f"{ROLE_NAMES[role]} in term {term}"
-
-
-class Timeline(QWidget):
-    """The lanes, with buttons for the main playback `actions` below them."""
-
-    BUTTONS = ("pause", "before", "next", "slower", "faster", "live")
-
-    def __init__(self, player: Player, actions: dict[str, QAction]) -> None:
-        super().__init__()
-        self._player = player
-        self.lanes = Lanes(player)
-        self.moment = QLabel()
-        self.moment.setWordWrap(True)
-
-        row = QHBoxLayout()
-        row.setContentsMargins(theme.MARGIN, 0, theme.MARGIN, theme.GAP)
-        for name in self.BUTTONS:
-            button = QToolButton()
-            button.setDefaultAction(actions[name])
-            row.addWidget(button)
-        row.addWidget(self.moment, 1)
-
-        layout = QVBoxLayout(self)
-        layout.setContentsMargins(0, 0, 0, 0)
-        layout.addWidget(self.lanes, 1)
-        layout.addLayout(row)
-
-    def refresh(self) -> None:
-        """Update the panel for the player's current time."""
-        player = self._player
-        history = self._player.history
-        time_of_day = clock_time(player.at_ms + history.wall_ms)
-        self.moment.setText(f"{time_of_day}, {player.speed_text}")
-        self.lanes.update()

@@ -1,555 +1,391 @@
-"""The topology view, which renders a host_ui.model.scene.Scene.
+"""The topology view, which paints a host_ui.model.scene.Scene and lets the user act on it."""
 
-Each node is a card that holds all its labels and controls, so that frames have the space between
-the cards to themselves. During a partition, each group has its own ring.
-"""
+from typing import NamedTuple
 
-import math
-from collections.abc import Collection, Iterator
-from itertools import combinations
-
-from PyQt6.QtCore import QPointF, QRectF, QSizeF, Qt, pyqtSignal
-from PyQt6.QtGui import QFont, QFontMetricsF, QMouseEvent, QPainter, QPaintEvent, QPen, QResizeEvent
+from PyQt6.QtCore import QLineF, QPointF, QRectF, QSizeF, Qt, pyqtSignal
+from PyQt6.QtGui import QMouseEvent, QPainter, QPaintEvent, QResizeEvent, QTransform
 from PyQt6.QtWidgets import QWidget
 
-from raftnow.host_ui.client.names import TYPE_NAMES
-from raftnow.host_ui.model.events import Mark
-from raftnow.host_ui.model.journeys import HOP_MS
-from raftnow.host_ui.model.lessons import FLIGHT_MS
+from raftnow.host_ui.client.link import clock_ms
+from raftnow.host_ui.model.marks import Mark
 from raftnow.host_ui.model.model import Model
-from raftnow.host_ui.model.node_state import NodeState
-from raftnow.host_ui.model.scene import (
-    CROWD,
-    FOLLOWS,
-    GONE,
-    LessonSceneBuilder,
-    Scene,
-    SceneBuilder,
-    SceneNode,
-    route_marks,
-    sign_of,
-    word_of,
+from raftnow.host_ui.model.player import Moment
+from raftnow.host_ui.model.report import USB
+from raftnow.host_ui.model.scene import Scene, scene_of
+from raftnow.host_ui.viewer import card, flights, theme, way
+from raftnow.host_ui.viewer.drawing import (
+    CENTRE,
+    centred,
+    draw_box,
+    draw_circle,
+    draw_line,
+    draw_text,
+    faded,
+    pen_of,
+    text_width,
 )
-from raftnow.host_ui.model.style import FRAME_SIGNS
-from raftnow.host_ui.viewer import theme
-from raftnow.host_ui.viewer.moving_marks import REACH, Flight, MovingMarks, paint_arrow, paint_sign
-from raftnow.host_ui.viewer.parts import Parts, size_of
-from raftnow.host_ui.viewer.theme import colour
+from raftnow.host_ui.viewer.layout import Area, arrange
+from raftnow.host_ui.viewer.parts import Parts
 from raftnow.raft.message import FIRST_CLIENT_ID
 
-# These sizes are in px, before the cards are magnified.
-PAD = 10  # the padding inside a card
-# This is both the space between two cards and the margin of the view.
-CARD_GAP = 24
-SWITCH = QSizeF(40, 18)
-TIMER_HEIGHT = 8
-WIDTH_STEP = 8
-# The cards are magnified if both sides of the view are longer than this.
-ZOOM_AT_PX = 560
-# This is the largest ratio of width to height for a ring of cards.
-STRETCH = 1.4
-# In each repaint, a node moves by this fraction of the remaining distance.
-GLIDE_SHARE = 0.25
+CROWD = 9  # In a larger cluster, the cards are compact.
+MARGIN = 26  # px, which is enough for a badge above a card
+TITLE_HEIGHT = 30
+GLIDE_SHARE = 0.25  # In each frame, a card moves by this share of the remaining distance.
+RIPPLE_MS = 700
+DRAG_MIN = 40  # A shorter line is a click.
+WALL_REACH = 14  # A click this close to a wall hits it.
 AS_TEXT = "The Nodes and Events panels show the same information as text"
-LEFT = Qt.AlignmentFlag.AlignVCenter
-CENTRE = Qt.AlignmentFlag.AlignCenter
+TIMER_TIP = "its election timer: each heartbeat of the leader fills it again"
+REAL_TIMER_TIP = (
+    "\nA board does not tell its random timeout, so the ring assumes the longest one,"
+    "\nunless this node is the first to time out."
+)
+
+
+class _Click(NamedTuple):
+    """What acknowledges a click until the view shows its effect: a ripple, or the user's line."""
+
+    at: QPointF | QLineF
+    clock_ms: int
 
 
 class TopologyView(QWidget):
-    """The widget that draws `model`. Call `show_moment` for each repaint.
-
-    In a lesson, `shows` is `Lesson.shows`, and a frame is drawn only while it really is in flight.
+    """The nodes, the marks between them, and the way to this computer. Call `show_scene` often.
 
     Attributes:
-        boxes: {node id: its card, in px}. FIRST_CLIENT_ID has the client's, if that is shown.
-        switches: {node id: its power switch, in px}.
+        boxes: {node id: its card, in px}.
+        selected: The id of the node to which the Node menu applies, or None.
+        highlighted: The ids of the nodes that a lesson names.
+        is_live: Whether the user can act on the nodes.
+        is_paused: Whether marks stand still, so that they can be clicked.
     """
 
     picked = pyqtSignal(int)  # a node was clicked
-    # The user has asked for a node's context menu. The argument is the position on the screen.
-    menu_wanted = pyqtSignal(object)
-    mark_picked = pyqtSignal(object)  # a Mark was clicked
-    # The user has operated a peripheral. The arguments are the node, the pin and the value.
-    touched = pyqtSignal(int, int, float)
-    # The user has clicked a power switch. The arguments are the node and whether to switch it on.
-    switched = pyqtSignal(int, bool)
+    menu_wanted = pyqtSignal(object)  # with the position on the screen
+    mark_picked = pyqtSignal(object)
+    touched = pyqtSignal(int, int, float)  # node, pin, value
+    switched = pyqtSignal(int, bool)  # node, whether to switch it on
+    divided = pyqtSignal(list, list)  # the nodes on each side of a line that the user has dragged
+    wall_clicked = pyqtSignal()
 
-    def __init__(self, model: Model, shows: Collection[str] = ()) -> None:
+    def __init__(self) -> None:
         super().__init__()
-        self._model = model
-        self._is_lesson = bool(shows)
-        self.moving = MovingMarks(FLIGHT_MS if self._is_lesson else HOP_MS)
-        # This counts the model's marks whose animation has started.
-        self._started_marks = 0
-        self._now_ms = 0.0
-        self._builder = LessonSceneBuilder(shows) if self._is_lesson else SceneBuilder()
-        self.scene: Scene = self._builder.show(model, 0)
-        self._parts = Parts(self.touched.emit)
-        # These are the sizes of the cards before `_zoom` is applied.
-        self._sizes: dict[int, QSizeF] = {}
-        self._zoom = 1.0
+        self.scene: Scene = scene_of(Moment(Model(), 0))
+        self.parts = Parts(self.touched.emit)
         self.boxes: dict[int, QRectF] = {}
-        self.switches: dict[int, QRectF] = {}
-        self.selected = None  # id of the selected node
-        # At full speed, marks are not clickable, because a click would hit one only by accident.
-        self.are_marks_clickable = False
-        # `past` is the notice that is shown while the view is in the past.
-        self.past: str | None = None
+        self.selected: int | None = None
+        self.highlighted: frozenset[int] = frozenset()
+        self.is_live = False
+        self.is_paused = False
         self.painted = 0  # number of repaints
+        self._needed_size = QSizeF(card.SIZE)
+        self._zoom = 1.0
+        self.walls: list[float] = []  # the x position of each
+        self._line: QLineF | None = None  # while the user drags it
+        self._click: _Click | None = None
+        self._shown: tuple = ()
 
-        self.setMinimumSize(320, 240)
+        self.setAttribute(Qt.WidgetAttribute.WA_OpaquePaintEvent)
+        self.setMinimumSize(320, 300)
         self.setMouseTracking(True)
         self.setFocusPolicy(Qt.FocusPolicy.StrongFocus)
         self.setAccessibleName("Nodes")
         self.setAccessibleDescription(AS_TEXT)
-        self._arrange()
 
     def select(self, node: int) -> None:
-        """Select `node` as the target of the Node menu."""
         self.selected = node
         self.setAccessibleDescription(f"Node {node} is selected. {AS_TEXT}")
 
-    def show_moment(self, model: Model, now_ms: float, parts: dict | None = None) -> None:
-        """Draw `model` at the time `now_ms`. See SceneBuilder.show for `parts`."""
-        self._now_ms = now_ms
-        if model is not self._model:
-            # The player has replaced its model, as in a jump back in time. Restart the marks.
-            self._model = model
-            self.moving.clear()
-            self._started_marks = 0
-
-        # Build the scene first, because its groups decide which nodes a mark can fly to.
-        self.scene = self._builder.show(model, now_ms, parts)
-        self.moving.start(
-            route_marks(model.marks_after(self._started_marks), model), self._receivers
-        )
-        self._started_marks = model.mark_count
+    def show_scene(self, scene: Scene) -> None:
+        """Show `scene`. The view is repainted only if that changes it."""
+        self.scene = scene
+        # The cards never shrink by themselves, or an app that restarts would move them.
+        for node in scene.nodes.values():
+            self._needed_size = self._needed_size.expandedTo(card.size_of(node))
         self._arrange()
-        self.update()
 
-    def _receivers(self, node: int) -> list[int]:
-        """Return the nodes that can receive frames from `node`."""
-        # Without a partition there are no groups, and all nodes are in reach.
-        group = next((group for group in self.scene.groups if node in group), self.scene.nodes)
-        present = [node_id for node_id, card in self.scene.nodes.items() if card.style != GONE]
-        return [node_id for node_id in present if node_id in group]
+        if self._click and clock_ms() - self._click.clock_ms > RIPPLE_MS:
+            self._click = None
+        is_pulsing = scene.pulse is not None and scene.pulse < card.PULSE_SHARE
+        state = self.selected, self.highlighted, self.is_live, theme.look.name, self._click
+        shown = scene._replace(pulse=is_pulsing and scene.pulse), self.boxes, state
+        if shown != self._shown or self._click:
+            self._shown = shown
+            self.update()
 
-    def is_gone(self, node: NodeState) -> bool:
-        """Return whether `node` is switched off or silent."""
-        return self._builder.is_gone(node)
+    def reset_card_size(self) -> None:
+        """Let the cards shrink to what their parts need, because another app has begun."""
+        self._needed_size = QSizeF(card.SIZE)
 
-    # Geometry, px.
+    # Geometry.
 
     @property
-    def _mark_radius(self) -> float:
-        """The radius of a mark.
+    def _card_size(self) -> QSizeF:
+        return card.COMPACT_SIZE if len(self.scene.nodes) > CROWD else self._needed_size
 
-        Marks are small while heartbeats are shown, because the view is then crowded. Lessons are
-        the exception, as they play slowly.
-        """
-        is_crowded = self.moving.beats and not self._is_lesson
-        small = REACH * 1.2
-        large = REACH * 2 * min(1, self._zoom)  # A large mark shrinks when the cards do.
-        return small if is_crowded else max(small, large)
+    @property
+    def _way_zoom(self) -> float:
+        return min(self.width() / way.WIDTH, max(0.85, self.height() / 680))
 
-    def _card_size(self, scene_node: SceneNode) -> QSizeF:
-        """Return the size of a node's card. The card does not shrink if the node is gone."""
-        if scene_node.style == GONE and scene_node.node_id in self._sizes:
-            return self._sizes[scene_node.node_id]
+    @property
+    def _nodes_height(self) -> float:
+        return self.height() - way.HEIGHT * self._way_zoom
 
-        metrics = QFontMetricsF(self.font())
-        bold = QFontMetricsF(self._font(1.15, bold=True))
-        parts = size_of(scene_node.parts, metrics)
-        lines = _lines_of(scene_node)
+    @property
+    def _mark_zoom(self) -> float:
+        return max(0.9, min(self._zoom, 1.4))
 
-        title_width = bold.horizontalAdvance(f"♛ {scene_node.title}")
-        has_power_switch = scene_node.is_on is not None
-        if has_power_switch:
-            title_width += SWITCH.width() + PAD
-        # Leave space for the longest role, so that the card keeps its width in an election.
-        longest_role = ["pre-candidate, term 1"] if len(self.scene.nodes) <= CROWD else []
-        line_widths = [metrics.horizontalAdvance(line) for line in lines + longest_role]
-        width = max(title_width, parts.width(), *line_widths)
-        # The width grows in steps, so that it does not change with each digit of a reading.
-        width = math.ceil(width / WIDTH_STEP) * WIDTH_STEP
+    def _way_transform(self) -> QTransform:
+        left = (self.width() - way.WIDTH * self._way_zoom) / 2
+        return QTransform(self._way_zoom, 0, 0, self._way_zoom, left, self._nodes_height)
 
-        height = bold.height() + len(lines) * (metrics.height() + 2)
-        if scene_node.timer is not None:
-            height += TIMER_HEIGHT
-        if scene_node.parts:
-            height += parts.height() + 4
-        return QSizeF(width + 2 * PAD, height + 2 * PAD)
+    def _card_transform(self, node: int) -> QTransform:
+        box = self.boxes[node]
+        return QTransform(self._zoom, 0, 0, self._zoom, box.left(), box.top())
 
     def _arrange(self) -> None:
-        """Move the cards towards their places, and zoom as far as possible without overlap."""
-        nodes = self.scene.nodes
-        line_height = self.fontMetrics().height()
-        self._sizes = {node: self._card_size(scene_node) for node, scene_node in nodes.items()}
-        card_width = max((size.width() for size in self._sizes.values()), default=1)
-        card_height = max((size.height() for size in self._sizes.values()), default=1)
+        """Give each side of a partition a column, and move the cards towards their places."""
+        groups = self.scene.groups or [list(self.scene.nodes)]
+        top = MARGIN + (TITLE_HEIGHT if self.scene.groups else 0)
+        # A side with more than two nodes needs room for two cards next to each other.
+        weights = [1 if len(group) <= 2 else 1.6 for group in groups]
+        edges = [self.width() * sum(weights[:at]) / sum(weights) for at in range(len(groups) + 1)]
+        self.walls = edges[1:-1]
+        areas = tuple(
+            Area(left + MARGIN, top, right - left - 2 * MARGIN, self._nodes_height - top - 8)
+            for left, right in zip(edges, edges[1:], strict=False)
+        )
 
-        # Each group has a column, in which its cards form a ring.
-        column_width = self.width() / max(1, len(self.scene.groups))
-        top = CARD_GAP
-        if self.scene.groups or self.past:
-            # Leave space for the groups' titles, or for the notice about the past.
-            top += 2 * line_height
-        legend_height = line_height
-        ring_height = self.height() - top - CARD_GAP - legend_height
-        ring_width = min(column_width - 2 * CARD_GAP, STRETCH * ring_height)
-        zoom = self._largest_zoom(card_width, card_height, ring_width, ring_height)
-        self._zoom = zoom
-
-        # Place each card. Its `x` and `y` run from 0 to 1 across the ring of its group.
+        size = self._card_size
+        counts = tuple(map(len, groups))
+        self._zoom, centres = arrange(counts, areas, (size.width(), size.height()))
         boxes = {}
-        for node, scene_node in nodes.items():
-            group, x, y = scene_node.place
-            ring_centre = QPointF((group + 0.5) * column_width, top + ring_height / 2)
-            # The centre of a card stays half a card away from each edge of the ring.
-            range_x = ring_width - zoom * card_width
-            range_y = ring_height - zoom * card_height
-            middle = ring_centre + QPointF((x - 0.5) * range_x, (y - 0.5) * range_y)
-            if node in self.boxes and self.moving.motion:
-                # The card glides: each call moves it GLIDE_SHARE of the remaining way.
-                previous = self.boxes[node].center()
-                middle = previous + (middle - previous) * GLIDE_SHARE
-            boxes[node] = _centred(middle, self._sizes[node] * zoom)
-
-        # The client is drawn near the centre of the view, unless it would overlap a card.
-        middle = QPointF(self.width() / 2, top + 0.54 * ring_height)
-        client = _centred(middle, QSizeF(5 * line_height, 2 * line_height) * zoom)
-        if self.scene.has_client and not any(map(client.intersects, boxes.values())):
-            boxes[FIRST_CLIENT_ID] = client
+        for group, points in zip(groups, centres, strict=True):
+            for node, point in zip(group, points, strict=True):
+                boxes[node] = centred(self._glide(node, QPointF(*point)), size * self._zoom)
         self.boxes = boxes
 
-    def _largest_zoom(
-        self, card_width: float, card_height: float, ring_width: float, ring_height: float
-    ) -> float:
-        """Return the largest zoom that suits the view, and at which no two cards touch."""
-        # In a view larger than ZOOM_AT_PX, the cards are enlarged. Each must still fit in the ring.
-        shorter_side = min(self.width(), self.height())
-        wanted = max(1, shorter_side / ZOOM_AT_PX)
-        zoom = min(wanted, ring_width / card_width, ring_height / card_height)
-
-        places = [scene_node.place for scene_node in self.scene.nodes.values()]
-        for (group, x, y), (other_group, other_x, other_y) in combinations(places, 2):
-            if group == other_group:
-                # Two cards do not overlap if they are apart either horizontally or vertically.
-                side_by_side = _zoom_that_separates(abs(x - other_x), ring_width, card_width)
-                stacked = _zoom_that_separates(abs(y - other_y), ring_height, card_height)
-                zoom = min(zoom, max(side_by_side, stacked))
-        return zoom
+    def _glide(self, node: int, target: QPointF) -> QPointF:
+        previous = self.boxes[node].center() if node in self.boxes else target
+        is_there = (target - previous).manhattanLength() < 1
+        return target if is_there else previous + (target - previous) * GLIDE_SHARE
 
     def resizeEvent(self, _event: QResizeEvent) -> None:
-        # Forget where the cards were, so that they jump to their new places. If they glided, they
-        # could be out of view for a moment.
-        self.boxes = {}
+        self.boxes = {}  # If the cards glided, they could be out of view for a moment.
         self._arrange()
 
-    def node_at(self, point: QPointF) -> int | None:
-        """Return the id of the node at `point`, or None."""
-        return next((node for node in self.scene.nodes if self.boxes[node].contains(point)), None)
+    def switch_of(self, node: int) -> QRectF:
+        """Return where a click operates the power switch of `node`."""
+        return self._card_transform(node).mapRect(card.switch_box(self._card_size))
 
-    def mark_at(self, point: QPointF) -> Mark | None:
-        """Return the clickable `Mark` at `point`, or None."""
-        if not self.are_marks_clickable:
-            return None
+    def _ends(self) -> dict[int, QRectF]:
+        """Return the boxes between which marks travel. A client's marks use the way's first box."""
+        box = way.COLLECTOR if self.scene.way else way.COMPUTER
+        return self.boxes | {FIRST_CLIENT_ID: self._way_transform().mapRect(box)}
 
-        # Search backwards: if marks overlap, the last one is on top.
-        for flight in reversed(list(self.marks_in_flight())):
-            distance = (flight.position - point).manhattanLength()
-            if distance < 3 * self._mark_radius:
-                return flight.mark
-        return None
-
-    def marks_in_flight(self) -> Iterator[Flight]:
-        """Yield each mark that is drawn."""
-        return self.moving.flights_at(self._now_ms, self.boxes, self._mark_radius)
+    def marks_in_flight(self) -> list[flights.Placed]:
+        return list(flights.place(self.scene.flights, self._ends(), self._mark_zoom))
 
     # Painting.
 
     def paintEvent(self, _event: QPaintEvent) -> None:
         painter = QPainter(self)
-        painter.setRenderHint(QPainter.RenderHint.Antialiasing)
         self.paint(painter)
         painter.end()
         self.painted += 1
 
     def paint(self, painter: QPainter) -> None:
-        """Draw everything. The cards come last, so that nothing covers them."""
-        painter.fillRect(self.rect(), colour("window"))
-        painter.setPen(QPen(colour("line"), 2))
+        painter.setRenderHint(QPainter.RenderHint.Antialiasing)
+        painter.fillRect(self.rect(), theme.colour("window"))
+        placed = self.marks_in_flight()
+        self._paint_links(painter)
+        flights.paint_trails(painter, placed, self._ends())
+        self._paint_way(painter)
+        self._paint_walls(painter)
+
+        self.parts.areas.clear()
+        for node_id in self.scene.nodes:
+            painter.setTransform(self._card_transform(node_id))
+            self._paint_node(painter, node_id)
+        for node_id, node in self.scene.nodes.items():
+            if node.badge:
+                painter.setTransform(self._card_transform(node_id))
+                card.paint_badge(painter, node.badge, self._card_size)
+        painter.resetTransform()
+        flights.paint_labels(painter, placed, self._mark_zoom)
+        self._paint_gesture(painter)
+
+    def _paint_links(self, painter: QPainter) -> None:
         for one, other in self.scene.links:
-            painter.drawLine(self.boxes[one].center(), self.boxes[other].center())
-        self._paint_groups(painter)
-        shows_heartbeats = self.moving.beats
-        if shows_heartbeats:
-            self._paint_legend(painter)
-        self._paint_marks(painter)
+            ends = self.boxes[one].center(), self.boxes[other].center()
+            draw_line(painter, *ends, pen_of("line", 1.5))
+            if self.scene.glow:
+                draw_line(painter, *ends, pen_of(faded("flight", 0.8 * self.scene.glow), 3))
 
-        if (client := self.boxes.get(FIRST_CLIENT_ID)) is not None:
-            painter.setPen(QPen(colour("line"), 1.5))
-            painter.setBrush(colour("panel"))
-            painter.drawRoundedRect(client, client.height() / 2, client.height() / 2)
-            _draw_text(painter, client, CENTRE, "client", "dim", self._font(self._zoom))
+    def _paint_way(self, painter: QPainter) -> None:
+        zoom = self._way_zoom
+        painter.setTransform(QTransform(zoom, 0, 0, zoom, 0, self._nodes_height))
+        way.paint_radio(painter, self.scene, self.width() / zoom)
+        painter.setTransform(self._way_transform())
+        way.paint_way(painter, self.scene)
+        painter.resetTransform()
 
-        self._parts.begin()
-        self.switches = {}
-        for node, scene_node in self.scene.nodes.items():
-            painter.save()
-            painter.translate(self.boxes[node].topLeft())
-            painter.scale(self._zoom, self._zoom)
-            self._paint_node(painter, scene_node, QRectF(QPointF(), self._sizes[node]))
-            painter.restore()
+    def _paint_walls(self, painter: QPainter) -> None:
+        """Draw a title above each side of a partition, and a wall between the sides."""
+        edges = [0, *self.walls, self.width()]
+        for title, left, right in zip(self.scene.titles, edges, edges[1:], strict=False):
+            box = QRectF(left + 10, 8, right - left - 20, 24)
+            shade = "bad" if "no majority" in title else "good"
+            draw_text(painter, box, title, shade, 14, CENTRE, bold=True)
 
-        # While the view shows the past, draw a border in the warning colour, and a notice.
-        if self.past:
-            painter.setPen(QPen(colour("warn"), 4))
-            painter.setBrush(Qt.BrushStyle.NoBrush)
-            painter.drawRect(self.rect())
-            _draw_text(
-                painter, QRectF(0, 0, self.width(), 26), CENTRE, self.past, "warn", self.font()
-            )
+        for x in self.walls:
+            bottom = QPointF(x, self._nodes_height)
+            draw_line(painter, QPointF(x, 10), bottom, pen_of(faded("bad", 0.15), 12))
+            draw_line(painter, QPointF(x, 10), bottom, pen_of("bad", 2.5, is_dashed=True))
+            if self.is_live:
+                self._paint_wall_label(painter, QPointF(x, self._nodes_height / 2))
 
-    def _font(self, scale: float, bold: bool = False) -> QFont:
-        font = QFont(self.font())
-        font.setPointSizeF(font.pointSizeF() * scale)
-        font.setBold(bold)
-        return font
+    def _paint_wall_label(self, painter: QPainter, middle: QPointF) -> None:
+        text = "click to heal"
+        box = centred(QPointF(), QSizeF(text_width(text, 12) + 24, 22))
+        painter.translate(middle)
+        painter.rotate(-90)
+        draw_box(painter, box, 11, "panel", pen_of("bad", 1.2))
+        draw_text(painter, box, text, "text", 12, CENTRE)
+        painter.resetTransform()
 
-    def _paint_marks(self, painter: QPainter) -> None:
-        """Draw the marks. If no legend is shown, add a caption to each mark where one fits."""
-        radius = self._mark_radius
-        flights = list(self.marks_in_flight())
-        occupied = list(self.boxes.values())
-        occupied += [_centred(flight.position, QSizeF(2, 2) * radius) for flight in flights]
+    def _paint_node(self, painter: QPainter, node_id: int) -> None:
+        node = self.scene.nodes[node_id]
+        size = self._card_size
+        around = QRectF(QPointF(), size).adjusted(-8, -8, 8, 8)
+        if node_id in self.highlighted:
+            draw_box(painter, around, 18, faded("text", 0.12), pen_of("text", 1.6))
+        elif node_id == self.selected:
+            draw_box(painter, around, 18, None, pen_of("dim", 1, is_dashed=True))
+        card.paint_card(painter, node, size, self.scene.pulse)
+        if size != card.COMPACT_SIZE:
+            self.parts.paint(painter, node, card.content_box(size).topLeft())
 
-        for flight in flights:
-            painter.setOpacity(flight.opacity)
-            paint_arrow(painter, flight, radius)
-            paint_sign(painter, sign_of(flight.mark), flight.position, radius)
-            if self.moving.beats:
-                # With heartbeats on, a legend explains the marks, so they get no captions.
-                continue
-            word = word_of(flight.mark)
-            box = self._caption_box(flight, word)
-            if not any(map(box.intersects, occupied)):
-                occupied.append(box)
-                _draw_text(painter, box, CENTRE, word, "text", self.font())
-        painter.setOpacity(1)
-
-    def _caption_box(self, flight: Flight, word: str) -> QRectF:
-        """Return a box for `word` next to the mark. The link is on the mark's other side."""
-        size = QFontMetricsF(self.font()).size(0, word)
-        # `aside` is a unit vector at a right angle to the direction of flight.
-        aside = QPointF(-flight.direction.y(), flight.direction.x())
-        # This is the distance from the caption's centre to its edge, in the direction `aside`.
-        half_extent = (abs(aside.x()) * size.width() + abs(aside.y()) * size.height()) / 2
-        clearance = 1.6 * self._mark_radius
-        return _centred(flight.position + aside * (half_extent + clearance), size)
-
-    def _paint_groups(self, painter: QPainter) -> None:
-        """Draw a title above each group of a partition, and a wall between the groups."""
-        titles = self.scene.titles
-        if not titles:
+    def _paint_gesture(self, painter: QPainter) -> None:
+        """Draw the line that the user drags, and the answer to the last click."""
+        if self._line is not None and self._line.length() > DRAG_MIN:
+            draw_line(painter, self._line.p1(), self._line.p2(), pen_of("bad", 2.5, is_dashed=True))
+        if self._click is None:
             return
+        at = self._click.at
+        share = (clock_ms() - self._click.clock_ms) / RIPPLE_MS
+        if isinstance(at, QLineF):
+            draw_line(painter, at.p1(), at.p2(), pen_of(faded("bad", 1.4 - share), 4))
+        else:
+            draw_circle(painter, at, 10 + 22 * share, None, pen_of(faded("text", 1 - share), 2.5))
 
-        width = self.width() / len(titles)
-        font = self._font(1.15, bold=True)
-        if _max_text_width(titles, font) > width - 2 * PAD:
-            # The titles are too wide: break them into two lines, and shrink the font to fit.
-            titles = [title.replace(": ", ":\n") for title in titles]
-            fitting_scale = 0.85 * width / _max_text_width(titles, self._font(1, bold=True))
-            font = self._font(min(1, fitting_scale), bold=True)
-
-        for number, title in enumerate(titles):
-            box = QRectF(number * width, CARD_GAP, width, 2 * self.fontMetrics().height())
-            _draw_text(painter, box, CENTRE, title, "text", font)
-            if number > 0:
-                painter.setPen(QPen(colour("bad"), 3, Qt.PenStyle.DashLine))
-                painter.drawLine(box.topLeft(), QPointF(box.left(), self.height() - 2 * CARD_GAP))
-
-    def _paint_legend(self, painter: QPainter) -> None:
-        """Draw each kind of mark with its name, in a row at the bottom that shrinks to fit."""
-        metrics = self.fontMetrics()
-        widths = {name: metrics.horizontalAdvance(name) + 30 for name in FRAME_SIGNS}
-        total = sum(widths.values())
-        scale = min(1, self.width() / total)
-
-        painter.save()
-        painter.translate(self.width() / 2, self.height() - metrics.height())
-        painter.scale(scale, scale)
-        at = QPointF(-total / 2, 0)
-        for name, width in widths.items():
-            paint_sign(painter, name, at + QPointF(PAD, 0))
-            box = _centred(at + QPointF(width / 2 + 5, 0), QSizeF(width, metrics.height()))
-            _draw_text(painter, box, CENTRE, name, "dim", self.font())
-            at += QPointF(width, 0)
-        painter.restore()
-
-    def _paint_node(self, painter: QPainter, scene_node: SceneNode, card: QRectF) -> None:
-        """Draw a node's card: its title, its lines of text, its election timer and its parts."""
-        self._paint_card(painter, scene_node, card)
-        row = self._paint_title(painter, scene_node, card)
-
-        for number, text in enumerate(_lines_of(scene_node)):
-            row = QRectF(PAD, row.bottom() + 2, row.width(), self.fontMetrics().height())
-            is_emphasized = number == 0 or text == scene_node.warning
-            shade = scene_node.colour if is_emphasized else "dim"
-            _draw_text(painter, row, LEFT, text, shade, self.font())
-
-        if scene_node.timer is not None:
-            bar = QRectF(PAD, row.bottom() + 4, row.width(), 4)
-            painter.fillRect(bar, colour("line"))
-            bar.setWidth(scene_node.timer * row.width())
-            painter.fillRect(bar, colour("warn"))
-
-        painter.setFont(self.font())
-        self._parts.paint(painter, scene_node, QPointF(card.center().x(), row.bottom() + 8))
-
-    def _paint_card(self, painter: QPainter, scene_node: SceneNode, card: QRectF) -> None:
-        """Draw the card's background and outline. The selected card also gets a dotted border."""
-        is_gone = scene_node.style == GONE
-        is_plain = scene_node.style == FOLLOWS and not scene_node.warning
-        outline = colour("line" if is_plain else scene_node.colour)
-        pen = QPen(outline, 1.2 if is_plain or is_gone else 2.2)
-        pen.setStyle(Qt.PenStyle.DashLine if is_gone else Qt.PenStyle.SolidLine)
-        painter.setPen(pen)
-        painter.setBrush(colour("window" if is_gone else "panel"))
-        painter.drawRoundedRect(card, PAD, PAD)
-
-        if scene_node.node_id == self.selected:
-            painter.setPen(QPen(colour("dim"), 1, Qt.PenStyle.DotLine))
-            painter.setBrush(Qt.BrushStyle.NoBrush)
-            painter.drawRoundedRect(card.adjusted(-4, -4, 4, 4), PAD + 4, PAD + 4)
-
-    def _paint_title(self, painter: QPainter, scene_node: SceneNode, card: QRectF) -> QRectF:
-        """Draw the row with the sign, the title and the power switch, and return its box."""
-        is_gone = scene_node.style == GONE
-        bold = self._font(1.15, bold=True)
-        row = QRectF(PAD, PAD, card.width() - 2 * PAD, QFontMetricsF(bold).height())
-        indent = QFontMetricsF(bold).horizontalAdvance("♛ ")
-        _draw_text(painter, row, LEFT, scene_node.sign, scene_node.colour, bold)
-        title = row.adjusted(indent, 0, 0, 0)
-        _draw_text(painter, title, LEFT, scene_node.title, "dim" if is_gone else "text", bold)
-        has_power_switch = scene_node.is_on is not None
-        if has_power_switch:
-            middle = QPointF(row.right() - SWITCH.width() / 2, row.center().y())
-            self._paint_switch(painter, scene_node, _centred(middle, SWITCH))
-        return row
-
-    def _paint_switch(self, painter: QPainter, scene_node: SceneNode, box: QRectF) -> None:
-        """Draw a node's power switch, and remember where it is for mouse clicks."""
-        click_area = box.adjusted(-4, -4, 4, 4)
-        self.switches[scene_node.node_id] = painter.transform().mapRect(click_area)
-
-        radius = box.height() / 2
-        knob_side = QPointF(1 if scene_node.is_on else -1, 0)
-        painter.setPen(Qt.PenStyle.NoPen)
-        painter.setBrush(colour("good" if scene_node.is_on else "dim"))
-        painter.drawRoundedRect(box, radius, radius)
-
-        painter.setBrush(colour("panel"))
-        knob = box.center() + knob_side * (box.width() / 2 - radius)
-        painter.drawEllipse(knob, radius - 2, radius - 2)
-
-        # The word goes on the side that the knob leaves free.
-        word = "on" if scene_node.is_on else "off"
-        font = self._font(1)
-        font.setPixelSize(10)
-        _draw_text(painter, box.translated(knob_side * -7), CENTRE, word, "panel", font)
+    def acknowledge(self, at: QPointF | QLineF) -> None:
+        """Answer a click at once, although its effect appears only when the playhead gets there."""
+        self._click = _Click(at, clock_ms())
+        self.update()
 
     # Mouse.
 
+    def node_at(self, point: QPointF) -> int | None:
+        return next((node for node, box in self.boxes.items() if box.contains(point)), None)
+
+    def mark_at(self, point: QPointF) -> Mark | None:
+        """Return the mark at `point`. A moving mark would be hit only by accident."""
+        placed = self.marks_in_flight() if self.is_paused else ()
+        return next((one.flight.mark for one in placed if one.box.contains(point)), None)
+
     def _switch_at(self, point: QPointF) -> int | None:
-        return next((node for node, box in self.switches.items() if box.contains(point)), None)
+        node = self.node_at(point)
+        has_switch = node is not None and self.scene.nodes[node].is_on is not None
+        return node if node and has_switch and self.switch_of(node).contains(point) else None
+
+    def _is_wall_at(self, point: QPointF) -> bool:
+        is_beside_nodes = point.y() < self._nodes_height
+        return is_beside_nodes and any(abs(point.x() - x) < WALL_REACH for x in self.walls)
 
     def mousePressEvent(self, event: QMouseEvent) -> None:
-        """Handle a click: operate a switch or a part, or else select a node or a mark."""
         point = event.position()
-        if event.button() == Qt.MouseButton.LeftButton:
-            if node := self._switch_at(point):
-                self.switched.emit(node, not self.scene.nodes[node].is_on)
-                return
-            has_shift = bool(event.modifiers() & Qt.KeyboardModifier.ShiftModifier)
-            has_hit_part = self._parts.press(point, stays=has_shift)
-            if has_hit_part:
-                return
-
-        if node := self.node_at(point):
+        is_left = event.button() == Qt.MouseButton.LeftButton
+        has_shift = bool(event.modifiers() & Qt.KeyboardModifier.ShiftModifier)
+        if mark := self.mark_at(point):
+            self.mark_picked.emit(mark)
+        elif is_left and self._operate(point, has_shift):
+            if self.is_live:
+                self.acknowledge(point)
+        elif node := self.node_at(point):
             self.picked.emit(node)
             if event.button() == Qt.MouseButton.RightButton:
                 self.menu_wanted.emit(event.globalPosition().toPoint())
-        elif mark := self.mark_at(point):
-            self.mark_picked.emit(mark)
+        elif is_left and self.is_live:
+            self._line = QLineF(point, point)
 
-    def mouseReleaseEvent(self, _event: QMouseEvent) -> None:
-        self._parts.release()
+    def _operate(self, point: QPointF, has_shift: bool) -> bool:
+        """Operate the switch, wall or part at `point`. Return False if there is none."""
+        if node := self._switch_at(point):
+            self.switched.emit(node, not self.scene.nodes[node].is_on)
+        elif self._is_wall_at(point):
+            self.wall_clicked.emit()
+        else:
+            return self.parts.press(point, stays=has_shift)
+        return True
 
     def mouseMoveEvent(self, event: QMouseEvent) -> None:
         point = event.position()
-        is_holding_part = self._parts.drag(point)
-        if not is_holding_part:
+        if self._line is not None:
+            self._line.setP2(point)
+            self.update()
+        elif self.parts.drag(point):
+            self.update()
+        else:
             theme.show_tip(self, event, self._tip_at(point))
 
+    def mouseReleaseEvent(self, event: QMouseEvent) -> None:
+        self.parts.release()
+        line, self._line = self._line, None
+        self.update()
+        if line is None:
+            return
+        line.setP2(event.position())
+        # The line is extended in both directions, so it need not cross the whole view.
+        normal = QPointF(-line.dy(), line.dx())
+        one_side = [
+            node
+            for node, box in sorted(self.boxes.items(), key=lambda item: item[0])
+            if QPointF.dotProduct(box.center() - line.p1(), normal) > 0
+        ]
+        other_side = sorted(self.boxes.keys() - one_side)
+        if line.length() > DRAG_MIN and one_side and other_side:
+            self.acknowledge(line)
+            self.divided.emit(*sorted((one_side, other_side), key=self._mean_x))
+
+    def _mean_x(self, nodes: list[int]) -> float:
+        return sum(self.boxes[node].center().x() for node in nodes) / len(nodes)
+
     def _tip_at(self, point: QPointF) -> str:
+        if mark := self.mark_at(point):
+            return f"{mark.kind}, {mark.size} bytes\nclick: show its fields"
         if self._switch_at(point):
             return "its power switch"
-        if tip := self._parts.tip_at(point):
+        if tip := self.parts.tip_at(point):
             return tip
+        if node_id := self.node_at(point):
+            return self._node_tip(node_id, point)
+        if not self.is_live or point.y() > self._nodes_height or len(self.boxes) < 2:
+            return ""
+        if self._is_wall_at(point):
+            return "a partition\nclick: heal it"
+        return "drag a line between nodes to partition them"
 
-        node_id = self.node_at(point)
-        if node_id in self._model.nodes:
-            node = self._model.nodes[node_id]
-            text = f"{node.label} runs {node.app}" if node.app else node.label
-            return f"{text}\nright-click: split it off, pause it, and more"
-
-        if mark := self.mark_at(point):
-            way = f"{self._endpoint_label(mark.src)} → {self._endpoint_label(mark.dst)}"
-            return f"{TYPE_NAMES[mark.type]}: {way}\nclick: show its fields"
-        return ""
-
-    def _endpoint_label(self, node: int | None) -> str:
-        """Return the label for a frame's sender or receiver. None stands for a broadcast."""
-        if node is None:
-            return "all nodes (receivers unknown)"
-        return "client" if node >= FIRST_CLIENT_ID else self._model.label(node)
-
-
-def _zoom_that_separates(distance: float, ring_px: float, card_px: float) -> float:
-    """Return the largest zoom that leaves a gap between two cards on one axis.
-
-    Args:
-        distance: How far apart the cards are on this axis. 1 means at opposite ends of the ring.
-        ring_px: The space that the ring has on this axis.
-        card_px: The size of a card on this axis, at zoom 1.
-    """
-    if distance == 0:
-        return 0.0  # No zoom separates the cards on this axis.
-
-    # Find the size of the smallest ring that separates the cards at zoom 1.
-    between_centres_px = card_px + CARD_GAP
-    range_of_centres_px = between_centres_px / distance
-    needed_ring_px = range_of_centres_px + card_px  # Half a card extends beyond each end.
-    return ring_px / needed_ring_px
-
-
-def _lines_of(scene_node: SceneNode) -> list[str]:
-    """Return the lines of text on a node's card, including its warning."""
-    return [*scene_node.lines, scene_node.warning] if scene_node.warning else scene_node.lines
-
-
-def _max_text_width(texts: list[str], font: QFont) -> float:
-    return max(QFontMetricsF(font).size(0, text).width() for text in texts)
-
-
-def _centred(middle: QPointF, size: QSizeF) -> QRectF:
-    return QRectF(middle - QPointF(size.width(), size.height()) / 2, size)
-
-
-def _draw_text(
-    painter: QPainter, box: QRectF, align: Qt.AlignmentFlag, text: str, shade: str, font: QFont
-) -> None:
-    painter.setFont(font)
-    painter.setPen(colour(shade))
-    painter.drawText(box, align, text)
+    def _node_tip(self, node_id: int, point: QPointF) -> str:
+        node = self.scene.nodes[node_id]
+        ring = self._card_transform(node_id).mapRect(card.ring_box(self._card_size))
+        if node.timer is not None and ring.contains(point):
+            is_real = node.is_on is None and self.scene.way is not None
+            return TIMER_TIP + (REAL_TIMER_TIP if is_real else "")
+        lines = [f"{node.title} runs {node.app}" if node.app else node.title]
+        if self.scene.way and self.scene.way.way == USB and self.scene.way.node == node_id:
+            lines.append("its USB cable is the link to this computer")
+        if self.is_live:
+            lines.append("right-click: split it off, pause it, and more")
+        return "\n".join(lines)

@@ -1,7 +1,9 @@
-"""The main window, which puts the viewer's parts together and drives them.
+"""The main window, which shows the live cluster, a lesson or a recording, and drives its parts.
 
     Feed             fills the history from a live cluster
-    Panels           shows the model in tables, lists and charts, which Docks arranges
+    Player           selects the one moment that everything shows
+    TopologyView     paints the nodes and the marks between them
+    Panels           shows the model in tables, lists and charts
     Navigation       leads from a click in one panel to the others
     ClusterControls  acts on the nodes
     Actions          holds the menus and shortcuts of all these
@@ -14,38 +16,40 @@ import os
 from collections.abc import Callable
 from html import escape
 from pathlib import Path
-from typing import Any
 
-from PyQt6.QtCore import QEvent, QSize, Qt, QTimer
+from PyQt6.QtCore import QByteArray, QEvent, QSize, Qt, QTimer
 from PyQt6.QtGui import QCloseEvent, QDragEnterEvent, QDropEvent, QKeyEvent
 from PyQt6.QtWidgets import (
     QAbstractButton,
     QAbstractItemView,
     QComboBox,
+    QGridLayout,
     QLineEdit,
     QMainWindow,
     QMenu,
+    QSizePolicy,
+    QWidget,
 )
 
 from raftnow.host_ui.client.link import Link, clock_ms
-from raftnow.host_ui.model.lessons import LESSONS
+from raftnow.host_ui.model.lessons import LESSONS, Named
 from raftnow.host_ui.model.model import Model
 from raftnow.host_ui.model.player import Player
 from raftnow.host_ui.model.recording import Recording, RecordingError
+from raftnow.host_ui.model.scene import Scene, scene_of
 from raftnow.host_ui.model.timeline import History, Replay
 from raftnow.host_ui.viewer import theme
-from raftnow.host_ui.viewer.actions import Actions, playback_rows
+from raftnow.host_ui.viewer.actions import Actions
 from raftnow.host_ui.viewer.app_drop import AppDrop
 from raftnow.host_ui.viewer.appearance import Appearance
 from raftnow.host_ui.viewer.banner import Banner
 from raftnow.host_ui.viewer.cluster_controls import ClusterControls
 from raftnow.host_ui.viewer.demo_panels import DemoBanner
-from raftnow.host_ui.viewer.docks import Docks, column
 from raftnow.host_ui.viewer.faults import FaultBanner
 from raftnow.host_ui.viewer.feed import Feed
-from raftnow.host_ui.viewer.header import Header, details_bar
+from raftnow.host_ui.viewer.header import Header
 from raftnow.host_ui.viewer.invariants import InvariantBanner
-from raftnow.host_ui.viewer.keys import FILE, HELP, VIEW, Row, help_text
+from raftnow.host_ui.viewer.keys import FILE, HELP, TIME, VIEW, Row, help_text
 from raftnow.host_ui.viewer.lesson_banner import LessonBanner
 from raftnow.host_ui.viewer.messages import Messages
 from raftnow.host_ui.viewer.navigation import Navigation
@@ -53,27 +57,32 @@ from raftnow.host_ui.viewer.panels import Panels
 from raftnow.host_ui.viewer.preferences import Preferences
 from raftnow.host_ui.viewer.qt import not_null
 from raftnow.host_ui.viewer.recordings import ask_to_open, ask_to_save
+from raftnow.host_ui.viewer.sections import Scroller, column
+from raftnow.host_ui.viewer.time_bar import TimeBar
 from raftnow.host_ui.viewer.topology import TopologyView
 
 FRAME_MS = 25
-TEXT_MS = 100  # Texts and tables are updated less often than the topology view.
+TEXT_MS = 100  # While nothing happens, the panels are updated at this interval.
 READ_S = 0.008  # time budget for loading a recording in each repaint
 # The window has this size in px, if the screen is large enough.
 SIZE = 1366, 820
 # The borders and the title bar are assumed to add this width and height, in px. Their real size is
 # known only later.
 FRAME = 4, 48
+# How the nodes and the column beside them share the width.
+SHARES = 60, 40
+LESSON_SHARES = 52, 48
 FOLDER = "recordings"
 # Each pair is (widget class, keys). While such a widget has the focus, it receives those keys, and
 # they trigger no shortcut.
 OWN_KEYS = (
     (QAbstractButton | QComboBox, {Qt.Key.Key_Space}),
-    (QAbstractItemView, {Qt.Key.Key_Left, Qt.Key.Key_Right, Qt.Key.Key_Home, Qt.Key.Key_End}),
+    (QAbstractItemView, {Qt.Key.Key_Left, Qt.Key.Key_Right, Qt.Key.Key_End}),
 )
 
 
 class Window(QMainWindow):
-    """The viewer's main window, for a live cluster or a replay.
+    """The viewer's main window.
 
     Args:
         link: The connection to a live cluster, or None for a replay.
@@ -88,9 +97,6 @@ class Window(QMainWindow):
         lesson: The name of the lesson in `replay`, if it is one.
         offers_examples: Whether this is the demo, whose examples the user can choose.
     """
-
-    # The windows of lessons and recordings are kept here, or Python would destroy them.
-    others = []
 
     def __init__(
         self,
@@ -110,33 +116,23 @@ class Window(QMainWindow):
         self.preferences = preferences or Preferences()
         self.appearance = Appearance(self.preferences, look)
         self.messages = Messages(self)
+        self._title = title
         self._run_scenario = run_scenario
-        self._text_due_ms = 0
-
+        self._offers_examples = offers_examples
         self._feed = Feed(link, Path(recordings)) if link else None
-        history = self._feed.history if self._feed else replay
-        assert history is not None, "give either a link or a replay"
-        self.history: History = history
-        self.player = Player(history, live=link is not None)
-        # This is False while a recording is still being loaded.
-        self._is_loaded = replay is None
         self._drop = None
         if self._feed is not None and load is not None:
             self._drop = AppDrop(self._feed.link, load, self._feed.note)
-
-        self._make_parts(lesson, offers_examples)
-        self._lay_out()
-        self._restore_preferences()
-        self.setWindowTitle(self.lesson.lesson.title if self.lesson else title)
         self.setAcceptDrops(self._drop is not None)
-        for field in self.findChildren(QLineEdit):
-            # A dropped app must reach the window. A text field would take the drop, and paste the
-            # path.
-            field.setAcceptDrops(False)
 
-        self._show_texts()
+        self.setMinimumSize(720, 480)
+        available = not_null(self.screen()).availableSize() - QSize(*FRAME)
+        self.resize(available.boundedTo(QSize(*SIZE)))
+        self.restoreGeometry(QByteArray.fromHex(self.preferences.get("geometry", "").encode()))
+        self._show(replay, title, lesson)
+
         self._timer = QTimer(self)
-        self._timer.timeout.connect(self._tick)
+        self._timer.timeout.connect(self.tick)
         self._timer.start(FRAME_MS)
 
     @property
@@ -150,37 +146,62 @@ class Window(QMainWindow):
 
     # Construction.
 
-    def _make_parts(self, lesson: str, offers_examples: bool) -> None:
+    def _show(self, replay: History | None, title: str, lesson: str = "") -> None:
+        """Fill the window with `replay`, or with the live cluster if that is None."""
+        feed = self._feed if replay is None else None
+        history = feed.history if feed else replay
+        assert history is not None, "give either a link or a replay"
+        self.history: History = history
+        is_paced = not self.preferences.get("real time", False)
+        self.player = Player(history, live=feed is not None, is_paced=is_paced)
+        self._is_loaded = False
+        self._text_due_ms = 0
+        self._example_ms = 0
+        self._shown_with_texts: tuple = ()
+
+        page = QWidget()
+        self._make_parts(page, feed, lesson)
+        self._lay_out(page, can_leave=self._feed is not None and feed is None)
+        self.setCentralWidget(page)
+        self.setWindowTitle(self.lesson.lesson.title if self.lesson else title)
+        for field in page.findChildren(QLineEdit):
+            # A text field would take a dropped app from the window, and paste its path.
+            field.setAcceptDrops(False)
+
+        # A lesson starts without Details, whatever the user has saved.
+        has_details = self.lesson is None and self.preferences.get("details", False)
+        self._show_details(has_details)
+        self.commands.by_name["details"].setChecked(has_details)
+        self.commands.by_name["real time"].setChecked(not is_paced)
+        self._draw()
+
+    def _make_parts(self, page: QWidget, feed: Feed | None, lesson: str) -> None:
         """Create the topology view, the banners, the actions and the panels, and connect them."""
-        feed = self._feed
         player = self.player
         show_error = self.messages.show_error
-        simulated = feed.simulated if feed else None
-
         self.lesson = LessonBanner(lesson, player, self._open_lesson) if lesson else None
-        shows = self.lesson.lesson.shows if self.lesson else ()
-        self.topology = TopologyView(self.model, shows)
-        self.demo = DemoBanner(feed.simulated) if feed and offers_examples else None
-        self.faults = FaultBanner(self.link, player, self.topology, simulated, show_error)
+        self._shows = self.lesson.lesson.shows if self.lesson else ()
+        self.topology = TopologyView()
+        self.demo = DemoBanner(feed, self.topology) if feed and self._offers_examples else None
+        self.faults = FaultBanner(feed, player, self.topology, show_error)
         self.invariants = InvariantBanner(player, self._show_invariants)
         self.error_banner = Banner("error")
 
-        self.commands = Actions(self)  # Qt already uses the name `actions`.
+        self.commands = Actions(page)  # Qt already uses the name `actions`.
         self.commands.add(self._rows())
-        self.commands.add(playback_rows(player))
-        self.panels = Panels(player, feed, self.commands.by_name, shows)
-        self.setCentralWidget(self.topology)
-        self.docks = Docks(self, self.panels.by_name(), self.preferences, shows)
+        self.panels = Panels(player, feed, self._shows)
         self.navigation = Navigation(
-            player, self.topology, self.panels, self.docks, self.commands, self.demo, show_error
+            player, self.topology, self.panels, self.commands, self.demo, show_error
         )
         self._controls = ClusterControls(
             feed, player, self.topology, self.faults, self.commands, show_error
         )
+        self.time_bar = TimeBar(player, self.commands.by_name)
 
     def _rows(self) -> list[Row]:
         """Return the actions that concern the window as a whole."""
         appearance = self.appearance
+        player = self.player
         return [
             Row("open", FILE, "&Open recording…", "Ctrl+O", self._open),
             Row("save", FILE, "&Save recording…", "Ctrl+S", self._save),
@@ -190,98 +211,98 @@ class Window(QMainWindow):
             Row("smaller", VIEW, "&Smaller text", "Ctrl+-", appearance.shrink_font),
             Row("whole", VIEW, "&Full screen", "F11", self._set_full_screen, is_switch=True),
             Row("details", VIEW, "&Details", "D", self._show_details, is_switch=True),
-            Row("motion", VIEW, "&Animation", "", self._set_animation, is_switch=True),
-            Row("layout", VIEW, "&Reset layout", "", lambda: self.docks.reset()),
-            Row("invariants", HELP, "Safety &invariants", "F3", self._show_invariants),
-            Row("help", HELP, "&Keys", "F1; ?", self._show_keys),
+            Row("pause", TIME, "&Pause or play", "Space", player.toggle),
+            Row("back", TIME, "One frame &back", "Left", lambda: player.step(-1)),
+            Row("step", TIME, "One frame &forward", "Right", lambda: player.step(1)),
+            Row("live", TIME, "To the &end", "End", player.go_live),
+            Row("real time", TIME, "&Real time", "", self._set_real_time, is_switch=True),
+            Row("invariants", HELP, "Safety &invariants", "", self._show_invariants),
+            Row("help", HELP, "&Keys", "F1", self._show_keys),
         ]
 
-    def _lay_out(self) -> None:
-        """Stack the header, the details bar and the banners at the top, and size the window."""
-        menus = self.commands.menus
-        menus[VIEW].addSeparator()
-        menus[VIEW].addActions(self.docks.actions.values())
-        self._bar = details_bar(menus.values(), [self.invariants.summary, *self.docks.buttons])
-
-        self.lessons = QMenu("Lessons", self)
-        # A window that cannot run scenarios offers no lessons.
+    def _lay_out(self, page: QWidget, can_leave: bool) -> None:
+        """Arrange the parts. All messages go into the right column, so they never move a node."""
+        self.lessons = QMenu("Lessons", page)
         lessons = LESSONS if self._run_scenario else {}
         for number, (name, title) in enumerate(lessons.items(), 1):
             action = not_null(self.lessons.addAction(f"&{number}  {title}"))
             action.triggered.connect(lambda _, name=name: self._open_lesson(name))
-        header_menus = [self.lessons, self.demo.menu] if self.demo else [self.lessons]
-        self.header = Header(header_menus, self.commands.by_name["details"])
+        menus = [self.lessons, self.demo.menu] if self.demo else [self.lessons]
+        leave = self._show_live if can_leave else None
+        self.header = Header(menus, self.commands.by_name["details"], leave)
 
-        banners = self.demo, self.lesson, self.invariants, self.error_banner, self.faults
-        self.setMenuWidget(column(self.header, self._bar, *banners))
-        available = not_null(self.screen()).availableSize() - QSize(*FRAME)
-        # Without an explicit minimum size, Qt would assume a width of 320 px, and reserve the
-        # height that the banners' wrapped text needs at that width.
-        self.setMinimumSize(720, 480)
-        self.resize(available.boundedTo(QSize(*SIZE)))
+        self._menu_bar = self.commands.menu_bar(self.invariants.summary)
+        banners = self.lesson, self.invariants, self.error_banner, self.faults, self.demo
+        side = column(self._menu_bar, *banners, *self.panels.sections.values())
+        self.side = Scroller(side)
+        self.side.setObjectName("side")
 
-    def _restore_preferences(self) -> None:
-        self.docks.restore()
-        # A lesson starts without Details, whatever the user has saved.
-        has_details = self.lesson is None and self.preferences.get("details", False)
-        self._show_details(has_details)
-        self.commands.by_name["details"].setChecked(has_details)
-        has_motion = self.preferences.get("motion", True)
-        self._set_animation(has_motion)
-        self.commands.by_name["motion"].setChecked(has_motion)
+        grid = QGridLayout(page)
+        grid.setContentsMargins(0, 0, 0, 0)
+        grid.setSpacing(0)
+        grid.addWidget(self.header, 0, 0, 1, 2)
+        grid.addWidget(self.time_bar, 2, 0, 1, 2)
+        grid.setRowStretch(1, 1)
+        shares = LESSON_SHARES if "log" in self._shows else SHARES
+        for position, widget in enumerate((self.topology, self.side)):
+            widget.setSizePolicy(QSizePolicy.Policy.Ignored, QSizePolicy.Policy.Ignored)
+            grid.addWidget(widget, 1, position)
+            grid.setColumnStretch(position, shares[position])
 
     # Periodic work.
 
-    def _tick(self) -> None:
+    def tick(self) -> None:
         """Process new input and redraw the view. The timer calls this every FRAME_MS."""
-        now_ms = self.now_ms()
+        # The live cluster is followed even during a lesson.
         if self._feed is not None:
-            self._feed.tick(now_ms)
-            if self._drop is not None:
-                self._drop.tick(now_ms)
-            self.faults.tick(now_ms)
-        elif not self._is_loaded:
+            self._feed.tick(self.now_ms())
+        if self._drop is not None:
+            self._drop.tick(self.now_ms())
+        if not self._is_loaded:
             self._is_loaded = self.history.read(READ_S)
+        self.player.advance(clock_ms())
+        if self.lesson is not None:
+            self.lesson.lesson.hold_at_question()
+        self._draw()
 
-        self.player.advance(now_ms)
-        simulation = None  # It stays None unless the window shows simulated nodes live.
-        if self.link and self.player.live:
-            simulation = self.link.client.subscription.state
-        is_full_speed = self.player.live and (simulation is None or simulation.speed >= 1)
-        self.topology.are_marks_clickable = not is_full_speed
-        parts = simulation.nodes if simulation else None
-        self.topology.show_moment(self.player.model, self.player.at_ms, parts)
-
-        # This timer uses the host's clock, because simulated time may be stopped.
-        if clock_ms() >= self._text_due_ms:
-            self._text_due_ms = clock_ms() + TEXT_MS
-            self._show_texts()
-
-    def _show_texts(self) -> None:
-        """Update the header, the banners and the panels."""
+    def _draw(self) -> None:
+        """Show the player's moment everywhere."""
         player = self.player
-        feed = self._feed
-        ago_s = (self.history.last_ms - player.at_ms) / 1000
-        is_past = player.is_history_growing and not player.live
-        self.topology.past = f"{ago_s:.1f} s ago. Press End to return to now" if is_past else None
-        self.commands.by_name["pause"].setText("&Pause" if player.playing else "&Play")
+        model = player.model
+        has_details = self.commands.by_name["details"].isChecked()
+        scene = scene_of(player.moment(), has_details, self._shows)
+        named = self.lesson.lesson.named if self.lesson else Named()
 
-        state = feed.simulated.state if feed else None
-        via = self.link.via() if self.link else ""
-        self.header.refresh(self.topology.scene, state.speed if state else 1, via)
-        for banner in filter(None, (self.invariants, self.demo, self.lesson)):
+        if model.example_ms != self._example_ms:
+            self._example_ms = model.example_ms
+            self.topology.reset_card_size()
+        self.topology.highlighted = named.nodes
+        self.topology.is_live = player.live
+        self.topology.is_paused = not player.playing
+        self.topology.show_scene(scene)
+        self.header.label.show_scene(scene)
+
+        # The panels must change in the same frame as the nodes do.
+        indexes = [(node.log, node.commit_index, node.store) for node in model.nodes.values()]
+        shown = indexes, model.event_count, scene.headline, player.speed_text, player.playing
+        if shown != self._shown_with_texts or clock_ms() >= self._text_due_ms:
+            self._shown_with_texts = shown
+            self._text_due_ms = clock_ms() + TEXT_MS
+            self._show_texts(scene, named)
+
+    def _show_texts(self, scene: Scene, named: Named) -> None:
+        """Update the banners, the panels and the time bar."""
+        for banner in filter(None, (self.invariants, self.demo, self.lesson, self.faults)):
             banner.refresh()
         self.navigation.refresh_form()
-        self.panels.refresh()
+        self.panels.refresh(scene, named)
+        self.time_bar.refresh()
 
-        if feed is not None:
+        feed = self._feed
+        if feed is not None and self.panels.output is not None:
             self.error_banner.show_text("<br>".join(map(escape, feed.problems())))
-            # In the demo, the Output panel opens as soon as a node prints. With real boards it does
-            # not, because they print at every boot.
-            self.docks.offer("output", feed.history.output.has_printed and self.demo is not None)
-        plays_recording = not player.is_history_growing and self.lesson is None
-        self.docks.offer("timeline", is_past or plays_recording)
-        self.docks.fit()
+            # Real boards print at every boot, so only the demo opens the panel by itself.
+            self.panels.offer_output(feed.history.output.has_printed and self.demo is not None)
 
     # User actions.
 
@@ -291,30 +312,23 @@ class Window(QMainWindow):
         else:
             self.showNormal()
 
-    def _set_animation(self, on: bool) -> None:
-        self.preferences.put("motion", on)
-        self.topology.moving.motion = on
+    def _set_real_time(self, on: bool) -> None:
+        self.preferences.put("real time", on)
+        self.player.set_paced(not on)
 
     def _show_details(self, on: bool) -> None:
-        """Show or hide what only an expert needs. Hiding also restores the default layout."""
+        """Show or hide what only an expert needs."""
         if self.lesson is None:
             self.preferences.put("details", on)
-        self._bar.setVisible(on)
-        self.panels.events.show_details(on)
-        # A lesson shows the heartbeats even without Details.
-        self.topology.moving.beats = on or self.lesson is not None
-        # This method also runs at startup, before the window is visible. Keep the layout then.
-        if not on and self.isVisible():
-            self.navigation.leave_form()
-            self.docks.reset()
-        # Focus the topology view, so that no text field swallows the single-key shortcuts.
-        self.topology.setFocus()
+        self._menu_bar.setVisible(on)
+        self.panels.show_details(on)
+        self.navigation.leave_form()
 
     def _open(self) -> None:
-        """Let the user choose a recording, and show it in another window."""
+        """Let the user choose a recording, and show it."""
         try:
             if path := ask_to_open(self):
-                self._open_window(os.path.basename(path), replay=Replay(Recording(path)))
+                self._show(Replay(Recording(path)), os.path.basename(path))
         except RecordingError as error:
             self.messages.show_error(str(error))
 
@@ -328,19 +342,14 @@ class Window(QMainWindow):
         self.messages.show("Safety invariants", self.invariants.table())
 
     def _show_keys(self) -> None:
-        self.messages.show("Keys", help_text(self.commands.rows, self.docks.docks))
+        self.messages.show("Keys", help_text(self.commands.rows))
 
     def _open_lesson(self, name: str) -> None:
-        """Show the lesson in another window."""
         assert self._run_scenario is not None
-        self._open_window(name, replay=self._run_scenario(name), lesson=name)
+        self._show(self._run_scenario(name), name, lesson=name)
 
-    def _open_window(self, title: str, **options: Any) -> None:
-        """Open another window. `options` are those of Window."""
-        options |= {"preferences": self.preferences, "run_scenario": self._run_scenario}
-        window = Window(None, title, **options)
-        window.show()
-        self.others.append(window)
+    def _show_live(self) -> None:
+        self._show(None, self._title)
 
     # Qt event handlers.
 
@@ -362,21 +371,17 @@ class Window(QMainWindow):
 
     def dropEvent(self, event: QDropEvent) -> None:
         """Send the dropped app to all nodes."""
-        assert self._drop is not None  # Without an AppDrop, the window accepts no drops.
+        if self._drop is None or self._feed is None:
+            return
         urls = not_null(event.mimeData()).urls()
         try:
             if len(urls) > 1:
                 raise ValueError("Drop one file, or one folder that has all the files of your app.")
-            self._drop.take(urls[0].toLocalFile(), self.history.model)
+            self._drop.take(urls[0].toLocalFile(), self._feed.history.model)
         except ValueError as error:
             self.messages.show_error(str(error))
 
     def closeEvent(self, event: QCloseEvent) -> None:
         self._timer.stop()
-        if self.link is not None:
-            # Closing the live window also closes the lessons and recordings that it has opened.
-            for other in self.others:
-                other.close()
-        # Save the layout after the other windows have closed, or they would overwrite it.
-        self.docks.save()
+        self.preferences.put("geometry", self.saveGeometry().data().hex())
         super().closeEvent(event)

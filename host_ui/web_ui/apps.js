@@ -97,7 +97,7 @@ export class Apps {
 
   /** Show the app's output and errors, taken from a view state. */
   show({ printed, is_output_new, nodes }) {
-    const failed = nodes.filter((node) => node.warning).length;
+    const failed = nodes.filter((node) => node.app_error).length;
     const where = failed === nodes.length ? "all nodes" : `${failed} of ${nodes.length} nodes`;
     this.failure = failed ? `The app has failed on ${where}. Its output says why.` : "";
     this.showHint();

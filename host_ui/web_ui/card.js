@@ -5,6 +5,7 @@ import { cssColour, make, set } from "./dom.js";
 
 const WIDTH_STEP = 8; // px
 const LIGHTS_MAX = 12; // Further LEDs of a strip are not drawn.
+const SIGNS = { leads: "♛", gone: "✕" }; // The others show their election timer.
 const DISPLAY_WIDTH = 128; // pixels
 
 /** The card of node `id`, whose element is `root`. A click on the card calls `onSelect(id)`. */
@@ -19,10 +20,10 @@ export class Card {
     this.title = make("button", { className: "title" }, this.sign, this.name);
     this.power = make("button", { className: "power", role: "switch" });
     this.lines = make("div", { className: "lines" });
-    this.timer = make("progress", { ariaHidden: "true" });
+    this.badge = make("div", { className: "badge" });
     this.partRow = make("div", { className: "parts" });
     const head = make("div", { className: "head" }, this.title, this.power);
-    this.root = make("div", {}, head, this.lines, this.timer, this.partRow);
+    this.root = make("div", {}, head, this.lines, this.partRow, this.badge);
 
     this.power.onclick = () => this.togglePower();
     this.root.onclick = ({ target }) => {
@@ -47,25 +48,23 @@ export class Card {
   show(node, isSelected) {
     this.keepSizeWhileGone(node);
 
-    const classes = ["node", node.style];
-    if (node.warning) classes.push("failed");
-    if (!node.lines.length) classes.push("small");
-    set(this.root, { className: classes.join(" ") });
+    set(this.root, { className: `node ${node.style}` });
     this.root.style.setProperty("--colour", cssColour(node.colour));
 
-    set(this.sign, { textContent: node.sign });
+    set(this.sign, { textContent: SIGNS[node.style] ?? "" });
+    this.sign.style.setProperty("--left", node.timer ?? 0);
     set(this.name, { textContent: node.title });
     set(this.title, { ariaLabel: describeForScreenReader(node), ariaPressed: String(isSelected) });
     set(this.power, {
       hidden: node.is_on === null,
-      textContent: node.is_on ? "on" : "off",
       ariaChecked: String(node.is_on),
       ariaLabel: `Power of ${node.title}`,
     });
 
-    const lines = [...node.lines, node.warning].filter(Boolean);
-    set(this.lines, { textContent: lines.join("\n") });
-    set(this.timer, { hidden: node.timer === null, value: node.timer ?? 0 });
+    set(this.lines, { textContent: node.lines.join("\n") });
+    const [text, colour] = node.badge ?? ["", "dim"];
+    set(this.badge, { textContent: text, hidden: !text });
+    this.badge.style.color = cssColour(colour);
     this.showParts(node.parts);
   }
 
@@ -119,7 +118,7 @@ function describeForScreenReader(node) {
   for (const part of node.parts) {
     if (part.kind === "lamp") phrases.push(part.level > 0 ? "lamp on" : "lamp off");
   }
-  if (node.warning) phrases.push("its app failed");
+  if (node.app_error) phrases.push("its app failed");
   return phrases.join(", ");
 }
 

@@ -4,40 +4,35 @@ from collections.abc import Callable, Collection
 
 from raftnow.host_ui.client.faults import FaultError, parse
 from raftnow.host_ui.client.link import Link, clock_ms
-from raftnow.host_ui.client.requests import DONE, STATE_REJECTED, Command
+from raftnow.host_ui.client.requests import DONE, Command
 from raftnow.host_ui.client.simulation_control import SimulationControl
 from raftnow.host_ui.client.store_text import editable_text, read_key
-from raftnow.host_ui.model.active_faults import event_text
-from raftnow.host_ui.model.events import Event, Mark
-from raftnow.host_ui.model.journeys import HOP_MS, Journeys
-from raftnow.host_ui.model.lessons import FLIGHT_MS, LESSONS, Lesson
+from raftnow.host_ui.model.events import Event
+from raftnow.host_ui.model.lessons import LESSONS, Lesson
 from raftnow.host_ui.model.log_table import log_table
 from raftnow.host_ui.model.model import Model
 from raftnow.host_ui.model.node_actions import NodeActions, is_news
+from raftnow.host_ui.model.output import clock_time
 from raftnow.host_ui.model.player import Player
-from raftnow.host_ui.model.progress import write
 from raftnow.host_ui.model.scene import (
-    GONE,
-    LessonSceneBuilder,
-    SceneBuilder,
+    Flight,
+    Scene,
     SceneNode,
+    capitalized,
     caption_of,
     label_of,
     range_of,
-    route_marks,
-    sign_of,
-    word_of,
+    ring,
+    scene_of,
 )
 from raftnow.host_ui.model.store_table import node_heads, store_table
-from raftnow.host_ui.model.style import ARROW, EVENT_SIGNS, FRAME_SIGNS, SUBTITLES
+from raftnow.host_ui.model.style import EVENT_COLOURS, SUBTITLES
 from raftnow.host_ui.model.timeline import History, Live
+from raftnow.host_ui.model.typed_write import write
 from raftnow.raft.message import FIRST_CLIENT_ID
 
-# One view state holds at most this many events.
-EVENTS_MAX = 60
-MARKS_MAX = 60
-# At most this many entries of each node's log are shown.
-ENTRIES_MAX = 16
+EVENTS_MAX = 60  # in one view state
+ENTRIES_MAX = 16  # of each node's log
 
 
 class Presenter:
@@ -63,139 +58,87 @@ class Presenter:
         self._sent_lines = 0
         self._clears = live.output.clears  # the value of `output.clears` in the last view state
         self._lesson: Lesson | None = None
+        self._is_paced = True
         self._use_player(Player(live, live=True))
 
     def _use_player(self, player: Player) -> None:
         """Show the history of `player` from now on, and forget what the page has been sent."""
         self._player = player
-        self._builder = LessonSceneBuilder(self._lesson.shows) if self._lesson else SceneBuilder()
-        self._journeys = Journeys()
-        self._model = None  # the Model of the last view state
-        # This many events of `_model` have been sent already.
+        # The page has the events up to this count, from the example that began at `_example_ms`.
         self._sent_events = 0
-        # This many marks of `_model` have been sent already.
-        self._sent_marks = 0
+        self._example_ms: int | None = None
 
     # View states.
 
     def view_state(self) -> dict:
-        """Return the view state. It includes only new events, marks and output."""
+        """Return the view state. It includes only new events and output."""
         now_ms = self._link.now_ms()
         self._actions.tick(now_ms)
         player = self._player
-        # A lesson plays by the host's clock, independently of the cluster's time.
-        player.advance(clock_ms() if self._lesson else now_ms)
+        player.advance(clock_ms())
         if self._lesson:
             self._lesson.hold_at_question()
 
         model = player.model
-        simulation = self._simulated.state if player.live else None
-        parts = simulation.nodes if simulation else None
-        scene = self._builder.show(model, player.at_ms, parts)
-        must_start_over = self._switch_to(model)
-        events = self._take_events(model)
-        marks = self._take_marks(model)
-
-        diagnosis = self._link.diagnosis() if player.live else ""
-        warning = self._live.warning if player.live else ""
-        output = self._take_output()
         shows = self._lesson.shows if self._lesson else ()
+        scene = scene_of(player.moment(), shows=shows)
+        places = _places(scene)
         return {
-            "title": "No node is reachable" if diagnosis and not scene.nodes else scene.headline,
+            "title": scene.headline,
             "summary": scene.summary,
-            "error": diagnosis or warning,
-            "nodes": [self._node_state(card, model, now_ms) for card in scene.nodes.values()],
+            "colour": scene.colour,
+            "nodes": [self._node_state(card, places, now_ms) for card in scene.nodes.values()],
             "groups": scene.groups,
             "titles": scene.titles,
             "links": scene.links,
+            "glow": scene.glow,
+            "marks": [_mark_state(flight) for flight in scene.flights],
             "client": FIRST_CLIENT_ID if scene.has_client else None,
-            "logs": self._logs(model, shows),
-            "store": [node_heads(model, is_narrow=True), store_table(model, player.at_ms)],
+            "logs": _logs(model, scene, shows),
+            "store": [node_heads(scene), store_table(model, player.at_ms)],
             "keys": self._keys(model),
-            "is_new": must_start_over,
-            "events": [self._event_state(model, event) for event in events],
-            "marks": [self._mark_state(mark) for mark in marks],
-            "hop_ms": HOP_MS,
-            "arrow": ARROW,
-            "signs": FRAME_SIGNS,
             "subtitles": SUBTITLES,
-            **output,
+            **self._take_events(model),
+            **self._take_output(),
             "time": self._time_state(),
             "lesson": self._lesson_state(self._lesson) if self._lesson else None,
             "notices": self._take_notices(),
         }
 
-    def _switch_to(self, model: Model) -> bool:
-        """Make `model` the one that the page shows, and return whether the page must start over.
-
-        The page starts over if it has been showing a different model, or if it has been sent more
-        events than `model` has.
-        """
-        if model is self._model and model.event_count >= self._sent_events:
-            return False
-        self._model = model
-        self._sent_events = 0
-        self._sent_marks = model.mark_count  # Past events are sent again, but past marks are not.
-        self._journeys = Journeys()
-        return True
-
-    def _take_events(self, model: Model) -> list[Event]:
-        """Return the newest unsent events. Older unsent events are skipped for good."""
-        events = model.events_after(self._sent_events)
+    def _take_events(self, model: Model) -> dict:
+        """Return the newest unsent events, and whether the page must first forget the old ones."""
+        is_new = model.event_count < self._sent_events or model.example_ms != self._example_ms
+        events = model.events_after(0 if is_new else self._sent_events)
         self._sent_events = model.event_count
-        return events[-EVENTS_MAX:]
-
-    def _take_marks(self, model: Model) -> list[Mark]:
-        """Return the newest unsent marks. Older unsent marks are skipped for good."""
-        marks = model.marks_after(self._sent_marks)
-        self._sent_marks = model.mark_count
-        if self._lesson:
-            return []  # A lesson's frames come from `_frames_in_flight` instead.
-        return list(route_marks(marks, model))[-MARKS_MAX:]
+        self._example_ms = model.example_ms
+        events = [event for event in events[-EVENTS_MAX:] if event.at_ms >= model.example_ms]
+        return {"is_new": is_new, "events": list(map(self._event_state, events))}
 
     def _take_output(self) -> dict:
         """Return the fields of the view state that describe the nodes' new output."""
         output = self._live.output
         output.follow(self._link)
-        fields = {
-            "printed": output.after(self._sent_lines),
-            "has_printed": output.has_printed,
-            # This is True if the output has been cleared since the last view state.
-            "is_output_new": self._clears != output.clears,
-        }
-        self._sent_lines = output.count
+        is_new = self._clears != output.clears
         self._clears = output.clears
-        return fields
+        lines = []
+        if self._player.history is self._live:
+            self._sent_lines, lines = output.after(self._sent_lines, self._player.at_ms)
+        wall_ms = self._live.wall_ms
+        printed = [f"{clock_time(at_ms + wall_ms, with_ms=False)}  {text}" for at_ms, text in lines]
+        return {"printed": printed, "has_printed": output.has_printed, "is_output_new": is_new}
 
-    def _mark_state(self, mark: Mark) -> list:
-        """Return [sign, sender, addressee, caption, delay in ms or None] for the page.
-
-        `Journeys.schedule` explains the delay.
-        """
-        return [sign_of(mark), mark.src, mark.dst, word_of(mark), self._journeys.schedule(mark)]
-
-    def _node_state(self, card: SceneNode, model: Model, now_ms: int) -> dict:
+    def _node_state(self, card: SceneNode, places: dict[int, tuple], now_ms: int) -> dict:
         """Return the part of the view state that describes one node's card."""
-        node = model.nodes[card.node_id]
         offers = {}  # the actions that the user may apply to this node
-        if self._player.live and self._simulated and card.style != GONE:
+        if self._player.live and card.is_on:
             offers = self._actions.offers(card.node_id, is_gone=False, now_ms=now_ms)
-        term = "" if node.term is None else f"term {node.term}"
         return card._asdict() | {
             "parts": [_part_state(part) for part in card.parts],
-            "facts": [term, node.app_error],
+            "place": places[card.node_id],
+            "app_error": self._player.model.nodes[card.node_id].app_error,
             # "power" is left out, because the card has a switch for it.
             "offers": [offer for name, offer in offers.items() if name != "power"],
         }
-
-    def _logs(self, model: Model, shows: Collection[str]) -> dict:
-        """Return the part of the view state that describes the table of logs."""
-        indexes, logs = log_table(model, ENTRIES_MAX, shows)
-        rows = []
-        for head, log in zip(node_heads(model), logs.values(), strict=True):
-            cells = [cell._asdict() if cell else None for cell in log]
-            rows.append((head, cells))
-        return {"indexes": list(indexes), "rows": rows}
 
     def _keys(self, model: Model) -> list[list]:
         """Return [key, its newest value as text or None] for each key in the store table."""
@@ -205,16 +148,16 @@ class Presenter:
             [key, editable_text(values[key]) if key in values else None] for key in model.keys()
         ]
 
-    def _event_state(self, model: Model, event: Event) -> list:
+    def _event_state(self, event: Event) -> list:
         """Return `event` as the list of fields that the page expects.
 
         The first field is a time. To jump to the event, the page passes it to `do_go`.
         """
         history = self._player.history
         offset_ms = event.at_ms - history.first_ms
-        unix_ms = event.at_ms + history.wall_ms
-        sign, colour = EVENT_SIGNS[event.kind]
-        return [offset_ms, unix_ms, sign, colour, event_text(model, event), event.is_detail]
+        at = clock_time(event.at_ms + history.wall_ms, with_ms=False)
+        words = capitalized(event.words)
+        return [offset_ms, at, EVENT_COLOURS[event.kind], words, event.text, event.is_detail]
 
     def _time_state(self) -> dict:
         player = self._player
@@ -223,7 +166,6 @@ class Presenter:
             "last_ms": player.history.last_ms - player.history.first_ms,
             "live": player.live,
             "playing": player.playing,
-            "speed": player.speed,
             "speed_text": player.speed_text,
         }
 
@@ -238,34 +180,25 @@ class Presenter:
             "can_continue": lesson.can_continue,
             "can_go_back": lesson.can_go_back,
             "is_over": lesson.is_over,
-            "in_flight": self._frames_in_flight(),
             "verdict": verdict,
             "text": text,
             "following": lesson.following,
         }
 
-    def _frames_in_flight(self) -> list[list]:
-        """Return [sign, sender, addressee, progress from 0 to 1] for each frame in flight.
-
-        Normally the page animates frames by its own clock. It needs this list only in a lesson,
-        where the frames must stop whenever playback pauses.
-        """
-        model = self._player.model
-        at_ms = self._player.at_ms
-        recent = [mark for mark in model.marks if at_ms - mark.at_ms < FLIGHT_MS]
-        return [
-            [sign_of(mark), mark.src, mark.dst, (at_ms - mark.at_ms) / FLIGHT_MS]
-            for mark in route_marks(recent, model)
-        ]
-
     def _take_notices(self) -> list[tuple[str, str]]:
         """Return and clear the pending notices, including the results of finished commands."""
-        finished = [command for command in self._commands if command.finished]
+        # A result must not appear before the marks that have led to it.
+        at_ms = self._player.at_ms if self._player.live else self._live.last_ms
+        finished = [
+            command
+            for command in self._commands
+            if command.finished and command.started_ms + command.elapsed_ms <= at_ms
+        ]
         for command in finished:
             self._commands.remove(command)
             if not is_news(command):
                 continue
-            kind = {DONE: "good", STATE_REJECTED: "bad"}.get(command.state, "warn")
+            kind = "good" if command.state == DONE else "bad"
             self._notices.append((kind, f"{command.words}: {command.text}"))
 
         notices = self._notices
@@ -285,10 +218,12 @@ class Presenter:
     def do_set(self, key: str, value: str) -> None:
         """Set a key. Both arguments are parsed as user input."""
         self._commands.append(write(self._link, self._live.model, "set", read_key(key), value))
+        self._player.expect_write()
 
     def do_delete(self, key: str) -> None:
         """Delete a key."""
         self._commands.append(write(self._link, self._live.model, "delete", read_key(key)))
+        self._player.expect_write()
 
     def do_fault(self, words: str) -> None:
         """Inject a fault into simulated nodes. `words` describes it, for example "kill 3"."""
@@ -297,6 +232,7 @@ class Presenter:
     def do_set_input(self, node: int, pin: int, value: float) -> None:
         """Set an input of a simulated node: a button (1 pressed, 0 released) or a slider."""
         self._simulated.set_input(node, pin, value)
+        self._player.expect_write()
 
     def do_go(self, at_ms: float) -> None:
         """Seek to `at_ms`, measured from the start of the retained history."""
@@ -306,13 +242,15 @@ class Presenter:
         """Pause or resume playback."""
         self._player.toggle()
 
-    def do_speed(self, steps: int) -> None:
-        self._player.change_speed(steps)
+    def do_pace(self) -> None:
+        """Switch between slow motion and real time."""
+        self._is_paced = not self._is_paced
+        self._player.set_paced(self._is_paced)
 
     def do_live(self) -> None:
         """Leave any lesson and return to the live view."""
         self._lesson = None
-        self._use_player(Player(self._live, live=True))
+        self._use_player(Player(self._live, live=True, is_paced=self._is_paced))
 
     def do_lesson(self, name: str) -> None:
         if name not in LESSONS:
@@ -334,6 +272,40 @@ class Presenter:
         """Play a lesson until its next step."""
         if self._lesson:
             self._lesson.resume()
+
+
+def _places(scene: Scene) -> dict[int, tuple[int, float, float]]:
+    """Return {node id: (its group's number, x, y)}. Both x and y run from 0 to 1 in the group."""
+    places = {}
+    for number, group in enumerate(scene.groups or [list(scene.nodes)]):
+        for node_id, (x, y) in zip(group, ring(len(group)), strict=True):
+            places[node_id] = number, x, y
+    return places
+
+
+def _mark_state(flight: Flight) -> dict:
+    mark = flight.mark
+    label = f"{mark.caption} · {mark.size} B" if mark.caption else ""
+    fields = {"kind": mark.kind, "label": label, "is_broadcast": mark.dst is None}
+    return flight._asdict() | fields | {"mark": mark.number}
+
+
+def _logs(model: Model, scene: Scene, shows: Collection[str]) -> dict:
+    """Return the part of the view state that describes the table of logs."""
+    table = log_table(model, ENTRIES_MAX, shows)
+    has_earlier = any(table.earlier.values())
+    rows = []
+    for head, (node_id, log) in zip(node_heads(scene), table.rows.items(), strict=True):
+        cells = [table.earlier[node_id], *log] if has_earlier else log
+        rows.append((head, [cell._asdict() if cell else None for cell in cells]))
+    indexes = ["", *table.indexes] if has_earlier else list(table.indexes)
+    committed = [index for index in indexes if index == "" or index <= table.commit_index]
+    return {
+        "indexes": indexes,
+        "rows": rows,
+        "committed": len(committed),  # the number of columns before the commit line
+        "copies": table.copies_text,
+    }
 
 
 def _part_state(part: dict) -> dict:

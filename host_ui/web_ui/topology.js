@@ -1,11 +1,11 @@
-// The topology view, which renders a host_ui.model.scene.Scene as the desktop viewer does. Each node is a card
+// The topology view, which renders a host_ui.model.scene.Scene more plainly than the desktop viewer. Each node is a card
 // (card.js) that holds all its labels and controls, so that the space between the cards is free for marks.
-// A mark is the symbol of a radio frame, and travels from the sender's card to the receiver's.
+// A mark is the label of a radio frame, and travels from the sender's card to the receiver's.
 //
 // All lengths are in px. A "box" is a rectangle {x, y, width, height} whose x and y are its centre.
 
 import { Card } from "./card.js";
-import { $, make, rebuildIfChanged } from "./dom.js";
+import { cssColour, make } from "./dom.js";
 
 const CARD_GAP = 24; // the space between two cards, and the largest margin of the view
 const ZOOM_AT_PX = 560; // In a larger view, the cards are magnified.
@@ -17,16 +17,7 @@ const TITLE_EMS = 16; // the width of a group's title, with its margins
 const TITLE_HEIGHT = 28;
 const TITLE_GAP = 20; // the distance from a title's baseline to the top of its ring
 
-const MARK_RADIUS = 9;
-// With Details on, heartbeats crowd the view, so marks are smaller.
-const SMALL_MARK_RADIUS = 5.4;
-const MARK_CLEARANCE = 18; // A mark starts and ends this far outside a card.
-// Marks are offset sideways by this much, so that marks in opposite directions do not overlap.
-const MARK_OFFSET = 6;
-const MARKS_MAX = 150; // While more marks than this are in flight, new marks are dropped.
-const FADE_FROM = 0.75; // A mark begins to fade after this share of its flight.
-// The mark of a broadcast travels only this share of its path, because nobody knows who receives the frame.
-const BROADCAST_SHARE = 0.85;
+const MARK_CLEARANCE = 8; // A mark starts and ends this far outside a card.
 
 const SVG_NAMESPACE = "http://www.w3.org/2000/svg";
 const reducedMotion = matchMedia("(prefers-reduced-motion: reduce)");
@@ -41,21 +32,19 @@ export class TopologyView {
     this.boxes = new Map(); // id of a node or of the client: its box
     this.firstClientId = null; // null until a client has written something
     this.layoutInputs = ""; // everything on which the present layout depends, as JSON
-    this.marksInFlight = 0;
 
     this.background = makeSvg("svg", {}); // links, and the titles and walls of groups
-    this.markLayer = makeSvg("svg", { "aria-hidden": true });
+    this.markLayer = make("div", { className: "marks", ariaHidden: "true" });
     this.client = make("div", { className: "client", hidden: true }, "client");
     root.append(this.background, this.markLayer, this.client);
   }
 
   /** Draw `viewState`. `selectedId` is the id of the selected node, or null. */
   show(viewState, selectedId) {
-    showLegend(viewState.signs);
     this.showCards(viewState.nodes, selectedId);
     this.arrange(viewState);
-    this.launchMarks(viewState);
-    this.placeLessonMarks(viewState);
+    this.showMarks(viewState.marks);
+    this.root.style.setProperty("--glow", viewState.glow);
   }
 
   // Cards.
@@ -140,112 +129,35 @@ export class TopologyView {
 
     for (let group = 1; group < titles.length; group++) {
       const x = group * columnWidth;
-      elements.push(makeLine({ x, y: margin }, { x, y: view.height - margin }, "wall"));
+      const wall = makeLine({ x, y: margin }, { x, y: view.height - margin }, "wall");
+      wall.onclick = () => this.sendCommand("fault", "heal");
+      elements.push(wall);
     }
     this.background.replaceChildren(...elements);
   }
 
   // Marks.
 
-  /** Start the animation of the marks that are new in `viewState`. */
-  launchMarks(viewState) {
-    const { marks, signs, arrow, hop_ms, time } = viewState;
-    const hasDetails = document.body.classList.contains("details");
-    // Slow motion slows the marks down, but fast playback does not speed them up.
-    const speed = Math.min(1, time.speed);
-    const durationMs = hop_ms / speed;
-
-    for (const [signName, from, to, caption, delayMs] of marks) {
-      // A mark whose delay is null, such as a heartbeat, is shown only with Details on.
-      if (!hasDetails && delayMs === null) continue;
-
-      for (const path of this.pathsOf(from, to, viewState)) {
-        if (hasDetails) {
-          const mark = makeMark(signs[signName], arrow, path.angle, SMALL_MARK_RADIUS);
-          this.animate(mark, path, { duration: durationMs });
-        } else {
-          const mark = makeMark(signs[signName], arrow, path.angle, MARK_RADIUS, caption);
-          this.animate(mark, path, { duration: durationMs, delay: delayMs / speed });
-        }
-      }
+  /** Put each mark where the view state says. The presenter's clock moves them, like everything else. */
+  showMarks(marks) {
+    const elements = [];
+    for (const { src, dst, progress, colour, label } of marks) {
+      const [start, end] = [this.boxes.get(src), this.boxes.get(dst)];
+      if (!start || !end) continue;
+      // If the user prefers reduced motion, the mark stands still halfway.
+      const { x, y } = pointBetween(start, end, reducedMotion.matches ? 0.5 : progress);
+      const style = `translate: ${x}px ${y}px; background: ${cssColour(colour)}`;
+      elements.push(make("div", { className: "mark", style }, label));
     }
+    if (elements.length || this.markLayer.firstChild) this.markLayer.replaceChildren(...elements);
   }
-
-  /** Draw the marks of a lesson. They are not animated here, because each view state gives their positions. */
-  placeLessonMarks(viewState) {
-    const { lesson, signs, arrow } = viewState;
-    // In a lesson, remove all earlier marks. Outside a lesson, remove only those that a lesson has left behind.
-    const oldMarks = this.markLayer.querySelectorAll(lesson ? ".traveller" : ".placed");
-    for (const mark of oldMarks) mark.remove();
-    if (!lesson) return;
-
-    for (const [signName, from, to, progress] of lesson.in_flight) {
-      for (const path of this.pathsOf(from, to, viewState)) {
-        const mark = makeMark(signs[signName], arrow, path.angle, MARK_RADIUS);
-        mark.classList.add("placed");
-        mark.style.transform = path.transformAt(progress);
-        this.markLayer.append(mark);
-      }
-    }
-  }
-
-  /** Return a Path to each visible receiver of a frame. `from` and `to` are ids; `to` is null for a broadcast. */
-  pathsOf(from, to, viewState) {
-    const start = this.boxOf(from);
-    if (!start) return [];
-
-    const isBroadcast = to === null;
-    const receivers = isBroadcast ? reachableFrom(from, viewState) : [to];
-    const paths = [];
-    for (const receiver of receivers) {
-      const end = this.boxOf(receiver);
-      if (end && end !== start) paths.push(new Path(start, end, isBroadcast));
-    }
-    return paths;
-  }
-
-  /** Return the box of a node or client, or undefined if it is not shown. All clients share one box. */
-  boxOf(id) {
-    const isClient = this.firstClientId !== null && id >= this.firstClientId;
-    return this.boxes.get(isClient ? this.firstClientId : id);
-  }
-
-  /** Move `mark` along `path`, and then remove it. `timing` is {duration, delay}, in ms. */
-  animate(mark, path, timing) {
-    if (this.marksInFlight > MARKS_MAX || document.hidden) return;
-
-    // The mark is invisible until its delay has passed.
-    mark.style.opacity = 0;
-    this.markLayer.append(mark);
-    this.marksInFlight += 1;
-
-    const keyframes = [
-      { opacity: 1, transform: path.transformAt(0) },
-      { opacity: 1, offset: FADE_FROM },
-      { opacity: 0, transform: path.transformAt(1) },
-    ];
-    const removeMark = () => {
-      this.marksInFlight -= 1;
-      mark.remove();
-    };
-    const animation = mark.animate(keyframes, timing);
-    animation.onfinish = removeMark;
-    animation.oncancel = removeMark;
-  }
-}
-
-/** Return the ids of the running nodes that no partition separates from `sender`. */
-function reachableFrom(sender, { nodes, groups }) {
-  const running = nodes.filter((node) => node.style !== "gone");
-  const isOnSameSide = (id) => groups.every((group) => group.includes(sender) === group.includes(id));
-  return running.map((node) => node.node_id).filter(isOnSameSide);
 }
 
 // Geometry.
 
 /** The geometry of the view. Each group of a partition has a column, in which its cards form a ring.
  *
- * `view` and each of `cardSizes` is a {width, height}. `places` has the `SceneNode.place` of each node.
+ * `view` and each of `cardSizes` is a {width, height}. `places` has the `place` of each node.
  * Without a partition, `groupCount` is 0, and all cards form one ring. */
 class Layout {
   constructor(view, cardSizes, places, groupCount) {
@@ -319,44 +231,14 @@ function overlaps(box, otherBox) {
   return overlapsInX && overlapsInY;
 }
 
-/** The path of a mark: the part of the line between the centres of two boxes that lies outside both boxes. */
-class Path {
-  constructor(start, end, isBroadcast) {
-    this.start = start;
-    this.end = end;
-    this.isBroadcast = isBroadcast;
-    this.dx = end.x - start.x;
-    this.dy = end.y - start.y;
-    this.angle = Math.atan2(this.dy, this.dx);
-  }
-
-  /** Return the CSS transform of a mark whose flight is at `progress`, from 0 to 1. */
-  transformAt(progress) {
-    // If the user prefers reduced motion, the mark stands still halfway.
-    if (reducedMotion.matches) progress = 0.5;
-    if (this.isBroadcast) progress *= BROADCAST_SHARE;
-
-    const firstShare = this.shareInside(this.start);
-    const lastShare = 1 - this.shareInside(this.end);
-    const share = firstShare + progress * (lastShare - firstShare);
-
-    const offset = sideways(this.angle, MARK_OFFSET);
-    const x = this.start.x + share * this.dx + offset.x;
-    const y = this.start.y + share * this.dy + offset.y;
-    return `translate(${x}px, ${y}px)`;
-  }
-
-  /** Return the share of the line that lies within `box` and its clearance, but at most half of the line. */
-  shareInside(box) {
-    const untilSide = (box.width / 2 + MARK_CLEARANCE) / Math.abs(this.dx);
-    const untilTopOrBottom = (box.height / 2 + MARK_CLEARANCE) / Math.abs(this.dy);
-    return Math.min(untilSide, untilTopOrBottom, 0.5);
-  }
-}
-
-/** Return the vector of `length` that is perpendicular to the direction `angle`, in radians. */
-function sideways(angle, length) {
-  return { x: -Math.sin(angle) * length, y: Math.cos(angle) * length };
+/** Return the point at `progress`, from 0 to 1, on the way from the edge of one box to the edge of another. */
+function pointBetween(start, end, progress) {
+  const [dx, dy] = [end.x - start.x, end.y - start.y];
+  const shareInside = ({ width, height }) =>
+    Math.min((width / 2 + MARK_CLEARANCE) / Math.abs(dx), (height / 2 + MARK_CLEARANCE) / Math.abs(dy), 0.5);
+  const first = shareInside(start);
+  const share = first + progress * (1 - shareInside(end) - first);
+  return { x: start.x + share * dx, y: start.y + share * dy };
 }
 
 // SVG elements.
@@ -370,34 +252,4 @@ function makeSvg(tag, attributes, ...children) {
 
 function makeLine(from, to, className = "") {
   return makeSvg("line", { x1: from.x, y1: from.y, x2: to.x, y2: to.y, class: className });
-}
-
-/** Create the shape of a host_ui.model.style.Sign, with a radius of about 1. */
-function makeSign([colour, corners, isHollow]) {
-  const style = isHollow ? `fill: none; stroke: ${colour}; stroke-width: .45` : `fill: ${colour}`;
-  if (corners.length) return makeSvg("polygon", { points: corners.join(" "), class: "mark", style });
-  return makeSvg("circle", { r: 0.8, class: "mark", style });
-}
-
-/** Create a mark: a sign, an arrow (host_ui.model.style.ARROW) in the direction `angle`, and a caption. */
-function makeMark(sign, arrow, angle, radius, caption = "") {
-  const degrees = (angle * 180) / Math.PI;
-  const arrowLines = arrow.map((points) => makeSvg("polyline", { points: points.join(" ") }));
-  const rotatedArrow = makeSvg("g", { class: "arrow", transform: `rotate(${degrees})` }, ...arrowLines);
-  const symbol = makeSvg("g", { transform: `scale(${radius})` }, rotatedArrow, makeSign(sign));
-
-  // The caption begins beside the symbol, and extends away from it.
-  const { x, y } = sideways(angle, 2 * radius);
-  const anchor = x < 0 ? "end" : "start";
-  const text = makeSvg("text", { x, y, class: "caption", style: `text-anchor: ${anchor}` }, caption);
-  return makeSvg("g", { class: "traveller" }, symbol, text);
-}
-
-function showLegend(signs) {
-  rebuildIfChanged($("legend"), signs, () => Object.entries(signs).map(makeLegendItem));
-}
-
-function makeLegendItem([name, sign]) {
-  const icon = makeSvg("svg", { viewBox: "-1.5 -1.5 3 3" }, makeSign(sign));
-  return make("span", {}, icon, name);
 }

@@ -6,16 +6,17 @@ import pathlib
 import time
 from collections.abc import Callable, Iterator
 
-from PyQt6.QtCore import Qt
+from PyQt6.QtCore import QPointF, Qt
 from PyQt6.QtTest import QTest
 from PyQt6.QtWidgets import QApplication
 
 from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.link import Link
+from raftnow.host_ui.model import marks
 from raftnow.host_ui.model.examples import FIRST
-from raftnow.host_ui.model.journeys import HOP_MS
+from raftnow.host_ui.model.player import LOOKAHEAD_MS
 from raftnow.host_ui.viewer import qt, theme
-from raftnow.host_ui.viewer.window import FRAME_MS, Window
+from raftnow.host_ui.viewer.window import Window
 from raftnow.tools.build import DATA, ROOT
 from raftnow.tools.demo.demo import Demo
 from raftnow.tools.sim.scenario.scenario import run_scenario
@@ -25,41 +26,47 @@ FOLDER = ROOT / "docs" / "screenshots"
 SIZE = 1366, 768  # the screen of a small laptop
 HOUSE = ROOT / "examples" / "house.py"
 LESSON = "one_write"
+SEED = 7
 WAIT_MS = 20000
 STEP_MS = 30  # the simulated time between two repaints
-_BUTTON_PIN = 0
 
 
 def take(folder: pathlib.Path) -> None:
     """Save all screenshots in `folder`. Raises UserError."""
     with window_of() as (_, window):
         wait_until_calm(window)
-        press(window)
-        wait_until_calm(window)
-        press(window)
-        # After this pause, the entry is on its way to the followers.
-        pause(round(1.3 * HOP_MS))
+        press_button(window, a_follower(window))
+        wait_for_mark(window, marks.ENTRY)
         save(window, folder / "demo.png")
-        kill_leader(window)
-        photograph(window, folder / "leader-died.png")
+        wait_until_calm(window)
+
+        leader = qt.not_null(window.model.leader())
+        click(window, window.topology.switch_of(leader).center())
+        wait_for_mark(window, marks.VOTE, progress=0.75)
+        save(window, folder / "leader-died.png")
+        wait_until_calm(window)
+
+        click(window, window.topology.switch_of(leader).center())
+        wait_until_calm(window)
         partition_cluster(window)
-        photograph(window, folder / "split.png")
+        save(window, folder / "split.png")
 
     with window_of(app={HOUSE.stem: HOUSE.read_bytes()}) as (_, window):
-        window.docks.show("plot")
-        window.docks.docks["logs"].hide()
+        window.commands.by_name["details"].trigger()
+        window.panels.show("plot")
         write(window, "door", "open")
         write(window, "goal", 23)
         # Wait until all five nodes show that the coldest room has reached the goal.
-        wait(lambda: cells_of(window, "room 3") == ["23"] * 5, "the coldest room")
+        wait(window, lambda: cells_of(window, "room 3") == ["23"] * 5, "the coldest room")
         window.panels.plot.choose("room 3")
-        photograph(window, folder / "map.png")
+        pause(window, 500)
+        save(window, folder / "map.png")
 
     take_lesson(folder / "lesson.png")
 
 
 @functools.cache
-def _start_qt() -> QApplication:
+def start_qt() -> QApplication:
     """Return the Qt application. The cache keeps it from being garbage-collected."""
     application = qt.application() if QApplication.instance() else QApplication(["raftnow demo"])
     application.setStyle("Fusion")
@@ -68,20 +75,17 @@ def _start_qt() -> QApplication:
 
 def take_lesson(path: pathlib.Path) -> None:
     """Save a screenshot of the first lesson, at the step that shows the commit."""
-    _start_qt()
-    window = Window(None, "", theme.DARK, replay=run_scenario(LESSON), lesson=LESSON)
-    lesson = qt.not_null(window.lesson).lesson
-    window.resize(*SIZE)
-    window.show()
-    # Step through the lesson until its text reaches the commit.
-    while "result is in flight" not in lesson.text[1]:
-        if lesson.asks:
-            lesson.guess("Yes")
-        else:
-            lesson.resume()
-        wait(lambda: not window.player.playing, "the next step")
-    photograph(window, path)
-    window.close()
+    with window_of() as (_, window):
+        window.lessons.actions()[0].trigger()
+        lesson = qt.not_null(window.lesson).lesson
+        while "result is in flight" not in lesson.text[1]:
+            if lesson.asks:
+                lesson.guess("Yes")
+            else:
+                lesson.resume()
+            wait(window, lambda: not window.player.playing, "the next step")
+        pause(window, 300)
+        save(window, path)
 
 
 @contextlib.contextmanager
@@ -89,45 +93,30 @@ def window_of(
     look: theme.Theme = theme.DARK,
     size: tuple[int, int] = SIZE,
     app: dict[str, bytes] | None = None,
+    nodes: int = 5,
+    example: str = FIRST,
 ) -> Iterator[tuple[Demo, Window]]:
     """Run the demo and a viewer window. Wait for a leader before the `with` block starts.
 
-    The nodes run `app`, or else the demo's first example. Time is simulated, and passes only in
-    `pause` and `wait`.
+    The nodes run `app`, or else `example`. Simulated time passes only in `pause` and `wait`.
     """
-    _start_qt()
+    start_qt()
     with demos_in_simulated_time():
-        yield from _open_window(look, size, app)
-
-
-def _open_window(
-    look: theme.Theme, size: tuple[int, int], app: dict[str, bytes] | None
-) -> Iterator[tuple[Demo, Window]]:
-    """Yield the demo and its window once, as the body of `window_of`."""
-    demo = Demo(app=app, file=DATA / "screenshots" / "cluster.toml", awaits_client=True)
-    if app is None:
-        demo.live.run_example(FIRST)
-    with demo, Link.to(demo.cluster) as link:
-        window = Window(link, "raftnow demo", look, offers_examples=True, run_scenario=run_scenario)
-        window.resize(*size)
-        window.show()
-        window.activateWindow()
-        wait(lambda: window.model.leader() is not None, "a leader")
-        wait(lambda: len(window.model.node_ids()) == len(demo.cluster.nodes), "all nodes")
-        # A caller's `app` may never write a key, so wait for keys only with the default app.
-        wait(lambda: app or window.model.keys(), "the first values")
-        yield demo, window
-        window.close()
-
-
-def photograph(window: Window, path: pathlib.Path) -> None:
-    """Save a screenshot of the viewer once it has painted the latest state."""
-    # The labels appear only after a few more repaints.
-    frames_before = window.topology.painted
-    wait(lambda: window.topology.painted > frames_before + 15, "the newest state")
-    # Let the animation of the last write finish.
-    pause(4 * HOP_MS)
-    save(window, path)
+        file = DATA / "screenshots" / "cluster.toml"
+        demo = Demo(nodes, app=app, seed=SEED, file=file, awaits_client=True)
+        if app is None:
+            demo.live.run_example(example)
+        with demo, Link.to(demo.cluster) as link:
+            title = "raftnow demo"
+            window = Window(link, title, look, offers_examples=True, run_scenario=run_scenario)
+            window.resize(*size)
+            window.show()
+            window.activateWindow()
+            wait(window, lambda: window.model.leader() is not None, "a leader")
+            # A caller's `app` may never write a key.
+            wait(window, lambda: app or window.model.keys(), "the first values")
+            yield demo, window
+            window.close()
 
 
 def save(window: Window, path: pathlib.Path) -> None:
@@ -136,109 +125,88 @@ def save(window: Window, path: pathlib.Path) -> None:
         raise UserError(f"could not save {path}")
 
 
-def pause(ms: int) -> None:
-    """Let the viewer run for `ms`."""
+def pause(window: Window, ms: int) -> None:
+    """Let the viewer run for `ms` of simulated time."""
     for _ in range(ms // STEP_MS):
         time.sleep(STEP_MS / 1000)
-        # The sleep advanced simulated time. The viewer's timer needs real time to pass as well.
-        # Pyright objects only because PyQt's stubs declare QTest's functions as methods.
-        QTest.qWait(FRAME_MS + 5)  # pyright: ignore[reportCallIssue]
+        window.tick()
+        QApplication.processEvents()
 
 
-def wait_until_calm(window: Window) -> None:
-    """Let the viewer run until its animation shows no radio frame in flight."""
-    pause(HOP_MS)
-    wait(lambda: not any(window.topology.marks_in_flight()), "the last mark")
-
-
-def wait(condition: Callable[[], object], what: str) -> None:
+def wait(window: Window, condition: Callable[[], object], what: str) -> None:
     """Let the viewer run until `condition()`."""
     for _ in range(WAIT_MS // STEP_MS):
         if condition():
             return
-        pause(STEP_MS)
+        pause(window, STEP_MS)
     raise UserError(f"the demo took too long: waited for {what}. Try again")
 
 
-def click_button(window: Window, node: int) -> None:
-    """Press and release the button of `node`."""
-    window.topology.touched.emit(node, _BUTTON_PIN, 1)
-    window.topology.touched.emit(node, _BUTTON_PIN, 0)
+def wait_until_calm(window: Window) -> None:
+    """Let the viewer run until it has shown all that has happened so far, and has caught up."""
+    pause(window, 3 * LOOKAHEAD_MS)
+    wait(window, lambda: window.player.lag_ms <= LOOKAHEAD_MS, "the last mark")
 
 
-def press(window: Window) -> None:
-    """Press the button of a follower, and wait until the store of the leader has changed."""
-    model = window.model
-    leader = model.nodes[qt.not_null(model.leader())]
-    before = qt.not_null(leader.store).values
-    node = max(set(model.followers()) - {leader.node_id})
-    click_button(window, node)
-    wait(lambda: qt.not_null(leader.store).values != before, "the lamps")
+def wait_for_mark(window: Window, kind: str, progress: float = 0.5) -> None:
+    """Let the viewer run until a mark of this `kind` has made `progress`."""
+
+    def is_there() -> bool:
+        flights = window.topology.scene.flights
+        return any(one.mark.kind == kind and one.progress >= progress for one in flights)
+
+    wait(window, is_there, f"a mark of the kind '{kind}'")
+
+
+def click(window: Window, point: QPointF) -> None:
+    """Click a point of the topology view."""
+    # Pyright objects only because PyQt's stubs declare QTest's functions as methods.
+    QTest.mouseClick(window.topology, Qt.MouseButton.LeftButton, pos=point.toPoint())  # pyright: ignore[reportCallIssue]
+
+
+def press_button(window: Window, node: int) -> None:
+    """Click the first part of `node`, which is its button."""
+    click(
+        window, next(area.box for area in window.topology.parts.areas if area.node == node).center()
+    )
+
+
+def a_follower(window: Window) -> int:
+    """Return the follower whose card is farthest from the leader's."""
+    boxes = window.topology.boxes
+    leader = boxes[qt.not_null(window.model.leader())].center()
+    return max(
+        window.model.followers(), key=lambda n: (boxes[n].center() - leader).manhattanLength()
+    )
 
 
 def write(window: Window, key: str, value: object) -> None:
-    """Use the viewer's form to write at a follower. Wait until all reachable nodes show `value`."""
+    """Use the viewer's form to write at a follower. Wait until all nodes show `value`."""
     form = qt.not_null(window.panels.form)
-    model = window.model
     window.commands.by_name["write"].trigger()
-    reachable = [
-        node for node in model.node_ids() if not window.topology.is_gone(model.nodes[node])
-    ]
-    follower = next(node for node in reachable if node != model.leader())
-
-    for field, text in ((form.node, follower), (form.key, key), (form.value, value)):
-        QTest.mouseClick(field, Qt.MouseButton.LeftButton)  # pyright: ignore[reportCallIssue]
+    for field, text in ((form.node, a_follower(window)), (form.key, key), (form.value, value)):
         field.clear()
         QTest.keyClicks(field, str(text))  # pyright: ignore[reportCallIssue]
     QTest.keyClick(form.value, Qt.Key.Key_Return)  # pyright: ignore[reportCallIssue]
-
-    wait(lambda: qt.not_null(form.command).finished, "the result")
-    # If the form offers to retry the write, retry once.
-    if form.retry_button.isVisible():
-        form.retry_button.click()
-        wait(lambda: qt.not_null(form.command).finished, "the second result")
-    command = qt.not_null(form.command)
-    if command.state != "committed":
-        raise UserError(command.text)
-
-    columns = [model.node_ids().index(node) for node in reachable]
-
-    def is_shown_everywhere() -> bool:
-        cells = cells_of(window, key)
-        return all(cells[column] == str(value) for column in columns)
-
-    wait(is_shown_everywhere, "all columns")
-    pause(1200)
-
-
-def kill_leader(window: Window) -> None:
-    """Switch off the leader, wait for the next one, and write again."""
-    leader = window.model.leader()
-    window.faults.inject(f"kill {leader}")
-    wait(lambda: window.model.leader() not in (None, leader), "the next leader")
-    pause(1000)
-    press(window)
+    wait(window, lambda: set(cells_of(window, key)) == {str(value)}, "all columns")
+    wait(window, lambda: "committed" in form.result.text(), "the result")
 
 
 def partition_cluster(window: Window) -> None:
-    """Restart the dead node, then partition the cluster with the leader in the minority."""
-    model = window.model
-    dead = next(node_id for node_id, node in model.nodes.items() if window.topology.is_gone(node))
-    window.faults.inject(f"start {dead}")
-    wait(lambda: model.nodes[dead].role_name == "follower", "the dead node")
-    leader = model.leader()
-    companion, *majority = (str(node_id) for node_id in model.node_ids() if node_id != leader)
-    window.faults.inject(f"partition {leader} {companion} / {' '.join(majority)}")
-    wait(lambda: model.leader() not in (None, leader), "the next leader")
-    pause(1000)
-    # This button press switches only the lamps of the majority.
-    press(window)
+    """Put the leader into a minority, and then press a button on the other side."""
+    leader = qt.not_null(window.model.leader())
+    companion, *majority = (node for node in window.model.node_ids() if node != leader)
+    window.faults.partition(sorted([leader, companion]), majority)
+    wait(window, lambda: window.model.leader() in majority, "the next leader")
+    wait_until_calm(window)
+    press_button(window, a_follower(window))
+    wait_until_calm(window)
+    pause(window, 1500)
 
 
-def cells_of(window: Window, key: str) -> list[str | None]:
-    """Return each node's value of `key` as the store table shows it, or None for no cell."""
+def cells_of(window: Window, key: str) -> list[str]:
+    """Return each node's value of `key` as the store table shows it."""
     keys = window.model.keys()
-    # For an unknown key, use row -1, in which Qt finds no cells.
-    row = keys.index(str(key)) if str(key) in keys else -1
-    items = [window.panels.store.item(row, column) for column in range(len(window.model.nodes))]
-    return [item.text() if item else None for item in items]
+    lines = window.panels.store.lines
+    row = keys.index(str(key)) if str(key) in keys else len(lines)
+    return [cell.text for cell in lines[row].cells] if row < len(lines) else []

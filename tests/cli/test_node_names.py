@@ -6,7 +6,8 @@ from raftnow.host_ui.client.cluster_config import BoardEntry, ClusterConfig, Clu
 from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.model import observe
 from raftnow.host_ui.model.model import Model
-from raftnow.host_ui.model.scene import SceneBuilder
+from raftnow.host_ui.model.player import Moment
+from raftnow.host_ui.model.scene import scene_of
 from raftnow.tools.cluster import radio, status
 from tests.support.cli import output_of
 from tests.support.demo_cluster import DemoCluster
@@ -34,7 +35,7 @@ def test_status_radio_and_the_views_show_names():
         with Link.to(demo.cluster, lambda received: observe.apply_frame(model, received)) as link:
             # Collect frames for two seconds, then build the scene that the viewers draw.
             link.run(lambda: False, 2)
-            scene = SceneBuilder().show(model, link.now_ms())
+            scene = scene_of(Moment(model, link.now_ms()))
 
     assert [node.title.split(" (")[0] for node in scene.nodes.values()] == NAMES
     assert scene.nodes[3].word.endswith("via shed")

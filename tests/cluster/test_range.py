@@ -4,10 +4,10 @@ import importlib
 
 import pytest
 
-from raftnow.host_ui.model.events import Mark
-from raftnow.host_ui.model.scene import GONE, SceneBuilder, route_marks
+from raftnow.host_ui.model.marks import Mark
+from raftnow.host_ui.model.player import Moment
+from raftnow.host_ui.model.scene import GONE, scene_of
 from raftnow.host_ui.model.watch import Watch
-from raftnow.raft.message import ACK, APPEND
 from raftnow.tools.cluster import radio, status
 from raftnow.tools.sim.scenario.recorder import Recorder
 from tests.support.cli import run_cli
@@ -53,7 +53,7 @@ def test_topology_view_crosses_out_a_silent_node_only_if_the_leader_misses_it_to
             for _ in range(20 * seconds):
                 demo.sleep(0.05)
                 watching.poll()
-            return SceneBuilder().show(watching.live.model, demo.world.now_ms).nodes
+            return scene_of(Moment(watching.live.model, demo.world.now_ms)).nodes
 
         nodes_after(1)  # Let the host see all four nodes first.
         # The host stops hearing nodes 3 and 4, but only node 4 is really off.
@@ -100,17 +100,18 @@ def test_topology_view_shows_each_hop():
     model = Recorder(world).live.model
     world.links.row()
     world.run(1500)
-    assert SceneBuilder().show(model, world.now_ms).nodes[3].word == "follower via node 2"
+    assert scene_of(Moment(model, world.now_ms)).nodes[3].word == "follower via node 2"
+
+    def hops(src, dst):
+        mark = Mark(1, 0, src, dst, seq=1, term=1, size=40)
+        scenes = [scene_of(Moment(model, world.now_ms, [(mark, at)])) for at in (0.25, 0.75)]
+        return [[(flight.src, flight.dst) for flight in scene.flights] for scene in scenes]
 
     # The leader broadcasts an entry, and node 3 acknowledges it.
-    marks = [
-        Mark(0, APPEND, src=1, dst=None, seq=1, term=1, is_notable=True),
-        Mark(0, ACK, src=3, dst=1, seq=1, term=1, is_notable=True),
-    ]
-    hops = [(mark.src, mark.dst) for mark in route_marks(marks, model)]
-    assert hops == [(1, 2), (2, 3), (3, 2), (2, 1)]
+    assert hops(1, None) == [[(1, 2)], [(1, 2), (2, 3)]]
+    assert hops(3, 1) == [[(3, 2)], [(2, 1)]]
 
     # Once node 3 has a direct link again, the marks are no longer split into hops.
     world.links.heal()
     world.run(9000)
-    assert list(route_marks(marks, model)) == marks
+    assert hops(3, 1) == [[(3, 1)], [(3, 1)]]

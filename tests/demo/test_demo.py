@@ -6,7 +6,6 @@ import pytest
 
 from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.client.simulation_control import SimulationControl
-from raftnow.host_ui.model.active_faults import active_faults
 from raftnow.host_ui.model.watch import Watch
 from raftnow.host_ui.web_ui.presenter import Presenter
 from raftnow.tools.build import ROOT
@@ -32,10 +31,10 @@ def test_action_is_not_lost_because_another_client_has_just_left(demo):
         link.wait_leader(WAIT_S)
         with Link.to(demo.cluster) as other:
             other.wait_leader(WAIT_S)
-        SimulationControl(link).run_at(0.5)
+        SimulationControl(link).kill(2)
         link.run(lambda: False, 0.2)  # Give the action 0.2 s to arrive.
 
-        assert demo.live.speed == 0.5
+        assert not demo.world.nodes[2].has_power
 
 
 @pytest.mark.parametrize(
@@ -70,21 +69,18 @@ def test_second_demo_needs_another_port_and_gets_its_own_cluster_file(demo):
 
 
 def test_cli_controls_power_even_if_all_nodes_are_off(demo):
-    """`simulated.state.nodes` maps a node to its hardware parts, or to None while it is off."""
     with Link.to(demo.cluster) as link:
         simulated = SimulationControl(link)
         first = link.wait_leader(WAIT_S)
         assert "power" in output_of("fault", "kill", "leader", on=demo)
-        assert link.run(lambda: simulated.state.nodes[first] is None, WAIT_S)
+        assert link.run(lambda: not simulated.state.power[first], WAIT_S)
         assert link.wait_leader(WAIT_S, other_than=first) != first
 
         # Switch the other two nodes off as well. The command line can still start a node.
         for node in {1, 2, 3} - {first}:
             output_of("fault", "kill", str(node), on=demo)
         assert "powered on" in output_of("fault", "start", str(first), on=demo)
-        assert link.run(lambda: simulated.state.nodes[first], WAIT_S)
-        lit_lamp = {"kind": "lamp", "pin": 2, "name": "", "level": 1}
-        assert simulated.state.nodes[first] == [lit_lamp]
+        assert link.run(lambda: simulated.state.power[first], WAIT_S)
         assert "already on" in output_of("fault", "start", str(first), on=demo)
         assert "there is no node 9" in output_of("fault", "kill", "9", on=demo, code=1)
 
@@ -99,33 +95,24 @@ def test_cli_does_not_claim_a_power_cut_if_its_request_was_lost(demo, monkeypatc
     assert "may or may not" in output_of("fault", "kill", "1", on=demo, code=1)
 
 
-def test_heal_ends_the_faults_of_other_clients_and_their_views_show_that(demo):
+def test_heal_also_ends_a_partition_of_the_simulated_radio(demo):
     with Watch(demo.cluster) as watching:
-        link = watching.link
         model = watching.live.model
-        presenter = Presenter(link, watching.live, run_scenario)
 
-        def wait(condition):
-            def holds_after_a_refresh():
-                watching.poll()
-                presenter.view_state()
-                return condition()
+        def poll():
+            time.sleep(0.02)
+            watching.poll()
 
-            wait_until(holds_after_a_refresh)
+        def wait_for_followers(nodes):
+            wait_until(lambda: model.followers() == nodes, step=poll)
 
         # `followers()` includes the leader.
-        wait(lambda: len(model.followers()) == 3)
-        # Cause two faults: cut node 1 off, and have this viewer mute node 2.
-        SimulationControl(link).part([[1], [2, 3]])
-        presenter.execute("fault", "mute 2 1%")
-        wait(lambda: model.followers() == [2, 3] and active_faults(model, link.now_ms()))
+        wait_for_followers([1, 2, 3])
+        SimulationControl(watching.link).part([[1], [2, 3]])
+        wait_for_followers([2, 3])
 
-        # The last check asks which faults are active at `before_heal_ms`. If it used the current
-        # time, an expired mute would look like a healed one.
-        before_heal_ms = link.now_ms()
-        # The command line is another client. Its `heal` must end both faults in this viewer too.
         output_of("fault", "heal", on=demo)
-        wait(lambda: len(model.followers()) == 3 and not active_faults(model, before_heal_ms))
+        wait_for_followers([1, 2, 3])
 
 
 def test_fan_of_the_tutorial_has_no_sliders(tmp_path):
@@ -142,9 +129,14 @@ def test_page_reports_a_rejected_fault(demo):
         link.wait_leader(WAIT_S)
         presenter.execute("fault", "transfer 9")
 
-        assert link.run(link.client.finished, WAIT_S)
-        [(severity, _)] = presenter.view_state()["notices"]
-        assert severity in ("bad", "warn")
+        def refresh():
+            time.sleep(0.02)
+            watching.poll()
+            notices.extend(presenter.view_state()["notices"])
+
+        notices = []
+        wait_until(lambda: notices, step=refresh)
+        assert [severity for severity, _ in notices] == ["bad"]
 
 
 @pytest.mark.parametrize(("alive_count", "prefix"), [(3, "all nodes"), (2, "nodes 1, 2")])
@@ -168,7 +160,7 @@ def test_identical_output_is_merged(demo, alive_count, prefix):
         wait_until(lambda: watching.live.output.count >= 5, step=poll)
         shown = [event.text for event in watching.live.model.events if event.kind == "note"]
 
-    assert [line.partition(f"  {prefix}: ")[2] for line in shown[:5]] == [
+    assert [line.partition(f"{prefix}: ")[2] for line in shown[:5]] == [
         "hello",
         "Traceback (most recent call last):",
         '  File "app.py", line 2',
@@ -189,41 +181,10 @@ def test_simulation_controls_require_the_secret(demo):
         assert intruder.client.subscription.state is None
 
     # The intruder's request had no effect: every node is on, and none has restarted.
-    # (The `parts` of a node are None while it is off.)
     with Link.to(demo.cluster) as link:
         assert link.run(lambda: link.client.subscription.state, WAIT_S)
-        assert all(parts is not None for parts in link.client.subscription.state.nodes.values())
+        assert all(link.client.subscription.state.power.values())
     assert [node.boots for node in demo.world.nodes.values()] == boots
-
-
-@pytest.mark.slow
-def test_client_waits_while_simulated_time_is_stopped(demo):
-    """In slow motion or while the nodes are paused, a client must not report them as silent."""
-    with Link.to(demo.cluster) as link:
-        simulated = SimulationControl(link)
-        client = link.client
-        leader = link.wait_leader(WAIT_S)
-        simulated.run_at(0)
-        assert link.run(lambda: simulated.state.speed == 0, WAIT_S)
-
-        # Three real seconds pass. The client's clock stands still, so nothing times out.
-        link.poll()
-        since_ms = link.now_ms()
-        command = client.set(None, 0, 7, since_ms)
-        end = time.monotonic() + 3
-        while time.monotonic() < end:
-            link.poll()
-            time.sleep(0.02)
-        assert link.now_ms() - since_ms < 100
-        assert not command.finished
-        assert link.leader() == leader
-
-        # The simulation resumes in slow motion, and the waiting command commits.
-        simulated.run_at(0.2)
-        assert link.run(lambda: command.finished, 2)
-        assert command.state == "committed"
-        assert not client.codec.drops["tag"]  # No frame has failed authentication.
-        assert link.leader() == leader
 
 
 @pytest.mark.slow
@@ -234,10 +195,9 @@ def test_app_is_deployed_by_radio_and_a_faulty_one_is_rolled_back(demo, tmp_path
     bad.write_text("async def main(cluster):\n  nix\n")
     assert "node 3  lamp.py" in output_of("app", "push", str(lamp), on=demo)
 
-    with Link.to(demo.cluster) as link:
-        assert link.run(lambda: link.client.subscription.state, WAIT_S)
-        lit = [{"kind": "lamp", "pin": 4, "name": "", "level": 1}]
-        assert link.client.subscription.state.nodes == {1: lit, 2: lit, 3: lit}
+    lit = [{"kind": "lamp", "pin": 4, "name": "", "level": 1}]
+    assert [node.parts() for node in demo.world.nodes.values()] == [lit] * 3
+
     # The faulty app fails, so the nodes go back to lamp.py.
     assert "bad.py line 2: NameError" in output_of("app", "push", bad, on=demo, code=1)
     assert "node 3  lamp.py" in output_of("app", on=demo)
@@ -250,8 +210,7 @@ def test_partition_with_a_dead_node_reports_each_node(demo):
         assert link.run(lambda: simulated and len(link.client.nodes) == 3, WAIT_S)
 
         simulated.kill(3)
-        # A node's entry is None while its power is off.
-        assert link.run(lambda: simulated.state.nodes[3] is None, WAIT_S)
+        assert link.run(lambda: not simulated.state.power[3], WAIT_S)
 
     output = output_of("fault", "partition", "1", "/", "2", "3", on=demo, code=1)
     assert output.splitlines() == [

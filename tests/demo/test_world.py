@@ -67,15 +67,6 @@ def test_clock_follows_the_caller_without_catching_up_after_a_gap():
     live.advance(500)
     assert world.now_ms == pytest.approx(20 + STEP_MAX_MS)
 
-    # At half speed, 20 ms on the caller's clock advance the simulation by 10 ms.
-    live.run_at(0.5)
-    live.advance(500.02)
-    assert world.now_ms == pytest.approx(30 + STEP_MAX_MS)
-
-    live.run_at(0)
-    live.advance(500.04)
-    assert world.now_ms == pytest.approx(30 + STEP_MAX_MS)
-
 
 def test_node_restarts_after_a_timed_kill():
     world, _ = live_world()
@@ -148,7 +139,7 @@ def test_each_example_starts_in_place_of_the_first_one(name):
     for node in world.nodes.values():
         runs_an_app = node.platform.chip is not None
         assert runs_an_app == (name != NO_APP)
-    assert all(part["name"] for parts in live.parts().values() for part in parts)
+    assert all(part["name"] for node in world.nodes.values() for part in node.parts())
     # The store has only the keys of the new example. So "lamp" exists only if that example is
     # FIRST, and "0" only if it is NO_APP.
     for store in world.stores().values():
@@ -203,7 +194,7 @@ def test_parts_are_named_after_the_variables_of_the_app():
     world = live.world
     world.own_app = {"app": NAMES_ITS_PARTS}
     world.run(500)
-    captions = [caption_of(part) for part in live.parts()[1]]
+    captions = [caption_of(part) for part in world.nodes[1].parts()]
 
     assert captions == ["button", "lamp", "heater", "fan", "pin 12", "knob"]
     assert not live.example

@@ -2,17 +2,18 @@
 
 from raftnow.firmware.frame_types import STATUS
 from raftnow.host_ui.client.client import ReceivedFrame
-from raftnow.host_ui.model import observe
-from raftnow.host_ui.model.model import Model
+from raftnow.host_ui.model.timeline import Live
 from raftnow.raft.message import APPEND, EVERYONE, FIRST_CLIENT_ID, FOLLOWER
 from tests.portable.network import make_message, store_with
+from tests.support.random_recording import CLUSTER
 
 
 class FrameSource:
     """A source of arbitrary frames, which the model receives in call order."""
 
     def __init__(self):
-        self.model = Model()
+        self.live = Live(CLUSTER, 0)
+        self.model = self.live.model
         self.now_ms = 1000
         self.seq = {}
 
@@ -25,7 +26,7 @@ class FrameSource:
         received = ReceivedFrame(
             self.now_ms, b"", message, ticks_ms=1, rssi=-50, mac=b"\2\0\0\0\0\1", store=store
         )
-        observe.apply_frame(self.model, received)
+        self.live.take([received])
         return message
 
     def status(self, src, values, index, term=1, role=FOLLOWER, **fields):

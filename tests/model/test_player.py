@@ -1,8 +1,8 @@
-"""The player: pausing, seeking and speed."""
+"""The player: pausing and seeking. Its slow motion is tested in tests/viewer/test_one_clock.py."""
 
 import pytest
 
-from raftnow.host_ui.model.player import SPEEDS, Player
+from raftnow.host_ui.model.player import LAG_MAX_MS, LOOKAHEAD_MS, Player
 from raftnow.host_ui.model.timeline import load_history
 from tests.model.playback import live_after, play
 from tests.support.random_recording import RandomRecording, state
@@ -20,10 +20,10 @@ def live(items):
 
 @pytest.fixture
 def player(live):
-    return Player(live, live=True)
+    return Player(live, live=True, is_paced=False)
 
 
-def test_live_player_shows_the_newest_state(player, live, items):
+def test_real_time_shows_the_newest_state(player, live, items):
     player.advance(100)
     assert player.live
     assert player.model is live.model
@@ -59,53 +59,39 @@ def test_playback_resumes_where_it_was_paused(player, live, items):
     assert player.model is live.model
 
 
+@pytest.mark.parametrize("frame_ms", [16, 250])
 @pytest.mark.costly
-def test_slow_motion_leaves_live_mode_and_fast_forward_returns_to_it(player, live):
-    # `change_speed(1)` asks for the next higher speed in SPEEDS. A live view cannot go any faster.
-    player.change_speed(1)
-    assert player.live
-    assert player.speed == 1
+def test_slow_motion_never_lags_too_far_and_never_runs_backwards(items, frame_ms):
+    live = live_after(items[:1])
+    player = Player(live, live=True)
+    waiting = items[1:]
+    shown = []
 
-    player.change_speed(-3)
-    assert not player.live
-    assert player.playing
-    assert player.speed == 0.1
-    assert player.speed_text == "10× slower"
-
-    # In one real second, the player advances only 100 ms, and falls behind the live cluster.
-    begin_ms = player.at_ms
-    player.advance(0)
-    live.tick(live.last_ms + 2000)
-    player.advance(1000)
-    assert player.at_ms == begin_ms + 100
-
-    # At the highest speed, the player catches up and is live again.
-    player.change_speed(+100)
-    assert player.speed == SPEEDS[-1]
-    assert player.speed_text == "50× faster"
-
-    player.advance(1100)
-    assert player.live
-
-
-@pytest.mark.costly
-def test_fractions_of_a_ms_add_up(player, live):
-    """At a hundredth of the speed, 1000 steps of 1 ms advance the playback by 10 ms."""
-    live.tick(live.last_ms + 1000)
-    # Step down to the lowest speed, and start 500 ms in the past, to leave something to play.
-    player.change_speed(-10)
-    begin_ms = player.at_ms - 500
-    player.go(begin_ms)
-    player.advance(0)
-    for clock_ms in range(1, 1001):
+    for clock_ms in range(live.last_ms, items[-1].at_ms + 2 * LAG_MAX_MS, frame_ms):
+        due = [item for item in waiting[:200] if item.at_ms <= clock_ms]
+        del waiting[: len(due)]
+        play(live, due)
+        live.tick(clock_ms)
         player.advance(clock_ms)
+        assert player.lag_ms <= LAG_MAX_MS
+        shown.append((player.at_ms, player.number))
 
-    assert player.speed == 0.01
-    assert player.at_ms == pytest.approx(begin_ms + 10, abs=0.001)
+    assert shown == sorted(shown)
+    assert player.lag_ms == LOOKAHEAD_MS
+    assert state(player.model) == state(live.model)
+
+
+def test_view_returns_to_the_present_after_the_host_has_stalled(live):
+    player = Player(live, live=True)
+    player.advance(0)
+    live.tick(live.last_ms + 60_000)
+    player.advance(50)
+
+    assert player.lag_ms == LOOKAHEAD_MS
 
 
 @pytest.mark.costly
-def test_stepping_and_jumping_to_an_event_pause_playback(player, live, items):
+def test_stepping_pauses_playback(player, live, items):
     """The history ends at items[999]."""
     player.step(-1)
     assert not player.live
@@ -115,24 +101,11 @@ def test_stepping_and_jumping_to_an_event_pause_playback(player, live, items):
     player.step(1)
     assert player.at_ms == items[999].at_ms
 
-    event = player.jump(back=True)
-    assert player.at_ms == event.at_ms
-    assert event in player.model.events
-
-    earlier_event = player.jump(back=True)
-    assert earlier_event.at_ms < event.at_ms
-    assert player.jump() is not None
-
-    # Jumping forward again and again ends at the last event.
-    while player.jump():
-        pass
-    assert player.at_ms == live.events[-1].at_ms
-
 
 def test_a_recording_plays_from_its_beginning_to_its_end(live, tmp_path):
     live.record(tmp_path / "one.raftlog").close()
     history = load_history(tmp_path / "one.raftlog")
-    player = Player(history, live=False)
+    player = Player(history, live=False, is_paced=False)
     assert player.at_ms == history.first_ms
     assert player.playing
     assert not player.live

@@ -154,27 +154,6 @@ def test_memory_is_bounded(monkeypatch, keep_ms):
             assert 10_000 <= kept_ms < 16_000
 
 
-def test_events_are_found_in_both_directions(live):
-    events = list(live.events)
-    times = sorted({event.at_ms for event in events})
-    forward = []
-    at_ms = 0
-    while event := live.next_event(at_ms):
-        forward.append(event.at_ms)
-        at_ms = event.at_ms
-    assert forward == times
-    assert len(forward) > 30
-
-    # The walk back starts at the last event, so it finds only the earlier events.
-    backward = []
-    while event := live.next_event(at_ms, back=True):
-        backward.append(event.at_ms)
-        at_ms = event.at_ms
-    assert backward == list(reversed(forward[:-1]))
-    assert live.next_event(0) is events[0]
-    assert live.next_event(live.last_ms + 1) is None
-
-
 def test_silence_without_new_frames_is_an_event(live):
     now_ms = live.last_ms + 5000
     live.tick(now_ms)

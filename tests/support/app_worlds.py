@@ -41,9 +41,9 @@ def world_running(source, nodes=1, for_ms=0):
 def part_values(world, kind="lamp", what="level"):
     """Return {node id: part[what]}, using each powered node's first part of this `kind`."""
     return {
-        node_id: next((part[what] for part in parts if part["kind"] == kind), None)
-        for node_id, parts in world.find(LiveCluster).parts().items()
-        if parts is not None  # None means that the node has no power
+        node_id: next((part[what] for part in node.parts() if part["kind"] == kind), None)
+        for node_id, node in world.nodes.items()
+        if node.has_power
     }
 
 

@@ -47,7 +47,7 @@ class Picture(NamedTuple):
     """What a UI shows. A field is None if the UI never shows it.
 
     Attributes:
-        in_flight: (sign, sender, addressee or None) of each frame in flight.
+        in_flight: (kind, sender, addressee or None) of each frame in flight.
         groups: The sides of a partition.
         stores: {key: the text of its value on each node}.
         headline: Who leads, as the top of the window says.
@@ -79,12 +79,12 @@ class Picture(NamedTuple):
         # A tip is None if the UI has no tooltips.
         return bool(tips) and all(tip is None or words in tip for tip in tips)
 
-    def is_in_flight(self, sign: str, senders: list[int]) -> bool:
-        """Return True if frames of `sign` are in flight, and only from `senders`."""
+    def is_in_flight(self, kind: str, senders: list[int]) -> bool:
+        """Return True if frames of `kind` are in flight, and only from `senders`."""
         if self.in_flight is None:
             # A UI that shows no frames cannot contradict the claim.
             return True
-        actual_senders = {sender for frame_sign, sender, _ in self.in_flight if frame_sign == sign}
+        actual_senders = {sender for other, sender, _ in self.in_flight if other == kind}
         return bool(actual_senders) and actual_senders <= set(senders)
 
 
@@ -189,9 +189,8 @@ CLAIMS: dict[str, Callable[..., bool]] = {
         "vote request", shown.with_role("candidate")
     ),
     "votes are in flight": lambda shown: shown.is_in_flight("vote", _voters(shown)),
-    "(?:write|result) is in flight": lambda shown: shown.is_in_flight(
-        "write or its result", [FIRST_CLIENT_ID, *shown.with_role("leader")]
-    ),
+    "write is in flight": lambda shown: shown.is_in_flight("write", [FIRST_CLIENT_ID]),
+    "result is in flight": lambda shown: shown.is_in_flight("result", shown.with_role("leader")),
     "entry is in flight": lambda shown: shown.is_in_flight("entry", shown.with_role("leader")),
     "acks are in flight": lambda shown: shown.is_in_flight("ack", shown.with_role("follower")),
     "key N is N on NODES": _is_stored_on,
@@ -286,10 +285,10 @@ def disagreements(text: str, shown: Picture) -> list[str]:
 def _misleading_frames(shown: Picture) -> list[str]:
     """Return the vote requests and votes in flight that contradict the node table."""
     problems = []
-    for sign, sender, addressee in shown.in_flight or ():
+    for kind, sender, addressee in shown.in_flight or ():
         node = shown.nodes.get(sender)
-        if sign == "vote request" and not node.role.endswith("candidate"):
+        if kind == "vote request" and not node.role.endswith("candidate"):
             problems.append(f"node {sender} does not campaign, but its vote request is in flight")
-        if sign == "vote" and node.vote != addressee:
+        if kind == "vote" and node.vote != addressee:
             problems.append(f"node {sender} has not voted for {addressee}, but its vote flies")
     return problems

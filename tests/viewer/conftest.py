@@ -85,7 +85,6 @@ def open_window(qapp, qtbot, tmp_path):
         link = links.enter_context(Link.to(demo.cluster)) if demo else None
         options |= {"run_scenario": run_scenario, "recordings": tmp_path / "recordings"}
         window = Window(link, "raftnow", look, **options)
-        window.setAnimated(False)  # Qt would move the docks in real time.
         qtbot.addWidget(window)
         window.show()
         window.activateWindow()
@@ -94,15 +93,13 @@ def open_window(qapp, qtbot, tmp_path):
 
     with contextlib.ExitStack() as links:
         yield open_focused
-    # Delete the windows that are left, or each later change of the theme would restyle them.
-    while Window.others:
-        Window.others.pop().deleteLater()
 
 
 @pytest.fixture
 def window(open_window, cluster, qtbot):
-    """Return the window of `cluster`, once it shows the five values of each node."""
+    """Return the window of `cluster` in real time, once it shows the five values of each node."""
     window = open_window(cluster)
+    window.commands.by_name["real time"].trigger()
 
     def is_last_cell_filled():
         cell = window.panels.store.item(4, 4)

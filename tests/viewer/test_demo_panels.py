@@ -1,16 +1,28 @@
 """The demo's first screen, its examples, and the output of its apps."""
 
+from itertools import pairwise
+
 import pytest
 from PyQt6.QtCore import Qt
 from PyQt6.QtWidgets import QLineEdit, QMenuBar, QPushButton, QToolButton
 
 from raftnow.host_ui.model.examples import ABOUT, EXAMPLES, FIRST, NO_APP
-from raftnow.host_ui.model.scene import word_of
-from raftnow.host_ui.viewer.docks import is_on_screen
-from raftnow.host_ui.viewer.keys import NODE
+from raftnow.host_ui.model.node_state import APP_ERROR
 from raftnow.tools.demo.demo import Demo
 from tests.support.demo_cluster import DemoCluster
-from tests.viewer.user import LEFT, click, column, drawn_texts, node_fact
+from tests.viewer.user import (
+    LEFT,
+    click,
+    click_switch,
+    click_wall,
+    column,
+    cut_off,
+    drawn_texts,
+    event_words,
+    log_texts,
+    node_fact,
+    wait_until_calm,
+)
 
 
 @pytest.fixture
@@ -22,41 +34,30 @@ def window(open_window, qtbot, tmp_path):
     with demo:
         window = open_window(demo, offers_examples=True)
         window.resize(1366, 768)
-        qtbot.waitUntil(lambda: log_texts(window) == [["lamp = true ✓"]] * 5)
+        qtbot.waitUntil(lambda: log_texts(window) == [["lamp = true"]] * 5)
         yield window
 
 
-def log_texts(window):
-    """Return the texts in each row of the Log panel."""
-    rows = []
-    for cells in window.panels.logs.cells:
-        rows.append([f"{cell.text} {cell.sign}" for cell in cells if cell and cell.text])
-    return rows
-
-
-def click_power_switch(window, qtbot, node):
-    qtbot.mouseClick(window.topology, LEFT, pos=window.topology.switches[node].center().toPoint())
-
-
 def test_first_screen_has_few_controls_and_its_hint_works(window, qtbot):
-    controls = filter(
-        is_on_screen, window.findChildren((QPushButton, QToolButton, QLineEdit, QMenuBar))
-    )
-    assert sorted(control.text() for control in controls) == ["Details", "Examples ▾", "Lessons ▾"]
+    wait_until_calm(window, qtbot)
+    qtbot.wait(200)
+    controls = window.findChildren((QPushButton, QToolButton, QLineEdit, QMenuBar))
+    texts = sorted(control.text() for control in controls if control.isVisible())
+    assert texts == ["Details", "Examples ▾", "Lessons ▾", "slows down for each write", "❚❚"]
     assert ABOUT in window.demo.label.text()
     assert EXAMPLES[FIRST].hint in window.demo.label.text()
     assert not any("session" in event.text for event in window.panels.events.model.rows)
-    qtbot.waitUntil(lambda: not list(window.topology.marks_in_flight()))
 
     # Follow the hint: press a node's button, then switch the leader off and on.
     click(window, qtbot, 2, "button", 0)
-    qtbot.waitUntil(lambda: log_texts(window) == [["lamp = true ✓", "lamp = false ✓"]] * 5)
+    qtbot.waitUntil(lambda: log_texts(window) == [["lamp = true", "lamp = false"]] * 5)
+    assert not window.demo.isVisible(), "the hint has been obeyed"
 
     leader = window.model.leader()
-    click_power_switch(window, qtbot, leader)
-    qtbot.waitUntil(lambda: "4 of 5 nodes follow the leader" in window.header.label.text())
+    click_switch(window, qtbot, leader)
+    qtbot.waitUntil(lambda: "4 of 5 nodes are up · 1 may fail" in window.header.label.text())
 
-    click_power_switch(window, qtbot, leader)
+    click_switch(window, qtbot, leader)
     qtbot.waitUntil(lambda: "has restarted" in window.panels.output.toPlainText())
     # A restart neither opens the Output panel nor adds a labelled entry to the Log panel.
     assert not window.panels.output.isVisible()
@@ -65,33 +66,28 @@ def test_first_screen_has_few_controls_and_its_hint_works(window, qtbot):
 
 @pytest.mark.costly
 def test_a_student_needs_three_clicks_at_most(window, qtbot):
-    """The student writes a value, makes and heals a partition, and views heartbeats and terms."""
+    """The student writes a value, makes and heals a partition, and views the terms."""
     # The student chooses "Five integers" from the menu "Examples".
     window.demo.choices[NO_APP].trigger()
     qtbot.waitUntil(lambda: column(window, 2) == dict.fromkeys("01234", "0"))
+
+    assert not [words for words in event_words(window) if "lamp" in words]
+    assert not [text for row in log_texts(window) for text in row if "lamp" in text]
 
     # Row 1 shows key 1, and column 2 shows node 3.
     window.panels.store.cellClicked.emit(1, 2)
     qtbot.keyClicks(window.focusWidget(), "34")
     qtbot.keyClick(window.focusWidget(), Qt.Key.Key_Return)
-    qtbot.waitUntil(lambda: all(row[-1] == "[1] = 34 ✓" for row in log_texts(window)))
+    qtbot.waitUntil(lambda: all(row[-1:] == ["[1] = 34"] for row in log_texts(window)))
     assert window.panels.form.command.node == 3
 
-    # "p" in the leader's context menu partitions it from the others.
-    leader_position = window.topology.boxes[window.model.leader()].center().toPoint()
-    qtbot.mouseClick(window.topology, Qt.MouseButton.RightButton, pos=leader_position)
-    qtbot.keyClick(window.commands.menus[NODE], "p")
-    qtbot.waitUntil(lambda: "4 of 5 nodes follow the leader" in window.header.label.text())
+    cut_off(window, qtbot, window.model.leader())
+    qtbot.waitUntil(lambda: "its side has 4 of 5 nodes" in window.header.label.text())
 
-    qtbot.mouseClick(window.faults.buttons["End all faults"], LEFT)
-    qtbot.waitUntil(lambda: "5 of 5 nodes follow the leader" in window.header.label.text())
+    click_wall(window, qtbot)
+    qtbot.waitUntil(lambda: "5 of 5 nodes are up" in window.header.label.text())
 
-    # The details include routine frames, such as heartbeats.
     qtbot.mouseClick(window.header.buttons["Details"], LEFT)
-    qtbot.waitUntil(
-        lambda: any(not flight.mark.is_notable for flight in window.topology.marks_in_flight())
-    )
-    assert all(map(is_on_screen, window.docks.buttons))
     qtbot.waitUntil(lambda: node_fact(window, 1, "term") == str(window.model.term))
 
     # Choosing another example resets the form.
@@ -107,8 +103,7 @@ def test_write_makes_one_event_and_escape_leaves_the_form(window, qtbot):
     qtbot.keyClicks(window.focusWidget(), "false\r")
     qtbot.waitUntil(lambda: window.panels.form.command.finished)
 
-    # Give a duplicate event time to appear.
-    qtbot.wait(500)
+    wait_until_calm(window, qtbot)
     write_events = [event for event in window.panels.events.model.rows if "false" in event.text]
     assert len(write_events) == 1
 
@@ -117,62 +112,18 @@ def test_write_makes_one_event_and_escape_leaves_the_form(window, qtbot):
     qtbot.waitUntil(lambda: not window.panels.form.isVisible())
 
 
-def follow_marks(window, qtbot):
-    """Wait until the animation of one write or election has ended, and return its stages.
-
-    A stage is a set of captions that first appeared together. Every caption must get painted.
-    """
-    stages = []
-    painted = set()
-
-    def has_ended():
-        """Record the captions in flight. Return True once the final acks have arrived."""
-        captions = {word_of(flight.mark) for flight in window.topology.marks_in_flight()}
-        seen_before = set().union(*stages)
-        if new := captions - seen_before:
-            stages.append(new)
-        # The view hides a caption while it overlaps a node's card, so look again until it appears.
-        if captions - painted:
-            painted.update(text for text, *_ in drawn_texts(window.topology))
-        return {"ack"} in stages and not captions
-
-    qtbot.waitUntil(has_ended)
-    assert set().union(*stages) <= painted
-    return stages
-
-
-@pytest.mark.costly
-def test_write_and_election_travel_hop_by_hop_and_each_node_shows_its_term(window, qtbot):
-    # Wait until the animation of the demo's first write has ended.
-    follow_marks(window, qtbot)
-    leader = window.model.leader()
-    follower = leader % 5 + 1
-    click(window, qtbot, follower, "button", 0)
-    assert follow_marks(window, qtbot) == [{"write"}, {"entry"}, {"ack"}]
-
-    click_power_switch(window, qtbot, leader)
-    assert follow_marks(window, qtbot) == [{"vote request"}, {"vote"}, {"entry"}, {"ack"}]
-
-    texts = [text for text, *_ in drawn_texts(window.topology)]
-    assert texts.count(f"leader, term {window.model.term}") == 1
-    assert texts.count(f"follower, term {window.model.term}") == 3, "the old leader is off"
-
-
 @pytest.mark.costly
 def test_titles_of_a_partition_stay_on_their_sides_in_a_small_window(window, qtbot):
     window.resize(800, 550)
     window.faults.inject("partition 1 2 / 3 4 5")
     qtbot.waitUntil(lambda: window.topology.scene.titles)
 
-    half = window.topology.width() / 2
+    edges = 0, *window.topology.walls, window.topology.width()
     margin = 4
     # The title of each side says whether that side has a majority.
     titles = [label for label in drawn_texts(window.topology) if "majority" in label.text]
-    for side_left, (_, left, _, width, _) in zip((0, half), titles, strict=True):
-        side_right = side_left + half
-        assert width > 0
-        assert left > side_left + margin
-        assert left + width < side_right - margin
+    for (side_left, side_right), title in zip(pairwise(edges), titles, strict=True):
+        assert side_left + margin < title.left < title.left + title.width < side_right - margin
 
 
 @pytest.mark.costly
@@ -183,8 +134,8 @@ def test_example_replaces_the_users_app_and_its_output(open_window, qtbot, tmp_p
         qtbot.waitUntil(
             lambda: "mine" in window.panels.output.toPlainText() and window.model.leader()
         )
-        assert is_on_screen(window.panels.output)
-        assert is_on_screen(window.panels.events)
+        assert window.panels.output.isVisible()
+        assert window.panels.events.isVisible()
 
         window.demo.choices[NO_APP].trigger()
         qtbot.waitUntil(lambda: window.demo.choices[NO_APP].isChecked())
@@ -209,4 +160,4 @@ def test_output_and_app_errors_of_real_boards_are_shown(open_window, qtbot):
         )
         qtbot.waitUntil(lambda: "shed: app.py line 2: Zero" in window.error_banner.label.text())
 
-        assert [label.text for label in drawn_texts(window.topology)].count("⚠ app error") == 1
+        assert [label.text for label in drawn_texts(window.topology)].count(APP_ERROR) == 1

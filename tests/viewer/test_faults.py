@@ -3,19 +3,23 @@
 import re
 
 import pytest
-from PyQt6.QtCore import Qt
+from PyQt6.QtCore import QPointF, Qt
 from PyQt6.QtWidgets import QDialog, QMessageBox
 
 from raftnow.firmware import frame_types
 from raftnow.firmware.node.admin import NO_HEAP
-from raftnow.host_ui.client.faults import KINDS, POWER, Fault, FaultInjector
-from raftnow.host_ui.model.active_faults import active_faults
-from raftnow.host_ui.model.model import Model
-from raftnow.host_ui.model.recording import FAULT
+from raftnow.host_ui.client.faults import KINDS, POWER, FaultInjector, parse
+from raftnow.host_ui.model.model import FAULT_NOTE, Model
+from raftnow.host_ui.model.scene import GONE
 from raftnow.host_ui.viewer.keys import NODE
-from tests.viewer.user import injected_faults, message_boxes
+from raftnow.tools.cli.faults import DISCOVER_S
+from raftnow.tools.demo.demo import Demo
+from tests.viewer.user import click_wall, cut_off, drag, event_words, injected_faults, message_boxes
 
-pytestmark = pytest.mark.usefixtures("simulated")
+
+@pytest.fixture
+def window(simulated, window):
+    return window
 
 
 def positions(window):
@@ -28,23 +32,22 @@ def press(qtbot, window, keys):
         qtbot.keyClick(window, key)
 
 
-def test_shortcuts_inject_faults_into_selected_node_and_heal_them(window, qtbot, simulated):
-    # A digit selects a node, and a letter injects a fault.
-    for keys, wanted in (
-        ("1L", "step-down 1"),
-        ("4U", "pause 4 2000 ms"),
-        ("P", "partition 4 / 1 2 3 5"),
+def test_menu_and_shortcuts_inject_faults_into_selected_node_and_heal_them(window, qtbot):
+    # A digit selects a node.
+    for digit, action, wanted in (
+        ("1", "lead", "step-down 1"),
+        ("4", "stall", "pause 4 2000 ms"),
+        ("4", "split", "partition 4 / 1 2 3 5"),
     ):
-        press(qtbot, window, keys)
+        press(qtbot, window, digit)
+        window.commands.by_name[action].trigger()
         qtbot.waitUntil(lambda wanted=wanted: injected_faults(window)[-1:] == [wanted])
     qtbot.waitUntil(lambda: "partition 4" in window.faults.label.text())
 
-    # A second P ends the partition.
+    # P now ends the partition.
     press(qtbot, window, "P")
     qtbot.waitUntil(lambda: injected_faults(window)[-1] == "heal")
     qtbot.waitUntil(window.faults.isHidden)
-    # The faults went to the nodes by radio. Only the healing also involves the simulator.
-    assert {name for name, _, _ in simulated.method_calls} == {"heal"}
 
 
 def test_node_menu_cuts_one_link_in_both_directions(window, qtbot):
@@ -77,15 +80,15 @@ def test_faults_are_active_until_they_expire_or_are_ended():
     model = Model()
     faults = "mute 3 for 10 s", "cut 1 -> 2", "kill 4", "reboot 3", "mute 3"
     for at_ms, words in enumerate(faults):
-        model.note(at_ms, None, FAULT + words)
+        model.note(at_ms, None, FAULT_NOTE + words)
 
     # The first "mute" fault ended when its node rebooted. Only "kill" lasts longer than a minute.
-    assert list(map(str, active_faults(model, 1000))) == ["cut 1 to 2", "kill 4", "mute 3"]
-    assert list(map(str, active_faults(model, 61_000))) == ["kill 4"]
+    assert list(map(str, model.active_faults(1000))) == ["cut 1 to 2", "kill 4", "mute 3"]
+    assert list(map(str, model.active_faults(61_000))) == ["kill 4"]
 
     for words in ("heal", "start 4"):
-        model.note(2000, None, FAULT + words)
-    assert active_faults(model, 2000) == {}
+        model.note(2000, None, FAULT_NOTE + words)
+    assert model.active_faults(2000) == {}
 
 
 @pytest.mark.costly
@@ -93,7 +96,7 @@ def test_fault_needs_a_selected_node_if_there_is_no_leader(window, qtbot, cluste
     cluster.kill(1, 2, 3)
     qtbot.waitUntil(lambda: window.model.leader() is None)
 
-    press(qtbot, window, ["U", "P"])  # These shortcuts pause and partition a node.
+    press(qtbot, window, "KP")  # These shortcuts switch a node off, and split it off.
     assert injected_faults(window) == []
     assert len(message_boxes(window)) == 2
     assert all("Select a node first" in text for text in message_boxes(window))
@@ -107,46 +110,37 @@ def test_typing_in_a_field_does_not_trigger_shortcuts(window, qtbot):
     assert window.panels.form.value.text() == "k p"
 
 
-def test_node_menu_has_six_actions_and_kill_crosses_the_node_out(window, qtbot, cluster, simulated):
-    menu = window.commands.menus[NODE]
-    window.navigation.select(1)
-
+def test_node_menu_has_six_actions_and_switches_the_node_off_and_on(open_window, qtbot, tmp_path):
     def texts():
         menu.aboutToShow.emit()
         return [action.text().replace("&", "") for action in menu.actions() if action.isVisible()]
 
-    assert texts()[:4] == ["Switch off", "Split off", "Pause for 2 s", "Step down"]
-    assert texts()[4:] == ["Cut its link to", "Other faults…"]
+    with Demo(3, file=tmp_path / "cluster.toml") as demo:
+        window = open_window(demo)
+        window.commands.by_name["real time"].trigger()
+        qtbot.waitUntil(window.model.leader)
+        leader = window.model.leader()
+        window.navigation.select(leader)
+        menu = window.commands.menus[NODE]
+        assert texts()[:4] == ["Switch off", "Split off", "Pause for 2 s", "Step down"]
+        assert texts()[4:] == ["Cut its link to", "Other faults…"]
 
-    # The window's controls are a mock, so the test itself switches the node off and on.
-    cluster.kill(1)
-    menu.actions()[0].trigger()
-    simulated.kill.assert_called_once_with(1)
+        menu.actions()[0].trigger()
+        qtbot.waitUntil(lambda: window.topology.scene.nodes[leader].word == "switched off")
+        assert texts()[0] == "Switch on"
 
-    node = window.model.nodes[1]
-    qtbot.waitUntil(lambda: window.topology.is_gone(node))
-    assert not node.silent, "a killed node is crossed out before the silence timeout"
-    assert texts()[0] == "Switch on"
-
-    menu.actions()[0].trigger()
-    simulated.start.assert_called_once_with(1)
-
-    cluster.revive(1)
-    qtbot.waitUntil(lambda: not window.topology.is_gone(node))
+        menu.actions()[0].trigger()
+        qtbot.waitUntil(lambda: window.topology.scene.nodes[leader].style != GONE)
 
 
-@pytest.mark.parametrize("is_injected", [True, False])
 @pytest.mark.slow
-def test_nodes_keep_their_positions_when_the_leader_dies(window, qtbot, cluster, is_injected):
+def test_nodes_keep_their_positions_when_the_leader_dies(window, qtbot, cluster):
     before = None
     # Wait until the layout has settled.
     while before != (now := positions(window)):
         before = now
         qtbot.wait(500)
 
-    # The window's power controls are a mock, so the test itself kills the node in both cases.
-    if is_injected:
-        window.faults.inject("kill 1")
     cluster.kill(1)
     layouts = []
 
@@ -161,31 +155,67 @@ def test_nodes_keep_their_positions_when_the_leader_dies(window, qtbot, cluster,
     assert all(layout == before for layout in [*layouts, positions(window)])
 
 
+def nodes_left_of_the_wall(window):
+    (wall_x,) = window.topology.walls
+    return sorted(node for node, at in positions(window).items() if at.x() < wall_x)
+
+
 @pytest.mark.costly
-def test_partition_groups_are_drawn_apart(window, qtbot, cluster):
+def test_dragged_line_partitions_the_nodes_and_a_click_on_the_wall_heals_them(window, qtbot):
     topology = window.topology
-    window.faults.inject("partition 1 4 / 2 3 5")
-    qtbot.waitUntil(lambda: topology.scene.groups == [[1, 4], [2, 3, 5]])
+    # A short drag is a click, and a line beside all nodes separates none.
+    drag(window, qtbot, QPointF(200, 5), QPointF(203, 8))
+    drag(window, qtbot, QPointF(2, 10), QPointF(2, 200))
+    qtbot.wait(300)
+    assert injected_faults(window) == []
 
-    middle = topology.width() / 2
-
-    def nodes_on_the_left():
-        return [node for node, at in positions(window).items() if at.x() < middle]
-
-    qtbot.waitUntil(lambda: sorted(nodes_on_the_left()) == [1, 4])
-    qtbot.waitUntil(lambda: "3 of 5 nodes follow the leader" in window.header.label.text())
+    cut_off(window, qtbot, 1)
+    qtbot.waitUntil(lambda: sorted(topology.scene.groups) == [[1], [2, 3, 4, 5]])
+    qtbot.waitUntil(lambda: nodes_left_of_the_wall(window) == topology.scene.groups[0])
+    qtbot.waitUntil(lambda: "its side has 4 of 5 nodes" in window.header.label.text())
     assert window.faults.isVisible()
 
-    # Heal the partition without telling the window, as another host would.
-    FaultInjector(window.link.client).do(Fault("heal"), window.now_ms())
-    healed_ms = window.now_ms()
-    qtbot.waitUntil(lambda: topology.scene.groups == [])
-    assert window.now_ms() - healed_ms < 5000
+    click_wall(window, qtbot)
+    qtbot.waitUntil(lambda: "5 of 5 nodes are up" in window.header.label.text())
+    qtbot.waitUntil(lambda: window.model.nodes[1].leader == window.model.leader())
+    assert not topology.walls
 
-    # The viewer also infers a partition when nodes follow different leaders, here 1 and 3.
-    # Node 5 follows nobody, and is drawn with the second group.
-    window.history.model.groups = lambda: {1: [1, 2], 3: [3, 4]}
-    qtbot.waitUntil(lambda: topology.scene.groups == [[1, 2], [3, 4, 5]])
+
+@pytest.mark.costly
+def test_new_partition_replaces_the_previous_one(window, qtbot):
+    window.faults.partition([1, 2], [3, 4, 5])
+    qtbot.waitUntil(lambda: window.model.leader() in (3, 4, 5))
+
+    # If the first partition still applied, no three nodes could reach each other.
+    window.faults.partition([1, 2, 3], [4, 5])
+    qtbot.waitUntil(lambda: window.topology.scene.groups == [[1, 2, 3], [4, 5]])
+    leaders = [lambda n=n: window.model.nodes[n].leader for n in (1, 2, 3)]
+    qtbot.waitUntil(lambda: {leader() for leader in leaders} in ({1}, {2}, {3}))
+
+
+@pytest.mark.costly
+def test_partition_by_another_host_draws_a_wall(window, qtbot, cluster):
+    def inject(words):
+        injector = FaultInjector(link.client)
+        commands = injector.do(parse(words, {}), link.now_ms())
+        qtbot.waitUntil(lambda: link.poll() is not None and all(one.finished for one in commands))
+
+    with cluster.link() as link:
+        # Like `raftnow fault`, first discover the nodes.
+        discovered_ms = link.now_ms() + 1000 * DISCOVER_S
+        qtbot.waitUntil(lambda: link.poll() is not None and link.now_ms() > discovered_ms)
+        inject("partition 1 4 / 2 3 5")
+        qtbot.waitUntil(lambda: window.topology.scene.groups == [[1, 4], [2, 3, 5]])
+        qtbot.waitUntil(lambda: nodes_left_of_the_wall(window) == [1, 4])
+        assert window.topology.scene.titles == [
+            "2 of 5 votes: no majority",
+            "3 of 5 votes: a majority",
+        ]
+        qtbot.wait(200)
+        assert len([words for words in event_words(window) if "artition" in words]) == 1
+
+        inject("heal")
+        qtbot.waitUntil(lambda: window.topology.scene.groups == [])
 
 
 def open_fault_dialog(window):
@@ -240,13 +270,13 @@ def test_faults_on_real_boards_need_confirmation(window, qtbot, simulated, monke
     buttons = QMessageBox.StandardButton
     answers = [buttons.No, buttons.Yes]
     monkeypatch.setattr(QMessageBox, "question", lambda *_: answers.pop(0))
-    # The user declines to pause node 4.
-    press(qtbot, window, "4U")
+    # The user declines to split node 4 off.
+    press(qtbot, window, "4P")
     assert injected_faults(window) == []
 
     # After one Yes, the next fault needs no confirmation.
-    press(qtbot, window, [Qt.Key.Key_U, Qt.Key.Key_K])
-    wanted = ["pause 4 2000 ms", "reboot 4"]
+    press(qtbot, window, "PK")
+    wanted = ["partition 4 / 1 2 3 5", "reboot 4"]
     qtbot.waitUntil(lambda: injected_faults(window) == wanted)
     assert answers == []
 

@@ -86,7 +86,6 @@ def test_strings_from_nodes_are_not_interpreted_as_html(window, qtbot):
     # Collect every label and tooltip that shows the text. "lamp" is in row 5 of the store.
     labels = [label for label in window.findChildren(QLabel) if "elsewhere" in label.text()]
     texts = [label.text() for label in labels] + [window.panels.store.item(5, 0).toolTip()]
-    window.docks.show("events")
     qtbot.waitUntil(lambda: any("<img" in event.text for event in window.panels.events.model.rows))
 
     events = window.panels.events.model.rows

@@ -2,10 +2,9 @@
 
 import pytest
 from PyQt6.QtGui import QKeySequence
-from PyQt6.QtWidgets import QApplication, QDialog, QFileDialog
+from PyQt6.QtWidgets import QApplication, QDialog, QFileDialog, QMessageBox
 
 from raftnow.host_ui.viewer import theme
-from raftnow.host_ui.viewer.keys import PANELS
 from tests.viewer.user import injected_faults, message_boxes
 
 
@@ -21,19 +20,14 @@ STATE_READERS = {
     "bigger": lambda w: w.appearance.percent,
     "smaller": lambda w: w.appearance.percent,
     "whole": lambda w: w.isFullScreen(),
-    "details": lambda w: w.topology.moving.beats,
+    "details": lambda w: w.header.buttons["Details"].isChecked(),
     "pause": lambda w: w.player.playing,
-    **dict.fromkeys(("back", "step", "before", "next", "first", "live"), playback_position),
-    "slower": lambda w: w.player.speed_text,
-    "faster": lambda w: w.player.speed_text,
+    **dict.fromkeys(("back", "step", "live"), playback_position),
     "menu": lambda w: QApplication.activePopupWidget() is not None,
-    **dict.fromkeys(("power", "split", "stall", "lead", "heal"), injected_faults),
-    "fault": lambda w: any(one.isVisible() for one in w.findChildren(QDialog)),
+    **dict.fromkeys(("power", "split", "heal"), injected_faults),
     "write": lambda w: w.focusWidget().accessibleName(),
-    **dict.fromkeys(("invariants", "slow", "still", "press"), message_boxes),
-    "help": message_boxes,
+    **dict.fromkeys(("help", "press"), message_boxes),
     "quit": lambda w: w.isVisible(),
-    **{name: lambda w, name=name: w.docks.docks[name].isVisible() for name, *_ in PANELS},
 }
 
 
@@ -47,24 +41,21 @@ def prepare(window, name):
         box.close()
 
     window.player.go_live()
-    # Test "faster" from the lowest speed, and "slower" from the highest.
-    speed_steps = {"faster": -100, "slower": 100}
-    window.player.change_speed(speed_steps.get(name, 0))
     # These actions move through the history, so first pause the player in the middle of it.
-    if name in {"back", "step", "next", "before", "live"}:
-        window.history.note(window.now_ms(), None, "an event behind it")
+    if name in {"back", "step", "live"}:
         window.player.go((window.history.first_ms + window.history.last_ms) / 2)
         window.player.playing = False
 
-    # Let the layout reclaim the space of a closed panel.
-    QApplication.processEvents()
     window.activateWindow()
     window.topology.setFocus()
 
 
 @pytest.mark.costly
 def test_every_shortcut_triggers_its_action(open_window, cluster, simulated, qtbot, monkeypatch):
-    window = open_window(cluster, offers_examples=True)
+    # As on real boards, the key for the power restarts a node.
+    simulated.__bool__.return_value = False
+    monkeypatch.setattr(QMessageBox, "question", lambda *_: QMessageBox.StandardButton.Yes)
+    window = open_window(cluster)
     window.file_dialogs = 0
 
     def ask_path(*_, **options):
@@ -77,16 +68,15 @@ def test_every_shortcut_triggers_its_action(open_window, cluster, simulated, qtb
     # The playback actions need some history to move in.
     qtbot.waitUntil(lambda: window.history.last_ms - window.history.first_ms > 2900)
 
-    # List (action name, key) for each shortcut of a command or a panel.
+    # List (action name, key) for each shortcut.
     rows = [(row.name, key) for row in window.commands.rows for key in row.keys.split("; ") if key]
-    rows += [(name, key) for name, _, key in PANELS]
-    shortcuts = [key.toString() for action in window.actions() for key in action.shortcuts()]
+    shortcuts = [
+        key.toString() for action in window.centralWidget().actions() for key in action.shortcuts()
+    ]
     shortcuts = [key for key in shortcuts if key]
     assert len(shortcuts) == len(set(shortcuts)), "Qt ignores a key with two actions"
 
-    # "stall" and "quit" come last, because a paused node and a closed window do not respond.
-    order = {"stall": 1, "quit": 2}
-    for name, key in sorted(rows, key=lambda row: order.get(row[0], 0)):
+    for name, key in sorted(rows, key=lambda row: row[0] == "quit"):
         prepare(window, name)
         qtbot.waitUntil(window.isActiveWindow)
         # The previous shortcut may have stopped the leader, so wait until there is a leader again.
@@ -126,4 +116,4 @@ def test_shortcuts_work_while_their_menu_is_open(window, qtbot):
                 assert pressed == wanted, (title, key.toString())
                 assert QApplication.activePopupWidget() is None
 
-    assert len(pressed) > 29, "the loop has found the shortcuts"
+    assert len(pressed) > 12, "the loop has found the shortcuts"

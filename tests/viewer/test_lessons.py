@@ -5,10 +5,10 @@ from PyQt6.QtCore import Qt
 
 from raftnow.host_ui.model.export import frames_csv
 from raftnow.host_ui.model.lessons import LESSONS
-from raftnow.host_ui.model.scene import sign_of
+from raftnow.host_ui.model.log_table import COMMITTED, STORED
 from raftnow.host_ui.model.timeline import load_history
-from raftnow.host_ui.viewer.docks import is_on_screen
-from raftnow.host_ui.viewer.window import TEXT_MS, Window
+from raftnow.host_ui.viewer.header import BACK
+from raftnow.host_ui.viewer.window import TEXT_MS
 from raftnow.raft.message import LEADER
 from raftnow.tools.sim.scenario.scenario import Scenario, path_of, run_scenario
 from tests.support.lesson_claims import Entry, Node, Picture, disagreements
@@ -16,10 +16,10 @@ from tests.viewer.user import column
 
 
 def open_lesson(name, open_window):
-    """Open a window that plays the lesson `name` at the highest speed."""
+    """Open a window that plays the lesson `name` without slow motion."""
     window = open_window(replay=run_scenario(name), lesson=name)
     window.resize(1366, 720)
-    window.player.change_speed(100)
+    window.player.lesson_speed = 50
     return window
 
 
@@ -34,11 +34,12 @@ def picture(window):
     logs = window.panels.logs
     store = window.panels.store
     nodes = {}
-    for table in filter(is_on_screen, (store, logs)):
-        assert table.horizontalScrollBar().maximum() == table.verticalScrollBar().maximum() == 0
+    assert window.side.verticalScrollBar().maximum() == 0
+    if store.isVisible():
+        assert store.horizontalScrollBar().maximum() == store.verticalScrollBar().maximum() == 0
 
-    for position, (node_id, card) in enumerate(window.topology.scene.nodes.items()):
-        cells = filter(None, logs.cells[position]) if is_on_screen(logs) else ()
+    for node_id, card in window.topology.scene.nodes.items():
+        cells = filter(None, logs.table.rows[node_id]) if logs.isVisible() else ()
         log = [Entry(cell.term, cell.is_committed, cell.tip) for cell in cells]
         nodes[node_id] = Node.from_card(card.lines, log)
 
@@ -47,8 +48,8 @@ def picture(window):
         for key, text in column(window, position).items():
             stores.setdefault(key, []).append(text)
 
-    marks = [flight.mark for flight in window.topology.marks_in_flight()]
-    in_flight = {(sign_of(mark), mark.src, mark.dst) for mark in marks}
+    marks = [placed.flight.mark for placed in window.topology.marks_in_flight()]
+    in_flight = {(mark.kind, mark.src, mark.dst) for mark in marks}
     return Picture(nodes, in_flight, window.topology.scene.groups, stores)
 
 
@@ -88,7 +89,7 @@ def test_viewer_shows_what_each_step_says(name, open_window, qtbot):
     assert not resume.isVisible()
     assert next_lesson.isVisible() == (name != list(LESSONS)[-1])
     # The lesson on a split vote needs no logs, so it hides the Log panel.
-    assert is_on_screen(window.panels.logs) == (name != "split_vote")
+    assert window.panels.logs.isVisible() == (name != "split_vote")
 
 
 def test_text_is_shown_only_at_its_step_and_the_question_cannot_be_skipped(open_window, qtbot):
@@ -149,41 +150,60 @@ def test_saved_lesson_keeps_the_state_of_its_nodes(tmp_path):
 
 
 @pytest.mark.costly
-def test_lessons_open_from_the_menu_and_link_to_the_next_one(open_window, cluster, qtbot):
-    live = open_window(cluster)
-    live.lessons.actions()[0].trigger()
-    first = Window.others[-1]
-    qtbot.waitUntil(first.isVisible)
-    assert first.windowTitle() == "One write: set 1 to 34"
+def test_lessons_play_in_the_main_window_and_lead_back_to_the_cluster(window, cluster, qtbot):
+    window.lessons.actions()[0].trigger()
+    assert window.windowTitle() == "One write: set 1 to 34"
 
     # Skip ahead to the lesson's question.
-    first.player.go_live()
-    qtbot.waitUntil(lambda: first.focusWidget() is first.lesson.buttons["&Yes"])
-
-    first.activateWindow()
-    qtbot.waitUntil(first.isActiveWindow)
+    window.player.go_live()
+    qtbot.waitUntil(lambda: window.focusWidget() is window.lesson.buttons["&Yes"])
 
     # Tab moves the focus from Yes to No, and Space clicks.
     for key in (Qt.Key.Key_Tab, Qt.Key.Key_Space):
-        qtbot.keyClick(first.focusWidget(), key)
-    assert first.lesson.lesson.guessed == "No"
-    assert first.player.playing
+        qtbot.keyClick(window.focusWidget(), key)
+    assert window.lesson.lesson.guessed == "No"
+    assert window.player.playing
 
-    # The next lesson opens in a new window, which replaces the first.
-    first.lesson.buttons["Ne&xt lesson"].click()
-    second = Window.others[-1]
-    assert second is not first
-    assert not first.isVisible()
-    assert second.isVisible()
+    window.lesson.buttons["Ne&xt lesson"].click()
+    assert window.windowTitle() == LESSONS["leader_dies"]
 
-    # Closing the main window also closes the lesson.
-    live.close()
-    assert not second.isVisible()
+    # The window has followed the live cluster in the meantime.
+    cluster.kill(1)
+    qtbot.wait(3000)
+    window.header.buttons[BACK].click()
+    assert (window.windowTitle(), window.lesson) == ("raftnow", None)
+    assert "Node 2 leads" in window.header.label.text()
+
+
+@pytest.mark.costly
+def test_each_step_highlights_what_it_names(open_window, qtbot):
+    window = open_lesson("one_write", open_window)
+    logs = window.panels.logs
+    highlights = []
+    for _ in window.lesson.lesson.steps:
+        wait_for_step(window, qtbot)
+        highlights.append((set(window.topology.highlighted), set(logs.highlighted)))
+        if "result is in flight" in window.lesson.label.text():
+            states = [row[-1].state for row in logs.table.rows.values()]
+        if not window.lesson.lesson.is_over:
+            window.focusWidget().click()
+
+    nothing = set()
+    assert highlights == [
+        ({1}, nothing),
+        ({1}, nothing),
+        ({1}, {4}),
+        (nothing, {4}),
+        ({1}, {4}),
+        (nothing, nothing),
+    ]
+    # The followers do not know of the commit until the leader tells them.
+    assert states == [COMMITTED] + [STORED] * 4
 
 
 def test_lesson_timeline_shows_successive_leaders(open_window):
     window = open_lesson("minority_heals", open_window)
-    lanes = window.panels.timeline.lanes
+    lanes = window.panels.timeline
     nodes = window.history.model.nodes
     segments = [segment for node in nodes for segment in lanes.segments(node)]
 

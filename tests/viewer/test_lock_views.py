@@ -5,9 +5,9 @@ from dataclasses import replace
 import pytest
 
 from raftnow.host_ui.client.link import Link
-from raftnow.host_ui.model.progress import write
 from raftnow.host_ui.model.store_table import store_table
 from raftnow.host_ui.model.timeline import Live
+from raftnow.host_ui.model.typed_write import write
 from raftnow.tools.build import ROOT
 from raftnow.tools.cluster import status
 from tests.support.cli import run_cli
@@ -35,8 +35,8 @@ def demo():
 
 def pumping_node(demo: DemoCluster) -> int:
     """Return the id of the node whose output is on."""
-    (node,) = [n for n, parts in demo.live.parts().items() if parts and parts[0]["level"]]
-    return node
+    (node_id,) = [n for n, node in demo.nodes.items() if any(p["level"] for p in node.parts()[:1])]
+    return node_id
 
 
 def listen(link: Link, *, seconds: float) -> None:

@@ -1,4 +1,4 @@
-"""The dockable panels and the user preferences."""
+"""The panels beside the nodes, and the user preferences."""
 
 from itertools import count
 from types import SimpleNamespace
@@ -16,10 +16,9 @@ from raftnow.host_ui.model.recording import RecordingWriter
 from raftnow.host_ui.model.store_table import UNKNOWN
 from raftnow.host_ui.model.timeline import Live, load_history
 from raftnow.host_ui.viewer import events, tables, theme
-from raftnow.host_ui.viewer.keys import PANELS
 from raftnow.host_ui.viewer.preferences import Preferences
 from tests.support.random_recording import CLUSTER, RandomRecording
-from tests.viewer.user import node_fact, submit
+from tests.viewer.user import fill, log_texts, node_fact, submit
 
 LEFT = Qt.MouseButton.LeftButton
 DEFAULT_PANELS = {"store", "logs", "events"}
@@ -34,33 +33,25 @@ def load_preferences(tmp_path):
 
 
 def open_panels(window):
-    return {name for name, dock in window.docks.docks.items() if not dock.isHidden()}
+    sections = window.panels.sections.values()
+    return {name for one in sections for name, panel in one.panels.items() if panel.isVisible()}
 
 
-def test_the_window_remembers_its_layout_and_settings(
-    open_window, qtbot, cluster, load_preferences
-):
+def test_the_window_remembers_its_settings(open_window, qtbot, cluster, load_preferences):
     window = open_window(cluster, preferences=load_preferences())
     qtbot.waitUntil(lambda: window.model.leader() == 1)
     assert open_panels(window) == DEFAULT_PANELS
 
-    window.docks.buttons[1].click()  # This button opens the Nodes panel.
-    window.docks.show("events")
-    window.docks.docks["events"].setFloating(True)
+    window.time_bar.speed.click()
     for name in ("theme", "bigger", "details"):
         window.commands.by_name[name].trigger()
     window.close()
     # A new window starts with all the changes made above.
     reopened = open_window(cluster, look=None, preferences=load_preferences())
-    assert open_panels(reopened) == {"store", "nodes", "events"}
-    assert reopened.docks.docks["events"].isFloating()
+    assert reopened.time_bar.speed.text() == "real time"
     assert theme.look == theme.LIGHT
     assert reopened.appearance.percent == 110
     assert reopened.header.buttons["Details"].isChecked()
-
-    # The command "layout" restores the default panels.
-    reopened.commands.by_name["layout"].trigger()
-    assert open_panels(reopened) == DEFAULT_PANELS
 
 
 def test_corrupt_preferences_are_ignored(open_window, cluster, load_preferences):
@@ -77,15 +68,14 @@ def test_corrupt_preferences_are_ignored(open_window, cluster, load_preferences)
 def test_click_on_a_log_entry_shows_its_frame(window, qtbot):
     submit(window, qtbot, "set", 2, 34)
     window.commands.by_name["details"].trigger()
-    # The write is entry 5. Rows and columns count from 0.
-    node_5_row = 4
-    last_column = 4
-    qtbot.waitUntil(lambda: window.panels.logs.columnCount() == last_column + 1)
-    qtbot.waitUntil(lambda: window.panels.logs.item(node_5_row, last_column).text() == "[2] = 34")
-    tooltip = window.panels.logs.item(node_5_row, last_column).toolTip()
-    assert "set key 2 to 34\ncommitted" in tooltip
+    logs = window.panels.logs
+    qtbot.waitUntil(lambda: log_texts(window)[4][-1:] == ["[2] = 34"])
+    # The write is entry 5. Find the cell of the last node.
+    points = [QPointF(x, y) for y in range(0, logs.height(), 4) for x in range(0, logs.width(), 8)]
+    point = next(one for one in reversed(points) if (logs.cell_at(one) or [0])[0] == 5)
+    assert "set key 2 to 34\ncommitted" in logs.cell_at(point)[1].tip
 
-    window.panels.logs.cellClicked.emit(node_5_row, last_column)
+    qtbot.mouseClick(logs, LEFT, pos=point.toPoint())
     message = window.panels.frames.received.message
     assert [term for term, *_ in message.entries] == [1]
     assert message.prev_index == 4
@@ -122,14 +112,14 @@ def test_frame_search_after_a_click_is_time_limited(qtbot, monkeypatch):
 def test_invalid_filter_shows_an_error_and_valid_filter_applies(window, qtbot):
     window.commands.by_name["details"].trigger()
     for name, panel in (("events", window.panels.events), ("frames", window.panels.frames.list)):
-        window.docks.show(name)
+        window.panels.show(name)
         panel.line.setText("colour:red")
         assert "no field" in panel.error_label.text()
         assert panel.error_label.isVisible()
         panel.line.clear()
         assert panel.error_label.isHidden()
 
-    window.docks.show("events")
+    window.panels.show("events")
     window.panels.events.line.setText("node:3")
     rows = window.panels.events.model
     qtbot.waitUntil(lambda: {event.node for event in rows.rows} == {3})
@@ -165,22 +155,21 @@ def test_node_health_is_shown_and_recorded(window, qtbot, cluster, tmp_path):
 @pytest.mark.costly
 def test_a_click_on_a_mark_shows_its_frame(window, qtbot):
     topology = window.topology
-    window.commands.by_name["details"].trigger()
-    qtbot.waitUntil(lambda: len(list(topology.marks_in_flight())) > 5)
-    # Marks are not clickable at full speed.
-    assert not any(topology.mark_at(flight.position) for flight in topology.marks_in_flight())
+    window.commands.by_name["real time"].trigger()
+    fill(window, 1, 2, 34)
+    window.panels.form.submit()
+    qtbot.waitUntil(lambda: any(one.flight.progress > 0.4 for one in topology.marks_in_flight()))
+    (placed, *_) = topology.marks_in_flight()
+    assert not topology.mark_at(placed.box.center()), "a moving mark is not clickable"
 
-    # Marks are clickable while the player is paused.
     window.player.toggle()
-    qtbot.waitUntil(lambda: topology.are_marks_clickable)
+    qtbot.wait(100)
+    qtbot.mouseClick(topology, LEFT, pos=placed.box.center().toPoint())
 
-    # The pause has opened the timeline, which changes the layout.
-    settle(window, qtbot)
-    point = next(topology.marks_in_flight()).position.toPoint()
-    mark = topology.mark_at(QPointF(point))
-    qtbot.mouseClick(topology, LEFT, pos=point)
-    message = window.panels.frames.received.message
-    assert (message.src, message.seq, message.type) == (mark.src, mark.seq, mark.type)
+    mark = placed.flight.mark
+    received = window.panels.frames.received
+    assert (received.message.src, received.message.seq) == (mark.src, mark.seq)
+    assert len(received.frame) == mark.size
 
 
 def test_mouse_and_keyboard_select_nodes_and_keys(window, qtbot):
@@ -211,11 +200,12 @@ def test_screen_readers_get_the_text_of_each_label(window):
 def test_text_has_enough_contrast(look):
     """WCAG 2 requires a contrast ratio of 4.5 to 1 for text."""
     backgrounds = [look.window, look.panel, look.field, look.differs, look.fresh]
-    backgrounds += [getattr(look, f"term_{term}_ground") for term in range(len(style.TERMS))]
+    backgrounds += [getattr(look, style.term_colour(term)) for term in range(style.TERM_COLOURS)]
     pairs = [(look.text, background) for background in backgrounds]
     pairs += [(look.dim, background) for background in (look.window, look.panel, look.field)]
-    pairs += [(colour, look.panel) for colour in (look.good, look.bad, look.warn, look.accent)]
-    for text, background in [*pairs, (look.on_accent, look.accent)]:
+    for meaning in look.lead, look.campaign, look.good, look.bad, look.flight:
+        pairs += [(meaning, look.panel), (meaning, look.board), (look.on_bright, meaning)]
+    for text, background in pairs:
         light, dark = sorted((luminance(text), luminance(background)), reverse=True)
         wcag_contrast_ratio = (light + 0.05) / (dark + 0.05)
         assert wcag_contrast_ratio >= 4.5, (text, background)
@@ -230,7 +220,7 @@ def luminance(colour):
 
 
 def assert_nothing_is_cut_off(window):
-    """Assert that all labels, buttons and table rows fit. Only lists and logs may scroll."""
+    """Assert that all labels and buttons fit. Only lists and the Nodes panel may scroll."""
     assert (window.width(), window.height()) == (1366, 768), "the window must not have grown"
     tolerance_px = 2
     for widget in window.findChildren((QLabel, QPushButton, QToolButton)):
@@ -242,12 +232,11 @@ def assert_nothing_is_cut_off(window):
             assert shown.width() >= needed.width() - tolerance_px, (widget.text(), shown, needed)
             assert shown.height() >= needed.height() - tolerance_px, (widget.text(), shown, needed)
 
-    for table in (window.panels.store, window.panels.nodes, window.panels.logs):
+    assert window.panels.store.verticalScrollBar().maximum() == 0
+    for table in (window.panels.store, window.panels.nodes):
         if table.isVisible():
             assert table.rowCount()
-            assert table.verticalScrollBar().maximum() == 0
-            if table is not window.panels.logs:
-                assert table.horizontalScrollBar().maximum() == 0
+            assert table.horizontalScrollBar().maximum() == 0
 
     assert window.panels.events.view.minimumHeight() >= window.panels.events.view.sizeHintForRow(0)
     if window.panels.frames.isVisible():
@@ -266,15 +255,15 @@ def settle(window, qtbot):
 @pytest.mark.slow
 @pytest.mark.needs("font")
 def test_nothing_is_cut_off_on_a_small_laptop(open_window, cluster, qtbot):
-    window = open_window(cluster, offers_examples=True)
+    window = open_window(cluster)
     window.resize(1366, 768)
     qtbot.waitUntil(lambda: window.model.leader() == 1 and len(window.model.keys()) == 5)
     qtbot.waitUntil(lambda: len(window.model.nodes) == 5)
 
     submit(window, qtbot, "set", 2, 34)
     window.commands.by_name["details"].trigger()
-    for panel, _, _ in PANELS:
-        window.docks.show(panel)
+    for panel in ("nodes", "timeline", "plot", "frames"):
+        window.panels.show(panel)
         settle(window, qtbot)
         assert_nothing_is_cut_off(window)
 
@@ -288,22 +277,19 @@ def test_a_new_window_fits_on_the_screen_with_its_title_bar(window):
     assert window.width() < space.width()
 
 
-def test_a_button_opens_its_panel_in_place_of_the_others_in_its_group(window, qtbot):
-    """The panel "nodes" replaces "logs", and "plot" replaces "frames". "timeline" replaces none."""
-    buttons = dict(zip(window.docks.docks, window.docks.buttons, strict=True))
-    for name in ("nodes", "frames", "timeline", "plot"):
-        buttons[name].click()
-    assert open_panels(window) == {"store", "nodes", "plot", "timeline"}
+def test_tab_opens_its_panel_in_place_of_the_others_until_details_is_off(window):
+    sections = window.panels.sections
+    window.header.buttons["Details"].click()
+    sections["logs"].tabs["nodes"].click()
+    sections["events"].tabs["plot"].click()
+    assert open_panels(window) == {"store", "nodes", "plot"}
 
-    settle(window, qtbot)
-    assert {name for name, button in buttons.items() if button.isChecked()} == open_panels(window)
-
-    buttons["plot"].click()
-    assert open_panels(window) == {"store", "nodes", "timeline"}
+    window.header.buttons["Details"].click()
+    assert open_panels(window) == DEFAULT_PANELS
 
 
 def test_plot_shows_the_values_of_the_clicked_key_over_a_time_axis(window, qtbot):
-    window.docks.show("plot")
+    window.panels.show("plot")
     curve = window.panels.plot.curve
     # Set key 3 to 7, and then key 2 to 34 and to -5. The plot shows only the key that was clicked
     # last. Each step of its curve is (start, end, value).
@@ -327,7 +313,7 @@ def test_plot_shows_the_values_of_the_clicked_key_over_a_time_axis(window, qtbot
 
     lowest_value_y = int(curve.bottom_px() - curve.fontMetrics().height() / 2)
     colour = curve.grab().toImage().pixelColor(round(curve.x_of(start_ms)) + 5, lowest_value_y)
-    assert colour.blue() > 160, "the lowest value is drawn at the bottom, in the accent colour"
+    assert colour.lightness() > 120, "the lowest value is drawn at the bottom"
 
 
 @pytest.mark.slow

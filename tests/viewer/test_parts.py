@@ -29,6 +29,7 @@ async def main(cluster):
 def window(open_window, tmp_path, qtbot):
     with Demo(3, app={"app": ALL_PARTS}, file=tmp_path / "cluster.toml") as demo:
         window = open_window(demo)
+        window.commands.by_name["real time"].trigger()
         # In a window of this size, seven parts are drawn large enough to aim at.
         window.resize(1920, 1080)
         qtbot.waitUntil(lambda: len(areas(window)) == 3 * PARTS_PER_NODE)
@@ -95,20 +96,6 @@ def test_display_shows_its_pixels_and_app_reads_the_value_of_a_slider(window, qt
 
 
 @pytest.mark.costly
-def test_killed_node_shows_no_peripherals_and_time_can_be_stopped_or_slowed(window, qtbot):
+def test_killed_node_shows_no_peripherals(window, qtbot):
     window.faults.inject("kill 1")
     qtbot.waitUntil(lambda: len(areas(window)) == 2 * PARTS_PER_NODE)
-
-    # The command "still" stops the simulated time. Triggering it again lets the time run.
-    window.commands.by_name["still"].trigger()
-    qtbot.waitUntil(lambda: "time is stopped" in window.header.label.text())
-
-    # During a wait of 500 ms, the window's clock must advance by far less than that.
-    stopped_at_ms = window.now_ms()
-    qtbot.wait(500)
-    assert window.now_ms() - stopped_at_ms < 200
-
-    window.commands.by_name["still"].trigger()
-    window.commands.by_name["slow"].trigger()
-    qtbot.waitUntil(lambda: "slow motion" in window.header.label.text())
-    assert window.model.leader()

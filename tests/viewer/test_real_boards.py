@@ -4,9 +4,10 @@ import pytest
 from PyQt6.QtCore import Qt
 from PyQt6.QtWidgets import QMessageBox
 
+from raftnow.host_ui.model.report import UDP, USB
 from raftnow.host_ui.viewer.empty_store import ADD
 from tests.support.desk import desk_with
-from tests.viewer.user import injected_faults
+from tests.viewer.user import click_wall, cut_off, injected_faults
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 
@@ -24,9 +25,9 @@ def row_of(window, key):
     return [cell.text() if cell else None for cell in cells]
 
 
-@pytest.mark.parametrize("via", ["on USB", "the collector at 127.0.0.1"])
+@pytest.mark.parametrize("via", [USB, UDP])
 def test_user_writes_through_node_2_and_sees_the_next_leader(desk, open_window, qtbot, via):
-    if "collector" in via:
+    if via == UDP:
         # Flash a fourth board as the collector, and unplug all boards so that only UDP is left.
         desk.add()
         desk.edit(host="127.0.0.1")
@@ -51,10 +52,20 @@ def test_user_writes_through_node_2_and_sees_the_next_leader(desk, open_window, 
     # Give a false warning time to appear.
     qtbot.wait(3000)
 
-    assert via in window.header.via.text()
+    assert (window.topology.scene.way.way, window.topology.scene.way.is_up) == (via, True)
     assert not window.panels.offer.isVisible()
     assert not window.error_banner.isVisible()
     assert not window.model.alarms
+
+    # Without a link, nobody knows how the nodes are.
+    if via == UDP:
+        desk.boards.kill("4")
+    else:
+        desk.unplug(1, 2, 3, keeps_power=True)
+    qtbot.waitUntil(lambda: window.topology.scene.headline == "No connection")
+    assert [node.word for node in window.topology.scene.nodes.values()] == ["unknown"] * 3
+    qtbot.waitUntil(window.error_banner.isVisible)
+    assert via == UDP or "No answer from the collector" not in window.error_banner.label.text()
 
 
 def test_viewer_without_a_link_says_what_to_do_and_recovers(desk, open_window, qtbot):
@@ -64,7 +75,7 @@ def test_viewer_without_a_link_says_what_to_do_and_recovers(desk, open_window, q
     qtbot.waitUntil(lambda: "plug a node into the socket" in window.error_banner.label.text())
 
     desk.plug(2)
-    qtbot.waitUntil(lambda: "node 2 on USB" in window.header.via.text())
+    qtbot.waitUntil(lambda: window.topology.scene.way.node == 2 and window.model.leader())
 
     assert not window.error_banner.isVisible()
 
@@ -87,3 +98,20 @@ def test_fault_is_injected_only_after_consent(desk, open_window, qtbot, monkeypa
     # The viewer does not ask again. On a real board, the action "power" restarts the node.
     window.commands.by_name["power"].trigger()
     qtbot.waitUntil(lambda: desk.boards.boots(str(follower)) == boots + 1)
+
+
+def test_dragged_line_partitions_real_boards_and_a_click_heals_them(
+    desk, open_window, qtbot, monkeypatch
+):
+    monkeypatch.setattr(QMessageBox, "question", lambda *_: QMessageBox.StandardButton.Yes)
+    window = open_window(desk)
+    qtbot.waitUntil(lambda: window.model.leader() and len(window.model.nodes) == 3)
+    leader = window.model.leader()
+
+    cut_off(window, qtbot, leader)
+    qtbot.waitUntil(lambda: [leader] in window.topology.scene.groups)
+    qtbot.waitUntil(lambda: window.model.leader() not in (None, leader))
+
+    click_wall(window, qtbot)
+    qtbot.waitUntil(lambda: not window.topology.scene.groups)
+    qtbot.waitUntil(lambda: window.model.nodes[leader].leader == window.model.leader())

@@ -6,7 +6,8 @@ from PyQt6.QtWidgets import QFileDialog
 
 from raftnow.host_ui.model.recording import RecordingWriter
 from raftnow.host_ui.model.timeline import load_history
-from raftnow.raft.message import FOLLOWER, LEADER
+from raftnow.host_ui.viewer.header import BACK
+from raftnow.raft.message import CANDIDATE, FOLLOWER, LEADER
 from raftnow.tools.cli import view
 from tests.support.cli import run_cli
 from tests.support.random_recording import state
@@ -25,13 +26,11 @@ def recorded(window, qtbot):
 
 def test_space_pauses_and_end_returns_to_live(recorded, qtbot, cluster):
     qtbot.keyClick(recorded, Key.Key_Space)
-    # `topology.past` is the notice "... s ago", which appears during a pause.
-    qtbot.waitUntil(lambda: recorded.topology.past is not None)
+    qtbot.waitUntil(recorded.time_bar.back.isVisible)
 
     at_ms = recorded.player.at_ms
     before = state(recorded.model)
-    assert recorded.panels.timeline.isVisible()
-    assert recorded.commands.by_name["pause"].text() == "&Play"
+    assert recorded.time_bar.speed.text() == "paused"
 
     # The leader changes during the pause. The history records that, but the view stays as it was.
     cluster.kill(1)
@@ -45,8 +44,24 @@ def test_space_pauses_and_end_returns_to_live(recorded, qtbot, cluster):
     qtbot.waitUntil(lambda: "Node 2 leads" in recorded.header.label.text())
     assert recorded.player.live
     assert recorded.panels.form.isEnabled()
-    assert recorded.topology.past is None
-    assert not recorded.panels.timeline.isVisible()
+    assert not recorded.time_bar.back.isVisible()
+
+
+@pytest.mark.costly
+def test_time_bar_shows_who_has_led_and_a_click_goes_back(recorded, qtbot, cluster):
+    cluster.kill(1)
+    qtbot.waitUntil(lambda: recorded.model.leader() == 2)
+    qtbot.wait(500)
+    bar = recorded.time_bar.bar
+
+    roles = [(node, role, term) for _, _, node, role, term in sorted(bar.segments())]
+    assert roles[-3:] == [(1, LEADER, 1), (2, CANDIDATE, 2), (2, LEADER, 2)]
+
+    qtbot.mouseClick(bar, Qt.MouseButton.LeftButton, pos=bar.rect().center() / 2)
+    qtbot.waitUntil(lambda: "Node 1 leads" in recorded.header.label.text())
+
+    recorded.time_bar.back.click()
+    qtbot.waitUntil(lambda: "Node 2 leads" in recorded.header.label.text())
 
 
 @pytest.mark.costly
@@ -59,8 +74,8 @@ def test_timeline_shows_leaders_and_click_seeks(recorded, qtbot, cluster):
     old_leader = recorded.model.nodes[1]
     qtbot.waitUntil(lambda: (old_leader.role, old_leader.term) == (FOLLOWER, 2))
 
-    recorded.docks.show("timeline")
-    lanes = recorded.panels.timeline.lanes
+    recorded.panels.show("timeline")
+    lanes = recorded.panels.timeline
     qtbot.waitUntil(lambda: not lanes.visibleRegion().isEmpty())
 
     # Pause, and zoom in.
@@ -122,9 +137,8 @@ def test_saved_recording_replays_the_same_state(
     # These shortcuts need a live cluster, and must do no harm in a replay.
     for key in (Key.Key_W, Key.Key_K, Key.Key_B, Key.Key_1):
         qtbot.keyClick(replay_window, key)
-    # At the highest speed, the replay soon reaches its end, and stops there.
+    # The replay stops at its end.
     replay_window.player.playing = True
-    replay_window.player.change_speed(100)
     qtbot.waitUntil(lambda: not replay_window.player.playing)
     assert replay_window.player.at_ms == replay_window.history.last_ms
     qtbot.waitUntil(lambda: "Node 1 leads" in replay_window.header.label.text())
@@ -144,19 +158,16 @@ def test_a_recording_is_opened_from_the_menu(recorded, qtbot, tmp_path, monkeypa
 
     assert len(message_boxes(recorded)) == 1
     assert "not a recording" in message_boxes(recorded)[0]
-    replay_window = recorded.others[-1]
-    assert replay_window.isVisible()
-    assert replay_window.windowTitle() == "one.raftlog"
-    qtbot.waitUntil(lambda: replay_window._is_loaded)
+    assert recorded.windowTitle() == "one.raftlog"
+    qtbot.waitUntil(lambda: recorded._is_loaded)
 
     # In a recording, the command "live" jumps to the end.
-    replay_window.commands.by_name["live"].trigger()
-    qtbot.waitUntil(lambda: column(replay_window, 0).get("2") == "34")
-    assert recorded.player.live
+    recorded.commands.by_name["live"].trigger()
+    qtbot.waitUntil(lambda: column(recorded, 0).get("2") == "34")
+    assert not recorded.player.live
 
-    # Closing the main window also closes the recording.
-    recorded.close()
-    assert not replay_window.isVisible()
+    recorded.header.buttons[BACK].click()
+    assert recorded.player.live
 
 
 @pytest.mark.costly

@@ -34,7 +34,6 @@ def test_write_from_the_form_appears_on_all_five_nodes(window, qtbot):
     values = ["0", "0", "34", "0", "0"]
     for node in range(5):
         qtbot.waitUntil(lambda node=node: list(column(window, node).values()) == values)
-    qtbot.waitUntil(lambda: "applied by 5 of 5" in window.panels.form.result.text())
 
     # A write also appears in the list of events.
     submit(window, qtbot, "set", 2, 35)
@@ -93,7 +92,7 @@ def test_form_handles_named_keys_strings_and_a_full_store(open_window, qtbot):
 
         # The form itself rejects invalid input, and marks the field that is wrong.
         form = window.panels.form
-        form.what.setCurrentText("set")
+        form.what.setCurrentIndex(form.what.findData("set"))
         for key, value, field, words in (
             ("k" * 33, 1, form.key, "must have 1 to 32 bytes"),
             ("guests", "two", form.value, "must be a number, like the current value (2)"),
@@ -196,7 +195,7 @@ def simulated_status():
     """Return a StatusMonitor for simulated nodes, and its fake subscription."""
     subscription = SimpleNamespace(rejected=0, rejection="slow down", lost=0, dropped=0)
     client = SimpleNamespace(other_versions={}, names={}, subscription=subscription)
-    link = SimpleNamespace(diagnosis=str, client=client)
+    link = SimpleNamespace(diagnosis=str, client=client, is_usb=False)
     return StatusMonitor(link, simulated=True), subscription
 
 

@@ -2,34 +2,47 @@
 
 from typing import NamedTuple
 
-from PyQt6.QtCore import Qt
+from PyQt6.QtCore import QPointF, Qt
 from PyQt6.QtGui import QImage, QPainter
 from PyQt6.QtWidgets import QMessageBox
 
-from raftnow.host_ui.model.recording import FAULT
-from raftnow.host_ui.viewer.tables import FACTS
+from raftnow.host_ui.model.log_table import COMMITTED
+from raftnow.host_ui.model.model import FAULT_NOTE
+from raftnow.host_ui.model.player import LOOKAHEAD_MS
 
 LEFT = Qt.MouseButton.LeftButton
 
 
 def column(window, column):
     """Return {key: value} for one column of the Store panel."""
-    table = window.panels.store
-    values = {}
-    for row in range(table.rowCount()):
-        head = table.verticalHeaderItem(row)
-        cell = table.item(row, column)
-        if head and cell:
-            values[head.text().strip()] = cell.text()
-    return values
+    lines = [line for line in window.panels.store.lines if column < len(line.cells)]
+    return {line.head.strip("[]"): line.cells[column].text for line in lines}
+
+
+def log_texts(window):
+    """Return the texts of the committed writes in each row of the Log panel."""
+    rows = window.panels.logs.table.rows.values()
+    committed = [[cell for cell in row if cell and cell.state == COMMITTED] for row in rows]
+    return [[cell.text for cell in row if "=" in cell.text] for row in committed]
+
+
+def event_words(window):
+    """Return the words in each row of the Events panel."""
+    events = window.panels.events
+    return [events.texts_of(event)[1] for event in events.model.rows]
 
 
 def node_fact(window, node, name):
     """Return the text in the row `name` of the Nodes panel for `node`."""
-    window.docks.show("nodes")
-    names = [fact_name for fact_name, *_ in FACTS]
-    item = window.panels.nodes.item(names.index(name), node - 1)
-    return item.text() if item else None
+    window.panels.show("nodes")
+    cells = {line.head: line.cells for line in window.panels.nodes.lines}.get(name, ())
+    return cells[node - 1].text if node <= len(cells) else None
+
+
+def wait_until_calm(window, qtbot):
+    """Wait until the view has shown all that has happened so far, and has caught up."""
+    qtbot.wait(2 * LOOKAHEAD_MS)
+    qtbot.waitUntil(lambda: window.player.lag_ms <= LOOKAHEAD_MS)
 
 
 def message_boxes(window):
@@ -51,7 +64,7 @@ def fill(window, node, key, *values):
 def submit(window, qtbot, operation, key, *values):
     """Submit the operation `operation` through node 3, and return the result text."""
     form = window.panels.form
-    form.what.setCurrentText(operation)
+    form.what.setCurrentIndex(form.what.findData(operation))
     fill(window, 3, key, *values)
     form.submit()
     qtbot.waitUntil(lambda: form.command.finished)
@@ -62,12 +75,12 @@ def submit(window, qtbot, operation, key, *values):
 def injected_faults(window):
     """Return the faults noted in the history."""
     texts = [event.text for event in window.history.events]
-    return [text.removeprefix(FAULT) for text in texts if text.startswith(FAULT)]
+    return [text.removeprefix(FAULT_NOTE) for text in texts if text.startswith(FAULT_NOTE)]
 
 
 def areas(window):
     """Return {(node id, kind, pin): (hit area, part)}."""
-    hit_areas = window.topology._parts._areas
+    hit_areas = window.topology.parts.areas
     return {(node, part["kind"], part["pin"]): (box, part) for box, node, part in hit_areas}
 
 
@@ -79,6 +92,31 @@ def click(window, qtbot, *part, share=0.5, **options):
     box, _ = areas(window)[part]
     at = box.topLeft() + (box.bottomRight() - box.topLeft()) * share
     qtbot.mouseClick(window.topology, LEFT, pos=at.toPoint(), **options)
+
+
+def click_switch(window, qtbot, node):
+    qtbot.mouseClick(window.topology, LEFT, pos=window.topology.switch_of(node).center().toPoint())
+
+
+def drag(window, qtbot, start, end):
+    """Drag the mouse across the topology view, between two QPointF."""
+    qtbot.mousePress(window.topology, LEFT, pos=start.toPoint())
+    qtbot.mouseRelease(window.topology, LEFT, pos=end.toPoint())
+
+
+def cut_off(window, qtbot, node):
+    """Drag a line that separates `node` from the others, at a right angle to the ring's radius."""
+    boxes = window.topology.boxes
+    middle = sum((box.center() for box in boxes.values()), QPointF()) / len(boxes)
+    inward = middle - boxes[node].center()
+    along = QPointF(-inward.y(), inward.x())
+    crossing = boxes[node].center() + inward * 0.45
+    drag(window, qtbot, crossing + along * 0.1, crossing - along * 0.3)
+
+
+def click_wall(window, qtbot):
+    (x,) = window.topology.walls
+    qtbot.mouseClick(window.topology, LEFT, pos=QPointF(x, 40).toPoint())
 
 
 class DrawnText(NamedTuple):
@@ -101,11 +139,11 @@ class RecordingPainter(QPainter):
         super().drawText(*arguments)
 
 
-def drawn_texts(topology):
-    """Return a DrawnText for each text in the topology view."""
-    image = QImage(topology.size(), QImage.Format.Format_RGB32)
+def drawn_texts(widget):
+    """Return a DrawnText for each text in `widget`, which has a method `paint`."""
+    image = QImage(widget.size(), QImage.Format.Format_RGB32)
     painter = RecordingPainter(image)
     painter.texts = []
-    topology.paint(painter)
+    widget.paint(painter)
     painter.end()
     return painter.texts

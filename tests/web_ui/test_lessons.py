@@ -8,6 +8,7 @@ from collections.abc import Iterator
 import pytest
 
 from raftnow.host_ui.model.lessons import LESSONS
+from raftnow.host_ui.model.log_table import LogCell
 from raftnow.tools.demo.browser_demo import REFRESH_S, BrowserDemo
 from raftnow.tools.sim.scenario.scenario import Scenario, path_of
 from tests.support.lesson_claims import Entry, Node, Picture, disagreements
@@ -41,8 +42,8 @@ def printed_steps(name: str) -> Iterator[tuple[str, Picture]]:
 def web_steps(name: str) -> Iterator[tuple[str, Picture]]:
     """Yield each step as the browser demo sends it to the page."""
     demo = BrowserDemo()
-    for command in (["lesson", name], ["speed", 100]):
-        demo.execute(json.dumps(command))
+    demo.execute(json.dumps(["lesson", name]))
+    demo._presenter._player.lesson_speed = 50
 
     while True:
         time.sleep(2 * REFRESH_S)
@@ -55,12 +56,14 @@ def web_steps(name: str) -> Iterator[tuple[str, Picture]]:
         # Convert the page's state into a Picture.
         nodes = {}
         for node, (_, cells) in zip(state["nodes"], state["logs"]["rows"], strict=True):
-            log = [Entry(cell["term"], cell["is_committed"], cell["tip"]) for cell in cells if cell]
+            cells = [LogCell(**cell) for cell in cells if cell]
+            log = [Entry(cell.term, cell.is_committed, cell.tip) for cell in cells]
             nodes[node["node_id"]] = Node.from_card(node["lines"], log)
-        in_flight = {(sign, src, dst) for sign, src, dst, *_ in lesson["in_flight"]}
+        in_flight = {(mark["kind"], mark["src"], mark["dst"]) for mark in state["marks"]}
         store_rows = state["store"][1]
-        stores = {head: [text for text, *_ in cells] for head, _, cells in store_rows}
-        assert not state["marks"], "the page would animate these after the lesson has paused"
+        stores = {
+            head.strip("[]"): [text for text, *_ in cells] for head, _, cells, _ in store_rows
+        }
         yield lesson["text"], Picture(nodes, in_flight, state["groups"], stores, state["title"])
 
         if lesson["is_over"]:
@@ -100,7 +103,7 @@ def test_page_shows_what_each_step_says_and_agrees_with_the_simulator(name, simu
         leaders = actual.with_role("leader")
         newest = max(leaders, key=lambda node_id: actual.nodes[node_id].term, default=None)
         if newest is None:
-            assert shown.headline in ("No leader", "No node is reachable"), text
+            assert shown.headline in ("No leader", "Election", "No node is reachable"), text
         else:
             assert shown.headline == f"Node {newest} leads", text
 

@@ -52,7 +52,7 @@ def test_output_and_app_errors_are_shown(demo):
 
     view_state = view_state_when(demo, lambda view_state: view_state["printed"])
     assert "node 2: Traceback" in view_state["printed"][0]
-    assert [node["node_id"] for node in view_state["nodes"] if node["warning"]] == [2]
+    assert [node["node_id"] for node in view_state["nodes"] if node["app_error"]] == [2]
 
 
 def test_palette_matches_the_viewer():

@@ -121,7 +121,7 @@ def _has_switched(simulated: SimulationControl, fault: Fault) -> bool:
     if state is None:
         return False
 
-    off = {node for node, parts in state.nodes.items() if parts is None}
+    off = {node for node, is_on in state.power.items() if not is_on}
     if fault.kind == "kill":
         return off.issuperset(fault.nodes)
     return off.isdisjoint(fault.nodes)

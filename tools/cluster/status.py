@@ -24,13 +24,13 @@ from raftnow.host_ui.client.link import Link, LinkError
 from raftnow.host_ui.client.names import MEMBER_NAMES
 from raftnow.host_ui.client.printing import node_label, printable
 from raftnow.host_ui.client.requests import DONE
-from raftnow.host_ui.client.simulated import ASLEEP
 from raftnow.host_ui.client.time_of_day import NodeTime, zone_named
 from raftnow.host_ui.model import observe
 from raftnow.host_ui.model.alarms import STATE_MACHINE_SAFETY
 from raftnow.host_ui.model.model import Model
 from raftnow.host_ui.model.node_state import (
     APP_ERROR,
+    ASLEEP,
     LOW_MEMORY,
     WEARS_OUT,
     WEARS_OUT_ADVICE,
@@ -201,8 +201,7 @@ def _general_facts(
     if not members:
         facts["advice"] = link.advice_without_nodes()
     if simulation := link.client.subscription.state:
-        # In a demo, `parts` describes a node's hardware. It is None if the node has no power.
-        facts["switched_off"] = [node for node, parts in simulation.nodes.items() if parts is None]
+        facts["switched_off"] = [node for node, is_on in simulation.power.items() if not is_on]
     if cluster.gateway and leader:
         reply = link.read(leader, PART_S, STALE, GATEWAY_STATUS).values_as(tuple)
         facts["gateway"] = gateway_status.describe(cluster, reply)

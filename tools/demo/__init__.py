@@ -5,7 +5,8 @@ tour.py          plays an election, writes and faults as text, and checks the re
 running_demo.py  lets other commands detect and find a running demo
 live.py          a simulated world that follows real time, and its controls
 node.py          the kind of node in that world
-collector.py     bridges the nodes to hosts, and forwards controls: buttons, power, speed
+reporter.py      reports the nodes' true state to viewers
+collector.py     bridges the nodes to hosts, and forwards controls: buttons and power
 gateway.py       simulated Wi-Fi and settings for the MQTT gateway
 bugs.py          a demo with one deliberately buggy node, for teaching
 browser_demo.py  the demo in a browser; browser_aes.py is its AES backend

@@ -148,7 +148,7 @@ class BugControls:
         state = self.simulated.state
         if not state:
             return  # The demo has not yet reported which nodes are off.
-        off = [node for node, parts in state.nodes.items() if parts is None]
+        off = [node for node, is_on in state.power.items() if not is_on]
         for node in off:
             self.simulated.start(node)
 

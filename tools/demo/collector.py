@@ -1,17 +1,25 @@
 """The demo's collector: the firmware's collector, extended with simulation controls."""
 
 import json
+import math
 import os
 from typing import Any, Protocol
 
 from raftnow.collector.bridge import Collector, Subscriber
 from raftnow.firmware.auth import cluster_hash
 from raftnow.host_ui.client.cluster_config import ClusterConfig
-from raftnow.host_ui.client.simulated import ACT, EVERY_MS, SimulationState
+from raftnow.host_ui.client.simulated import (
+    ACT,
+    EVERY_MS,
+    REPORTS,
+    STATE,
+    SimulationState,
+    datagram_of,
+)
 from raftnow.tools.demo.live import LiveCluster
 
 # A client may call these methods of LiveCluster.
-_ACTIONS = ("kill", "start", "set_input", "part", "heal", "run_at", "run_example")
+_ACTIONS = ("kill", "start", "set_input", "part", "heal", "run_example")
 
 
 class Datagrams(Protocol):
@@ -39,23 +47,48 @@ class SimulatedCollector(Collector):
         # These are the fields of the last SimulationState that was sent, except for its time.
         self._sent_fields: tuple | None = None
         self._send_at_s = 0.0
+        self._readers: list[Subscriber] = []  # the subscribers that have asked for reports
 
     def advance(self, now_s: float) -> None:
         """Bridge pending frames, and send the simulation state if it has changed or is due.
 
         Args:
-            now_s: The real time. Simulated time would not do, because the user can pause it.
+            now_s: The real time. Simulated time would not do, because it can stand still.
         """
-        self.step(int(self._live.world.now_ms))
         live = self._live
-        fields = live.speed, live.parts(), live.example, live.heals, live.app_start
+        now_ms = int(live.world.now_ms)
+        self._send_reports(now_ms)
+        self.step(now_ms)
+
+        fields = live.power(), live.example, live.app_start, live.example_index
         if now_s >= self._send_at_s or fields != self._sent_fields:
             self._sent_fields = fields
             self._send_at_s = now_s + EVERY_MS / 1000
-            state = SimulationState(int(self._live.world.now_ms), *fields)
-            for subscriber in self.subscribers:
-                datagram = state.datagram(self.authenticator, subscriber.name)
-                self.send_to(datagram, subscriber.address)
+            self._send_to_all(self.subscribers, STATE, SimulationState(now_ms, *fields))
+
+    def _send_reports(self, now_ms: int) -> None:
+        """Send the waiting reports, each after exactly the frames that have preceded it."""
+        live = self._live
+        self._readers = [reader for reader in self._readers if reader in self.subscribers]
+        live.reporter.is_on = bool(self._readers)
+        for frames_before, lines in live.reporter.take():
+            live.radio.released = frames_before
+            while live.radio.has_frame:
+                self._poll_radio(now_ms)
+            if len(self._batch):
+                self._flush()
+            self._send_to_all(self._readers, REPORTS, lines)
+        live.radio.released = math.inf
+
+    def _send_to_all(self, subscribers: list[Subscriber], kind: int, content: object) -> None:
+        for subscriber in subscribers:
+            datagram = datagram_of(kind, content, self.authenticator, subscriber.name)
+            self.send_to(datagram, subscriber.address)
+
+    def _add_reader(self, subscriber: Subscriber) -> None:
+        if subscriber not in self._readers:
+            self._readers.append(subscriber)
+        self._live.reporter.start_over()
 
     def subscribe(self, subscriber: Subscriber, stays: int, now_ms: int) -> None:
         if subscriber not in self.subscribers:
@@ -70,7 +103,9 @@ class SimulatedCollector(Collector):
             # Only a current subscriber may act, so that an attacker cannot replay old datagrams.
             try:
                 action, *args = json.loads(bytes(payload))
-                if action in _ACTIONS:
+                if action == "report":
+                    self._add_reader(subscriber)
+                elif action in _ACTIONS:
                     getattr(self._live, action)(*args)
             except (KeyError, TypeError, ValueError):
                 pass  # The datagram is malformed, so it is not from one of our clients.

@@ -24,13 +24,13 @@ from raftnow.raft.message import COMMITTED
 from raftnow.raft.wire import TYPE_AT
 from raftnow.tools.build import ROOT
 from raftnow.tools.demo.node import DemoNode
+from raftnow.tools.demo.reporter import Reporter
 from raftnow.tools.sim.board.app_platform import STEP_MS
 from raftnow.tools.sim.collector_radio import CollectorRadio
 from raftnow.tools.sim.environment import OUTSIDER
 from raftnow.tools.sim.observer import Observer
 from raftnow.tools.sim.world import BOOT_SPREAD_MS, World
 
-SPEED_MAX = 10.0
 # One call of `advance` catches up with at most this much real time. On a host that is too slow,
 # simulated time therefore falls behind.
 STEP_MAX_MS = 50
@@ -86,8 +86,8 @@ class LiveCluster(Observer[DemoNode]):
 
     Attributes:
         radio: The collector's radio.
-        speed: Simulated seconds per real second. 0 stops time.
-        heals, app_start: As in host_ui.client.simulated.SimulationState.
+        reporter: Reports the nodes' true state.
+        app_start, example_index: As in host_ui.client.simulated.SimulationState.
     """
 
     def __init__(
@@ -130,10 +130,10 @@ class LiveCluster(Observer[DemoNode]):
             world.nodes[node_id].random_range = random_range
 
         self.radio = CollectorRadio(world)
-        self.speed = 1.0
+        self.reporter = Reporter(world, self.radio)
         self.awaits_client = awaits_client
-        self.heals = 0
         self.app_start: dict[int, int] = {}
+        self.example_index = 0
         self._last_advance_s: float | None = None  # the caller's clock at the last advance()
         # This is the most recently chosen example, as (name, app).
         self._example: tuple[str, dict[str, bytes]] = NO_APP, {}
@@ -160,12 +160,9 @@ class LiveCluster(Observer[DemoNode]):
         """Simulate the real time elapsed since the previous call, up to STEP_MAX_MS."""
         if self._last_advance_s is not None:
             passed_ms = min(1000 * (now_s - self._last_advance_s), STEP_MAX_MS)
-            self.world.run(max(0, passed_ms) * self.speed)
+            self.world.run(max(0, passed_ms))
         self._last_advance_s = now_s
-
-    def run_at(self, speed: float) -> None:
-        """Set the simulated seconds per real second, at most SPEED_MAX. 0 stops time."""
-        self.speed = min(max(0.0, float(speed)), SPEED_MAX)
+        self.reporter.look_at_all()
 
     def _set_time_of_host(self) -> None:
         """Give the nodes the host's time of day, if it lies in the range that they support."""
@@ -174,12 +171,13 @@ class LiveCluster(Observer[DemoNode]):
 
     # Nodes and links
 
-    def parts(self) -> dict[int, list[dict] | None]:
-        """Return {node id: its peripherals, or None if it is powered off}."""
-        return {node_id: node.parts() for node_id, node in self.world.nodes.items()}
+    def power(self) -> dict[int, bool]:
+        """Return {node id: whether it has power}."""
+        return {node_id: node.has_power for node_id, node in self.world.nodes.items()}
 
     def set_input(self, node_id: int, pin: int, value: float) -> None:
         self.world.nodes[node_id].operate(pin, value)
+        self.reporter.look_at_all()
 
     def kill(self, node_id: int, lasts_s: float = 0) -> None:
         self.world.nodes[node_id].kill(lasts_s)
@@ -193,7 +191,6 @@ class LiveCluster(Observer[DemoNode]):
         self.world.air.partition([[OUTSIDER, *group] for group in stations])
 
     def heal(self) -> None:
-        self.heals += 1
         self.world.links.heal()
 
     # Examples
@@ -238,7 +235,14 @@ class LiveCluster(Observer[DemoNode]):
         if leader is not None:
             for key in self.world.stores()[leader].keys() - EXAMPLES[name].values.keys():
                 self._propose(leader, update_command({key: None}))
-        self._write_first_values(name)
+        self.world.after(1000 * _STOPS_MS, self._begin_example, name)
+
+    def _begin_example(self, name: str) -> None:
+        """Mark the end of the previous example's entries."""
+        indexes = [node.raft.commit_index for node in self.world.alive()]
+        self.example_index = max(indexes, default=self.example_index)
+        # A viewer must first learn where the example begins.
+        self.world.after(1000 * _STOPS_MS, self._write_first_values, name)
 
     def _write_first_values(self, name: str, previous_codes: Sequence[int] = ()) -> None:
         """Write the example's initial values, unless one of their keys exists already.

@@ -1,10 +1,25 @@
 """The demo's kind of node: it survives a crash, and a person operates it."""
 
-from raftnow.host_ui.client.simulated import ASLEEP
+from raftnow.firmware.api import errors
+from raftnow.firmware.apps.run import Run
+from raftnow.host_ui.model.report import NOT_SAVED, UNKNOWN, WAITING
 from raftnow.tools.sim.board.app_node import CLICK_MS, AppNode
 from raftnow.tools.sim.node import describe_error
 from raftnow.tools.sim.timing.model import Timing
 from raftnow.tools.sim.world import World
+
+
+def _failure_of(code: int) -> str:
+    """Return what a board shows after a write with the result `code`."""
+    try:
+        errors.raise_unless_committed(code)
+    except (errors.Unavailable, errors.StoreFull):
+        return NOT_SAVED
+    except errors.Indeterminate:
+        return UNKNOWN
+    except errors.Error:
+        pass  # The write had a condition that did not hold, which the app expects.
+    return ""
 
 
 class DemoNode(AppNode):
@@ -17,6 +32,9 @@ class DemoNode(AppNode):
         # Each pin has a token that identifies its latest input. A delayed button release is skipped
         # if a newer input has replaced the token.
         self._input_tokens: dict[int, object] = {}
+        self._waiting_writes: set[object] = set()
+        self._write_failure = ""
+        self.platform.on_start = self._watch_writes
 
     def fail(self, error: BaseException) -> None:
         self.reset("after " + describe_error(error), is_crash=True)
@@ -49,14 +67,43 @@ class DemoNode(AppNode):
             )
         super().sleep(ms)
 
-    def parts(self) -> list[dict] | None:
-        """Return the node's peripherals, or None if it is powered off.
+    @property
+    def has_power(self) -> bool:
+        return self.alive or self.is_restarting or self.is_asleep
 
-        A sleeping node has one extra entry, of the kind ASLEEP.
-        """
-        if self.is_asleep:
-            return [*self.platform.parts(), {"kind": ASLEEP, "name": self.config.name}]
-        return self.platform.parts() if self.alive or self.is_restarting else None
+    def parts(self) -> list[dict]:
+        """Return the node's peripherals, of which it has none without power."""
+        return self.platform.parts() if self.has_power else []
+
+    @property
+    def write_state(self) -> str:
+        """What has become of the app's writes, as in `Hardware.write`."""
+        return WAITING if self._waiting_writes else self._write_failure
+
+    def _watch_writes(self, run: Run) -> None:
+        """Keep `write_state` up to date for a new run of the app."""
+        call = run.backend.call
+        waiting = self._waiting_writes = set()
+        self._write_failure = ""
+
+        async def watched_call(command: bytes | None) -> tuple[int, int]:
+            if command is None:  # a read
+                return await call(command)
+            token = object()
+            waiting.add(token)
+            try:
+                code, output = await call(command)
+            finally:
+                waiting.remove(token)
+            self._write_failure = _failure_of(code)
+            return code, output
+
+        run.backend.call = watched_call
+
+    def halt(self) -> None:
+        super().halt()
+        self._waiting_writes = set()
+        self._write_failure = ""
 
     def operate(self, pin: int, value: float) -> None:
         """Press a button (1), release it (0), or move a slider."""

@@ -1,5 +1,6 @@
 """The radio with which a collector.bridge.Collector joins a simulated world."""
 
+import math
 from collections import deque
 
 from raftnow.raft.interfaces import Buffer
@@ -21,6 +22,8 @@ class CollectorRadio(Observer[SimulatedNode]):
     Attributes:
         unheard: The ids of the nodes that it does not receive. It receives all others, even if
             links are cut or lossy.
+        heard: The number of frames so far.
+        released: `receive` holds back the frames after this many.
     """
 
     def __init__(self, world: World) -> None:
@@ -30,6 +33,8 @@ class CollectorRadio(Observer[SimulatedNode]):
         # `ticks_ms` is the time at which the frame arrived, on the world's clock.
         self.ticks_ms = 0
         self.unheard: set[int] = set()
+        self.heard = 0
+        self.released = math.inf
         self._world = world
         self._channel = world.nodes[1].config.channel
         self._waiting: deque[tuple[int, bytes, bytes]] = deque(maxlen=_WAITING_MAX)
@@ -50,10 +55,16 @@ class CollectorRadio(Observer[SimulatedNode]):
         if is_from_a_node and node_id not in self.unheard:
             ticks_ms = int(self._world.now_ms) & _TICKS_MAX
             self._waiting.append((ticks_ms, mac_of(node_id), frame))
+            self.heard += 1
+
+    @property
+    def has_frame(self) -> bool:
+        """True if `receive` would return a frame."""
+        return bool(self._waiting) and self.heard - len(self._waiting) < self.released
 
     def receive(self) -> int:
         """Copy the oldest queued frame to `self.frame`. Return its length, or 0 if none waits."""
-        if not self._waiting:
+        if not self.has_frame:
             return 0
         self.ticks_ms, self.mac, frame = self._waiting.popleft()
         self.frame[: len(frame)] = frame

@@ -330,11 +330,10 @@ def test_crashes_far_apart_do_not_disable_the_app():
 def test_a_node_that_restarts_is_not_shown_as_switched_off():
     world, _ = world_running(RESETS)
     assert world.run_until_true(lambda: not world.alive(), 100)
-    # A view shows a node as switched off only if `parts()` is None.
-    assert world.nodes[1].parts() == []
+    assert world.nodes[1].has_power
 
     world.nodes[1].kill()
-    assert world.nodes[1].parts() is None
+    assert not world.nodes[1].has_power
 
 
 def test_after_a_rollback_to_a_faulty_app_both_errors_are_reported():

@@ -9,8 +9,8 @@ import pytest
 
 from raftnow.host_ui.client.cluster_config import BoardEntry, ClusterConfig
 from raftnow.host_ui.client.link import Link
-from raftnow.host_ui.client.simulated import is_asleep
-from raftnow.host_ui.model.scene import SceneBuilder
+from raftnow.host_ui.model.player import Moment
+from raftnow.host_ui.model.scene import scene_of
 from raftnow.host_ui.model.timeline import Live
 from raftnow.host_ui.model.watch import Watch
 from raftnow.testing import Board, Simulation, SimulationFailure
@@ -383,7 +383,7 @@ def test_demo_shows_a_sleeping_learner_and_its_controls():
     world.own_app = example_app("sleeper")
     door = Board(world.nodes[2]).button("door", latching=True)
 
-    assert world.run_until_true(lambda: is_asleep(world.nodes[2].parts()), 5000)
+    assert world.run_until_true(lambda: world.nodes[2].is_asleep, 5000)
 
     for is_open in 1, 0:
         # Press and release the button, which toggles the door.
@@ -407,12 +407,10 @@ def test_view_that_starts_during_a_sleep_shows_the_sleeper(tmp_path, simulated_t
         wait_until(lambda: demo.world.nodes[2].is_asleep)
         with Link.to(demo.cluster) as link:
             live = Live(demo.cluster.network_name, link.now_ms())
-            assert link.run(lambda: link.client.subscription.state, 5)
+            wait_until(lambda: live.follow(link, link.now_ms()) or 2 in live.model.nodes)
 
-            live.follow(link, link.now_ms())
-            parts = link.client.subscription.state.nodes
-            seen = SceneBuilder().show(live.model, link.now_ms(), parts).nodes[2]
-            assert (seen.title, seen.word, seen.parts) == ("battery (2)", "asleep", [])
+            seen = scene_of(Moment(live.model, link.now_ms())).nodes[2]
+            assert (seen.title, seen.word, seen.parts) == ("battery", "asleep", [])
 
 
 def test_status_counts_a_sleeper_as_healthy_unless_it_is_switched_off(tmp_path, simulated_time):

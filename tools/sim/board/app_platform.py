@@ -103,6 +103,8 @@ class SimulatedPlatform:
         sleep: Callable[[float | None], None],
     ) -> None:
         self.chip: FakeChip | None = None
+        # Called with each firmware.apps.run.Run, before its first task runs.
+        self.on_start: Callable[[Any], object] = lambda run: None
         self._world = world
         self._node = node
         self._circuit = circuit
@@ -193,9 +195,10 @@ class SimulatedPlatform:
         runner = self._current_runner(builtin_app)
         if runner is None:
             return
-        is_running = runner.run or runner.start_if_due()
-        if not is_running:
-            return
+        if runner.run is None:
+            if not runner.start_if_due():
+                return
+            self.on_start(runner.run)
 
         # Call `supervise` only between time slices. During a sleep, a slice is unfinished.
         should_continue = self._is_in_time_sleep or runner.supervise()

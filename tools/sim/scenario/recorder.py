@@ -4,11 +4,11 @@ from functools import partial
 
 from raftnow.host_ui.client.client import ReceivedFrame
 from raftnow.host_ui.model.logs import ObservedLog
+from raftnow.host_ui.model.model import FAULT_NOTE
 from raftnow.host_ui.model.node_state import NodeState
-from raftnow.host_ui.model.recording import FAULT
 from raftnow.host_ui.model.report import Report
 from raftnow.host_ui.model.timeline import Live
-from raftnow.raft.message import FOLLOWER, VOTER, id_of
+from raftnow.raft.message import CANDIDATE, FOLLOWER, VOTER, id_of
 from raftnow.tools.sim.actions.forms import format_command
 from raftnow.tools.sim.environment import codec_of
 from raftnow.tools.sim.node import SimulatedNode
@@ -67,7 +67,7 @@ class Recorder(Observer[SimulatedNode]):
         line = format_command(forms, arguments)
         command, *words = line.split()
         if command in _FAULT_NAMES:
-            self.note(FAULT + " ".join([_FAULT_NAMES[command], *words]))
+            self.note(FAULT_NOTE + " ".join([_FAULT_NAMES[command], *words]))
         elif command not in _UNLISTED:
             self.note(line)
 
@@ -86,7 +86,7 @@ class StateRecorder(Recorder):
         self.report()
 
     def report(self) -> None:
-        """Record a node's true state if it differs from the state inferred from the frames."""
+        """Record a node's true state if it has changed."""
         for node in self._world.nodes.values():
             self.live.report(report_of(self._world, node))
 
@@ -136,7 +136,9 @@ def report_of(world: World, node: SimulatedNode) -> Report:
         role=raft.role,
         commit_index=raft.commit_index,
         applied_index=raft.applied_index,
+        digest=node.running.state_machine.digest(),
         store=node.running.state_machine.snapshot(),
         leader=raft.leader,
         election_at_ms=now_ms + until_election_ms,
+        granted=len(raft.granted) if raft.role == CANDIDATE else 0,
     )

@@ -1,0 +1,45 @@
+"""The scene: what the cards, the headline and the sides of a partition say."""
+
+import pytest
+
+from raftnow.host_ui.model.model import FAULT_NOTE, Model
+from raftnow.host_ui.model.node_state import NodeState
+from raftnow.host_ui.model.player import Moment
+from raftnow.host_ui.model.scene import scene_of
+from raftnow.raft.message import CANDIDATE, FOLLOWER, LEADER, PRE_CANDIDATE
+
+
+def scene(model, **options):
+    return scene_of(Moment(model, 0), **options)
+
+
+def test_roles_are_distinguishable_without_colour():
+    roles = LEADER, FOLLOWER, CANDIDATE, PRE_CANDIDATE
+    model = Model(nodes={n: NodeState(n, 0, role=role) for n, role in enumerate(roles, 1)})
+    model.nodes[9] = NodeState(9, 0, silent=True)
+
+    words = [card.word for card in scene(model).nodes.values()]
+
+    assert words == ["leader", "follower", "candidate", "has no leader", "silent"]
+    assert scene(model, is_detailed=True).nodes[4].word == "pre-candidate"
+
+
+@pytest.mark.parametrize(
+    "is_dead, title", [(False, "2 of 3 votes: a majority"), (True, "1 of 3 votes: no majority")]
+)
+def test_group_title_counts_live_voters(is_dead, title):
+    """Three of five nodes are not a majority if only one of them is a voter."""
+    model = Model(nodes={n: NodeState(n, 0, votes=n < 4, role=FOLLOWER) for n in range(1, 6)})
+    model.nodes[3].silent = is_dead
+    model.note(0, None, FAULT_NOTE + "partition 1 4 5 / 2 3")
+
+    assert scene(model).titles == ["1 of 3 votes: no majority", title]
+
+
+def test_headline_names_an_out_of_range_leader_if_a_majority_follows_it():
+    model = Model(nodes={n: NodeState(n, 0, role=FOLLOWER, leader=3) for n in (1, 2)})
+    assert scene(model).headline == "Node 3 leads"
+
+    # Now only node 1 follows node 3.
+    model.nodes[2].leader = None
+    assert (scene(model).headline, scene(model).colour) == ("No leader", "bad")
