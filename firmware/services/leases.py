@@ -58,20 +58,25 @@ class LockClaim:
         lease: The lease of the latest attempt to acquire the lock.
         token: The fencing token, or 0 until `Leases.enter` succeeds.
         is_full: True if the store had no space for the lock.
+        is_missed: True if the app has not entered the lock in time, and has not run since.
+        patience_ms: How long the node keeps a confirmed lease for an app that does not enter.
     """
 
     lease = b""
     token = 0
     is_full = False
+    is_missed = False
     # `index` is the applied index when a read last confirmed `lease`, or 0 if no read has yet.
     index = 0
     renewed_ms = 0  # when that read began
+    enter_by_ms = 0  # `patience_ms` after the first such read
     # `try_ms` is when to try acquiring the lock, or None while the lock is taken.
     try_ms: int | None = None
 
     def __init__(self, key: bytes, ttl_ms: int, wake: "Callable[[], object]") -> None:
         self.key = key
         self.ttl_ms = ttl_ms
+        self.patience_ms = ttl_ms
         self.wake = wake
 
 
@@ -180,6 +185,15 @@ class Leases:
                         # No read has confirmed the lease yet, so the app cannot enter the lock.
                         # A renewal is such a read, so renew now.
                         due_ms = now_ms
+                    elif not claim.token and now_ms >= claim.enter_by_ms:
+                        # The app's tasks stand still. Void the claim first, so that the app cannot
+                        # enter while a later tick releases the lease.
+                        claim.index = 0
+                        claim.lease = b""
+                        claim.is_missed = True
+                        claim.patience_ms *= 2  # An app that is only slow enters in the end.
+                        claim.wake()
+                        return now_ms
                     break
             else:
                 # The app no longer claims this lease, so the node releases it.
@@ -220,6 +234,9 @@ class Leases:
 
         The result of the write is not enough: it may arrive after the lease has expired.
         """
+        if claim.is_missed:  # The app runs again, so the lock is worth acquiring again.
+            claim.is_missed = False
+            self._wake()
         if not self.is_valid(claim):
             return False
         # Tokens must increase, but a recovery of the cluster may lower the log index. Each recovery
@@ -294,8 +311,8 @@ class Leases:
         # have an identity, so wait.
         if not self._raft.applied_index:
             return now_ms + MARGIN_MS
-        if claim.token or claim.is_full or claim.key in self.held:
-            # The app has already entered the lock, the store has no space, or the lock is taken.
+        if claim.token or claim.is_missed or claim.is_full or claim.key in self.held:
+            # The app is inside the lock or stuck, the store has no space, or the lock is taken.
             claim.try_ms = None
             return now_ms + IDLE_MS
         if claim.try_ms is None:
@@ -353,6 +370,8 @@ class Leases:
             self._follow_store()
             for claim in self.claims:
                 if self.held.get(claim.key) == claim.lease:
+                    if not claim.index:
+                        claim.enter_by_ms = raft.now_ms + claim.patience_ms
                     claim.renewed_ms = self._read_ms
                     claim.index = raft.applied_index
                     if not claim.token:  # The app is still waiting to enter the lock.

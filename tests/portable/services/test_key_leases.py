@@ -109,6 +109,26 @@ def test_a_lock_is_not_entered_before_a_read_confirms_it():
     assert held.leases.enter(held.claim)
 
 
+def test_lock_that_is_not_entered_is_given_up_and_then_kept_twice_as_long():
+    testbed = running_testbed()
+    node = testbed[testbed.follower()]
+    store = testbed.leader().driver.state_machine
+    claim = node.leases.claim(KEY, 1000)
+
+    for kept_ms in (1000, 2000):
+        testbed.until(store.leases)
+        testbed.run(kept_ms - 100)
+        assert node.leases.is_valid(claim)
+
+        # The claim is void by the time that another node could acquire the lock.
+        assert testbed.until(lambda: not store.leases()) < 400
+        assert not node.leases.is_valid(claim)
+
+        testbed.run(1000)
+        assert not store.leases(), "the node claims again only once the app runs"
+        assert not node.leases.enter(claim)
+
+
 def test_a_leader_that_is_elected_again_restarts_all_ttls():
     held = HeldLock()
 
