@@ -42,7 +42,7 @@ In a `session`, `oldest` is the sequence number of the first result, and the oth
 order. `used` is the log index at which the session was last used.
 """
 
-from struct import pack, pack_into, unpack, unpack_from
+from struct import pack, pack_into, unpack_from
 
 from raftnow.raft.message import (
     BAD_COMMAND,
@@ -215,7 +215,7 @@ class Sessions:
         if kind == OPEN_SESSION:
             return self._open_session(index, data)
         if kind == METADATA and len(data) == _METADATA_SIZE and _is_metadata(data):
-            self.metadata = unpack("<7I", data)
+            self.metadata = unpack_from("<7I", data)
         if kind != SESSION_COMMAND:
             return None
 
@@ -337,7 +337,7 @@ class Sessions:
         spans = _find_sessions(table)
 
         self.state_machine.restore(state)
-        self.metadata = unpack("<7I", metadata)
+        self.metadata = unpack_from("<7I", metadata)
         for session_id in self.ids():
             if session_id not in spans:
                 del self._open[session_id]

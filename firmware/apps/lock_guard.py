@@ -4,7 +4,7 @@ When a lock is lost, firmware.api.lock cancels its task. That is not enough if t
 leave in time, or if an interrupt may have cut its `finally` block short. These functions then
 restart the node in a way that releases its pins.
 
-In all of them, `run` is the app's current Run, and `policy` does the restart.
+In these functions, `run` is the app's current Run, and `policy` does the restart.
 """
 
 import asyncio
@@ -16,6 +16,7 @@ from raftnow.raft.message import const
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Sequence
+    from typing import Any
 
     from raftnow.firmware.api.lock import LockState
     from raftnow.firmware.apps.restart_policy import RestartPolicy
@@ -28,10 +29,14 @@ LOCK_OVERDUE = (
 # `watch` is called at this interval. It may take two calls to end a stuck app, and both must fit
 # into half of a lock's MARGIN_MS.
 WATCH_MS = const(100)
+NO_TIMER = const("Timer(%d) belongs to the node, which watches the app with it: use a lower number")
 # While one task waits on a socket, no other task can switch an output off. So while the app holds a
 # lock, a socket without a timeout waits at most this long.
 SOCKET_WAIT_MS = const(10_000)
 NEEDS_TIMEOUT = const("ETIMEDOUT: inside a lock, a socket waits 10 s unless you call settimeout")
+# What an app was waiting in when another of its tasks lost a lock.
+IN_LOOKUP = const("a name lookup")
+IN_SOCKET = const("a socket call")
 
 
 def check(run: "Run", policy: "RestartPolicy", now_ms: int) -> None:
@@ -99,6 +104,23 @@ def confirm_left(run: "Run", policy: "RestartPolicy") -> None:
         lock, _, _ = run.interrupted
     if lock is not None:
         _end_by_force(run, policy, lock, ())
+
+
+def guarded_timer(chip_timer: "Any", reserved: int) -> type:
+    """Return the app's `machine.Timer`: the class `chip_timer`, without the timer `reserved`.
+
+    That timer calls `watch`. An app that took it could block inside a lock for ever.
+    """
+
+    class Timer(chip_timer):
+        """Only the constants are inherited: each timer is an object of the chip's own class."""
+
+        def __new__(cls, number: int, **options: object) -> "Any":
+            if number == reserved:
+                raise ValueError(NO_TIMER % reserved)
+            return chip_timer(number, **options)
+
+    return Timer
 
 
 def _stuck_lock(run: "Run", now_ms: int) -> "LockState | None":

@@ -275,11 +275,11 @@ class Run:
         if self.is_late(now_ms) and self.backend.held_lock() is None:
             raise asyncio.CancelledError
 
-    def cancel_sleep_if_due(self, must_stop: bool, now_ms: int, end_ms: int) -> None:
+    def cancel_sleep_if_due(self, must_stop: bool, now_ms: int, end_ms: int, call: str) -> None:
         """Cancel the current task in its time.sleep if the app must stop or has lost a lock.
 
-        The sleep lasts until `end_ms`. As at an `await`, a task is cancelled only once, so that its
-        `finally` blocks can sleep too.
+        The sleep is part of the app's `call`, and lasts until `end_ms`. As at an `await`, a task is
+        cancelled only once, so that its `finally` blocks can sleep too.
         """
         self.cancel_if_late(now_ms)
         sleeper = asyncio.current_task()
@@ -307,7 +307,7 @@ class Run:
             # Another task has lost a lock and must leave its `async with` block, but it cannot run
             # until this sleep ends. Only an exception can end the sleep early, so the whole app
             # fails.
-            self.fail(LockLost("the lock %r was lost during time.sleep" % lost_locks[0].name))
+            self.fail(LockLost("the lock %r was lost during %s" % (lost_locks[0].name, call)))
         self._stop_in_sleep(now_ms, sleeper)
 
     def _stop_in_sleep(self, now_ms: int, sleeper: "asyncio.Task | None") -> None:

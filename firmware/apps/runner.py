@@ -98,6 +98,9 @@ class Runner:
         run: The Run between `start_if_due` and `finish`, otherwise None.
     """
 
+    # The pending sleep, in the state BEFORE_SLEEP. As a class default, it saves 48 bytes.
+    _sleep: "DeepSleep | None" = None
+
     def __init__(
         self,
         replica: "Replica",
@@ -118,8 +121,6 @@ class Runner:
         self._state = _WAITING
         # `_until_ms` is the time at which the state WAITING, RUNNING or DISABLED times out.
         self._until_ms = replica.now_ms()
-        # In the state BEFORE_SLEEP, this holds the pending sleep.
-        self._sleep: DeepSleep | None = None
         self._free_bytes = 0  # This much heap was free for the app when its current run began.
         # `_warned_ms` is when we last warned about blocking, or None if that was not recently.
         self._warned_ms: int | None = None
@@ -258,8 +259,10 @@ class Runner:
             self._apps.mark_stable()
             self._platform.on_stable()
 
-    def check_sleep(self, end_ms: int) -> None:
+    def check_sleep(self, end_ms: int, call: str) -> None:
         """Do the work of `check_locks` and `supervise` in a task that sleeps until `end_ms`.
+
+        `call` names what the app has called: time.sleep, or something that waits by sleeping.
 
         Raises:
             asyncio.CancelledError: The task must leave a lock, or the app must stop.
@@ -270,9 +273,9 @@ class Runner:
         must_stop = self._must_stop()
         if not must_stop:
             self._note_progress(now_ms)
-        self.run.cancel_sleep_if_due(must_stop, now_ms, end_ms)
+        self.run.cancel_sleep_if_due(must_stop, now_ms, end_ms, call)
 
-    def guard_wlan(self, new_wlan: "Any", sleep_ms: "Callable[[int], object]") -> type:
+    def guard_wlan(self, new_wlan: "Any", sleep_ms: "Callable[[int, str], object]") -> type:
         """Return the class that the app sees as `network.WLAN`. `new_wlan` is the real class."""
         assert self.run is not None
         if self.run.wlan is None:

@@ -31,7 +31,9 @@ _ATTEMPT_MS = const(2400)  # A `connect` takes at least this long to fail, as on
 
 
 def guarded_station(
-    new_wlan: "Callable[[int], Any]", station: "Station | None", sleep_ms: "Callable[[int], object]"
+    new_wlan: "Callable[[int], Any]",
+    station: "Station | None",
+    sleep_ms: "Callable[[int, str], object]",
 ) -> "GuardedWlan":
     """Return the station interface for one run of an app. Its type is the app's `network.WLAN`.
 
@@ -72,7 +74,7 @@ class GuardedWlan:
         wlan: "Any",
         ap: "GuardedWlan",
         station: "Station | None",
-        sleep_ms: "Callable[[int], object]",
+        sleep_ms: "Callable[[int, str], object]",
     ) -> None:
         self._wlan = wlan
         self._ap = ap
@@ -167,7 +169,7 @@ class GuardedWlan:
             # Two calls within a millisecond indicate a busy loop.
             if now_ms - polled_ms <= 1:
                 pause_ms = SERVING_MS
-        self._sleep_ms(pause_ms)
+        self._sleep_ms(pause_ms, "a WLAN call")
 
         if station is None or not station.wanted:
             return _STAT_IDLE

@@ -5,9 +5,14 @@ firmware.board.board_runner replaces `sleep_ms`. The built-in module itself is r
 
 from time import *  # noqa: F403
 from time import gmtime as _gmtime
-from time import sleep_ms
 
 from raftnow.firmware.services.time_of_day import check_board_time
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+
+    def sleep_ms(ms: int, call: str = "time.sleep") -> None:  # type: ignore[replaces the imported function]
+        """The signature of the replacement."""
 
 
 def sleep(seconds: float) -> None:  # type: ignore[replaces the imported function]

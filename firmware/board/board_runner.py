@@ -6,7 +6,6 @@ an /app.py that the user has copied there, or else the one from `raftnow flash -
 
 import asyncio
 import gc
-import io
 import os
 import sys
 import time
@@ -17,7 +16,14 @@ import micropython
 
 from raftnow.firmware import unload
 from raftnow.firmware.api import asyncio_internals
-from raftnow.firmware.apps.run import OUT_OF_MEMORY, POWER_FUNCTIONS, STACK_BYTES, must_serve
+from raftnow.firmware.apps.run import (
+    BLOCKED,
+    BLOCKED_MS,
+    OUT_OF_MEMORY,
+    POWER_FUNCTIONS,
+    STACK_BYTES,
+    must_serve,
+)
 from raftnow.firmware.apps.runner import IDLE_APP_MS, Runner
 from raftnow.firmware.board import (
     app_espnow,
@@ -58,6 +64,7 @@ unload("board.app_tls")
 # Nothing imports these modules again, so remove them from `sys.modules` too, to save heap.
 unload("api.backend")
 unload("apps.runner")
+unload("board.stopper")
 
 
 class BoardPlatform:
@@ -222,8 +229,11 @@ class BoardPlatform:
             if wait_ms <= 0 or raft.applied_index != applied_index or raft.leader != leader:
                 return
 
-    def _sleep_ms(self, ms: int) -> None:
-        """Replace time.sleep_ms: step the node meanwhile, if that is needed and safe."""
+    def _sleep_ms(self, ms: int, call: str = "time.sleep") -> None:
+        """Replace time.sleep_ms: step the node meanwhile, if that is needed and safe.
+
+        `call` names what the app has called, for an error message.
+        """
         watch = self._stopper
         # A float goes straight to the original function, so that its TypeError is raised in the app
         # and not inside the node.
@@ -243,7 +253,7 @@ class BoardPlatform:
                 # It is safe to step the node: the app is in its time slice, no interrupt is on its
                 # way, and the stack has enough space left.
                 self._runner.run.cancel_if_late(now_ms)
-                ms = self._serve_until(end_ms)
+                ms = self._serve_until(end_ms, call)
         time.sleep_ms(ms)
 
     def _watch_locks_until(self, end_ms: int) -> int:
@@ -252,14 +262,19 @@ class BoardPlatform:
         The timer that normally checks them cannot run during a handler. Stop shortly before
         `end_ms`, and return the ms that are left.
         """
+        run = self._runner.run
         while True:
             now_ms = supervisor.clock.now_ms()
+            # A handler cannot be interrupted, so `watch_locks` will end the app by force. The
+            # hardware watchdog would leave the pins as they are.
+            if run and run.backend.held_lock() and self._stopper.slice_ms() >= BLOCKED_MS:
+                run.on_interrupt(BLOCKED, now_ms)
             self._runner.watch_locks(now_ms)
             if end_ms - now_ms <= WAIT_MAX_MS + TICK_MS:
                 return max(0, end_ms - now_ms)
             time.sleep_ms(WAIT_MAX_MS)
 
-    def _serve_until(self, end_ms: int) -> int:
+    def _serve_until(self, end_ms: int, call: str) -> int:
         """Step the node during a sleep of the app, at least once. Return the ms left to `end_ms`.
 
         A step may wait up to TICK_MS too long. So this returns early, and the caller sleeps for the
@@ -274,7 +289,7 @@ class BoardPlatform:
                 # A pin or timer handler may fill the heap during the sleep. `_end_slice` detects
                 # that, so it is called in every round.
                 self._end_slice(run)
-                self._runner.check_sleep(end_ms)
+                self._runner.check_sleep(end_ms, call)
                 self._step_in_sleep(run, left_ms - TICK_MS)
                 left_ms = end_ms - supervisor.clock.now_ms()
                 if left_ms <= TICK_MS:
@@ -416,7 +431,9 @@ class BoardPlatform:
         return violation
 
     def traceback(self, error: BaseException) -> list[tuple[str, int]]:
-        text = io.StringIO()
+        from io import StringIO  # One more global name would take 64 bytes of heap.
+
+        text = StringIO()
         try:
             sys.print_exception(error, text)  # type: ignore[unknown to the stubs]
         except Exception:

@@ -133,6 +133,7 @@ def _main_loop(node: "MainLoop") -> "Callable[[], None]":
                     # The runner is imported late, because it loads asyncio, which only apps need.
                     from raftnow.firmware.board.board_runner import BoardPlatform
 
+                    _shrink_packages()
                     platform = BoardPlatform(node, node.driver.replica, apps, is_boot)
                     while platform.start_run():
                         platform.run_tasks()

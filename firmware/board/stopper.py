@@ -13,7 +13,7 @@ import esp32
 import machine
 import micropython
 
-from raftnow.firmware.apps.lock_guard import LOCK_OVERDUE, WATCH_MS
+from raftnow.firmware.apps.lock_guard import LOCK_OVERDUE, WATCH_MS, guarded_timer
 from raftnow.firmware.apps.run import BLOCKED, OUT_OF_MEMORY, SLOW_MS
 from raftnow.firmware.apps.runner import INTERRUPTS_MAX
 from raftnow.firmware.board import supervisor
@@ -107,12 +107,20 @@ class Stopper:
         self._rescue_memory: bytearray | None = bytearray(_RESCUE_BYTES)
         self._feed = feed
         self.is_running = False
-        self._timer = _last_timer()
+        # Take the last of the chip's two or four timers, because apps use the first ones.
+        number = 3
+        try:
+            self._timer = machine.Timer(number)
+        except ValueError:
+            number = 1
+            self._timer = machine.Timer(number)
+        machine.Timer = guarded_timer(machine.Timer, number)
         self._timer.init(mode=machine.Timer.PERIODIC, period=WATCH_MS, callback=self._check)
 
     def close(self) -> None:
         """Stop watching, because the app has terminated."""
         self._timer.deinit()
+        machine.Timer = type(self._timer)  # the chip's own class
 
     def begin_slice(self) -> None:
         """Begin a time slice of the app."""
@@ -313,11 +321,3 @@ def _heap_size() -> int:
 # The limits for `has_heap_grown` are measured at the import, before the first app runs.
 _IDF_LOW = max(_WIFI_NEEDS, _idf_free() - _AREA_MIN)
 _HEAP_MAX = _heap_size() + _SIZE_ERROR
-
-
-def _last_timer() -> machine.Timer:
-    """Return the last of the chip's two or four timers, because apps use the first ones."""
-    try:
-        return machine.Timer(3)
-    except ValueError:
-        return machine.Timer(1)

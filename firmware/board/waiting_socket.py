@@ -14,7 +14,7 @@ from errno import EAGAIN, ECONNRESET, EINPROGRESS, EINVAL, ETIMEDOUT
 
 import uctypes
 
-from raftnow.firmware.apps.lock_guard import NEEDS_TIMEOUT, SOCKET_WAIT_MS
+from raftnow.firmware.apps.lock_guard import IN_LOOKUP, IN_SOCKET, NEEDS_TIMEOUT, SOCKET_WAIT_MS
 from raftnow.firmware.apps.run import SERVING_MS
 from raftnow.firmware.board import app_network, app_time
 from raftnow.firmware.board.supervisor import clock
@@ -77,7 +77,7 @@ def _look_up(name: str) -> str:
     try:
         while True:  # `lookup` is a generator, which yields while it waits and returns the address.
             next(lookup)
-            app_time.sleep_ms(SERVING_MS)
+            app_time.sleep_ms(SERVING_MS, IN_LOOKUP)
     except StopIteration as result:
         return result.value
     except OSError:
@@ -244,7 +244,7 @@ class socket(io.IOBase):
         if self._timeout_s == 0:  # non-blocking, or after `hand_over`
             return attempt(*arguments)
         # This sleep gives the node a chance to run even if the socket never has to wait.
-        app_time.sleep_ms(0)
+        app_time.sleep_ms(0, IN_SOCKET)
         began_ms = clock.now_ms()
         is_ready = True
         while True:
@@ -264,7 +264,7 @@ class socket(io.IOBase):
             elif called_ms is not None and clock.now_ms() - called_ms >= SOCKET_WAIT_MS:
                 if backend.held_lock():
                     raise OSError(ETIMEDOUT, NEEDS_TIMEOUT)
-            app_time.sleep_ms(SERVING_MS)
+            app_time.sleep_ms(SERVING_MS, IN_SOCKET)
             is_ready = self.ioctl(_POLL, events)
 
     def hand_over(self) -> "Any":

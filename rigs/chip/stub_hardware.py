@@ -77,6 +77,13 @@ class StubPoller:
             self._stream = stream
 
 
+class StubTimer:
+    """A fake machine.Timer, which never expires. The firmware derives a class from it."""
+
+    PERIODIC = 1
+    __init__ = init = deinit = nothing
+
+
 def _restart() -> None:
     raise RuntimeError("the firmware has restarted its board")
 
@@ -107,7 +114,7 @@ def put_modules(
             reset=_restart,
             WDT=Fake(feed=lambda: None),
             RTC=Fake(memory=lambda *data: b"", datetime=nothing),
-            Timer=Fake(PERIODIC=1, init=nothing, deinit=nothing),
+            Timer=StubTimer,
             Pin=None,
             freq=nothing,
         ),

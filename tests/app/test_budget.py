@@ -9,6 +9,7 @@ from raftnow.testing import Simulation
 from raftnow.tools.app import chips, packing
 from raftnow.tools.app.budget import Footprint, Target
 from raftnow.tools.boards import provision
+from raftnow.tools.sim.board.fakes import _models
 from tests.support.app_folder import MAIN, write
 from tests.support.cli import run_cli
 
@@ -119,6 +120,20 @@ def test_use_of_tls_gets_a_warning_on_a_chip_with_too_little_memory(
 
     _estimate, *warnings_with_psram = footprint.describe(Target("ESP32-S2 with PSRAM"))
     assert warnings_with_psram == []
+
+
+def test_second_timer_is_refused_on_a_chip_that_has_only_two(tmp_path):
+    code = "import machine\nmachine.Timer(1)\n"
+    footprint = Footprint(write(tmp_path, {"lamp.py": code + MAIN}))
+
+    assert footprint.problem_on(Target("ESP32-S3")) is None
+    problem = footprint.problem_on(Target("ESP32-C3"))
+    assert "line 2: on an ESP32-C3, Timer(1) belongs to the node" in problem
+
+
+def test_host_and_fakes_agree_on_the_number_of_timers():
+    of_fakes = {name: model.timers for name, model in _models.MODELS.items()}
+    assert {name: model.timers for name, model in chips.MODELS.items()} == of_fakes
 
 
 def test_watchdog_scan_and_wifi_without_app_wifi_each_get_a_warning(tmp_path):

@@ -21,6 +21,7 @@ CPYTHON_ONLY = "async def main(cluster):\n    print([await cluster.get(key) for 
         ("x = = 1\n", "lamp.py, line 1: SyntaxError"),
         (CPYTHON_ONLY, "lamp.py, line 2: SyntaxError"),
         ("def main(cluster):\n    pass\n", "lamp.py has no 'async def main(cluster)'"),
+        ("from machine import Timer as T\nT(3)\n" + MAIN, "line 2: Timer(3) belongs to the node"),
         ("import os, numpy\n" + MAIN, "lamp.py, line 1: boards have no module numpy"),
         (
             "\nfrom raftnow.firmware.nothing import x\n" + MAIN,

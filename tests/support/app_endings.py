@@ -81,6 +81,10 @@ ENDINGS = {
         "import machine; machine.lightsleep()",
         "app.py line 32: RuntimeError: this would switch off the radio",
     ),
+    "takes the node's timer": (
+        "import machine; machine.Timer(1 + 2)",
+        "app.py line 32: ValueError: Timer(3) belongs to the node",
+    ),
     "deep sleep": (
         "import machine; machine.deepsleep(60000)",
         "app.py line 32: a voter must not deep-sleep",

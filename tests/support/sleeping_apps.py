@@ -71,6 +71,12 @@ HANDLER_SLEEPS = lock_apps.source("careful").replace(
     "pump.on()",
     "pump.on(); machine.Timer(0).init(period=1500, callback=lambda timer: time.sleep(10))",
 )
+# The ways to wait in a handler for which docs/reference/locks.md promises force.
+HANDLER_WAITS = {
+    "sleeps": "time.sleep(10)",
+    "sleeps briefly": "[time.sleep_ms(5) for _ in range(2000)]",
+    "socket": "__import__('socket').socket(2, 2).recv(1)",  # a UDP socket that gets nothing
+}
 
 # Each node holds its own lock, so the leader always holds one. `%s` is the body of an endless loop.
 EACH_HOLDS_A_LOCK = (

@@ -163,8 +163,19 @@ async def main(cluster):
         assert "CAUGHT" not in console
 
 
-def test_holder_whose_handler_sleeps_is_ended_before_the_next_enters():
-    with Pumps(sleeping_apps.HANDLER_SLEEPS, nodes=3) as pumps:
+def test_holder_whose_handler_sleeps_for_too_long_is_ended_before_the_watchdog_resets_it():
+    source = sleeping_apps.HANDLER_SLEEPS.replace("ttl=None", "ttl=60")
+    with Pumps(source.replace("time.sleep(10)", "time.sleep(50)")) as pumps:
+        console = pumps.console_after_restart()
+
+        assert "blocked this node for too long inside the lock 'pump'" in console
+        assert lock_apps.LEFT_ON not in console
+
+
+@pytest.mark.parametrize("wait", sleeping_apps.HANDLER_WAITS)
+def test_holder_whose_handler_sleeps_is_ended_before_the_next_enters(wait):
+    statement = sleeping_apps.HANDLER_WAITS[wait]
+    with Pumps(sleeping_apps.HANDLER_SLEEPS.replace("time.sleep(10)", statement), nodes=3) as pumps:
         [holder] = pumps.active_boards()
         # Wait until another board has the lock.
         wait_until(lambda: set(pumps.active_boards()) - {holder})

@@ -325,3 +325,28 @@ def test_error_in_a_handler_closes_only_its_connection(network):
     client.send(b"GET /valve\n")
     assert when_ready(lambda: client.recv(9)) == b"/valve"
     assert "ZeroDivisionError" in network.console(until="restarts in 1 s")
+
+
+@pytest.mark.parametrize(
+    "call, name", [(LOOKUP, "a name lookup"), (READ, "a socket call")], ids=["lookup", "read"]
+)
+def test_lock_that_is_lost_while_another_task_waits_names_the_call(network, call, name):
+    body = f"""
+        async def hold():
+            async with cluster.lock("pump"):
+                try:
+                    pump.on()
+                    await asyncio.Event().wait()
+                finally:
+                    pump.off()
+        await asyncio.sleep(2)  # until all nodes have joined
+        asyncio.create_task(hold())
+        while not pump.value():
+            await asyncio.sleep(0.1)
+        {call}
+    """
+    network.start(body, nodes=3)
+    holder = network.await_holder()
+
+    assert not network.overlaps_after_cutting_off(holder)
+    network.boards.wait_for(holder, f"the lock 'pump' was lost during {name}")

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from raftnow.firmware.apps.app_files import loaded_bytes
+from raftnow.firmware.apps.lock_guard import NO_TIMER
 from raftnow.firmware.apps.wlan import NEEDS_APP_WIFI, NO_SCAN
 from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.node_names import node_names
@@ -80,6 +81,7 @@ class Footprint:
 
     def __init__(self, path: Path) -> None:
         app_modules, self._suspicions = modules.find_with_warnings(path)
+        self._own_modules = [module for module in app_modules if not module.is_library]
         self._name = app_modules[0].file.name
         self._compiled = {module.name: module.compiled() for module in app_modules}
         self._digests = packing.freezable(self._compiled)
@@ -126,6 +128,14 @@ class Footprint:
             else:
                 sizes[name] = loaded_bytes(len(data)) + _POOL_BYTES
         return sizes
+
+    def problem_on(self, target: Target) -> str | None:
+        """Return an error message if the app asks for the timer that the node takes on `target`."""
+        chip = target.model.removesuffix(chips.WITH_PSRAM)
+        number = chips.model(chip).timers - 1
+        if where := modules.first_call(self._own_modules, rf"(u?machine\.)?Timer\({number}[,)].*"):
+            return _with_location(where, f"on an {chip}, {NO_TIMER % number}")
+        return None
 
     def describe_nodes(self, cluster: ClusterConfig, nodes: Collection[int]) -> Iterator[str]:
         """Yield the lines of `describe` for `nodes`, grouping nodes whose lines are equal."""

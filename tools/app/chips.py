@@ -41,15 +41,17 @@ WITH_PSRAM = " with PSRAM"
 
 
 class Model(NamedTuple):
-    """The memory of a chip model.
+    """The memory and the timers of a chip model.
 
     Attributes:
         heap_kb: MicroPython's heap on a node that does not use a router.
         has_tls: Whether the memory outside the heap suffices for Wi-Fi and the 33 KB of TLS.
+        timers: The number of hardware timers. The node takes the last one.
     """
 
     heap_kb: int
     has_tls: bool = False
+    timers: int = 4
 
     def app_kb(self, may_be_gateway: bool = False, app_wifi: bool = False) -> Heap:
         """Return how much heap an app may use. That is 0 if even the firmware does not fit."""
@@ -70,9 +72,9 @@ MODELS = {
     ESP32: Model(121),
     "ESP32-S2": Model(72),
     "ESP32-S3": Model(173, has_tls=True),
-    "ESP32-C3": Model(137),
-    "ESP32-C5": Model(152),
-    "ESP32-C6": Model(222, has_tls=True),
+    "ESP32-C3": Model(137, timers=2),
+    "ESP32-C5": Model(152, timers=2),
+    "ESP32-C6": Model(222, has_tls=True, timers=2),
 }
 # PSRAM offers megabytes, but garbage collection in such a large heap would disturb elections. So
 # any chip with PSRAM is given the heap of an S3 plus 133 KB. On an emulated S3, PSRAM gave an app

@@ -14,6 +14,7 @@ from enum import IntEnum
 from pathlib import Path
 
 from raftnow import Cluster
+from raftnow.firmware.apps.lock_guard import NO_TIMER
 from raftnow.tools.app import source, subset
 
 # This pattern matches a condition that tests on which platform the code runs.
@@ -211,8 +212,11 @@ class _Scope:
         if reference := self._resolve(node.func):
             if why := subset.why_rejected(*reference, positional_count, keywords):
                 yield why, Reach.CERTAIN
-            # The first argument of a `struct` function is its format.
             match reference, node.args:
+                # No chip lets an app have this timer. `budget` checks the chips with fewer timers.
+                case ("machine", "Timer"), [ast.Constant(value=3), *_]:
+                    yield NO_TIMER % 3, Reach.CERTAIN
+                # The first argument of a `struct` function is its format.
                 case ("struct", _), [ast.Constant(value=str(layout)), *_]:
                     if why := subset.why_bad_struct_format(layout):
                         yield why, Reach.CERTAIN

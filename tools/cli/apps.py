@@ -11,11 +11,12 @@ from raftnow.firmware.node.admin import ADMIN_RESTART_APP, ADMIN_RUN, APP_STATUS
 from raftnow.host_ui.client import admin
 from raftnow.host_ui.client.app_status import AppStatus, app_error_texts
 from raftnow.host_ui.client.cluster_config import ClusterConfig
+from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.link import Link, LinkError
 from raftnow.host_ui.client.printing import echo, node_label
 from raftnow.host_ui.client.requests import DONE
 from raftnow.raft.message import LINEARIZABLE, STALE, VOTER
-from raftnow.tools.app.budget import Footprint
+from raftnow.tools.app.budget import Footprint, Target
 from raftnow.tools.app.packing import PackedApp, load
 from raftnow.tools.cli.common import (
     ClusterFile,
@@ -80,6 +81,9 @@ def push(
         members = link.current_members()
         app = load(file, is_source=link.is_simulated)
         footprint = Footprint(file)
+        for node in members:
+            if problem := footprint.problem_on(Target.of(config, node)):
+                raise UserError(problem)
         if link.is_simulated:
             report = footprint.forecast(bool(config.gateway))
         else:

@@ -9,7 +9,7 @@ from rigs.lock_apps import BODIES, OUTPUT
 from tests.sim.board.pumps import Pumps
 from tests.support import app_endings
 from tests.support.app_worlds import IDLE, app_statuses, boots, push, texts, world_running
-from tests.support.sleeping_apps import HANDLER_SLEEPS
+from tests.support.sleeping_apps import HANDLER_SLEEPS, HANDLER_WAITS
 
 _LATE = "did not leave the lock 'pump' in time"
 
@@ -138,8 +138,10 @@ def test_handler_that_blocks_causes_the_overlap_that_a_board_would_have():
     assert pumps.world.run_until_true(lambda: pumps.overlaps, 8000), pumps.lines
 
 
-def test_handler_that_sleeps_is_ended_by_force_in_time():
-    pumps = Pumps(HANDLER_SLEEPS)
+@pytest.mark.parametrize("wait", HANDLER_WAITS.values(), ids=HANDLER_WAITS)
+@pytest.mark.costly(fast_cases=1)
+def test_handler_that_sleeps_is_ended_by_force_in_time(wait):
+    pumps = Pumps(HANDLER_SLEEPS.replace("time.sleep(10)", wait))
     pumps.await_next_holder()
 
 

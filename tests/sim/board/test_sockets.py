@@ -2,6 +2,7 @@
 
 import pytest
 
+from raftnow import LockLost
 from raftnow.testing import Simulation
 from raftnow.tools.sim.board.stack import TOO_DEEP
 from rigs import lock_apps
@@ -80,6 +81,45 @@ def test_node_keeps_running_in_a_wait_up_to_the_documented_call_depth_and_warns_
 ):
     assert len(output_of(tmp_path, call, calls=calls)) == 1, "the app's own line, and no warning"
     assert output_of(tmp_path, call, calls=calls + 1)[0] == f"a.py line 5 {TOO_DEEP}"
+
+
+WAITS_BESIDE_A_LOCK = """
+import asyncio, network, requests, time
+async def hold(cluster):
+    async with cluster.lock("pump"):
+        print("entered")
+        await asyncio.Event().wait()
+async def main(cluster):
+    wlan = network.WLAN()
+    wlan.connect("home", "password")
+    asyncio.create_task(hold(cluster))
+    await asyncio.sleep(3)
+    %s
+"""
+
+
+@pytest.mark.parametrize(
+    "statement, call",
+    [
+        ("await asyncio.wait_for(asyncio.open_connection('example.org', 80), 1)", "a name lookup"),
+        (f"requests.get('http://{SILENT_SERVER}/')", "a socket call"),
+        ("wlan.disconnect()\n    while not wlan.isconnected(): pass", "a WLAN call"),
+        ("time.sleep(10)", "time.sleep"),
+    ],
+    ids=["lookup", "socket", "wlan", "sleep"],
+)
+@pytest.mark.costly(fast_cases=1)
+def test_lock_that_is_lost_while_another_task_waits_names_the_call(tmp_path, statement, call):
+    app = write(tmp_path, {"a.py": WAITS_BESIDE_A_LOCK % statement})
+    with Simulation(app, allow=LockLost) as sim:
+        switch_servers_off(sim)
+        sim.run(4)
+        [holder] = [node for node in sim.nodes if "entered" in node.output]
+        sim.partition([holder])
+
+        sim.run(3)
+
+    assert f"the lock 'pump' was lost during {call}" in str(holder.output)
 
 
 def test_sleep_in_a_nested_import_is_too_deep(tmp_path):

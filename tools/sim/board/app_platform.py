@@ -16,6 +16,7 @@ from types import CoroutineType, ModuleType
 from typing import Any
 
 from raftnow.firmware.apps import app_files
+from raftnow.firmware.apps.lock_guard import guarded_timer
 from raftnow.firmware.apps.run import BLOCKED, SLOW_MS, Run, must_serve
 from raftnow.firmware.apps.runner import IDLE_APP_MS, Runner
 from raftnow.host_ui.client.app_status import split_app
@@ -358,12 +359,12 @@ class SimulatedPlatform:
         finally:
             sys.settrace(host_trace)
 
-    def _sleep_ms(self, ms: int, library_calls: int = 0) -> None:
+    def _sleep_ms(self, ms: int, call: str = "time.sleep", library_calls: int = 0) -> None:
         """Implement time.sleep_ms as a board does.
 
         A short sleep blocks the node. During a long sleep, the app's thread pauses so that the node
         can run. Where pausing is impossible, as in a handler, a long sleep blocks the node too.
-        `library_calls` is as in `stack.is_too_deep`.
+        `call` is as in `Runner.check_sleep`, and `library_calls` as in `stack.is_too_deep`.
         """
         chip = self._chip
         runner = self._runner
@@ -380,7 +381,7 @@ class SimulatedPlatform:
             # Pause for one step at a time, until less than a step of the sleep remains.
             while True:
                 remaining_ms = (end_us - chip.ticks_us()) // 1000
-                runner.check_sleep(chip.now_ms() + remaining_ms)
+                runner.check_sleep(chip.now_ms() + remaining_ms, call)
                 thread.pause()
                 if chip.halted is not None:
                     raise chip.halted
@@ -532,7 +533,10 @@ class SimulatedPlatform:
         )
         self.chip = FakeChip(node.mac, circuit, surroundings)
         self._modules = Modules(self.chip, self.print_line)
-        vars(self._modules.load("machine")).update(run.power_functions())
+        machine = vars(self._modules.load("machine"))
+        machine.update(run.power_functions())
+        last_timer = self._modules.load("_pin").MODEL.timers - 1
+        machine["Timer"] = guarded_timer(machine["Timer"], last_timer)
 
     def close(self) -> None:
         """End the run of the app: unwind its tasks, and drop its event loop and its chip."""

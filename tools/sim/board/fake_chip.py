@@ -246,7 +246,7 @@ class FakeChip:
             self.held_us += part_us
             self._spend(part_us)
 
-    def _block_ms(self, ms: int, library_calls: int = 0) -> None:
+    def _block_ms(self, ms: int, call: str = "", library_calls: int = 0) -> None:
         """Block the node for `ms`. This is the default `sleep_ms`, if the node supplies none."""
         self.sleep_us(1000 * ms)
 

@@ -12,7 +12,7 @@ from functools import partial
 from typing import Any, NoReturn, Self
 from urllib.parse import urlsplit
 
-from raftnow.firmware.apps.lock_guard import NEEDS_TIMEOUT, SOCKET_WAIT_MS
+from raftnow.firmware.apps.lock_guard import IN_LOOKUP, IN_SOCKET, NEEDS_TIMEOUT, SOCKET_WAIT_MS
 from raftnow.firmware.services import is_ip_address
 from raftnow.firmware.wifi.dns import DNS_TRIES, TRY_MS
 from raftnow.tools.sim.board.filesystem import errno, os_error
@@ -76,8 +76,9 @@ class Networking:
         channel: Returns the channel of its radio.
         router: Its connection to the router, or None if it may not have one.
         block: `block(us)` blocks the node.
-        sleep_ms: `sleep_ms(ms, calls)` is the app's time.sleep_ms. `calls` is the number of
-            library calls that a board would have on its stack between the app and the sleep.
+        sleep_ms: `sleep_ms(ms, call, calls)` is the app's time.sleep_ms. `call` names the wait.
+            `calls` is the number of library calls that a board would have on its stack between
+            the app and the sleep.
         holds_lock: Returns True while the app is inside a lock.
     """
 
@@ -87,7 +88,7 @@ class Networking:
         channel: Callable[[], int],
         router: MemoryRouter | None,
         block: Callable[[int], object],
-        sleep_ms: Callable[[int, int], object],
+        sleep_ms: Callable[[int, str, int], object],
         holds_lock: Callable[[], bool],
     ) -> None:
         self.mac = mac
@@ -165,11 +166,11 @@ class Networking:
         error = os_error(errno.EAGAIN if timeout_s == 0 else errno.ETIMEDOUT)
         if timeout_s is None and is_limited_in_lock and self.holds_lock():
             error.strerror = NEEDS_TIMEOUT
-            self.sleep_ms(SOCKET_WAIT_MS, library_calls)
+            self.sleep_ms(SOCKET_WAIT_MS, IN_SOCKET, library_calls)
         elif timeout_s is None:
-            self.sleep_ms(_FOREVER_US // 1000, library_calls)
+            self.sleep_ms(_FOREVER_US // 1000, IN_SOCKET, library_calls)
         elif timeout_s != 0:
-            self.sleep_ms(math.ceil(1000 * timeout_s), library_calls)
+            self.sleep_ms(math.ceil(1000 * timeout_s), IN_SOCKET, library_calls)
         raise error
 
     def look_up(self, host: str, library_calls: int) -> None:
@@ -179,7 +180,7 @@ class Networking:
         # If a test has silenced only this server, its name still resolves. Any other silence is
         # an outage, which also cuts off the name server.
         if self.is_silent(host) and host not in self.router.network.silent_servers:
-            self.sleep_ms(DNS_TRIES * TRY_MS, library_calls)
+            self.sleep_ms(DNS_TRIES * TRY_MS, IN_LOOKUP, library_calls)
             raise os_error(_NO_SUCH_HOST)
 
     def connect(self, host: str, timeout_s: float | None, library_calls: int) -> NoReturn:
@@ -200,7 +201,7 @@ class Networking:
             raise os_error(errno.EHOSTUNREACH if is_ip_address(host) else _NO_SUCH_HOST)
         if self.is_silent(host):
             self.connect(host, timeout_s, _LIBRARY_CALLS)  # This waits, and then raises.
-        self.sleep_ms(_ROUND_TRIPS_MS, _LIBRARY_CALLS)
+        self.sleep_ms(_ROUND_TRIPS_MS, IN_SOCKET, _LIBRARY_CALLS)
 
     def _getaddrinfo(self, host: str | bytes, port: int, *others: object) -> list[tuple]:
         """Implement `socket.getaddrinfo`, with `host` itself as the address.
