@@ -85,7 +85,7 @@ def assemble(
     peers = Peers(codec, settings.election_max_ms, raft.random_below)
     joining = Joining(replica, raft, peers, persistence, join_state, identity.chip)
     airtime = Airtime(settings.airtime_percent, radio.rate)
-    neighbours = Neighbours()
+    neighbours = Neighbours(replica.now_ms)
     replica.on_poll(admin.NEIGHBOURS, neighbours.encode)
     corruption = CorruptionCheck(replica, raft, identity.numbers, hardware.restart)
     transport = Transport(

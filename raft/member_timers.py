@@ -122,9 +122,12 @@ def send_report(raft: "Raft") -> None:
         silent_ms = silence_ms(raft, peer)
         follower = raft.followers[peer]
         caught_up_ms = follower.caught_up_ms  # when it caught up, or None if it is not caught up
+        is_far = raft.now_ms - follower.last_direct_ms > raft.settings.quorum_ms
+        if is_far:
+            follower.last_far_ms = raft.now_ms
         if silent_ms > raft.settings.absent_ms:
             report.data += _encode_timer(peer, SILENT, silent_ms)
-        elif raft.now_ms - follower.last_direct_ms > raft.settings.quorum_ms:
+        elif is_far:
             report.data += _encode_timer(peer, RELAYED, raft.now_ms - follower.last_direct_ms)
         elif caught_up_ms is not None and peer in raft.configuration.learners:
             report.data += _encode_timer(peer, CAUGHT_UP, raft.now_ms - caught_up_ms)

@@ -373,6 +373,7 @@ def adjust_voters(raft: "Raft") -> None:
     - Demote a voter that may no longer vote (`RaftState.may_vote`).
     - If a learner is ready, demote a voter that has been silent for `replace_ms`. It stays a
       member, so that it is reported as missing until a person removes it.
+    - Exchange a voter that has needed a relay node for `replace_ms` (`_replace_far_voter`).
     - If the number of voters is even, or the demotion under the first rule has failed, promote a
       ready learner, even beyond `planned_voters`.
     - If the number is odd and below `planned_voters`, promote a learner, but only if a second one
@@ -381,7 +382,7 @@ def adjust_voters(raft: "Raft") -> None:
     Voters behind relay nodes may need seconds for an election. So a learner in the leader's direct
     range is preferred, and the last rule promotes only such a learner.
 
-    The timers for `promote_ms` and `replace_ms` survive leader changes (`raft.member_timers`).
+    The timers for catching up and for silence survive leader changes (`raft.member_timers`).
     """
     configuration = raft.configuration
     needs_successor = False
@@ -393,17 +394,20 @@ def adjust_voters(raft: "Raft") -> None:
             needs_successor = True
             _try_change_role(raft, peer, LEARNER)
 
-    if not configuration.learners or not may_change(raft):
+    if not may_change(raft):
         return
     ready = _ready_learners(raft)
-    if not ready:
-        return
-
     replace_ms = raft.settings.replace_ms
     for peer in configuration.voters:
-        if peer != raft.identity and member_timers.is_silent_for(raft, peer, replace_ms):
+        if ready and peer != raft.identity and member_timers.is_silent_for(raft, peer, replace_ms):
             _try_change_role(raft, peer, LEARNER)
             return
+
+    for peer in configuration.voters:
+        if peer != raft.identity and raft.now_ms - raft.followers[peer].last_direct_ms > replace_ms:
+            _replace_far_voter(raft, peer, ready)
+    if not ready or not may_change(raft):
+        return
 
     voter_count = len(configuration.voters)
     may_grow = (
@@ -413,6 +417,32 @@ def adjust_voters(raft: "Raft") -> None:
     )
     if voter_count % 2 == 0 or needs_successor or may_grow:
         _try_change_role(raft, ready[0], VOTER)
+
+
+def _replace_far_voter(raft: "Raft", far: int, ready: list[int]) -> None:
+    """Take one step to exchange the voter `far`, which is out of range, for a learner in range.
+
+    The failure of its relay node would cost two votes. The learner is promoted first, so that the
+    cluster never tolerates fewer failures than before. Both must have stayed where they are for
+    `replace_ms` of this term, or each new leader would move the votes to its own neighbours.
+    """
+    if not raft.is_recently_active(far):
+        return  # It is silent, and not relayed.
+    settings = raft.settings
+    count = len(raft.configuration.voters)
+    if count % 2 == 0:
+        # One voter fewer tolerates as many failures. But first grow, if that is planned.
+        if count > 2 and not (ready and count < settings.planned_voters):
+            _try_change_role(raft, far, LEARNER)
+        return
+
+    for peer in ready:
+        if raft.now_ms - raft.followers[peer].last_far_ms > settings.replace_ms:
+            if count < VOTERS_MAX:
+                _try_change_role(raft, peer, VOTER)
+            else:
+                _try_change_role(raft, far, LEARNER)  # There is no room for one more voter.
+            return
 
 
 def _ready_learners(raft: "Raft") -> list[int]:

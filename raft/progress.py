@@ -41,6 +41,8 @@ class Progress:
     # the class, where they use no memory per instance.
     _snapshot_at_ms = 0
     _snapshot_pause_ms = 0
+    # How long the follower had already been silent under earlier leaders (raft.member_timers).
+    inherited_silence_ms = 0
 
     def __init__(self, now_ms: int) -> None:
         self.match_index = 0  # The follower's log is durable and matches ours up to this index.
@@ -54,12 +56,12 @@ class Progress:
         self.last_ack_ms = now_ms
         # `last_direct_ms` is when the last direct (not relayed) ack arrived.
         self.last_direct_ms = now_ms
+        # When we last found that its direct acks had stopped (`member_timers.send_report`).
+        self.last_far_ms = now_ms
         # `is_electable` is False if the follower reports too few voters in its range.
         self.is_electable = True
         # This is the follower's own `may_vote`. It is None until the first ack arrives.
         self.may_vote: bool | None = None
-        # How long the follower had already been silent under earlier leaders (raft.member_timers).
-        self.inherited_silence_ms = 0
         # This tells whether the follower's newest ack granted the lease.
         self.grants_lease = False
         # This is True while a requested ack has not arrived.

@@ -1,4 +1,6 @@
-"""Link quality from each neighbour, for `raftnow radio`. Counting starts at the first request.
+"""Link quality from each neighbour, for `raftnow radio` and `raftnow status`.
+
+Counting makes the node verify every frame, so it runs only for LISTEN_MS after each request.
 
 The encoding for each sender is: id u8, RSSI i8 (dBm, smoothed), frames received u16, frames missed
 u16. A frame that arrives only through a relay node counts as missed.
@@ -11,8 +13,11 @@ from raftnow.raft.message import FIRST_CLIENT_ID, const
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from raftnow.raft.message import Message
 
+LISTEN_MS = const(30_000)
 LINK = "<BbHH"
 _LINK_SIZE = const(6)
 # This many senders fit in one Status frame.
@@ -31,13 +36,19 @@ _MISSED = const(4)
 class Neighbours:
     """Per-sender link statistics. Missed frames are detected as gaps in a sender's `count`."""
 
-    def __init__(self) -> None:
+    def __init__(self, now_ms: "Callable[[], int]") -> None:
+        self._now_ms = now_ms
+        self._asked_ms = 0
         self._senders = {}  # {id: statistics}
         # While this is False, the transport skips frames that are addressed to other nodes.
         self.is_listening = False
 
     def note(self, message: "Message", rssi: int, is_copy: bool = False) -> None:
         """Record an authentic frame and its `rssi` (dBm). `is_copy` means that it was relayed."""
+        if self._now_ms() - self._asked_ms > LISTEN_MS:
+            self.is_listening = False
+            self._senders.clear()
+            return
         if message.type == DISCOVER or message.type == ANNOUNCE:
             return  # Such frames have a separate `count` (raft.wire.Codec).
         if message.src >= FIRST_CLIENT_ID:
@@ -76,7 +87,8 @@ class Neighbours:
             stats[_MISSED] >>= 1
 
     def encode(self) -> bytes:
-        """Return the answer to a POLL for NEIGHBOURS. The first call starts the statistics."""
+        """Return the answer to a POLL for NEIGHBOURS. This starts or prolongs the counting."""
+        self._asked_ms = self._now_ms()
         self.is_listening = True
         data = bytearray(_LINK_SIZE * len(self._senders))
         for position, src in enumerate(sorted(self._senders)):

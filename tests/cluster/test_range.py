@@ -4,6 +4,7 @@ import importlib
 
 import pytest
 
+from raftnow.firmware.node import neighbours
 from raftnow.host_ui.model.marks import Mark
 from raftnow.host_ui.model.player import Moment
 from raftnow.host_ui.model.scene import GONE, scene_of
@@ -29,6 +30,40 @@ def test_status_and_radio_name_the_relay_node():
     direct_links = sorted((sender, receiver) for sender, receiver, *_ in report["links"])
     assert direct_links == [(1, 2), (2, 1), (2, 3), (3, 2)]
     assert "node 3 has no good link to the leader, and is served via node 2" in radio.lines(report)
+
+
+@pytest.mark.parametrize(
+    "nodes, cut_links, may_fail, needed",
+    [
+        (3, [(1, 3)], 0, "node 2"),  # Node 2 relays for node 3.
+        (3, [(2, 3)], 0, "node 1"),  # Only the leader hears both of the others.
+        (5, [(1, 5), (2, 5), (3, 5)], 1, "node 1, node 4"),
+        (5, [(1, 5)], 2, None),
+    ],
+)
+@pytest.mark.costly(fast_cases=2)
+def test_status_does_not_count_on_a_voter_that_a_failure_would_cut_off(
+    nodes, cut_links, may_fail, needed
+):
+    with DemoCluster(nodes=nodes) as demo:
+        for pair in cut_links:
+            demo.world.links.cut_link(*pair)
+        demo.sleep(2)
+        summary = status.collect(demo.cluster)
+
+    assert summary["may_fail"] == may_fail
+    explanations = [line for line in status.lines(summary) if line.startswith("without ")]
+    expected = f"without {needed}, no voter would have a majority in its range"
+    assert explanations == ([expected] if needed else [])
+
+
+@pytest.mark.costly
+def test_radio_measures_for_longer_than_a_node_counts_unasked(monkeypatch):
+    monkeypatch.setattr(neighbours, "LISTEN_MS", 2000)
+    with DemoCluster(nodes=2) as demo:
+        report = radio.listen(demo.cluster, 5)
+
+    assert [loss for *_, loss in report["links"]] == pytest.approx([0, 0], abs=0.05)
 
 
 def test_node_outside_the_range_of_the_collector_is_not_reported_as_silent():

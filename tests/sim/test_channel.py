@@ -192,7 +192,7 @@ def test_frames_on_other_channels_do_not_count_as_lost():
     world.run(4000)
 
     # Count the frames that an observer on channel 1 would regard as missed.
-    table = Neighbours()
+    table = Neighbours(lambda: 0)
     message = Message()
     codec = Codec(cluster_hash(CLUSTER), FrameSealer(SECRET), 0xE0, 1)
 

@@ -335,6 +335,78 @@ def test_voters_grow_only_if_one_of_the_two_learners_is_near(far, voters):
     assert len(voters_of(world)) == voters
 
 
+REPLACE_MS = 4000
+QUICK_CHANGES = {"promote_ms": 1000, "replace_ms": REPLACE_MS}
+
+
+def world_with_far_voter(voters, **settings):
+    """Return a world led by node 1, whose last voter hears only node 2. One learner is near."""
+    world = led_by(leader=1, nodes=voters + 1, voters=voters, settings=QUICK_CHANGES | settings)
+    for node_id in set(world.nodes) - {2, voters}:
+        world.links.cut_link(voters, node_id)
+    return world
+
+
+def voter_changes(world, duration_ms):
+    """Run for `duration_ms`, and return each new list of voters."""
+    lists = [voters_of(world)]
+    for _ in range(duration_ms // 10):
+        world.run(10)
+        if voters_of(world) != lists[-1]:
+            lists.append(voters_of(world))
+    return lists[1:]
+
+
+@pytest.mark.parametrize("planned_voters", [3, 5])
+@pytest.mark.costly(fast_cases=1)
+def test_far_voter_yields_to_a_near_learner_which_is_promoted_first(planned_voters):
+    world = world_with_far_voter(3, planned_voters=planned_voters)
+
+    assert not voter_changes(world, REPLACE_MS - 500)
+    assert voter_changes(world, 2 * REPLACE_MS) == [[1, 2, 3, 4], [1, 2, 4]]
+
+    world.crash(2)
+    assert can_write(world, 4)
+
+
+@pytest.mark.costly
+def test_far_voter_among_seven_is_demoted_first():
+    world = world_with_far_voter(7, planned_voters=7)
+
+    assert voter_changes(world, 2 * REPLACE_MS) == [[1, 2, 3, 4, 5, 6], [1, 2, 3, 4, 5, 6, 8]]
+
+
+@pytest.mark.costly
+def test_far_voter_does_not_yield_to_a_learner_that_is_near_only_at_times():
+    world = world_with_far_voter(3, replace_ms=8000)
+
+    for _ in range(3):
+        world.links.cut_link(1, 4)
+        assert not voter_changes(world, 3500)
+        world.links.mend(1, 4)
+        world.links.mend(4, 1)
+        assert not voter_changes(world, 4000)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(4))
+def test_voters_of_a_lossy_row_settle_although_its_leaders_change(seed):
+    random = Random(seed)
+    settings = {"promote_ms": 3000, "replace_ms": 20_000, "planned_voters": 3}
+    world = led_by(leader=2, nodes=5, voters=3, settings=settings)
+    world.links.row()
+    world.links.lose(0.2)
+
+    # No leader lasts for `replace_ms`, so none may change the voters.
+    for _ in range(6):
+        assert not voter_changes(world, random.randrange(5000, 15_000))
+        world.reset(world.run_until_true(world.leader, 30_000))
+
+    # A lasting leader may exchange a far voter, and is then content.
+    assert len(voter_changes(world, 60_000)) in (0, 2)
+    assert not voter_changes(world, 60_000)
+
+
 def demote_middle_node(world):
     assert world.admin.change(LEARNER, 2)
 

@@ -1,6 +1,7 @@
 """Operations on a running cluster by radio, through a client's `Link`.
 
 status.py    reports cluster health, with advice
+fault_tolerance.py   finds how many voters may fail, for status.py
 radio.py     reports link quality between the nodes
 backup.py    backs up and restores the store
 removal.py   removes a dead node from the cluster and its file

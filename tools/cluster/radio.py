@@ -1,9 +1,11 @@
 """The `raftnow radio` report: link quality between nodes, channel utilization, and advice."""
 
+import math
 from collections.abc import Callable, Collection, Iterable, Iterator
 
 from raftnow.firmware.config.values import FARTHEST
 from raftnow.firmware.frame_types import RELAY_REQUEST
+from raftnow.firmware.node import neighbours
 from raftnow.firmware.node.admin import NEIGHBOURS
 from raftnow.firmware.node.airtime import airtime_us
 from raftnow.host_ui.client.client import ReceivedFrame
@@ -68,7 +70,7 @@ def listen(cluster: ClusterConfig, seconds: float = LISTEN_S) -> dict:
         tables_before = {node: _read_neighbours(link, node) for node in nodes}
         used_us = 0  # Discard the airtime that `on_frame` has added up so far.
         since_ms = link.now_ms()
-        link.run(lambda: False, seconds)
+        _keep_counting(link, nodes, seconds)
         airtime = used_us / 1000 / (link.now_ms() - since_ms)
         tables_after = {node: _read_neighbours(link, node) for node in nodes}
         channel = link.client.subscription.channel
@@ -95,6 +97,15 @@ def listen(cluster: ClusterConfig, seconds: float = LISTEN_S) -> dict:
         "silent": silent,
         "advice": list(advice(links, silent, airtime, channel, names, distant)),
     }
+
+
+def _keep_counting(link: Link, nodes: list[int], seconds: float) -> None:
+    """Wait for `seconds`. A node stops counting frames unless it is asked, so ask in between."""
+    rounds = math.ceil(seconds / (neighbours.LISTEN_MS / 1000 / 2))
+    for number in range(rounds):
+        for node in nodes if number else ():
+            link.client.read(node, link.now_ms(), STALE, NEIGHBOURS)
+        link.run(lambda: False, seconds / rounds)
 
 
 def _labeller(names: Names) -> Callable[[int], str]:

@@ -114,7 +114,8 @@ def _check_silent(node_id: int, label: str, report: dict) -> None:
     for node in report["nodes"]:
         if node["id"] == node_id and not node["silent"]:
             advice = "switch it off first"
-            is_needed_for_quorum = node["member"] == "voter" and not report["may_fail"]
+            has_spare_voter = report["voters_following"] - 1 > report["voters"] // 2
+            is_needed_for_quorum = node["member"] == "voter" and not has_spare_voter
             if is_needed_for_quorum:
                 advice = "run 'raftnow flash --no-vote' for it, and then switch it off"
             raise UserError(

@@ -37,8 +37,9 @@ from raftnow.host_ui.model.node_state import (
     YEARS_LOW,
 )
 from raftnow.raft.membership import NODES_MAX
-from raftnow.raft.message import LEADER, LINEARIZABLE, NOBODY, REMOVED, STALE
+from raftnow.raft.message import LEADER, LINEARIZABLE, NOBODY, REMOVED, STALE, VOTER
 from raftnow.tools.cluster import table
+from raftnow.tools.cluster.fault_tolerance import fewest_fatal_failures, pairs_out_of_range
 from raftnow.tools.cluster.settings import problems as settings_problems
 from raftnow.tools.cluster.settings import read_reports
 
@@ -94,7 +95,8 @@ def collect(cluster: ClusterConfig, seconds: float = LISTEN_S) -> dict:
         A JSON-serializable dict. `state` is HEALTHY, DEGRADED (available, but with problems) or
         DOWN (no leader, so no writes). `problems` lists each problem with advice. `locks` and
         `ephemeral_keys` map each name to the id of the node that holds it. `time` is the result
-        of `ask_time`.
+        of `ask_time`. Any `may_fail` nodes may fail. If that is fewer than the number of voters
+        suggests, because of their range, `bottleneck` lists nodes whose failure would be too much.
 
     Raises:
         LinkError: The cluster is unreachable from this host.
@@ -150,6 +152,7 @@ def _collect(cluster: ClusterConfig, seconds: float) -> dict:
             missing = _missing_members(members, reachable, facts)
             if missing and (distant := _heard_by_leader(link, leader, missing)):
                 facts["distant"] = distant
+            facts["out_of_range"] = _voters_out_of_range(link, members, reachable, facts)
         facts["differences"] = [{"what": what, "do": do} for what, do in differences]
         facts["waiting"] = _waiting_to_join(link, leader, hellos)
         facts["dropped_frames"] = _dropped_frames(link, model)
@@ -215,6 +218,16 @@ def _missing_members(members: dict[int, int], reachable: list[int], facts: dict)
     explained = {*reachable, *facts.get("switched_off", ()), *facts["may_sleep"]}
     present = {node_id for node_id, role in members.items() if role != REMOVED}
     return sorted(present - explained)
+
+
+def _voters_out_of_range(
+    link: Link, members: dict[int, int], reachable: list[int], facts: dict
+) -> list[tuple[int, int]]:
+    """Return the pairs of working voters that do not hear each other, if any voter may fail."""
+    voters = [node_id for node_id, role in members.items() if role == VOTER]
+    working = [node_id for node_id in voters if node_id in (*reachable, *facts.get("distant", ()))]
+    majority = len(voters) // 2 + 1
+    return pairs_out_of_range(link, working, reachable) if len(working) > majority else []
 
 
 def ask_time(link: Link, node_id: int, zone: str) -> dict | None:
@@ -383,7 +396,9 @@ def build_summary(
         state = DEGRADED
     else:
         state = HEALTHY
-    following = len(voters.following) if leader else 0
+    following = [node["id"] for node in voters.following] if leader else []
+    fatal = fewest_fatal_failures(following, voters.majority, facts.get("out_of_range", ()))
+    is_limited_by_range = len(fatal) <= len(following) - voters.majority
     return {
         "state": state,
         "leader": leader,
@@ -391,8 +406,9 @@ def build_summary(
         "commit_index": model.commit_index,
         "voters": len(voters.all),
         "voters_reachable": len(voters.reachable),
-        "voters_following": following,
-        "may_fail": max(0, following - voters.majority),
+        "voters_following": len(following),
+        "may_fail": max(0, len(fatal) - 1),
+        "bottleneck": list(fatal) if is_limited_by_range else [],
         "nodes": nodes,
         "locks": model.lock_holders(),
         "ephemeral_keys": model.ephemeral_owners(),
@@ -779,6 +795,9 @@ def _headline(status: dict) -> str:
 def lines(status: dict) -> Iterator[str]:
     """Format the result of `collect` as lines of text."""
     yield _headline(status)
+    if status["bottleneck"]:
+        labels = ", ".join(_label(status["nodes"], node_id) for node_id in status["bottleneck"])
+        yield f"without {labels}, no voter would have a majority in its range"
 
     gateway = status.get("gateway")
     # "what" describes the gateway's problem. If there is one, it appears among the problems below.

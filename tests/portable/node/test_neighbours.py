@@ -1,6 +1,6 @@
 """Link quality statistics: RSSI and frame loss per neighbour."""
 
-from raftnow.firmware.node.neighbours import Neighbours
+from raftnow.firmware.node.neighbours import LISTEN_MS, Neighbours
 from raftnow.host_ui.client.counters import decode_neighbours as decode
 from raftnow.raft.message import ACK, FIRST_CLIENT_ID
 from tests.portable.network import make_message
@@ -11,7 +11,7 @@ def receive(table, src, count, rssi=-50, epoch=1):
 
 
 def test_gaps_in_the_count_are_missed_frames():
-    table = Neighbours()
+    table = Neighbours(lambda: 0)
 
     for count in (253, 254, 1, 2):
         receive(table, src=3, count=count)
@@ -23,7 +23,7 @@ def test_gaps_in_the_count_are_missed_frames():
 
 
 def test_smoothed_rssi_converges_on_a_new_level():
-    table = Neighbours()
+    table = Neighbours(lambda: 0)
 
     receive(table, src=3, count=1, rssi=-40)
     for seq in range(2, 60):
@@ -33,14 +33,27 @@ def test_smoothed_rssi_converges_on_a_new_level():
     assert -81 <= rssi <= -78
 
 
+def test_counting_ends_when_nobody_asks_any_more():
+    now_ms = 0
+    table = Neighbours(lambda: now_ms)
+    table.encode()
+    receive(table, src=3, count=1)
+
+    now_ms = LISTEN_MS + 1
+    receive(table, src=3, count=2)
+
+    assert not table.is_listening
+    assert table.encode() == b""
+
+
 def test_clients_are_not_counted():
-    table = Neighbours()
+    table = Neighbours(lambda: 0)
     receive(table, FIRST_CLIENT_ID, count=1)
     assert table.encode() == b""
 
 
 def test_new_node_is_counted_however_many_came_before_it():
-    table = Neighbours()
+    table = Neighbours(lambda: 0)
     for src in range(1, 100):
         receive(table, src, count=1)
         assert src in decode(table.encode())
@@ -48,7 +61,7 @@ def test_new_node_is_counted_however_many_came_before_it():
 
 
 def test_frame_counters_stay_within_16_bits_and_keep_their_ratio():
-    table = Neighbours()
+    table = Neighbours(lambda: 0)
     message = make_message(ACK, src=1)
 
     for seq in range(1, 70000):

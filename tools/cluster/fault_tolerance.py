@@ -1,0 +1,73 @@
+"""How many voters may fail, given which of them are in each other's range.
+
+The remaining voters count as enough only if one of them reaches a majority directly. An election
+that needs relay nodes can take minutes (docs/how-to/extend-the-range.md).
+"""
+
+from collections.abc import Collection
+from itertools import combinations
+
+from raftnow.firmware.node.admin import NEIGHBOURS
+from raftnow.host_ui.client.link import Link
+from raftnow.raft.message import STALE
+
+_READ_S = 1
+_ROUND_S = 0.3  # Even an idle voter sends a frame in this time.
+_ROUNDS = 4
+
+Pair = tuple[int, int]  # two node ids, the lower one first
+
+
+def pairs_out_of_range(link: Link, voters: list[int], reachable: Collection[int]) -> list[Pair]:
+    """Return the pairs of `voters` that are not known to receive each other's frames directly.
+
+    Only the `reachable` nodes can be asked. If just one node of a pair answers, its word counts.
+    """
+    unconfirmed = list(combinations(sorted(voters), 2))
+    before = _frames_received(link, [node for node in voters if node in reachable])
+    for _ in range(_ROUNDS):
+        if not unconfirmed:
+            break
+        link.run(lambda: False, _ROUND_S)
+        after = _frames_received(link, before)
+        unconfirmed = [pair for pair in unconfirmed if not _is_linked(pair, before, after)]
+    return unconfirmed
+
+
+def _frames_received(link: Link, nodes: Collection[int]) -> dict[int, dict[int, int]]:
+    """Return {receiver: {sender: frames received directly}} for the `nodes` that answer."""
+    counts = {}
+    for node in nodes:
+        neighbours = link.read(node, _READ_S, STALE, NEIGHBOURS).values_as(dict)
+        if neighbours is not None:
+            counts[node] = {sender: frames for sender, (_, frames, _) in neighbours.items()}
+    return counts
+
+
+def _is_linked(pair: Pair, before: dict[int, dict], after: dict[int, dict]) -> bool:
+    """Compare two results of `_frames_received`. Return True if frames pass within `pair`."""
+    has_heard = [
+        after[receiver].get(sender, 0) != before[receiver].get(sender, 0)
+        for receiver, sender in (pair, pair[::-1])
+        if receiver in after
+    ]
+    return bool(has_heard) and all(has_heard)
+
+
+def fewest_fatal_failures(
+    voters: list[int], majority: int, out_of_range: Collection[Pair]
+) -> tuple[int, ...]:
+    """Return a smallest set of the working `voters` without which no leader can be elected."""
+
+    def can_elect(survivors: set[int]) -> bool:
+        for candidate in survivors:
+            pairs = [(min(candidate, voter), max(candidate, voter)) for voter in survivors]
+            if len([pair for pair in pairs if pair not in out_of_range]) >= majority:
+                return True
+        return False
+
+    for count in range(len(voters)):
+        for failed in combinations(voters, count):
+            if not can_elect(set(voters) - set(failed)):
+                return failed
+    return tuple(voters)
