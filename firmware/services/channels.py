@@ -148,9 +148,9 @@ class Channels:
         self._has_leader = raft.leader != codes.NOBODY
         if self._has_leader:
             self._read_home_channel(raft, now_ms)
-        elif now_ms < self._leader_seen_ms + _LOST_MS < self._visit_ms:
-            # There is no leader. A scan must begin _LOST_MS after we lost the leader, so bring the
-            # next visit forward to that time.
+        elif now_ms < self._leader_seen_ms + _LOST_MS and not self._visits_left:
+            # There is no leader. A scan must begin _LOST_MS after we lost the leader. An earlier
+            # visit could miss the election, or the writes that have waited for it.
             self._visit_ms = self._leader_seen_ms + _LOST_MS
 
         # If a move is planned, the node switches to channel `_next_home` at `_move_ms`.

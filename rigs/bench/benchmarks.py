@@ -59,7 +59,7 @@ def failover(
     `loss` is the share of frames that a receiver misses, and `deaths` is the number of power cuts.
     Times are in ms from the old leader's last frame. The `leader` columns give the time until there
     is a new leader, and the `write` columns give the time until the next write is committed.
-    `split` is the share of elections that took more than one term.
+    The writer has an open session. `split` is the share of elections that took more than one term.
     """
     rows = []
     for loss in losses:
@@ -68,6 +68,9 @@ def failover(
         until_write_ms = []
         split_votes = 0
         for _ in range(deaths):
+            cluster.warm_up()
+            # Cut the power at a random point between two heartbeats.
+            cluster.world.run(100 + cluster.world.random.randrange(200))
             dead = cluster.leader()
             term = cluster.world.nodes[dead].raft.term
             cluster.world.crash(dead)
@@ -82,8 +85,6 @@ def failover(
 
             cluster.world.restart(dead)
             cluster.wait_until_settled()
-            # Begin the next round at a random point between two heartbeats.
-            cluster.world.run(cluster.world.random.randrange(200))
 
         row = {"loss": loss, "deaths": deaths, "split": round(split_votes / deaths, 4)}
         rows.append(

@@ -406,6 +406,13 @@ def test_election_timeout_grows_on_a_lossy_link():
     assert timeout_after([50, 250] + [50] * 200) == usual_ms, "the link has recovered"
 
 
+def test_longest_gap_loses_its_effect_in_ten_seconds_however_many_frames_arrive():
+    usual_ms = timeout_after([50] * 5)
+
+    assert timeout_after([900] + [50] * 200) == usual_ms
+    assert timeout_after([900] + [5] * 1000) == timeout_after([900] + [50] * 100) > usual_ms
+
+
 def test_repeated_vote_does_not_reset_the_election_timer():
     """The candidate may repeat its request without ever winning; others must get to campaign."""
     network = Network()

@@ -65,10 +65,12 @@ def test_a_client_can_heal_a_mute_and_deaf_node():
     assert testbed.inject(node_id, HEAL) == ACCEPTED
     assert testbed.poll(node_id, request=5)
 
-    # `amount` is a percentage, so a node can also be muted in part.
-    usual = count_frames(testbed, node_id, ms=1000)
-    assert testbed.inject(node_id, MUTE, amount=30, lasts_s=600) == ACCEPTED
-    assert 0 < count_frames(testbed, node_id, ms=1000) < usual, "some of its frames are dropped"
+    # `amount` is a percentage, which is compared with a random number. Here, that number is fixed.
+    draw = testbed[node_id].random_below(100)
+    assert testbed.inject(node_id, MUTE, amount=draw, lasts_s=600) == ACCEPTED
+    assert count_frames(testbed, node_id, ms=500) > 0
+    assert testbed.inject(node_id, MUTE, amount=draw + 1, lasts_s=600) == ACCEPTED
+    assert count_frames(testbed, node_id, ms=500) == 0
 
 
 def test_a_node_can_be_deaf_to_some_nodes_only():

@@ -103,6 +103,8 @@ def test_app_that_never_yields_is_replaced(slow_chip):
 def test_holders_that_never_await_are_replaced(slow_chip, work):
     world, output = world_running(sleeping_apps.EACH_HOLDS_A_LOCK % work, nodes=3)
     assert world.run_until_true(lambda: texts(output).count("HOLDS") >= 3, 10_000)
+    # The nodes keep restarting, and the push reaches only those that run.
+    assert world.run_until_true(lambda: len(world.alive()) == 3 and world.leader(), 10_000)
 
     world.admin.push(pack({"idle": IDLE.encode()}).bundle)
     assert world.run_until_true(lambda: texts(output).count("idle") == 3, 20_000), output
