@@ -21,7 +21,7 @@ from struct import pack
 from raftnow.firmware.frame_types import HELLO, STATUS
 from raftnow.firmware.services.channels import Channels
 from raftnow.raft.message import EVERYONE, FIRST_CLIENT_ID, const
-from raftnow.raft.wire import COPY, DST_AT, FRAME_MAX, HEADER_SIZE, SRC_AT, TYPE_AT
+from raftnow.raft.wire import COPY, DST_AT, FRAME_MAX, HEADER_SIZE, SRC_AT, TYPE_AT, cluster_of
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -231,6 +231,8 @@ class Tap:
 
     def _is_urgent(self, frame: "Any") -> bool:
         """Return True if a client needs `frame` as an answer, or as a node's sign of life."""
+        if cluster_of(frame) != self._driver.transport.codec.cluster:
+            return False
         if FIRST_CLIENT_ID <= frame[DST_AT] < EVERYONE:  # The frame is addressed to a client.
             return True
         # A client also waits for the response to a handshake and for the report of a failed app,

@@ -1,6 +1,6 @@
 """The way from a frame to its handler, and from a message to the radio.
 
-    radio -> relay -> can_skip -> codec: authentic? -> peers: fresh? -> for us? -> Replica.route
+    radio -> our cluster? -> relay -> can_skip -> authentic? -> fresh? -> for us? -> Replica.route
 
 So a handler sees only authentic, fresh messages, from senders that may send their type.
 """
@@ -196,8 +196,8 @@ class Transport:
 
         if kind == codes.SNAPSHOT and frame[DST_AT] != raft.id:
             # A chunk that is not addressed to this node is useful only while the node is behind.
-            return not self._is_behind and cluster_of(frame) == self.codec.cluster
-        if self.codec.is_relevant(frame):
+            return not self._is_behind
+        if frame[DST_AT] == raft.id or frame[DST_AT] == codes.EVERYONE:
             return kind == codes.VOTE and raft.role == codes.LEADER  # A leader needs no more votes.
         if kind != codes.ACK or frame[DST_AT] != raft.leader:
             return True  # The frame concerns only other nodes.
@@ -242,6 +242,13 @@ class Transport:
     def _receive(self, length: int, now_ms: int) -> bool:
         """Decode, check and dispatch the radio's frame. Return True if a handler was called."""
         message = self._message
+        if length >= HEADER_SIZE and cluster_of(self.radio.frame) != self.codec.cluster:
+            # The steps below must not see this header. The other cluster matters only if it is ours
+            # after a recovery. The codec counts the frame as dropped.
+            self.radio.frame[TYPE_AT] &= ~COPY
+            if self.codec.decode(self.radio.frame, length, message) == "cluster":
+                self._later_generations.on_frame(length, now_ms)
+            return False
 
         # Step 1: look at the header only. `relay.inspect` sees every relayed copy. Once `alert_ms`
         # is reached, it sees the original frames too.
@@ -258,11 +265,7 @@ class Transport:
             return False
 
         # Step 2: authenticate and decode the frame. The codec counts the frames that fail.
-        reason = self.codec.decode(self.radio.frame, length, message)
-        if reason is not None:
-            if reason == "cluster":
-                # The frame names another cluster, which may be ours after a recovery.
-                self._later_generations.on_frame(length, now_ms)
+        if self.codec.decode(self.radio.frame, length, message) is not None:
             return False
         if message.src == self.codec.src:
             # One of our own frames has been replayed, or another node has our id.

@@ -10,6 +10,8 @@ from serial.tools.list_ports_common import ListPortInfo
 from raftnow.firmware.board import usb_tap
 from raftnow.host_ui.client.usb import ports
 from raftnow.host_ui.client.usb.line import Line
+from raftnow.raft.message import FIRST_CLIENT_ID
+from raftnow.raft.wire import DST_AT
 
 STATE = usb_tap.encode(struct.pack(usb_tap.STATE_FORMAT, usb_tap.STATE, 0xBEEF, 2, 1, 6, 0))
 awkward_bytes = st.lists(st.sampled_from(b"}]#$*-68<\x03\x04\n\r\x16\x18\x1c\x1d"), min_size=1)
@@ -41,6 +43,21 @@ def test_frames_arrive_whatever_an_app_prints_between_the_chunks(sent, size, pri
         line.take(printed.encode() + chunk(stream[at : at + size]), 0)
 
     assert list(line.frames) == [(-60, frame) for frame in sent]
+
+
+def test_frames_of_another_cluster_do_not_crowd_out_an_answer_on_a_busy_line(monkeypatch):
+    monkeypatch.setattr(usb_tap.Tap, "_flush", lambda tap: None)  # The line takes nothing.
+    driver = Mock()
+    driver.transport.codec.cluster = 0x0101
+    tap = usb_tap.Tap(driver, radio=None, stdin=None)
+    # The header's third and fourth bytes are the cluster. Both frames are addressed to a client.
+    answer = b"\1" * DST_AT + bytes([FIRST_CLIENT_ID]) + b"\1" * 100
+    foreign = answer[:2] + b"\2\2" + answer[4:]
+
+    for frame in 50 * [foreign] + [answer]:
+        tap.copy(frame, len(frame), rssi=0)
+
+    assert usb_tap.encode(b"\0" + answer) in tap._backlog
 
 
 def test_board_that_has_not_answered_gets_no_frames():
