@@ -107,6 +107,16 @@ def test_node_that_never_tries_other_channels_is_detected(monkeypatch):
     assert "a change from the broker" in violation["facts"]
 
 
+@pytest.mark.slow
+def test_status_that_promises_too_many_failures_is_detected(monkeypatch):
+    monkeypatch.setattr(status, "pairs_out_of_range", lambda *_: [])
+    results = (campaign.run(seed, 3, 5, only="row", profile="household") for seed in range(1, 30))
+
+    violation = next(result["violation"] for result in results if not result["ok"])
+    assert violation["property"] == "healthy"
+    assert "committed write" in violation["facts"]
+
+
 @pytest.mark.real_time
 def test_campaign_fails_if_an_action_never_succeeds(worker_thread, monkeypatch):
     # Every run returns this made-up result, in which each action but "recover" succeeded once.

@@ -8,5 +8,6 @@ host.py        connects the real commands to the simulated boards, by radio and 
 owner.py       the owner's actions
 invariants.py  what must hold throughout
 ending.py      what must hold in the end
+healthy.py     what must work if `raftnow status` says "healthy"
 run.py         chooses the steps, and plays them
 """

@@ -9,6 +9,9 @@ LOCKS = {"pump": 5, "heater": 18}
 ON_BATTERY = 25
 IS_LOGGING = 26
 IS_BROKEN = 27
+IS_STUCK = 32  # Unless the app holds a lock, one of its tasks keeps all others from running.
+MUST_LEAVE = 33  # The app leaves its locks, and does not wait for them.
+STUCK_WITHIN_MS = 600
 CRASH = "crashes its node"  # A node crashes when its app prints this text.
 SERVER = "alerts.example.org"  # The holder of the pump keeps calling this server.
 WRONG_FILES = "has the files of another app"
@@ -25,7 +28,7 @@ BAD = {
 
 _APP = """\
 # version %(version)d
-import asyncio, machine, os, raftnow%(network)s
+import asyncio, machine, os, raftnow%(imports)s
 from machine import Pin
 FEATURES = %(features)r
 
@@ -46,6 +49,8 @@ async def main(cluster):
     if "locks" in FEATURES:
         for name, pin in %(LOCKS)r.items():
             asyncio.create_task(repeat(0.1, hold, cluster, name, Pin(pin, Pin.OUT, value=0)))
+    if "stuck_standby" in FEATURES:
+        asyncio.create_task(repeat(0.5, get_stuck))
     if "ephemeral" in FEATURES:
         asyncio.create_task(repeat(3, announce, cluster))
     await repeat(2, report, cluster)
@@ -87,12 +92,16 @@ async def announce(cluster):
     await cluster.set("here/%%d" %% cluster.node.id, True, ephemeral=True)
 
 async def hold(cluster, name, output):
+    must_leave = Pin(%(MUST_LEAVE)d, Pin.IN).value
+    if must_leave():
+        return
     async with cluster.lock(name):
         try:
             output.on()
-            if "wifi" in FEATURES and name == "pump":
-                await repeat(3, call_server)
-            await asyncio.Event().wait()
+            while not must_leave():
+                if "wifi" in FEATURES and name == "pump":
+                    await call_server()
+                await asyncio.sleep(3)
         finally:
             output.off()
 
@@ -109,6 +118,12 @@ async def call_server():
     except OSError:
         pass
 """
+_GET_STUCK = f"""
+async def get_stuck():
+    if not any(Pin(pin).value() for pin in {tuple(LOCKS.values())}):
+        while Pin({IS_STUCK}, Pin.IN).value():
+            time.sleep(1)
+"""
 
 
 def modules(name: str, version: int, features: Sequence[str]) -> dict[str, bytes]:
@@ -118,12 +133,15 @@ def modules(name: str, version: int, features: Sequence[str]) -> dict[str, bytes
     """
     statements = indent((GOOD | BAD)[name], 4 * " ")
     values = {"version": version, "features": features, "statements": statements}
-    # Import `network` only if needed. The import gives the app a thread, and so slows it down.
-    values["network"] = ", network" if "wifi" in features else ""
+    # Import these modules only if needed. Each gives the app a thread, and so slows it down.
+    imports = {"wifi": ", network", "stuck_standby": ", time"}
+    values["imports"] = "".join(imports.get(feature, "") for feature in features)
     # The template also uses this module's constants, such as LOCKS.
     source = _APP % (globals() | values)
     if "wifi" in features:
         source += _CALL_SERVER
+    if "stuck_standby" in features:
+        source += _GET_STUCK
 
     app = {"app": source.encode()}
     if "files" in features:

@@ -2,7 +2,8 @@
 
 Once the owner has finished each recipe, the cluster must elect, run what was last pushed and
 proven, and hand every lock on. It must do so again after a restart of all nodes. Then `raftnow
-status` may name only sleeping nodes and weak links. Otherwise the run violates *liveness*.
+status` may name only sleeping nodes and weak links. Otherwise the run violates *liveness*. Finally,
+`healthy` checks what a report of "healthy" promises.
 """
 
 from collections.abc import Callable
@@ -26,7 +27,7 @@ from raftnow.raft.message import COMMITTED
 from raftnow.tools.cluster import status
 from raftnow.tools.sim.workloads.liveness import demand
 from raftnow.tools.sim.world import CLUSTER
-from rigs.fuzz.household import apps
+from rigs.fuzz.household import apps, healthy
 from rigs.fuzz.household.house import House, HouseNode
 from rigs.fuzz.household.invariants import Invariants
 from rigs.fuzz.household.owner import Owner
@@ -79,6 +80,7 @@ class Ending:
         self._demand_gateway()
         self._demand_wifi()
         self._check_status()
+        healthy.check_all(self._house, self._invariants, self._ask_status, self._note)
         self._invariants.check_history()
 
     def _demand(self, what: str, is_done: Callable[[], object], limit_ms: int = _LIMIT_MS) -> None:
@@ -303,20 +305,23 @@ class Ending:
         if "wifi" in house.features:
             self._demand("Wi-Fi for the apps", have_joined, _PATIENT_MS)
 
+    def _ask_status(self) -> dict | None:
+        """Return the report of `raftnow status`, or None if the command fails."""
+        reports = []
+        file = ClusterConfig.load(self._owner.file)
+        self._owner.command("status", lambda: reports.append(status.collect(file)))
+        return reports[-1] if reports else None
+
     def _check_status(self) -> None:
         """Require that `raftnow status` reports no problems, apart from those that are excused."""
         problems: list[dict] = []
-
-        def collect_problems() -> None:
-            report = status.collect(ClusterConfig.load(self._owner.file))
-            problems[:] = [
-                each for each in report["problems"] if not self._is_excused(each, report)
-            ]
-
         for _ in range(_STATUS_TRIES):
-            is_answered = self._owner.command("status", collect_problems)
-            if is_answered and not problems:
-                return
+            if report := self._ask_status():
+                problems = [
+                    each for each in report["problems"] if not self._is_excused(each, report)
+                ]
+                if not problems:
+                    return
             # Stop retrying if `status` reports a bug, because waiting will not fix it.
             if any("bug" in problem["do"] for problem in problems):
                 break

@@ -24,6 +24,7 @@ from raftnow.tools.sim.medium.wifi_driver import AccessPoint
 from raftnow.tools.sim.observer import Observer
 from raftnow.tools.sim.world import CLUSTER, SECRET_HEX, World
 from rigs.fuzz.household import apps
+from rigs.second_cluster import add_second_cluster
 from rigs.wifi import GATEWAY_SETTINGS, Wifi
 
 # This maps the name of each feature to the share of the runs that have it.
@@ -44,7 +45,12 @@ FEATURES = {
     "wifi": 0.3,  # The apps join the router's network.
     "real_timers": 0.03,  # see run.SHORT_TIMERS
     "careless": 0.5,  # The owner names a wrong node, repeats a command, or swaps two steps.
+    "stuck_standby": 0.15,  # At times, the tasks of an app that waits for a lock stand still.
+    "second_cluster": 0.15,  # Another cluster uses the same channel.
+    "far_spare": 0.12,  # The spare hears only one voter, and stands in for another for a while.
 }
+# These features include others.
+IMPLIED = {"stuck_standby": ["locks"], "far_spare": ["row", "spare"]}
 ROOMS = 3
 _SHORT_SETTINGS = {"promote_ms": 3000, "replace_ms": 30_000}
 # Even the small store must hold all keys except the apps' log. Each of six nodes needs 60 bytes,
@@ -187,11 +193,13 @@ class House(Observer[HouseNode]):
         boards: The nodes' boards that the owner has.
         boards_ever: All boards so far, including the collector and the lost ones.
         is_logging: True while the apps fill the store.
+        has_weak_links: True while the links lose frames.
     """
 
     def __init__(self, seed: int, voters: int, features: list[str], **options: Any) -> None:
         self.features = features
         self.is_logging = "full" in features
+        self.has_weak_links = "weak_links" in features
         self.wifi = Wifi()
         self._random = Random(f"{seed}/house")
         self.boards_ever: list[Board] = []
@@ -227,6 +235,12 @@ class House(Observer[HouseNode]):
             node.install(board, configs[node_id])
             if node_id > voters:
                 self.world.after(0, node.power_on)
+        if "second_cluster" in features:
+            add_second_cluster(self.world, self._channel)
+
+    def _channel(self) -> int:
+        """Return the channel of a running node."""
+        return next((node.channels.home for node in self.world.alive()), 1)
 
     def _place_boards(self, voters: int) -> None:
         """Spread the voters over the rooms, and add the boards that the features call for."""
@@ -234,10 +248,14 @@ class House(Observer[HouseNode]):
         for position in shuffled_positions:
             # Five voters get the rooms 0, 0, 1, 1 and 2. Two voters get the rooms 0 and 1.
             room = ROOMS * position // max(ROOMS, voters)
+            if "far_spare" in self.features:
+                room = 1 if position == 0 else 0  # Only one voter is next to the last room.
             self.boards.append(self.new_board(room))
         for feature in ("battery", "spare"):
             if feature in self.features and self.has_space():
                 room = self._random.randrange(ROOMS)
+                if "far_spare" in self.features:
+                    room = ROOMS - 1
                 self.boards.append(self.new_board(room, is_on_battery=feature == "battery"))
         self.close_gaps()
 
@@ -330,7 +348,7 @@ class House(Observer[HouseNode]):
         """Decide whether `frame` gets from `sender` to `receiver`. None means the collector."""
         if sender is None or receiver is None:  # The collector is in range of every node.
             return True
-        if "weak_links" in self.features:
+        if self.has_weak_links:
             # A link's loss rate is drawn once, on first use. Longer frames are lost more often.
             link = frozenset((sender.mac, receiver.mac))
             random = self._random.random
@@ -377,6 +395,7 @@ class House(Observer[HouseNode]):
             self.wifi.set_router(broker.channel)
         for node in self.world.nodes.values():
             node.set_input(apps.IS_BROKEN, False)
+            node.set_input(apps.IS_STUCK, False)
 
     # Faults. Each `fault_` method returns a description, or "" if it does not apply to this house.
 
@@ -427,6 +446,13 @@ class House(Observer[HouseNode]):
         for node in self.nodes(with_battery=True):
             node.set_input(apps.IS_BROKEN, True)
         return "all sensors fail, so the apps raise"
+
+    def fault_stuck_apps(self, random: Random, seconds: float) -> str:
+        if "stuck_standby" not in self.features:
+            return ""
+        for node in self.nodes():
+            node.set_input(apps.IS_STUCK, True)
+        return "the tasks of all standbys stand still"
 
     def fault_router(self, random: Random, seconds: float) -> str:
         """Switch the router off, or restart it, possibly on another channel.

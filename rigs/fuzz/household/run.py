@@ -15,7 +15,7 @@ from raftnow.firmware.store.kvstore import update_command
 from raftnow.firmware.wifi import gateway, gateway_appointer
 from raftnow.tools.sim.workloads.liveness import demand
 from rigs.fuzz.household.ending import Ending
-from rigs.fuzz.household.house import FEATURES, House
+from rigs.fuzz.household.house import FEATURES, IMPLIED, ROOMS, House
 from rigs.fuzz.household.invariants import SERIAL, Invariants
 from rigs.fuzz.household.owner import Owner
 from rigs.fuzz.runs import Plan
@@ -31,6 +31,7 @@ SHORT_TIMERS: dict[object, dict] = {
     gateway: {"_RETRY_MS": 15_000},
     gateway_appointer: {"_BROKER_MS": 15_000},
 }
+_STAND_IN_MS = 40_000  # With the short timers, a dead voter is replaced within this time.
 _STEP_S = 6  # The number of steps in a run is its `seconds` divided by this.
 _FAULT_SHARE = 0.4  # This share of the steps is a fault, and the rest are the owner's actions.
 
@@ -85,6 +86,8 @@ class HouseholdRun:
         features = [name for name, share in FEATURES.items() if random.random() < share]
         if words:
             features = [name for name in FEATURES if name in words]
+        implied = {name for feature in features for name in IMPLIED.get(feature, ())}
+        features = [name for name in FEATURES if name in features or name in implied]
         self.steps = _choose_steps(random, plan.seconds, words)
 
         self.kinds = features
@@ -121,10 +124,30 @@ class HouseholdRun:
             if "time" in house.features:
                 world.admin.set_time(round(owner.host.unix_s()))
             world.run(1000)
+            if "far_spare" in house.features:
+                self._let_spare_stand_in()
 
             for number, name in self.steps.items():
                 self._play_step(owner, number, name)
             Ending(house, self._invariants, owner, self._note).play()
+
+    def _let_spare_stand_in(self) -> None:
+        """Unplug a voter until the far spare has its vote, if the house has both to spare."""
+        house = self._house
+        nodes = house.nodes()
+        near = [node for node in nodes if node.board.room == 0]
+        spares = [node for node in nodes if node.board.room == ROOMS - 1]
+        if len(near) < 2 or not spares or "real_timers" in house.features:
+            return
+
+        def has_spare_a_vote() -> bool:
+            return spares[0].durable.identity in self._invariants.checks.configuration.voters
+
+        self._note(f"node {near[0].id} is unplugged")
+        near[0].kill()
+        self.world.run_until_true(has_spare_a_vote, _STAND_IN_MS)
+        self._note(f"node {near[0].id} returns")
+        near[0].start()
 
     def _play_step(self, owner: Owner, number: int, name: str) -> None:
         # Each step has its own random stream, so that shrinking can leave out other steps.

@@ -17,6 +17,7 @@ from raftnow.tools.sim.workloads.histories import LINEARIZABILITY, check_lineari
 from raftnow.tools.sim.world import World
 from rigs.fuzz import api_runs, expiry_runs, fixed_house, output_runs
 from rigs.fuzz.campaign import fuzz
+from rigs.fuzz.household import healthy
 from rigs.fuzz.household import invariants as household
 from rigs.mutants.campaign import catalogue
 from rigs.mutants.killers import Killer
@@ -27,7 +28,7 @@ from tests.support.worlds import world_with_leader, write
 
 def test_each_property_is_the_killer_of_a_mutant():
     """Each documented property needs a mutant that violates it, to show that its check can fail."""
-    modules = invariants, api_runs, expiry_runs, fixed_house, output_runs, household
+    modules = invariants, api_runs, expiry_runs, fixed_house, output_runs, household, healthy
     tables = "".join(module.__doc__ for module in modules)
     # Each docstring has an indented table whose first column names the properties.
     documented = set(re.findall(r"^    (\S+(?: \S+)*)  ", tables, re.MULTILINE))
