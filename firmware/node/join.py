@@ -320,6 +320,12 @@ class Joining:
         raft = self.raft
         member = message.src
         incarnation, role, chip = raft.configuration.find(member)
+        name = name_in(message)
+        if name and role == codes.REMOVED and chip == message.chip:
+            # A removed board has returned. It stays out if a successor has taken its name.
+            for other, _, other_role, _ in raft.configuration.members:
+                if other_role != codes.REMOVED and self._names.get(other) == name:
+                    return
         has_joined = message.state == frame_types.JOINED
         # The sender's identity is outdated if its id has a newer incarnation, or if the
         # configuration may have dropped its record of that id.
