@@ -98,7 +98,7 @@ def restart(link: Link, node: int, timeout_s: float) -> None:
     # This read is only to learn the node's `boot`. The list of members is ignored.
     reading = link.read(node, timeout_s, STALE, MEMBERS)
     if reading.boot is None:
-        raise LinkError(f"{label} does not answer, and was not restarted: is it on?")
+        raise LinkError(link.explain_silence(node, "is it on? It was not restarted"))
 
     # A node's `boot` changes each time that the node starts.
     old_boot = reading.boot
@@ -141,6 +141,8 @@ def repair(link: Link, node: int, timeout_s: float) -> None:
                     f" {link.client.label(other)} does, so nothing was changed: repair that one"
                 )
 
+    if link.read(node, MEMBERS_S, STALE, MEMBERS).boot is None:
+        raise LinkError(link.explain_silence(node, "is it on?"))
     request = link.client.admin_request(node, ADMIN_REPAIR, node, link.now_ms())
     if link.wait_result(request, timeout_s).state != DONE:
         raise LinkError(request.text)

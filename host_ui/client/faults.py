@@ -367,7 +367,7 @@ class FaultInjector:
     def _restart(self, node: int, now_ms: int) -> Command:
         """Restart a board as `raftnow restart` does. That needs no heap for the injector."""
         if node not in self.client.nodes:
-            raise FaultError(f"{self.client.label(node)} does not answer: is it on?")
+            raise FaultError(f"{self.client.label(node)} does not answer: is it on, and in range?")
         _, epoch = self.client.nodes[node].boot
         return self.client.admin_request(node, ADMIN_RESTART, epoch, now_ms)
 

@@ -12,6 +12,7 @@ from raftnow.collector import protocol
 from raftnow.firmware.flash import nvs
 from raftnow.firmware.node.admin import MEMBERS
 from raftnow.firmware.store.kvstore import KeyValueStore, set_command
+from raftnow.firmware.wifi import station
 from raftnow.host_ui.client.cluster_config import BoardEntry, ClusterConfig
 from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.link import Link, LinkError
@@ -255,6 +256,7 @@ def test_node_that_restarts_often_is_named(demo):
     (problem,) = status.collect(demo.cluster)["problems"]
 
     assert problem["what"].startswith("node 2 restarts often: 5 times in a row")
+    assert "switching it off yourself counts too" in problem["do"]
     assert "cable or supply, or a lower txpower" in problem["do"]
 
 
@@ -487,6 +489,12 @@ def test_backup_of_one_cluster_is_restored_on_another(tmp_path):
     assert report["rate"] == report["allows"] == "fast"
 
 
+def test_recovery_listens_for_longer_than_a_node_stays_at_its_router():
+    cycle_ms = station._ADDRESS_MS + station._ALONE_JOINED_MS + station._ALONE_MS
+
+    assert 1000 * recovery.WIFI_LISTEN_S > cycle_ms
+
+
 def test_recovery_requires_the_node_with_the_most_up_to_date_log(tmp_path):
     cluster = ClusterConfig("garden", b"k" * 32, [1, 2, 3])
     # Node 2 is the only survivor of three voters. The other numbers in `logs` and `seed` do not
@@ -521,8 +529,8 @@ def test_cluster_recovers_from_the_loss_of_its_majority():
         time.sleep(1.5)
         survivors = recovery.examine(demo.cluster)
         assert survivors.missing == [1, 2, 3]
-        # Every recovery has four warnings. A diverged store would add another.
-        assert len(list(recovery.warnings(survivors, {}))) == 4
+        # Every recovery has five warnings. A diverged store would add another.
+        assert len(list(recovery.warnings(survivors, {}))) == 5
 
         # Recovery starts a new generation of the cluster from one survivor, the seed node.
         seed_node = survivors.seed_id

@@ -1,6 +1,8 @@
-"""How `status`, `radio` and the topology view show nodes that are out of range."""
+"""How the commands and the topology view treat nodes that are out of range."""
 
 import importlib
+from functools import partial
+from types import SimpleNamespace
 
 import pytest
 
@@ -9,9 +11,10 @@ from raftnow.host_ui.model.marks import Mark
 from raftnow.host_ui.model.player import Moment
 from raftnow.host_ui.model.scene import GONE, scene_of
 from raftnow.host_ui.model.watch import Watch
+from raftnow.tools.boards import BoardError, update
 from raftnow.tools.cluster import radio, status
 from raftnow.tools.sim.scenario.recorder import Recorder
-from tests.support.cli import run_cli
+from tests.support.cli import output_of, run_cli
 from tests.support.demo_cluster import DemoCluster
 from tests.support.worlds import led_by
 
@@ -77,6 +80,51 @@ def test_node_outside_the_range_of_the_collector_is_not_reported_as_silent():
     assert summary["may_fail"] == 1
     problems = [problem["what"] for problem in summary["problems"]]
     assert problems == ["node 3 works, but is out of this host's range"]
+
+
+def boards_of(demo, *nodes):
+    """Return the boards of `nodes`, as targets of an update."""
+
+    def install(node):
+        demo.world.reset(node)
+        return node
+
+    return [SimpleNamespace(node=node, install=partial(install, node)) for node in nodes]
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize("plugged", [[2], [1], [3], [3, 2, 1]])
+def test_update_counts_on_a_voter_that_only_the_leader_hears(plugged):
+    with DemoCluster(nodes=3) as demo, demo.link() as link:
+        demo.live.radio.unheard.add(3)
+
+        update.update_one_by_one(link, boards_of(demo, *plugged), lambda text: None)
+
+        assert [node.id for node in demo.nodes.values() if node.boots == 2] == sorted(plugged)
+        assert link.leader() in (1, 2)
+
+
+@pytest.mark.costly
+def test_update_does_not_count_on_a_distant_voter_that_is_off():
+    with DemoCluster(nodes=3) as demo, demo.link() as link:
+        demo.live.radio.unheard.add(3)
+        demo.kill(3)
+
+        with pytest.raises(BoardError, match="node 3 is silent"):
+            update.update_one_by_one(link, boards_of(demo, 2), lambda text: None)
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize("command", ["logs 3", "restart 3", "cluster repair 3 --yes"])
+def test_command_for_one_node_tells_a_distant_node_from_a_dead_one(command):
+    with DemoCluster(nodes=3) as demo:
+        demo.live.radio.unheard.add(3)
+        while_on = output_of(*command.split(), on=demo, code=1)
+        demo.kill(3)
+        while_off = output_of(*command.split(), on=demo, code=1)
+
+    assert "node 3 works, but is out of this host's range" in while_on
+    assert "node 3 does not answer" in while_off
 
 
 @pytest.mark.costly

@@ -75,7 +75,7 @@ def update_one_by_one(
     waiting = list(boards)
     updated = []
     while waiting:
-        _require_all_voters(link, voters)
+        distant = _require_all_voters(link, voters)
         leader = link.wait_leader(LEADER_S)
         # Choose the leader's board only if no other board is left.
         board = next((board for board in waiting if board.node != leader), waiting[0])
@@ -91,6 +91,8 @@ def update_one_by_one(
             successors = updated_voters
         else:
             successors = []  # The board is known not to be the leader.
+        # This host must be able to reach the new leader.
+        successors = [node for node in successors if node not in distant]
         # A leader that has been updated already does not restart again, so it may stay.
         if successors and leader not in updated:
             _transfer_leadership(link, leader, successors, on_progress)
@@ -108,8 +110,8 @@ def update_one_by_one(
             link.wait_leader(BACK_S)
             continue
         on_progress(f"{link.client.label(node)} restarts")
-        _wait_until_back(link, node, boots_before.get(node), committed)
-        on_progress(f"{link.client.label(node)} is back, and has caught up")
+        outcome = _wait_until_back(link, node, boots_before.get(node), committed)
+        on_progress(f"{link.client.label(node)} {outcome}")
         updated.append(node)
 
 
@@ -131,31 +133,44 @@ def _transfer_leadership(
     on_progress("no other node takes over, so writes pause while the leader restarts")
 
 
-def _require_all_voters(link: Link, voters: list[int]) -> None:
-    """Raise BoardError unless all voters are reachable.
+def _require_all_voters(link: Link, voters: list[int]) -> list[int]:
+    """Raise BoardError unless all voters run. Return those that are out of this host's range.
 
     The update restarts one voter at a time. If another is already down, the cluster could lose its
     majority.
     """
 
-    def is_silent(node: int) -> bool:
-        seen = link.client.nodes.get(node)
-        return seen is None or link.now_ms() - seen.last_seen_ms > REACHABLE_MS
+    def unheard_voters() -> list[int]:
+        return [node for node in voters if not _is_in_range(link, node)]
 
-    def silent_voters() -> list[int]:
-        return [node for node in voters if is_silent(node)]
+    end_s = link.passed_s() + READ_S
+    while not link.run(lambda: not unheard_voters(), REACHABLE_MS / 1000):
+        unheard = unheard_voters()
+        distant = link.heard_by_leader(unheard)
+        silent = [node for node in unheard if node not in distant]
+        if not silent:
+            return distant
+        if link.passed_s() >= end_s:
+            raise BoardError(
+                f"{link.client.label(silent[0])} is silent, and the others must restart: switch it"
+                " on, or remove it first"
+            )
+    return []
 
-    if not link.run(lambda: not silent_voters(), READ_S):
-        label = link.client.label(silent_voters()[0])
-        raise BoardError(
-            f"{label} is silent, and the others must restart: switch it on, or remove it first"
-        )
+
+def _is_in_range(link: Link, node: int) -> bool:
+    seen = link.client.nodes.get(node)
+    return seen is not None and link.now_ms() - seen.last_seen_ms <= REACHABLE_MS
 
 
 def _wait_until_back(
     link: Link, node: int, old_boot: tuple[int, int] | None, committed: int
-) -> None:
-    """Wait until `node` reports a later boot than `old_boot`, and has applied index `committed`."""
+) -> str:
+    """Wait until `node` reports a later boot than `old_boot`, and has applied index `committed`.
+
+    Of a node that is out of this host's range, it must suffice that the leader hears it again.
+    Return a phrase that says which has happened.
+    """
 
     def is_back() -> bool:
         seen = link.client.nodes.get(node)
@@ -165,8 +180,13 @@ def _wait_until_back(
         has_restarted = old_boot is None or seen.boot > old_boot
         return has_restarted and applied_index >= committed
 
-    if not link.run(is_back, BACK_S):
-        raise BoardError(
-            f"{link.client.label(node)} did not come back within {BACK_S} s, so the remaining"
-            " boards were not updated: see 'raftnow logs --port PORT', then run this again"
-        )
+    end_s = link.passed_s() + BACK_S
+    while link.passed_s() < end_s:
+        if link.run(is_back, READ_S):
+            return "is back, and has caught up"
+        if link.heard_by_leader([node]) and not _is_in_range(link, node):
+            return "is back, but out of this host's range"
+    raise BoardError(
+        f"{link.client.label(node)} did not come back within {BACK_S} s, so the remaining"
+        " boards were not updated: see 'raftnow logs --port PORT', then run this again"
+    )

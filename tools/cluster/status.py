@@ -10,7 +10,6 @@ from raftnow.firmware.node.admin import (
     APP_STATUS,
     GATEWAY_STATUS,
     MEMBERS,
-    NEIGHBOURS,
     RESTARTS,
     TIME,
     WEAR,
@@ -139,7 +138,9 @@ def _collect(cluster: ClusterConfig, seconds: float) -> dict:
             node_id: link.read(node_id, PART_S, STALE, RESTARTS).values_as(int)
             for node_id in reachable
         }
-        differences = settings_problems(cluster, read_reports(link, reachable, PART_S))
+        # A push does not reach a removed node, so its settings do not matter.
+        pushed_to = [node_id for node_id in reachable if members.get(node_id) != REMOVED]
+        differences = settings_problems(cluster, read_reports(link, pushed_to, PART_S))
 
         # Ask the leader for the time of day. If there is no leader, ask any reachable node.
         asked_id = leader or min(reachable, default=None)
@@ -150,7 +151,7 @@ def _collect(cluster: ClusterConfig, seconds: float) -> dict:
             link.read(leader, READ_S, STALE)
             # If the leader still hears a missing member, that member is just out of our range.
             missing = _missing_members(members, reachable, facts)
-            if missing and (distant := _heard_by_leader(link, leader, missing)):
+            if distant := link.heard_by_leader(missing):
                 facts["distant"] = distant
             facts["out_of_range"] = _voters_out_of_range(link, members, reachable, facts)
         facts["differences"] = [{"what": what, "do": do} for what, do in differences]
@@ -333,20 +334,6 @@ def _read_members(link: Link, leader: int | None) -> dict[int, int]:
     return {member: role for member, _, role, _ in members}
 
 
-def _heard_by_leader(link: Link, leader: int, node_ids: list[int]) -> list[int]:
-    """Return those of `node_ids` whose frames reach the leader now.
-
-    The leader's neighbour table counts each node's frames. It is read twice, and a node counts as
-    heard if its row has changed.
-    """
-    before = link.read(leader, PART_S, STALE, NEIGHBOURS).values_as(dict)
-    link.run(lambda: False, PART_S)
-    after = link.read(leader, PART_S, STALE, NEIGHBOURS).values_as(dict)
-    if before is None or after is None:
-        return []
-    return [node_id for node_id in node_ids if after.get(node_id) != before.get(node_id)]
-
-
 def build_summary(
     model: Model,
     leader: int | None,
@@ -384,6 +371,7 @@ def build_summary(
     if leader and voters.are_known:
         problems += _absent_boards(nodes, names, facts)
     problems += _joining_problems(nodes, agreed, facts)
+    problems += _name_problems(nodes)
     problems += _cluster_file_problems(agreed, facts)
     problems += _store_and_app_problems(nodes, facts)
     if leader:
@@ -541,6 +529,15 @@ def _joining_problems(nodes: list[dict], agreed: dict | None, facts: dict) -> It
     for waiting in facts.get("waiting", ()):
         if waiting["id"] not in refused:
             yield f"{_label(nodes, waiting['id'])} {waiting['what']}", waiting["do"]
+
+
+def _name_problems(nodes: list[dict]) -> Iterator[Problem]:
+    """Yield a problem if two nodes have the same name, as a replaced board and its successor do."""
+    owners: dict[str, int] = {}
+    for node in nodes:
+        if node["name"] and (owner := owners.setdefault(node["name"], node["id"])) != node["id"]:
+            what = f"nodes {owner} and {node['id']} have the same name, {printable(node['name'])}"
+            yield what, "switch off the board that was replaced, or flash it with another name"
 
 
 def _cluster_file_problems(agreed: dict | None, facts: dict) -> Iterator[Problem]:
@@ -757,7 +754,8 @@ def _node_problems(node: dict, leader: int | None) -> Iterator[Problem]:
             f" within {STABLE_MS // 60_000} minutes"
         )
         remedy = (
-            "unless 'raftnow logs' shows crashes, use another cable or supply, or a lower txpower"
+            "switching it off yourself counts too. If that was not you, and 'raftnow logs' shows no"
+            " crashes, use another cable or supply, or a lower txpower"
         )
         yield what, remedy
     if node["is_low_on_memory"]:
