@@ -27,7 +27,12 @@ pytest.register_assert_rewrite(
     "tests.virtual",
 )
 
-pytest_plugins = ["pytester", "tests.harness.computer", "tests.harness.isolation"]
+pytest_plugins = [
+    "pytester",
+    "tests.harness.computer",
+    "tests.harness.foreign_device",
+    "tests.harness.isolation",
+]
 # Without Qt, pytest-qt would abort the whole run.
 if not needs.missing("qt"):
     pytest_plugins.append("pytestqt.plugin")

@@ -204,6 +204,45 @@ def decode_entry(entry: dict) -> dict:
     return _pick(entry, "component", "exclude", "ttl") | named
 
 
+def contract(entries: dict[str, dict]) -> dict[str, dict]:
+    """Return a table `entities` for a cluster file, from a result of `expand`.
+
+    An option that has its default value is left out. In rare cases, the result therefore does not
+    expand to `entries` exactly.
+    """
+    keys = {level(key): key for key in entries}
+    return {
+        name: _declaration(entry, keys)
+        for name, entry in entries.items()
+        if entry.get("component") != ""  # `expand` has added that entry for another entity's key.
+    }
+
+
+def _declaration(entry: dict, keys: dict[str, str]) -> dict[str, Any]:
+    """Return what the user has declared for a gateway's `entry`. `keys` is {topic level: key}."""
+    declared = decode_entry(entry)
+    if "component" not in declared:
+        return declared
+
+    component = COMPONENTS[declared["component"]]
+    roles = [component.own] if component.own else []
+    for option, role in component.keys.items():
+        if role.state in declared:
+            declared[option] = keys[declared[role.state].rpartition("/")[2]]
+            roles.append(role)
+
+    names = {short: name for name, short in ABBREVIATIONS.items()}
+    defaults = [
+        (names.get(name, name), role.options[name]) for role in roles for name in role.options
+    ]
+    known = _option_names(declared)
+    return {
+        option: value
+        for option, value in declared.items()
+        if option in known and (option, value) not in defaults
+    }
+
+
 def state_class(declared: dict[str, Any]) -> str | None:
     """Return a sensor's state class, or None. Home Assistant needs one to keep statistics."""
     device_class = declared.get("device_class")
@@ -407,12 +446,18 @@ def _check_component(name: str, declared: dict[str, Any], component: Component) 
         )
 
 
-def _check_option_name(name: str, declared: dict[str, Any], option: str) -> None:
-    """Raise EntityError, with advice, if the entity `name` cannot have this `option`."""
+def _option_names(declared: dict[str, Any]) -> set[str]:
+    """Return the options that a user may give to an entity with the component of `declared`."""
     known = {"component", "exclude", "ttl", *COMMON_OPTIONS.split()}
     kinds = [declared["component"]] if "component" in declared else _DEFAULT_COMPONENTS
     for kind in kinds:
         known |= {*COMPONENTS[kind].options.split(), *COMPONENTS[kind].keys}
+    return known
+
+
+def _check_option_name(name: str, declared: dict[str, Any], option: str) -> None:
+    """Raise EntityError, with advice, if the entity `name` cannot have this `option`."""
+    known = _option_names(declared)
     if option not in known:
         advice = "use one of " + ", ".join(sorted(known))
         if option.endswith("_topic") or option == "qos":

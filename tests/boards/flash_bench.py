@@ -24,7 +24,7 @@ from rigs import clock
 from rigs.virtual.boards import VirtualBoards
 from rigs.virtual.image import create_blank
 from tests.boards import small_freeze
-from tests.boards.usb_boards import UsbBoard
+from tests.boards.usb_boards import Printer, UsbBoard
 from tests.boards.usb_bus import Bus, HostKilled
 from tests.support.cli import run_cli
 
@@ -68,6 +68,9 @@ class Bench(contextlib.ExitStack):
         self.usb: dict[str, UsbBoard] = {}
         self.requests: list[str] = []
         self._command_output: list[str] = []
+        # The running command has said that it will open these unknown ports.
+        self._announced: set[str] = set()
+        self._opened_unannounced: set[str] = set()
         self.failure: bytes | None = None
         # The firmware versions that commands have used. The last one is the current version.
         self._versions = [1]
@@ -96,7 +99,7 @@ class Bench(contextlib.ExitStack):
         self.bus.install(patch)
         patch.setattr(images, "_load_official", small_image)
         patch.setattr("raftnow.tools.image.firmware.freeze", small_freeze.freeze)
-        patch.setattr("raftnow.tools.boards.flash._parallel_map", parallel_map)
+        patch.setattr("raftnow.tools.boards.flash.parallel_map", parallel_map)
         patch.setattr("raftnow.host_ui.client.link.NEAR", ("127.0.0.1",))
         patch.setattr(ImageWriter, "firmware", lambda _: firmware(self._versions[-1]))
         # All mock bootloaders have the same MAC address, so report the virtual board's address
@@ -136,6 +139,15 @@ class Bench(contextlib.ExitStack):
         self.callback(board.unplug)
         return board
 
+    def add_printer(self) -> Printer:
+        """Plug in a Printer. `run` fails if a command opens its port without saying so first."""
+
+        def note_if_unannounced(port: str) -> None:
+            if port not in self._announced:
+                self._opened_unannounced.add(port)
+
+        return Printer(self.bus, note_if_unannounced)
+
     def port(self, name: str) -> str:
         return self.usb[name].device.info.device
 
@@ -151,6 +163,7 @@ class Bench(contextlib.ExitStack):
         self._versions.append(version)
         self._steps_left = kill_at
         self._command_output = []
+        self._announced.clear()
 
         try:
             done = run_cli(*words, *[f"--port={self.port(name)}" for name in names])
@@ -168,6 +181,7 @@ class Bench(contextlib.ExitStack):
         # Any other exception is a bug in the command, so the test shows its traceback.
         if not isinstance(done.exception, UserError | SystemExit | None):
             raise done.exception
+        assert not self._opened_unannounced
         output = done.output + str(done.exception or "")
         assert code in (None, done.exit_code), output
         return output
@@ -186,11 +200,13 @@ class Bench(contextlib.ExitStack):
     def _react_to_output(self, port: str, text: str) -> None:
         """Record a line of the command's output, and press the buttons that it asks for."""
         self._command_output.append(text)
+        if "unknown device" in text:
+            self._announced.add(port)
         asks_for_reset = "RESET" in text and "within" in text
         if asks_for_reset:
             self.requests.append(text)
             for device in self.bus.devices:
-                if device.info.device == port:
+                if device.info.device == port and isinstance(device.board, UsbBoard):
                     holds_boot = "BOOT" in text
                     press = functools.partial(device.board.press_reset, holds_boot)
                     reaction_s = self.random.uniform(1, 10)
@@ -252,7 +268,7 @@ def _kind_of(board: UsbBoard) -> images.Kind:
 
 
 def parallel_map(function, items):
-    """Like tools.boards.flash._parallel_map, with threads that take part in simulated time."""
+    """Like tools.boards.flash.parallel_map, with threads that take part in simulated time."""
     results = {}
     errors = []
 

@@ -196,7 +196,7 @@ def test_blank_boards_form_a_cluster_that_grows_and_survives_an_interrupted_upda
 def test_board_with_other_firmware_is_backed_up_and_erased(bench, file, tmp_path):
     files = {"/main.py": "print('a lamp')", "/lib/lamp.py": "x"}
     bench.add(used=b"what it ran", files=files, layout="stock")
-    words = ("flash", "--all", "--cluster", file)
+    words = ("flash", "--port", bench.port("board1"), "--cluster", file)
 
     # Without --yes, the command refuses to erase the board.
     rejected = bench.run(*words, code=1)
@@ -221,7 +221,7 @@ def test_official_micropython_is_restored_if_the_board_crashes(bench, file):
     board = bench.add()
     bench.failure = b"Guru Meditation Error: Core 0 panic'ed (LoadProhibited)\r\n"
 
-    error = bench.run("flash", "--all", "--cluster", file, code=1)
+    error = bench.run("flash", "--all", "--yes", "--cluster", file, code=1)
 
     assert "which has the official MicroPython again" in error
     start, application = images.get(ESP32).application
@@ -274,7 +274,7 @@ def test_wiped_board_rejoins_as_learner_and_destroy_wipes_all_boards(monkeypatch
         output = output_of(*words, "--port", connected_ports[0].name, code=1)
         assert "its data are still on node 2, node 3, collector" in output
 
-        monkeypatch.setattr(ports, "find", lambda: connected_ports[1:])
+        monkeypatch.setattr(ports, "find", lambda **_: connected_ports[1:])
         output_of(*words)
         assert not file.exists()
 
@@ -293,7 +293,7 @@ def pytest_generate_tests(metafunc):
 
 
 def test_a_run_that_was_killed_is_completed_by_the_next(bench, file, kill_step):
-    words = ("flash", "--all", "--cluster", file)
+    words = ("flash", "--all", "--yes", "--cluster", file)
     bench.add()
     bench.run(*words, kill_at=kill_step, code=KILLED)
 
@@ -311,7 +311,7 @@ def test_a_run_that_was_killed_is_completed_by_the_next(bench, file, kill_step):
 
 
 def test_cluster_file_remembers_the_custom_image_of_a_board(bench, file, small_image):
-    words = ("flash", "--all", "--cluster", file)
+    words = ("flash", "--all", "--yes", "--cluster", file)
     board = bench.add()
     assert "warning" not in bench.run(*words, "--image", small_image)
     assert ClusterConfig.load(file).boards[0].image == small_image.name
@@ -539,11 +539,33 @@ def test_port_is_found_by_its_socket_and_not_by_its_old_name(bench):
     assert port.name == bench.port("board1")
 
 
-def test_port_selection_rejects_no_boards_and_ambiguity(monkeypatch):
+@pytest.mark.parametrize(
+    ("product", "is_other"),
+    [
+        ("CP2102N USB to UART Bridge Controller", False),
+        ("USB Serial", False),
+        ("USB2.0-Ser!", False),
+        ("USB Single Serial", False),
+        ("Dual RS232-HS", False),
+        ("USB JTAG/serial debug unit", False),
+        ("Espressif Device", False),
+        ("ESP32-S2", False),
+        ("", False),
+        ("Sonoff Zigbee 3.0 USB Dongle Plus", True),
+        ("SkyConnect v1.0", True),
+        ("HubZ Smart Home Controller", True),
+        ("Laser Engraver", True),
+    ],
+)
+def test_product_name_tells_other_devices_from_boards(product, is_other):
+    assert Port("/dev/ttyUSB0", product=product).is_other_product == is_other
+
+
+def test_port_selection_rejects_no_boards_and_ambiguity(monkeypatch, reporter):
     connected_ports = []
-    monkeypatch.setattr(ports, "find", lambda: connected_ports)
+    monkeypatch.setattr(ports, "find", lambda **_: connected_ports)
     with pytest.raises(BoardError, match="no board found: plug one in") as rejected:
-        choose(None, want_all=True)
+        choose(None, NO_FILE, reporter, want_all=True)
 
     # The error refers to a section of the documentation, which must exist.
     heading, page = re.search("'(.*)' in (.*)$", str(rejected.value)).groups()
@@ -553,9 +575,10 @@ def test_port_selection_rejects_no_boards_and_ambiguity(monkeypatch):
     with pytest.raises(
         BoardError, match="there are 2 boards .*: pass --all, or select one with --port"
     ):
-        choose(None, want_all=False)
-    assert choose(None, want_all=True) == connected_ports
-    assert choose(["/dev/ttyUSB1"], want_all=False) == connected_ports[1:]
+        choose(None, NO_FILE, reporter, want_all=False)
+    assert choose(None, NO_FILE, reporter, want_all=True) == connected_ports
+    (named,) = choose(["/dev/ttyUSB1"], NO_FILE, reporter, want_all=False)
+    assert named.name == "/dev/ttyUSB1"
 
 
 def test_used_board_is_erased_only_after_confirmation(plug_in_chip, small_image, monkeypatch):
@@ -664,6 +687,7 @@ def test_chip_that_is_too_small_for_the_firmware_gets_a_warning(
         lambda board: identify(board)._replace(number=s2, has_psram=has_psram),
     )
     monkeypatch.setattr(ImageWriter, "is_current", lambda *_: True)
+    file.unlink()  # The file lists the board as ready, so it would count as erased.
     flash.Flasher(file, reporter).run([port])
 
     warning = "warning: an ESP32-S2 without PSRAM probably has too little memory"
@@ -707,8 +731,8 @@ def test_cluster_is_reported_lost_only_if_no_board_remembers_it(boards, file, po
     # old file again, so it must learn that fact from the board.
     for _ in range(2):
         file.write_bytes(old_copy)
-        assert not flash.Flasher(file, reporter).run([port])
-        assert "no board is left that remembers this cluster" in reporter.lines[-1]
+        with pytest.raises(BoardError, match="no board is left that remembers this cluster"):
+            flash.Flasher(file, reporter).run([port])
 
     # Simulate that the node has since been admitted to the cluster.
     with serial.SerialBoard(port.name) as board:
@@ -797,13 +821,12 @@ def test_flash_asks_before_it_replaces_the_frozen_libraries_of_a_pushed_app(
 
 def test_unprovisioned_board_is_not_an_initial_voter(boards, port, tmp_path):
     """Otherwise the other nodes would wait for that board forever."""
-    with serial.SerialBoard(port.name) as board:
-        board.write("/raftnow-config.json", b'{"cluster": "the neighbour\'s"}')
     other = plug_in(boards, "board2")
 
     file = tmp_path / "new.toml"
-    # The first board gets id 1, but the user declines to move the board out of its old cluster.
-    assert not flash.Flasher(file, FakeReporter(agrees=False)).run([port])
+    # The first board gets id 1, but its cable is pulled before it gets its config.
+    with unittest.mock.patch.object(provision, "forget", side_effect=BoardError("it is gone")):
+        assert not flash.Flasher(file, FakeReporter()).run([port])
     assert flash.Flasher(file, FakeReporter()).run([other])
     assert ClusterConfig.load(file).nodes == [2]
     assert config_at(other)["voters"] == [2]

@@ -17,7 +17,7 @@ ROUTER = {"ssid": "home", "key": "eight letters"}
 @pytest.fixture
 def desk(tmp_path):
     with desk_with(3, tmp_path) as desk:
-        desk.run("flash", "--all")
+        desk.run("flash", "--all", "--yes")
         yield desk
 
 
@@ -41,7 +41,7 @@ def members(desk):
 )
 def test_flash_ends_with_a_summary_of_the_cluster(tmp_path, count, nodes, tolerance):
     with desk_with(count, tmp_path) as desk:
-        output = desk.run("flash", "--all")
+        output = desk.run("flash", "--all", "--yes")
         with desk.link() as link:
             leader = link.wait_leader(WAIT_S)
 
@@ -56,7 +56,7 @@ def test_flash_reports_a_cluster_that_does_not_form(tmp_path):
     with desk_with(3, tmp_path) as desk:
         desk.boards.air.partition([["1"], ["2"], ["3"]])
 
-        output = desk.run("flash", "--all", code=1)
+        output = desk.run("flash", "--all", "--yes", code=1)
 
     assert "There is no leader" in output
     assert "use a powered hub" in output
@@ -68,7 +68,7 @@ def test_with_one_cable_the_only_voter_does_not_become_the_collector(tmp_path):
         for _ in range(3):
             board = desk.add()
             desk.sockets[board] = "1-1"
-            output = desk.run("flash", "--all")
+            output = desk.run("flash", "--all", "--yes")
             desk.unplug(board)
         desk.plug(1)
 
@@ -84,7 +84,7 @@ def test_spare_board_becomes_the_collector_and_is_preferred_to_usb(desk):
     boots = desk.boots()
     collector = desk.add()
 
-    output = make_collector(desk)
+    output = make_collector(desk, "--yes")
 
     assert "Join its Wi-Fi network 'raftnow desk'" in output
     assert desk.boots()[:3] == boots, "the three nodes have not restarted"
@@ -120,7 +120,7 @@ def test_node_becomes_the_collector_after_a_warning_and_then_a_node_again(desk, 
     assert "node 3 has left the cluster" in make_collector(desk, "--yes")
     assert members(desk) == {1: VOTER, 2: VOTER}
     # Flashing all boards keeps their roles.
-    assert "raftnow: collector" in desk.run("flash", "--all")
+    assert "raftnow: collector" in desk.run("flash", "--all", "--yes")
 
     # The third board becomes a node again, with the new id 4.
     assert "raftnow: node 4, up" in desk.run("flash", "--port", desk.port(3), "--role", "node")
@@ -130,7 +130,7 @@ def test_node_becomes_the_collector_after_a_warning_and_then_a_node_again(desk, 
 @pytest.mark.parametrize("board", [1, 2])
 def test_cluster_of_two_keeps_working_when_either_voter_becomes_the_collector(tmp_path, board):
     with desk_with(2, tmp_path) as desk:
-        desk.run("flash", "--all")
+        desk.run("flash", "--all", "--yes")
 
         make_collector(desk, "--port", desk.port(board), "--yes")
 
@@ -142,7 +142,7 @@ def test_channel_that_the_access_point_cannot_use_is_rejected_or_reported(desk):
     # A real cluster can end up on channel 12 by following its router.
     desk.run("cluster", "set-channel", 12)
     desk.add()
-    make_collector(desk)
+    make_collector(desk, "--yes")
     desk.unplug(1, 2, 3, keeps_power=True)
     time.sleep(5)
 
@@ -160,7 +160,7 @@ def test_station_collector_calls_the_cluster_to_its_channel_only_once(desk, chan
     desk.edit(link="station", ssid=ROUTER["ssid"], password=ROUTER["key"])
     desk.unplug(1, 2, 3, keeps_power=True)
 
-    make_collector(desk)
+    make_collector(desk, "--yes")
 
     with desk.link() as link:
         assert link.wait_leader(timeout_s=15)

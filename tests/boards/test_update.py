@@ -11,7 +11,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 
 def test_leader_is_updated_last_even_if_it_has_the_first_port(tmp_path):
     with desk_with(3, tmp_path) as desk:
-        desk.run("flash", "--all")
+        desk.run("flash", "--all", "--yes")
         desk.run("transfer", 1)
 
         output = desk.run("update", "--all")
@@ -26,6 +26,6 @@ def test_secret_is_rotated_in_one_run_whichever_port_the_collector_has(tmp_path,
         desk.run("flash", "--port", desk.port(node))
         desk.run("flash", "--role", "collector", "--port", desk.port(collector))
 
-        output = desk.run("cluster", "rotate-secret")
+        output = desk.run("cluster", "rotate-secret", "--yes")
 
     assert "all boards use the new secret now" in output

@@ -16,7 +16,15 @@ from raftnow.tools.boards.update import usb_targets
 from raftnow.tools.image import partitions
 from rigs.virtual.boards import VirtualBoards
 from tests.boards.flash_bench import Bench
-from tests.boards.usb_boards import KINDS, Esp32Cam, JtagC3, JtagC6, NativeS3, UsbBoard
+from tests.boards.usb_boards import (
+    KINDS,
+    Esp32Cam,
+    JtagC3,
+    JtagC6,
+    NativeS3,
+    UsbBoard,
+    WithoutAutoReset,
+)
 from tests.harness.waiting import wait_until
 from tests.support.desk import idle, timed_write
 
@@ -62,7 +70,9 @@ def test_boards_are_flashed_twice_updated_and_watched(bench, flash, file, app_fi
             board_class, holds_boot=random.random() < 0.5, used=random.choice([b"", b"factory"])
         )
 
-    flash("--app", app_file(APP % 1))
+    # A silent board that needs its buttons must be named, or it is taken for another device.
+    needs_names = WithoutAutoReset in kinds
+    flash("--app", app_file(APP % 1), names=list(bench.usb) if needs_names else ())
     flash("--app", app_file(APP % 2))
     updated = bench.run("update", "--all", "--cluster", file, version=2)
     status = bench.run("status", "--cluster", file, code=None)
@@ -92,13 +102,10 @@ def test_lock_out_recognizes_the_boards_that_are_plugged_in(bench, flash, file, 
     assert not after.is_compromised
 
 
-def test_lock_out_skips_a_serial_device_that_is_no_board(bench, flash, file, monkeypatch):
+def test_lock_out_skips_a_serial_device_that_is_no_board(bench, flash, file):
     bench.add(JtagC3)
     flash()
-    silent_device = bench.bus.attach(Mock(dtr=False, rts=False), delay_s=0)
-    vars(silent_device.info).update(vid=0x0403, pid=0x6001, location="20-1")  # an FTDI adapter
-    # The device will never answer, so shorten the wait for someone to press its buttons.
-    monkeypatch.setattr("raftnow.tools.boards.chip.BUTTON_S", 1)
+    bench.add_printer()
 
     output = bench.run("cluster", "rotate-secret", "--stolen", "--yes", "--cluster", file)
 
@@ -148,11 +155,22 @@ def test_update_does_not_write_to_a_board_of_another_cluster(bench, flash, file,
     flash(names=["board2"])
     before = bytes(foreign.flash.data)
 
-    output = bench.run("update", "--all", "--cluster", file, version=2, code=1)
+    output = bench.run("update", "--all", "--yes", "--cluster", file, version=2, code=1)
 
     is_unchanged = foreign.flash.data == before
     assert is_unchanged
     assert "unplug it" in output
+
+
+def test_update_with_nothing_to_change_restarts_a_board_once(bench, flash, file):
+    board = bench.add()
+    flash()
+    resets = []
+    board.virtual.on_reset = resets.append
+
+    bench.run("update", "--all", "--cluster", file)
+
+    assert resets.count("hard") == 1
 
 
 def test_forced_destroy_wipes_the_boards_that_are_plugged_in(bench, flash, file):

@@ -7,6 +7,7 @@ import enum
 import queue
 import struct
 import threading
+import time
 from collections.abc import Callable
 
 from esp32_mock_bootloader import protocol, server
@@ -255,6 +256,16 @@ class WithoutAutoReset(UsbBoard):
         pass
 
 
+class NeedsBootButton(UsbBoard):
+    """A board that resets, but too fast to see DTR (esptool's manual, "Automatic Bootloader")."""
+
+    def _on_lines(self, had_dtr: bool, had_rts: bool) -> None:
+        was_in_reset = had_rts and not had_dtr
+        if was_in_reset:
+            self._start(into_bootloader=False)
+            self._send(b"boot:0x13 (SPI_FAST_FLASH_BOOT)\r\n")
+
+
 class Esp32Cam(UsbBoard):
     """An ESP32-CAM on its base: RTS is RESET and DTR is BOOT (micropython#17532, ampy#103)."""
 
@@ -437,6 +448,37 @@ class NativeS2(NativeS3):
         stays_in_bootloader = self.dtr or self._was_boot_held
         if is_reset_released and not stays_in_bootloader:
             self.press_reset()
+
+
+class Printer:
+    """A 3D printer. It has a board's USB-to-serial chip, so nothing shows that it is no board.
+
+    Args:
+        bus: The host's bus.
+        on_use: Called with the port's name whenever the host sets DTR or RTS.
+
+    Attributes:
+        line_changes: The times at which the host did so, in seconds. Each can reset the printer.
+    """
+
+    dtr = False
+    rts = False
+
+    def __init__(self, bus: Bus, on_use: Callable[[str], object]) -> None:
+        self.line_changes: list[float] = []
+        self._on_use = on_use
+        info = bus.attach(self, delay_s=0).info
+        vars(info).update(vid=0x1A86, pid=0x7523, location="20-1", product="USB Serial")
+        self.port = info.device
+
+    def set_lines(self, dtr: bool, rts: bool) -> None:
+        self._on_use(self.port)
+        self.line_changes.append(time.monotonic())
+        self.dtr = dtr
+        self.rts = rts
+
+    def receive(self, data: bytes) -> bool:
+        return True
 
 
 KINDS = (UsbBoard, WithoutAutoReset, Esp32Cam, JtagC3, JtagC6, NativeS3, NativeS2)

@@ -18,6 +18,7 @@ import serial
 from serial.tools.list_ports_common import ListPortInfo
 
 from rigs.clock import NEVER, Clock
+from tests.harness.foreign_device import STICK
 
 _PREFIX = "/dev/ttyBENCH"
 _FIRST_DESCRIPTOR = 100_000
@@ -83,7 +84,7 @@ class Bus:
         patch.setattr(serial, "serial_for_url", serial_for_url)
         patch.setattr(fcntl, "ioctl", ioctl)
         for function in "serial.tools.list_ports.comports", "esp_pylib.serial_ports._comports":
-            patch.setattr(function, lambda: [device.info for device in self.devices])
+            patch.setattr(function, lambda: [STICK, *(device.info for device in self.devices)])
 
     def attach(self, board, delay_s: float) -> Device:
         """Give `board` a port that can be opened after `delay_s`, and return its Device.

@@ -7,7 +7,7 @@ import pytest
 
 from raftnow.firmware.store.kvstore import AS_EPHEMERAL
 from raftnow.host_ui.client.cluster_config import BoardEntry, ClusterConfig, ClusterError
-from raftnow.host_ui.client.entities import COMPONENTS, decode_entry, expand
+from raftnow.host_ui.client.entities import COMPONENTS, contract, decode_entry, expand
 from tests.firmware.home_assistant import entry_per_component
 from tests.portable.gateway_home import BASE, Home, expire
 
@@ -229,3 +229,18 @@ lamp.component = "light"
     with pytest.raises(ClusterError, match=", line 8: ") as error:
         ClusterConfig.load(tmp_path / "a")
     assert advice in str(error.value)
+
+
+@pytest.mark.parametrize("has_all", [False, True])
+def test_entities_of_a_lost_cluster_file_are_recovered_from_the_gateway(has_all):
+    declared = entry_per_component(has_all) | tomllib.loads(
+        HEATING
+        + """
+        "temp/*" = { component = "sensor", device_class = "temperature" }
+        "set/*" = { min = 5, max = 30, ttl = 60 }
+        "secret/*" = { exclude = true }
+        "a/b" = { component = "light", brightness = "c/d#", payload_on = "1", payload_off = "0" }
+        """
+    )
+
+    assert expand(contract(expand(declared))) == expand(declared)

@@ -14,6 +14,13 @@ pytestmark = pytest.mark.costly
 # This command asks, for each unplugged board, whether the board is gone. Then it asks for
 # permission to delete files.
 LOCK_OUT_COMMAND = "cluster rotate-secret --stolen"
+JOINS_WIFI = b"""
+import asyncio, network
+
+async def main(cluster):
+    network.WLAN().connect("home", "password")
+    await asyncio.sleep(3600)
+"""
 
 
 @pytest.fixture
@@ -263,3 +270,91 @@ def test_restore_names_every_key_that_it_deletes(home, tmp_path):
 def test_destroy_says_that_it_deletes_the_secret(home):
     assert "with the secret" in home.run("cluster destroy --force", answers="n", code=1)
     assert home.file.exists()
+
+
+def test_destroy_leaves_only_the_firmware_on_a_board(home):
+    hall = home.boards[0]
+    hall.files.put("main.py", b"# starts the firmware")
+    home.lose(1)
+    hall.node = None  # The rig cannot erase the journal of a node.
+    home.boards.append(hall)
+
+    home.run("cluster destroy --yes", usb=[hall], code=1)
+
+    assert list(hall.files.contents) == ["main.py"]
+
+
+def test_board_of_another_cluster_is_registered_and_wiped_only_after_a_yes(home):
+    board = home.buy()
+    board.files.put(FLASHED, b'{"cluster": "next door"}')
+    board.files.put("token.txt", b"of the other cluster's app")
+    before = home.cluster
+
+    assert "nothing was changed" in home.run("flash", answers="n", usb=[board], code=1)
+    assert home.cluster == before
+
+    home.run("flash", answers="y", usb=[board])
+    assert "token.txt" not in board.files.contents
+
+
+@pytest.mark.parametrize("is_recovered", [False, True])
+def test_replaced_board_does_not_rejoin_under_the_name_of_its_successor(home, is_recovered):
+    old = home.world.nodes[3]
+    home.lose(3)
+    if is_recovered:
+        home.lose(2)
+        home.run("cluster recover --yes")
+    home.run("cluster remove cellar --yes")
+    home.run("flash --name cellar", usb=[home.buy()])
+
+    home.bring_back(old)
+    home.world.run(8000)
+
+    assert not old.running.replica.is_current()
+    report = home.run("status", code=DEGRADED)
+    assert "nodes 3 and 5 have the same name, cellar" in report
+    assert "config push" not in report
+
+
+def test_recovery_names_a_silent_learner_too(home):
+    home.lose(2, 3, 4)
+
+    output = home.run("cluster recover", answers="n", code=1)
+
+    assert "changes that reached only attic, cellar, shed are lost" in output
+
+
+@pytest.mark.parametrize("delay_s", [0, 10, 20, 30])
+def test_recovery_waits_for_a_survivor_that_is_away_at_its_router(tmp_path, delay_s):
+    """Without a leader, a node spends most of its time on the channel of its app's router."""
+    home = Home(tmp_path, features=["wifi"], app=JOINS_WIFI)
+    world = home.world
+    cellar = world.nodes[3]
+    home.lose(3)
+    world.propose(world.leader(), set_command("key", "committed"))
+    world.run(1000)
+    home.lose(1, 2)
+    home.wifi.set_router(home.cluster.channel + 5)
+    home.bring_back(cellar)
+    world.run(15_000 + 1000 * delay_s)
+
+    output = home.run("cluster recover --yes", usb=[cellar.board], code=1)
+
+    assert "connect node 4, which has the newest data" in output
+
+
+def test_adoption_recovers_the_gateway_and_lists_what_a_silent_node_knows(tmp_path):
+    home = Home(tmp_path, features=["gateway"])
+    old = home.cluster
+    lamp = {"component": "light", "brightness": "level"}
+    old.gateway |= {"nodes": [2, 3], "entities": {"lamp": lamp}}
+    old.save(home.file)
+    home.run("config push --yes")
+    home.lose(4)
+    home.file.unlink()
+
+    output = home.run("flash", answers="y", usb=home.boards[:1])
+
+    assert home.cluster.gateway == old.gateway
+    assert home.cluster.names == {1: "hall", 2: "attic", 3: "cellar"}
+    assert "not recovered: the name and own settings of node 4" in output

@@ -154,7 +154,7 @@ def test_unconfigured_board_prints_setup_instructions():
     modules = {"inisetup.py": BLANK.encode(), "flashbdev.py": FLASHBDEV, "start.py": start}
 
     with OfficialInterpreter(with_firmware(modules)) as python:
-        assert "in no cluster yet" in python.run("start")
+        assert "in no cluster yet. To add it, run: raftnow flash" in python.run("start")
 
 
 def run_source(source: str) -> list[str]:

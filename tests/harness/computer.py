@@ -1,6 +1,6 @@
 """A pytest plugin that shows every test the same computer, whichever one it really runs on.
 
-That computer has an empty home folder, UTC, UTF-8, one font, and no screen, serial device or local
+That computer has an empty home folder, UTC, UTF-8, one font, and no screen, board or local
 network. It has programs only for the tests that declare one (needs.py). Its virtual boards compute
 in no time, so its speed does not matter.
 """
@@ -83,10 +83,9 @@ def pytest_runtest_protocol(item):
 
 
 @pytest.fixture(autouse=True, scope="session")
-def no_real_boards():
-    """Keep the tests away from the user's boards and collectors."""
+def no_real_collectors():
+    """Keep the tests away from the user's collectors. foreign_device.py hides the user's boards."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("serial.tools.list_ports.comports", list)
         patch.setattr("raftnow.host_ui.client.link.NEAR", ("127.0.0.1",))
         yield
 

@@ -15,6 +15,7 @@ from raftnow.tools.build import modules
 from rigs.ports import free_udp_port
 from rigs.virtual.boards import VirtualBoards
 from tests.boards.flash_bench import parallel_map
+from tests.harness.foreign_device import STICK
 from tests.harness.waiting import WAIT_S
 from tests.support.cli import output_of
 
@@ -42,8 +43,8 @@ class Desk:
         return str(self.boards.directory / str(board) / "port")
 
     def comports(self) -> list[ListPortInfo]:
-        """List the ports as pyserial does. All are CP2102s, which share one serial number."""
-        ports = []
+        """List the ports as pyserial does. The boards have CP2102s with one serial number."""
+        ports = [STICK]
         for board, socket in self.sockets.items():
             port = ListPortInfo(self.port(board))
             port.vid = 0x10C4
@@ -97,7 +98,7 @@ def desk_with(count: int, folder: Path, **settings: object) -> Iterator[Desk]:
         ClusterConfig.create("desk", [], host="", port=free_udp_port(), **settings).save(desk.file)
 
         patch.setattr("serial.tools.list_ports.comports", desk.comports)
-        patch.setattr("raftnow.tools.boards.flash._parallel_map", parallel_map)
+        patch.setattr("raftnow.tools.boards.flash.parallel_map", parallel_map)
 
         for _ in range(count):
             desk.add()

@@ -2,27 +2,38 @@
 
 import shlex
 from collections.abc import Sequence
+from contextlib import AbstractContextManager
 from pathlib import Path
+from random import Random
 from types import SimpleNamespace
 from unittest.mock import patch
 
 from raftnow.host_ui.client.cluster_config import ClusterConfig
-from raftnow.tools.boards import ports, reporter, serial
+from raftnow.tools.boards import adoption, ports, reporter, serial
 from rigs.fuzz.household.host import Host
-from rigs.fuzz.household.house import Board, House
+from rigs.fuzz.household.house import Board, House, HouseNode
 from tests.support.cli import output_of
 
 NAMES = "hall", "attic", "cellar", "shed"
 _SAVED = "meter.csv"
-_TERMINAL = SimpleNamespace(stdin=SimpleNamespace(isatty=lambda: True))
+
+
+def terminal() -> AbstractContextManager:
+    """Make the commands ask their questions, as they do in a terminal."""
+    return patch.object(
+        reporter, "sys", SimpleNamespace(stdin=SimpleNamespace(isatty=lambda: True))
+    )
 
 
 class Home(House):
-    """Three voters and a spare, which have the NAMES. An app has saved a file on each."""
+    """Three voters and a spare, which have the NAMES. An app has saved a file on each.
 
-    def __init__(self, folder: Path) -> None:
-        super().__init__(1, 3, ["spare"], is_checked=False)
-        self.world.own_app = {}
+    The house also has the `features`, and its nodes run `app`, which is source code.
+    """
+
+    def __init__(self, folder: Path, features: Sequence[str] = (), app: bytes = b"") -> None:
+        super().__init__(1, 3, ["spare", *features], is_checked=False)
+        self.world.own_app = {"app": app} if app else {}
         self.file = folder / "cluster.toml"
         self.first_file.save(self.file)
         self._host = Host(self)
@@ -30,6 +41,10 @@ class Home(House):
             # This file stands for data that the app has saved.
             board.files.put(_SAVED, b"1")
         self.world.run(3000)
+
+    def _set_up_router(self, random: Random) -> None:
+        """Put a flawless router on the cluster's channel."""
+        self.wifi.broker.channel = self.first_file.channel
 
     def _new_file(self, voters: int) -> ClusterConfig:
         """Return the cluster file, with NAMES as the names of its nodes."""
@@ -54,6 +69,12 @@ class Home(House):
             self.boards.remove(self.world.nodes[node_id].board)
         self.world.run(2000)
 
+    def bring_back(self, node: HouseNode) -> None:
+        """Switch on a node that was lost."""
+        self.boards.append(node.board)
+        node.is_halted = False
+        node.start()
+
     def buy(self) -> Board:
         """Add a new board to the house, and return it."""
         self.boards.append(self.new_board())
@@ -73,6 +94,9 @@ class Home(House):
             self._host.in_simulation(),
             patch.object(ports, "choose", lambda *_, **__: plugged),
             patch.object(serial, "SerialBoard", lambda port: self._host.usb(port.name)),
-            patch.object(reporter, "sys", _TERMINAL),
+            patch.object(adoption, "SerialBoard", lambda port: self._host.usb(port.name)),
+            terminal(),
         ):
-            return output_of(*shlex.split(words), on=self, code=code, typed="\n".join(answers))
+            return output_of(
+                *shlex.split(words), "--cluster", self.file, code=code, typed="\n".join(answers)
+            )

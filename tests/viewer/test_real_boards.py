@@ -15,7 +15,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 @pytest.fixture
 def desk(tmp_path, qtbot):
     with desk_with(3, tmp_path) as desk:
-        desk.run("flash", "--all")
+        desk.run("flash", "--all", "--yes")
         yield desk
 
 
@@ -31,7 +31,7 @@ def test_user_writes_through_node_2_and_sees_the_next_leader(desk, open_window, 
         # Flash a fourth board as the collector, and unplug all boards so that only UDP is left.
         desk.add()
         desk.edit(host="127.0.0.1")
-        desk.run("flash", "--role", "collector")
+        desk.run("flash", "--role", "collector", "--yes")
         desk.unplug(1, 2, 3, 4, keeps_power=True)
     window = open_window(desk)
     qtbot.waitUntil(lambda: window.panels.offer.isVisible())

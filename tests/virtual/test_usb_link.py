@@ -71,7 +71,7 @@ async def main(cluster):
 @pytest.fixture
 def desk(tmp_path):
     with desk_with(3, tmp_path) as desk:
-        desk.run("flash", "--all")
+        desk.run("flash", "--all", "--yes")
         yield desk
 
 
@@ -346,12 +346,12 @@ def test_link_uses_a_node_that_may_sleep_only_as_a_last_resort(desk):
 
 def test_viewer_of_a_destroyed_cluster_says_so_and_locks_nobody_out(tmp_path):
     with desk_with(1, tmp_path) as desk:
-        desk.run("flash")
+        desk.run("flash", "--yes")
         with desk.link() as viewer:
             timed_write(viewer, 1)
 
             desk.run("cluster", "destroy", "--yes")
-            desk.run("flash")
+            desk.run("flash", "--yes")
             idle(viewer, 3)
 
             assert "was recovered or replaced" in viewer.diagnosis()

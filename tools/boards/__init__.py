@@ -3,6 +3,7 @@
 The modules reach a board with esptool and mpremote.
 
     flash.py            creates a cluster from new boards
+    adoption.py         writes a lost cluster file again, from the running cluster
     writer.py           writes MicroPython to a board, and saves its old files
     roles.py            chooses a board as the collector, and takes it out of the cluster
     summary.py          reports what flashing has made

@@ -105,6 +105,12 @@ class Chip:
             if esp := self._try_bootloader(*attempt):
                 return esp
 
+        if self._port.is_unknown:
+            # Each attempt resets the device, and nothing shows that it is a board.
+            raise NotRunning(
+                "no ESP32 answers. If this is a board whose buttons must be pressed, run this again"
+                f" with --port {self.port}"
+            )
         self._say(_PRESS_BOOT)
         end_s = time.monotonic() + BUTTON_S
         while time.monotonic() < end_s:
@@ -134,6 +140,8 @@ class Chip:
             # If a chip answers but esptool does not recognize it, retrying is pointless.
             if "Failed to autodetect" in str(error):
                 raise
+            if "Wrong boot mode" in str(error):
+                self._port.is_unknown = False  # esptool has seen the boot message of an ESP32.
         except _CONNECTION_ERRORS:
             pass
         return None

@@ -20,6 +20,7 @@ from raftnow.firmware.flash.records import APP_FOLDER
 from raftnow.host_ui.client.app_status import read_modules
 from raftnow.host_ui.client.node_settings import json_for_board
 from raftnow.host_ui.client.usb.ports import Port
+from raftnow.tools import build
 from raftnow.tools.app import chips, packing
 from raftnow.tools.boards import BoardError
 from raftnow.tools.boards.serial import SerialBoard
@@ -197,6 +198,14 @@ def forget(board: SerialBoard) -> None:
     erase_integers(board, "joined", nvs.DIVERGED, *_PUSHED_KEYS)
 
 
+def wipe(board: SerialBoard) -> None:
+    """Like `forget`, but also delete the apps' own files and the logs. Only the firmware stays."""
+    # The config goes last, so that a run after an interruption knows whose files these are.
+    kept = [*build.start_files(), CONFIG]
+    board.run(_deletion_script(path_test=f"not in {kept!r}"))
+    forget(board)
+
+
 def delete_files(board: SerialBoard) -> None:
     """Delete all files except the config, so that an app leaves no code or settings behind."""
     board.run(_deletion_script(path_test=f"!= {CONFIG!r}"))
@@ -263,11 +272,15 @@ def logs(port: Port) -> dict[str, str]:
         texts = {
             path: board.read(path).decode(errors="replace") for path in _LOGS if path in present
         }
-        board.restart()
-        # The board may crash again. Its logs are wanted all the same.
-        with contextlib.suppress(BoardError):
-            board.wait_for(_UP, _UP_S)
+        restart(board)
         return texts
+
+
+def restart(board: SerialBoard) -> None:
+    """Restart a board, and wait a few seconds for its firmware. A crash is no error."""
+    board.restart()
+    with contextlib.suppress(BoardError):
+        board.wait_for(_UP, _UP_S)
 
 
 def provision(board: SerialBoard, files: Files, config: dict) -> int:

@@ -78,15 +78,19 @@ class ConsoleReporter:
             return False
         return typer.confirm(printable(question), err=True)
 
-    def confirm(self, question: str) -> None:
-        """Ask `question`, and raise BoardError unless the user confirms."""
+    def decide(self, question: str) -> bool:
+        """Return the answer to a yes-or-no question. Raises BoardError without a terminal."""
         if self._yes:
-            return
+            return True
         if not sys.stdin.isatty():
             raise BoardError(question + " There is no terminal to ask on: pass --yes to confirm")
         with self._lock:
             self._bars.stop()
-            if not typer.confirm(printable(question), err=True):
-                # `_tasks` holds the progress bars, so it is empty until flashing begins.
-                has_begun_flashing = bool(self._tasks)
-                raise BoardError("cancelled" if has_begun_flashing else "nothing was changed")
+            return typer.confirm(printable(question), err=True)
+
+    def confirm(self, question: str) -> None:
+        """Ask `question`, and raise BoardError unless the user confirms."""
+        if not self.decide(question):
+            # `_tasks` holds the progress bars, so it is empty until flashing begins.
+            has_begun_flashing = bool(self._tasks)
+            raise BoardError("cancelled" if has_begun_flashing else "nothing was changed")

@@ -3,6 +3,7 @@
 import os
 import shlex
 from collections.abc import Callable, Collection
+from pathlib import Path
 
 from raftnow.firmware.config.collector import ACCESS_POINT
 from raftnow.host_ui.client.cluster_config import NODE, PATH, ClusterConfig
@@ -13,15 +14,31 @@ from raftnow.tools.cluster import status
 _FORM_S = 15  # A node that has to search all channels finds its cluster within this time.
 
 
-def report(cluster: ClusterConfig, chips: Collection[str], say: Callable[[str], object]) -> bool:
-    """Describe the cluster after the boards with the MAC addresses `chips` were flashed.
+def report(
+    path: Path, chips: Collection[str], failed_ports: Collection[str], say: Callable[[str], object]
+) -> bool:
+    """Describe the result of a run.
+
+    Args:
+        path: The cluster file, which exists unless `chips` is empty.
+        chips: The MAC addresses of the boards that were flashed.
+        failed_ports: The names of the ports at which flashing has failed.
+        say: Prints a line.
 
     Returns:
         False if this run has flashed every node, but no leader was elected. Otherwise True.
     """
+    say("")
+    if failed_ports:
+        say(f"Not flashed: {', '.join(sorted(failed_ports))}. The lines above say why.")
+    return not chips or _describe_cluster(ClusterConfig.load(path), chips, say)
+
+
+def _describe_cluster(
+    cluster: ClusterConfig, chips: Collection[str], say: Callable[[str], object]
+) -> bool:
     flashed = [board for board in cluster.boards if board.chip in chips]
     flashed_nodes = {board.id for board in flashed if board.role == NODE}
-    say("")
     if not flashed_nodes:
         # This run has flashed only a collector.
         say(_how_to_join(cluster))

@@ -162,12 +162,14 @@ def recover(
     from raftnow.tools.boards import ports, recovery, serial
 
     config = ClusterConfig.load(cluster)
+    progress(f"waiting up to {recovery.listen_s(config)} s for the remaining nodes")
     survivors = recovery.examine(config)
     for text in recovery.warnings(survivors, config.names):
         progress(text)
 
-    chosen_port = ports.choose(port, want_all=False, suggests_all=False)[0]
-    ConsoleReporter(yes).confirm(
+    reporter = ConsoleReporter(yes)
+    chosen_port = ports.choose(port, cluster, reporter, want_all=False, suggests_all=False)[0]
+    reporter.confirm(
         f"Are the others permanently lost, and should node {survivors.seed_id} continue"
         " without them?"
     )
@@ -203,8 +205,8 @@ def rotate_secret(
     from raftnow.tools.boards import ports
 
     ClusterConfig.load(cluster)  # Report a bad file before looking for boards.
-    chosen_ports = ports.choose(port, want_all=True)
     reporter = ConsoleReporter(yes)
+    chosen_ports = ports.choose(port, cluster, reporter, want_all=True)
 
     def is_stolen(board: BoardEntry) -> bool:
         question = f"{board.label} is not plugged in. Is it gone, and should this lock it out?"
@@ -225,18 +227,18 @@ def destroy(
 ) -> None:
     """Delete the cluster file, and the data of the boards on USB."""
     flashing = import_extra("raftnow.tools.boards.flash")
-    from raftnow.host_ui.client.usb.ports import find
     from raftnow.tools.boards import ports
 
     name = ClusterConfig.load(cluster).name
-    if force and not port:
-        chosen_ports = find()  # `ports.choose` would fail if no board were plugged in.
-    else:
-        chosen_ports = ports.choose(port, want_all=True)
     with ConsoleReporter(yes) as reporter:
+        if force and not port:
+            chosen_ports = ports.discover(cluster, reporter)  # There may be no board at all.
+            ports.confirm_unknown(chosen_ports, reporter)
+        else:
+            chosen_ports = ports.choose(port, cluster, reporter, want_all=True)
         reporter.confirm(
-            f"Delete cluster {name}: its store, apps and settings on {len(chosen_ports)} boards,"
-            f" and then {cluster} with the secret?"
+            f"Delete cluster {name}: its store, apps, settings and files on {len(chosen_ports)}"
+            f" boards, and then {cluster} with the secret?"
         )
         remaining_boards = flashing.destroy(cluster, reporter, chosen_ports)
 

@@ -13,7 +13,7 @@ from raftnow.host_ui.client.printing import echo, printable
 from raftnow.host_ui.model.output import with_time
 from raftnow.host_ui.watch import suppress_interruption
 from raftnow.raft.message import REMOVED
-from raftnow.tools.cli.common import All, ClusterFile, Nodes, Ports, fail, node_ids, progress
+from raftnow.tools.cli.common import All, ClusterFile, Nodes, Ports, Yes, fail, node_ids, progress
 
 group = typer.Typer()
 ANSWER_S = 10
@@ -32,6 +32,7 @@ def logs(
     ] = 0,
     port: Ports = None,
     every: All = False,
+    yes: Yes = False,
     cluster: ClusterFile = "",
 ) -> None:
     """Show what the nodes print, and their crash logs.
@@ -44,7 +45,7 @@ def logs(
     if port or every:
         if nodes or follow:
             fail("by USB, only the crash log can be read: leave out the nodes and --follow")
-        _read_by_usb(port, every)
+        _read_by_usb(port, every, yes, cluster)
         return
 
     config = ClusterConfig.load(cluster)
@@ -62,10 +63,8 @@ def logs(
         asked = named or _expected_and_heard(link, expected)
         silent = [node for node in asked if not follower.is_complete(node)]
         for node in silent:
-            progress(
-                f"{link.client.label(node)} does not answer: 'raftnow logs --port PORT' reads a"
-                " board's crash log by USB"
-            )
+            advice = "'raftnow logs --port PORT' reads a board's crash log by USB"
+            progress(link.explain_silence(node, advice))
 
         if not follow:
             raise typer.Exit(1 if silent else 0)
@@ -124,11 +123,12 @@ def _print_lines(link: Link, lines: list[Line]) -> None:
         echo(text if line.is_crash_log else with_time(text, line.at_ms, link.now_ms()), sys.stdout)
 
 
-def _read_by_usb(port: list[str] | None, every: bool) -> None:
+def _read_by_usb(port: list[str] | None, every: bool, yes: bool, cluster: str) -> None:
     """Print the crash logs of the chosen boards on USB. Reading them restarts each board."""
     from raftnow.tools.boards import ports, provision
+    from raftnow.tools.boards.reporter import ConsoleReporter
 
-    chosen = ports.choose(port, every)
+    chosen = ports.choose(port, cluster, ConsoleReporter(yes), every)
     progress("the boards restart now, one after another, so that the cluster keeps working")
     for board in chosen:
         crash_logs = provision.logs(board)

@@ -162,7 +162,7 @@ def _add_differences(push_plan: Plan, link: Link, cluster: ClusterConfig, node: 
         return
 
     new = _flatten(comparable(config))
-    old = _read_values(link, cluster, node)
+    old = _flatten(read_values(link, cluster, node))
     if not old:
         # The node has not reported its values. Treat them as equal to the new values, so that no
         # individual change is listed.
@@ -216,13 +216,13 @@ def _is_outdated(cluster: ClusterConfig, reports: dict[int, SettingsStatus]) -> 
     return any(report.revision > cluster.revision for report in reports.values())
 
 
-def _read_values(link: Link, cluster: ClusterConfig, node: int) -> dict | None:
-    """Return a node's settings as {dotted name: value}, or None if it cannot report them."""
+def read_values(link: Link, cluster: ClusterConfig, node: int) -> dict:
+    """Return a node's `comparable` settings, or {} if it cannot report them."""
     sealed = link.read(node, ANSWER_S, STALE, SETTINGS_VALUES).values_as(bytes)
     try:
-        return _flatten(unseal(cluster.secret, sealed or b""))
+        return unseal(cluster.secret, sealed or b"")
     except ValueError:
-        return None
+        return {}
 
 
 def _flatten(table: dict, prefix: str = "") -> dict:

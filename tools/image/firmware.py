@@ -20,8 +20,8 @@ from official_inisetup import setup as begin
 def setup():
     begin()
     with open("main.py", "w") as file:
-        file.write("print('raftnow: this board is in no cluster yet. To add it, use the"
-            " page Install, or raftnow flash')")
+        file.write("print('raftnow: this board is in no cluster yet. To add it, run:"
+            " raftnow flash')")
 """
 
 

@@ -45,6 +45,9 @@ _MAKERS = {
     0x0403: "FTDI",
     0x067B: "Prolific",
 }
+# The product names of USB-to-serial chips and of native USB contain one of these words. The maker
+# of a Zigbee stick, for example, replaces the name with that of its own product.
+_CHIP_PRODUCT = re.compile(r"uart|\bser|_ser|rs232|jtag|\besp|cp210|ch34|ch910|ft23", re.IGNORECASE)
 # On a Mac, a driver from the adapter's maker adds a second port with one of these prefixes. The
 # port from Apple's own driver remains, but may not work.
 _MAKERS_PORTS = ("/dev/cu.wchusbserial", "/dev/cu.SLAB_USBtoUART")
@@ -74,12 +77,24 @@ class Port:
         serial_number: Its USB serial number in lower case, or "". Only on native USB can this
             number be the board's MAC address.
         mac: The Wi-Fi MAC address of its board in hex, once the board has told it.
+        product: Its USB product name, or "" if the OS reports none.
+        is_unknown: True if neither the user nor the cluster file names it, and no board has
+            answered there yet.
+        is_silent: True if this command has already waited for MicroPython there, in vain.
     """
 
     name: str
     location: str | None = None
     serial_number: str = ""
     mac: str = ""
+    product: str = ""
+    is_unknown: bool = False
+    is_silent: bool = False
+
+    @property
+    def is_other_product(self) -> bool:
+        """Whether its product name says that it is something other than an ESP32 board."""
+        return bool(self.product) and not _CHIP_PRODUCT.search(self.product)
 
     @classmethod
     def named(cls, name: str) -> "Port":
@@ -137,11 +152,16 @@ class Port:
         if self.mac not in ("", mac):  # `self.mac` is empty until the first check.
             raise BoardError(f"another board is at {self.name} now: run this again")
         self.mac = mac
+        self.is_unknown = False
 
 
-def find() -> list[Port]:
-    """Return the Ports whose USB vendor is one that ESP32 boards use, sorted by name."""
-    return [_port_of(adapter) for adapter in _adapters() if adapter.vid in _MAKERS]
+def find(with_other_products: bool = False) -> list[Port]:
+    """Return the Ports whose USB vendor is one that ESP32 boards use, sorted by name.
+
+    A port that `is_other_product` is left out, unless `with_other_products` is set.
+    """
+    found = [_port_of(adapter) for adapter in _adapters() if adapter.vid in _MAKERS]
+    return [port for port in found if with_other_products or not port.is_other_product]
 
 
 def _port_of(adapter: ListPortInfo) -> Port:
@@ -154,7 +174,7 @@ def _port_of(adapter: ListPortInfo) -> Port:
             location, _, _ = location.partition(":")
         # MicroPython 1.27 appends two uninitialized bytes to the MAC address.
         serial_number = serial_number[:_MAC_DIGITS]
-    return Port(adapter.device, location, serial_number)
+    return Port(adapter.device, location, serial_number, product=adapter.product or "")
 
 
 def _canonical_name(name: str) -> str:

@@ -1,0 +1,274 @@
+"""Adoption of a running cluster whose cluster file is lost.
+
+The boards on USB give the name, the secret and the generation. Everything else comes from the
+running cluster, because a board's config may be outdated. No board is written.
+
+The new file gives no node a list of initial voters. The original list may be unknown, and nodes
+with different lists could form two clusters. A member does not need the list, because its log has
+the configuration.
+"""
+
+import contextlib
+import pathlib
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import replace
+from typing import NamedTuple
+
+from raftnow.firmware.node.admin import MEMBERS
+from raftnow.host_ui.client import cluster_schema, entities
+from raftnow.host_ui.client.chip_id import chip_of
+from raftnow.host_ui.client.cluster_config import (
+    COLLECTOR,
+    NODE,
+    BoardEntry,
+    ClusterConfig,
+    stand_in_address,
+)
+from raftnow.host_ui.client.link import LEADER_S, MEMBERS_S, Link, LinkError
+from raftnow.host_ui.client.usb import cable
+from raftnow.host_ui.client.usb.ports import Port, identity_of
+from raftnow.raft.message import REMOVED, VOTER
+from raftnow.tools.boards import BoardError, flash, provision
+from raftnow.tools.boards.provision import BoardIdentity
+from raftnow.tools.boards.serial import NotRunning, SerialBoard
+from raftnow.tools.cluster import settings
+
+# A node's config lacks the recoveries that the node has learned of by radio. Up to this many count.
+_RECOVERIES_MAX = 32
+_COLLECTOR_SETTINGS = {"link": "link", "ssid": "ssid", "password": "password", "port": "udp_port"}
+
+
+class FoundBoard(NamedTuple):
+    """A board on USB that belongs to a cluster. `config` is what it was flashed with."""
+
+    port: Port
+    identity: BoardIdentity
+    config: dict
+
+    @property
+    def is_node(self) -> bool:
+        return self.config.get("role") == NODE
+
+
+def offer(
+    path: pathlib.Path,
+    ports: Sequence[Port],
+    decide: Callable[[str], bool],
+    say: Callable[[str], object],
+) -> bool:
+    """Offer to adopt the cluster of the nodes at `ports`. Reading a board restarts it.
+
+    Args:
+        path: The cluster file to create.
+        ports: The boards on USB.
+        decide: ConsoleReporter.decide.
+        say: Prints a line of the result.
+
+    Returns:
+        True if the cluster was adopted. False if no board is a node, or the user has declined.
+
+    Raises:
+        BoardError: The cluster cannot be adopted. No file was written.
+    """
+    boards = [board for board in flash.parallel_map(_read_board, ports) if board]
+    names = sorted({board.config["cluster"] for board in boards if board.is_node})
+    if not names:
+        return False
+    question = (
+        f"There is no {path}, but boards on USB belong to cluster {' and '.join(names)}. Adopt it?"
+        " That writes the file again, and changes no board."
+    )
+    if not decide(question):
+        return False
+
+    cluster = _cluster_of(boards)
+    try:
+        with Link.to(cluster) as link:
+            lost = _ask_cluster(link, cluster, boards)
+    except LinkError as error:
+        raise BoardError(
+            f"nothing was changed, because only a running cluster can be adopted: {error}. To give"
+            " up its data, run this again without --yes, and decline to adopt it"
+        ) from None
+
+    cluster.save(path)
+    say(f"Adopted cluster {cluster.name}, with {settings.labels(cluster, cluster.node_ids)}.")
+    for text in lost:
+        say(f"! not recovered: {text}")
+    say(f"Keep a copy of {path}. No board was flashed: to do that, run this again.")
+    return True
+
+
+def _read_board(port: Port) -> FoundBoard | None:
+    """Return the board at `port`, unless it has no cluster. Flashing reports any error later."""
+    with contextlib.suppress(BoardError), SerialBoard(port) as board:
+        try:
+            identity = provision.identify(board)
+        except NotRunning as error:
+            port.is_silent = not error.output
+            return None
+        port.check_board(identity.chip)
+        config = provision.config_of(board)
+        if config.get("cluster"):
+            provision.restart(board)
+            return FoundBoard(port, identity, config)
+    return None
+
+
+def _cluster_of(boards: list[FoundBoard]) -> ClusterConfig:
+    """Return a config that suffices to reach the cluster through `boards`. Raises BoardError."""
+    nodes = [board for board in boards if board.is_node]
+    _require_same("cluster", {board.port: board.config["cluster"] for board in boards})
+    _require_same("secret", {board.port: flash.fingerprint_on(board.config) for board in boards})
+    config = nodes[0].config
+    if not flash.fingerprint_on(config):
+        raise BoardError(f"the config of the board at {nodes[0].port.name} is damaged: unplug it")
+
+    cluster = ClusterConfig(config["cluster"], bytes.fromhex(config["secret"]), [], host="")
+    generations = {board.port: _generation_of(board, cluster) for board in nodes}
+    _require_same("generation", generations)
+    cluster.generation = max(generations.values())
+    cluster.channel = config["channel"]
+    cluster.boards = [_entry_of(board) for board in nodes]
+    return cluster
+
+
+def _require_same(what: str, values: Mapping[Port, object]) -> None:
+    """Raise BoardError unless the boards at all ports have the same value."""
+    groups: dict[object, list[str]] = {}
+    for port, value in values.items():
+        groups.setdefault(value, []).append(port.name)
+    if len(groups) > 1:
+        listed = "; ".join(f"{value} at {', '.join(names)}" for value, names in groups.items())
+        raise BoardError(
+            f"nothing was changed, because the boards differ in their {what} ({listed}): unplug"
+            " those that are outdated or foreign"
+        )
+
+
+def _generation_of(board: FoundBoard, cluster: ClusterConfig) -> int:
+    """Return the generation in which the node runs. If it is silent, return that of its config."""
+    flashed = board.config["generation"]
+    latest = replace(cluster, generation=flashed + _RECOVERIES_MAX)
+    with contextlib.suppress(BoardError), cable.opened(board.port.name) as connection:
+        connection.wait_for_node(latest)
+        if node := connection.node_of(latest):
+            return 1 + latest.hashes.index(node.cluster)
+    return flashed
+
+
+def _entry_of(board: FoundBoard) -> BoardEntry:
+    identity = board.identity
+    entry = BoardEntry(identity.chip, COLLECTOR, 0, is_ready=True, model=identity.model)
+    if not board.is_node:
+        return entry
+    usb = identity_of(board.port.name)
+    return replace(entry, role=NODE, id=board.config["id"], frozen=identity.frozen, usb=usb)
+
+
+def _ask_cluster(link: Link, cluster: ClusterConfig, boards: list[FoundBoard]) -> list[str]:
+    """Complete `cluster` with the members and the settings, and return what is not recovered.
+
+    Raises:
+        LinkError: There is no leader, or it does not answer.
+    """
+    leader = link.wait_leader(LEADER_S)
+    reading = link.read(leader, MEMBERS_S, part=MEMBERS)
+    members = [member for member in reading.values_as(tuple) or () if member[2] != REMOVED]
+    reports = settings.read_reports(link, [node for node, *_ in members], settings.ANSWER_S)
+    answers = {node: settings.read_values(link, cluster, node) for node in reports}
+    values = {node: answer for node, answer in answers.items() if answer}
+    if leader not in values:
+        raise LinkError("the leader does not report the members and its settings")
+
+    cluster.revision = max(report.revision for report in reports.values())
+    lost = [
+        *_take_members(cluster, members),
+        *_take_settings(cluster, values, leader),
+        *_take_gateway(cluster, values),
+        *_take_collectors(cluster, boards),
+    ]
+    cluster.nodes = [node for node, *_ in members]
+    cluster.created_with = {"bytes_max": cluster.bytes_max, "planned_voters": 0}
+    lost += [what for what, _ in settings.problems(cluster, reports)]
+    return [*lost, "your comments, fast_flash, and any file that was passed with --image"]
+
+
+def _take_members(cluster: ClusterConfig, members: list[tuple]) -> Iterator[str]:
+    """Replace the boards of `cluster` with its `members`. Yield what is not recovered."""
+    plugged = cluster.boards
+    cluster.boards = []
+    for node, _, role, chip in members:
+        # A chip id of 0 is unknown to the cluster.
+        matching = [
+            entry
+            for entry in plugged
+            if entry.id == node and chip in (0, chip_of(bytes.fromhex(entry.chip)))
+        ]
+        if matching:
+            entry = matching[0]
+        elif chip:
+            entry = BoardEntry(stand_in_address(chip), NODE, node, is_ready=True)
+        else:
+            yield f"the board of node {node}, which has never answered the leader"
+            continue
+        # A silent learner may be asleep. The settings of a node that answers overrule this guess.
+        entry.vote = role == VOTER
+        cluster.boards.append(entry)
+
+    for entry in plugged:
+        if entry not in cluster.boards:
+            yield f"the board {entry.chip}, which was {entry.label} once, but is no member"
+
+
+def _take_settings(cluster: ClusterConfig, values: dict[int, dict], leader: int) -> Iterator[str]:
+    """Fill in the settings from {node id: its settings}. Yield what is not recovered."""
+    cluster.rate = values[leader]["rate"]
+    cluster.timezone = values[leader]["timezone"]
+    per_board = [
+        name
+        for name in cluster_schema.PER_BOARD
+        if any(own.get(name) != values[leader].get(name) for own in values.values())
+    ]
+    shared = cluster_schema.SETTINGS.settings.keys() - per_board
+    cluster.settings = {name: value for name, value in values[leader].items() if name in shared}
+
+    for entry in cluster.boards:
+        if own := values.get(entry.id):
+            entry.name = own.get("name", "")
+            entry.vote = own.get("vote", True)
+            for name in per_board:
+                setattr(entry, name, own.get(name))
+        else:
+            vote = "" if entry.vote else ", and has vote = false for now"
+            yield f"the name and own settings of {entry.label}, which does not answer{vote}"
+
+
+def _take_gateway(cluster: ClusterConfig, values: dict[int, dict]) -> Iterator[str]:
+    """Fill in [gateway] from {node id: its settings}. Yield what is not recovered."""
+    own = next((own for own in values.values() if "gateway" in own), None)
+    if own is None:
+        if any("gateway_nodes" in own for own in values.values()):
+            yield "[gateway], because no node that may be the gateway answers"
+        return
+
+    cluster.gateway = {name: value for name, value in own["gateway"].items() if name != "names"}
+    if "gateway_nodes" in own:
+        cluster.gateway["nodes"] = own["gateway_nodes"]
+    if entries := cluster.gateway.get("entities"):
+        cluster.gateway["entities"] = entities.contract(entries)
+        recovered = entities.expand(cluster.gateway["entities"])
+        for name, entry in entries.items():
+            if recovered.get(name) != entry:
+                yield f"some options of the entity {name!r}"
+
+
+def _take_collectors(cluster: ClusterConfig, boards: list[FoundBoard]) -> Iterator[str]:
+    """Add the collectors among `boards` to `cluster`. Yield what is not recovered."""
+    collectors = [board for board in boards if not board.is_node]
+    for board in collectors:
+        cluster.boards.append(_entry_of(board))
+        for name, name_on_board in _COLLECTOR_SETTINGS.items():
+            setattr(cluster, name, board.config[name_on_board])
+    if not collectors:
+        yield "the collector, if you have one: flash it again"
