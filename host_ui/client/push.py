@@ -172,7 +172,7 @@ class Push:
             silent_names = node_names(self.silent, count=0, names=self._client.names)
             self.problem = (
                 f"only {len(self.holds)} of {self._node_count} nodes have {self._what},"
-                f" and {silent_names} do not answer: are they on, and in this host's range?"
+                f" and {silent_names} do not answer: are they on, and in range?"
             )
             return True
         self._tries += 1

@@ -211,7 +211,9 @@ def test_push_without_a_majority_names_the_silent_nodes(testbed):
     push = testbed.push(bundle_of(b"a"))
 
     assert testbed.run(20_000, lambda: push.step(testbed.now_ms))
-    expected = "only 1 of 3 nodes have the app, and nodes 1, 2 do not answer: are they on?"
+    expected = (
+        "only 1 of 3 nodes have the app, and nodes 1, 2 do not answer: are they on, and in range?"
+    )
     assert push.problem == expected
 
 
