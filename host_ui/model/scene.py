@@ -43,7 +43,9 @@ _MARK_COLOURS = {
 
 # The user can drag these kinds of parts. Each maps to its minimum and maximum value.
 RANGES = {"slider": (0.0, 1.0), "thermometer": (-10.0, 50.0)}
-_AUDIBLE_HZ = range(20, 5000)  # PWM in this range drives a buzzer. A lamp's PWM is faster.
+# PWM in this range drives a buzzer. A lamp's PWM is faster.
+_AUDIBLE_MIN_HZ = 20
+_AUDIBLE_MAX_HZ = 5000
 
 
 def caption_of(part: dict[str, Any]) -> str:
@@ -62,7 +64,7 @@ def label_of(part: dict[str, Any]) -> str:
         return f"{part['value']:.1f}°"
     if "range" in part:  # a slider that the user has defined
         return f"{part['value']:.4g}"
-    if part.get("hz") in _AUDIBLE_HZ and part["level"]:  # A buzzer is sounding.
+    if _AUDIBLE_MIN_HZ <= part.get("hz", 0) < _AUDIBLE_MAX_HZ and part["level"]:
         return f"{part['hz']} Hz"
     return ""
 

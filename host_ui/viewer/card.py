@@ -116,7 +116,8 @@ def _paint_ring(painter: QPainter, node: SceneNode, box: QRectF, pulse: float | 
         painter.drawPolygon(QPolygonF([middle + QPointF(x, y) * radius / 15 for x, y in _CROWN]))
         return
 
-    draw_circle(painter, middle, radius, None, pen_of("line", width))
+    if node.timer != 1:  # A full ring would cover it.
+        draw_circle(painter, middle, radius, None, pen_of("line", width))
     if node.style == GONE:
         draw_cross(painter, middle, radius / 3, pen_of("bad", width / 2))
     elif node.style == UNKNOWN:
@@ -126,7 +127,7 @@ def _paint_ring(painter: QPainter, node: SceneNode, box: QRectF, pulse: float | 
     elif node.timer:
         pen = pen_of("campaign" if node.style == CAMPAIGNS else "timer", width)
         pen.setCapStyle(Qt.PenCapStyle.FlatCap)
-        painter.setPen(pen)
+        set_style(painter, None, pen)
         # Qt's angles are in sixteenths of a degree, anticlockwise from the right.
         painter.drawArc(box, 90 * 16, -round(360 * 16 * node.timer))
 

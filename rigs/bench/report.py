@@ -2,6 +2,7 @@
 
 import inspect
 import json
+import os
 import pathlib
 from collections.abc import Callable, Sequence
 
@@ -9,6 +10,7 @@ from rich.console import Console
 from rich.table import Table
 
 from raftnow.host_ui.client.errors import UserError
+from raftnow.tools.cli.common import has_screen
 from rigs.bench import (
     benchmarks,
     catching_up,
@@ -60,6 +62,15 @@ _MUST_BE_ZERO = (
     "lost_in_deaths",
     "no_quorum",
 )
+
+
+def viewer_cost(minutes: float = 10) -> list[dict]:
+    """The CPU time of the viewer with five nodes: for painting one frame, and in all."""
+    if not has_screen():
+        os.environ["QT_QPA_PLATFORM"] = "offscreen"
+    from rigs.bench.viewer_cost import measure
+
+    return measure(minutes)
 
 
 def write_documents(
@@ -133,20 +144,21 @@ def bench(names: Sequence[str] = (), folder: pathlib.Path = FOLDER, **options: f
     Raises:
         UserError: There is no benchmark of such a name.
     """
-    unknown = sorted(set(names) - set(BENCHMARKS))
+    available = BENCHMARKS | {"viewer_cost": viewer_cost}
+    unknown = sorted(set(names) - set(available))
     if unknown:
-        choices = ", ".join(BENCHMARKS)
+        choices = ", ".join(available)
         raise UserError(f"there is no benchmark '{unknown[0]}': choose from {choices}")
 
     console = Console(stderr=True)
     failures = []
     folder.mkdir(parents=True, exist_ok=True)
     for name in names or BENCHMARKS:
-        parameters = inspect.signature(BENCHMARKS[name]).parameters
+        parameters = inspect.signature(available[name]).parameters
         arguments = {key: value for key, value in options.items() if key in parameters}
-        rows = BENCHMARKS[name](**arguments)
+        rows = available[name](**arguments)
         (folder / (name + ".json")).write_text(json.dumps(rows, indent=1))
-        console.print(f"[bold]{name}[/]: {inspect.getdoc(BENCHMARKS[name])}")
+        console.print(f"[bold]{name}[/]: {inspect.getdoc(available[name])}")
         console.print(_terminal_table(rows))
 
         columns = [column for column in _MUST_BE_ZERO if any(row.get(column) for row in rows)]

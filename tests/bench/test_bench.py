@@ -41,6 +41,17 @@ def test_benchmark_runs_and_saves_its_rows(name, tmp_path):
 
 
 @pytest.mark.slow
+@pytest.mark.needs("qt")
+def test_viewer_benchmark_finds_the_view_caught_up(qapp, monkeypatch):
+    monkeypatch.setattr("rigs.bench.viewer_cost.IDLE_S", 2)
+    monkeypatch.setattr("rigs.bench.viewer_cost.BUSY_S", 10)
+
+    rows = report.viewer_cost(minutes=0.2)
+
+    assert [row["lag_ms"] for row in rows] == [500] * 3
+
+
+@pytest.mark.slow
 def test_app_push_and_crash_log_do_not_silence_a_busy_leader():
     for row in housekeeping.file_writes(times=4, nodes=3):
         longest_heartbeat_gap_ms = row["longest_gap"]

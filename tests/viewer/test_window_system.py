@@ -25,10 +25,10 @@ PYTHON_UNDER_XVFB = [
 
 SCREENSHOT = """
 import pathlib, sys
-from rigs.docs.screenshots import photograph, window_of, write
+from rigs.docs.screenshots import save, window_of, write
 with window_of() as (_, window):
     write(window, 2, 34)
-    photograph(window, pathlib.Path(sys.argv[1]))
+    save(window, pathlib.Path(sys.argv[1]))
 """
 
 
