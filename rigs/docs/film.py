@@ -8,7 +8,7 @@ from PIL import Image, ImageQt
 
 from raftnow.host_ui.viewer import qt, theme
 from rigs.docs import screenshots
-from rigs.docs.screenshots import a_follower, click, pause, press_button, wait_until_calm
+from rigs.docs.screenshots import a_follower, click, open_sessions, pause, press_button
 
 NAME = "lamp.gif"
 SIZE = 1180, 680  # px
@@ -26,16 +26,16 @@ def shoot(path: pathlib.Path) -> None:
                 frames.append(ImageQt.fromqpixmap(window.grab()).convert("RGB"))
 
         qt.not_null(window.demo).note_obeyed()
-        wait_until_calm(window)
         leader = qt.not_null(window.model.leader())
+        open_sessions(window, *(node for node in window.model.node_ids() if node != leader))
 
         record(1200)
         press_button(window, a_follower(window))
-        record(3600)
+        record(3300)
         click(window, window.topology.switch_of(leader).center())
         record(6300)
         press_button(window, a_follower(window))
-        record(4200)
+        record(3900)
 
     # If all frames share one palette, the file needs to hold only what changes between them.
     colours = _palette(frames[::10])

@@ -24,6 +24,7 @@ from rigs.demo_clock import demos_in_simulated_time
 
 FOLDER = ROOT / "docs" / "screenshots"
 SIZE = 1366, 768  # the screen of a small laptop
+TALL_SIZE = 1366, 940  # with room for the plot
 HOUSE = ROOT / "examples" / "house.py"
 LESSON = "one_write"
 SEED = 7
@@ -34,7 +35,7 @@ STEP_MS = 30  # the simulated time between two repaints
 def take(folder: pathlib.Path) -> None:
     """Save all screenshots in `folder`. Raises UserError."""
     with window_of() as (_, window):
-        wait_until_calm(window)
+        open_sessions(window, a_follower(window))
         press_button(window, a_follower(window))
         wait_for_mark(window, marks.ENTRY)
         save(window, folder / "demo.png")
@@ -51,7 +52,7 @@ def take(folder: pathlib.Path) -> None:
         partition_cluster(window)
         save(window, folder / "split.png")
 
-    with window_of(app={HOUSE.stem: HOUSE.read_bytes()}) as (_, window):
+    with window_of(size=TALL_SIZE, app={HOUSE.stem: HOUSE.read_bytes()}) as (_, window):
         window.commands.by_name["details"].trigger()
         window.panels.show("plot")
         write(window, "door", "open")
@@ -169,6 +170,14 @@ def press_button(window: Window, node: int) -> None:
     click(
         window, next(area.box for area in window.topology.parts.areas if area.node == node).center()
     )
+
+
+def open_sessions(window: Window, *nodes: int) -> None:
+    """Press the buttons of `nodes`, because each node's first write also opens its session."""
+    wait_until_calm(window)
+    for node in nodes:
+        press_button(window, node)
+        wait_until_calm(window)
 
 
 def a_follower(window: Window) -> int:
