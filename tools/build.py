@@ -31,6 +31,8 @@ _LIBRARY = "/raftnow/raft/__init__.py"
 _LEVEL = "-O0"
 # Constants of these types are inlined.
 _LITERALS = (int, str, bytes, tuple)
+# The definition of such a constant may call these functions.
+_PURE_BUILTINS = {"bytes": bytes, "len": len}
 # `_FORGET_NAMES` is the statement that replaces the docstring of a module or class, to save heap.
 # It deletes the names that MicroPython has defined by then: `__name__` and `__file__` in a module,
 # or `__module__` and `__qualname__` in a class. Only packages need these names; tracebacks and
@@ -144,7 +146,7 @@ def _inlined(sources: tuple[tuple[str, bytes], ...], mentioned: frozenset[str]) 
                 # If the host cannot evaluate the value, the board computes it at run time.
                 with contextlib.suppress(NameError, AttributeError):
                     _, expression = ast.unparse(node).split(" = ", 1)
-                    value = eval(expression, {"__builtins__": {}}, namespace)
+                    value = eval(expression, {"__builtins__": _PURE_BUILTINS}, namespace)
                     if _is_literal(value):
                         namespace[name] = value
         return namespace

@@ -25,8 +25,8 @@ def test_constants_are_inlined_without_moving_a_line(root):
         "    f,\n"
         ")\n"
         "_TEXT = 'é' * -A\n"
-        "B = other.A + 1\n"
-        "_SIZE = len(_TEXT)\n"
+        "B = other.A + len(bytes(1))\n"
+        "_SIZE = hash(_TEXT)\n"
         "x = 'é', A**2, _TEXT, _SIZE, other.A\n",
         encoding="utf-8",
     )
@@ -42,7 +42,7 @@ def test_constants_are_inlined_without_moving_a_line(root):
         "",
         "",
         "",
-        "_SIZE = len(('éé'))",
+        "_SIZE = hash(('éé'))",
         "x = 'é', (-2)**2, ('éé'), _SIZE, (-2)",
         "",
     ]
