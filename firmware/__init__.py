@@ -19,6 +19,21 @@ Each row may import only the rows above it, and the core (`raft`). `make lint` e
 import sys
 
 
+def load(module: str) -> None:
+    """Import `raftnow.firmware.<module>` while an app may be running.
+
+    For each built-in module like `os`, MicroPython would first search the app's folders. That
+    blocks the node, and a file in them could shadow the module. So only frozen code is searched.
+    """
+    path = sys.path
+    try:
+        if sys.implementation.name == "micropython":
+            sys.path = [folder for folder in path if folder.endswith(".frozen")]
+        __import__("raftnow.firmware." + module)
+    finally:
+        sys.path = path
+
+
 def unload(module: str) -> None:
     """Remove `raftnow.firmware.<module>` from the imported modules, to free its memory.
 

@@ -8,8 +8,6 @@ them.
 # pyright: reportUnsupportedDunderAll=false
 import socket as original
 
-from raftnow.firmware import unload
-
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any
@@ -49,6 +47,9 @@ def __getattr__(name: str) -> "Any":
     if name not in ("socket", "getaddrinfo"):
         return getattr(original, name)
     if loaded is None:
+        from raftnow.firmware import load, unload
+
+        load("board.waiting_socket")
         from raftnow.firmware.board import waiting_socket
 
         unload("board.waiting_socket")

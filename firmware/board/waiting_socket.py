@@ -101,6 +101,8 @@ class socket(io.IOBase):
         self._raw.setblocking(False)
         self._timeout_s: float | None = None
         self._poller = select.poll()
+        # The second argument is the socket's type.
+        self._is_tcp = len(arguments) < 2 or arguments[1] == chip.SOCK_STREAM
 
     def __getattr__(self, name: str) -> "Any":
         return getattr(self._raw, name)  # The other methods never wait.
@@ -128,6 +130,10 @@ class socket(io.IOBase):
         return self
 
     def bind(self, address: "Any") -> None:
+        # A port that has served a client stays in use for two minutes, so the next run of the app
+        # could not bind it. With UDP, the option would let two sockets share a port.
+        if self._is_tcp:
+            self._raw.setsockopt(chip.SOL_SOCKET, chip.SO_REUSEADDR, 1)
         self._raw.bind(_resolved(address))
 
     def connect(self, address: "Any") -> None:

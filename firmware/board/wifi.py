@@ -76,6 +76,9 @@ class Router:
         return server
 
     def connect(self, host: str, port: int, is_udp: bool = False) -> "Stream":
-        from raftnow.firmware.board.stream import Stream  # Only the active gateway loads it.
+        from raftnow.firmware import load
+
+        load("board.stream")  # Only the active gateway and an app's lookup need it.
+        from raftnow.firmware.board.stream import Stream
 
         return Stream(host, port, is_udp)

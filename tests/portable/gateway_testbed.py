@@ -28,8 +28,8 @@ class GatewayTestbed(Testbed):
 
     check_ms = 20
 
-    def __init__(self, n=3, turn_ms=5, **settings):
-        super().__init__(n, gateway=SETTINGS, **settings)
+    def __init__(self, n=3, turn_ms=5, gateway=SETTINGS, **settings):
+        super().__init__(n, gateway=gateway, **settings)
         self.turn_ms = turn_ms
         self.broker = MemoryBroker(lambda: self.now_ms)
         for number in self.nodes:
@@ -130,3 +130,10 @@ class GatewayTestbed(Testbed):
 
     def request_write(self, key, text):
         self.broker.publish_qos_1("raftnow/demo/store/%s/set" % key, text)
+
+
+def dns_answer(query: bytes, address: str) -> bytes:
+    """Return the response that gives the name in `query` this IPv4 address for 60 s."""
+    flags_and_counts = b"\x81\x80\0\1\0\1"  # a response with one question and one answer
+    record = b"\xc0\x0c\0\1\0\1\0\0\0\x3c\0\4" + bytes(map(int, address.split(".")))
+    return query[:2] + flags_and_counts + query[8:] + record

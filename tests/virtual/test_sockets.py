@@ -13,6 +13,7 @@ from raftnow.tools.sim.faults.mutants import Mutant
 from rigs import libraries
 from rigs.virtual.cluster import VirtualCluster
 from tests.harness.waiting import wait_until
+from tests.portable.gateway_testbed import dns_answer
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards", "libraries")]
 
@@ -208,13 +209,7 @@ def test_request_survives_a_lost_query_and_a_response_in_pieces(network, name, w
     # In a plain query, byte 2 holds only the flag "recursion desired".
     assert query[2] == wants_recursion
 
-    # This DNS record gives the queried name the address 127.0.0.1 for 60 s.
-    answer = b"\xc0\x0c\0\1\0\1\0\0\0\x3c\0\4\x7f\0\0\1"
-    query_id = query[:2]
-    # These bytes mark the message as a response with one question and one answer.
-    flags_and_counts = b"\x81\x80\0\1\0\1"
-    rest_of_query = query[8:]
-    network.dns.sendto(query_id + flags_and_counts + rest_of_query + answer, requester)
+    network.dns.sendto(dns_answer(query, "127.0.0.1"), requester)
     peer = network.accept()
 
     def request_so_far():
@@ -276,6 +271,47 @@ def test_wrapped_socket_supports_the_stream_api(network):
     assert "ETIMEDOUT" in console
     assert "blocked" not in console
     assert client.recv(8) == b"abde1234"
+
+
+def test_server_can_bind_its_port_again_after_it_has_served_a_request(network):
+    network.start("""
+        server = socket.socket()
+        server.bind(("", FREE_PORT))
+        server.listen(1)
+        print("LISTENS")
+        peer, _ = server.accept()
+        peer.close()  # The side that closes first keeps its port in the state TIME_WAIT.
+        server.close()
+
+        for kind in socket.SOCK_STREAM, socket.SOCK_DGRAM, socket.SOCK_DGRAM:
+            server = socket.socket(socket.AF_INET, kind)
+            try:
+                server.bind(("", FREE_PORT))
+                print("BOUND", end=" ")
+            except OSError:
+                print("IN USE")
+    """)
+    network.console(until="LISTENS")
+
+    network.connect(network.free_port)
+
+    # A second UDP socket on the port would take the first one's datagrams.
+    assert "BOUND BOUND IN USE" in network.console()
+
+
+def test_socket_code_is_imported_without_a_search_of_the_apps_folders(network):
+    """On a chip, that search blocks the node for over 100 ms."""
+    network.start("""
+        for name in "io", "os", "select", "errno":
+            with open(name + ".py", "w") as file:
+                file.write("raise SystemExit('DONE, but imported from a file')")
+        try:
+            socket.getaddrinfo("example.org", 80)
+        except BaseException as error:
+            print("FAILED", error)
+    """)
+
+    assert "FAILED -202" in network.console()
 
 
 def test_tls_gets_the_socket_of_the_chip_and_its_settings(network):
