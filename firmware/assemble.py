@@ -150,7 +150,7 @@ def _new_wifi(
         return None, None
     from raftnow.firmware.wifi.wifi_reports import WifiReports
 
-    reports = WifiReports(replica)
+    reports = WifiReports(replica, nodes)
     station = None
     if config.app_wifi or gateway:
         from raftnow.firmware.wifi.station import Station

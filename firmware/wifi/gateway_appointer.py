@@ -39,15 +39,16 @@ if TYPE_CHECKING:
 # versions.
 NO_MQTT_5 = (0x01, 0x84)
 
-# The kinds of report. ACTIVE, NO_ROUTER and REJECTED also carry a number.
+# The kinds of report. The first four also carry a number.
 ACTIVE = const(0)  # The number is the seconds since the gateway became active, capped at 48 days.
 NO_ROUTER = const(1)  # The number is the Wi-Fi failure code (firmware.wifi.wifi_reports).
-NO_BROKER = const(2)
+NO_BROKER = const(2)  # The number is UNKNOWN_NAME, or 0 if the broker does not answer.
 # The number is the MQTT reason code with which the broker rejected the gateway.
 REJECTED = const(3)
 FAILED = const(4)  # an unexpected error
 CONNECTING = const(5)  # No gateway is active yet.
 NO_NODE = const(6)  # Every node that could be the gateway is unreachable.
+UNKNOWN_NAME = const(1)
 
 _STATUS = "<BBI"
 # Reports and appointments each pack two fields into an integer, as `low + high * NUMBER`. In a
@@ -185,7 +186,7 @@ class Appointer:
         for node_id, report in self._reports.fresh().items():
             state = report % STATES
             node_failure = report // STATES
-            if node_id not in candidates or state == ELSEWHERE:
+            if node_id not in candidates or state >= ELSEWHERE:
                 continue
             if state == JOINED:
                 joined.append(node_id)

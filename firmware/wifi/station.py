@@ -16,6 +16,9 @@ Time is divided into slots, with at most one probe each. In every second slot, a
 of the other channels, and tells the leader if the router answers (firmware.wifi.wifi_reports). The
 slots follow the cluster time, so all followers are away together. Otherwise a distant node would
 miss frames twice: while it is away itself, and while its relay node is away.
+
+An access point may answer and yet give no address. After a minute of that, a node *sweeps*: for a
+while, it probes only the other channels. The pause before the next sweep doubles.
 """
 
 from raftnow.firmware.config.values import CHANNELS
@@ -25,6 +28,7 @@ from raftnow.firmware.wifi.wifi_reports import (
     ELSEWHERE,
     FRESH_MS,
     IDLE,
+    INSTEAD,
     JOINED,
     JOINING,
     LOST,
@@ -66,6 +70,12 @@ _ADDRESS_MS = const(30_000)  # A node waits this long for an address from DHCP.
 # If the leader is the only node that searches for the router, it transfers its leadership after
 # this long.
 _TRANSFER_MS = const(15_000)
+# A node sweeps after this long without an address. The time doubles with each sweep.
+_PATIENCE_MS = const(60_000)
+_PATIENCE_MAX_MS = const(960_000)
+# In a sweep, a leader has time to transfer its leadership and then to probe all channels. Its
+# successor has no time for another transfer.
+_SWEEP_MS = const(28_000)
 # The node stays connected for this long after an app's `disconnect`, because many apps disconnect
 # only to connect again.
 _STAY_MS = const(60_000)
@@ -131,6 +141,9 @@ class Station:
         # `_alone_ms` is when this node began to look for its cluster.
         self._alone_ms = replica.now_ms()
         self._transfer_ms = 0  # when to transfer leadership, if no other node is searching
+        # When the current sweep ends. Otherwise, when the wait for the next one began.
+        self._swept_ms = 0
+        self._patience_ms = _PATIENCE_MS  # the length of that wait
         self._reported = IDLE  # this node's last report
         # `_leader` is the leader's id as of the last tick. It is not updated during a probe.
         self._leader = codes.NOBODY
@@ -177,6 +190,9 @@ class Station:
             self._alone_ms = now_ms
         if self.wanted:
             self._wanted_ms = now_ms
+        if self.state == IDLE or self.state == JOINED:
+            self._swept_ms = now_ms
+            self._patience_ms = _PATIENCE_MS
         try:
             self._advance(now_ms)
         except (OSError, RuntimeError) as error:  # The driver may reject the app's arguments.
@@ -225,20 +241,32 @@ class Station:
         replica = self.replica
         if replica.raft.leader == codes.NOBODY and now_ms - self._alone_ms < _ALONE_MS:
             return
-        if not self.channels.lend_radio(self.leave):
-            return
+
+        if self._misses >= _SEARCH_PROBES and now_ms - self._found_ms >= _SWEEP_MS:
+            # Nothing answers on this channel, so the node searches the others without a sweep.
+            self._swept_ms = now_ms
+        elif now_ms - self._swept_ms >= self._patience_ms:  # A sweep begins.
+            self._swept_ms = now_ms + _SWEEP_MS
+            self._transfer_ms = now_ms + _TRANSFER_MS
+            self._patience_ms = min(2 * self._patience_ms, _PATIENCE_MAX_MS)
 
         channel = self.channels.home
         # If the cluster has moved, probably to the router's channel, the search starts over.
         if channel != self._home:
             self._home = channel
             self._misses = 0
+            self._swept_ms = now_ms
 
         # In odd slots, probe another channel if that is allowed. These probes cycle through all
         # channels except the cluster's. (`channel % CHANNELS + 1` is the next one in that cycle.)
         # A probe begins near the start of a slot, so round to the nearest start.
         slot = (replica.cluster_clock.at(now_ms) + _SLOT_MS // 2) // _SLOT_MS
-        if self._may_leave_channel(now_ms) and slot % 2:
+        leaves = self._may_leave_channel(now_ms) and slot % 2
+        if not leaves and now_ms < self._swept_ms:
+            return  # The useless access point would answer, and so interrupt the sweep.
+        if not self.channels.lend_radio(self.leave):
+            return
+        if leaves:
             if self._other_channel == channel:
                 self._other_channel = channel % CHANNELS + 1
             channel = self._other_channel
@@ -255,24 +283,25 @@ class Station:
         """Return True if this node may probe another channel than the cluster's.
 
         A leader must stay on the cluster's channel, unless it is the only voter. If no other node
-        searches, this method therefore transfers the leadership after a while, so that the node
-        can search as a follower.
+        searches, or a sweep finds nothing, this method therefore transfers the leadership after a
+        while, so that the node can search as a follower.
         """
         raft = self.replica.raft
-        searches_alone = raft.role == codes.LEADER and len(self._reports.fresh()) <= 1
-        # The transfer timer runs only while this node is the leader, searches alone, and gets no
-        # answer from the router. Otherwise, restart the timer.
-        if not searches_alone or not self._misses:
+        is_sweeping = now_ms < self._swept_ms
+        is_leader = raft.role == codes.LEADER
+        searches_alone = is_leader and self._misses > 0 and len(self._reports.fresh()) <= 1
+        must_leave = searches_alone or (is_leader and is_sweeping)
+        if not must_leave:
             self._transfer_ms = now_ms + _TRANSFER_MS
         elif now_ms >= self._transfer_ms:
             self.replica.yield_leadership("search")
 
         # Stay on the cluster's channel for the first probes, and also if another node has lately
         # found the router there.
-        if self._misses < _HOME_PROBES or now_ms - self._found_ms < FRESH_MS:
+        if not is_sweeping and (self._misses < _HOME_PROBES or now_ms - self._found_ms < FRESH_MS):
             return False
-        if raft.role == codes.LEADER:
-            return searches_alone and raft.configuration.majority == 1
+        if is_leader:
+            return must_leave and raft.configuration.majority == 1
 
         # A follower leaves the channel only if it has no leader, or has just heard its leader.
         silence_ms = now_ms - raft.leader_contact_ms
@@ -306,11 +335,13 @@ class Station:
             # channel, so that the report is repeated until the cluster moves.
             self._other_channel = channel
             self._misses = _HOME_PROBES  # Skip the initial probes on the cluster's channel.
-            report = ELSEWHERE + STATES * channel
+            report = (INSTEAD if now_ms < self._swept_ms else ELSEWHERE) + STATES * channel
             replica.send_admin(replica.raft.leader, admin.ADMIN_WIFI_REPORT, report)
         elif now_ms >= self._until_ms:
             # The probe has timed out without an answer.
             self.leave()
+            if now_ms < self._swept_ms:
+                return  # A sweep neither backs off nor replaces the reason for the failure.
             self._misses += 1
             if now_ms - self._found_ms < FRESH_MS:
                 # Another node reaches the router, so this node may be out of range. It backs off.
@@ -383,8 +414,11 @@ class Station:
             self.replica.send_admin(raft.leader, admin.ADMIN_WIFI_REPORT, report)
         self._leader = raft.leader
 
-    def _on_found(self, sender: int, argument: int) -> None:
+    def _on_found(self, sender: int, has_address: int) -> None:
         """Handle the leader's notice that another node has reached the router."""
         self._found_ms = self.replica.now_ms()
+        if has_address:
+            self._swept_ms = self._found_ms
+            self._patience_ms = _PATIENCE_MS
         # Reports were slowed down while no node found the router. Return to the normal interval.
         self._report_ms = min(self._report_ms, self._found_ms + 2 * _REPORT_MS)

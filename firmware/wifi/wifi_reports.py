@@ -5,7 +5,9 @@
     if a node has the router: ADMIN_WIFI_FOUND --> stops probing the other channels
     otherwise, after ELSEWHERE: moves the cluster
 
-So the cluster follows the first node that finds the router, and no later one pulls it away.
+So the cluster follows the first node that finds the router, and no later one pulls it away. But the
+access point that answers may be useless. A node that has waited long enough reports another one as
+INSTEAD, and only a node with an address can prevent that move.
 """
 
 from raftnow.firmware.node import admin
@@ -14,6 +16,8 @@ from raftnow.raft.message import const
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
+    from collections.abc import Sequence
+
     from raftnow.firmware.node.replica import Replica
 
 # These are the states of firmware.wifi.station. A report packs the station's state and its failure
@@ -26,6 +30,7 @@ JOINED = const(4)
 # A pseudo-state for reports: the router has answered on another channel than the cluster's. The
 # report then carries that channel in place of a failure code.
 ELSEWHERE = const(5)
+INSTEAD = const(6)  # like ELSEWHERE, but during a sweep
 STATES = const(8)
 
 # A failure code is one of MicroPython's WLAN statuses. Any code that is not listed here means that
@@ -42,10 +47,14 @@ SEARCH_FACTOR = const(5)
 
 
 class WifiReports:
-    """The reports that this node has received as the leader."""
+    """The reports that this node has received as the leader.
 
-    def __init__(self, replica: "Replica") -> None:
+    `gateway_nodes` has the ids of the nodes that may be the gateway. If it is empty, any node may.
+    """
+
+    def __init__(self, replica: "Replica", gateway_nodes: "Sequence[int]") -> None:
         self._replica = replica
+        self._gateway_nodes = gateway_nodes
         # This maps each node's id to its report and the time at which the report expires.
         self._reports: dict[int, tuple[int, int]] = {}
         replica.on_admin(admin.ADMIN_WIFI_REPORT, self._on_report)
@@ -62,19 +71,25 @@ class WifiReports:
     def _on_report(self, sender: int, report: int) -> None:
         """Record a node's report. If that node is looking for the router, try to help it."""
         replica = self._replica
-        # `report % STATES` is the node's state. A searching node reports less often, so its report
-        # stays valid for longer.
-        fresh_ms = SEARCH_FACTOR * FRESH_MS if report % STATES == SEARCHING else FRESH_MS
-        self._reports[codes.id_of(sender)] = report, replica.now_ms() + fresh_ms
-        if report % STATES not in (SEARCHING, ELSEWHERE):
+        sender_id = codes.id_of(sender)
+        state = report % STATES
+        # A searching node reports less often, so its report stays valid for longer.
+        fresh_ms = SEARCH_FACTOR * FRESH_MS if state == SEARCHING else FRESH_MS
+        self._reports[sender_id] = report, replica.now_ms() + fresh_ms
+        if state not in (SEARCHING, ELSEWHERE, INSTEAD):
             return
 
-        # If another node has reached the router on the cluster's channel, tell the sender so.
-        for fresh_report in self.fresh().values():
+        is_found = False  # True if an access point answers on the cluster's channel
+        is_served = False  # True if it has given an address to a node that counts
+        nodes = self._gateway_nodes
+        for node_id, fresh_report in self.fresh().items():
             if fresh_report % STATES in (JOINING, JOINED):
-                replica.send_admin(codes.id_of(sender), admin.ADMIN_WIFI_FOUND, 0)
-                return
+                is_found = True
+            # To a possible gateway, only another possible gateway counts.
+            if fresh_report % STATES == JOINED and (node_id in nodes or sender_id not in nodes):
+                is_served = True
 
-        # Otherwise, if the sender has found the router on another channel, move the cluster there.
-        if report % STATES == ELSEWHERE:
+        if is_served or (is_found and state != INSTEAD):
+            replica.send_admin(sender_id, admin.ADMIN_WIFI_FOUND, int(is_served))
+        elif state != SEARCHING:
             replica.send_admin(replica.raft.id, admin.ADMIN_MOVE, report // STATES)

@@ -45,7 +45,7 @@ ADMIN_ARGUMENTS = {
     admin.ADMIN_PACE: "mean gap between two requests of a node, ms",
     admin.ADMIN_RELIEVE: "0",
     admin.ADMIN_SET_TIME: "seconds since 2025-01-01 00:00 UTC, when this frame is sent",
-    admin.ADMIN_WIFI_FOUND: "0",
+    admin.ADMIN_WIFI_FOUND: "1 if that node has an address, else 0",
 }
 
 PART_TEXTS = {

@@ -4,9 +4,10 @@ import random
 
 import pytest
 
-from raftnow.firmware.node.metadata import GATEWAY
+from raftnow.firmware.node.metadata import CHANNEL, GATEWAY
 from raftnow.firmware.services.channels import Channels
 from raftnow.firmware.store.kvstore import set_command
+from raftnow.firmware.wifi.station import Station
 from raftnow.tools.sim.board.app_node import AppNode
 from raftnow.tools.sim.collector_radio import CollectorRadio
 from raftnow.tools.sim.faults.random_faults import AssumedFaults
@@ -19,6 +20,7 @@ from raftnow.tools.sim.world import CLUSTER, World
 from rigs.bench.router import LAYOUTS, Home, router_lock_failover, router_outage
 from rigs.fuzz import campaign
 from rigs.wifi import GATEWAY_SETTINGS, Wifi, keep_own_lock
+from tests.portable.gateway_testbed import SERVER_UNAVAILABLE
 
 # `NO_ROUTER` is the channel number that switches the router off.
 NO_ROUTER = 0
@@ -128,6 +130,95 @@ def test_no_node_probes_elsewhere_just_after_a_move(channel):
 
     assert world.run_until_true(all_have_moved, 1000)
     assert not world.run_until_true(any_is_elsewhere, 1500)
+
+
+def useless_access_point(flaw: str, channel: int = 11) -> AccessPoint:
+    """Return an access point with the router's name, and an "old password" or "no DHCP"."""
+    if flaw == "old password":
+        return AccessPoint(channel, key="an old password")
+    access_point = AccessPoint(channel)
+    access_point.address_ms = 10**9
+    return access_point
+
+
+def home_channel(world: World) -> int:
+    return world.checks.metadata[CHANNEL] or 1  # The field is 0 until the first move.
+
+
+def lose_router_to(neighbour: AccessPoint, world: World, wifi: Wifi) -> None:
+    """Switch the router off until the cluster has moved to the channel of `neighbour`."""
+    wifi.broker.neighbours.append(neighbour)
+    wifi.set_router(NO_ROUTER)
+    assert world.run_until_true(lambda: home_channel(world) == neighbour.channel, 40_000)
+    wifi.set_router(1)
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize("nodes", [1, 3])
+@pytest.mark.parametrize("flaw", ["old password", "no DHCP"])
+def test_useless_access_point_does_not_keep_the_cluster(flaw, nodes):
+    world, wifi = world_with_gateway(nodes)
+    lose_router_to(useless_access_point(flaw), world, wifi)
+
+    assert not world.run_until_true(lambda: home_channel(world) == 1, 55_000)
+    # A node first ends its wait for an address, which takes up to 30 s.
+    assert world.run_until_true(wifi.has_gateway, 50_000)
+    assert len(world.checks.leaders) == 1
+
+
+@pytest.mark.costly
+def test_leader_hands_over_and_searches_if_only_it_is_in_range_of_the_router():
+    world, wifi = world_with_gateway()
+    lose_router_to(useless_access_point("old password"), world, wifi)
+    wifi.broker.out_of_range = set(world.nodes) - {world.leader()}
+
+    assert world.run_until_true(wifi.has_gateway, 100_000)
+    assert len(world.checks.leaders) == 2
+
+
+@pytest.mark.costly
+def test_access_point_that_reaches_no_possible_gateway_does_not_keep_the_cluster():
+    wifi = Wifi()
+    settings = {"app_wifi": True, "gateway_nodes": [1, 2]}
+    own_settings = {1: GATEWAY_SETTINGS, 2: GATEWAY_SETTINGS}
+    world = World(1, 3, observers=[wifi], settings=settings, own_settings=own_settings)
+    assert world.run_until_true(wifi.has_gateway, 5000)
+    leader = world.nodes[world.leader()]
+    if leader.id == 3:
+        world.admin.touch(3, lambda raft: raft.transfer_to_successor())
+    world.nodes[3].call(lambda driver: driver.replica.find(Station).want(("home", "password")))
+    neighbour = AccessPoint(11)
+    neighbour.out_of_range = {1, 2}
+    lose_router_to(neighbour, world, wifi)
+
+    assert world.run_until_true(wifi.has_gateway, 100_000)
+
+
+@pytest.mark.slow
+def test_pauses_double_between_the_moves_among_useless_access_points():
+    wifi = Wifi()
+    world = World(1, 3, observers=[wifi], settings=GATEWAY_SETTINGS)
+    wifi.broker.key = "another password"
+    wifi.broker.neighbours.append(useless_access_point("old password"))
+
+    for channel, pause_ms in (11, 60_000), (1, 120_000), (11, 240_000):
+        assert not world.run_until_true(lambda: home_channel(world) == channel, pause_ms)  # noqa: B023
+        assert world.run_until_true(lambda: home_channel(world) == channel, 20_000)  # noqa: B023
+
+
+@pytest.mark.costly
+def test_dead_broker_moves_nothing():
+    world, wifi = world_with_gateway(app_wifi=True)
+    wifi.broker.repeaters.append(AccessPoint(11))
+    # One node wants the router all the time, but is in range only of the repeater.
+    far = next(node for node in world.alive() if node.id not in (world.leader(), gateway_id(world)))
+    far.call(lambda driver: driver.replica.find(Station).want(("home", "password")))
+    wifi.broker.out_of_range = {far.id}
+
+    wifi.broker.reason = SERVER_UNAVAILABLE
+    wifi.broker.disconnect(SERVER_UNAVAILABLE)
+
+    assert not world.run_until_true(lambda: home_channel(world) != 1, 100_000)
 
 
 def test_only_member_finds_the_router_by_itself():
@@ -249,3 +340,16 @@ def test_apps_router_collector_recorder_and_faults_work_in_one_world():
 def test_twelve_holders_do_not_overload_the_leader_with_their_retries():
     result = campaign.run(seed=41, nodes=12, only="router", profile="load")
     assert result["ok"], result
+
+
+@pytest.mark.costly
+def test_slider_that_sends_twenty_values_a_second_ends_without_delay():
+    home = Home("three", **GATEWAY_SETTINGS)
+    broker = home.wifi.broker
+    topic = f"raftnow/{CLUSTER}/store/goal"
+
+    for value in range(60):
+        broker.publish_qos_1(topic + "/set", str(value))
+        home.world.run(50)
+
+    assert home.world.run_until_true(lambda: broker.retained.get(topic) == "59", 400)

@@ -22,6 +22,7 @@ class MemoryNetwork(AccessPoint):
         has_internet: False while an app gets no answer from DNS, or from a public address.
         silent_servers: The names and addresses from which an app gets not even a refusal.
         repeaters: Further access points of the network, which are off while the router is.
+        neighbours: Access points with the same name that stay on while the router is off.
     """
 
     def __init__(self, clock: "Callable[[], float]", channel: int = 1) -> None:
@@ -31,6 +32,7 @@ class MemoryNetwork(AccessPoint):
         self.has_internet = True
         self.silent_servers: set[str] = set()
         self.repeaters: list[AccessPoint] = []
+        self.neighbours: list[AccessPoint] = []
 
     def set_router(self, channel: int) -> None:
         """Run the router on `channel`. Channel 0 switches it off."""
@@ -40,10 +42,11 @@ class MemoryNetwork(AccessPoint):
 
     def in_range_of(self, node_id: int) -> list[AccessPoint]:
         """Return the access points that are on, and reach that node."""
-        if not self.has_router:
-            return []
-        access_points = [self] + self.repeaters  # This object is the router's own access point.
-        return [point for point in access_points if node_id not in point.out_of_range]
+        # This object is the router's own access point.
+        own_points = [self] + self.repeaters if self.has_router else []
+        return [
+            point for point in own_points + self.neighbours if node_id not in point.out_of_range
+        ]
 
     def connect(self, router: "MemoryRouter", host: str, port: int, is_udp: bool) -> "Stream":
         """Raise OSError, because this network has no servers. A subclass may open a stream."""
