@@ -29,8 +29,11 @@ _QOS_1 = 2
 # A PUBLISH with QoS 0 has no packet id.
 _NO_PACKET_ID = 0
 
-# This subscription option tells the broker not to send retained messages.
+# These subscription options leave out the client's own messages, and the retained ones.
+_NO_LOCAL = 0x04
 _SKIP_RETAINED = 0x20
+
+_NOT_AUTHORIZED = 0x87  # the reason code of a PUBACK for a denied message
 
 # The reason codes of a DISCONNECT.
 _MALFORMED = 0x81
@@ -104,6 +107,8 @@ class MemoryBroker(MemoryNetwork):
         retained: The retained messages, {topic: payload}.
         reason: The CONNACK reason code; 0 accepts connections.
         subscription_reason: The SUBACK reason code; 0 accepts subscriptions.
+        readable, writable: The access rules: the prefixes of the topics that the client may use. As
+            with Mosquitto, a subscription to other topics succeeds, but delivers nothing.
         serve_udp: `serve_udp((host, port), datagram)` stands for the other servers. It returns a
             list of (time of arrival in ms, response). By default, none of them answers.
         udp_sockets: The number of open UDP sockets.
@@ -115,6 +120,8 @@ class MemoryBroker(MemoryNetwork):
         self.disconnects = []
         self.reason = 0
         self.subscription_reason = 0
+        self.readable: tuple[str, ...] = ("",)
+        self.writable: tuple[str, ...] = ("",)
         self.serve_udp = lambda to, datagram: []
         self.udp_sockets = 0
         self.retained = {}
@@ -126,6 +133,7 @@ class MemoryBroker(MemoryNetwork):
         # This lists the unacknowledged messages, each as (packet id, topic, payload).
         self._unacked = []
         self._packet_id = 0
+        self._local_filters = set()  # the subscriptions that include the client's own messages
         # `_session_end_ms` is the time at which the session ends, unless the client is connected.
         self._session_end_ms = -1
 
@@ -151,6 +159,8 @@ class MemoryBroker(MemoryNetwork):
 
     def publish_qos_1(self, topic: str, text: str) -> None:
         """Publish `text` to the client with QoS 1 (at least once)."""
+        if not topic.startswith(self.readable):
+            return
         self._packet_id += 1
         self._unacked.append((self._packet_id, topic, text))
         if self.connection is not None:
@@ -197,6 +207,7 @@ class MemoryBroker(MemoryNetwork):
             self.connection.send_packet(_DISCONNECT, bytes([_TAKEN_OVER]))
         if not has_session:
             self._unacked = []
+            self._local_filters = set()
 
         self.connection = stream
         stream.send_packet(_CONNACK, bytes([has_session, 0, 0]))
@@ -219,23 +230,34 @@ class MemoryBroker(MemoryNetwork):
             packet_id = unpack_from(">H", body)[0]
             self._unacked = [message for message in self._unacked if message[0] != packet_id]
         elif kind & _TYPE_MASK == _PUBLISH:
-            self._publish(body, is_retained=bool(kind & _RETAIN))
+            self._publish(stream, kind, body)
         elif kind == _SUBSCRIBE:
             self._subscribe(stream, body)
 
-    def _publish(self, body: bytes, is_retained: bool) -> None:
+    def _publish(self, stream: "_Stream", flags: int, body: bytes) -> None:
         """Handle a PUBLISH from the client.
 
-        Its `body` holds the topic's length, the topic, a zero byte (no properties) and the payload.
+        Its `body` holds the topic's length, the topic, a packet id if the QoS is 1, a zero byte (no
+        properties) and the payload.
         """
         topic_end = 2 + unpack_from(">H", body)[0]
         topic = str(body[2:topic_end], "utf-8")
-        text = str(body[topic_end + 1 :], "utf-8")
+        packet_id = body[topic_end : topic_end + 2] if flags & _QOS_1 else b""
+        text = str(body[topic_end + len(packet_id) + 1 :], "utf-8")
         if not is_legal_topic(topic):
             self.disconnect(_MALFORMED)
             return
 
+        is_allowed = topic.startswith(self.writable)
+        if packet_id:
+            stream.send_packet(_PUBACK, packet_id + bytes([0 if is_allowed else _NOT_AUTHORIZED]))
+        if not is_allowed:
+            return
+
         self.published.append((topic, text))
+        if any([_matches(topic_filter, topic) for topic_filter in self._local_filters]):
+            self.publish_qos_1(topic, text)
+        is_retained = flags & _RETAIN
         if is_retained and text:
             self.retained[topic] = text
         elif is_retained:
@@ -261,6 +283,8 @@ class MemoryBroker(MemoryNetwork):
         stream.send_packet(_SUBACK, body[:3] + bytes([self.subscription_reason] * len(filters)))
         is_accepted = self.subscription_reason == 0
         for topic_filter, options in filters.items():
+            if is_accepted and not options & _NO_LOCAL:
+                self._local_filters.add(topic_filter)
             if is_accepted and not options & _SKIP_RETAINED:
                 for topic in sorted(self.retained):
                     if _matches(topic_filter, topic):
@@ -293,6 +317,8 @@ class _Stream:
 
     def deliver(self, flags: int, number: int, topic: str, text: str) -> None:
         """Send a PUBLISH to the node. `number` is its packet id, or 0 for none."""
+        if not topic.startswith(self._broker.readable):
+            return
         name = topic.encode()
         packet_id = pack(">H", number) if number else b""
         no_properties = b"\0"

@@ -1,7 +1,6 @@
 """The settings of the MQTT gateway."""
 
 from raftnow.firmware.config.values import ConfigError, pop_int, pop_string
-from raftnow.firmware.store.encoding import is_decimal
 
 
 class GatewaySettings:
@@ -10,7 +9,7 @@ class GatewaySettings:
     Attributes:
         cluster_name: The cluster's name.
         wifi, wifi_password: The SSID and password of the router's network.
-        broker, port: The broker's IP address and port.
+        broker, port: The broker's name or IP address, which the host checks, and its port.
         user, password: The credentials for the broker.
         ntp_server: The name or IP address of the time server, or "" for none. The host checks it.
         names: {node id as a string: name} of the nodes that have a name.
@@ -55,10 +54,6 @@ def parse_gateway(values: dict, cluster_name: str) -> GatewaySettings:
     settings.wifi_password = pop_string(values, "wifi_password", 8, 63, "")
 
     settings.broker = pop_string(values, "broker", 1, 63)
-    parts = settings.broker.split(".")
-    if len(parts) != 4 or not all([is_decimal(part) and int(part) < 256 for part in parts]):
-        text = "broker must be an IP address, like 192.168.1.5, not %r: boards do not look it up"
-        raise ConfigError(text % settings.broker)
     settings.port = pop_int(values, "port", 1, 65535, 1883)
     if settings.port == 8883:
         raise ConfigError("port 8883 needs TLS, for which boards lack the memory: use 1883")

@@ -6,6 +6,7 @@ Each request carries a random number that the response must repeat. That rejects
 forged ones from anybody who cannot see the request.
 """
 
+from raftnow.firmware.services import is_ip_address
 from raftnow.raft.message import const
 
 TYPE_CHECKING = False
@@ -40,8 +41,11 @@ def resolve(
 ) -> "Generator[None, None, str]":
     """Return an IPv4 address of the host `name`, and yield while waiting for it.
 
-    `nonce` is two random bytes. Raises OSError if the name is unknown, or no server answers.
+    `name` may be an address already. `nonce` is two random bytes. Raises OSError if the name is
+    unknown, or no server answers.
     """
+    if is_ip_address(name):
+        return name
     name = name.rstrip(".").lower()
     query = nonce + b"\1\0\0\1\0\0\0\0\0\0"  # one question, with recursion
     for label in name.encode().split(b"."):

@@ -21,6 +21,10 @@ retained message. The marker is published first and cleared last, so no entity l
 
 A command is acknowledged to the broker only after it is committed, so if this node fails first, the
 broker redelivers it to the next gateway. Commands are executed one at a time, in order of arrival.
+A slider sends faster than a cluster commits, so of its waiting values only the last is written.
+
+A broker's access rules drop messages in silence. So the gateway regularly sends a *probe* under
+each of its two prefixes. One is a command for the empty key, which must come back.
 """
 
 import json
@@ -40,8 +44,10 @@ from raftnow.firmware.store.results import RESULT_TEXTS
 from raftnow.firmware.store.text import HEX, format_text, parse_text
 from raftnow.firmware.wifi.mqtt import (
     COMMAND_OPTIONS,
+    DENIED,
     RECEIVE_MAXIMUM,
     STATE_OPTIONS,
+    BrokerRejected,
     MqttClient,
     key_of,
     level,
@@ -71,6 +77,7 @@ _GONE_S = const(10)
 _LATE_MS = const(10_000)
 _RETRY_MS = const(100)
 _POLL_MS = const(1000)
+_PROBE_MS = const(10_000)  # the interval between probes, and the time for one to come back
 # The topic "result" echoes at most this many characters of the requested value.
 _ECHOED_MAX = const(40)
 _STATE_MAX = const(255)  # Home Assistant's limit for the characters of a state
@@ -126,7 +133,9 @@ class BrokerConnection:
         self._settings = settings
         self._base = "raftnow/%s/" % level(settings.cluster_name)
         self._id = "raftnow_" + identifier(settings.cluster_name)
-        self.is_online = False  # This is True once the broker has accepted the connection.
+        self.is_online = False  # True once the first probes have succeeded
+        self._probe_ms = 0  # when the next probes are due, or 0 before the first
+        self._awaits_command = False  # True if no command has arrived since the last probes
         # The store revision up to which all changes have been published or queued. It is 0 until
         # the first resync.
         self._revision = 0
@@ -157,8 +166,8 @@ class BrokerConnection:
         # Each queued command is a tuple (key, text, packet id, arrival time). The text is None if
         # it is invalid.
         self._commands = []
-        # This is True once the first command in the queue has been proposed.
-        self._is_proposed = False
+        # How many commands at the head of the queue the proposed write stands for, or 0.
+        self._proposed = 0
         self._retry_ms = 0  # when to retry the first command in the queue
         will = self._base + "online", "offline"
         user = settings.user, settings.password
@@ -173,7 +182,7 @@ class BrokerConnection:
         """Handle a few messages from the broker, and publish the next pending update.
 
         Raises:
-            mqtt.BrokerRejected: The broker rejected or closed the connection.
+            mqtt.BrokerRejected: The broker rejected or closed the connection, or denies a topic.
             OSError: The connection failed.
         """
         client = self._client
@@ -189,10 +198,11 @@ class BrokerConnection:
         if not client.has_space():
             return
 
-        if not self.is_online:
-            # `has_space` has returned True, so the broker has accepted the connection.
-            self.is_online = True
-            client.subscribe({self._base + "store/+/set": COMMAND_OPTIONS, _BIRTH: STATE_OPTIONS})
+        # `has_space` has returned True, so the broker has accepted the connection.
+        if now_ms >= self._probe_ms:
+            self._probe(now_ms)
+        elif not self.is_online:
+            self.is_online = not self._awaits_command
         elif self._needs_resync and now_ms >= self._resync_ms and self._is_background_idle():
             self._needs_resync = False
             # Resyncs are normally _RESYNC_MS apart. But the second may follow the first at once,
@@ -205,6 +215,21 @@ class BrokerConnection:
             self._publish_health()
         else:
             self._publish_next()
+
+    def _probe(self, now_ms: int) -> None:
+        """Send the probes. Raises BrokerRejected if no command has followed the previous ones."""
+        client = self._client
+        # Unacknowledged commands may hold the probe up at the broker.
+        if self._awaits_command and not self._commands:
+            raise BrokerRejected(DENIED)
+        if not self._probe_ms:
+            client.subscribe({self._base + "store/+/set": COMMAND_OPTIONS, _BIRTH: STATE_OPTIONS})
+        # Home Assistant ignores the removal of an entity that it does not know. The packet id 1
+        # belongs to subscriptions.
+        client.probe("homeassistant/sensor/%s/probe/config" % self._id, 2)
+        client.probe(self._base + "store//set", 3)
+        self._awaits_command = True
+        self._probe_ms = now_ms + _PROBE_MS
 
     # Mapping keys to entities.
 
@@ -595,6 +620,7 @@ class BrokerConnection:
                 # No key is that long. Keep only enough of the name to report the error.
                 name = name[:_ECHOED_MAX]
                 text = None
+            self._awaits_command = False
             self._commands.append((name, text, packet_id, now_ms))
             return
 
@@ -665,57 +691,85 @@ class BrokerConnection:
         # Wait for the write in flight, even if an earlier connection has proposed it.
         if result is None:
             return
-        if not self._is_proposed:
+        if not self._proposed:
             # If this gateway fails, the next one repeats every command whose ack has not reached
             # the broker. So wait until the broker has all earlier acks: then at most one command is
             # repeated. But do not wait if the queue is full: `poll` then receives nothing from the
             # broker, so the wait would never end.
             is_acknowledged = self._client.is_flushed() or len(self._commands) == _QUEUE_MAX
             if is_acknowledged and now_ms >= self._retry_ms:
-                name, text, _, _ = self._commands[0]
-                self._propose(name, text)
-        elif result in RETRYABLE and now_ms - self._commands[0][_ARRIVAL_MS] < _LATE_MS:
+                self._propose()
+            return
+
+        waited_ms = now_ms - self._commands[self._proposed - 1][_ARRIVAL_MS]
+        if result in RETRYABLE and waited_ms < _LATE_MS:
             # The write failed for a temporary reason, or its result is unknown. Propose it again.
-            self._is_proposed = False
             self._retry_ms = now_ms + _RETRY_MS
         else:
-            self._finish(RESULT_TEXTS[result])  # The result is final, or it is too late to retry.
+            # The result is final, or it is too late to retry.
+            for _ in range(self._proposed - 1):
+                self._finish("superseded")
+            self._finish(RESULT_TEXTS[result])
+        self._proposed = 0
 
-    def _propose(self, name: str, text: str | None) -> None:
-        """Propose to set a key to `text`, or report an error. `name` is the key, escaped."""
-        try:
-            if text is None:  # `_on_message` has found the command invalid.
-                template = "a key has at most %d bytes, and a value %d, in UTF-8"
-                raise ValueError(template % (KEY_MAX_BYTES, VALUE_MAX_BYTES))
-            key = key_of(name)
-            entry = entry_of(key, self._entities)
-            # Parse the text as the type of the key's current value. For a missing key, use the type
-            # of the example value "like" in the settings.
-            current = self._replica.state_machine.get(key)
-            if current is None:
-                current = entry.get("like")
-            if "exclude" in entry:
-                raise ValueError("the key is excluded in cluster.toml")
-            if not text and not isinstance(current, str):
-                raise ValueError("the value is empty")
-            command = set_command(key, parse_text(text, current))
-            if "ttl" in entry:
-                from raftnow.firmware.services.expiry import Expiry
+    def _propose(self) -> None:
+        """Propose the first queued command or one that supersedes it, or report an error."""
+        commands = self._commands
+        name = commands[0][0]
+        count = 1
+        while count < len(commands) and commands[count][0] == name:
+            count += 1
 
-                command = self._replica.find_or_add(Expiry).expiring(command, entry["ttl"])
-        except ValueError as error:
-            self._finish(str(error))
-            return
-        self._is_proposed = True
+        # Find the last valid one of the consecutive commands for this key.
+        while True:
+            try:
+                command, is_slider = self._parse(name, commands[count - 1][1])
+                if is_slider or count == 1:
+                    break
+                count = 1  # Each value counts.
+            except ValueError as error:
+                count -= 1
+                if not count:
+                    self._finish(str(error))
+                    return
+        self._proposed = count
         self._writer.write(command)
+
+    def _parse(self, name: str, text: str | None) -> tuple[bytes, bool]:
+        """Return (the store's command that sets a key to `text`, whether the key is a slider).
+
+        `name` is the key, escaped. Raises ValueError with a text for the user.
+        """
+        if text is None:  # `_on_message` has found the command invalid.
+            template = "a key has at most %d bytes, and a value %d, in UTF-8"
+            raise ValueError(template % (KEY_MAX_BYTES, VALUE_MAX_BYTES))
+        key = key_of(name)
+        entry = entry_of(key, self._entities)
+        # Parse the text as the type of the key's current value. For a missing key, use the type of
+        # the example value "like" in the settings.
+        current = self._replica.state_machine.get(key)
+        if current is None:
+            current = entry.get("like")
+        if "exclude" in entry:
+            raise ValueError("the key is excluded in cluster.toml")
+        if not text and not isinstance(current, str):
+            raise ValueError("the value is empty")
+        command = set_command(key, parse_text(text, current))
+        if "ttl" in entry:
+            from raftnow.firmware.services.expiry import Expiry
+
+            command = self._replica.find_or_add(Expiry).expiring(command, entry["ttl"])
+        # A number without a component is a part of another entity, such as a light's brightness.
+        is_slider = type(current) in (int, float) and entry.get("component", "") in ("", "number")
+        return command, is_slider
 
     def _finish(self, result: object) -> None:
         """Dequeue the first command, publish its `result`, and acknowledge it to the broker."""
         name, text, packet_id, _ = self._commands.pop(0)
-        self._is_proposed = False
-        echoed = "..." if text is None else text[:_ECHOED_MAX]
-        result = "%s to %s: %s" % (name, echoed, result)
-        self._client.publish(self._base + "result", result[:_STATE_MAX], retain=False)
+        if name:  # A probe has no result.
+            echoed = "..." if text is None else text[:_ECHOED_MAX]
+            result = "%s to %s: %s" % (name, echoed, result)
+            self._client.publish(self._base + "result", result[:_STATE_MAX], retain=False)
         if packet_id:  # The broker waits for an acknowledgement.
             self._client.acknowledge(packet_id)
 

@@ -12,8 +12,10 @@ from raftnow.firmware.wifi.gateway_appointer import (
     NO_ROUTER,
     NUMBER,
     REJECTED,
+    UNKNOWN_NAME,
     Appointer,
 )
+from raftnow.firmware.wifi.mqtt import DENIED
 from raftnow.firmware.wifi.wifi_reports import JOINED
 from raftnow.raft import message as codes
 from raftnow.raft.message import const
@@ -43,7 +45,7 @@ _RETRY_MS = const(60_000)
 _STATES = (
     "is active",
     "waits for the Wi-Fi",
-    "gets no answer from the broker: check its address",
+    "gets no answer from the broker: check its name or address",
     "is rejected by the broker (MQTT code {}): check the user and password",
     "has failed: please report the error above",
     "connects to the broker",
@@ -182,6 +184,8 @@ class Gateway(Appointer):
             text = _STATES[kind].format(number)
             if kind == REJECTED and number in NO_MQTT_5:
                 text = "finds a broker without MQTT 5: update the broker"
+            elif kind == REJECTED and number == DENIED:
+                text = "is denied its topics: check the broker's access rules"
             print("raftnow: the MQTT gateway", text)
 
     def _advance(self, task: "Generator", now_ms: int) -> None:
@@ -246,6 +250,9 @@ class Gateway(Appointer):
             # The imported module stays loaded. Collect garbage first, so that the module does not
             # fragment the free heap.
             self._station.router.make_room()
+            from raftnow.firmware import load
+
+            load("wifi.sntp")
             from raftnow.firmware.wifi.sntp import synchronise
 
             self._sntp = synchronise(self.replica, self._station.router, server, self._random_bytes)
@@ -254,17 +261,26 @@ class Gateway(Appointer):
         """Connect to the broker, and serve the connection until it ends."""
         # The imported modules stay loaded. Collect garbage first, so that they do not fragment the
         # free heap.
-        self._station.router.make_room()
+        router = self._station.router
+        router.make_room()
+        from raftnow.firmware import load
+
+        load("wifi.entities")
+        from raftnow.firmware.wifi.dns import resolve
         from raftnow.firmware.wifi.entities import BrokerConnection
         from raftnow.firmware.wifi.mqtt import BrokerRejected
 
         replica = self.replica
+        address = None
         stream = None
         connection = None
         appointment = self.appointment()
         self.writer.appointment = appointment
         try:
-            stream = self._station.router.connect(self._settings.broker, self._settings.port)
+            address = yield from resolve(
+                replica, router, self._settings.broker, self._random_bytes(2)
+            )
+            stream = router.connect(address, self._settings.port)
             if not (yield from self._wait(stream.is_open, _CONNECT_MS)):
                 raise OSError("no answer")
             connection = BrokerConnection(replica, self._settings, stream, self.writer)
@@ -280,7 +296,7 @@ class Gateway(Appointer):
         except BrokerRejected as error:
             self.set_report(REJECTED, error.args[0])
         except OSError:
-            self.set_report(NO_BROKER)
+            self.set_report(NO_BROKER, 0 if address else UNKNOWN_NAME)
         finally:
             if connection is not None:
                 connection.close()

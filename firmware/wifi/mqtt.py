@@ -39,10 +39,15 @@ _PINGRESP = const(0xD0)
 _DISCONNECT = const(0xE0)
 _FAILURE = const(0x80)  # Reason codes from this value upwards are errors.
 
+_NOT_AUTHORIZED = const(0x87)
+# Our own reason code, beyond MQTT's range: the broker's access rules deny a topic.
+DENIED = const(0x100)
+
 # The first byte of a packet holds its type. In a PUBLISH, it also holds these flags (MQTT 5,
 # 3.3.1).
 _TYPE_MASK = const(0xF0)
 _QOS_MASK = const(0x06)
+_QOS_1 = const(0x02)
 _RETAIN = const(0x01)
 
 # A CONNECT has this version, these flags and these properties (MQTT 5, 3.1.2 and 3.1.3).
@@ -60,13 +65,13 @@ _WILL_PROPERTIES_SIZE = const(5)
 _DIGIT_MASK = const(0x7F)
 _MORE_FOLLOWS = const(0x80)
 
-# Subscription options. Both set No Local, which excludes our own messages.
-STATE_OPTIONS = const(0x04)  # QoS 0, with retained messages
-COMMAND_OPTIONS = const(0x25)  # QoS 1, without retained messages
+# Subscription options.
+STATE_OPTIONS = const(0x04)  # QoS 0, with retained messages, without our own (No Local)
+COMMAND_OPTIONS = const(0x21)  # QoS 1, without retained messages, with our own
 
 
 class BrokerRejected(Exception):
-    """The broker rejected us or closed the connection. The argument is the MQTT reason code."""
+    """The broker rejected us or closed the connection. The argument is a reason code or DENIED."""
 
 
 class MqttClient:
@@ -156,6 +161,14 @@ class MqttClient:
         self._is_growing = True  # The next poll will leave the batch open, unless it is full.
         # The packet is written at once, because queueing a whole batch would take 2 KB of heap.
         self._write()
+
+    def probe(self, topic: str, packet_id: int) -> None:
+        """Send an empty message with QoS 1. If the broker denies it, `poll` raises BrokerRejected.
+
+        A denied message with QoS 0 is dropped in silence.
+        """
+        # The zero byte means "no properties".
+        self._enqueue(_PUBLISH | _QOS_1, _encode_string(topic) + pack(">HB", packet_id, 0))
 
     def subscribe(self, options: dict[str, int]) -> None:
         """Subscribe to `options`, which is {topic filter: STATE_OPTIONS or COMMAND_OPTIONS}."""
@@ -272,12 +285,15 @@ class MqttClient:
             self._is_connected = True
             self.has_session = body[0] == 1
             self._unanswered = 0  # The CONNECT was counted as an unanswered ping.
-        elif kind == _SUBACK:
-            # After the packet id and the properties, each topic filter has one reason code.
-            properties_size, at = read_length(body, 2)
-            reason = max(body[at + properties_size :])
+        elif kind == _SUBACK or kind == _PUBACK:
+            if kind == _SUBACK:
+                # After the packet id and the properties, each topic filter has one reason code.
+                properties_size, at = read_length(body, 2)
+                reason = max(body[at + properties_size :])
+            else:
+                reason = body[2] if len(body) > 2 else 0  # Success needs no reason code.
             if reason >= _FAILURE:
-                raise BrokerRejected(reason)
+                raise BrokerRejected(DENIED if reason == _NOT_AUTHORIZED else reason)
         elif kind == _PINGRESP and self._unanswered:
             self._unanswered -= 1
         elif kind & _TYPE_MASK == _PUBLISH:

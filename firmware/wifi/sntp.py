@@ -5,7 +5,6 @@ MicroPython's `ntptime` would block the node for seconds if the Internet is down
 
 from struct import unpack_from
 
-from raftnow.firmware.services import is_ip_address
 from raftnow.firmware.services.time_of_day import END_S, FIRST_S, SNTP, TimeOfDay
 from raftnow.firmware.wifi.dns import TRY_MS, exchange, resolve
 from raftnow.raft.message import const
@@ -44,9 +43,7 @@ def synchronise(
     assert time_of_day is not None
     while True:
         try:
-            address = server
-            if not is_ip_address(server):
-                address = yield from resolve(replica, router, server, random_bytes(2))
+            address = yield from resolve(replica, router, server, random_bytes(2))
             yield from _ask_time(replica, router, address, random_bytes(8), time_of_day)
             wait_ms = _EVERY_MS
             retry_ms = _RETRY_MS

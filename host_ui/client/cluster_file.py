@@ -47,7 +47,7 @@ port = 0
 # These connect the cluster to Home Assistant, by MQTT. For example:
 # wifi = "my network"
 # wifi_password = "its password"
-# broker = "192.168.1.10"
+# broker = "homeassistant.local"
 
 [boards]
 # Each board has a section, named by its MAC address. Delete it only if the board is gone for good.

@@ -10,7 +10,9 @@ from raftnow.firmware.wifi.gateway_appointer import (
     NO_NODE,
     NO_ROUTER,
     REJECTED,
+    UNKNOWN_NAME,
 )
+from raftnow.firmware.wifi.mqtt import DENIED, level
 from raftnow.firmware.wifi.wifi_reports import LOST, NO_ADDRESS, NOT_FOUND, WRONG_PASSWORD
 from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.printing import node_label
@@ -45,7 +47,7 @@ def describe(cluster: ClusterConfig, status: tuple | None) -> dict | None:
     problem = None
     remedy = None
     if kind != ACTIVE:
-        problem, remedy = _diagnose(kind, number, label, settings)
+        problem, remedy = _diagnose(kind, number, label, settings, cluster.name)
     return {
         "active": active,
         "channel": channel,
@@ -56,14 +58,27 @@ def describe(cluster: ClusterConfig, status: tuple | None) -> dict | None:
     }
 
 
-def _diagnose(kind: int, number: int, label: str, settings: dict) -> tuple[str, str]:
+def _diagnose(
+    kind: int, number: int, label: str, settings: dict, cluster_name: str
+) -> tuple[str, str]:
     """Return (problem, remedy) for the gateway `label`, which is not active."""
     if kind == NO_ROUTER:
         return _diagnose_wifi(number, settings["wifi"])
+    if kind == NO_BROKER and number == UNKNOWN_NAME:
+        return (
+            f"the nodes cannot look up the broker's name, {settings['broker']}",
+            "is it on? Is the name right in cluster.toml? You can also give its IP address",
+        )
     if kind == NO_BROKER:
         return (
             f"the broker at {settings['broker']} does not answer",
             "is it on? Is the address right in cluster.toml?",
+        )
+    if kind == REJECTED and number == DENIED:
+        user = f"the user '{settings['user']}'" if settings["user"] else "anonymous clients"
+        return (
+            "the broker's access rules deny the gateway's messages or its commands",
+            f"let {user} read and write raftnow/{level(cluster_name)}/# and homeassistant/#",
         )
     if kind == REJECTED:
         return _diagnose_rejection(number, settings["broker"], settings["user"])

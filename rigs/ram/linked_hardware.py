@@ -51,7 +51,7 @@ class WLAN:
 
 
 class StubSocket:
-    """The socket to a broker that accepts the connection, and answers each ping."""
+    """The socket to a broker that accepts the connection, answers pings, and echoes commands."""
 
     setblocking = connect = close = nothing
 
@@ -63,6 +63,8 @@ class StubSocket:
         # The broker answers a PINGREQ with a PINGRESP.
         if data[-2:] == b"\xc0\0":
             self.unread += b"\xd0\0"
+        elif data[0] == 0x32 and b"/set" in data:  # a PUBLISH with QoS 1
+            self.unread += data
         return len(data)
 
     def recv(self, size: int) -> bytes:

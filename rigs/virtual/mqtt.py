@@ -1,6 +1,8 @@
 """A real MQTT broker for tests, and a client of it in the role of Home Assistant."""
 
+import getpass
 import shutil
+import signal
 import socket
 import subprocess
 import time
@@ -18,7 +20,11 @@ _PUBLISH_QOS_1 = 0x32  # the first byte of a PUBLISH packet with QoS 1
 _CONFIG = """
 listener %d 127.0.0.1
 allow_anonymous true
+acl_file %s
+# As root, Mosquitto would change to a user who cannot read that file.
+user %s
 """
+_ALLOW_ALL = "pattern readwrite #"
 
 
 class Mosquitto:
@@ -31,7 +37,9 @@ class Mosquitto:
         self.port = free_tcp_port()
         folder.mkdir(parents=True, exist_ok=True)
         config = folder / "mosquitto.conf"
-        config.write_text(_CONFIG % self.port)
+        self._rules = folder / "mosquitto.acl"
+        self._rules.write_text(_ALLOW_ALL)
+        config.write_text(_CONFIG % (self.port, self._rules, getpass.getuser()))
         self._command = [program, "-c", config]
         self.start()
 
@@ -46,6 +54,11 @@ class Mosquitto:
     def kill(self) -> None:
         self._process.kill()
         self._process.wait()
+
+    def set_access_rules(self, rules: str) -> None:
+        """Replace the broker's `acl_file`. Its clients stay connected."""
+        self._rules.write_text(rules)
+        self._process.send_signal(signal.SIGHUP)
 
     def settings(self, **entities: dict) -> dict:
         """Return the [gateway] settings for a cluster that uses this broker."""
@@ -64,7 +77,12 @@ class MqttUser(MqttClient):
         until(stream.is_open)
         will = "somebody", "has gone"
         super().__init__(
-            stream, name="somebody", user=("", ""), will=will, gone_s=1, now_ms=self._now_ms()
+            stream,
+            name="user of " + cluster_name,
+            user=("", ""),
+            will=will,
+            gone_s=1,
+            now_ms=self._now_ms(),
         )
         self._base = f"raftnow/{cluster_name}/"
         self._packet_id = 0

@@ -216,7 +216,12 @@ def test_only_a_possible_gateway_gets_its_settings(load):
     assert gateway_config["gateway"] == gateway
     assert plain_config["gateway_nodes"] == gateway_config["gateway_nodes"] == [2]
     # The gateway's settings are checked even if `nodes` lists no existing node.
-    assert "IP address" in load({("gateway", "nodes"): [9], ("gateway", "broker"): "nas"})
+    assert "TLS" in load({("gateway", "nodes"): [9], ("gateway", "port"): 8883})
+
+
+@pytest.mark.parametrize("broker", ["192.168.1", "10.0.0.256", "nas:1883", "mqtt://nas"])
+def test_broker_must_be_a_name_or_an_address(load, broker):
+    assert 'broker must be like "homeassistant.local"' in load({("gateway", "broker"): broker})
 
 
 def test_key_of_non_ascii_digits_is_a_string(load):

@@ -10,7 +10,9 @@ from raftnow.firmware.wifi.gateway_appointer import (
     NO_NODE,
     NO_ROUTER,
     REJECTED,
+    UNKNOWN_NAME,
 )
+from raftnow.firmware.wifi.mqtt import DENIED
 from raftnow.host_ui.client import gateway_status
 from raftnow.host_ui.client.cluster_config import ClusterConfig
 
@@ -38,6 +40,8 @@ def test_status_names_the_active_gateway_and_its_uptime():
         (NO_ROUTER, 5, "rejects the nodes: Wi-Fi's reason 5"),
         (NO_ROUTER, 1001, "gives the nodes no address"),
         (NO_BROKER, 0, "10.0.0.5 does not answer"),
+        (NO_BROKER, UNKNOWN_NAME, "cannot look up"),
+        (REJECTED, DENIED, "access rules"),
         (REJECTED, 0x87, "rejects the user 'me'"),
         (REJECTED, 0x8E, "another cluster with the same name"),
         (REJECTED, 1, "10.0.0.5 is a broker without MQTT 5"),

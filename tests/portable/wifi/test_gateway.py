@@ -11,10 +11,12 @@ from raftnow.firmware.wifi.entities import identifier
 from raftnow.firmware.wifi.gateway import Gateway
 from raftnow.firmware.wifi.gateway_appointer import (
     ACTIVE,
+    NO_BROKER,
     NO_MQTT_5,
     NO_NODE,
     NO_ROUTER,
     REJECTED,
+    UNKNOWN_NAME,
 )
 from raftnow.firmware.wifi.mqtt import MqttClient, key_of, level
 from raftnow.firmware.wifi.wifi_reports import (
@@ -29,7 +31,9 @@ from tests.portable.gateway_testbed import (
     BAD_CREDENTIALS,
     DISCONNECT,
     SERVER_SHUTTING_DOWN,
+    SETTINGS,
     GatewayTestbed,
+    dns_answer,
 )
 from tests.portable.network import raises, store_with
 
@@ -371,6 +375,44 @@ def test_gateway_that_the_broker_rejects_is_replaced_only_after_a_minute():
     assert testbed.gateway_id() != first
 
 
+class NamedBroker(GatewayTestbed):
+    """A testbed whose broker has a name. mDNS gives it `address`, or is silent if that is None."""
+
+    def __init__(self):
+        self.address = "10.0.0.5"
+        self.connected_to = []
+        super().__init__(gateway=SETTINGS | {"broker": "homeassistant.local", "ntp_server": ""})
+
+    def start(self, number):
+        self.broker.serve_udp = self.serve
+        super().start(number)
+        connect = self.routers[number].connect
+
+        def note_and_connect(host, port, is_udp=False):
+            if not is_udp:
+                self.connected_to.append(host)
+            return connect(host, port, is_udp)
+
+        self.routers[number].connect = note_and_connect
+
+    def serve(self, to, query):
+        is_answered = self.address and to == ("224.0.0.251", 5353)
+        return [(self.now_ms, dns_answer(query, self.address))] if is_answered else []
+
+
+def test_name_of_the_broker_is_looked_up_for_each_connection():
+    testbed = NamedBroker()
+
+    testbed.address = None
+    testbed.broker.disconnect(SERVER_SHUTTING_DOWN)
+    testbed.until(lambda: testbed.has_status(NO_BROKER, UNKNOWN_NAME), ms=15_000)
+    testbed.address = "10.0.0.6"
+    testbed.until(testbed.is_online)
+
+    assert testbed.connected_to == ["10.0.0.5", "10.0.0.6"]
+    assert testbed.broker.udp_sockets == 0
+
+
 def test_gateway_retries_busy_reads_without_blocking():
     testbed = GatewayTestbed()
     reads_ms = []
@@ -658,7 +700,7 @@ def test_invalid_gateway_settings_are_rejected():
 
     assert parse_gateway(good, "demo").port == 1883
     wrong = {
-        "broker": "homeassistant.local",  # not an IP address
+        "broker": "",
         "port": 8883,  # the port for TLS
         "wifi": "",
         "wife": "Home",  # an unknown setting

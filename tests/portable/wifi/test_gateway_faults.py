@@ -3,7 +3,7 @@
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.firmware.wifi.entities import BrokerConnection, identifier
 from raftnow.firmware.wifi.gateway_appointer import ACTIVE, REJECTED
-from raftnow.firmware.wifi.mqtt import RECEIVE_MAXIMUM, key_of, level
+from raftnow.firmware.wifi.mqtt import DENIED, RECEIVE_MAXIMUM, key_of, level
 from raftnow.raft import membership
 from raftnow.raft.message import FORWARD, REMOVED, TIMEOUT_NOW, VOTE_REQUEST
 from rigs.memory_broker import is_legal_topic
@@ -13,13 +13,16 @@ from tests.portable.gateway_testbed import (
     NOT_AUTHORIZED,
     SERVER_SHUTTING_DOWN,
     SERVER_UNAVAILABLE,
+    SETTINGS,
     GatewayTestbed,
 )
 
 BASE = "raftnow/demo/"
+# With these settings, no command for the key 1 supersedes another.
+NO_SLIDER = SETTINGS | {"entities": {"1": {"component": "select"}}}
 
 
-def record_changes(testbed: GatewayTestbed, key: int, number: int = 0) -> list:
+def record_changes(testbed: GatewayTestbed, key: int | str, number: int = 0) -> list:
     """Return a list that collects each new value of `key` on node `number` (0: the leader)."""
     # Let the node apply any value that the gateway has already published.
     testbed.run(50)
@@ -42,7 +45,7 @@ def record_changes(testbed: GatewayTestbed, key: int, number: int = 0) -> list:
 
 def test_write_of_a_replaced_gateway_does_not_overwrite_newer_ones():
     # The long `proposal_ms` keeps the old gateway's write pending until after the failover.
-    testbed = GatewayTestbed(5, proposal_ms=10_000)
+    testbed = GatewayTestbed(5, gateway=NO_SLIDER, proposal_ms=10_000)
     testbed.write_by_mqtt(1, "9")
     values = record_changes(testbed, key=1)
 
@@ -58,7 +61,7 @@ def test_write_of_a_replaced_gateway_does_not_overwrite_newer_ones():
 
 
 def test_write_from_an_earlier_appointment_of_the_same_node_is_fenced():
-    testbed = GatewayTestbed(proposal_ms=60_000)
+    testbed = GatewayTestbed(gateway=NO_SLIDER, proposal_ms=60_000)
     testbed.write_by_mqtt(1, "9")
     values = record_changes(testbed, key=1)
     first = testbed.gateway_id()
@@ -79,7 +82,7 @@ def test_write_from_an_earlier_appointment_of_the_same_node_is_fenced():
 
 
 def test_write_from_a_lost_connection_does_not_overwrite_newer_ones():
-    testbed = GatewayTestbed(proposal_ms=10_000)
+    testbed = GatewayTestbed(gateway=NO_SLIDER, proposal_ms=10_000)
     testbed.write_by_mqtt(1, "9")
     values = record_changes(testbed, key=1)
     command = set_command(1, 1)
@@ -108,7 +111,7 @@ def test_write_from_a_lost_connection_does_not_overwrite_newer_ones():
 
 def test_only_the_last_change_is_repeated_when_acknowledgements_are_lost():
     """The next gateway must not repeat older writes. Repeating the last write is harmless."""
-    testbed = GatewayTestbed(5)
+    testbed = GatewayTestbed(5, gateway=NO_SLIDER)
     values = record_changes(testbed, key=1)
     testbed.run(500)
     # From now on, the gateway's acknowledgements do not reach the broker.
@@ -145,7 +148,8 @@ def run_with_random_faults(seed: int) -> int:
     Asserts that no node ever applies a lower value after a higher one.
     """
     rng = Rng(seed)
-    testbed = GatewayTestbed(5, proposal_ms=(1000, 3000, 20_000)[seed % 3])
+    settings = NO_SLIDER if seed % 2 else SETTINGS
+    testbed = GatewayTestbed(5, gateway=settings, proposal_ms=(1000, 3000, 20_000)[seed % 3])
     broker = testbed.broker
     applied = {number: record_changes(testbed, key=1, number=number) for number in testbed.nodes}
     sent = 0
@@ -191,6 +195,57 @@ def test_random_faults_never_let_an_older_change_overwrite_a_newer_one():
     failovers = sum([run_with_random_faults(seed) for seed in seeds])
 
     assert failovers >= len(seeds), "there were too few failovers to prove anything"
+
+
+# Of the values that a slider has sent, only the last is written.
+
+
+def test_only_the_last_valid_of_the_waiting_numbers_is_written():
+    testbed = GatewayTestbed()
+    testbed.write_by_mqtt(1, "0")
+    values = record_changes(testbed, key=1)
+    testbed.broker.published.clear()
+    testbed.drop = lambda message, to: message.type == FORWARD
+
+    # While this write is held up, the others arrive.
+    testbed.request_write("lamp", "ON")
+    for text in "1", "warm", "3", "cold":
+        testbed.request_write(1, text)
+    testbed.run(200)
+    # Let the lamp's write through, but not the number's.
+    testbed.drop = lambda message, to: (
+        message.type == FORWARD and b"lamp" not in bytes(message.data)
+    )
+    testbed.until(testbed.results)
+    testbed.run(200)
+    assert testbed.broker.unacknowledged() == 4, "nothing is acknowledged before the commit"
+    testbed.drop = None
+    testbed.until(lambda: testbed.broker.unacknowledged() == 0)
+
+    assert values == [3]
+    outcomes = ["1 to 1: superseded", "1 to warm: superseded", "1 to 3: committed"]
+    assert testbed.results()[1:4] == outcomes
+    assert testbed.results()[4].startswith("1 to cold: must be")
+
+
+def test_commands_are_merged_only_if_they_are_consecutive_and_for_a_slider():
+    entities = {
+        "brightness": {"component": "", "like": 0},  # a part of a light
+        "scene": {"component": "select", "like": 0},
+    }
+    for keys, expected in (
+        (["brightness"] * 3, [3]),
+        (["scene"] * 3, [1, 2, 3]),
+        (["brightness", "scene", "brightness"], [1, 3]),
+    ):
+        testbed = GatewayTestbed(gateway=SETTINGS | {"entities": entities})
+        values = record_changes(testbed, keys[0])
+
+        for value, key in enumerate(keys, 1):
+            testbed.request_write(key, str(value))
+        testbed.run(1000)
+
+        assert values == expected
 
 
 # Searching for the router does not cost the cluster its leader.
@@ -479,11 +534,54 @@ def test_gateway_that_may_not_subscribe_to_commands_is_not_active():
 
     # Make the gateway reconnect, so that it has to subscribe again.
     testbed.broker.disconnect(SERVER_SHUTTING_DOWN)
-    testbed.until(lambda: testbed.has_status(REJECTED, NOT_AUTHORIZED), ms=5000)
+    testbed.until(lambda: testbed.has_status(REJECTED, DENIED), ms=5000)
     testbed.broker.published.clear()
     testbed.run(5000)
 
     assert (BASE + "online", "online") not in testbed.broker.published
+
+
+def test_gateway_is_not_active_while_an_access_rule_denies_what_it_needs():
+    everything = ("",)
+    for readable, writable in (
+        (everything, ("raftnow/",)),
+        (everything, ("homeassistant/",)),
+        (("homeassistant/",), everything),
+    ):
+        testbed = GatewayTestbed()
+        broker = testbed.broker
+
+        # The rules change while the gateway is connected.
+        broker.readable = readable
+        broker.writable = writable
+        testbed.until(lambda: testbed.has_status(REJECTED, DENIED), ms=21_000)  # noqa: B023
+
+        # No later connection counts as active, even for a moment.
+        broker.published.clear()
+        for _ in range(120):
+            testbed.run(100)
+            assert testbed.has_status(REJECTED, DENIED)
+        assert (BASE + "online", "online") not in broker.published
+
+        broker.readable = everything
+        broker.writable = everything
+        testbed.until(testbed.is_online, ms=12_000)
+        testbed.write_by_mqtt(1, "7")
+
+
+def test_access_check_leaves_no_trace():
+    testbed = GatewayTestbed()
+    testbed.run(1000)
+    retained = dict(testbed.broker.retained)
+    results = testbed.results()
+    connection = testbed.broker.connection
+
+    testbed.run(25_000)
+
+    assert testbed.broker.retained == retained
+    assert testbed.results() == results
+    assert testbed.broker.connection is connection
+    assert testbed.broker.unacknowledged() == 0
 
 
 def test_result_fits_into_the_state_of_a_sensor():
