@@ -4,7 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from raftnow.firmware.wifi import station
+from raftnow.firmware.wifi import entities, station
+from raftnow.host_ui.client import gateway_status
 from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.tools.boards import BoardError, flash, provision, recovery
 from raftnow.tools.cli import store
@@ -12,7 +13,7 @@ from raftnow.tools.cluster import status
 from raftnow.tools.sim.workloads.liveness import settle
 from raftnow.tools.sim.world import World
 from rigs.fuzz import campaign
-from rigs.fuzz.household import run
+from rigs.fuzz.household import healthy, run
 from rigs.fuzz.household.house import Board
 from rigs.fuzz.shrink import shrink
 
@@ -150,3 +151,38 @@ def test_final_write_is_repeated_if_its_node_restarts():
     settle(world)
 
     assert world.propose == propose, "the restart must have happened"
+
+
+@pytest.mark.slow
+def test_status_that_hides_wrong_access_rules_is_detected(monkeypatch):
+    monkeypatch.setattr(gateway_status, "describe", lambda *_: None)
+
+    violation = play_household("gateway,access_rules")["violation"]
+
+    assert "access rules" in violation["facts"]
+
+
+@pytest.mark.slow
+def test_node_that_stays_with_a_useless_access_point_is_detected(monkeypatch):
+    monkeypatch.setitem(run.SHORT_TIMERS, station, {"_PATIENCE_MS": 1 << 29})
+    results = (play_household("gateway,useless_access_point", seed) for seed in range(1, 20))
+
+    violation = next(result["violation"] for result in results if not result["ok"])
+    assert "a change from the broker" in violation["facts"]
+
+
+@pytest.mark.slow
+def test_healthy_cluster_that_gets_no_commands_is_detected(monkeypatch):
+    check_all = healthy.check_all
+
+    def deny_commands_and_check(house, *others):
+        house.wifi.broker.readable = ()
+        check_all(house, *others)
+
+    monkeypatch.setattr(healthy, "check_all", deny_commands_and_check)
+    monkeypatch.setattr(entities, "_PROBE_MS", 1 << 29)  # The gateway never probes again.
+
+    violation = play_household("gateway")["violation"]
+
+    assert violation["property"] == "healthy"
+    assert "the broker's command" in violation["facts"]

@@ -28,7 +28,7 @@ from raftnow.tools.cluster import status
 from raftnow.tools.sim.workloads.liveness import demand
 from raftnow.tools.sim.world import CLUSTER
 from rigs.fuzz.household import apps, healthy
-from rigs.fuzz.household.house import House, HouseNode
+from rigs.fuzz.household.house import ALL_TOPICS, House, HouseNode
 from rigs.fuzz.household.invariants import Invariants
 from rigs.fuzz.household.owner import Owner
 
@@ -36,12 +36,15 @@ from rigs.fuzz.household.owner import Owner
 _LIMIT_MS = 40_000
 # The time limit for anything that waits for one of the firmware's long timers.
 _PATIENT_MS = 200_000
+# With the real timers, a useless access point may keep the cluster from the router for this long.
+_ROUTER_MS = 1_200_000
 _POLL_MS = 100
 # These bits of metadata[TURN] hold a node id.
 _TURN_NODE_MASK = 0xFF
 _CHORES_MAX = 12
 # `raftnow status` gets several tries, because on weak links it may happen to see an election.
 _STATUS_TRIES = 3
+_STATUS_PAUSE_MS = 5000
 _TIME_ERROR_S = 2
 _WEAK_LINK = "has a weak signal", "do not reach the collector"
 
@@ -57,6 +60,7 @@ class Ending:
         self._invariants = invariants
         self._owner = owner
         self._note = note
+        self._router_ms = _ROUTER_MS if "real_timers" in house.features else _PATIENT_MS
 
     def play(self) -> None:
         """End the faults, and check that every feature recovers. Raises Violation otherwise."""
@@ -68,6 +72,7 @@ class Ending:
         self._demand_time()
         self._fail_over_locks()
         self._free_store_space()
+        self._correct_access_rules()
         self._demand_gateway()
         # The features must also recover after all nodes have lost power together.
         self._note("all nodes restart")
@@ -251,6 +256,26 @@ class Ending:
             if feature in self._house.features:
                 self._demand(f"the right {feature} keys", partial(are_keys_right, prefix))
 
+    def _correct_access_rules(self) -> None:
+        """Demand that `raftnow status` points at the broker's wrong rules, and correct them."""
+        house = self._house
+        if "gateway" not in house.features or "access_rules" not in house.features:
+            return
+        # While a gateway is replaced, `status` names another problem. So all its answers count.
+        problems: list[dict] = []
+
+        def is_told() -> bool:
+            self._follow_router_advice()
+            self._world.run(_STATUS_PAUSE_MS)
+            if report := self._ask_status():
+                problems.extend(report["problems"])
+            return any("access rules" in problem["what"] for problem in problems)
+
+        self._demand("a word from 'raftnow status' on the access rules", is_told, self._router_ms)
+        self._note("the broker's access rules are corrected")
+        house.wifi.broker.readable = ALL_TOPICS
+        house.wifi.broker.writable = ALL_TOPICS
+
     def _demand_gateway(self) -> None:
         """Demand that a change from the broker is committed, and published."""
         broker = self._house.wifi.broker
@@ -265,11 +290,13 @@ class Ending:
             return broker.retained.get(topic) == goal
 
         if "gateway" in self._house.features:
-            self._demand("a change from the broker", is_published, _PATIENT_MS)
+            self._demand("a change from the broker", is_published, self._router_ms)
 
     def _router_channels(self, node: HouseNode) -> list[int]:
-        """Return the channels of the access points that reach `node`."""
-        return [each.channel for each in self._house.wifi.broker.in_range_of(node.id)]
+        """Return the channels of the working access points that reach `node`."""
+        network = self._house.wifi.broker
+        in_range = network.in_range_of(node.id)
+        return [each.channel for each in in_range if each not in network.neighbours]
 
     def _follow_router_advice(self) -> None:
         """Follow the advice of `status` if no follower is in range of the router."""
@@ -303,7 +330,7 @@ class Ending:
             return bool(near) and all(station and station.is_connected() for station in stations)
 
         if "wifi" in house.features:
-            self._demand("Wi-Fi for the apps", have_joined, _PATIENT_MS)
+            self._demand("Wi-Fi for the apps", have_joined, self._router_ms)
 
     def _ask_status(self) -> dict | None:
         """Return the report of `raftnow status`, or None if the command fails."""
@@ -325,7 +352,7 @@ class Ending:
             # Stop retrying if `status` reports a bug, because waiting will not fix it.
             if any("bug" in problem["do"] for problem in problems):
                 break
-            self._world.run(5000)
+            self._world.run(_STATUS_PAUSE_MS)
         facts = "; ".join(f"{problem['what']}: {problem['do']}" for problem in problems)
         raise self._world.violation("liveness", "'raftnow status' says: " + facts)
 

@@ -12,6 +12,7 @@ from typing import NamedTuple
 from raftnow.firmware.store.kvstore import delete_command
 from raftnow.raft.message import COMMITTED
 from raftnow.tools.cluster import status
+from raftnow.tools.sim.world import CLUSTER
 from rigs.fuzz.household import apps
 from rigs.fuzz.household.house import House
 from rigs.fuzz.household.invariants import Invariants
@@ -70,6 +71,16 @@ def _pass_on(claim: Claim, lock: str) -> None:
         node.set_input(apps.IS_STUCK, False)
 
 
+def command_reaches_the_store(claim: Claim) -> None:
+    """If there is a gateway, send it one valid command through the broker."""
+    if "gateway" not in claim.house.features:
+        return
+    world = claim.house.world
+    goal = int(world.now_ms)
+    claim.house.wifi.broker.publish_qos_1(f"raftnow/{CLUSTER}/store/goal/set", str(goal))
+    claim.demand("write of the broker's command", lambda: world.checks.store.get("goal") == goal)
+
+
 def write_survives_the_promised_failures(claim: Claim) -> None:
     """Cut the power of as many random nodes as may fail. They stay off, so this check is last."""
     world = claim.house.world
@@ -89,7 +100,7 @@ def write_survives_the_promised_failures(claim: Claim) -> None:
     claim.demand("committed write", is_written, _RETRY_MS)
 
 
-CHECKS = [free_lock_is_entered, write_survives_the_promised_failures]
+CHECKS = [command_reaches_the_store, free_lock_is_entered, write_survives_the_promised_failures]
 
 
 def check_all(

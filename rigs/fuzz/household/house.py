@@ -43,6 +43,8 @@ FEATURES = {
     "time": 0.5,  # The cluster knows the time of day.
     "files": 0.4,  # The apps have files, and write to them.
     "wifi": 0.3,  # The apps join the router's network.
+    "useless_access_point": 0.3,  # It has the router's name, and stays on while the router is off.
+    "access_rules": 0.3,  # The broker denies some topics, until `status` tells the owner.
     "real_timers": 0.03,  # see run.SHORT_TIMERS
     "careless": 0.5,  # The owner names a wrong node, repeats a command, or swaps two steps.
     "stuck_standby": 0.15,  # At times, the tasks of an app that waits for a lock stand still.
@@ -62,6 +64,15 @@ _WEAK_LOSS = 0.3  # The weakest link loses this share of the longest frames.
 _REPEATER_SHARE = 0.3  # This share of the houses has a second access point.
 _MISSED_PROBES = 0.3
 _ADDRESS_MAX_MS = 10_000
+_NEVER_MS = 10**9
+ALL_TOPICS = ("",)
+# Each of these access rules is (readable prefixes, writable prefixes).
+_WRONG_RULES = (
+    ((), ()),
+    (ALL_TOPICS, ("raftnow/",)),
+    (ALL_TOPICS, ("homeassistant/",)),
+    (("homeassistant/",), ALL_TOPICS),
+)
 
 
 class BadSetting(NamedTuple):
@@ -226,6 +237,11 @@ class House(Observer[HouseNode]):
             **options,
         )
         self._set_up_router(Random(f"{seed}/router"))
+        if "useless_access_point" in features:
+            self._add_useless_access_point(Random(f"{seed}/access point"))
+        if "access_rules" in features:
+            broker = self.wifi.broker
+            broker.readable, broker.writable = Random(f"{seed}/rules").choice(_WRONG_RULES)
         self.world.own_app = apps.modules("plain", 0, features)
         self.world.air.reach = self._receivers_of
         self.world.message_of = self._message_of
@@ -278,6 +294,15 @@ class House(Observer[HouseNode]):
             node_ids = range(1, len(self.boards) + 1)
             far_node_count = random.choice((0, random.randrange(len(node_ids))))
             access_point.out_of_range = set(random.sample(node_ids, far_node_count))
+
+    def _add_useless_access_point(self, random: Random) -> None:
+        """Add an access point with an old password or without DHCP, often on the first channel."""
+        access_point = AccessPoint(random.choice((1, random.randint(1, CHANNELS))))
+        if random.random() < 0.5:
+            access_point.key = "an old password"
+        else:
+            access_point.address_ms = _NEVER_MS
+        self.wifi.broker.neighbours.append(access_point)
 
     def _new_file(self, voters: int) -> ClusterConfig:
         file = ClusterConfig(CLUSTER, bytes.fromhex(SECRET_HEX), [], timezone="UTC")

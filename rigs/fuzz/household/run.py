@@ -12,7 +12,7 @@ from unittest.mock import patch
 from raftnow.firmware.apps import runner, settings_rollout, trial_and_rollback
 from raftnow.firmware.board import housekeeping
 from raftnow.firmware.store.kvstore import update_command
-from raftnow.firmware.wifi import gateway, gateway_appointer
+from raftnow.firmware.wifi import gateway, gateway_appointer, station
 from raftnow.tools.sim.workloads.liveness import demand
 from rigs.fuzz.household.ending import Ending
 from rigs.fuzz.household.house import FEATURES, IMPLIED, ROOMS, House
@@ -30,6 +30,7 @@ SHORT_TIMERS: dict[object, dict] = {
     housekeeping: {"_DEAF_MS": 3000},
     gateway: {"_RETRY_MS": 15_000},
     gateway_appointer: {"_BROKER_MS": 15_000},
+    station: {"_PATIENCE_MS": 20_000, "_PATIENCE_MAX_MS": 40_000},
 }
 _STAND_IN_MS = 40_000  # With the short timers, a dead voter is replaced within this time.
 _STEP_S = 6  # The number of steps in a run is its `seconds` divided by this.
