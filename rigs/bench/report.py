@@ -17,6 +17,7 @@ from rigs.bench import (
     chip,
     housekeeping,
     locks,
+    neighbours,
     plots,
     relay,
     router,
@@ -40,6 +41,7 @@ BENCHMARKS: dict[str, Callable[..., list[dict]]] = {
         catching_up.mass_return,
         catching_up.loaded_catch_up,
         relay.relaying,
+        neighbours.shared_channel,
         locks.lock_failover,
         locks.lock_retention,
         router.router_outage,
@@ -51,6 +53,7 @@ BENCHMARKS: dict[str, Callable[..., list[dict]]] = {
     )
 }
 FOLDER = pathlib.Path("build/bench")
+HOME_ASSISTANT = tables.README.parent / "docs" / "how-to" / "home-assistant.md"
 # These columns count failures. They must be 0, because the docs say that no benchmark has a
 # failure.
 _MUST_BE_ZERO = (
@@ -77,8 +80,9 @@ def write_documents(
     folder: pathlib.Path = FOLDER,
     document: pathlib.Path = tables.BENCHMARKS,
     readme: pathlib.Path = tables.README,
+    guide: pathlib.Path = HOME_ASSISTANT,
 ) -> None:
-    """Write the latest results, if there are any, into `document`, its plots and `readme`.
+    """Write the latest results, if there are any, into `document`, its plots, `readme` and `guide`.
 
     Raises:
         UserError: Only some benchmarks have results. A page must not mix old and new figures.
@@ -107,6 +111,8 @@ def write_documents(
     figures = {"figures": _key_figures(rows)}
     document.write_text(markup.with_parts(document, document.read_text(), results))
     readme.write_text(markup.with_parts(readme, readme.read_text(), figures))
+    clusters = {"clusters": neighbours.summary(rows["shared_channel"])}
+    guide.write_text(markup.with_parts(guide, guide.read_text(), clusters))
 
 
 def _key_figures(rows: dict[str, list[dict]]) -> str:

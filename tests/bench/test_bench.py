@@ -18,7 +18,17 @@ from raftnow.raft.message import APPEND, SNAPSHOT
 from raftnow.raft.snapshot import BURST
 from raftnow.raft.wire import SNAPSHOT_DATA_MAX, TYPE_AT
 from rigs import __main__ as rigs
-from rigs.bench import benchmarks, catching_up, chip, housekeeping, locks, plots, relay, report
+from rigs.bench import (
+    benchmarks,
+    catching_up,
+    chip,
+    housekeeping,
+    locks,
+    neighbours,
+    plots,
+    relay,
+    report,
+)
 from rigs.bench.cluster import BenchCluster
 from rigs.docs import tables
 from rigs.ram import measure
@@ -253,16 +263,18 @@ def test_results_reach_the_page_the_readme_and_reproducible_plots(tmp_path):
     # Every benchmark gets the same made-up row, whose value 777 is easy to find in the output.
     columns = [column for plot in plots.PLOTS.values() for column in plot.columns]
     row = dict.fromkeys(columns, 777) | {"nodes": 5, "loss": 0.05, "tasks": 1, "ttl_ms": 2000}
-    row |= {"flash_mhz": 40, "failover": 777}
+    row |= {"flash_mhz": 40, "failover": 777, "clusters": 777, "borne": True}
 
     for name in report.BENCHMARKS:
         (tmp_path / (name + ".json")).write_text(json.dumps([row]))
     page = Path(shutil.copy(tables.BENCHMARKS, tmp_path))
     readme = Path(shutil.copy(tables.README, tmp_path))
+    guide = Path(shutil.copy(report.HOME_ASSISTANT, tmp_path))
 
-    report.write_documents(tmp_path, page, readme)
+    report.write_documents(tmp_path, page, readme, guide)
 
     assert "| 777 writes/s |" in readme.read_text()
+    assert "777 clusters of 5 nodes" in guide.read_text()
     assert "](plots/latency.svg)" in page.read_text()
     drawn = (tmp_path / "plots" / "latency.svg").read_text(encoding="utf-8")
     assert drawn == plots.draw(plots.PLOTS["latency"], [row])
@@ -273,7 +285,16 @@ def test_results_reach_the_page_the_readme_and_reproducible_plots(tmp_path):
     # The documents are not updated if the results of any benchmark are missing.
     (tmp_path / "jam.json").unlink()
     with pytest.raises(UserError, match='not updated: first run .make bench NAME="jam"'):
-        report.write_documents(tmp_path, page, readme)
+        report.write_documents(tmp_path, page, readme, guide)
+
+
+@pytest.mark.costly
+def test_neighbouring_cluster_takes_some_processor_time():
+    alone, shared = neighbours.shared_channel(nodes=(3,), clusters_max=2, seconds=3)
+
+    # A foreign frame is dropped by its header, so it costs far less than one of the node's own.
+    assert 1 < shared["load"] / alone["load"] < 1.4
+    assert shared["borne"]
 
 
 def test_a_jammed_channel_loses_no_committed_writes():

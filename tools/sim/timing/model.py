@@ -19,6 +19,7 @@ from raftnow.firmware.node.driver import Driver
 from raftnow.firmware.services.leases import Leases
 from raftnow.host_ui.client.names import TYPE_NAMES
 from raftnow.raft.message import APPEND, LEADER
+from raftnow.raft.wire import cluster_of
 from raftnow.tools.sim.hardware.clock import NodeClock
 from raftnow.tools.sim.hardware.memory_flash import MemoryFlash
 from raftnow.tools.sim.timing import probes
@@ -186,7 +187,16 @@ class Processor:
         if kind is not None:
             if kind in ("skip", "out", "copy"):  # Every frame that is read begins as "skip" work.
                 self._frames += 1
+            if kind == "in" and self._is_frame_foreign():
+                # The codec drops it before decrypting. We assume that this costs a second "skip".
+                kind = "skip"
+                frame_type = 0
             self.charge(kind, size, frame_type)
+
+    def _is_frame_foreign(self) -> bool:
+        """Return True if the frame that was read last comes from another cluster."""
+        transport = self._driver.transport
+        return cluster_of(transport.radio.frame) != transport.codec.cluster
 
     def charge(self, kind: str, size: int = 0, frame_type: int = 0) -> None:
         """Advance the node's clock by the time that some work takes.
