@@ -21,6 +21,7 @@ from raftnow.firmware.wifi.gateway_appointer import (
 from raftnow.firmware.wifi.mqtt import MqttClient, key_of, level
 from raftnow.firmware.wifi.wifi_reports import (
     ELSEWHERE,
+    INSTEAD,
     NO_ADDRESS,
     NOT_FOUND,
     STATES,
@@ -294,10 +295,26 @@ def test_no_other_access_point_pulls_the_cluster_away_from_the_gateway():
     finder = testbed[testbed.follower_except(testbed.gateway_id())].driver.replica
 
     # The node reports that it has found the Wi-Fi network on channel 6.
-    finder.send_admin(finder.raft.leader, ADMIN_WIFI_REPORT, ELSEWHERE + STATES * 6)
-    testbed.run(1000)
+    for state in ELSEWHERE, INSTEAD:
+        finder.send_admin(finder.raft.leader, ADMIN_WIFI_REPORT, state + STATES * 6)
+        testbed.run(1000)
 
-    assert testbed.leader().channels.home == 1
+        assert testbed.leader().channels.home == 1
+
+
+def test_only_a_sweep_moves_the_cluster_while_nodes_wait_for_an_address():
+    testbed = GatewayTestbed()
+    testbed.broker.address_ms = 1_000_000
+    dead = testbed.gateway_id()
+    testbed.kill(dead)
+    testbed.run(6000)  # until that node's last report has expired
+    finder = testbed[testbed.follower_except(dead)].driver.replica
+
+    for state, channel in (ELSEWHERE, 1), (INSTEAD, 6):
+        finder.send_admin(finder.raft.leader, ADMIN_WIFI_REPORT, state + STATES * 6)
+        testbed.run(1000)
+
+        assert testbed.leader().channels.home == channel
 
 
 def test_gateway_leaves_its_router_as_the_cluster_moves():
