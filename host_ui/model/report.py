@@ -11,7 +11,7 @@ from functools import lru_cache
 from typing import Any
 
 from raftnow.host_ui.client.names import ROLE_NAMES
-from raftnow.host_ui.client.simulated import check_part
+from raftnow.host_ui.client.simulated import is_drawable
 from raftnow.host_ui.model.logs import ObservedLog
 from raftnow.host_ui.model.stores import Store
 from raftnow.raft.message import REMOVED, VOTER
@@ -70,7 +70,8 @@ class Report:
             type(number) is int and 0 <= number < 1 << 32 for number in (*numbers, *self.terms)
         )
         is_role_valid = self.role is None or self.role in range(len(ROLE_NAMES))
-        if not (are_numbers_valid and self.terms and is_role_valid):
+        is_timer_valid = abs(self.election_at_ms or 0) < 1 << 53  # A float can hold it.
+        if not (are_numbers_valid and self.terms and is_role_valid and is_timer_valid):
             raise ValueError("not the state of a node")
         # These calls raise ValueError if the data is corrupt.
         self.contents()
@@ -128,8 +129,8 @@ class Hardware:
     write: str = ""
 
     def __post_init__(self) -> None:
-        for part in self.parts:
-            check_part(part)
+        if not all(map(is_drawable, self.parts)):
+            raise ValueError("not the parts of a board")
 
 
 @dataclass(slots=True, frozen=True)

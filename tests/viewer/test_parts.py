@@ -99,3 +99,10 @@ def test_display_shows_its_pixels_and_app_reads_the_value_of_a_slider(window, qt
 def test_killed_node_shows_no_peripherals(window, qtbot):
     window.faults.inject("kill 1")
     qtbot.waitUntil(lambda: len(areas(window)) == 2 * PARTS_PER_NODE)
+
+
+def test_part_that_cannot_be_drawn_is_left_out(open_window, tmp_path, qtbot):
+    app = ALL_PARTS.replace(b"Pin(5), 3)", b"Pin(5), 3, bpp=2)")
+    with Demo(1, app={"app": app}, file=tmp_path / "cluster.toml") as demo:
+        window = open_window(demo)
+        qtbot.waitUntil(lambda: len(areas(window)) == PARTS_PER_NODE - 1)

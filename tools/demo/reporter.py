@@ -7,6 +7,7 @@ effects. So each report precedes the frames that were sent in the same microseco
 from collections.abc import Iterator
 from dataclasses import replace
 
+from raftnow.host_ui.client.simulated import is_drawable
 from raftnow.host_ui.model.recording import pack
 from raftnow.host_ui.model.report import Hardware, Report
 from raftnow.raft.message import CANDIDATE, FOLLOWER
@@ -84,10 +85,12 @@ class Reporter(Observer[DemoNode]):
 
     def _look_at(self, node: DemoNode) -> None:
         """Report the node's board and its Raft state, if they have changed."""
-        board = node.parts(), node.config.name, node.has_power, node.is_asleep, node.write_state
-        if board != self._boards.get(node.id):
-            self._boards[node.id] = board
-            self._add(Hardware(self._world.now_us // 1000, node.id, *board))
+        parts = node.parts()
+        board = node.config.name, node.has_power, node.is_asleep, node.write_state
+        if (parts, board) != self._boards.get(node.id):
+            self._boards[node.id] = parts, board
+            drawable = list(filter(is_drawable, parts))
+            self._add(Hardware(self._world.now_us // 1000, node.id, drawable, *board))
 
         state = self._raft_state(node)
         if state != self._raft_states.get(node.id):

@@ -1,0 +1,29 @@
+"""A simulator's reports in a history: malformed ones, lost ones and evicted ones."""
+
+import json
+
+import pytest
+
+from raftnow.host_ui.model.recording import Unpacker, pack
+from raftnow.host_ui.model.report import Hardware, Report
+from raftnow.raft.message import FOLLOWER
+
+HUGE = 10**400  # too large for a float
+BOARD = json.loads(pack(Hardware(0, 1, [], has_power=True)))
+STATE = json.loads(pack(Report(0, 1, 1, 0, 0, [0, 1], 1, role=FOLLOWER)))
+
+
+@pytest.mark.parametrize(
+    "values",
+    [
+        BOARD | {"parts": [{"kind": "lamp", "pin": 1, "level": 1, "range": [0, 1]}]},
+        BOARD | {"parts": [{"kind": "button", "pin": 1, "value": 1, "hz": 440}]},
+        BOARD | {"parts": [{"kind": "lights", "pin": 1, "colours": {}}]},
+        BOARD | {"parts": [{"kind": "slider", "pin": 1, "value": HUGE}]},
+        BOARD | {"parts": [{"kind": "slider", "pin": 1, "value": 1, "range": [HUGE, HUGE + 1]}]},
+        STATE | {"election_at_ms": HUGE},
+    ],
+)
+def test_line_that_cannot_be_drawn_is_corrupt(values):
+    with pytest.raises(ValueError, match="not "):
+        Unpacker(0).unpack(json.dumps(values).encode())
