@@ -289,18 +289,24 @@ class Live(History):
             link.client.read(leader, link.now_ms(), STALE, NEIGHBOURS)
 
     def take(self, frames: Iterable[ReceivedFrame | ReceivedReport]) -> None:
-        """Append frames, and a simulator's reports."""
+        """Append frames, and a simulator's reports. A corrupt report is skipped."""
         for received in frames:
             if isinstance(received, ReceivedFrame):
                 self._take(received)
                 self.on_frame(received)
-                continue
+            else:
+                self._take_report(received)
+
+    def _take_report(self, received: ReceivedReport) -> None:
+        try:
             item = self._unpacker.unpack(received.line.encode())
-            assert isinstance(item, Report | Hardware)
-            if isinstance(item, Report) and item.election_at_ms is not None:
-                # The simulator's clock differs from this host's.
-                left_ms = item.election_at_ms - item.at_ms
-                item = replace(item, election_at_ms=max(received.at_ms, self.last_ms) + left_ms)
+        except ValueError:
+            return
+        if isinstance(item, Report) and item.election_at_ms is not None:
+            # The simulator's clock differs from this host's.
+            left_ms = item.election_at_ms - item.at_ms
+            item = replace(item, election_at_ms=max(received.at_ms, self.last_ms) + left_ms)
+        if isinstance(item, Report | Hardware):
             self.report(replace(item, at_ms=received.at_ms))
 
     def note(self, at_ms: int, node: int | None, text: str) -> None:

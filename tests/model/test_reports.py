@@ -4,9 +4,12 @@ import json
 
 import pytest
 
+from raftnow.host_ui.client.simulated import ReceivedReport
 from raftnow.host_ui.model.recording import Unpacker, pack
 from raftnow.host_ui.model.report import Hardware, Report
+from raftnow.host_ui.model.timeline import Live
 from raftnow.raft.message import FOLLOWER
+from tests.support.random_recording import CLUSTER
 
 HUGE = 10**400  # too large for a float
 BOARD = json.loads(pack(Hardware(0, 1, [], has_power=True)))
@@ -27,3 +30,12 @@ STATE = json.loads(pack(Report(0, 1, 1, 0, 0, [0, 1], 1, role=FOLLOWER)))
 def test_line_that_cannot_be_drawn_is_corrupt(values):
     with pytest.raises(ValueError, match="not "):
         Unpacker(0).unpack(json.dumps(values).encode())
+
+
+@pytest.mark.parametrize("line", ["{", "[]", '{"at_ms": 0, "text": "a note"}'])
+def test_malformed_report_is_skipped(line):
+    live = Live(CLUSTER, 0)
+
+    live.take([ReceivedReport(0, 0, line), ReceivedReport(0, 0, json.dumps(BOARD))])
+
+    assert list(live.items()) == [Hardware(0, 1, [], has_power=True)]
