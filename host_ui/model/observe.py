@@ -180,7 +180,8 @@ def is_news(model: Model, item: Report | Hardware) -> bool:
         return True
     if isinstance(item, Hardware):
         return node.hardware is None or replace(node.hardware, at_ms=item.at_ms) != item
-    has_new_store = item.store is not None and (node.store is None or node.outdated)
+    is_store_known = item.store is not None or (item.applied_index, item.digest) in model.stores
+    has_new_store = is_store_known and (node.store is None or node.outdated)
     has_new_entry = any(model.entry(*position) is None for position in item.contents())
     has_new_fact = any(getattr(node, name) != value for name, value in item.facts.items())
     return has_new_store or has_new_entry or has_new_fact

@@ -1,9 +1,11 @@
 """A simulator's reports in a history: malformed ones, lost ones and evicted ones."""
 
 import json
+from dataclasses import replace
 
 import pytest
 
+from raftnow.firmware.store.kvstore import KeyValueStore
 from raftnow.host_ui.client.simulated import ReceivedReport
 from raftnow.host_ui.model.recording import Unpacker, pack
 from raftnow.host_ui.model.report import Hardware, Report
@@ -39,3 +41,16 @@ def test_malformed_report_is_skipped(line):
     live.take([ReceivedReport(0, 0, line), ReceivedReport(0, 0, json.dumps(BOARD))])
 
     assert list(live.items()) == [Hardware(0, 1, [], has_power=True)]
+
+
+def test_all_nodes_get_a_store_whose_first_report_was_lost():
+    live = Live(CLUSTER, 0)
+    first = Report(0, 1, 1, 0, 0, [0, 1], 1, role=FOLLOWER, applied_index=1)
+    second = replace(first, node=2)
+    live.report(second)
+
+    # When it repeats its reports, a simulator again sends each store only once.
+    live.report(replace(first, store=KeyValueStore().snapshot()))
+    live.report(second)
+
+    assert live.model.nodes[2].store is live.model.nodes[1].store is not None
