@@ -251,10 +251,10 @@ class _Builder:
         hardware = node.hardware
         if hardware and hardware.is_asleep:
             return FOLLOWS, ASLEEP
+        if hardware and not hardware.has_power:
+            return GONE, "switched off"
         if node.is_off:
-            if hardware:
-                return GONE, "restarting" if hardware.has_power else "switched off"
-            return GONE, node.reported_state or ""
+            return GONE, "restarting" if hardware else node.reported_state or ""
 
         if not node.is_reported:
             killed_ms = self._killed_ms.get(node.node_id)

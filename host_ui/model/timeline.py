@@ -138,6 +138,10 @@ class History:
     def encode_recording(self) -> Iterator[bytes]:
         """Yield a recording of all retained items, in chunks."""
         yield header(self.cluster, self.wall_ms)
+        # The way and the boards are recorded only when they change, which may be long ago.
+        model = self.checkpoints[0].model
+        for item in filter(None, [model.way, *(node.hardware for node in model.nodes.values())]):
+            yield pack(replace(item, at_ms=self.first_ms))
         yield b"".join(self._lines)
 
     def items(self) -> Iterator[Item]:

@@ -7,9 +7,12 @@ import pytest
 
 from raftnow.firmware.store.kvstore import KeyValueStore
 from raftnow.host_ui.client.simulated import ReceivedReport
-from raftnow.host_ui.model.recording import Unpacker, pack
-from raftnow.host_ui.model.report import Hardware, Report
-from raftnow.host_ui.model.timeline import Live
+from raftnow.host_ui.model import timeline
+from raftnow.host_ui.model.player import Moment
+from raftnow.host_ui.model.recording import RecordingWriter, Unpacker, pack
+from raftnow.host_ui.model.report import SIMULATED, Hardware, Report, Way
+from raftnow.host_ui.model.scene import scene_of
+from raftnow.host_ui.model.timeline import Live, load_history
 from raftnow.raft.message import FOLLOWER
 from tests.support.random_recording import CLUSTER
 
@@ -54,3 +57,25 @@ def test_all_nodes_get_a_store_whose_first_report_was_lost():
     live.report(second)
 
     assert live.model.nodes[2].store is live.model.nodes[1].store is not None
+
+
+def test_recording_has_the_boards_and_the_way_although_their_items_are_evicted(
+    tmp_path, monkeypatch
+):
+    monkeypatch.setattr(timeline, "CHECKPOINT_EVERY", 5)
+    lamp = {"kind": "lamp", "pin": 2, "level": 1}
+    live = Live(CLUSTER, 0, keep_ms=1000)
+    live._take(Way(0, SIMULATED, is_up=True))
+    live.report(Hardware(0, 1, [lamp], "hall", has_power=True))
+    live.report(Hardware(0, 2, [], has_power=False))
+    for at_ms in range(0, 10_000, 500):
+        live.note(at_ms, None, "time passes")
+
+    RecordingWriter(tmp_path / "late.raftlog", live.encode_recording()).close()
+
+    replay = load_history(tmp_path / "late.raftlog")
+    scene = scene_of(Moment(replay.model, replay.last_ms))
+    assert replay.first_ms == live.first_ms > 0
+    assert scene.way.way == SIMULATED
+    assert (scene.nodes[1].title, scene.nodes[1].parts) == ("hall", [lamp])
+    assert scene.nodes[2].word == "switched off"
