@@ -248,6 +248,10 @@ class _Builder:
 
     def _state(self, node: NodeState) -> tuple[str, str]:
         """Return the node's style, and the word for its role or state."""
+        way = self._model.way
+        if node.is_reported and way is not None and not way.is_up:
+            return UNKNOWN, "unknown"  # No report can arrive, and such a node never falls silent.
+
         hardware = node.hardware
         if hardware and hardware.is_asleep:
             return FOLLOWS, ASLEEP

@@ -161,3 +161,13 @@ def test_output_and_app_errors_of_real_boards_are_shown(open_window, qtbot):
         qtbot.waitUntil(lambda: "shed: app.py line 2: Zero" in window.error_banner.label.text())
 
         assert [label.text for label in drawn_texts(window.topology)].count(APP_ERROR) == 1
+
+
+@pytest.mark.costly
+def test_nodes_are_unknown_once_the_demo_has_ended(open_window, qtbot, tmp_path):
+    with Demo(3, file=tmp_path / "cluster.toml") as demo:
+        window = open_window(demo)
+        qtbot.waitUntil(lambda: "3 of 3 nodes are up" in window.header.label.text())
+
+    qtbot.waitUntil(lambda: "No connection" in window.header.label.text())
+    assert {node.word for node in window.topology.scene.nodes.values()} == {"unknown"}
