@@ -41,6 +41,7 @@ class ClusterControls:
         self._topology = topology
         self._faults = faults
         self._show_error = show_error
+        self._pressed: tuple[int, int] | None = None  # node and pin
 
         # Build the Node menu. A replay has no feed, so its actions are disabled.
         actions.add(self._rows(), is_enabled=feed is not None)
@@ -79,7 +80,10 @@ class ClusterControls:
             self._menu.popup(where or middle)
 
     def _set_input(self, node: int, pin: int, value: float) -> None:
-        if self._feed is not None and self._player.live:
+        # A button must come up again, even if the user has paused the view while holding it.
+        is_release = not value and self._pressed == (node, pin)
+        if self._feed is not None and (self._player.live or is_release):
+            self._pressed = (node, pin) if value else None
             self._player.expect_write()
             self._feed.simulated.set_input(node, pin, value)
 

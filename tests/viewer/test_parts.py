@@ -4,7 +4,7 @@ import pytest
 from PyQt6.QtCore import Qt
 
 from raftnow.tools.demo.demo import Demo
-from tests.viewer.user import areas, click
+from tests.viewer.user import LEFT, areas, click
 
 SHIFT = Qt.KeyboardModifier.ShiftModifier
 PARTS_PER_NODE = 7
@@ -106,3 +106,16 @@ def test_part_that_cannot_be_drawn_is_left_out(open_window, tmp_path, qtbot):
     with Demo(1, app={"app": app}, file=tmp_path / "cluster.toml") as demo:
         window = open_window(demo)
         qtbot.waitUntil(lambda: len(areas(window)) == PARTS_PER_NODE - 1)
+
+
+@pytest.mark.costly
+def test_button_is_released_although_the_view_was_paused_while_it_was_down(window, qtbot):
+    box, _ = areas(window)[2, "button", 0]
+    qtbot.mousePress(window.topology, LEFT, pos=box.center().toPoint())
+    qtbot.waitUntil(lambda: part_field(window, 2, "lamp", 2, "level"))
+
+    window.player.toggle()
+    qtbot.mouseRelease(window.topology, LEFT, pos=box.center().toPoint())
+    window.player.go_live()
+
+    qtbot.waitUntil(lambda: not part_field(window, 2, "lamp", 2, "level"))
