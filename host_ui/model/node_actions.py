@@ -102,6 +102,8 @@ class NodeActions:
         if fault.kind == "partition" and is_partitioned:
             self._queued = fault, self._inject(Fault("heal"), now_ms)
             return self._queued[1]
+        if fault == Fault("heal"):
+            self._queued = None
         return self._inject(fault, now_ms)
 
     def _inject(self, fault: Fault, now_ms: int) -> list[Command]:

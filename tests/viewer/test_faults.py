@@ -194,6 +194,18 @@ def test_new_partition_replaces_the_previous_one(window, qtbot):
 
 
 @pytest.mark.costly
+def test_healing_cancels_a_partition_that_waits_for_the_previous_one_to_end(window, qtbot):
+    window.faults.partition([5], [1, 2, 3, 4])
+    qtbot.waitUntil(lambda: window.topology.walls)
+
+    window.faults.partition([4], [1, 2, 3, 5])
+    window.faults.heal()
+
+    qtbot.wait(1000)
+    assert injected_faults(window) == ["partition 5 / 1 2 3 4", "heal"]
+
+
+@pytest.mark.costly
 def test_partition_by_another_host_draws_a_wall(window, qtbot, cluster):
     def inject(words):
         injector = FaultInjector(link.client)
