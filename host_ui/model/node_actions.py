@@ -161,7 +161,9 @@ class NodeActions:
             lasts_s, self._deaf[message.dst] = deafening
             groups = self._overheard_groups()
             fault = Fault("partition", groups, 100, lasts_s) if groups else None
-            if fault and fault not in model.active_faults(now_ms):
+            # The same partition is noted again if it is renewed, because it then lasts longer.
+            noted_ms = model.active_faults(now_ms).get(fault) if fault else None
+            if fault and (noted_ms is None or now_ms - noted_ms > NOTICED_MS):
                 self._note(str(fault), now_ms)
 
     def _overheard_groups(self) -> tuple[tuple[int, ...], ...]:

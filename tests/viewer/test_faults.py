@@ -230,6 +230,22 @@ def test_partition_by_another_host_draws_a_wall(window, qtbot, cluster):
         qtbot.waitUntil(lambda: window.topology.scene.groups == [])
 
 
+@pytest.mark.costly
+def test_wall_stays_if_another_host_renews_its_partition(window, qtbot, cluster):
+    def poll_for(ms):
+        end_ms = link.now_ms() + ms
+        qtbot.waitUntil(lambda: link.poll() is not None and link.now_ms() > end_ms)
+
+    with cluster.link() as link:
+        poll_for(1000 * DISCOVER_S)
+        for _ in range(2):
+            FaultInjector(link.client).do(parse("partition 1 2 3 4 / 5 for 5 s"), link.now_ms())
+            poll_for(3500)
+
+    assert window.model.nodes[5].leader != window.model.leader()
+    assert window.topology.scene.groups == [[1, 2, 3, 4], [5]]
+
+
 def open_fault_dialog(window):
     """Open and return the fault dialog."""
     window.commands.by_name["fault"].trigger()
