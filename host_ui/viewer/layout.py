@@ -11,6 +11,7 @@ Places = tuple[tuple[float, float], ...]  # x and y of each card, from 0 to 1
 # The space between two cards, at zoom 1. It grows with them, to leave room for the marks.
 _GAP = 22
 _ROOMY_GAP = 70
+_ZOOM_MIN = 0.1  # Between many walls, the margins alone may fill an area.
 _ZOOM_MAX = 1.7
 _RING_ZOOM_MIN = 0.8  # Below this zoom, a ring is not worth its empty corners.
 _STRETCH_MAX = 1.8  # the largest ratio of a ring's width to its height
@@ -35,7 +36,7 @@ def arrange(
         The zoom, and the centres of the cards in each area.
     """
     choices = [_best_places(count, area, card) for count, area in zip(counts, areas, strict=True)]
-    zoom = min(its_zoom for its_zoom, _ in choices)
+    zoom = max(_ZOOM_MIN, min(its_zoom for its_zoom, _ in choices))
     width, height = card[0] * zoom, card[1] * zoom
 
     centres = []

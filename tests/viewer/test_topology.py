@@ -5,14 +5,14 @@ from itertools import combinations
 import pytest
 from PyQt6.QtCore import QRectF
 
-from raftnow.host_ui.model.marks import ACK, ENTRY, Mark
-from raftnow.host_ui.model.model import Model
+from raftnow.host_ui.model.marks import ACK, ENTRY, WRITE, Mark
+from raftnow.host_ui.model.model import FAULT_NOTE, Model
 from raftnow.host_ui.model.node_state import NodeState
 from raftnow.host_ui.model.player import Moment
 from raftnow.host_ui.model.report import Hardware
 from raftnow.host_ui.model.scene import scene_of
 from raftnow.host_ui.viewer.topology import TopologyView
-from raftnow.raft.message import FOLLOWER
+from raftnow.raft.message import FIRST_CLIENT_ID, FOLLOWER
 from raftnow.tools.demo.demo import Demo
 from tests.viewer.user import drawn_texts, wait_until_calm
 
@@ -99,3 +99,19 @@ def test_cards_do_not_touch_and_marks_travel_from_edge_to_edge(qtbot, nodes, siz
     broadcast = Mark(2, 0, src=1, dst=None, seq=8, term=1, size=47, kind=ENTRY, caption="#6")
     assert len(centres(broadcast, 0.5)) == nodes - 1
     assert centres(broadcast, 1) == []
+
+
+@pytest.mark.parametrize("width", [432, 468])
+def test_cards_keep_a_size_between_many_walls(qtbot, width):
+    model = Model()
+    model.nodes = {n: NodeState(n, 0, role=FOLLOWER) for n in range(1, 10)}
+    model.note(0, None, FAULT_NOTE + "partition " + " / ".join(map(str, model.nodes)))
+    write = Mark(1, 0, src=FIRST_CLIENT_ID, dst=1, seq=7, term=1, size=30, kind=WRITE)
+    topology = TopologyView()
+    qtbot.addWidget(topology)
+    topology.resize(width, 400)
+
+    topology.show_scene(scene_of(Moment(model, 0, [(write, 0.5)])))
+
+    assert len(topology.marks_in_flight()) == 1
+    assert all(box.width() > 0 for box in topology.boxes.values())
