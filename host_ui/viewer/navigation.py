@@ -6,7 +6,7 @@ from raftnow.host_ui.model.events import Event
 from raftnow.host_ui.model.examples import NO_APP
 from raftnow.host_ui.model.marks import Mark
 from raftnow.host_ui.model.player import Player
-from raftnow.host_ui.model.scene import GONE, UNKNOWN
+from raftnow.host_ui.model.scene import GONE, UNKNOWN, SceneNode
 from raftnow.host_ui.viewer.actions import Actions
 from raftnow.host_ui.viewer.demo_panels import DemoBanner
 from raftnow.host_ui.viewer.faults import IN_THE_PAST
@@ -50,7 +50,7 @@ class Navigation:
 
         topology.picked.connect(self.select)
         topology.mark_picked.connect(self._on_mark_click)
-        panels.nodes.chosen.connect(lambda _, column: self.select(player.model.node_ids()[column]))
+        panels.nodes.chosen.connect(lambda _, column: self.select(self._card_of(column).node_id))
         panels.store.chosen.connect(self._on_store_click)
         panels.logs.chosen.connect(self._on_log_click)
         panels.events.chosen.connect(self._on_event_click)
@@ -94,13 +94,16 @@ class Navigation:
             field = form.value if form.key.text() else form.key
             field.setFocus()
 
+    def _card_of(self, column: int) -> SceneNode:
+        """Return the node of a table's column as it is drawn. The playhead may have moved since."""
+        return list(self._topology.scene.nodes.values())[column]
+
     def _on_store_click(self, row: int, column: int) -> None:
         """Handle a click in the Store panel: select the node, plot the key, and fill the form.
 
         `row` is negative for a click on the column's header.
         """
-        model = self._player.model
-        node = model.nodes[model.node_ids()[column]]
+        node = self._card_of(column)
         self.select(node.node_id)
 
         # The form cannot be used while the past is displayed.
@@ -108,12 +111,12 @@ class Navigation:
         if row >= 0 and form is not None:
             self._open_form()
 
-        keys = model.keys()
+        keys = self._player.model.keys()
         is_key_row = 0 <= row < len(keys)  # The rows after the keys show locks.
         if is_key_row:
             self._panels.plot.choose(keys[row])
             if form is not None:
-                can_answer = self._topology.scene.nodes[node.node_id].style not in (GONE, UNKNOWN)
+                can_answer = node.style not in (GONE, UNKNOWN)
                 form.fill(keys[row], node.node_id if can_answer else None)
 
     def _on_log_click(self, index: int) -> None:

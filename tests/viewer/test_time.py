@@ -200,3 +200,14 @@ def test_menu_sets_the_time_of_day(recorded, qtbot):
     recorded.commands.by_name["clock"].trigger()
     done = "set the time of day: node 1 has it"
     qtbot.waitUntil(lambda: any(done in event.text for event in recorded.model.events))
+
+
+def test_click_in_a_table_between_a_jump_and_the_next_repaint_is_harmless(window):
+    window.player.hold_at(window.history.first_ms)
+    window.player.step(-window.player.number)
+    assert not window.model.nodes
+
+    window.panels.store.chosen.emit(0, 4)
+    window.panels.nodes.chosen.emit(0, 4)
+
+    assert window.topology.selected is None
