@@ -64,6 +64,7 @@ class Marks:
         self._marks: list[Mark] = []
         # What each sender has last said, by (sender, kind of mark).
         self._said: dict[tuple[int, str], object] = {}
+        self._leader = 0
         self._led_term = 0
         self._last_index = 0
         # The highest commit index that a leader's frame has announced.
@@ -120,6 +121,7 @@ class Marks:
     def _on_entries(self, mark: Mark, message: Message) -> None:
         is_new_term = message.type == codes.APPEND and message.term > self._led_term
         if message.type == codes.APPEND:
+            self._leader = message.src
             self._led_term = max(self._led_term, message.term)
             self._commit_index = max(self._commit_index, message.commit_index)
         if not message.entries:
@@ -195,7 +197,9 @@ class Marks:
             return
         mark.caption = f"#{message.index} is committed"
         mark.is_notable = self._is_new(mark, (message.dst, message.index))
-        self._commit_index = max(self._commit_index, message.index)
+        # A follower may know of a commit before its own ack has told the leader.
+        if message.src == self._leader:
+            self._commit_index = max(self._commit_index, message.index)
 
     _DESCRIBE = {
         codes.APPEND: _on_entries,

@@ -145,7 +145,8 @@ class NodeActions:
     def _overhear(self, received: ReceivedFrame) -> None:
         """Add a note when the FAULT frames of another host partition the nodes, or heal them."""
         message = received.message
-        if message is None or message.type != FAULT or received.ours:
+        # A node on USB also hears this client's own frames.
+        if message is None or message.type != FAULT or message.src == self._injector.client.id:
             return
         now_ms = received.at_ms
         model = self._history.model

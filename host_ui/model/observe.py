@@ -339,7 +339,7 @@ def _record_term(model: Model, node: NodeState, term: int) -> None:
 
 
 def _record_role(model: Model, node: NodeState, role: int, now_ms: int) -> None:
-    """Record the node's role, and add an event if the node begins to campaign or to lead."""
+    """Record the node's role, and add an event if the node campaigns, leads or steps down."""
     before = node.role
     if role == before:
         return
@@ -358,6 +358,8 @@ def _record_role(model: Model, node: NodeState, role: int, now_ms: int) -> None:
     elif role == PRE_CANDIDATE and before != CANDIDATE:
         text = f"{node.label} has no leader, and asks for pre-votes"
         model.add_event(now_ms, ELECTION, node.node_id, text, is_detail=True)
+    if before == LEADER and model.leaders.get(model.term) == node.node_id:
+        model.add_event(now_ms, ROLE, node.node_id, f"{node.label} steps down")
 
 
 def _record_leader(model: Model, node: NodeState, term: int) -> None:

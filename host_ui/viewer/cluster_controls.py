@@ -14,6 +14,8 @@ from raftnow.host_ui.viewer.keys import NODE, TIME, Row
 from raftnow.host_ui.viewer.qt import not_null
 from raftnow.host_ui.viewer.topology import TopologyView
 
+_IS_A_RECORDING = "A recording cannot be changed."
+
 
 class ClusterControls:
     """Adds the actions that affect the nodes to `actions`, and carries them out.
@@ -74,7 +76,7 @@ class ClusterControls:
     def _open_menu(self, where: QPoint | None = None) -> None:
         """Open the Node menu at `where`, or in the middle of the view. The view must be live."""
         if not self._player.live:
-            self._show_error(IN_THE_PAST if self._feed else "A recording cannot be changed.")
+            self._show_error(IN_THE_PAST if self._feed else _IS_A_RECORDING)
         else:
             middle = self._topology.mapToGlobal(self._topology.rect().center())
             self._menu.popup(where or middle)
@@ -86,6 +88,9 @@ class ClusterControls:
             self._pressed = (node, pin) if value else None
             self._player.expect_write()
             self._feed.simulated.set_input(node, pin, value)
+        elif value:
+            self._topology.parts.release()  # The message takes the mouse away.
+            self._show_error(IN_THE_PAST if self._feed else _IS_A_RECORDING)
 
     def _set_time(self) -> None:
         """Give the cluster this host's time of day. The result appears among the events."""

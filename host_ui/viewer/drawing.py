@@ -30,6 +30,13 @@ def text_width(text: str, px: float, bold: bool = False) -> float:
     return QFontMetricsF(font_of(px, bold)).horizontalAdvance(text)
 
 
+def elided(text: str, width: float, px: float, bold: bool = False) -> str:
+    """Return `text`, with an ellipsis in place of what does not fit into `width`."""
+    if text_width(text, px, bold) <= width:
+        return text
+    return QFontMetricsF(font_of(px, bold)).elidedText(text, Qt.TextElideMode.ElideRight, width)
+
+
 def draw_text(
     painter: QPainter,
     box: QRectF,
@@ -43,9 +50,7 @@ def draw_text(
     width = text_width(text, px, bold)
     if width > box.width():
         px = math.floor(px * max(_SHRINK_MAX, box.width() / width))
-        if text_width(text, px, bold) > box.width():
-            metrics = QFontMetricsF(font_of(px, bold))
-            text = metrics.elidedText(text, Qt.TextElideMode.ElideRight, box.width())
+        text = elided(text, box.width(), px, bold)
     painter.setFont(font_of(px, bold))
     painter.setPen(colour(shade))
     painter.drawText(box, align | Qt.TextFlag.TextDontClip, text)

@@ -29,7 +29,7 @@ from raftnow.host_ui.model.scene import capitalized
 from raftnow.host_ui.model.style import EVENT_COLOURS
 from raftnow.host_ui.model.timeline import History
 from raftnow.host_ui.viewer import theme
-from raftnow.host_ui.viewer.drawing import draw_circle, draw_text, text_width
+from raftnow.host_ui.viewer.drawing import draw_circle, draw_text, elided, text_width
 from raftnow.host_ui.viewer.qt import follow_end, not_null
 
 SEARCH_S = 0.005  # time budget for the frame search in each refresh
@@ -235,7 +235,7 @@ class _EventPainter(QStyledItemDelegate):
         box.adjust(text_width(at, px - 1) + 2 * px, 0, 0, 0)
         dot = QPointF(box.left() - px, box.center().y())
         draw_circle(painter, dot, 0.28 * px, EVENT_COLOURS[event.kind])
-        draw_text(painter, box, words, "text", px)
+        draw_text(painter, box, elided(words, box.width(), px), "text", px)
         painter.restore()
 
 

@@ -211,25 +211,22 @@ class LogView(QWidget):
         later = [column for column in columns if (column.index or 0) > table.commit_index]
         x = (later[0].left if later else columns[-1].left + columns[-1].width) - GAP / 2
         footer_top = self._margin + len(self._heads) * self._row_height
-        bottom = footer_top + self._margin - 2
-        draw_line(painter, QPointF(x, self._margin - 3), QPointF(x, bottom), pen_of("good", 2))
-
+        footer = QRectF(0, footer_top, x - 8, self._margin - 2)
         px = self.fontInfo().pixelSize() - 1
-        left = x + 8
+        count, needed = table.copies or (0, 0)
+        width = needed * DOT_PITCH + text_width(table.copies_text, px) + 4
+        left = min(x + 8, self.width() - width - 4)
+        # A count that is wider than its column takes the place of the line's end and of its label.
+        is_crowded = table.copies is not None and left < x + 8
+
+        bottom = footer_top if is_crowded else footer.bottom()
+        draw_line(painter, QPointF(x, self._margin - 3), QPointF(x, bottom), pen_of("good", 2))
+        if not is_crowded and text_width("committed", px) < footer.width():
+            draw_text(painter, footer, "committed", "good", px, RIGHT)
         if table.copies:
-            count, needed = table.copies
-            width = needed * DOT_PITCH + text_width(table.copies_text, px) + 4
-            # If there is no room behind the line, the count comes before it, beside the label.
-            if left + width > self.width():
-                x = left = x - width - 8
-            draw_count(
-                painter, QPointF(left + 4, (footer_top + bottom) / 2), count, needed, "flight"
-            )
-            box = QRectF(left, footer_top, width, bottom - footer_top)
+            draw_count(painter, QPointF(left + 4, footer.center().y()), count, needed, "flight")
+            box = QRectF(left, footer_top, width, footer.height())
             draw_text(painter, box, table.copies_text, "flight", px, RIGHT)
-        if text_width("committed", px) < x - 8:
-            box = QRectF(0, footer_top, x - 8, bottom - footer_top)
-            draw_text(painter, box, "committed", "good", px, RIGHT)
 
     # Mouse.
 

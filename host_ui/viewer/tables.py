@@ -79,6 +79,7 @@ class Table(QTableWidget):
         self.setRowCount(len(lines))
         self.setColumnCount(len(heads))
         self.setHorizontalHeaderLabels([head.text for head in heads])
+        not_null(not_null(self.horizontalHeader()).viewport()).update()  # for the colours
         for row, line in enumerate(lines):
             if row >= len(old_lines) or line != old_lines[row]:
                 self._fill_row(row, line)

@@ -30,7 +30,7 @@ from raftnow.raft.message import FIRST_CLIENT_ID
 
 CROWD = 9  # In a larger cluster, the cards are compact.
 MARGIN = 26  # px, which is enough for a badge above a card
-TITLE_HEIGHT = 30
+TITLE_HEIGHT = 40
 GLIDE_SHARE = 0.25  # In each frame, a card moves by this share of the remaining distance.
 RIPPLE_MS = 700
 DRAG_MIN = 40  # A shorter line is a click.

@@ -209,3 +209,21 @@ def test_initial_values_do_not_return_if_the_user_deletes_them_at_once():
     world.propose(leader, update_command(dict.fromkeys(EXAMPLES[NO_APP].values)))
     world.run(2000)
     assert not any(world.stores().values())
+
+
+@pytest.mark.costly
+def test_new_example_begins_only_after_the_old_keys_are_gone():
+    world, _ = live_world()
+    live = world.find(LiveCluster)
+    live.run_example(FIRST)
+    world.run(1000)
+
+    live.run_example("standby")
+    keys = []
+    for _ in range(200):
+        world.run(10)
+        keys.append(set(world.stores()[world.leader()]))
+
+    assert not any({"lamp", "measurements"} <= some for some in keys)
+    assert ["measurements" in some for some in keys] == sorted("measurements" in s for s in keys)
+    assert "measurements" in keys[-1]

@@ -5,7 +5,18 @@ import pytest
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.host_ui.model import marks
 from raftnow.host_ui.model.pacing import Pacing
-from raftnow.raft.message import ACK, COMMAND, GRANTED, NOOP, SUCCESS, VOTE, VOTE_REQUEST
+from raftnow.raft.message import (
+    ACK,
+    COMMAND,
+    COMMITTED,
+    FIRST_CLIENT_ID,
+    GRANTED,
+    NOOP,
+    RESULT,
+    SUCCESS,
+    VOTE,
+    VOTE_REQUEST,
+)
 from tests.model.frame_source import FrameSource
 
 LAMP_ON = [(1, COMMAND, set_command("lamp", True))]
@@ -66,3 +77,11 @@ def test_votes_travel_together_and_one_after_the_other(source):
     assert [hop.marks for hop in hops] == [[request], [first, second], [entry]]
     assert [progress for _, progress in hops[1].progress(0)] == [0, -0.5]
     assert not late.is_notable
+
+
+def test_ack_is_notable_even_if_its_sender_has_already_told_a_client_of_the_commit(source):
+    source.append(1, entries=LAMP_ON)
+    source.says(2, RESULT, dst=FIRST_CLIENT_ID, code=COMMITTED, index=1)
+    source.says(2, ACK, flags=SUCCESS, index=1)
+
+    assert notable(source)[-2:] == [(2, "#1 is committed"), (2, "has #1")]

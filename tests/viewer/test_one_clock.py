@@ -12,7 +12,7 @@ from raftnow.host_ui.model.scene import CAMPAIGNS, GONE
 from raftnow.tools.demo.demo import Demo
 from tests.support.demo_cluster import DemoCluster
 from tests.viewer.causality import Spectator
-from tests.viewer.user import click, click_switch, column, fill, wait_until_calm
+from tests.viewer.user import click, click_switch, column, event_words, fill, wait_until_calm
 
 COUNTER = """
 import asyncio
@@ -241,4 +241,5 @@ def test_app_survives_without_a_majority_and_no_node_moves(open_demo, qtbot, wai
     cards = window.topology.scene.nodes
     assert [cards[node].style for node in others] == [CAMPAIGNS, GONE, GONE, GONE]
     assert len(cards[leader].parts) == 2
+    assert f"Node {leader} steps down" in event_words(window)
     assert "pre-candidate" not in cards[leader].lines[0]

@@ -4,7 +4,7 @@ import pytest
 from PyQt6.QtCore import Qt
 
 from raftnow.tools.demo.demo import Demo
-from tests.viewer.user import LEFT, areas, click
+from tests.viewer.user import LEFT, areas, click, message_boxes
 
 SHIFT = Qt.KeyboardModifier.ShiftModifier
 PARTS_PER_NODE = 7
@@ -119,3 +119,11 @@ def test_button_is_released_although_the_view_was_paused_while_it_was_down(windo
     window.player.go_live()
 
     qtbot.waitUntil(lambda: not part_field(window, 2, "lamp", 2, "level"))
+
+
+@pytest.mark.costly
+def test_button_of_a_paused_view_says_why_it_does_nothing(window, qtbot):
+    window.player.toggle()
+    click(window, qtbot, 2, "button", 0)
+
+    assert ["press End" in text for text in message_boxes(window)] == [True]

@@ -112,6 +112,8 @@ def test_dragged_line_partitions_real_boards_and_a_click_heals_them(
     qtbot.waitUntil(lambda: [leader] in window.topology.scene.groups)
     qtbot.waitUntil(lambda: window.model.leader() not in (None, leader))
 
+    assert len(injected_faults(window)) == 1
+
     click_wall(window, qtbot)
     qtbot.waitUntil(lambda: not window.topology.scene.groups)
     qtbot.waitUntil(lambda: window.model.nodes[leader].leader == window.model.leader())

@@ -37,6 +37,7 @@ STEP_MAX_MS = 50
 _RETRY_MS = 500
 # After a switch of apps, the old app gets this long to stop and to have its last write committed.
 _STOPS_MS = 100
+_Example = tuple[str, dict[str, bytes]]  # its name, and the app that runs for it
 
 
 def example_app(name: str) -> dict[str, bytes]:
@@ -136,7 +137,7 @@ class LiveCluster(Observer[DemoNode]):
         self.example_index = 0
         self._last_advance_s: float | None = None  # the caller's clock at the last advance()
         # This is the most recently chosen example, as (name, app).
-        self._example: tuple[str, dict[str, bytes]] = NO_APP, {}
+        self._example: _Example = NO_APP, {}
 
         world.at(0, self._write_first_values, NO_APP)
         # Set the time of day once all nodes have booted.
@@ -216,29 +217,36 @@ class LiveCluster(Observer[DemoNode]):
         original = example_app(name)
         # Note where the new app's output will begin in each node's console.
         self.app_start = {node.id: node.console.end for node in self.world.alive()}
-        self.world.own_app = original if app is None else app
+        app = original if app is None else app
 
         previous_name, _ = self._example
-        is_changed = list(self.world.own_app.values()) != list(original.values())
-        is_edit = name == previous_name and is_changed
+        is_edit = name == previous_name and list(app.values()) != list(original.values())
+        # The store is cleared while no app runs, or the keys of the two apps would get mixed up.
+        must_wait = not is_edit and any(self.world.stores().values())
+        self.world.own_app = {} if must_wait else app
         self._example = name, self.world.own_app
         if not is_edit:
-            # Wait until the previous app has stopped, or it could write to the cleared store.
-            self.world.after(1000 * _STOPS_MS, self._clear_store, name)
+            self.world.after(1000 * _STOPS_MS, self._clear_store, self._example, app)
 
-    def _clear_store(self, name: str) -> None:
+    def _clear_store(self, example: _Example, app: dict[str, bytes]) -> None:
         """Delete all keys except the example's initial keys, and then write its initial values.
 
         Nothing is deleted if there is no leader.
         """
+        name, _ = example
         leader = self.world.leader()
-        if leader is not None:
+        if leader is not None and example is self._example:
             for key in self.world.stores()[leader].keys() - EXAMPLES[name].values.keys():
                 self._propose(leader, update_command({key: None}))
-        self.world.after(1000 * _STOPS_MS, self._begin_example, name)
+        self.world.after(1000 * _STOPS_MS, self._begin_example, example, app)
 
-    def _begin_example(self, name: str) -> None:
-        """Mark the end of the previous example's entries."""
+    def _begin_example(self, example: _Example, app: dict[str, bytes]) -> None:
+        """Mark the end of the previous example's entries, and start `app` if it has had to wait."""
+        name, interim_app = example
+        if example is not self._example or self.world.own_app is not interim_app:
+            return  # The user has chosen another app meanwhile.
+        self.world.own_app = app
+        self._example = name, app
         indexes = [node.raft.commit_index for node in self.world.alive()]
         self.example_index = max(indexes, default=self.example_index)
         # A viewer must first learn where the example begins.

@@ -6,6 +6,7 @@ effects. So each report precedes the frames that were sent in the same microseco
 
 from collections.abc import Iterator
 from dataclasses import replace
+from typing import cast
 
 from raftnow.host_ui.client.simulated import is_drawable
 from raftnow.host_ui.model.recording import pack
@@ -80,8 +81,7 @@ class Reporter(Observer[DemoNode]):
         """Report what has changed without a step of its node, such as its power or an input."""
         if self.is_on:
             for node in self._world.nodes.values():
-                assert isinstance(node, DemoNode)
-                self._look_at(node)
+                self._look_at(cast(DemoNode, node))
 
     def _look_at(self, node: DemoNode) -> None:
         """Report the node's board and its Raft state, if they have changed."""
