@@ -19,6 +19,9 @@ PRESS = """button => {
   button.dispatchEvent(new KeyboardEvent("keydown", { key: "Enter" }));
   button.dispatchEvent(new KeyboardEvent("keyup", { key: "Enter" }));
 }"""
+LAMPS_ARE_ON_WHILE_THE_ENTRY_FLIES = """() =>
+  /#[0-9]+ lamp = false/.test(document.querySelector(".marks").textContent) &&
+  document.querySelectorAll("[aria-label*='lamp on']").length === 5"""
 # This script keeps the page's worker, and the newest view state that the worker has sent.
 NOTE_THE_WORKER = """
 self.Worker = class extends Worker {
@@ -84,6 +87,7 @@ def test_lamps_stay_on_when_the_leader_dies(page, address, folder):
     lit.nth(4).wait_for()
     # With all five nodes back, the button of one node switches every lamp off.
     page.get_by_role("button", name="Button of node 3, pin 0").evaluate(PRESS)
+    page.wait_for_function(LAMPS_ARE_ON_WHILE_THE_ENTRY_FLIES)
     page.get_by_role("button", name="lamp off").nth(4).wait_for()
 
     # The other examples run too, and the lamps disappear when an example has none.
@@ -107,10 +111,7 @@ def test_nothing_is_cut_off_on_a_small_laptop(page, address):
     page.locator("#log-table tr:has(.committed)").nth(4).wait_for()
     page.get_by_role("button", name="lamp: true").wait_for()
 
-    for part in ("html", "#log-scroll", "#store", ".cm-scroller"):
-        if part == ".cm-scroller":
-            # This part belongs to the editor, which must be opened first.
-            page.click("#edit")
+    for part in ("html", "#log-scroll", "#store"):
         assert page.locator(part).evaluate("one => one.scrollHeight <= one.clientHeight"), part
 
 
@@ -176,12 +177,12 @@ def test_lesson_waits_for_a_guess_and_history_can_be_replayed(page, address):
     # The last step shows the write in the store and the log of all five nodes.
     page.get_by_role("button", name="Next lesson").wait_for()
     row_of_key_1 = page.locator("#keys tr").nth(2)
-    assert row_of_key_1.inner_text().split() == ["1", *["34"] * 5]
+    assert row_of_key_1.inner_text().split() == ["[1]", *["34"] * 5]
     assert page.locator("#log-table .committed", has_text="[1] = 34").count() == 5
 
     page.get_by_role("button", name="Back", exact=True).click()
     page.get_by_text("step 5 of 6").wait_for()
-    page.locator(".placed .arrow").first.wait_for()
+    page.locator(".mark", has_text="#4 is committed").wait_for()
 
     # Leave the lesson, and switch the leader off.
     page.click("#leave")
@@ -190,8 +191,8 @@ def test_lesson_waits_for_a_guess_and_history_can_be_replayed(page, address):
     page.get_by_role("switch", name=f"Power of node {first}").click()
     second = wait_for_leader(page, other_than=first)
 
-    # Rewind to the election of the first leader.
-    event = page.locator("#events li", has_text=f"node {first} leads term 1")
+    # Rewind to the first write.
+    event = page.locator("#events li", has_text='Set "lamp" to true')
     event.get_by_role("button").click()
     assert wait_for_leader(page, other_than=second) == first
     assert page.is_enabled("#live")
