@@ -207,8 +207,9 @@ def _general_facts(
     if simulation := link.client.subscription.state:
         facts["switched_off"] = [node for node, is_on in simulation.power.items() if not is_on]
     if cluster.gateway and leader:
-        reply = link.read(leader, PART_S, STALE, GATEWAY_STATUS).values_as(tuple)
-        facts["gateway"] = gateway_status.describe(cluster, reply)
+        reading = link.read(leader, PART_S, STALE, GATEWAY_STATUS)
+        facts["gateway"] = gateway_status.describe(cluster, reading.values_as(tuple))
+        facts["is_gateway_unknown"] = reading.state != DONE
     return facts
 
 
@@ -617,6 +618,8 @@ def _general_problems(model: Model, facts: dict) -> Iterator[Problem]:
     gateway = facts.get("gateway")
     if gateway and gateway["what"]:
         yield gateway["what"], gateway["do"]
+    if facts.get("is_gateway_unknown"):
+        yield "the leader has not said whether the gateway works", "try again"
 
 
 def _rotation_problems(facts: dict) -> Iterator[Problem]:
