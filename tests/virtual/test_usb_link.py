@@ -48,7 +48,7 @@ async def main(cluster):
         free_bytes = sys.modules["raftnow.firmware.board.loop"].free_for_app()
         if free_bytes < 1000:
             break
-        held = held, bytes(%d)
+        held = held, [bytes(%d) for _ in range(1 + free_bytes // 4000)]
         await asyncio.sleep(0.02)
     held = held, [bytes(200) for _ in range((free_bytes + 700) // 150)]
     await asyncio.Event().wait()
