@@ -173,6 +173,7 @@ class _Hardware:
     restart = None
     set_rtc = None
     read_log = None
+    sleep_ms = None
 
     def __init__(self, radio: _Loopback, clock_ms: "Callable[[], int]") -> None:
         self.radio = radio
