@@ -153,7 +153,8 @@ def test_viewers_warn_within_five_seconds_only_if_they_are_behind(demo, situatio
         # Otherwise, no warning may appear even well after the five seconds.
         cut_and_write(demo, situation)
         is_behind = situation in BEHIND
-        assert warns_after(5.1 if is_behind else 8) == is_behind
+        # The five seconds begin with the write's commit. One poll dates it, and another one warns.
+        assert warns_after(5.2 if is_behind else 8) == is_behind
         warning_events = [text for text in events if "may be out of date" in text]
         assert len(warning_events) == (1 if is_behind else 0)
 

@@ -20,7 +20,7 @@ APP = """\
 print("the app begins")
 __import__("mine")
 async def main(cluster):
-    __import__("sys").modules["raftnow.firmware.board.stopper"].send_ctrl_c()
+    __import__("sys").modules["raftnow.firmware.board.board_runner"].stopper.send_ctrl_c()
 """
 BOARD = f"""\
 import asyncio, micropython, os, sys, uctypes
