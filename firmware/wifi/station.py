@@ -261,6 +261,10 @@ class Station:
         # channels except the cluster's. (`channel % CHANNELS + 1` is the next one in that cycle.)
         # A probe begins near the start of a slot, so round to the nearest start.
         slot = (replica.cluster_clock.at(now_ms) + _SLOT_MS // 2) // _SLOT_MS
+        if not slot % 2 and self._other_channel == self._channel != channel:
+            # The router has answered the last probe. Back then, a relay node was away on its own.
+            report = (INSTEAD if now_ms < self._swept_ms else ELSEWHERE) + STATES * self._channel
+            replica.send_admin(replica.raft.leader, admin.ADMIN_WIFI_REPORT, report)
         leaves = self._may_leave_channel(now_ms) and slot % 2
         if not leaves and now_ms < self._swept_ms:
             return  # The useless access point would answer, and so interrupt the sweep.
@@ -331,12 +335,10 @@ class Station:
             self._until_ms = now_ms + _ADDRESS_MS
         elif channel:
             self.leave()
-            # The router is on another channel, so tell the leader. Then keep probing the router's
-            # channel, so that the report is repeated until the cluster moves.
+            # The router is on another channel. The next slot tells the leader, and the one after it
+            # probes that channel again, so that the report is repeated until the cluster moves.
             self._other_channel = channel
             self._misses = _HOME_PROBES  # Skip the initial probes on the cluster's channel.
-            report = (INSTEAD if now_ms < self._swept_ms else ELSEWHERE) + STATES * channel
-            replica.send_admin(replica.raft.leader, admin.ADMIN_WIFI_REPORT, report)
         elif now_ms >= self._until_ms:
             # The probe has timed out without an answer.
             self.leave()

@@ -177,6 +177,23 @@ def test_leader_hands_over_and_searches_if_only_it_is_in_range_of_the_router():
 
 
 @pytest.mark.costly
+def test_distant_node_reports_the_router_when_its_relay_node_is_back_from_its_own_probe():
+    world, wifi = world_with_gateway()
+    leader = world.leader()
+    far, _relay = (node_id for node_id in world.nodes if node_id != leader)
+    world.air.cut(world.nodes[leader].mac, world.nodes[far].mac)
+    world.air.cut(world.nodes[far].mac, world.nodes[leader].mac)
+    wifi.set_router(NO_ROUTER)
+    world.run(10_000)
+    assert world.leader() == leader
+
+    wifi.broker.out_of_range = set(world.nodes) - {far}
+    wifi.set_router(5)
+
+    assert world.run_until_true(lambda: home_channel(world) == 5, 15_000)
+
+
+@pytest.mark.costly
 def test_access_point_that_reaches_no_possible_gateway_does_not_keep_the_cluster():
     wifi = Wifi()
     settings = {"app_wifi": True, "gateway_nodes": [1, 2]}
