@@ -358,7 +358,7 @@ def _record_role(model: Model, node: NodeState, role: int, now_ms: int) -> None:
     elif role == PRE_CANDIDATE and before != CANDIDATE:
         text = f"{node.label} has no leader, and asks for pre-votes"
         model.add_event(now_ms, ELECTION, node.node_id, text, is_detail=True)
-    if before == LEADER and model.leaders.get(model.term) == node.node_id:
+    if before == LEADER and model.leaders.get(model.term or 0) == node.node_id:
         model.add_event(now_ms, ROLE, node.node_id, f"{node.label} steps down")
 
 
