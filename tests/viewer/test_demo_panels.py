@@ -113,6 +113,7 @@ def test_write_makes_one_event_and_escape_leaves_the_form(window, qtbot):
 
 
 @pytest.mark.costly
+@pytest.mark.needs("font")
 def test_titles_of_a_partition_stay_on_their_sides_in_a_small_window(window, qtbot):
     window.resize(800, 550)
     window.faults.inject("partition 1 2 / 3 4 5")

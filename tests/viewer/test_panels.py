@@ -65,6 +65,7 @@ def test_corrupt_preferences_are_ignored(open_window, cluster, load_preferences)
 
 
 @pytest.mark.costly
+@pytest.mark.needs("font")
 def test_click_on_a_log_entry_shows_its_frame(window, qtbot):
     submit(window, qtbot, "set", 2, 34)
     window.commands.by_name["details"].trigger()
