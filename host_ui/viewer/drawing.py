@@ -4,7 +4,8 @@ import math
 from functools import lru_cache
 
 from PyQt6.QtCore import QPointF, QRectF, QSizeF, Qt
-from PyQt6.QtGui import QColor, QFont, QFontMetricsF, QPainter, QPen
+from PyQt6.QtGui import QColor, QFont, QFontMetricsF, QPainter, QPaintEvent, QPen
+from PyQt6.QtWidgets import QWidget
 
 from raftnow.host_ui.viewer.theme import colour
 
@@ -13,6 +14,20 @@ RIGHT = Qt.AlignmentFlag.AlignRight | Qt.AlignmentFlag.AlignVCenter
 CENTRE = Qt.AlignmentFlag.AlignCenter
 _SHRINK_MAX = 0.75  # Text that does not fit shrinks to this share of its size, and is then elided.
 DOT_PITCH = 12
+
+
+class Canvas(QWidget):
+    """A widget that paints all of itself, with antialiasing."""
+
+    def paint(self, painter: QPainter) -> None:
+        """Paint the contents. Each subclass overrides this."""
+        raise NotImplementedError
+
+    def paintEvent(self, _event: QPaintEvent) -> None:
+        painter = QPainter(self)
+        painter.setRenderHint(QPainter.RenderHint.Antialiasing)
+        self.paint(painter)
+        painter.end()
 
 
 @lru_cache(maxsize=64)

@@ -3,17 +3,17 @@
 from collections.abc import Callable, Iterable
 
 from PyQt6.QtCore import QPointF, QRectF, QSize
-from PyQt6.QtGui import QAction, QPainter, QPaintEvent
-from PyQt6.QtWidgets import QFrame, QHBoxLayout, QMenu, QPushButton, QWidget
+from PyQt6.QtGui import QAction, QPainter
+from PyQt6.QtWidgets import QFrame, QHBoxLayout, QMenu, QPushButton
 
 from raftnow.host_ui.model.scene import Scene
 from raftnow.host_ui.viewer import theme
-from raftnow.host_ui.viewer.drawing import draw_circle, draw_text, text_width
+from raftnow.host_ui.viewer.drawing import Canvas, draw_circle, draw_text, text_width
 
 BACK = "Back to the cluster"
 
 
-class Headline(QWidget):
+class Headline(Canvas):
     """A coloured dot, who leads, and a summary that is shortened if it does not fit."""
 
     def __init__(self) -> None:
@@ -34,13 +34,7 @@ class Headline(QWidget):
     def minimumSizeHint(self) -> QSize:
         return QSize(160, 2 * self.fontMetrics().height())
 
-    def paintEvent(self, _event: QPaintEvent) -> None:
-        painter = QPainter(self)
-        self.paint(painter)
-        painter.end()
-
     def paint(self, painter: QPainter) -> None:
-        painter.setRenderHint(QPainter.RenderHint.Antialiasing)
         headline, summary, shade = self._texts
         px = self.fontInfo().pixelSize()
         draw_circle(painter, QPointF(px, self.height() / 2), 0.47 * px, shade)

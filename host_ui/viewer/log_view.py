@@ -4,8 +4,7 @@ from collections.abc import Collection, Iterator
 from typing import NamedTuple
 
 from PyQt6.QtCore import QPointF, QRectF, QSize, pyqtSignal
-from PyQt6.QtGui import QMouseEvent, QPainter, QPaintEvent
-from PyQt6.QtWidgets import QWidget
+from PyQt6.QtGui import QMouseEvent, QPainter
 
 from raftnow.host_ui.model.log_table import COMMITTED, STORED, SUPERSEDED, LogCell, log_table
 from raftnow.host_ui.model.model import Model
@@ -16,6 +15,7 @@ from raftnow.host_ui.viewer.drawing import (
     CENTRE,
     DOT_PITCH,
     RIGHT,
+    Canvas,
     draw_box,
     draw_count,
     draw_line,
@@ -39,7 +39,7 @@ class _Column(NamedTuple):
     cells: list[LogCell | None]
 
 
-class LogView(QWidget):
+class LogView(Canvas):
     """Shows as many entries as fit. Emits `chosen(index)` when the user clicks one.
 
     In a lesson, `shows` is `Lesson.shows`, and the cells grow to fill the panel.
@@ -154,13 +154,7 @@ class LogView(QWidget):
 
     # Painting.
 
-    def paintEvent(self, _event: QPaintEvent) -> None:
-        painter = QPainter(self)
-        self.paint(painter)
-        painter.end()
-
     def paint(self, painter: QPainter) -> None:
-        painter.setRenderHint(QPainter.RenderHint.Antialiasing)
         for row, (name, shade) in enumerate(self._heads):
             top = self._margin + row * self._row_height
             box = QRectF(theme.MARGIN, top, self._left - theme.MARGIN - 8, self._row_height - GAP)

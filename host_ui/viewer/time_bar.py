@@ -3,14 +3,15 @@
 from collections.abc import Iterator
 
 from PyQt6.QtCore import QPointF, QRectF, Qt
-from PyQt6.QtGui import QAction, QMouseEvent, QPainter, QPaintEvent
-from PyQt6.QtWidgets import QFrame, QHBoxLayout, QPushButton, QWidget
+from PyQt6.QtGui import QAction, QMouseEvent, QPainter
+from PyQt6.QtWidgets import QFrame, QHBoxLayout, QPushButton
 
 from raftnow.host_ui.model.output import clock_time
 from raftnow.host_ui.model.player import Player
 from raftnow.host_ui.model.style import term_colour
 from raftnow.host_ui.viewer import theme
 from raftnow.host_ui.viewer.drawing import (
+    Canvas,
     draw_box,
     draw_circle,
     draw_line,
@@ -26,7 +27,7 @@ ELECTION_WIDTH_MIN = 4
 LONGEST_SPEED_TEXT = "10× slower while timers run out"
 
 
-class Bar(QWidget):
+class Bar(Canvas):
     """The whole history of `player` from left to right. A click or a drag moves the playhead."""
 
     def __init__(self, player: Player) -> None:
@@ -60,9 +61,7 @@ class Bar(QWidget):
                 if role in (LEADER, CANDIDATE) and is_visible:
                     yield start_ms, min(end_ms, last_ms), node, role, term
 
-    def paintEvent(self, _event: QPaintEvent) -> None:
-        painter = QPainter(self)
-        painter.setRenderHint(QPainter.RenderHint.Antialiasing)
+    def paint(self, painter: QPainter) -> None:
         top = (self.height() - BAR_HEIGHT) / 2
         draw_box(painter, QRectF(INSET, top, self.width() - 2 * INSET, BAR_HEIGHT), 4, "field")
 
@@ -83,7 +82,6 @@ class Bar(QWidget):
         x = self._x_of(self._player.at_ms)
         draw_line(painter, QPointF(x, 4), QPointF(x, self.height() - 2), pen_of("text", 2))
         draw_circle(painter, QPointF(x, 4), 4, "text")
-        painter.end()
 
     def mousePressEvent(self, event: QMouseEvent) -> None:
         self._player.hold_at(self._ms_at(event.position().x()))

@@ -4,7 +4,6 @@ from typing import NamedTuple
 
 from PyQt6.QtCore import QLineF, QPointF, QRectF, QSizeF, Qt, pyqtSignal
 from PyQt6.QtGui import QMouseEvent, QPainter, QPaintEvent, QResizeEvent, QTransform
-from PyQt6.QtWidgets import QWidget
 
 from raftnow.host_ui.client.link import clock_ms
 from raftnow.host_ui.model.marks import Mark
@@ -15,6 +14,7 @@ from raftnow.host_ui.model.scene import Scene, scene_of
 from raftnow.host_ui.viewer import card, flights, theme, way
 from raftnow.host_ui.viewer.drawing import (
     CENTRE,
+    Canvas,
     centred,
     draw_box,
     draw_circle,
@@ -50,7 +50,7 @@ class _Click(NamedTuple):
     clock_ms: int
 
 
-class TopologyView(QWidget):
+class TopologyView(Canvas):
     """The nodes, the marks between them, and the way to this computer. Call `show_scene` often.
 
     Attributes:
@@ -190,13 +190,10 @@ class TopologyView(QWidget):
     # Painting.
 
     def paintEvent(self, _event: QPaintEvent) -> None:
-        painter = QPainter(self)
-        self.paint(painter)
-        painter.end()
+        super().paintEvent(_event)
         self.painted += 1
 
     def paint(self, painter: QPainter) -> None:
-        painter.setRenderHint(QPainter.RenderHint.Antialiasing)
         painter.fillRect(self.rect(), theme.colour("window"))
         placed = self.marks_in_flight()
         self._paint_links(painter)
