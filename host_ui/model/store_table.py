@@ -148,17 +148,18 @@ def _value_cell(model: Model, node: NodeState, key: Key, newest: Store, now_ms: 
     # The background highlights a value that has just changed, or that is out of date.
     is_fresh = key in node.changed_ms and now_ms - node.changed_ms[key] < FRESH_MS
     ground = "fresh" if is_fresh else "field"
-    # While a write spreads, it is no fault that some nodes have it before the others.
-    is_spreading = any(
-        now_ms - other.changed_ms.get(key, -SPREADS_MS) < SPREADS_MS
-        for other in model.nodes.values()
-    )
-    if not is_spreading and model.differs(node.node_id, key, newest):
+    if model.differs(node.node_id, key, newest) and not _is_spreading(model, key, now_ms):
         text = f"{text} (old)"
         ground = "differs"
         latest = value_text(newest.values.get(key))
         tip += f"; the newest store, after {newest.index}, has {latest}"
     return _cell(node, text, tip, ground)
+
+
+def _is_spreading(model: Model, key: Key, now_ms: float) -> bool:
+    """Return True just after a write, when it is no fault that only some nodes have it."""
+    changes_ms = (node.changed_ms.get(key, -SPREADS_MS) for node in model.nodes.values())
+    return any(now_ms - changed_ms < SPREADS_MS for changed_ms in changes_ms)
 
 
 def _cell(node: NodeState, text: str, tip: str, ground: str) -> Cell:
