@@ -15,12 +15,13 @@ from rigs.docs import screenshots
 
 IDLE_S = 20
 BUSY_S = 30
-WRITER = b"""
+# An app in which node 1 writes at a period, in seconds.
+COUNTER = b"""
 import asyncio
 async def main(cluster):
     while cluster.node.id == 1:
         asyncio.create_task(cluster.add("count", 1))
-        await asyncio.sleep(0.05)
+        await asyncio.sleep(%g)
     await asyncio.sleep(1e6)
 """
 
@@ -41,7 +42,7 @@ def measure(minutes: float) -> list[dict]:
 
         rows.append(_row("writes and elections", window, BUSY_S, click))
 
-    with screenshots.window_of(app={"app": WRITER}) as (_, window):
+    with screenshots.window_of(app={"app": COUNTER % 0.05}) as (_, window):
         rows.append(_row("20 writes a second", window, round(60 * minutes)))
     return rows
 

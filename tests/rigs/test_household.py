@@ -98,14 +98,17 @@ def test_status_that_omits_a_waiting_board_is_detected(monkeypatch):
     assert first_violation_in_slow_rotations()["property"] == "waiting boards"
 
 
+def first_violation(features):
+    results = (play_household(features, seed) for seed in range(1, 20))
+    return next(result["violation"] for result in results if not result["ok"])
+
+
 @pytest.mark.slow
 def test_node_that_never_tries_other_channels_is_detected(monkeypatch):
     # With this limit, a node never stops probing its home channel.
     monkeypatch.setitem(run.SHORT_TIMERS, station, {"_HOME_PROBES": 1 << 29})
-    results = (play_household("gateway,router", seed) for seed in range(1, 20))
 
-    violation = next(result["violation"] for result in results if not result["ok"])
-    assert "a change from the broker" in violation["facts"]
+    assert "a change from the broker" in first_violation("gateway,router")["facts"]
 
 
 @pytest.mark.slow
@@ -165,10 +168,8 @@ def test_status_that_hides_wrong_access_rules_is_detected(monkeypatch):
 @pytest.mark.slow
 def test_node_that_stays_with_a_useless_access_point_is_detected(monkeypatch):
     monkeypatch.setitem(run.SHORT_TIMERS, station, {"_PATIENCE_MS": 1 << 29})
-    results = (play_household("gateway,useless_access_point", seed) for seed in range(1, 20))
 
-    violation = next(result["violation"] for result in results if not result["ok"])
-    assert "a change from the broker" in violation["facts"]
+    assert "a change from the broker" in first_violation("gateway,useless_access_point")["facts"]
 
 
 @pytest.mark.slow

@@ -10,18 +10,10 @@ from raftnow.host_ui.model import marks
 from raftnow.host_ui.model.player import LOOKAHEAD_MS, Player
 from raftnow.host_ui.model.scene import CAMPAIGNS, GONE
 from raftnow.tools.demo.demo import Demo
+from rigs.bench.viewer_cost import COUNTER
 from tests.support.demo_cluster import DemoCluster
 from tests.viewer.causality import Spectator
 from tests.viewer.user import click, click_switch, column, event_words, fill, wait_until_calm
-
-COUNTER = """
-import asyncio
-async def main(cluster):
-    while cluster.node.id == 1:
-        asyncio.create_task(cluster.add("count", 1))
-        await asyncio.sleep(%s)
-    await asyncio.sleep(1e6)
-"""
 
 
 @pytest.fixture
@@ -181,7 +173,7 @@ def test_write_takes_three_seconds_at_most_and_an_election_six(open_demo, qtbot)
 @pytest.mark.parametrize("period_s", [1, 0.05])
 @pytest.mark.slow
 def test_steady_writes_make_the_links_glow_but_an_election_is_shown(open_demo, qtbot, period_s):
-    demo, window = open_demo(app={"app": (COUNTER % period_s).encode()})
+    demo, window = open_demo(app={"app": COUNTER % period_s})
     qtbot.wait(12_000)
 
     glows = []
