@@ -738,7 +738,7 @@ class BrokerConnection:
     def _parse(self, name: str, text: str | None) -> tuple[bytes, bool]:
         """Return (the store's command that sets a key to `text`, whether the key is a slider).
 
-        `name` is the key, escaped. Raises ValueError with a text for the user.
+        `name` is the key, escaped. Raises ValueError with a message for the user.
         """
         if text is None:  # `_on_message` has found the command invalid.
             template = "a key has at most %d bytes, and a value %d, in UTF-8"

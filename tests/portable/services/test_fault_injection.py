@@ -65,7 +65,7 @@ def test_a_client_can_heal_a_mute_and_deaf_node():
     assert testbed.inject(node_id, HEAL) == ACCEPTED
     assert testbed.poll(node_id, request=5)
 
-    # `amount` is a percentage, which is compared with a random number. Here, that number is fixed.
+    # The percentage is compared with a random number, which is fixed here.
     draw = testbed[node_id].random_below(100)
     assert testbed.inject(node_id, MUTE, amount=draw, lasts_s=600) == ACCEPTED
     assert count_frames(testbed, node_id, ms=500) > 0
