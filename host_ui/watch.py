@@ -6,12 +6,12 @@ import sys
 import time
 from collections.abc import Callable, Iterator
 
-from raftnow.host_ui.client.cluster_config import ClusterConfig
-from raftnow.host_ui.client.printing import echo, printable
-from raftnow.host_ui.model.alarms import PROPERTIES
-from raftnow.host_ui.model.events import Event
-from raftnow.host_ui.model.timeline import History
-from raftnow.host_ui.model.watch import POLL_S, Watch
+from raftnow.host_ui.client.config.cluster_config import ClusterConfig
+from raftnow.host_ui.client.text.printing import echo, printable
+from raftnow.host_ui.model.history.timeline import History
+from raftnow.host_ui.model.history.watch import POLL_S, Watch
+from raftnow.host_ui.model.state.alarms import PROPERTIES
+from raftnow.host_ui.model.state.events import Event
 
 
 def format_event(event: Event, since_ms: int, label: Callable[[int], str]) -> str:

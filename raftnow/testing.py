@@ -27,10 +27,10 @@ from raftnow.firmware.services.expiry import with_ttl
 from raftnow.firmware.services.time_of_day import check_unix_time
 from raftnow.firmware.store.kvstore import delete_command, set_command
 from raftnow.firmware.store.results import FULL, RESULT_TEXTS
-from raftnow.host_ui.client.cluster_config import check_names, check_size
-from raftnow.host_ui.client.printing import echo
-from raftnow.host_ui.client.time_of_day import encode_zone, zone_named
-from raftnow.host_ui.model.node_state import WEARS_OUT, WEARS_OUT_ADVICE, YEARS_LOW
+from raftnow.host_ui.client.config.cluster_config import check_names, check_size
+from raftnow.host_ui.client.config.time_of_day import encode_zone, zone_named
+from raftnow.host_ui.client.text.printing import echo
+from raftnow.host_ui.model.state.node_state import WEARS_OUT, WEARS_OUT_ADVICE, YEARS_LOW
 from raftnow.raft.membership import VOTERS_MAX
 from raftnow.raft.message import COMMITTED
 from raftnow.tools.app.budget import WARNING, Footprint

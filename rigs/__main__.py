@@ -8,7 +8,7 @@ from typing import Annotated, NoReturn
 import typer
 
 from raftnow.host_ui.client.errors import UserError
-from raftnow.host_ui.client.printing import echo
+from raftnow.host_ui.client.text.printing import echo
 from raftnow.tools.cli.common import fail, has_screen, progress
 
 group = typer.Typer(
@@ -244,7 +244,7 @@ def home_assistant(
 @group.command()
 def regen() -> None:
     """Update the generated parts of docs/, the scenarios' output, subset.txt and palette.css."""
-    from raftnow.host_ui.model import style
+    from raftnow.host_ui.model.presentation import style
     from raftnow.tools.app import subset
     from raftnow.tools.build import ROOT
     from raftnow.tools.sim.scenario import scenario

@@ -6,10 +6,10 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 
 from raftnow.firmware.api.errors import Unavailable
-from raftnow.host_ui.client.cluster_config import PATH, ClusterConfig
-from raftnow.host_ui.client.connection import Connection
+from raftnow.host_ui.client.config.cluster_config import PATH, ClusterConfig
+from raftnow.host_ui.client.connection.connection import Connection
+from raftnow.host_ui.client.connection.link import Link
 from raftnow.host_ui.client.errors import UserError
-from raftnow.host_ui.client.link import Link
 from raftnow.tools.demo.running_demo import CLUSTER_FILE, is_running
 
 

@@ -8,12 +8,12 @@ from typing import Any
 from PyQt6.QtCore import QTimer
 from PyQt6.QtWidgets import QApplication
 
-from raftnow.host_ui.client.cluster_config import ClusterConfig
-from raftnow.host_ui.client.link import Link
-from raftnow.host_ui.model.recording import Recording
-from raftnow.host_ui.model.timeline import History, Replay
-from raftnow.host_ui.viewer.preferences import Preferences
-from raftnow.host_ui.viewer.qt import application, not_null
+from raftnow.host_ui.client.config.cluster_config import ClusterConfig
+from raftnow.host_ui.client.connection.link import Link
+from raftnow.host_ui.model.history.recording import Recording
+from raftnow.host_ui.model.history.timeline import History, Replay
+from raftnow.host_ui.viewer.widgets.preferences import Preferences
+from raftnow.host_ui.viewer.widgets.qt import application, not_null
 from raftnow.host_ui.viewer.window import Window
 
 TIMER_MAX_MS = 2**31 - 1  # Qt's limit

@@ -31,35 +31,35 @@ from PyQt6.QtWidgets import (
     QWidget,
 )
 
-from raftnow.host_ui.client.link import Link, clock_ms
-from raftnow.host_ui.model.lessons import LESSONS, Named
-from raftnow.host_ui.model.model import Model
-from raftnow.host_ui.model.player import Player
-from raftnow.host_ui.model.recording import Recording, RecordingError
-from raftnow.host_ui.model.scene import Scene, scene_of
-from raftnow.host_ui.model.timeline import History, Replay
-from raftnow.host_ui.viewer import theme
-from raftnow.host_ui.viewer.actions import Actions
-from raftnow.host_ui.viewer.app_drop import AppDrop
-from raftnow.host_ui.viewer.appearance import Appearance
-from raftnow.host_ui.viewer.banner import Banner
-from raftnow.host_ui.viewer.cluster_controls import ClusterControls
-from raftnow.host_ui.viewer.demo_panels import DemoBanner
-from raftnow.host_ui.viewer.faults import FaultBanner
-from raftnow.host_ui.viewer.feed import Feed
-from raftnow.host_ui.viewer.header import Header
-from raftnow.host_ui.viewer.invariants import InvariantBanner
-from raftnow.host_ui.viewer.keys import FILE, HELP, TIME, VIEW, Row, help_text
-from raftnow.host_ui.viewer.lesson_banner import LessonBanner
-from raftnow.host_ui.viewer.messages import Messages
-from raftnow.host_ui.viewer.navigation import Navigation
-from raftnow.host_ui.viewer.panels import Panels
-from raftnow.host_ui.viewer.preferences import Preferences
-from raftnow.host_ui.viewer.qt import not_null
-from raftnow.host_ui.viewer.recordings import ask_to_open, ask_to_save
-from raftnow.host_ui.viewer.sections import Scroller, column
-from raftnow.host_ui.viewer.time_bar import TimeBar
-from raftnow.host_ui.viewer.topology import TopologyView
+from raftnow.host_ui.client.connection.link import Link, clock_ms
+from raftnow.host_ui.model.history.recording import Recording, RecordingError
+from raftnow.host_ui.model.history.timeline import History, Replay
+from raftnow.host_ui.model.presentation.lessons import LESSONS, Named
+from raftnow.host_ui.model.presentation.player import Player
+from raftnow.host_ui.model.presentation.scene import Scene, scene_of
+from raftnow.host_ui.model.state.model import Model
+from raftnow.host_ui.viewer.controls.cluster_controls import ClusterControls
+from raftnow.host_ui.viewer.controls.demo_panels import DemoBanner
+from raftnow.host_ui.viewer.controls.faults import FaultBanner
+from raftnow.host_ui.viewer.controls.header import Header
+from raftnow.host_ui.viewer.controls.invariants import InvariantBanner
+from raftnow.host_ui.viewer.controls.lesson_banner import LessonBanner
+from raftnow.host_ui.viewer.controls.navigation import Navigation
+from raftnow.host_ui.viewer.controls.time_bar import TimeBar
+from raftnow.host_ui.viewer.panels.panels import Panels
+from raftnow.host_ui.viewer.source.app_drop import AppDrop
+from raftnow.host_ui.viewer.source.feed import Feed
+from raftnow.host_ui.viewer.source.recordings import ask_to_open, ask_to_save
+from raftnow.host_ui.viewer.stage.topology import TopologyView
+from raftnow.host_ui.viewer.widgets import theme
+from raftnow.host_ui.viewer.widgets.actions import Actions
+from raftnow.host_ui.viewer.widgets.appearance import Appearance
+from raftnow.host_ui.viewer.widgets.banner import Banner
+from raftnow.host_ui.viewer.widgets.keys import FILE, HELP, TIME, VIEW, Row, help_text
+from raftnow.host_ui.viewer.widgets.messages import Messages
+from raftnow.host_ui.viewer.widgets.preferences import Preferences
+from raftnow.host_ui.viewer.widgets.qt import not_null
+from raftnow.host_ui.viewer.widgets.sections import Scroller, column
 
 FRAME_MS = 25
 TEXT_MS = 100  # While nothing happens, the panels are updated at this interval.

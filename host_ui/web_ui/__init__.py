@@ -4,7 +4,7 @@
 
     index.html, page.css   markup and styles; the colours are in palette.css, which is generated
     page.js                entry point: renders view states and sends commands
-    topology.js            the topology view, which renders a host_ui.model.scene.Scene
+    topology.js            the topology view, which renders a host_ui.model.presentation.scene.Scene
     card.js                a node's card in the topology view, with its lamps and buttons
     apps.js                the examples and the app's output
     editor.js              the code editor, CodeMirror

@@ -1,4 +1,4 @@
-// The card of a node in the topology view. It renders a host_ui.model.scene.SceneNode, with the parts that are
+// The card of a node in the topology view. It renders a host_ui.model.presentation.scene.SceneNode, with the parts that are
 // attached to a simulated node: lamps, buttons, sliders and displays.
 
 import { cssColour, make, set } from "./dom.js";

@@ -2,19 +2,18 @@
 
 from collections.abc import Callable, Collection
 
-from raftnow.host_ui.client.faults import FaultError, parse
-from raftnow.host_ui.client.link import Link, clock_ms
-from raftnow.host_ui.client.requests import DONE, Command
-from raftnow.host_ui.client.simulation_control import SimulationControl
-from raftnow.host_ui.client.store_text import editable_text, read_key
-from raftnow.host_ui.model.events import Event
-from raftnow.host_ui.model.lessons import LESSONS, Lesson
-from raftnow.host_ui.model.log_table import log_table
-from raftnow.host_ui.model.model import Model
-from raftnow.host_ui.model.node_actions import NodeActions, is_news
-from raftnow.host_ui.model.output import clock_time
-from raftnow.host_ui.model.player import Player
-from raftnow.host_ui.model.scene import (
+from raftnow.host_ui.client.connection.link import Link, clock_ms
+from raftnow.host_ui.client.operations.faults import FaultError, parse
+from raftnow.host_ui.client.operations.simulation_control import SimulationControl
+from raftnow.host_ui.client.protocol.requests import DONE, Command
+from raftnow.host_ui.client.text.store_text import editable_text, read_key
+from raftnow.host_ui.model.history.node_actions import NodeActions, is_news
+from raftnow.host_ui.model.history.output import clock_time
+from raftnow.host_ui.model.history.timeline import History, Live
+from raftnow.host_ui.model.presentation.lessons import LESSONS, Lesson
+from raftnow.host_ui.model.presentation.log_table import log_table
+from raftnow.host_ui.model.presentation.player import Player
+from raftnow.host_ui.model.presentation.scene import (
     Flight,
     Scene,
     SceneNode,
@@ -25,10 +24,11 @@ from raftnow.host_ui.model.scene import (
     ring,
     scene_of,
 )
-from raftnow.host_ui.model.store_table import node_heads, store_table
-from raftnow.host_ui.model.style import EVENT_COLOURS, SUBTITLES
-from raftnow.host_ui.model.timeline import History, Live
-from raftnow.host_ui.model.typed_write import write
+from raftnow.host_ui.model.presentation.store_table import node_heads, store_table
+from raftnow.host_ui.model.presentation.style import EVENT_COLOURS, SUBTITLES
+from raftnow.host_ui.model.presentation.typed_write import write
+from raftnow.host_ui.model.state.events import Event
+from raftnow.host_ui.model.state.model import Model
 from raftnow.raft.message import FIRST_CLIENT_ID
 
 EVENTS_MAX = 60  # in one view state

@@ -1,4 +1,4 @@
-// The topology view, which renders a host_ui.model.scene.Scene more plainly than the desktop viewer. Each node is a card
+// The topology view, which renders a host_ui.model.presentation.scene.Scene more plainly than the desktop viewer. Each node is a card
 // (card.js) that holds all its labels and controls, so that the space between the cards is free for marks.
 // A mark is the label of a radio frame, and travels from the sender's card to the receiver's.
 //

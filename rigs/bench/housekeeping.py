@@ -8,7 +8,7 @@ from statistics import median
 from raftnow.firmware.api.lock import default_ttl_ms
 from raftnow.firmware.node.admin import ADMIN_RUN
 from raftnow.firmware.store.kvstore import set_command
-from raftnow.host_ui.client.push import Push
+from raftnow.host_ui.client.operations.push import Push
 from raftnow.raft.message import COMMITTED
 from raftnow.tools.app.packing import pack
 from raftnow.tools.sim.node import SimulatedNode

@@ -11,7 +11,7 @@ import griffe
 import raftnow
 from raftnow import testing
 from raftnow.firmware.api.store import StoreApi
-from raftnow.host_ui.client.connection import Connection, Member
+from raftnow.host_ui.client.connection.connection import Connection, Member
 from rigs.docs.markup import link_documents
 
 _LINE_MAX = 88

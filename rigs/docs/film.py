@@ -6,7 +6,7 @@ import pathlib
 
 from PIL import Image, ImageQt
 
-from raftnow.host_ui.viewer import qt, theme
+from raftnow.host_ui.viewer.widgets import qt, theme
 from rigs.docs import screenshots
 from rigs.docs.screenshots import a_follower, click, open_sessions, pause, press_button
 

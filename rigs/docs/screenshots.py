@@ -10,12 +10,12 @@ from PyQt6.QtCore import QPointF, Qt
 from PyQt6.QtTest import QTest
 from PyQt6.QtWidgets import QApplication
 
+from raftnow.host_ui.client.connection.link import Link
 from raftnow.host_ui.client.errors import UserError
-from raftnow.host_ui.client.link import Link
-from raftnow.host_ui.model import marks
-from raftnow.host_ui.model.examples import FIRST
-from raftnow.host_ui.model.player import LOOKAHEAD_MS
-from raftnow.host_ui.viewer import qt, theme
+from raftnow.host_ui.model.history import marks
+from raftnow.host_ui.model.presentation.examples import FIRST
+from raftnow.host_ui.model.presentation.player import LOOKAHEAD_MS
+from raftnow.host_ui.viewer.widgets import qt, theme
 from raftnow.host_ui.viewer.window import Window
 from raftnow.tools.build import DATA, ROOT
 from raftnow.tools.demo.demo import Demo

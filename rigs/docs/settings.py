@@ -11,8 +11,8 @@ from raftnow.firmware import config
 from raftnow.firmware.config import collector as collector_config
 from raftnow.firmware.config import gateway
 from raftnow.firmware.config import values as config_values
-from raftnow.host_ui.client import cluster_schema as schema
-from raftnow.host_ui.client.cluster_config import BoardEntry, ClusterConfig
+from raftnow.host_ui.client.config import cluster_schema as schema
+from raftnow.host_ui.client.config.cluster_config import BoardEntry, ClusterConfig
 from raftnow.raft.settings import Settings
 from rigs.docs.markup import table
 

@@ -8,10 +8,10 @@ from pathlib import Path
 
 from raftnow.firmware.board import led, usb_tap
 from raftnow.firmware.store.kvstore import BYTES_MAX
-from raftnow.host_ui.client import entities
-from raftnow.host_ui.client.cluster_config import NODES_MAX
+from raftnow.host_ui.client.config import entities
+from raftnow.host_ui.client.config.cluster_config import NODES_MAX
 from raftnow.host_ui.client.errors import UserError
-from raftnow.host_ui.model.lessons import LESSONS
+from raftnow.host_ui.model.presentation.lessons import LESSONS
 from raftnow.tools.app import chips, packing
 from raftnow.tools.build import ROOT
 from raftnow.tools.image import images

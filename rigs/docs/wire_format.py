@@ -6,7 +6,7 @@ from types import ModuleType
 from raftnow.collector import protocol
 from raftnow.firmware import auth
 from raftnow.firmware.store import encoding, kvstore
-from raftnow.host_ui.client import admin_names, names
+from raftnow.host_ui.client.text import admin_names, names
 from raftnow.raft import sessions, wire
 from raftnow.raft.message import APPEND, EVERYONE, FENCED, SESSION_COMMAND, Message
 from rigs.docs.markup import table

@@ -22,8 +22,8 @@ from raftnow.firmware.node.admin import LOGS
 from raftnow.firmware.node.relay import COPY
 from raftnow.firmware.store.encoding import LOCK
 from raftnow.firmware.store.kvstore import delete_command, set_command
-from raftnow.host_ui.client.entities import expand
-from raftnow.host_ui.client.logs import ROUND_MS
+from raftnow.host_ui.client.config.entities import expand
+from raftnow.host_ui.client.operations.logs import ROUND_MS
 from raftnow.raft import message as codes
 from raftnow.raft.core import Raft
 from raftnow.raft.sessions import SESSIONS_MAX, client_name, commands_entry

@@ -9,7 +9,7 @@ import pathlib
 from collections.abc import Callable, Sequence
 
 from raftnow.firmware.board.usb_tap import TAP_BYTES
-from raftnow.host_ui.client.entities import expand
+from raftnow.host_ui.client.config.entities import expand
 from raftnow.host_ui.client.errors import UserError
 from raftnow.tools.app import chips
 from raftnow.tools.build import ROOT

@@ -23,7 +23,7 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Any, Self
 
-from raftnow.host_ui.client.node_settings import json_for_board
+from raftnow.host_ui.client.config.node_settings import json_for_board
 from rigs import clock
 from rigs.interpreter import library
 from rigs.virtual import image, process

@@ -14,7 +14,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from raftnow.host_ui.client.node_settings import json_for_board
+from raftnow.host_ui.client.config.node_settings import json_for_board
 from rigs.clock import NEVER, Clock
 from rigs.interpreter import library
 from rigs.virtual import image

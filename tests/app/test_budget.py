@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from raftnow.host_ui.client.cluster_config import BoardEntry, ClusterConfig
+from raftnow.host_ui.client.config.cluster_config import BoardEntry, ClusterConfig
 from raftnow.testing import Simulation
 from raftnow.tools.app import chips, packing
 from raftnow.tools.app.budget import Footprint, Target

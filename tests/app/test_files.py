@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from raftnow.host_ui.client.cluster_config import ClusterConfig
+from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.host_ui.client.errors import UserError
 from raftnow.testing import Simulation
 from raftnow.tools.app import packing

@@ -20,8 +20,8 @@ from raftnow.firmware.config import Config
 from raftnow.firmware.flash import nvs
 from raftnow.firmware.flash.records import APP_FOLDER
 from raftnow.firmware.node.admin import MEMBERS
-from raftnow.host_ui.client.cluster_config import BoardEntry, ClusterConfig, ClusterError
-from raftnow.host_ui.client.link import Link
+from raftnow.host_ui.client.config.cluster_config import BoardEntry, ClusterConfig, ClusterError
+from raftnow.host_ui.client.connection.link import Link
 from raftnow.host_ui.client.usb import ports
 from raftnow.host_ui.client.usb.ports import Port
 from raftnow.raft.message import LEARNER, VOTER

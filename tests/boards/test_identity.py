@@ -2,7 +2,7 @@
 
 import pytest
 
-from raftnow.host_ui.client.chip_id import chip_of
+from raftnow.host_ui.client.config.chip_id import chip_of
 from raftnow.tools.boards import provision
 from raftnow.tools.boards.serial import SerialBoard
 from raftnow.tools.build import modules, start_files

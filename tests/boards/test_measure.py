@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from raftnow.host_ui.client.link import Link
+from raftnow.host_ui.client.connection.link import Link
 from raftnow.host_ui.client.usb.ports import Port
 from raftnow.tools.boards import measure
 from raftnow.tools.boards.serial import BoardError, SerialBoard

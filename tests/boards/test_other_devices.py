@@ -4,7 +4,7 @@ import time
 
 import pytest
 
-from raftnow.host_ui.client.cluster_config import ClusterConfig
+from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from rigs.virtual.boards import VirtualBoards
 from tests.boards.flash_bench import Bench
 from tests.boards.usb_boards import NeedsBootButton, UsbBoard, WithoutAutoReset

@@ -7,8 +7,8 @@ from dataclasses import replace
 import pytest
 
 from raftnow.firmware.node.admin import APP_STATUS
-from raftnow.host_ui.client.cluster_config import ClusterConfig
-from raftnow.host_ui.client.link import Link, LinkError
+from raftnow.host_ui.client.config.cluster_config import ClusterConfig
+from raftnow.host_ui.client.connection.link import Link, LinkError
 from raftnow.tools.boards.reporter import ConsoleReporter
 from raftnow.tools.boards.serial import SerialBoard
 from rigs.clock import Thread

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from raftnow.host_ui.client.cluster_config import ClusterConfig
+from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.tools.boards import serial
 from raftnow.tools.boards.serial import BoardError, SerialBoard
 from raftnow.tools.build import ROOT, modules, start_files

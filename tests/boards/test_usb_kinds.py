@@ -7,8 +7,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from raftnow.host_ui.client.cluster_config import ClusterConfig
-from raftnow.host_ui.client.link import Link
+from raftnow.host_ui.client.config.cluster_config import ClusterConfig
+from raftnow.host_ui.client.connection.link import Link
 from raftnow.host_ui.client.usb import ports
 from raftnow.tools.boards import provision
 from raftnow.tools.boards.serial import SerialBoard

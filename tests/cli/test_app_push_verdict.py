@@ -5,8 +5,8 @@ from types import SimpleNamespace
 import pytest
 import typer
 
-from raftnow.host_ui.client.app_status import AppStatus
-from raftnow.host_ui.client.requests import DONE, Reading
+from raftnow.host_ui.client.protocol.requests import DONE, Reading
+from raftnow.host_ui.client.status.app_status import AppStatus
 from raftnow.raft.message import LEARNER, LINEARIZABLE, VOTER
 from raftnow.tools.cli import apps
 

@@ -2,12 +2,12 @@
 
 import pytest
 
-from raftnow.host_ui.client.cluster_config import BoardEntry, ClusterConfig, ClusterError
-from raftnow.host_ui.client.link import Link
-from raftnow.host_ui.model import observe
-from raftnow.host_ui.model.model import Model
-from raftnow.host_ui.model.player import Moment
-from raftnow.host_ui.model.scene import scene_of
+from raftnow.host_ui.client.config.cluster_config import BoardEntry, ClusterConfig, ClusterError
+from raftnow.host_ui.client.connection.link import Link
+from raftnow.host_ui.model.presentation.player import Moment
+from raftnow.host_ui.model.presentation.scene import scene_of
+from raftnow.host_ui.model.state import observe
+from raftnow.host_ui.model.state.model import Model
 from raftnow.tools.cluster import radio, status
 from tests.support.cli import output_of
 from tests.support.demo_cluster import DemoCluster

@@ -5,9 +5,9 @@ import sys
 
 import pytest
 
-from raftnow.host_ui.client.link import Link
-from raftnow.host_ui.client.simulation_control import SimulationControl
-from raftnow.host_ui.model.watch import Watch
+from raftnow.host_ui.client.connection.link import Link
+from raftnow.host_ui.client.operations.simulation_control import SimulationControl
+from raftnow.host_ui.model.history.watch import Watch
 from raftnow.tools.build import ROOT
 from raftnow.tools.demo.demo import Demo
 from tests.harness.waiting import REAL_WAIT_S, wait_until

@@ -7,7 +7,7 @@ from raftnow.firmware.auth import FrameSealer, cluster_hash
 from raftnow.firmware.frame_types import HELLO, POLL, STATUS, Codec
 from raftnow.firmware.node.peers import echo
 from raftnow.firmware.store import pages
-from raftnow.host_ui.client.client import Client
+from raftnow.host_ui.client.protocol.client import Client
 from raftnow.raft.message import Message
 from raftnow.raft.wire import FRAME_MAX, TAG_SIZE
 from tests.portable.network import make_message, store_with

@@ -12,10 +12,10 @@ from raftnow.firmware.frame_types import ADMIN_REQUEST, APP_CHUNK, CHUNK_REQUEST
 from raftnow.firmware.node import metadata
 from raftnow.firmware.node.admin import ADMIN_RUN, APP_STATUS
 from raftnow.firmware.store.kvstore import set_command
-from raftnow.host_ui.client.app_status import AppStatus
-from raftnow.host_ui.client.client import Client
-from raftnow.host_ui.client.push import Push
-from raftnow.host_ui.client.requests import DONE
+from raftnow.host_ui.client.operations.push import Push
+from raftnow.host_ui.client.protocol.client import Client
+from raftnow.host_ui.client.protocol.requests import DONE
+from raftnow.host_ui.client.status.app_status import AppStatus
 from raftnow.raft.message import COMMITTED, STALE
 from raftnow.raft.wire import TAG_SIZE, TYPE_AT
 from raftnow.tools.sim.hardware.memory_storage import MemoryFiles

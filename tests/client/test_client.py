@@ -12,10 +12,10 @@ from raftnow.firmware.node.admin import ADMIN_TRANSFER, STORE
 from raftnow.firmware.node.airtime import airtime_us
 from raftnow.firmware.node.peers import find_echo
 from raftnow.firmware.store.kvstore import add_command, set_command
-from raftnow.host_ui.client import requests
-from raftnow.host_ui.client.commands import RESEND_MS
-from raftnow.host_ui.client.names import LAST_CLIENT_ID
-from raftnow.host_ui.client.reads import TURNS
+from raftnow.host_ui.client.protocol import requests
+from raftnow.host_ui.client.protocol.commands import RESEND_MS
+from raftnow.host_ui.client.protocol.reads import TURNS
+from raftnow.host_ui.client.text.names import LAST_CLIENT_ID
 from raftnow.raft.message import (
     ACCEPTED,
     ACK,

@@ -11,7 +11,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from raftnow.firmware.config import Config
-from raftnow.host_ui.client.cluster_config import ClusterConfig, ClusterError
+from raftnow.host_ui.client.config.cluster_config import ClusterConfig, ClusterError
 
 SECRET = "5e" * 32
 VALID = {

@@ -6,8 +6,8 @@ import tomllib
 import pytest
 
 from raftnow.firmware.store.kvstore import AS_EPHEMERAL
-from raftnow.host_ui.client.cluster_config import BoardEntry, ClusterConfig, ClusterError
-from raftnow.host_ui.client.entities import COMPONENTS, contract, decode_entry, expand
+from raftnow.host_ui.client.config.cluster_config import BoardEntry, ClusterConfig, ClusterError
+from raftnow.host_ui.client.config.entities import COMPONENTS, contract, decode_entry, expand
 from tests.firmware.home_assistant import entry_per_component
 from tests.portable.gateway_home import BASE, Home, expire
 

@@ -5,8 +5,8 @@ import random
 
 import pytest
 
-from raftnow.host_ui.client.faults import KINDS, Fault, FaultError, FaultInjector, parse
-from raftnow.host_ui.client.link import Link
+from raftnow.host_ui.client.connection.link import Link
+from raftnow.host_ui.client.operations.faults import KINDS, Fault, FaultError, FaultInjector, parse
 from rigs.clock import run_python
 from rigs.virtual.cluster import VirtualCluster
 from tests.harness.waiting import WAIT_S
@@ -164,9 +164,9 @@ def test_heal_works_when_all_nodes_are_silent(words):
 # A client that injects a fault and is killed immediately afterwards.
 DYING_CLIENT = """
 import os, signal, sys
-from raftnow.host_ui.client.cluster_config import ClusterConfig
-from raftnow.host_ui.client.faults import FaultInjector, parse
-from raftnow.host_ui.client.link import Link, clock_ms
+from raftnow.host_ui.client.config.cluster_config import ClusterConfig
+from raftnow.host_ui.client.operations.faults import FaultInjector, parse
+from raftnow.host_ui.client.connection.link import Link, clock_ms
 with Link.to(ClusterConfig.load(sys.argv[1])) as link:
     link.wait_leader(10)
     commands = FaultInjector(link.client).do(parse(sys.argv[2]), clock_ms())

@@ -6,7 +6,7 @@ import tomllib
 import pytest
 
 from raftnow.firmware.config import Config
-from raftnow.host_ui.client.cluster_config import BoardEntry, ClusterConfig, ClusterError
+from raftnow.host_ui.client.config.cluster_config import BoardEntry, ClusterConfig, ClusterError
 
 STATE = f"""\
 [state]

@@ -13,8 +13,8 @@ from raftnow.firmware.wifi.gateway_appointer import (
     UNKNOWN_NAME,
 )
 from raftnow.firmware.wifi.mqtt import DENIED
-from raftnow.host_ui.client import gateway_status
-from raftnow.host_ui.client.cluster_config import ClusterConfig
+from raftnow.host_ui.client.config.cluster_config import ClusterConfig
+from raftnow.host_ui.client.status import gateway_status
 
 NODE = 3
 CHANNEL = 6

@@ -6,7 +6,7 @@ import pytest
 
 import raftnow
 from raftnow.firmware.store.kvstore import set_command
-from raftnow.host_ui.model.watch import Watch
+from raftnow.host_ui.model.history.watch import Watch
 from raftnow.tools.sim.environment import OUTSIDER
 from raftnow.tools.sim.node import mac_of
 from tests.support.cli import run_cli

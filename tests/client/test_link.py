@@ -9,10 +9,11 @@ import pytest
 
 from raftnow.firmware.node.admin import ADMIN_REMOVE
 from raftnow.firmware.store.kvstore import add_command, cas_command
-from raftnow.host_ui.client import admin, requests
-from raftnow.host_ui.client import link as link_module
-from raftnow.host_ui.client.client import ReceivedFrame
-from raftnow.host_ui.client.link import Link, LinkError
+from raftnow.host_ui.client.connection import link as link_module
+from raftnow.host_ui.client.connection.link import Link, LinkError
+from raftnow.host_ui.client.operations import admin
+from raftnow.host_ui.client.protocol import requests
+from raftnow.host_ui.client.protocol.client import ReceivedFrame
 from tests.harness.waiting import WAIT_S
 from tests.support.demo_cluster import is_forward
 

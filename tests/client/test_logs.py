@@ -8,7 +8,7 @@ import pytest
 from raftnow.firmware.board import crashes
 from raftnow.firmware.frame_types import STATUS
 from raftnow.firmware.node.admin import LOGS
-from raftnow.host_ui.client import logs
+from raftnow.host_ui.client.operations import logs
 from raftnow.tools.sim.board.app_node import AppNode, Output
 from raftnow.tools.sim.world import World
 from rigs.bench.viewer import POLL_US, Viewer

@@ -15,11 +15,16 @@ from raftnow.firmware.store.kvstore import (
     update_command,
 )
 from raftnow.firmware.store.results import FULL
-from raftnow.host_ui.client.client import COMMAND_TIMEOUT_MS
-from raftnow.host_ui.client.mirror import key_range
-from raftnow.host_ui.client.reads import RESEND_MS
-from raftnow.host_ui.client.requests import DONE
-from raftnow.host_ui.client.store_text import contents, ephemeral_owners, lock_holders, store_of
+from raftnow.host_ui.client.protocol.client import COMMAND_TIMEOUT_MS
+from raftnow.host_ui.client.protocol.mirror import key_range
+from raftnow.host_ui.client.protocol.reads import RESEND_MS
+from raftnow.host_ui.client.protocol.requests import DONE
+from raftnow.host_ui.client.text.store_text import (
+    contents,
+    ephemeral_owners,
+    lock_holders,
+    store_of,
+)
 from raftnow.raft.message import ACK, COMMITTED, LINEARIZABLE, STALE
 from raftnow.tools.cluster import backup
 from tests.client.fake_node import FakeNode, make_client, poll_in, sent

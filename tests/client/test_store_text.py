@@ -5,7 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from raftnow.firmware.store.kvstore import add_command, set_command, update_command
-from raftnow.host_ui.client.store_text import (
+from raftnow.host_ui.client.text.store_text import (
     CHANGES,
     change_text,
     command_text,

@@ -10,8 +10,8 @@ import pytest
 
 from raftnow.firmware.config import Config
 from raftnow.firmware.services.time_of_day import END_S, FIRST_S, TimeOfDay
-from raftnow.host_ui.client.cluster_config import ClusterConfig, ClusterError
-from raftnow.host_ui.client.time_of_day import encode_zone, host_zone_name
+from raftnow.host_ui.client.config.cluster_config import ClusterConfig, ClusterError
+from raftnow.host_ui.client.config.time_of_day import encode_zone, host_zone_name
 
 # These zones include unusual cases: the southern hemisphere, offsets that are not whole hours,
 # a daylight saving shift of 30 minutes, and clock changes for Ramadan.

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from raftnow.firmware.node.admin import GATEWAY_STATUS
-from raftnow.host_ui.client.link import Link
+from raftnow.host_ui.client.connection.link import Link
 from raftnow.tools.cluster import status
 from tests.support.demo_cluster import DemoCluster
 

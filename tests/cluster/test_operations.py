@@ -13,11 +13,11 @@ from raftnow.firmware.flash import nvs
 from raftnow.firmware.node.admin import MEMBERS
 from raftnow.firmware.store.kvstore import KeyValueStore, set_command
 from raftnow.firmware.wifi import station
-from raftnow.host_ui.client.cluster_config import BoardEntry, ClusterConfig
+from raftnow.host_ui.client.config.cluster_config import BoardEntry, ClusterConfig
+from raftnow.host_ui.client.connection.link import Link, LinkError
 from raftnow.host_ui.client.errors import UserError
-from raftnow.host_ui.client.link import Link, LinkError
-from raftnow.host_ui.model.model import Model
-from raftnow.host_ui.model.node_state import NodeState
+from raftnow.host_ui.model.state.model import Model
+from raftnow.host_ui.model.state.node_state import NodeState
 from raftnow.raft.membership import NODES_MAX, Configuration
 from raftnow.raft.message import (
     APPEND,

@@ -7,10 +7,10 @@ from types import SimpleNamespace
 import pytest
 
 from raftnow.firmware.node import neighbours
-from raftnow.host_ui.model.marks import Mark
-from raftnow.host_ui.model.player import Moment
-from raftnow.host_ui.model.scene import GONE, scene_of
-from raftnow.host_ui.model.watch import Watch
+from raftnow.host_ui.model.history.marks import Mark
+from raftnow.host_ui.model.history.watch import Watch
+from raftnow.host_ui.model.presentation.player import Moment
+from raftnow.host_ui.model.presentation.scene import GONE, scene_of
 from raftnow.tools.boards import BoardError, update
 from raftnow.tools.cluster import radio, status
 from raftnow.tools.sim.scenario.recorder import Recorder

@@ -5,10 +5,10 @@ import pytest
 from raftnow.firmware.apps import settings_files
 from raftnow.firmware.apps.settings_files import PUSHED, USB_ONLY, seal, unseal
 from raftnow.firmware.store.kvstore import set_command
-from raftnow.host_ui.client import cluster_schema
-from raftnow.host_ui.client.client import Client
-from raftnow.host_ui.client.cluster_config import ClusterConfig
-from raftnow.host_ui.model import frames
+from raftnow.host_ui.client.config import cluster_schema
+from raftnow.host_ui.client.config.cluster_config import ClusterConfig
+from raftnow.host_ui.client.protocol.client import Client
+from raftnow.host_ui.model.history import frames
 from raftnow.host_ui.watch import watch
 from raftnow.tools.app import chips
 from raftnow.tools.boards.reporter import ConsoleReporter

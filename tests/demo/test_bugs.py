@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from raftnow.host_ui.client.link import LinkError
+from raftnow.host_ui.client.connection.link import LinkError
 from raftnow.tools.demo.bugs import BrokenDemo
 from tests.harness.waiting import WAIT_S, wait_until
 

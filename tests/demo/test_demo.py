@@ -4,9 +4,9 @@ import time
 
 import pytest
 
-from raftnow.host_ui.client.link import Link
-from raftnow.host_ui.client.simulation_control import SimulationControl
-from raftnow.host_ui.model.watch import Watch
+from raftnow.host_ui.client.connection.link import Link
+from raftnow.host_ui.client.operations.simulation_control import SimulationControl
+from raftnow.host_ui.model.history.watch import Watch
 from raftnow.host_ui.web_ui.presenter import Presenter
 from raftnow.tools.build import ROOT
 from raftnow.tools.demo.browser_demo import run_scenario

@@ -5,8 +5,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from raftnow.host_ui.client import link
-from raftnow.host_ui.client.simulated import SimulationClock, SimulationState
+from raftnow.host_ui.client.connection import link
+from raftnow.host_ui.client.protocol.simulated import SimulationClock, SimulationState
 from raftnow.host_ui.web_ui import presenter
 from raftnow.tools.demo import browser_demo
 

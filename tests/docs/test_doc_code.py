@@ -10,7 +10,7 @@ import pytest
 from cryptography.hazmat.primitives import cmac, padding
 from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 
-from raftnow.host_ui.client.cluster_config import ClusterConfig
+from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.testing import Simulation
 from raftnow.tools.build import ROOT
 from rigs.docs import tables

@@ -11,8 +11,8 @@ import pytest
 
 import raftnow
 from raftnow.collector import protocol
-from raftnow.host_ui.client import cluster_schema
-from raftnow.host_ui.client.cluster_config import BoardEntry, ClusterConfig
+from raftnow.host_ui.client.config import cluster_schema
+from raftnow.host_ui.client.config.cluster_config import BoardEntry, ClusterConfig
 from raftnow.raft import wire
 from raftnow.tools.build import ROOT
 from rigs.docs import site, tables

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from raftnow.host_ui.client.cluster_config import ClusterConfig
+from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.tools.app.packing import sources
 from raftnow.tools.build import ROOT
 from raftnow.tools.demo.demo import Demo

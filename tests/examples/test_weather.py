@@ -5,7 +5,7 @@ import tomllib
 
 import pytest
 
-from raftnow.host_ui.client.entities import expand
+from raftnow.host_ui.client.config.entities import expand
 from raftnow.testing import Simulation, SimulationFailure
 from raftnow.tools.app.packing import sources
 from raftnow.tools.build import ROOT

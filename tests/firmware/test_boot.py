@@ -5,7 +5,7 @@ import re
 
 import pytest
 
-from raftnow.host_ui.client.cluster_config import ClusterConfig
+from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.tools import build
 from raftnow.tools.boards import provision
 from raftnow.tools.image import firmware

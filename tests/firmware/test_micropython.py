@@ -24,7 +24,7 @@ def build_folder(tmp_path_factory):
     """A folder with the tests, and with the board code after its constants have been inlined."""
     folder = tmp_path_factory.mktemp("built")
     # The portable tests import from all of these folders.
-    paths = [*PORTABLE.rglob("*.py"), *ROOT.glob("host_ui/client/*.py")]
+    paths = [*PORTABLE.rglob("*.py"), *ROOT.glob("host_ui/client/*/*.py")]
     paths += [*ROOT.glob("tools/sim/*/*.py"), *ROOT.glob("rigs/*.py")]
     scripts = [path.read_bytes() for path in paths]
 

@@ -25,9 +25,9 @@ from raftnow.firmware.frame_types import STATUS
 from raftnow.firmware.node.admin import MEMBERS
 from raftnow.firmware.store.kvstore import KeyValueStore, add_command, delete_command, set_command
 from raftnow.firmware.store.results import RESULT_TEXTS
-from raftnow.host_ui.client.client import Client
-from raftnow.host_ui.client.cluster_config import ClusterConfig, ClusterError
-from raftnow.host_ui.client.names import TYPE_NAMES
+from raftnow.host_ui.client.config.cluster_config import ClusterConfig, ClusterError
+from raftnow.host_ui.client.protocol.client import Client
+from raftnow.host_ui.client.text.names import TYPE_NAMES
 from raftnow.raft import membership, wire
 from raftnow.raft.message import COMMAND, COMMITTED, FIRST_CLIENT_ID, VOTER, Message
 from raftnow.raft.settings import Settings

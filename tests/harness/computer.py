@@ -86,7 +86,7 @@ def pytest_runtest_protocol(item):
 def no_real_collectors():
     """Keep the tests away from the user's collectors. foreign_device.py hides the user's boards."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("raftnow.host_ui.client.link.NEAR", ("127.0.0.1",))
+        patch.setattr("raftnow.host_ui.client.connection.link.NEAR", ("127.0.0.1",))
         yield
 
 

@@ -6,7 +6,7 @@ import struct
 
 import pytest
 
-from raftnow.host_ui.client.cluster_config import ClusterConfig
+from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.tools import build
 from raftnow.tools.boards import measure, writer
 from raftnow.tools.image import ImageError, firmware, images, partitions

@@ -1,8 +1,8 @@
 """Feeds recorded items to a model or to a live history."""
 
-from raftnow.host_ui.model.model import Model
-from raftnow.host_ui.model.recording import Note
-from raftnow.host_ui.model.timeline import Live, apply
+from raftnow.host_ui.model.history.recording import Note
+from raftnow.host_ui.model.history.timeline import Live, apply
+from raftnow.host_ui.model.state.model import Model
 from tests.support.random_recording import CLUSTER
 
 

@@ -5,10 +5,10 @@ import csv
 import pytest
 
 from raftnow.firmware.auth import cluster_hash
-from raftnow.host_ui.client.names import TYPE_NAMES
-from raftnow.host_ui.model import export
-from raftnow.host_ui.model.recording import Note, Recording, RecordingWriter, header, pack
-from raftnow.host_ui.model.timeline import load_history
+from raftnow.host_ui.client.text.names import TYPE_NAMES
+from raftnow.host_ui.model.history import export
+from raftnow.host_ui.model.history.recording import Note, Recording, RecordingWriter, header, pack
+from raftnow.host_ui.model.history.timeline import load_history
 from raftnow.raft.message import APPEND, COMMAND, NOOP
 from raftnow.raft.wire import FIELDS, HEADER_FIELDS
 from tests.support.cli import run_cli

@@ -5,11 +5,11 @@ import itertools
 import pytest
 
 from raftnow.firmware.frame_types import HELLO
-from raftnow.host_ui.client.names import TYPE_NAMES
-from raftnow.host_ui.model import frames
-from raftnow.host_ui.model.filter import Filter, FilterError
-from raftnow.host_ui.model.recording import Note, pack
-from raftnow.host_ui.model.timeline import Live
+from raftnow.host_ui.client.text.names import TYPE_NAMES
+from raftnow.host_ui.model.history import frames
+from raftnow.host_ui.model.history.filter import Filter, FilterError
+from raftnow.host_ui.model.history.recording import Note, pack
+from raftnow.host_ui.model.history.timeline import Live
 from raftnow.raft.message import ACK, APPEND, VOTE
 from raftnow.raft.wire import FIELDS
 from tests.model.playback import play

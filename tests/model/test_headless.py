@@ -4,8 +4,8 @@ import time
 
 import pytest
 
-from raftnow.host_ui.model.timeline import load_history
-from raftnow.host_ui.model.watch import POLL_S, Watch
+from raftnow.host_ui.model.history.timeline import load_history
+from raftnow.host_ui.model.history.watch import POLL_S, Watch
 from raftnow.tools.demo import bugs
 from tests.support.cli import run_cli
 

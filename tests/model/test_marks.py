@@ -3,8 +3,8 @@
 import pytest
 
 from raftnow.firmware.store.kvstore import set_command
-from raftnow.host_ui.model import marks
-from raftnow.host_ui.model.pacing import Pacing
+from raftnow.host_ui.model.history import marks
+from raftnow.host_ui.model.presentation.pacing import Pacing
 from raftnow.raft.message import (
     ACK,
     COMMAND,

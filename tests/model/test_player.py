@@ -2,8 +2,8 @@
 
 import pytest
 
-from raftnow.host_ui.model.player import LAG_MAX_MS, LOOKAHEAD_MS, Player
-from raftnow.host_ui.model.timeline import load_history
+from raftnow.host_ui.model.history.timeline import load_history
+from raftnow.host_ui.model.presentation.player import LAG_MAX_MS, LOOKAHEAD_MS, Player
 from tests.model.playback import live_after, play
 from tests.support.random_recording import RandomRecording, state
 

@@ -9,9 +9,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from raftnow.firmware.auth import cluster_hash
-from raftnow.host_ui.client.client import ReceivedFrame
-from raftnow.host_ui.model.model import Model
-from raftnow.host_ui.model.recording import (
+from raftnow.host_ui.client.protocol.client import ReceivedFrame
+from raftnow.host_ui.model.history.recording import (
     Note,
     Recording,
     RecordingError,
@@ -20,7 +19,8 @@ from raftnow.host_ui.model.recording import (
     header,
     pack,
 )
-from raftnow.host_ui.model.timeline import apply, load_history
+from raftnow.host_ui.model.history.timeline import apply, load_history
+from raftnow.host_ui.model.state.model import Model
 from raftnow.host_ui.watch import watch
 from raftnow.raft.wire import FIELDS, HEADER_FIELDS
 from rigs.fuzz import campaign, runs

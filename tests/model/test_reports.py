@@ -6,13 +6,13 @@ from dataclasses import replace
 import pytest
 
 from raftnow.firmware.store.kvstore import KeyValueStore
-from raftnow.host_ui.client.simulated import ReceivedReport
-from raftnow.host_ui.model import timeline
-from raftnow.host_ui.model.player import Moment
-from raftnow.host_ui.model.recording import RecordingWriter, Unpacker, pack
-from raftnow.host_ui.model.report import SIMULATED, Hardware, Report, Way
-from raftnow.host_ui.model.scene import scene_of
-from raftnow.host_ui.model.timeline import Live, load_history
+from raftnow.host_ui.client.protocol.simulated import ReceivedReport
+from raftnow.host_ui.model.history import timeline
+from raftnow.host_ui.model.history.recording import RecordingWriter, Unpacker, pack
+from raftnow.host_ui.model.history.timeline import Live, load_history
+from raftnow.host_ui.model.presentation.player import Moment
+from raftnow.host_ui.model.presentation.scene import scene_of
+from raftnow.host_ui.model.state.report import SIMULATED, Hardware, Report, Way
 from raftnow.raft.message import FOLLOWER
 from tests.support.random_recording import CLUSTER
 

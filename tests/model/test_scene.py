@@ -2,10 +2,10 @@
 
 import pytest
 
-from raftnow.host_ui.model.model import FAULT_NOTE, Model
-from raftnow.host_ui.model.node_state import NodeState
-from raftnow.host_ui.model.player import Moment
-from raftnow.host_ui.model.scene import scene_of
+from raftnow.host_ui.model.presentation.player import Moment
+from raftnow.host_ui.model.presentation.scene import scene_of
+from raftnow.host_ui.model.state.model import FAULT_NOTE, Model
+from raftnow.host_ui.model.state.node_state import NodeState
 from raftnow.raft.message import CANDIDATE, FOLLOWER, LEADER, PRE_CANDIDATE
 
 

@@ -3,7 +3,7 @@
 import math
 from types import SimpleNamespace
 
-from raftnow.host_ui.model.series import Series
+from raftnow.host_ui.model.history.series import Series
 
 
 def add_sample(series, at_ms, first_ms=0, **values):

@@ -4,11 +4,11 @@ import random
 
 import pytest
 
-from raftnow.host_ui.model import timeline
-from raftnow.host_ui.model.events import SILENT
-from raftnow.host_ui.model.model import Model
-from raftnow.host_ui.model.recording import RecordingWriter
-from raftnow.host_ui.model.timeline import Cursor, Live, apply, load_history
+from raftnow.host_ui.model.history import timeline
+from raftnow.host_ui.model.history.recording import RecordingWriter
+from raftnow.host_ui.model.history.timeline import Cursor, Live, apply, load_history
+from raftnow.host_ui.model.state.events import SILENT
+from raftnow.host_ui.model.state.model import Model
 from tests.model.playback import live_after, model_after, play
 from tests.support.random_recording import CLUSTER, RandomRecording, state
 

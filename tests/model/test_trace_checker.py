@@ -5,11 +5,11 @@ import pytest
 from raftnow.firmware.auth import FrameSealer, cluster_hash
 from raftnow.firmware.frame_types import POLL, STATUS, Codec
 from raftnow.firmware.store.kvstore import set_command
-from raftnow.host_ui.client.client import ReceivedFrame
-from raftnow.host_ui.model import trace_checker
-from raftnow.host_ui.model.alarms import PROPERTIES
-from raftnow.host_ui.model.timeline import Live
-from raftnow.host_ui.model.trace_checker import TraceChecker
+from raftnow.host_ui.client.protocol.client import ReceivedFrame
+from raftnow.host_ui.model.history.timeline import Live
+from raftnow.host_ui.model.state import trace_checker
+from raftnow.host_ui.model.state.alarms import PROPERTIES
+from raftnow.host_ui.model.state.trace_checker import TraceChecker
 from raftnow.raft.message import (
     CATCH_UP,
     COMMAND,

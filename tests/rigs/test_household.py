@@ -5,8 +5,8 @@ from dataclasses import replace
 import pytest
 
 from raftnow.firmware.wifi import entities, station
-from raftnow.host_ui.client import gateway_status
-from raftnow.host_ui.client.cluster_config import ClusterConfig
+from raftnow.host_ui.client.config.cluster_config import ClusterConfig
+from raftnow.host_ui.client.status import gateway_status
 from raftnow.tools.boards import BoardError, flash, provision, recovery
 from raftnow.tools.cli import store
 from raftnow.tools.cluster import status

@@ -9,7 +9,7 @@ from raftnow.collector.finder import ChannelAnnouncer, ChannelFinder
 from raftnow.firmware.auth import FrameSealer, cluster_hash, discovery_key_of, network_name
 from raftnow.firmware.frame_types import ANNOUNCE, DISCOVER, Codec
 from raftnow.firmware.node.neighbours import Neighbours
-from raftnow.host_ui.client.counters import decode_neighbours as decode
+from raftnow.host_ui.client.status.counters import decode_neighbours as decode
 from raftnow.raft.message import COMMITTED, Message
 from raftnow.raft.wire import SRC_AT
 from raftnow.tools.sim.environment import OUTSIDER

@@ -6,7 +6,7 @@ import pytest
 
 from raftnow.firmware.frame_types import DISCOVER
 from raftnow.firmware.store.kvstore import set_command
-from raftnow.host_ui.client.requests import DONE
+from raftnow.host_ui.client.protocol.requests import DONE
 from raftnow.raft.message import COMMITTED
 from raftnow.raft.wire import TYPE_AT
 from raftnow.tools.sim.world import World

@@ -6,7 +6,7 @@ import pytest
 
 from raftnow.firmware.frame_types import HELLO, RELAY_REQUEST
 from raftnow.firmware.store.kvstore import set_command
-from raftnow.host_ui.client.client import original_of
+from raftnow.host_ui.client.protocol.client import original_of
 from raftnow.raft.message import COMMITTED, LEARNER, REMOVED, VOTE, VOTE_REQUEST, id_of
 from raftnow.raft.wire import COPY, SRC_AT, TYPE_AT
 from raftnow.tools.sim.timing.model import Timing

@@ -21,7 +21,8 @@ from pathlib import Path
 from typing import NamedTuple
 
 from raftnow.collector import protocol
-from raftnow.host_ui.client import link, simulated
+from raftnow.host_ui.client.connection import link
+from raftnow.host_ui.client.protocol import simulated
 from raftnow.raft.message import FORWARD
 from raftnow.raft.wire import TYPE_AT
 from raftnow.tools.demo.demo import STEP_S, Demo

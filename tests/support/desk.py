@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 from serial.tools.list_ports_common import ListPortInfo
 
-from raftnow.host_ui.client.cluster_config import ClusterConfig
-from raftnow.host_ui.client.link import Link
-from raftnow.host_ui.client.requests import DONE
+from raftnow.host_ui.client.config.cluster_config import ClusterConfig
+from raftnow.host_ui.client.connection.link import Link
+from raftnow.host_ui.client.protocol.requests import DONE
 from raftnow.tools.build import modules
 from rigs.ports import free_udp_port
 from rigs.virtual.boards import VirtualBoards

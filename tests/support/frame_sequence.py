@@ -2,7 +2,7 @@
 
 from raftnow.firmware.auth import FrameSealer, cluster_hash
 from raftnow.firmware.frame_types import Codec
-from raftnow.host_ui.client.client import ReceivedFrame, decrypted_frame
+from raftnow.host_ui.client.protocol.client import ReceivedFrame, decrypted_frame
 from raftnow.raft.message import ACK, APPEND, FIRST_CLIENT_ID, NOOP
 from raftnow.raft.wire import FRAME_MAX
 from tests.portable.network import make_message

@@ -8,7 +8,7 @@ from random import Random
 from types import SimpleNamespace
 from unittest.mock import patch
 
-from raftnow.host_ui.client.cluster_config import ClusterConfig
+from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.tools.boards import adoption, ports, reporter, serial
 from rigs.fuzz.household.host import Host
 from rigs.fuzz.household.house import Board, House, HouseNode

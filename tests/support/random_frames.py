@@ -1,7 +1,7 @@
 """Authentic frames with random content, built from the tables in raft.wire."""
 
 from raftnow.firmware.auth import FrameSealer
-from raftnow.host_ui.client.names import TYPE_NAMES
+from raftnow.host_ui.client.text.names import TYPE_NAMES
 from raftnow.raft import wire
 from raftnow.raft.message import COMMAND, NOOP, Message
 

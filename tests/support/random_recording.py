@@ -5,8 +5,8 @@ from dataclasses import replace
 from raftnow.firmware.auth import FrameSealer, cluster_hash
 from raftnow.firmware.frame_types import POLL, STATUS, Codec
 from raftnow.firmware.store.kvstore import KeyValueStore, set_command
-from raftnow.host_ui.client.client import ReceivedFrame
-from raftnow.host_ui.model.recording import Note
+from raftnow.host_ui.client.protocol.client import ReceivedFrame
+from raftnow.host_ui.model.history.recording import Note
 from raftnow.raft.message import (
     ACK,
     APPEND,

@@ -4,7 +4,7 @@ from raftnow.firmware.apps.settings_rollout import TRIAL_BOOTS_MAX, TRIAL_MS, TU
 from raftnow.firmware.flash import nvs
 from raftnow.firmware.node.admin import ADMIN_CONFIGURE, ADMIN_FAILS
 from raftnow.firmware.node.metadata import ON_TRIAL, PREVIOUS_SETTINGS, SETTINGS, TURN
-from raftnow.host_ui.client.node_settings import bundle_of
+from raftnow.host_ui.client.config.node_settings import bundle_of
 from raftnow.tools.sim.node import SimulatedNode
 from raftnow.tools.sim.workloads.liveness import LIVENESS_MS, demand
 from raftnow.tools.sim.world import World

@@ -3,11 +3,11 @@
 import re
 from collections import Counter
 
-from raftnow.host_ui.model import marks
-from raftnow.host_ui.model.player import LAG_MAX_MS
-from raftnow.host_ui.model.report import WAITING
-from raftnow.host_ui.model.scene import LEADS
-from raftnow.host_ui.model.store_table import UNKNOWN
+from raftnow.host_ui.model.history import marks
+from raftnow.host_ui.model.presentation.player import LAG_MAX_MS
+from raftnow.host_ui.model.presentation.scene import LEADS
+from raftnow.host_ui.model.presentation.store_table import UNKNOWN
+from raftnow.host_ui.model.state.report import WAITING
 
 PROMPT_MS = 500
 

@@ -7,8 +7,8 @@ from unittest import mock
 
 import pytest
 
-from raftnow.host_ui.client.link import Link
-from raftnow.host_ui.client.simulation_control import SimulationControl
+from raftnow.host_ui.client.connection.link import Link
+from raftnow.host_ui.client.operations.simulation_control import SimulationControl
 from raftnow.tools.sim.scenario.scenario import run_scenario
 from tests.harness import needs
 from tests.harness.waiting import wait_until
@@ -71,14 +71,16 @@ def simulated(monkeypatch):
     """Make a window treat its cluster as simulated, and return the mock of its controls."""
     # Since Python 3.12, a mock matches a protocol only if its methods exist before their first use.
     controls = mock.create_autospec(SimulationControl, instance=True, state=None)
-    monkeypatch.setattr("raftnow.host_ui.viewer.feed.SimulationControl", lambda link: controls)
+    monkeypatch.setattr(
+        "raftnow.host_ui.viewer.source.feed.SimulationControl", lambda link: controls
+    )
     return controls
 
 
 @pytest.fixture
 def open_window(qapp, qtbot, tmp_path):
     """Yield a function that opens a focused window, for a Demo or else for a `replay`."""
-    from raftnow.host_ui.viewer import theme
+    from raftnow.host_ui.viewer.widgets import theme
     from raftnow.host_ui.viewer.window import Window
 
     def open_focused(demo=None, look=theme.DARK, **options):

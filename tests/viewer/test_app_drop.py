@@ -5,8 +5,8 @@ from PyQt6.QtCore import QMimeData, QPointF, Qt, QUrl
 from PyQt6.QtGui import QDropEvent
 from PyQt6.QtWidgets import QToolTip
 
-from raftnow.host_ui.model.watch import Watch
-from raftnow.host_ui.viewer.app_drop import AppDrop
+from raftnow.host_ui.model.history.watch import Watch
+from raftnow.host_ui.viewer.source.app_drop import AppDrop
 from raftnow.tools.cli.view import load
 from raftnow.tools.demo.demo import Demo
 from tests.support.demo_cluster import DemoCluster

@@ -6,8 +6,8 @@ import pytest
 from PyQt6.QtCore import Qt
 from PyQt6.QtWidgets import QLineEdit, QMenuBar, QPushButton, QToolButton
 
-from raftnow.host_ui.model.examples import ABOUT, EXAMPLES, FIRST, NO_APP
-from raftnow.host_ui.model.node_state import APP_ERROR
+from raftnow.host_ui.model.presentation.examples import ABOUT, EXAMPLES, FIRST, NO_APP
+from raftnow.host_ui.model.state.node_state import APP_ERROR
 from raftnow.tools.demo.demo import Demo
 from tests.support.demo_cluster import DemoCluster
 from tests.viewer.user import (

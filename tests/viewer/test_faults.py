@@ -8,10 +8,10 @@ from PyQt6.QtWidgets import QDialog, QMessageBox
 
 from raftnow.firmware import frame_types
 from raftnow.firmware.node.admin import NO_HEAP
-from raftnow.host_ui.client.faults import KINDS, POWER, FaultInjector, parse
-from raftnow.host_ui.model.model import FAULT_NOTE, Model
-from raftnow.host_ui.model.scene import GONE
-from raftnow.host_ui.viewer.keys import NODE
+from raftnow.host_ui.client.operations.faults import KINDS, POWER, FaultInjector, parse
+from raftnow.host_ui.model.presentation.scene import GONE
+from raftnow.host_ui.model.state.model import FAULT_NOTE, Model
+from raftnow.host_ui.viewer.widgets.keys import NODE
 from raftnow.tools.cli.faults import DISCOVER_S
 from raftnow.tools.demo.demo import Demo
 from tests.viewer.user import click_wall, cut_off, drag, event_words, injected_faults, message_boxes

@@ -4,7 +4,7 @@ import pytest
 from PyQt6.QtGui import QKeySequence
 from PyQt6.QtWidgets import QApplication, QDialog, QFileDialog, QMessageBox
 
-from raftnow.host_ui.viewer import theme
+from raftnow.host_ui.viewer.widgets import theme
 from tests.viewer.user import injected_faults, message_boxes
 
 

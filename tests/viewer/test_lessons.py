@@ -3,11 +3,11 @@
 import pytest
 from PyQt6.QtCore import Qt
 
-from raftnow.host_ui.model.export import frames_csv
-from raftnow.host_ui.model.lessons import LESSONS
-from raftnow.host_ui.model.log_table import COMMITTED, STORED
-from raftnow.host_ui.model.timeline import load_history
-from raftnow.host_ui.viewer.header import BACK
+from raftnow.host_ui.model.history.export import frames_csv
+from raftnow.host_ui.model.history.timeline import load_history
+from raftnow.host_ui.model.presentation.lessons import LESSONS
+from raftnow.host_ui.model.presentation.log_table import COMMITTED, STORED
+from raftnow.host_ui.viewer.controls.header import BACK
 from raftnow.host_ui.viewer.window import TEXT_MS
 from raftnow.raft.message import LEADER
 from raftnow.tools.sim.scenario.scenario import Scenario, path_of, run_scenario

@@ -4,10 +4,10 @@ from dataclasses import replace
 
 import pytest
 
-from raftnow.host_ui.client.link import Link
-from raftnow.host_ui.model.store_table import store_table
-from raftnow.host_ui.model.timeline import Live
-from raftnow.host_ui.model.typed_write import write
+from raftnow.host_ui.client.connection.link import Link
+from raftnow.host_ui.model.history.timeline import Live
+from raftnow.host_ui.model.presentation.store_table import store_table
+from raftnow.host_ui.model.presentation.typed_write import write
 from raftnow.tools.build import ROOT
 from raftnow.tools.cluster import status
 from tests.support.cli import run_cli

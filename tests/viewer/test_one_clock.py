@@ -5,10 +5,10 @@ from random import Random
 
 import pytest
 
-from raftnow.host_ui.client.link import clock_ms
-from raftnow.host_ui.model import marks
-from raftnow.host_ui.model.player import LOOKAHEAD_MS, Player
-from raftnow.host_ui.model.scene import CAMPAIGNS, GONE
+from raftnow.host_ui.client.connection.link import clock_ms
+from raftnow.host_ui.model.history import marks
+from raftnow.host_ui.model.presentation.player import LOOKAHEAD_MS, Player
+from raftnow.host_ui.model.presentation.scene import CAMPAIGNS, GONE
 from raftnow.tools.demo.demo import Demo
 from rigs.bench.viewer_cost import COUNTER
 from tests.support.demo_cluster import DemoCluster

@@ -8,15 +8,16 @@ from PyQt6.QtCore import QPointF, QSettings, QSize, Qt
 from PyQt6.QtGui import QFontDatabase
 from PyQt6.QtWidgets import QApplication, QLabel, QPushButton, QToolButton
 
-from raftnow.host_ui.client.client import ReceivedFrame
-from raftnow.host_ui.model import style
-from raftnow.host_ui.model.model import Model
-from raftnow.host_ui.model.node_state import NodeState
-from raftnow.host_ui.model.recording import RecordingWriter
-from raftnow.host_ui.model.store_table import UNKNOWN
-from raftnow.host_ui.model.timeline import Live, load_history
-from raftnow.host_ui.viewer import events, tables, theme
-from raftnow.host_ui.viewer.preferences import Preferences
+from raftnow.host_ui.client.protocol.client import ReceivedFrame
+from raftnow.host_ui.model.history.recording import RecordingWriter
+from raftnow.host_ui.model.history.timeline import Live, load_history
+from raftnow.host_ui.model.presentation import style
+from raftnow.host_ui.model.presentation.store_table import UNKNOWN
+from raftnow.host_ui.model.state.model import Model
+from raftnow.host_ui.model.state.node_state import NodeState
+from raftnow.host_ui.viewer.panels import events, tables
+from raftnow.host_ui.viewer.widgets import theme
+from raftnow.host_ui.viewer.widgets.preferences import Preferences
 from tests.support.random_recording import CLUSTER, RandomRecording
 from tests.viewer.user import fill, log_texts, node_fact, submit
 

@@ -4,8 +4,8 @@ import pytest
 from PyQt6.QtCore import Qt
 from PyQt6.QtWidgets import QMessageBox
 
-from raftnow.host_ui.model.report import UDP, USB
-from raftnow.host_ui.viewer.empty_store import ADD
+from raftnow.host_ui.model.state.report import UDP, USB
+from raftnow.host_ui.viewer.panels.empty_store import ADD
 from tests.support.desk import desk_with
 from tests.viewer.user import click_wall, cut_off, injected_faults
 

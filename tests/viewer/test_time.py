@@ -4,9 +4,9 @@ import pytest
 from PyQt6.QtCore import QPointF, Qt
 from PyQt6.QtWidgets import QFileDialog
 
-from raftnow.host_ui.model.recording import RecordingWriter
-from raftnow.host_ui.model.timeline import load_history
-from raftnow.host_ui.viewer.header import BACK
+from raftnow.host_ui.model.history.recording import RecordingWriter
+from raftnow.host_ui.model.history.timeline import load_history
+from raftnow.host_ui.viewer.controls.header import BACK
 from raftnow.raft.message import CANDIDATE, FOLLOWER, LEADER
 from raftnow.tools.cli import view
 from tests.support.cli import run_cli

@@ -5,13 +5,13 @@ from itertools import combinations
 import pytest
 from PyQt6.QtCore import QRectF
 
-from raftnow.host_ui.model.marks import ACK, ENTRY, WRITE, Mark
-from raftnow.host_ui.model.model import FAULT_NOTE, Model
-from raftnow.host_ui.model.node_state import NodeState
-from raftnow.host_ui.model.player import Moment
-from raftnow.host_ui.model.report import Hardware
-from raftnow.host_ui.model.scene import scene_of
-from raftnow.host_ui.viewer.topology import TopologyView
+from raftnow.host_ui.model.history.marks import ACK, ENTRY, WRITE, Mark
+from raftnow.host_ui.model.presentation.player import Moment
+from raftnow.host_ui.model.presentation.scene import scene_of
+from raftnow.host_ui.model.state.model import FAULT_NOTE, Model
+from raftnow.host_ui.model.state.node_state import NodeState
+from raftnow.host_ui.model.state.report import Hardware
+from raftnow.host_ui.viewer.stage.topology import TopologyView
 from raftnow.raft.message import FIRST_CLIENT_ID, FOLLOWER
 from raftnow.tools.demo.demo import Demo
 from tests.viewer.user import drawn_texts, wait_until_calm

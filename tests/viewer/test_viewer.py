@@ -13,11 +13,11 @@ from PyQt6.QtWidgets import QApplication
 
 from raftnow.collector import protocol
 from raftnow.firmware.auth import cluster_hash
-from raftnow.host_ui.client import client as client_module
-from raftnow.host_ui.client import link as link_module
-from raftnow.host_ui.client.cluster_config import ClusterConfig
-from raftnow.host_ui.viewer import theme
-from raftnow.host_ui.viewer.status import StatusMonitor
+from raftnow.host_ui.client.config.cluster_config import ClusterConfig
+from raftnow.host_ui.client.connection import link as link_module
+from raftnow.host_ui.client.protocol import client as client_module
+from raftnow.host_ui.viewer.source.status import StatusMonitor
+from raftnow.host_ui.viewer.widgets import theme
 from raftnow.tools.build import ROOT
 from tests.harness.waiting import REAL_WAIT_S
 from tests.support.demo_cluster import DemoCluster, is_forward
@@ -285,7 +285,7 @@ def test_stall_of_the_viewer_does_not_mark_nodes_silent(window, qtbot, cluster):
 
 RUN_VIEWER = """
 import sys
-from raftnow.host_ui.client.cluster_config import ClusterConfig
+from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.host_ui.viewer import app
 sys.exit(app.run(ClusterConfig.load(sys.argv[1])))
 """

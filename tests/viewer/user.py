@@ -6,9 +6,9 @@ from PyQt6.QtCore import QPointF, Qt
 from PyQt6.QtGui import QImage, QPainter
 from PyQt6.QtWidgets import QMessageBox
 
-from raftnow.host_ui.model.log_table import COMMITTED
-from raftnow.host_ui.model.model import FAULT_NOTE
-from raftnow.host_ui.model.player import LOOKAHEAD_MS
+from raftnow.host_ui.model.presentation.log_table import COMMITTED
+from raftnow.host_ui.model.presentation.player import LOOKAHEAD_MS
+from raftnow.host_ui.model.state.model import FAULT_NOTE
 
 LEFT = Qt.MouseButton.LeftButton
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from raftnow.host_ui.client.link import Link
+from raftnow.host_ui.client.connection.link import Link
 from rigs.virtual.boards import VirtualBoards
 from tests.harness.waiting import WAIT_S
 

@@ -6,8 +6,8 @@ import pytest
 
 from raftnow.firmware.apps.run import BLOCKED_MS
 from raftnow.firmware.node.admin import WEAR
-from raftnow.host_ui.client import admin
-from raftnow.host_ui.client.link import Link, clock_ms
+from raftnow.host_ui.client.connection.link import Link, clock_ms
+from raftnow.host_ui.client.operations import admin
 from raftnow.raft.message import ACK, STALE
 from raftnow.tools.boards.provision import logs
 from raftnow.tools.build import ROOT, modules, start_files

@@ -7,8 +7,8 @@ from random import Random
 import pytest
 
 from raftnow.firmware.node.admin import ADMIN_RUN
-from raftnow.host_ui.client import admin
-from raftnow.host_ui.client.link import Link
+from raftnow.host_ui.client.connection.link import Link
+from raftnow.host_ui.client.operations import admin
 from raftnow.raft.message import VOTER
 from raftnow.tools import build
 from raftnow.tools.app import packing

@@ -5,7 +5,7 @@ from contextlib import closing
 import pytest
 
 from raftnow.firmware.node.admin import GATEWAY_STATUS
-from raftnow.host_ui.client.link import Link
+from raftnow.host_ui.client.connection.link import Link
 from raftnow.raft.message import STALE
 from raftnow.tools.cluster import status
 from rigs.virtual.cluster import VirtualCluster

@@ -8,9 +8,9 @@ import pytest
 from raftnow.firmware.apps.app_files import number_of
 from raftnow.firmware.frame_types import ADMIN_REQUEST, APP_CHUNK
 from raftnow.firmware.node.admin import ADMIN_RUN
-from raftnow.host_ui.client import admin
-from raftnow.host_ui.client.client import Client
-from raftnow.host_ui.client.link import Link
+from raftnow.host_ui.client.connection.link import Link
+from raftnow.host_ui.client.operations import admin
+from raftnow.host_ui.client.protocol.client import Client
 from raftnow.tools.app.packing import PackedApp
 from raftnow.tools.cli import apps
 from raftnow.tools.cluster.push import send

@@ -10,7 +10,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from raftnow.host_ui.client.link import Link
+from raftnow.host_ui.client.connection.link import Link
 from raftnow.raft.message import EVERYONE
 from raftnow.raft.wire import TAG_SIZE
 from raftnow.tools.build import modules

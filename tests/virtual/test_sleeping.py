@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from raftnow.host_ui.client.link import Link, clock_ms
+from raftnow.host_ui.client.connection.link import Link, clock_ms
 from rigs import lock_apps
 from rigs.bench import sleeping
 from rigs.virtual.cluster import VirtualCluster

@@ -2,8 +2,8 @@
 
 import pytest
 
-from raftnow.host_ui.client.link import Link
-from raftnow.host_ui.client.requests import DONE
+from raftnow.host_ui.client.connection.link import Link
+from raftnow.host_ui.client.protocol.requests import DONE
 from rigs.virtual.cluster import VirtualCluster
 from tests.harness.waiting import WAIT_S
 

@@ -6,8 +6,8 @@ import pytest
 from typer.testing import CliRunner
 
 from raftnow.firmware.store.results import MISMATCH
-from raftnow.host_ui.client.faults import ADMIN_OPERATIONS
-from raftnow.host_ui.client.requests import (
+from raftnow.host_ui.client.operations.faults import ADMIN_OPERATIONS
+from raftnow.host_ui.client.protocol.requests import (
     DONE,
     STATE_INDETERMINATE,
     STATE_REJECTED,

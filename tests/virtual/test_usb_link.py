@@ -10,8 +10,8 @@ import pytest
 import serial
 
 from raftnow.firmware.store.kvstore import add_command
-from raftnow.host_ui.client.link import Link
-from raftnow.host_ui.client.requests import DONE
+from raftnow.host_ui.client.connection.link import Link
+from raftnow.host_ui.client.protocol.requests import DONE
 from raftnow.host_ui.client.usb import cable, ports
 from tests.harness.waiting import WAIT_S
 from tests.support.desk import desk_with, idle, linked_node, timed_write

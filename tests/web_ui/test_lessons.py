@@ -7,8 +7,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from raftnow.host_ui.model.lessons import LESSONS
-from raftnow.host_ui.model.log_table import LogCell
+from raftnow.host_ui.model.presentation.lessons import LESSONS
+from raftnow.host_ui.model.presentation.log_table import LogCell
 from raftnow.tools.demo.browser_demo import REFRESH_S, BrowserDemo
 from raftnow.tools.sim.scenario.scenario import Scenario, path_of
 from tests.support.lesson_claims import Entry, Node, Picture, disagreements

@@ -5,7 +5,7 @@ import time
 
 import pytest
 
-from raftnow.host_ui.model import style
+from raftnow.host_ui.model.presentation import style
 from raftnow.tools.build import ROOT
 from raftnow.tools.demo.browser_demo import REFRESH_S, BrowserDemo
 from tests.harness.waiting import wait_until

@@ -11,8 +11,8 @@ from typing import NamedTuple
 from raftnow.firmware.apps.app_files import loaded_bytes
 from raftnow.firmware.apps.lock_guard import NO_TIMER
 from raftnow.firmware.apps.wlan import NEEDS_APP_WIFI, NO_SCAN
-from raftnow.host_ui.client.cluster_config import ClusterConfig
-from raftnow.host_ui.client.node_names import node_names
+from raftnow.host_ui.client.config.cluster_config import ClusterConfig
+from raftnow.host_ui.client.text.node_names import node_names
 from raftnow.tools.app import chips, files, hazards, modules, mpy, packing
 
 # This prefix starts each line about something that will probably not work.

@@ -15,16 +15,16 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from raftnow.firmware.node.admin import MEMBERS
-from raftnow.host_ui.client import cluster_schema, entities
-from raftnow.host_ui.client.chip_id import chip_of
-from raftnow.host_ui.client.cluster_config import (
+from raftnow.host_ui.client.config import cluster_schema, entities
+from raftnow.host_ui.client.config.chip_id import chip_of
+from raftnow.host_ui.client.config.cluster_config import (
     COLLECTOR,
     NODE,
     BoardEntry,
     ClusterConfig,
     stand_in_address,
 )
-from raftnow.host_ui.client.link import LEADER_S, MEMBERS_S, Link, LinkError
+from raftnow.host_ui.client.connection.link import LEADER_S, MEMBERS_S, Link, LinkError
 from raftnow.host_ui.client.usb import cable
 from raftnow.host_ui.client.usb.ports import Port, identity_of
 from raftnow.raft.message import REMOVED, VOTER

@@ -8,7 +8,7 @@ import pathlib
 from collections.abc import Callable, Sequence
 from os import PathLike
 
-from raftnow.host_ui.client.cluster_config import ClusterConfig
+from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.host_ui.client.usb import ports
 from raftnow.host_ui.client.usb.ports import Port
 from raftnow.tools.boards import BoardError, Reporter

@@ -17,8 +17,8 @@ from typing import Any, NamedTuple
 from raftnow.firmware.apps import app_files, settings_files
 from raftnow.firmware.flash import nvs
 from raftnow.firmware.flash.records import APP_FOLDER
-from raftnow.host_ui.client.app_status import read_modules
-from raftnow.host_ui.client.node_settings import json_for_board
+from raftnow.host_ui.client.config.node_settings import json_for_board
+from raftnow.host_ui.client.status.app_status import read_modules
 from raftnow.host_ui.client.usb.ports import Port
 from raftnow.tools import build
 from raftnow.tools.app import chips, packing

@@ -8,7 +8,7 @@ import typer
 from rich.console import Console
 from rich.progress import BarColumn, Progress, TaskID, TaskProgressColumn, TextColumn
 
-from raftnow.host_ui.client.printing import printable
+from raftnow.host_ui.client.text.printing import printable
 from raftnow.tools.boards import BoardError
 
 

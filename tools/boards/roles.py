@@ -4,9 +4,9 @@ import contextlib
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
-from raftnow.host_ui.client.cluster_config import ClusterConfig
-from raftnow.host_ui.client.link import Link, LinkError
-from raftnow.host_ui.client.printing import node_label
+from raftnow.host_ui.client.config.cluster_config import ClusterConfig
+from raftnow.host_ui.client.connection.link import Link, LinkError
+from raftnow.host_ui.client.text.printing import node_label
 from raftnow.host_ui.client.usb import cable
 from raftnow.host_ui.client.usb.ports import Port, locate
 from raftnow.raft.message import VOTER

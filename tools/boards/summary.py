@@ -6,9 +6,9 @@ from collections.abc import Callable, Collection
 from pathlib import Path
 
 from raftnow.firmware.config.collector import ACCESS_POINT
-from raftnow.host_ui.client.cluster_config import NODE, PATH, ClusterConfig
-from raftnow.host_ui.client.link import Link, LinkError
-from raftnow.host_ui.client.printing import node_label
+from raftnow.host_ui.client.config.cluster_config import NODE, PATH, ClusterConfig
+from raftnow.host_ui.client.connection.link import Link, LinkError
+from raftnow.host_ui.client.text.printing import node_label
 from raftnow.tools.cluster import status
 
 _FORM_S = 15  # A node that has to search all channels finds its cluster within this time.

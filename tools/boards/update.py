@@ -8,9 +8,9 @@ restarts, leadership moves to a node that has been updated already, if there is 
 from collections.abc import Callable, Iterable
 from typing import Protocol
 
-from raftnow.host_ui.client import admin
-from raftnow.host_ui.client.cluster_config import ClusterConfig
-from raftnow.host_ui.client.link import Link, LinkError
+from raftnow.host_ui.client.config.cluster_config import ClusterConfig
+from raftnow.host_ui.client.connection.link import Link, LinkError
+from raftnow.host_ui.client.operations import admin
 from raftnow.host_ui.client.usb import cable
 from raftnow.host_ui.client.usb.ports import Port
 from raftnow.raft.message import VOTER

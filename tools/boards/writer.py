@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from functools import partial
 
 from raftnow.host_ui.client import files
-from raftnow.host_ui.client.cluster_config import ClusterConfig
+from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.host_ui.client.usb.ports import Port
 from raftnow.tools import build
 from raftnow.tools.app.budget import WARNING

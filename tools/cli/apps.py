@@ -8,13 +8,13 @@ from typing import Annotated
 import typer
 
 from raftnow.firmware.node.admin import ADMIN_RESTART_APP, ADMIN_RUN, APP_STATUS
-from raftnow.host_ui.client import admin
-from raftnow.host_ui.client.app_status import AppStatus, app_error_texts
-from raftnow.host_ui.client.cluster_config import ClusterConfig
+from raftnow.host_ui.client.config.cluster_config import ClusterConfig
+from raftnow.host_ui.client.connection.link import Link, LinkError
 from raftnow.host_ui.client.errors import UserError
-from raftnow.host_ui.client.link import Link, LinkError
-from raftnow.host_ui.client.printing import echo, node_label
-from raftnow.host_ui.client.requests import DONE
+from raftnow.host_ui.client.operations import admin
+from raftnow.host_ui.client.protocol.requests import DONE
+from raftnow.host_ui.client.status.app_status import AppStatus, app_error_texts
+from raftnow.host_ui.client.text.printing import echo, node_label
 from raftnow.raft.message import LINEARIZABLE, STALE, VOTER
 from raftnow.tools.app.budget import Footprint, Target
 from raftnow.tools.app.packing import PackedApp, load

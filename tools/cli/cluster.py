@@ -8,10 +8,10 @@ import typer
 
 from raftnow.firmware.config.collector import ACCESS_POINT, ACCESS_POINT_CHANNELS
 from raftnow.firmware.node.admin import ADMIN_MOVE
-from raftnow.host_ui.client import admin
-from raftnow.host_ui.client.admin_names import ADMIN_TEXTS
-from raftnow.host_ui.client.cluster_config import COLLECTOR, BoardEntry, ClusterConfig
-from raftnow.host_ui.client.printing import echo
+from raftnow.host_ui.client.config.cluster_config import COLLECTOR, BoardEntry, ClusterConfig
+from raftnow.host_ui.client.operations import admin
+from raftnow.host_ui.client.text.admin_names import ADMIN_TEXTS
+from raftnow.host_ui.client.text.printing import echo
 from raftnow.tools.boards.reporter import ConsoleReporter
 from raftnow.tools.cli.common import (
     ClusterFile,

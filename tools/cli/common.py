@@ -10,9 +10,9 @@ from typing import Annotated, NoReturn
 
 import typer
 
-from raftnow.host_ui.client.cluster_config import PATH, ClusterConfig
-from raftnow.host_ui.client.link import Link
-from raftnow.host_ui.client.printing import echo
+from raftnow.host_ui.client.config.cluster_config import PATH, ClusterConfig
+from raftnow.host_ui.client.connection.link import Link
+from raftnow.host_ui.client.text.printing import echo
 from raftnow.tools.build import ROOT
 from raftnow.tools.connect import nearest_cluster_file
 from raftnow.tools.demo.running_demo import CLUSTER_FILE, is_running

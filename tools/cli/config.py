@@ -2,10 +2,10 @@
 
 import typer
 
-from raftnow.host_ui.client import gateway_status
-from raftnow.host_ui.client.cluster_config import ClusterConfig
-from raftnow.host_ui.client.link import Link
-from raftnow.host_ui.client.printing import echo
+from raftnow.host_ui.client.config.cluster_config import ClusterConfig
+from raftnow.host_ui.client.connection.link import Link
+from raftnow.host_ui.client.status import gateway_status
+from raftnow.host_ui.client.text.printing import echo
 from raftnow.tools.app.budget import WARNING
 from raftnow.tools.boards.reporter import ConsoleReporter
 from raftnow.tools.cli.common import ClusterFile, Yes, fail, progress

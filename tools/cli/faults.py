@@ -4,7 +4,8 @@ from typing import Annotated
 
 import typer
 
-from raftnow.host_ui.client.faults import (
+from raftnow.host_ui.client.connection.link import Link
+from raftnow.host_ui.client.operations.faults import (
     KINDS,
     POWER,
     REAL_BOARDS_QUESTION,
@@ -13,9 +14,8 @@ from raftnow.host_ui.client.faults import (
     FaultInjector,
     parse,
 )
-from raftnow.host_ui.client.link import Link
-from raftnow.host_ui.client.printing import echo
-from raftnow.host_ui.client.simulation_control import SimulationControl
+from raftnow.host_ui.client.operations.simulation_control import SimulationControl
+from raftnow.host_ui.client.text.printing import echo
 from raftnow.tools.boards.reporter import ConsoleReporter
 from raftnow.tools.cli.common import ClusterFile, Yes, connect, fail
 

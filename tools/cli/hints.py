@@ -5,8 +5,8 @@ import re
 from collections.abc import Mapping
 from typing import Any
 
-from raftnow.host_ui.client.faults import KINDS
-from raftnow.host_ui.model.examples import EXAMPLES
+from raftnow.host_ui.client.operations.faults import KINDS
+from raftnow.host_ui.model.presentation.examples import EXAMPLES
 
 # Users may know these command names from other tools. Each maps to our own command.
 SYNONYMS = {

@@ -6,11 +6,11 @@ from typing import Annotated
 
 import typer
 
-from raftnow.host_ui.client.cluster_config import ClusterConfig
-from raftnow.host_ui.client.link import NODES_SPEAK_MS, Link
-from raftnow.host_ui.client.logs import SILENT_MS, Line, LogFollower
-from raftnow.host_ui.client.printing import echo, printable
-from raftnow.host_ui.model.output import with_time
+from raftnow.host_ui.client.config.cluster_config import ClusterConfig
+from raftnow.host_ui.client.connection.link import NODES_SPEAK_MS, Link
+from raftnow.host_ui.client.operations.logs import SILENT_MS, Line, LogFollower
+from raftnow.host_ui.client.text.printing import echo, printable
+from raftnow.host_ui.model.history.output import with_time
 from raftnow.host_ui.watch import suppress_interruption
 from raftnow.raft.message import REMOVED
 from raftnow.tools.cli.common import All, ClusterFile, Nodes, Ports, Yes, fail, node_ids, progress

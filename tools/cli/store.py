@@ -13,10 +13,10 @@ import typer
 
 import raftnow
 from raftnow.firmware.store.text import format_text
-from raftnow.host_ui.client.cluster_config import ClusterConfig
-from raftnow.host_ui.client.connection import Connection
-from raftnow.host_ui.client.printing import echo, printable
-from raftnow.host_ui.client.store_text import (
+from raftnow.host_ui.client.config.cluster_config import ClusterConfig
+from raftnow.host_ui.client.connection.connection import Connection
+from raftnow.host_ui.client.text.printing import echo, printable
+from raftnow.host_ui.client.text.store_text import (
     key_text,
     natural_order,
     read_values,

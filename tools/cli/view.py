@@ -13,18 +13,18 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from raftnow.host_ui.client.cluster_config import ClusterConfig, check_names, check_size
+from raftnow.host_ui.client.config.cluster_config import ClusterConfig, check_names, check_size
 from raftnow.host_ui.client.errors import UserError
-from raftnow.host_ui.client.node_names import read_node
-from raftnow.host_ui.client.printing import echo
-from raftnow.host_ui.model.examples import EXAMPLES, FIRST, NO_APP
+from raftnow.host_ui.client.text.node_names import read_node
+from raftnow.host_ui.client.text.printing import echo
+from raftnow.host_ui.model.presentation.examples import EXAMPLES, FIRST, NO_APP
 from raftnow.host_ui.watch import format_event, invariant_report, suppress_interruption
 from raftnow.host_ui.watch import watch as show
 from raftnow.tools.build import ROOT
 from raftnow.tools.cli.common import ClusterFile, fail, has_screen, how_to_install, progress
 
 if TYPE_CHECKING:
-    from raftnow.host_ui.model.timeline import Live
+    from raftnow.host_ui.model.history.timeline import Live
     from raftnow.tools.app.packing import PackedApp
 
 group = typer.Typer()
@@ -421,7 +421,7 @@ def replay(
     if not plain:
         viewer = _viewer_or_exit(instead="replay --plain")
         raise typer.Exit(viewer.replay(file, run_scenario=run_scenario))
-    from raftnow.host_ui.model.timeline import load_history
+    from raftnow.host_ui.model.history.timeline import load_history
 
     history = load_history(file)
     with suppress_interruption():
@@ -435,7 +435,7 @@ def check(file: Recording) -> None:
 
     The exit code is 0 if they did. It is 1 if a rule was broken, or if there was nothing to check.
     """
-    from raftnow.host_ui.model.timeline import load_history
+    from raftnow.host_ui.model.history.timeline import load_history
 
     history = load_history(file)
     if not history.model.checker.frames:
@@ -451,7 +451,7 @@ def lesson(
     ] = "",
 ) -> None:
     """Show a lesson: Raft in slow motion, with a question for a class."""
-    from raftnow.host_ui.model.lessons import LESSONS
+    from raftnow.host_ui.model.presentation.lessons import LESSONS
     from raftnow.tools.sim.scenario.scenario import ScenarioError
 
     if name not in LESSONS and not os.path.isfile(name):
@@ -501,8 +501,8 @@ def play(
 @group.command()
 def export(file: Recording) -> None:
     """Print a recording as CSV, with one row per frame."""
-    from raftnow.host_ui.model.export import frames_csv
-    from raftnow.host_ui.model.recording import Recording as Frames
+    from raftnow.host_ui.model.history.export import frames_csv
+    from raftnow.host_ui.model.history.recording import Recording as Frames
 
     with suppress_interruption():
         sys.stdout.buffer.writelines(frames_csv(Frames(file)))

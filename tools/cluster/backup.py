@@ -18,12 +18,12 @@ from raftnow.firmware.config import Config
 from raftnow.firmware.interfaces import Value
 from raftnow.firmware.store.encoding import encode_value
 from raftnow.firmware.store.kvstore import KeyValueStore, delete_command, set_command
-from raftnow.host_ui.client.cluster_config import ClusterConfig
+from raftnow.host_ui.client.config.cluster_config import ClusterConfig
+from raftnow.host_ui.client.connection.link import Link
 from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.files import open_private, read_text
-from raftnow.host_ui.client.link import Link
-from raftnow.host_ui.client.requests import DONE
-from raftnow.host_ui.client.store_text import (
+from raftnow.host_ui.client.protocol.requests import DONE
+from raftnow.host_ui.client.text.store_text import (
     Key,
     change_text,
     ephemeral_owners,

@@ -8,7 +8,7 @@ from collections.abc import Collection
 from itertools import combinations
 
 from raftnow.firmware.node.admin import NEIGHBOURS
-from raftnow.host_ui.client.link import Link
+from raftnow.host_ui.client.connection.link import Link
 from raftnow.raft.message import STALE
 
 _READ_S = 1

@@ -2,9 +2,9 @@
 
 from collections.abc import Mapping
 
+from raftnow.host_ui.client.connection.link import Link
 from raftnow.host_ui.client.errors import UserError
-from raftnow.host_ui.client.link import Link
-from raftnow.host_ui.client.push import Push
+from raftnow.host_ui.client.operations.push import Push
 from raftnow.raft.message import LEARNER
 from raftnow.tools.app.packing import PackedApp
 

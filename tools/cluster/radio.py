@@ -8,10 +8,10 @@ from raftnow.firmware.frame_types import RELAY_REQUEST
 from raftnow.firmware.node import neighbours
 from raftnow.firmware.node.admin import NEIGHBOURS
 from raftnow.firmware.node.airtime import airtime_us
-from raftnow.host_ui.client.client import ReceivedFrame
-from raftnow.host_ui.client.cluster_config import ClusterConfig
-from raftnow.host_ui.client.link import Link
-from raftnow.host_ui.client.printing import node_label
+from raftnow.host_ui.client.config.cluster_config import ClusterConfig
+from raftnow.host_ui.client.connection.link import Link
+from raftnow.host_ui.client.protocol.client import ReceivedFrame
+from raftnow.host_ui.client.text.printing import node_label
 from raftnow.raft.message import STALE
 from raftnow.tools.cluster import table
 from raftnow.tools.rates import MBITS, RATES

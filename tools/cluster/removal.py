@@ -4,12 +4,12 @@ from collections.abc import Callable
 from os import PathLike
 
 from raftnow.firmware.node.admin import ADMIN_REMOVE
-from raftnow.host_ui.client import admin
-from raftnow.host_ui.client.cluster_config import ClusterConfig
+from raftnow.host_ui.client.config.cluster_config import ClusterConfig
+from raftnow.host_ui.client.connection.link import Link, LinkError
 from raftnow.host_ui.client.errors import UserError
-from raftnow.host_ui.client.link import Link, LinkError
-from raftnow.host_ui.client.node_names import node_names, read_node
-from raftnow.host_ui.client.printing import node_label
+from raftnow.host_ui.client.operations import admin
+from raftnow.host_ui.client.text.node_names import node_names, read_node
+from raftnow.host_ui.client.text.printing import node_label
 from raftnow.raft.message import VOTER
 from raftnow.tools.cluster import status
 

@@ -15,12 +15,14 @@ from raftnow.firmware.node.admin import (
     SETTINGS_STATUS,
     SETTINGS_VALUES,
 )
-from raftnow.host_ui.client import admin, entities, gateway_status
-from raftnow.host_ui.client.cluster_config import ClusterConfig
+from raftnow.host_ui.client.config import entities
+from raftnow.host_ui.client.config.cluster_config import ClusterConfig
+from raftnow.host_ui.client.config.node_settings import SettingsStatus, bundle_of
+from raftnow.host_ui.client.connection.link import Link, LinkError
 from raftnow.host_ui.client.errors import UserError
-from raftnow.host_ui.client.link import Link, LinkError
-from raftnow.host_ui.client.node_names import node_names
-from raftnow.host_ui.client.node_settings import SettingsStatus, bundle_of
+from raftnow.host_ui.client.operations import admin
+from raftnow.host_ui.client.status import gateway_status
+from raftnow.host_ui.client.text.node_names import node_names
 from raftnow.raft.message import COUNTER_LIMIT, LINEARIZABLE, NOBODY, STALE, VOTER
 from raftnow.tools.app import packing
 from raftnow.tools.app.budget import Target

@@ -15,19 +15,19 @@ from raftnow.firmware.node.admin import (
     WEAR,
 )
 from raftnow.firmware.services.restarts import STABLE_MS
-from raftnow.host_ui.client import gateway_status
-from raftnow.host_ui.client.app_status import app_error_texts
-from raftnow.host_ui.client.client import ReceivedFrame
-from raftnow.host_ui.client.cluster_config import WAITING_ADVICE, ClusterConfig
-from raftnow.host_ui.client.link import Link, LinkError
-from raftnow.host_ui.client.names import MEMBER_NAMES
-from raftnow.host_ui.client.printing import node_label, printable
-from raftnow.host_ui.client.requests import DONE
-from raftnow.host_ui.client.time_of_day import NodeTime, zone_named
-from raftnow.host_ui.model import observe
-from raftnow.host_ui.model.alarms import STATE_MACHINE_SAFETY
-from raftnow.host_ui.model.model import Model
-from raftnow.host_ui.model.node_state import (
+from raftnow.host_ui.client.config.cluster_config import WAITING_ADVICE, ClusterConfig
+from raftnow.host_ui.client.config.time_of_day import NodeTime, zone_named
+from raftnow.host_ui.client.connection.link import Link, LinkError
+from raftnow.host_ui.client.protocol.client import ReceivedFrame
+from raftnow.host_ui.client.protocol.requests import DONE
+from raftnow.host_ui.client.status import gateway_status
+from raftnow.host_ui.client.status.app_status import app_error_texts
+from raftnow.host_ui.client.text.names import MEMBER_NAMES
+from raftnow.host_ui.client.text.printing import node_label, printable
+from raftnow.host_ui.model.state import observe
+from raftnow.host_ui.model.state.alarms import STATE_MACHINE_SAFETY
+from raftnow.host_ui.model.state.model import Model
+from raftnow.host_ui.model.state.node_state import (
     APP_ERROR,
     ASLEEP,
     LOW_MEMORY,

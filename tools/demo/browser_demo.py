@@ -9,11 +9,11 @@ import time
 from collections import deque
 from typing import cast
 
-from raftnow.host_ui.client.cluster_config import ClusterConfig
-from raftnow.host_ui.client.link import Link
-from raftnow.host_ui.model.examples import ABOUT, EXAMPLES, FIRST
-from raftnow.host_ui.model.lessons import LESSONS
-from raftnow.host_ui.model.timeline import History, Live
+from raftnow.host_ui.client.config.cluster_config import ClusterConfig
+from raftnow.host_ui.client.connection.link import Link
+from raftnow.host_ui.model.history.timeline import History, Live
+from raftnow.host_ui.model.presentation.examples import ABOUT, EXAMPLES, FIRST
+from raftnow.host_ui.model.presentation.lessons import LESSONS
 from raftnow.host_ui.web_ui.presenter import Presenter
 from raftnow.tools.demo.collector import SimulatedCollector
 from raftnow.tools.demo.live import LiveCluster, example_app

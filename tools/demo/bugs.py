@@ -13,10 +13,10 @@ from pathlib import Path
 from types import ModuleType
 from typing import Any, Self
 
-from raftnow.host_ui.client import admin
-from raftnow.host_ui.client.cluster_config import ClusterConfig
-from raftnow.host_ui.client.link import Link, LinkError
-from raftnow.host_ui.client.simulation_control import SimulationControl
+from raftnow.host_ui.client.config.cluster_config import ClusterConfig
+from raftnow.host_ui.client.connection.link import Link, LinkError
+from raftnow.host_ui.client.operations import admin
+from raftnow.host_ui.client.operations.simulation_control import SimulationControl
 from raftnow.tools.demo.demo import Demo
 from raftnow.tools.demo.node import DemoNode
 from raftnow.tools.demo.running_demo import DemoError

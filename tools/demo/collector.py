@@ -7,8 +7,8 @@ from typing import Any, Protocol
 
 from raftnow.collector.bridge import Collector, Subscriber
 from raftnow.firmware.auth import cluster_hash
-from raftnow.host_ui.client.cluster_config import ClusterConfig
-from raftnow.host_ui.client.simulated import (
+from raftnow.host_ui.client.config.cluster_config import ClusterConfig
+from raftnow.host_ui.client.protocol.simulated import (
     ACT,
     EVERY_MS,
     REPORTS,

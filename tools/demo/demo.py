@@ -16,7 +16,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-from raftnow.host_ui.client.cluster_config import BoardEntry, ClusterConfig
+from raftnow.host_ui.client.config.cluster_config import BoardEntry, ClusterConfig
 from raftnow.tools.demo.collector import SimulatedCollector
 from raftnow.tools.demo.gateway import HostNetwork
 from raftnow.tools.demo.live import LiveCluster

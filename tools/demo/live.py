@@ -16,9 +16,9 @@ from raftnow.firmware.frame_types import POLL
 from raftnow.firmware.node.admin import STORE
 from raftnow.firmware.services.time_of_day import END_S, FIRST_S
 from raftnow.firmware.store.kvstore import update_command
-from raftnow.host_ui.client.cluster_config import ClusterConfig
-from raftnow.host_ui.client.node_settings import digests
-from raftnow.host_ui.model.examples import EXAMPLES, NO_APP
+from raftnow.host_ui.client.config.cluster_config import ClusterConfig
+from raftnow.host_ui.client.config.node_settings import digests
+from raftnow.host_ui.model.presentation.examples import EXAMPLES, NO_APP
 from raftnow.raft.membership import VOTERS_MAX
 from raftnow.raft.message import COMMITTED
 from raftnow.raft.wire import TYPE_AT
@@ -88,7 +88,7 @@ class LiveCluster(Observer[DemoNode]):
     Attributes:
         radio: The collector's radio.
         reporter: Reports the nodes' true state.
-        app_start, example_index: As in host_ui.client.simulated.SimulationState.
+        app_start, example_index: As in host_ui.client.protocol.simulated.SimulationState.
     """
 
     def __init__(

@@ -1,4 +1,4 @@
-"""Reports of the demo's true state, in order with its frames (host_ui.model.report).
+"""Reports of the demo's true state, in order with its frames (host_ui.model.state.report).
 
 A viewer stops its playhead just after a frame, and must then see the frame's cause but none of its
 effects. So each report precedes the frames that were sent in the same microsecond or later.
@@ -8,9 +8,9 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import cast
 
-from raftnow.host_ui.client.simulated import is_drawable
-from raftnow.host_ui.model.recording import pack
-from raftnow.host_ui.model.report import Hardware, Report
+from raftnow.host_ui.client.protocol.simulated import is_drawable
+from raftnow.host_ui.model.history.recording import pack
+from raftnow.host_ui.model.state.report import Hardware, Report
 from raftnow.raft.message import CANDIDATE, FOLLOWER
 from raftnow.tools.demo.node import DemoNode
 from raftnow.tools.sim.collector_radio import CollectorRadio

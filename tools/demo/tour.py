@@ -7,12 +7,12 @@ import tempfile
 from collections.abc import Callable, Collection
 from pathlib import Path
 
-from raftnow.host_ui.client.client import ReceivedFrame
-from raftnow.host_ui.client.link import Link
-from raftnow.host_ui.client.requests import DONE, STATE_INDETERMINATE
-from raftnow.host_ui.client.simulation_control import SimulationControl
-from raftnow.host_ui.client.store_text import value_text
-from raftnow.host_ui.model.examples import EXAMPLES, NO_APP
+from raftnow.host_ui.client.connection.link import Link
+from raftnow.host_ui.client.operations.simulation_control import SimulationControl
+from raftnow.host_ui.client.protocol.client import ReceivedFrame
+from raftnow.host_ui.client.protocol.requests import DONE, STATE_INDETERMINATE
+from raftnow.host_ui.client.text.store_text import value_text
+from raftnow.host_ui.model.presentation.examples import EXAMPLES, NO_APP
 from raftnow.raft.message import APPEND, STALE
 from raftnow.raft.wire import FRAME_MAX
 from raftnow.tools.demo.demo import Demo

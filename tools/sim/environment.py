@@ -18,7 +18,7 @@ from typing import NamedTuple, TypeVar, TypeVarTuple
 from raftnow.firmware.auth import FrameSealer, cluster_hash
 from raftnow.firmware.config import Config
 from raftnow.firmware.frame_types import Codec
-from raftnow.host_ui.client.client import original_of
+from raftnow.host_ui.client.protocol.client import original_of
 from raftnow.raft.message import Message
 from raftnow.tools.sim.medium.air import Air
 from raftnow.tools.sim.medium.memory_router import MemoryNetwork

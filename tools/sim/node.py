@@ -29,8 +29,8 @@ from raftnow.firmware.services.channels import Channels
 from raftnow.firmware.services.leases import Leases
 from raftnow.firmware.services.time_of_day import TimeOfDay
 from raftnow.firmware.store.kvstore import KeyValueStore
-from raftnow.host_ui.client.app_status import read_modules
-from raftnow.host_ui.client.chip_id import chip_of
+from raftnow.host_ui.client.config.chip_id import chip_of
+from raftnow.host_ui.client.status.app_status import read_modules
 from raftnow.raft.core import Raft
 from raftnow.raft.interfaces import Buffer
 from raftnow.raft.message import COUNTER_LIMIT, LEADER, NOBODY, Message

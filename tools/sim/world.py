@@ -19,8 +19,8 @@ from typing import TYPE_CHECKING, Any, Generic, Protocol
 
 from raftnow.firmware.config import Config
 from raftnow.firmware.node.driver import Driver
-from raftnow.host_ui.client.chip_id import chip_of
-from raftnow.host_ui.client.store_text import contents
+from raftnow.host_ui.client.config.chip_id import chip_of
+from raftnow.host_ui.client.text.store_text import contents
 from raftnow.raft.membership import VOTERS_MAX
 from raftnow.raft.message import COMMITTED, FIRST_CLIENT_ID, LINEARIZABLE, STALE
 from raftnow.tools.sim.actions.action import action

@@ -5,7 +5,7 @@ import time
 from collections.abc import Iterable, Iterator
 
 from raftnow.firmware.board import usb_tap
-from raftnow.host_ui.client.cluster_config import ClusterConfig
+from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.host_ui.client.usb import ports
 from raftnow.host_ui.client.usb.line import SILENT_MS, Line, NodeState, Notice
 

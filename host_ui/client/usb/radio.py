@@ -9,7 +9,7 @@ import contextlib
 import enum
 from typing import NamedTuple
 
-from raftnow.host_ui.client.cluster_config import ClusterConfig
+from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.host_ui.client.usb import ports
 from raftnow.host_ui.client.usb.cable import Cable
 from raftnow.host_ui.client.usb.line import NodeState

@@ -15,7 +15,7 @@ from threading import Thread
 from typing import NamedTuple
 
 from raftnow.collector.bridge import Collector
-from raftnow.host_ui.client.cluster_config import ClusterConfig, ClusterError
+from raftnow.host_ui.client.config.cluster_config import ClusterConfig, ClusterError
 from raftnow.host_ui.client.usb.cable import STEP_S, now_ms
 from raftnow.host_ui.client.usb.locks import shared_file, try_lock
 from raftnow.host_ui.client.usb.radio import UsbRadio

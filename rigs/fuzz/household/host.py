@@ -24,9 +24,11 @@ import typer
 from raftnow.collector.bridge import Collector
 from raftnow.collector.finder import ChannelFinder
 from raftnow.firmware.config import Config
-from raftnow.host_ui.client import admin, cluster_config, link
+from raftnow.host_ui.client.config import cluster_config
+from raftnow.host_ui.client.connection import link
 from raftnow.host_ui.client.errors import UserError
-from raftnow.host_ui.client.requests import DONE, Command
+from raftnow.host_ui.client.operations import admin
+from raftnow.host_ui.client.protocol.requests import DONE, Command
 from raftnow.host_ui.client.usb.ports import Port
 from raftnow.raft.message import COMMITTED, FIRST_CLIENT_ID
 from raftnow.tools.boards import BoardError, flash, provision

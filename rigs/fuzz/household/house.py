@@ -10,8 +10,8 @@ from raftnow.firmware.auth import FrameSealer
 from raftnow.firmware.board.crashes import Crashes
 from raftnow.firmware.config.values import CHANNELS
 from raftnow.firmware.frame_types import Codec
-from raftnow.host_ui.client.chip_id import chip_of
-from raftnow.host_ui.client.cluster_config import BoardEntry, ClusterConfig
+from raftnow.host_ui.client.config.chip_id import chip_of
+from raftnow.host_ui.client.config.cluster_config import BoardEntry, ClusterConfig
 from raftnow.raft.interfaces import Buffer
 from raftnow.raft.message import Message
 from raftnow.raft.wire import FRAME_MAX

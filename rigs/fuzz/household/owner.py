@@ -19,7 +19,7 @@ from raftnow.firmware.flash import nvs
 from raftnow.firmware.node.corruption import CHECK_ENTRIES
 from raftnow.firmware.node.metadata import APP, SETTINGS
 from raftnow.firmware.store.kvstore import KeyValueStore, set_command
-from raftnow.host_ui.client.cluster_config import BoardEntry, ClusterConfig
+from raftnow.host_ui.client.config.cluster_config import BoardEntry, ClusterConfig
 from raftnow.host_ui.client.usb.ports import Port
 from raftnow.raft.message import REMOVED
 from raftnow.tools.app.packing import pack

@@ -9,9 +9,9 @@ from collections.abc import Sequence
 from pathlib import Path
 from random import Random
 
-from raftnow.host_ui.client.link import Link, clock_ms
-from raftnow.host_ui.client.reads import REACHABLE_MS
-from raftnow.host_ui.client.requests import (
+from raftnow.host_ui.client.connection.link import Link, clock_ms
+from raftnow.host_ui.client.protocol.reads import REACHABLE_MS
+from raftnow.host_ui.client.protocol.requests import (
     DONE,
     STATE_INDETERMINATE,
     STATE_REJECTED,

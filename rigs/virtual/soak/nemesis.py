@@ -1,4 +1,4 @@
-"""Random fault injection for the soak test, using the faults of host_ui/client/faults.py.
+"""Random fault injection for the soak test, using host_ui/client/operations/faults.py.
 
 Up to three faults overlap for a few seconds. Then everything is healed, and a pause follows.
 """
@@ -7,8 +7,8 @@ from collections import Counter
 from collections.abc import Callable
 from random import Random
 
-from raftnow.host_ui.client.faults import LASTING, Fault, FaultError, FaultInjector
-from raftnow.host_ui.client.link import Link, clock_ms
+from raftnow.host_ui.client.connection.link import Link, clock_ms
+from raftnow.host_ui.client.operations.faults import LASTING, Fault, FaultError, FaultInjector
 from rigs.virtual.cluster import VirtualCluster
 
 _FIRST_S = 1.5

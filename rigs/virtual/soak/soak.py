@@ -8,9 +8,9 @@ from pathlib import Path
 from random import Random, SystemRandom
 
 from raftnow.firmware.node.admin import MEMBERS
-from raftnow.host_ui.client.client import ReceivedFrame
-from raftnow.host_ui.client.link import Link, LinkError, clock_ms
-from raftnow.host_ui.client.requests import DONE
+from raftnow.host_ui.client.connection.link import Link, LinkError, clock_ms
+from raftnow.host_ui.client.protocol.client import ReceivedFrame
+from raftnow.host_ui.client.protocol.requests import DONE
 from raftnow.raft.message import APPEND, COMMITTED, LEASE, LINEARIZABLE, STALE, VOTER
 from raftnow.tools.build import DATA, ROOT
 from raftnow.tools.sim.checks.linearizability import NotLinearizable, check

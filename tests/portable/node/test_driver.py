@@ -9,7 +9,7 @@ from raftnow.firmware.node.admin import ADMIN_TRANSFER, APP_STATUS, NEIGHBOURS, 
 from raftnow.firmware.node.peers import echo
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.firmware.store.pages import PAGE_HEAD_SIZE
-from raftnow.host_ui.client.counters import decode_wear
+from raftnow.host_ui.client.status.counters import decode_wear
 from raftnow.raft.message import (
     ACCEPTED,
     ACK,

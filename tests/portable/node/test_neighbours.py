@@ -1,7 +1,7 @@
 """Link quality statistics: RSSI and frame loss per neighbour."""
 
 from raftnow.firmware.node.neighbours import LISTEN_MS, Neighbours
-from raftnow.host_ui.client.counters import decode_neighbours as decode
+from raftnow.host_ui.client.status.counters import decode_neighbours as decode
 from raftnow.raft.message import ACK, FIRST_CLIENT_ID
 from tests.portable.network import make_message
 

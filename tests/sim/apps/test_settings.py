@@ -10,7 +10,7 @@ from raftnow.firmware.apps.settings_rollout import TRIAL_BOOTS_MAX, TRIAL_MS, TU
 from raftnow.firmware.flash import nvs
 from raftnow.firmware.node.admin import ADMIN_CONFIGURE, ADMIN_TURN
 from raftnow.firmware.node.metadata import SETTINGS, TURN
-from raftnow.host_ui.client.node_settings import bundle_of
+from raftnow.host_ui.client.config.node_settings import bundle_of
 from raftnow.tools.sim.faults.random_faults import RandomFaults
 from raftnow.tools.sim.hardware.journal import PowerCut
 from raftnow.tools.sim.node import SimulatedNode

@@ -7,12 +7,12 @@ from types import SimpleNamespace
 
 import pytest
 
-from raftnow.host_ui.client.cluster_config import BoardEntry, ClusterConfig
-from raftnow.host_ui.client.link import Link
-from raftnow.host_ui.model.player import Moment
-from raftnow.host_ui.model.scene import scene_of
-from raftnow.host_ui.model.timeline import Live
-from raftnow.host_ui.model.watch import Watch
+from raftnow.host_ui.client.config.cluster_config import BoardEntry, ClusterConfig
+from raftnow.host_ui.client.connection.link import Link
+from raftnow.host_ui.model.history.timeline import Live
+from raftnow.host_ui.model.history.watch import Watch
+from raftnow.host_ui.model.presentation.player import Moment
+from raftnow.host_ui.model.presentation.scene import scene_of
 from raftnow.testing import Board, Simulation, SimulationFailure
 from raftnow.tools.app import chips
 from raftnow.tools.cluster import status

@@ -4,7 +4,7 @@ import itertools
 
 import pytest
 
-from raftnow.host_ui.client.link import Link
+from raftnow.host_ui.client.connection.link import Link
 from raftnow.tools.app.packing import pack
 from raftnow.tools.sim.board import app_platform
 from rigs import lock_apps

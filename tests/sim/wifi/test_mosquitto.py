@@ -10,8 +10,8 @@ import pytest
 
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.firmware.wifi.gateway_appointer import ACTIVE, Appointer, read_status
-from raftnow.host_ui.client import gateway_status
-from raftnow.host_ui.client.cluster_config import ClusterConfig
+from raftnow.host_ui.client.config.cluster_config import ClusterConfig
+from raftnow.host_ui.client.status import gateway_status
 from raftnow.tools.build import ROOT
 from raftnow.tools.demo.gateway import HostNetwork
 from raftnow.tools.sim.timing.model import Timing

@@ -13,7 +13,7 @@ from raftnow.firmware.store.kvstore import (
     set_command,
 )
 from raftnow.firmware.store.results import MISMATCH, NOT_AN_INTEGER
-from raftnow.host_ui.client.store_text import contents
+from raftnow.host_ui.client.text.store_text import contents
 from raftnow.raft.message import BAD_COMMAND, COMMITTED, INDETERMINATE, LEASE, LINEARIZABLE, STALE
 from raftnow.tools.sim.checks.linearizability import NotLinearizable, Read, check, execute
 from raftnow.tools.sim.workloads.histories import LINEARIZABILITY, check_linearizability, history_of

@@ -19,7 +19,7 @@ from raftnow.firmware.apps import app_files
 from raftnow.firmware.apps.lock_guard import guarded_timer
 from raftnow.firmware.apps.run import BLOCKED, SLOW_MS, Run, must_serve
 from raftnow.firmware.apps.runner import IDLE_APP_MS, Runner
-from raftnow.host_ui.client.app_status import split_app
+from raftnow.host_ui.client.status.app_status import split_app
 from raftnow.tools.sim.board import stack, stdlib
 from raftnow.tools.sim.board.app_thread import HAS_THREADS, PausableCall
 from raftnow.tools.sim.board.circuit import Circuit

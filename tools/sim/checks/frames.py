@@ -3,8 +3,8 @@
 from collections import Counter
 
 from raftnow.firmware.frame_types import HELLO, RELAY_REQUEST
-from raftnow.host_ui.client.client import original_of
-from raftnow.host_ui.client.names import TYPE_NAMES
+from raftnow.host_ui.client.protocol.client import original_of
+from raftnow.host_ui.client.text.names import TYPE_NAMES
 from raftnow.raft.message import ACK, APPEND, FIRST_CLIENT_ID, VOTE, VOTE_REQUEST, Message
 from raftnow.raft.wire import SRC_AT, TYPE_AT
 from raftnow.tools.sim.checks.safety import SafetyChecks

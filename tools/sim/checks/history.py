@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from struct import pack
 
-from raftnow.host_ui.client.store_text import contents
+from raftnow.host_ui.client.text.store_text import contents
 from raftnow.raft.message import COMMITTED, STALE
 from raftnow.tools.sim.environment import Environment
 from raftnow.tools.sim.node import SimulatedNode

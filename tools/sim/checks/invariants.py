@@ -55,10 +55,10 @@ from math import inf
 from raftnow.firmware.config import Config
 from raftnow.firmware.node import metadata
 from raftnow.firmware.services.leases import LockClaim
-from raftnow.host_ui.client.client import original_of
-from raftnow.host_ui.client.names import TYPE_NAMES
-from raftnow.host_ui.client.store_text import contents
-from raftnow.host_ui.model.trace_checker import format_identity
+from raftnow.host_ui.client.protocol.client import original_of
+from raftnow.host_ui.client.text.names import TYPE_NAMES
+from raftnow.host_ui.client.text.store_text import contents
+from raftnow.host_ui.model.state.trace_checker import format_identity
 from raftnow.raft import membership
 from raftnow.raft.core import Raft
 from raftnow.raft.log import Log

@@ -43,7 +43,7 @@ from raftnow.firmware.store.results import (
     OVERFLOW,
     RESULT_TEXTS,
 )
-from raftnow.host_ui.client.store_text import command_text, decode_command, decode_key
+from raftnow.host_ui.client.text.store_text import command_text, decode_command, decode_key
 from raftnow.raft.message import BAD_COMMAND, COMMITTED, INDETERMINATE, LEASE, LINEARIZABLE, STALE
 
 Values = dict[Any, Any]  # the contents of a store

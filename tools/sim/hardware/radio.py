@@ -3,7 +3,7 @@
 from collections import deque
 from collections.abc import Callable
 
-from raftnow.host_ui.client.client import original_of
+from raftnow.host_ui.client.protocol.client import original_of
 from raftnow.raft.interfaces import Buffer
 from raftnow.raft.wire import FRAME_MAX
 from raftnow.tools.rates import MBITS

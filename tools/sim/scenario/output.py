@@ -6,11 +6,11 @@ from collections.abc import Iterable, Sequence
 from itertools import groupby
 
 from raftnow.firmware.store.results import RESULT_TEXTS
-from raftnow.host_ui.client.names import ROLE_NAMES, TYPE_NAMES
-from raftnow.host_ui.client.store_text import natural_order
-from raftnow.host_ui.model import frames
-from raftnow.host_ui.model.node_state import NodeState
-from raftnow.host_ui.model.trace_checker import format_identity
+from raftnow.host_ui.client.text.names import ROLE_NAMES, TYPE_NAMES
+from raftnow.host_ui.client.text.store_text import natural_order
+from raftnow.host_ui.model.history import frames
+from raftnow.host_ui.model.state.node_state import NodeState
+from raftnow.host_ui.model.state.trace_checker import format_identity
 from raftnow.raft.message import (
     ACK,
     APPEND,

@@ -2,12 +2,12 @@
 
 from functools import partial
 
-from raftnow.host_ui.client.client import ReceivedFrame
-from raftnow.host_ui.model.logs import ObservedLog
-from raftnow.host_ui.model.model import FAULT_NOTE
-from raftnow.host_ui.model.node_state import NodeState
-from raftnow.host_ui.model.report import Report
-from raftnow.host_ui.model.timeline import Live
+from raftnow.host_ui.client.protocol.client import ReceivedFrame
+from raftnow.host_ui.model.history.timeline import Live
+from raftnow.host_ui.model.state.logs import ObservedLog
+from raftnow.host_ui.model.state.model import FAULT_NOTE
+from raftnow.host_ui.model.state.node_state import NodeState
+from raftnow.host_ui.model.state.report import Report
 from raftnow.raft.message import CANDIDATE, FOLLOWER, VOTER, id_of
 from raftnow.tools.sim.actions.forms import format_command
 from raftnow.tools.sim.environment import codec_of

@@ -12,7 +12,7 @@ from typing import Any
 
 from raftnow.firmware.flash.journal import Journal
 from raftnow.firmware.store.kvstore import add_command, cas_command, set_command, update_command
-from raftnow.host_ui.client.cluster_config import check_size
+from raftnow.host_ui.client.config.cluster_config import check_size
 from raftnow.raft.message import (
     CANDIDATE,
     COMMAND,

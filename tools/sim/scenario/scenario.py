@@ -15,9 +15,9 @@ import re
 from collections.abc import Callable, Sequence
 
 from raftnow.host_ui.client.files import read_text
-from raftnow.host_ui.model.lessons import TOPICS
-from raftnow.host_ui.model.recording import ANSWER, QUESTION, SHOWS, STEP
-from raftnow.host_ui.model.timeline import Live
+from raftnow.host_ui.model.history.recording import ANSWER, QUESTION, SHOWS, STEP
+from raftnow.host_ui.model.history.timeline import Live
+from raftnow.host_ui.model.presentation.lessons import TOPICS
 from raftnow.tools.build import ROOT
 from raftnow.tools.sim.actions.forms import CommandError
 from raftnow.tools.sim.environment import Violation
@@ -47,7 +47,7 @@ class Scenario:
     """A scenario file.
 
     `title`, `question` (lessons only), `moral` and `source` are parsed from its header comment,
-    and so is `shows`, a list of keys of host_ui.model.lessons.TOPICS.
+    and so is `shows`, a list of keys of host_ui.model.presentation.lessons.TOPICS.
     """
 
     def __init__(self, path: pathlib.Path | str) -> None:
@@ -115,7 +115,7 @@ class Scenario:
         """Run the scenario and record it.
 
         Returns:
-            A host_ui.model.timeline.Live with all frames sent, the nodes' true state, and the
+            A `Live` history with all frames sent, the nodes' true state, and the
             commands as events.
 
         Raises:

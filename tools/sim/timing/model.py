@@ -17,7 +17,7 @@ from raftnow.firmware.board.housekeeping import GARBAGE_MAX, IdleGc
 from raftnow.firmware.flash.ring_storage import RingStorage
 from raftnow.firmware.node.driver import Driver
 from raftnow.firmware.services.leases import Leases
-from raftnow.host_ui.client.names import TYPE_NAMES
+from raftnow.host_ui.client.text.names import TYPE_NAMES
 from raftnow.raft.message import APPEND, LEADER
 from raftnow.raft.wire import cluster_of
 from raftnow.tools.sim.hardware.clock import NodeClock

@@ -3,9 +3,9 @@
 from random import Random
 
 from raftnow.firmware.frame_types import HELLO
-from raftnow.host_ui.client.commands import Commands
-from raftnow.host_ui.client.handshake import Handshake
-from raftnow.host_ui.client.requests import DONE, STATE_INDETERMINATE, Command
+from raftnow.host_ui.client.protocol.commands import Commands
+from raftnow.host_ui.client.protocol.handshake import Handshake
+from raftnow.host_ui.client.protocol.requests import DONE, STATE_INDETERMINATE, Command
 from raftnow.raft.message import (
     COMMITTED,
     FIRST_CLIENT_ID,

@@ -1,0 +1,535 @@
+"""The cluster file, cluster.toml: name, secret, boards and collector address.
+
+It contains the secret, so it is readable only by its owner.
+"""
+
+import bisect
+import os
+import pathlib
+import secrets
+import tomllib
+from collections.abc import Iterable
+from dataclasses import dataclass, field, replace
+from hashlib import sha256
+from typing import Any
+
+from raftnow.collector.protocol import PORT
+from raftnow.firmware.auth import cluster_hash, derive, discovery_key_of, network_name
+from raftnow.firmware.config import ROLES, Config, ConfigError
+from raftnow.firmware.config.collector import LINKS
+from raftnow.firmware.config.values import FAST, check_node_name
+from raftnow.firmware.store import kvstore
+from raftnow.firmware.wifi.entities import entry_of
+from raftnow.host_ui.client.config import cluster_file, cluster_schema, entities
+from raftnow.host_ui.client.config.chip_id import chip_of
+from raftnow.host_ui.client.config.node_settings import digests
+from raftnow.host_ui.client.config.time_of_day import encode_zone, host_zone_name
+from raftnow.host_ui.client.errors import UserError
+from raftnow.host_ui.client.files import open_private, read_text
+from raftnow.host_ui.client.text.node_names import node_names
+from raftnow.host_ui.client.text.printing import node_label
+from raftnow.raft.membership import NODES_MAX
+from raftnow.raft.settings import Settings
+
+NODE, COLLECTOR = ROLES
+PATH = pathlib.Path("cluster.toml")
+# A line may have at most this many dots, because tomllib takes minutes to parse a line with
+# thousands of dots.
+_DOTS_MAX = 500
+# The maximum size of a cluster file. A file that lists 223 boards needs a third of this.
+BYTES_MAX = 100_000
+_SSID_BYTES_MAX = 32
+WAITING_ADVICE = (
+    "plug them in, and run 'raftnow cluster rotate-secret'. If a node is lost for good, run"
+    " 'raftnow cluster remove' for it; for a lost collector, delete its section from the file"
+)
+
+
+class ClusterError(UserError):
+    """The cluster file cannot be used; the message says what to do."""
+
+
+@dataclass
+class BoardEntry:
+    """One board in the cluster file.
+
+    Attributes:
+        chip: Its Wi-Fi MAC address in hexadecimal, or a `stand_in_address`.
+        role: "node" or "collector".
+        id: Its node id; 0 for a collector.
+        incarnation: Its incarnation in the initial configuration.
+        is_ready: True once its config has been written.
+        was_erased: True if its flash was erased afterwards, so that it joins as a new node
+            (docs/design/protocol.md, joining).
+        old_secret: While it waits for a new secret, the `fingerprint` of the one that it still has.
+            Otherwise empty.
+        name: The node's name; empty for the default.
+        vote: False if the node must not be a voter, for example because it sleeps.
+        model: Its chip (tools.app.chips); empty if unknown.
+        image: The file from `raftnow flash --image`, relative to the cluster file; usually empty.
+        frozen: The digests of the app's modules that are frozen on it, separated by spaces.
+        usb: The USB port of a node (host_ui.client.usb.ports.identity_of); empty if unknown.
+        txpower, led, led_low, button: Settings for this board alone. With None, the value under
+            [settings] applies.
+    """
+
+    chip: str
+    role: str
+    id: int
+    incarnation: int = 1
+    is_ready: bool = False
+    was_erased: bool = False
+    old_secret: str = ""
+    name: str = ""
+    vote: bool = True
+    model: str = ""
+    image: str = ""
+    frozen: str = ""
+    usb: str = ""
+    txpower: int | None = None
+    led: int | None = None
+    led_low: bool | None = None
+    button: int | None = None
+
+    def __post_init__(self) -> None:
+        if self.role not in ROLES:
+            raise ConfigError(f"a board's role is {NODE} or {COLLECTOR}, not {self.role!r}")
+
+    @property
+    def label(self) -> str:
+        """The name by which messages refer to the board."""
+        return node_label(self.id, self.name) if self.role == NODE else f"collector {self.chip}"
+
+    @property
+    def settings(self) -> dict:
+        """The board's own settings, which overrule the settings for all boards."""
+        return _without_none({name: getattr(self, name) for name in cluster_schema.PER_BOARD})
+
+
+@dataclass
+class ClusterConfig:
+    """The contents of the cluster file."""
+
+    name: str
+    secret: bytes  # 32 bytes
+    nodes: list[int]  # node ids of the initial configuration
+    channel: int = 1  # 1 to 13
+    # This is the radio's data rate. A slower rate has a longer range.
+    rate: str = FAST
+    # This is the IANA name of a time zone. If it is empty, each board gets the zone of the host
+    # that flashes it.
+    timezone: str = ""
+    # This is the collector's address. If it is empty, the host searches for the collector.
+    host: str = "127.0.0.1"
+    port: int = PORT
+    # The generation grows each time the cluster is re-created (firmware.auth.network_name).
+    generation: int = 1
+    # The revision grows with each push of the settings (firmware.apps.settings_files).
+    revision: int = 0
+    # `fast_flash` raises a plain ESP32's flash clock to 80 MHz. The setting is built into the flash
+    # image (tools.image.firmware.with_fast_flash).
+    fast_flash: bool = False
+    # The MAC addresses of the boards that may have received `secret` during an unfinished rotation
+    # (tools.boards.secret_rotation). An address stays here even if its board leaves `boards`.
+    secret_given_to: list[str] = field(default_factory=list)
+    # True during a rotation that follows a theft.
+    is_compromised: bool = False
+    settings: dict = field(default_factory=dict)  # additional settings for all nodes
+    # These are the settings with which the cluster was created. `begin` records them.
+    created_with: dict = field(default_factory=dict)
+    # Wi-Fi and MQTT broker (firmware.config.gateway.GatewaySettings)
+    gateway: dict = field(default_factory=dict)
+    boards: list[BoardEntry] = field(default_factory=list)  # all boards that have been flashed
+    # This says how the collector reaches the host.
+    link: str = LINKS[0]
+    # `ssid` is the name of the Wi-Fi network that the collector opens or joins.
+    ssid: str = ""
+    # This is the password of the Wi-Fi network. It is empty for an open network.
+    password: str | None = None
+    path: pathlib.Path | None = field(default=None, compare=False)  # the path of the cluster file
+
+    def __post_init__(self) -> None:
+        self.nodes = list(self.nodes)
+        self.settings = dict(self.settings)
+        if self.password is None:
+            self.password = _derive_password(self.secret)
+        if not self.ssid:
+            name = self.name if self.name.startswith("raftnow") else "raftnow " + self.name
+            # Cut the name to _SSID_BYTES_MAX bytes. If that splits a character, drop the character.
+            self.ssid = name.encode(errors="ignore")[:_SSID_BYTES_MAX].decode(errors="ignore")
+
+    @property
+    def network_name(self) -> str:
+        """The name that identifies the cluster in frames."""
+        return network_name(self.name, self.generation)
+
+    @property
+    def hashes(self) -> list[int]:
+        """The hashes of the network names of this and all earlier generations."""
+        generations = range(1, self.generation + 1)
+        return [cluster_hash(network_name(self.name, generation)) for generation in generations]
+
+    @property
+    def has_usb(self) -> bool:
+        """Whether the USB port of any node is known."""
+        return any(board.usb for board in self.boards)
+
+    @property
+    def has_collector(self) -> bool:
+        """Whether a board is a collector, or the user has given a collector's address."""
+        return bool(self.host) or any(board.role == COLLECTOR for board in self.boards)
+
+    @classmethod
+    def create(cls, name: str, nodes: Iterable[int], **settings: Any) -> "ClusterConfig":
+        """Create a cluster config with a random secret. The time zone defaults to the host's."""
+        settings.setdefault("timezone", host_zone_name())
+        return cls(name, secrets.token_bytes(32), list(nodes), **settings)
+
+    @classmethod
+    def load(cls, path: str | os.PathLike = PATH) -> "ClusterConfig":
+        """Read and validate a cluster file.
+
+        Raises:
+            ClusterError: If the file is missing, unreadable or invalid.
+        """
+        try:
+            text = read_text(path, BYTES_MAX)
+            # Check this before parsing, because tomllib takes minutes to parse a key with thousands
+            # of dots.
+            if max(line.count(".") for line in text.split("\n")) > _DOTS_MAX:
+                raise ValueError("it has a line with too many dots")
+            values = tomllib.loads(text)
+        except FileNotFoundError:
+            raise ClusterError(
+                f"there is no {path}: run 'raftnow demo' or 'raftnow flash', or name another file"
+            )
+        except (OSError, ValueError) as error:
+            raise ClusterError(f"cannot read {path}: {error}")
+        except RecursionError:
+            raise ClusterError(f"{path} is not a cluster file: too many brackets")
+
+        try:
+            cluster_schema.check(values)
+            values = cluster_file.flatten(values)
+            values["secret"] = bytes.fromhex(values["secret"])
+            boards = [BoardEntry(chip, **board) for chip, board in values.pop("boards", {}).items()]
+            cluster = cls(**values, boards=boards, path=pathlib.Path(path))
+            cluster._validate()
+        except entities.EntityError as error:
+            line = _line_of(text, ("gateway", "entities", *error.path))
+            raise ClusterError(f"{path}, line {line}: {error}")
+        except ValueError as error:  # A ConfigError is a ValueError too.
+            raise ClusterError(f"{path}: {cluster_schema.explain(error)}")
+        return cluster
+
+    def _validate(self) -> None:
+        """Raise ConfigError unless every board would accept its config."""
+        flashed = [board.id for board in self.boards if board.role == NODE]
+        # `self.nodes` lists the founding nodes, even those that have since been replaced. Merging
+        # it with `flashed` would count too many nodes, so the longer list gives the cluster's size.
+        size = max(len(set(flashed)), len(set(self.nodes)))
+        check_size(max(size, 1))  # A file that has no nodes yet is valid too.
+        check_names(self.names)
+
+        nodes = flashed + self.nodes
+        if not nodes:
+            nodes = [1]  # The settings must be valid even before there is a node.
+        # The nodes that may be the gateway are checked too, even if they are not flashed yet.
+        nodes += self.gateway.get("nodes", ())
+        # Constructing a Config validates it, as a board does.
+        for node in nodes:
+            Config(self.node_config(node))
+
+        Config(self.collector_config())
+        for board in self.boards:
+            if board.role != NODE:
+                Config(self.collector_config(board.chip))
+        self.check_capacity()
+
+    def save(self, path: str | os.PathLike = PATH) -> None:
+        """Write the file atomically, with mode 0600 because it contains the secret.
+
+        Comments in an existing file are preserved.
+
+        Raises:
+            ClusterError: If the file cannot be written. The old file is then unchanged.
+        """
+        self.path = pathlib.Path(path)
+        # If the path is a symbolic link, its target is replaced and the link stays.
+        path = self.path.resolve()
+        values = vars(self) | {"secret": self.secret.hex()}
+        values["boards"] = {board.chip: _without_none(vars(board)) for board in self.boards}
+        # These values appear in the file only if they are set.
+        for name in ("secret_given_to", "is_compromised", "created_with"):
+            if not values[name]:
+                del values[name]
+
+        # The old file's comments can be kept only if that file is valid.
+        try:
+            ClusterConfig.load(path)
+            old_text = read_text(path)
+        except (ClusterError, ValueError):
+            old_text = ""
+
+        # Write and rename, so that a power failure leaves either the old file or the new one.
+        temporary = path.with_name(path.name + ".new")
+        try:
+            data = cluster_file.text_of(values, old_text).encode()
+            temporary.unlink(missing_ok=True)
+            with open_private(temporary) as file:
+                file.write(data)
+            temporary.replace(path)
+        except (OSError, ValueError) as error:
+            raise ClusterError(f"{path} cannot be written: {error}")
+
+    def begin(self, nodes: list[int]) -> None:
+        """Record the founding `nodes`, and the settings on which those nodes must always agree."""
+        self.nodes = nodes
+        self.created_with = {"bytes_max": self.bytes_max, "planned_voters": self._planned_voters}
+
+    @property
+    def bytes_max(self) -> int:
+        """The capacity of the store."""
+        return self.settings.get("bytes_max", kvstore.BYTES_MAX)
+
+    @property
+    def _planned_voters(self) -> int:
+        return self.settings.get("planned_voters", Settings().planned_voters)
+
+    def check_capacity(self) -> None:
+        """Raise ConfigError if `bytes_max` has been changed since the cluster was created."""
+        original = self.created_with.get("bytes_max", self.bytes_max)
+        if original != self.bytes_max:
+            raise ConfigError(
+                f"bytes_max cannot be changed, so leave it at {original} under [settings]. For a"
+                " store of another size, run 'raftnow backup', 'raftnow cluster destroy',"
+                f" 'raftnow flash --all --bytes-max {self.bytes_max}' and 'raftnow restore'"
+            )
+
+    def learn_address(self, mac: str) -> bool:
+        """Replace the `stand_in_address` of the board `mac`. Return False if it has none."""
+        stand_in = stand_in_address(chip_of(bytes.fromhex(mac)))
+        for board in self.boards:
+            if board.chip == stand_in:
+                board.chip = mac
+                return True
+        return False
+
+    def with_new_secret(self) -> "ClusterConfig":
+        """Return the config with a random new secret, for which all boards are waiting.
+
+        If the Wi-Fi password was derived from the old secret, it is derived again from the new one.
+        """
+        was_derived = self.password == _derive_password(self.secret)
+        password = None if was_derived else self.password  # None makes `__post_init__` derive it.
+        # A board that was waiting already has an even older secret.
+        old_secret = fingerprint(self.discovery_key)
+        boards = [replace(each, old_secret=each.old_secret or old_secret) for each in self.boards]
+        secret = secrets.token_bytes(32)
+        return replace(self, secret=secret, password=password, boards=boards, secret_given_to=[])
+
+    @property
+    def waiting_boards(self) -> list[BoardEntry]:
+        """The boards that do not have the secret yet: first the nodes, then the collectors."""
+        waiting = [board for board in self.boards if board.old_secret]
+        return sorted(waiting, key=lambda board: board.role == COLLECTOR)
+
+    @property
+    def is_rotating_secret(self) -> bool:
+        """Whether a rotation of the secret is unfinished."""
+        return bool(self.waiting_boards or self.secret_given_to or self.is_compromised)
+
+    @property
+    def is_secret_leaked(self) -> bool:
+        """Whether a board has left this file after the unfinished rotation gave it the secret."""
+        return not {board.chip for board in self.boards}.issuperset(self.secret_given_to)
+
+    def waiting_text(self) -> str:
+        """Return a sentence that lists the `waiting_boards`, or "" if there are none."""
+        labels = ", ".join(board.label for board in self.waiting_boards)
+        return f"these boards are waiting for the new secret: {labels}" if labels else ""
+
+    @property
+    def first_voters(self) -> list[int]:
+        """The voters of the initial configuration.
+
+        The other nodes join as learners, because more voters would only add radio traffic. Changing
+        `planned_voters` later does not affect this list. If it did, nodes could be flashed with
+        different lists, and form two clusters. An adopted cluster has none (tools.boards.adoption).
+        """
+        return self.nodes[: self.created_with.get("planned_voters", self._planned_voters)]
+
+    @property
+    def node_ids(self) -> set[int]:
+        """The nodes that this file knows. The cluster may have other members."""
+        flashed = {board.id for board in self.boards if board.id}  # A collector has id 0.
+        return flashed if flashed else set(self.nodes)
+
+    @property
+    def sleepers(self) -> list[int]:
+        """The nodes that may sleep, because they never vote."""
+        return [board.id for board in self.boards if not board.vote]
+
+    def missing_nodes_text(self, members: Iterable[int]) -> str:
+        """Return a sentence that lists which `members` this file lacks, or "" if it has all."""
+        unknown = set(members) - self.node_ids
+        if not unknown:
+            return ""
+        # `count=0` makes `node_names` list the nodes, and never say "all".
+        return "the cluster file lacks " + node_names(unknown, count=0, names={})
+
+    @property
+    def names(self) -> dict[int, str]:
+        """{node id: name} of the nodes that have a name."""
+        return {board.id: board.name for board in self.boards if board.id and board.name}
+
+    def own_settings(self, node: int) -> dict:
+        """Return the settings that apply to `node` alone, from the section of its board."""
+        settings: dict = {"name": self.names[node]} if node in self.names else {}
+        for board in self.boards:
+            if board.id == node:
+                settings |= board.settings
+                if not board.vote:
+                    settings["vote"] = False
+        return settings
+
+    def node_config(self, node: int) -> dict:
+        """Return the board config of `node`. A node that joins later gets an empty voter list."""
+        voters = self.first_voters
+        config = {
+            "role": NODE,
+            "id": node,
+            "cluster": self.name,
+            "secret": self.secret.hex(),
+            "generation": self.generation,
+            # Only the first generation has initial voters. A re-created cluster starts with a
+            # single node, which the others join.
+            "voters": voters if self.generation == 1 and node in voters else [],
+            "channel": self.channel,
+            "rate": self.rate,
+            "revision": self.revision,
+            "timezone": self.timezone,
+            "zone_rules": encode_zone(self.timezone).hex(),
+            **self._gateway_config(node),
+            **self.settings,
+            **self.own_settings(node),
+        }
+        return config | digests(config)
+
+    def may_be_gateway(self, node: int) -> bool:
+        """Return True if `node` may be the MQTT gateway. Such a node has less memory for apps."""
+        if not self.gateway:
+            return False
+        allows_any_node = "nodes" not in self.gateway
+        return allows_any_node or node in self.gateway["nodes"]
+
+    def needs_string(self, key: str) -> bool:
+        """Return True if `key` belongs to a Home Assistant entity whose values are strings."""
+        entries = entities.expand(self.gateway.get("entities", {}))
+        # An entry's "like" is a sample value of the key's type, so "" stands for a string.
+        return entry_of(key, entries).get("like") == ""
+
+    def _gateway_config(self, node: int) -> dict:
+        """Return the part of `node`'s board config that concerns the MQTT gateway."""
+        settings = dict(self.gateway)
+        # Every node is told which nodes may be the gateway.
+        config = {"gateway_nodes": settings.pop("nodes")} if "nodes" in settings else {}
+        if "entities" in settings:
+            settings["entities"] = entities.expand(settings["entities"])
+        if self.names:
+            settings["names"] = {str(node_id): name for node_id, name in self.names.items()}
+
+        # The settings include passwords, so only a node that may be the gateway gets them.
+        if self.may_be_gateway(node):
+            config["gateway"] = settings
+        return config
+
+    @property
+    def discovery_key(self) -> bytes:
+        """The discovery key: the only cluster credential that a collector holds."""
+        return discovery_key_of(self.secret)
+
+    def collector_config(self, chip: str = "") -> dict:
+        """Return the board config of a collector, including the settings of the board `chip`."""
+        shared = {name: self.settings.get(name) for name in ("txpower", "cpu_mhz")}
+        own = next((board.settings for board in self.boards if board.chip == chip), {})
+        return {
+            "role": COLLECTOR,
+            "channel": self.channel,
+            "rate": self.rate,
+            "cluster": self.name,
+            "discovery_key": self.discovery_key.hex(),
+            "link": self.link,
+            "ssid": self.ssid,
+            "password": self.password,
+            # A collector on the loopback interface must be reachable from this host only.
+            "udp_host": self.host if self.host.startswith("127.") else "0.0.0.0",
+            "udp_port": self.port,
+            **_without_none(shared),
+            **own,
+        }
+
+
+def stand_in_address(chip_id: int) -> str:
+    """Return what stands for the MAC address of an adopted board until the board is on USB.
+
+    A cluster knows only the chip ids of its members, which are hashes of their addresses.
+    """
+    return f"chip-{chip_id:08x}"
+
+
+def fingerprint(discovery_key: bytes) -> str:
+    """Return 8 hexadecimal digits that identify a secret, given its discovery key."""
+    return derive(discovery_key, b"fingerprint")[:4].hex()
+
+
+def check_size(nodes: int) -> None:
+    """Check that a cluster can have this many nodes. Raises ConfigError."""
+    if not 1 <= nodes <= NODES_MAX:
+        raise ConfigError(f"a cluster has 1 to {NODES_MAX} nodes, not {nodes}")
+
+
+def check_names(names: dict[int, str]) -> None:
+    """Check that the names in {node id: name} are valid and different. Raises ConfigError."""
+    owners: dict[str, int] = {}
+    for node, name in names.items():
+        # The first node that has a name owns it.
+        owner = owners.setdefault(check_node_name(name, node), node)
+        if owner != node:
+            raise ConfigError(
+                f"nodes {owner} and {node} cannot both have the name {name!r}: give them different"
+                " names. If one replaces the other, first run 'raftnow cluster remove'"
+            )
+
+
+def _line_of(text: str, path: tuple[str, ...]) -> int:
+    """Return the number of the line at which the valid TOML `text` begins to define `path`."""
+    lines = text.split("\n")
+
+    def is_defined_within(line_count: int) -> bool:
+        """Return True if the definition of `path` begins in the first `line_count` lines."""
+        while True:
+            try:
+                table = tomllib.loads("\n".join(lines[:line_count]) + "\n")
+                break
+            except tomllib.TOMLDecodeError:
+                # The lines end in the middle of a value, so include the next line too.
+                line_count += 1
+
+        *parent_names, name = path
+        for parent_name in parent_names:
+            table = table.get(parent_name, {})
+        return name in table
+
+    # Binary search finds the smallest line count for which `is_defined_within` returns True.
+    return bisect.bisect_left(range(len(lines)), True, key=is_defined_within)
+
+
+def _without_none(values: dict) -> dict:
+    """Return the items of `values` that are not None."""
+    return {name: value for name, value in values.items() if value is not None}
+
+
+def _derive_password(secret: bytes) -> str:
+    """Derive the default password of the collector's Wi-Fi from the secret."""
+    return sha256(b"network" + bytes(secret)).hexdigest()[:20]

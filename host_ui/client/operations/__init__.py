@@ -1,0 +1,1 @@
+"""Operations of several requests: membership changes, faults, logs and pushes."""

@@ -1,0 +1,172 @@
+"""Admin requests that block until they have taken effect. The codes are in firmware.node.admin."""
+
+import time
+
+from raftnow.firmware.node.admin import (
+    ADMIN_CONFIGURE,
+    ADMIN_MOVE,
+    ADMIN_REPAIR,
+    ADMIN_RESTART,
+    ADMIN_RUN,
+    ADMIN_TRANSFER,
+    MEMBERS,
+)
+from raftnow.host_ui.client.connection.link import MEMBERS_S, Link, LinkError
+from raftnow.host_ui.client.protocol.requests import DONE, STATE_REJECTED
+from raftnow.raft.message import STALE
+
+RETRY_S = 0.2  # the pause between two attempts
+
+
+def transfer(link: Link, target: int, timeout_s: float) -> None:
+    """Transfer leadership to node `target`, and wait until it is the leader.
+
+    Raises:
+        LinkError: If the transfer is rejected or takes longer than `timeout_s`.
+        ValueError: If the node id is invalid.
+    """
+    leader = link.wait_leader(timeout_s)
+    if leader == target:
+        return
+
+    _check_member(link, target)
+    command = link.client.admin_request(leader, ADMIN_TRANSFER, target, link.now_ms())
+    link.run(lambda: command.state == STATE_REJECTED or link.leader() == target, timeout_s)
+    link.client.finished()  # This empties the client's queue of finished commands.
+
+    if link.leader() != target:
+        if command.state == STATE_REJECTED:
+            raise LinkError(command.text)
+        label = link.client.label(target)
+        raise LinkError(f"{label} did not become the leader within {timeout_s:g} s")
+
+
+def request(link: Link, operation: int, target: int, timeout_s: float) -> None:
+    """Send an admin request to the leader, and wait until it is accepted.
+
+    Args:
+        link: The link to the cluster.
+        operation: An operation of firmware.node.admin.
+        target: The node id, channel or app number that the operation applies to.
+        timeout_s: How long to wait for a leader, and for each answer. A request that is rejected
+            for a transient reason is repeated until this time has passed.
+
+    Raises:
+        LinkError: If the leader rejects the request or does not respond in time.
+        ValueError: If the node id is invalid.
+    """
+    target_is_node = operation not in (ADMIN_MOVE, ADMIN_RUN, ADMIN_CONFIGURE)
+    if target_is_node:
+        _check_member(link, target)
+
+    end_s = link.passed_s() + timeout_s
+    while True:
+        leader = link.wait_leader(timeout_s)
+        command = link.client.admin_request(leader, operation, target, link.now_ms())
+        link.wait_result(command, timeout_s)
+        if not command.is_transient or link.passed_s() >= end_s:
+            break
+        _pause_before_retry(link)
+
+    if command.state != DONE:
+        raise LinkError(command.text)
+
+
+def set_time(link: Link, timeout_s: float) -> int:
+    """Give the cluster this host's time of day. Return the id of the node that passes it on.
+
+    Raises:
+        LinkError: If no node answers within `timeout_s`.
+        ValueError: If this host's clock is out of range.
+    """
+    link.wait_node(timeout_s)
+    command = link.wait_result(link.client.set_time(time.time(), link.now_ms()), timeout_s)
+    if command.state != DONE or command.node is None:
+        raise LinkError(command.text)
+    return command.node
+
+
+def restart(link: Link, node: int, timeout_s: float) -> None:
+    """Restart `node` once, and wait until it is back. This needs no leader.
+
+    Raises:
+        LinkError: If the node does not answer, or is not back within `timeout_s`.
+    """
+    nodes = link.client.nodes
+    label = link.client.label(node)
+    link.wait_node(timeout_s)
+    # This read is only to learn the node's `boot`. The list of members is ignored.
+    reading = link.read(node, timeout_s, STALE, MEMBERS)
+    if reading.boot is None:
+        raise LinkError(link.explain_silence(node, "is it on? It was not restarted"))
+
+    # A node's `boot` changes each time that the node starts.
+    old_boot = reading.boot
+    _, epoch = old_boot
+    # The request names the current epoch, so a duplicate cannot restart the node a second time.
+    request = link.client.admin_request(node, ADMIN_RESTART, epoch, link.now_ms())
+    # The reply may be lost, so a change of the node's `boot` also counts as success.
+    link.run(lambda: nodes[node].boot != old_boot or request.state == STATE_REJECTED, timeout_s)
+    link.client.cancel(request, link.now_ms())
+    link.client.finished()  # This empties the client's queue of finished commands.
+
+    if nodes[node].boot == old_boot:
+        if request.state != DONE:
+            raise LinkError(request.text)
+        raise LinkError(f"{label} has not come back within {timeout_s:g} s: see 'raftnow status'")
+
+
+def repair(link: Link, node: int, timeout_s: float) -> None:
+    """Let `node` replace its data with the leader's, and wait until the copy is complete.
+
+    The only voter of a cluster has no node to copy from, so it keeps its data and trusts it again.
+
+    Raises:
+        LinkError: If `node` is not a member, or is not repaired within `timeout_s`. The repair
+            is also rejected if `node` would copy from a diverged leader, or if only other nodes
+            have diverged.
+    """
+    _check_member(link, node)
+    leader = link.wait_leader(timeout_s)
+    if leader != node and link.is_diverged(leader):
+        raise LinkError("the leader's store has diverged: see 'raftnow status' first")
+
+    # Refuse if another node has diverged and `node` has not: the user probably gave the wrong id.
+    # If no node reports divergence, go ahead, because a store can be wrong without anyone noticing.
+    if not link.is_diverged(node):
+        for other in sorted(link.current_members().keys() - {node}):
+            if link.is_diverged(other):
+                raise LinkError(
+                    f"{link.client.label(node)} reports no diverged store, but"
+                    f" {link.client.label(other)} does, so nothing was changed: repair that one"
+                )
+
+    if link.read(node, MEMBERS_S, STALE, MEMBERS).boot is None:
+        raise LinkError(link.explain_silence(node, "is it on?"))
+    request = link.client.admin_request(node, ADMIN_REPAIR, node, link.now_ms())
+    if link.wait_result(request, timeout_s).state != DONE:
+        raise LinkError(request.text)
+
+    end_s = link.passed_s() + timeout_s
+    # A diverged node rejects linearizable reads, so a successful read shows that it is repaired.
+    while link.read(node, MEMBERS_S).state != DONE:
+        if link.passed_s() >= end_s:
+            raise LinkError(
+                f"{link.client.label(node)} is not repaired yet. It continues once the other"
+                " voters have a majority without it, and their leader has not diverged:"
+                " see 'raftnow status'"
+            )
+        _pause_before_retry(link)
+
+
+def _pause_before_retry(link: Link) -> None:
+    """Wait for `RETRY_S` seconds, while the link keeps receiving frames."""
+    link.run(lambda: False, RETRY_S)
+
+
+def _check_member(link: Link, node: int) -> None:
+    """Raise LinkError if `node` is not a member. The leader's own error would be less clear."""
+    members = link.members()
+    if node not in members:
+        listed = ", ".join(map(str, members))
+        raise LinkError(f"there is no node {node} here, only {listed}")

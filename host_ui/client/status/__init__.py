@@ -1,0 +1,1 @@
+"""Decoders for what a node reports about itself."""

@@ -1,0 +1,128 @@
+"""What a node reports about its apps, and the contents of an app's file."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from hashlib import sha256
+from struct import calcsize, unpack_from
+
+from raftnow.firmware.apps.app_files import STAMP_DIGITS, AppFile, AppFileSystem, count_chunks
+from raftnow.firmware.apps.trial_and_rollback import HEAD
+from raftnow.firmware.frame_types import APP_CHUNK_MAX
+from raftnow.host_ui.client.text.node_names import node_names
+
+
+def app_error_texts(app_errors: Mapping[int, str | None], names: Mapping[int, str]) -> list[str]:
+    """Format the app errors of nodes as lines, grouping the nodes that report the same error."""
+    nodes_by_error: dict[str, list[int]] = {}
+    for node, app_error in app_errors.items():
+        if app_error:
+            nodes_by_error.setdefault(app_error, []).append(node)
+    return [
+        f"{node_names(nodes_by_error[text], len(app_errors), names)}: {text}"
+        for text in nodes_by_error
+    ]
+
+
+def read_modules(app: AppFile) -> dict[str, bytes]:
+    """Return {name: contents} of the modules in an app's file. The main module comes first.
+
+    Raises:
+        ValueError, IndexError: The file is damaged.
+    """
+    folder = AppFileSystem(app)
+    buffer = bytearray(app.total)
+    modules = {}
+    for name in folder.names:
+        size = folder.open(f"/{name}.mpy", "rb").readinto(buffer)
+        modules[name] = bytes(buffer[:size])
+    return modules
+
+
+def split_app(app: Mapping[str, bytes]) -> tuple[dict[str, bytes], bytes]:
+    """Separate the modules of an app from its other files.
+
+    Args:
+        app: The contents of each module by its name, and of each other file by its absolute path.
+
+    Returns:
+        {name: contents} of the modules, and the other files joined into one byte string. In that
+        string, each file follows a line with its size, a hash of its contents and its path.
+    """
+    modules = {}
+    files = b""
+    for name, data in app.items():
+        if name.startswith("/"):
+            path = name[1:].encode()
+            stamp = sha256(data).hexdigest()[:STAMP_DIGITS]
+            files += b"%d %s %s\n%s" % (len(data), stamp.encode(), path, data)
+        else:
+            modules[name] = data
+    return modules, files
+
+
+@dataclass(slots=True, frozen=True)
+class AppStatus:
+    """A node's report on its apps. Apps are identified by number; 0 means no app."""
+
+    running_app: int
+    # This is the cluster's current app, as far as this node knows.
+    desired_app: int
+    # `before` is the app to which a rollback returns. If there is none, it equals `desired_app`.
+    before: int
+    # This is the app that was last sent to the node.
+    incoming_app: int
+    # `missing` holds the offset of each chunk of `incoming_app` that the node still needs.
+    missing: frozenset[int]
+    # `free_kb` is the node's free flash if an app did not fit, and 0 otherwise.
+    free_kb: int
+    since_s: int
+    # This is the file name of the running app. It is empty if no app runs.
+    name: str
+    # This is the error of the running app. It is empty if the app has no error.
+    error: str = ""
+    # `failed` is the error of a newer app that failed and was rolled back, if there was one.
+    failed: str = ""
+
+    @property
+    def app_error(self) -> str:
+        """The error to show to the user; empty if there is none."""
+        if self.desired_app and not self.running_app and not self.error:
+            return "does not run the cluster's app, which it has not received yet"
+        if not self.failed:
+            return self.error
+
+        # `failed` says why the new app was given up. `name` and `error` describe the older app.
+        older_app = self.name or "none"
+        text = f"the new app failed ({self.failed}), so the nodes went back to {older_app}"
+        return f"{text}, which fails too ({self.error})" if self.error else text
+
+    def received_fraction(self, size: int) -> float | None:
+        """Return the fraction of the app's `size` bytes received so far, or None if complete."""
+        missing = [offset for offset in self.missing if offset < size]
+        if not missing:
+            return None
+        return 1 - len(missing) / count_chunks(size)
+
+    @classmethod
+    def read(cls, data: bytes) -> AppStatus:
+        """Decode a node's response. Raises ValueError if it is too short."""
+        head_size = calcsize(HEAD)
+        if len(data) < head_size:
+            raise ValueError("the app status is too short")
+        running, desired, before, incoming, since_s, free_kb, bitmap_size = unpack_from(HEAD, data)
+        bitmap_end = head_size + bitmap_size
+
+        # A bitmap follows the head. Bit n is set if the node still needs chunk n.
+        bits = int.from_bytes(data[head_size:bitmap_end], "little")
+        chunks = [n for n in range(bits.bit_length()) if bits & (1 << n)]
+        missing = frozenset(APP_CHUNK_MAX * chunk for chunk in chunks)
+
+        # The rest is lines of text: the app's main module, its error, and why a newer app failed.
+        module, _, errors = data[bitmap_end:].decode(errors="replace").partition("\n")
+        error, _, failed = errors.partition("\n")
+        name = f"{module}.py" if module else ""
+        return cls(
+            running, desired, before, incoming, missing, free_kb, since_s, name, error, failed
+        )

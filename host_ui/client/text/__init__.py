@@ -1,0 +1,1 @@
+"""Names, keys and values as a user reads and types them."""

@@ -1,0 +1,213 @@
+"""Marks: the frames of a history that can be drawn, with their captions."""
+
+from bisect import bisect_right
+from collections import deque
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+from raftnow.host_ui.client.protocol.client import ReceivedFrame
+from raftnow.host_ui.model.state.entry_labels import entry_label
+from raftnow.host_ui.model.state.model import Model
+from raftnow.raft import message as codes
+from raftnow.raft.message import Message
+
+# Kinds of marks.
+HEARTBEAT = "heartbeat"
+ENTRY = "entry"
+SNAPSHOT = "snapshot"
+ACK = "ack"
+VOTE_REQUEST = "vote request"
+VOTE = "vote"
+WRITE = "write"
+RESULT = "result"
+
+# Writes are frequent if this many of the last _WINDOW_S seconds had one.
+_FREQUENT_S = 4
+_WINDOW_S = 10
+# A node without a leader keeps asking for pre-votes. Only a request after this long a pause is new.
+_CALM_MS = 5000
+
+
+@dataclass(slots=True)
+class Mark:
+    """A frame as the topology view shows it.
+
+    Attributes:
+        number: The frame's item number in the history.
+        dst: None for a broadcast.
+        size: The frame's size in bytes.
+        is_notable: False for a frame that says nothing new, such as a heartbeat or a repetition.
+        is_election: True for a vote request, a vote, and a new leader's first entry.
+        is_frequent: True if writes have been coming all the time.
+        ends_wait: True if the sender's election timer has just expired.
+    """
+
+    number: int
+    at_ms: int
+    src: int
+    dst: int | None
+    seq: int
+    term: int
+    size: int
+    kind: str = HEARTBEAT
+    caption: str = ""
+    is_notable: bool = False
+    is_election: bool = False
+    is_frequent: bool = False
+    ends_wait: bool = False
+
+
+class Marks:
+    """The marks of a history, in its order."""
+
+    def __init__(self) -> None:
+        self._marks: list[Mark] = []
+        # What each sender has last said, by (sender, kind of mark).
+        self._said: dict[tuple[int, str], object] = {}
+        self._leader = 0
+        self._led_term = 0
+        self._last_index = 0
+        # The highest commit index that a leader's frame has announced.
+        self._commit_index = 0
+        self._write_seconds: deque[int] = deque(maxlen=_FREQUENT_S + 1)
+        self._request_ms = -_CALM_MS
+
+    def after(self, number: int) -> Iterator[Mark]:
+        """Yield the marks that follow item `number`."""
+        marks = self._marks
+        for position in range(self._count_up_to(number), len(marks)):
+            yield marks[position]
+
+    def back_from(self, number: int) -> Iterator[Mark]:
+        """Yield the marks up to item `number`, the newest first."""
+        for position in reversed(range(self._count_up_to(number))):
+            yield self._marks[position]
+
+    def evict(self, number: int) -> None:
+        """Forget the marks up to item `number`."""
+        del self._marks[: self._count_up_to(number)]
+
+    def _count_up_to(self, number: int) -> int:
+        return bisect_right(self._marks, number, key=lambda mark: mark.number)
+
+    def take(self, number: int, received: ReceivedFrame, model: Model) -> None:
+        """Add the mark of item `number`, if its type of frame is drawn. `model` includes it."""
+        message = received.message
+        describe = self._DESCRIBE.get(message.type) if message else None
+        if message is None or describe is None or received.is_copy:
+            return
+        # The model ignores a frame that is replayed or overtaken.
+        sender = model.nodes.get(message.src)
+        if sender is not None and (sender.epoch, sender.seq) != (message.epoch, message.seq):
+            return
+        dst = None if message.dst == codes.EVERYONE else message.dst
+        if dst is None and message.type == codes.ACK:
+            dst = model.leaders.get(message.term)
+        size = len(received.frame)
+        mark = Mark(number, received.at_ms, message.src, dst, message.seq, message.term, size)
+        describe(self, mark, message)
+
+        # The current write is among the seconds only once it is in the log.
+        recent = [s for s in self._write_seconds if 0 < mark.at_ms // 1000 - s <= _WINDOW_S]
+        mark.is_frequent = len(recent) >= _FREQUENT_S
+        self._marks.append(mark)
+
+    def _is_new(self, mark: Mark, content: object) -> bool:
+        """Return False if the sender's previous frame of this kind had the same `content`."""
+        is_new = self._said.get((mark.src, mark.kind)) != content
+        self._said[mark.src, mark.kind] = content
+        return is_new
+
+    def _on_entries(self, mark: Mark, message: Message) -> None:
+        is_new_term = message.type == codes.APPEND and message.term > self._led_term
+        if message.type == codes.APPEND:
+            self._leader = message.src
+            self._led_term = max(self._led_term, message.term)
+            self._commit_index = max(self._commit_index, message.commit_index)
+        if not message.entries:
+            return
+
+        first = message.prev_index + 1
+        last = message.prev_index + len(message.entries)
+        _, kind, data = message.entries[-1]
+        indexes = f"#{last}" if first == last else f"#{first} to #{last}"
+        mark.kind = ENTRY
+        mark.caption = f"{indexes} {entry_label(kind, data)}"
+        mark.is_notable = True
+        mark.is_election = is_new_term or message.type == codes.CATCH_UP
+
+        second = mark.at_ms // 1000
+        is_write = last > self._last_index and not mark.is_election
+        if is_write and second not in self._write_seconds:
+            self._write_seconds.append(second)
+        self._last_index = last if is_new_term else max(self._last_index, last)
+
+    def _on_snapshot(self, mark: Mark, message: Message) -> None:
+        mark.kind = SNAPSHOT
+        mark.caption = f"snapshot at #{message.last_index}"
+        mark.is_notable = self._is_new(mark, (message.dst, message.last_index))
+
+    def _on_ack(self, mark: Mark, message: Message) -> None:
+        mark.kind = ACK
+        is_success = bool(message.flags & codes.SUCCESS)
+        is_new = self._is_new(mark, (message.term, is_success, message.index))
+        if is_success:
+            mark.caption = f"has #{message.index}"
+            # The followers ack in turn, so many acks come when they no longer matter.
+            mark.is_notable = is_new and message.index > self._commit_index
+        else:
+            mark.caption = f"lacks #{message.index + 1}" if message.entry_term else "refused"
+            mark.is_notable = is_new
+
+    def _on_vote_request(self, mark: Mark, message: Message) -> None:
+        mark.kind = VOTE_REQUEST
+        if message.flags & codes.PRE_VOTE:
+            mark.caption = "would you vote for me?"
+            mark.ends_wait = mark.at_ms - self._request_ms >= _CALM_MS
+        else:
+            mark.caption = "vote for me?"
+            mark.is_notable = self._is_new(mark, message.term)
+            mark.is_election = True
+            mark.ends_wait = mark.is_notable and not message.flags & codes.TRANSFER
+        self._request_ms = mark.at_ms
+
+    def _on_vote(self, mark: Mark, message: Message) -> None:
+        mark.kind = VOTE
+        is_granted = message.flags & codes.GRANTED
+        if message.flags & codes.PRE_VOTE:
+            mark.caption = "I would" if is_granted else "no"
+        elif is_granted:
+            mark.caption = "vote"
+            mark.is_notable = message.term > self._led_term and self._is_new(mark, message.term)
+            mark.is_election = True
+        else:
+            mark.caption = "no"
+
+    def _on_write(self, mark: Mark, message: Message) -> None:
+        mark.kind = WRITE
+        data = bytes(message.data)
+        mark.caption = entry_label(message.kind, data)
+        mark.is_notable = self._is_new(mark, (message.dst, message.request, data))
+
+    def _on_result(self, mark: Mark, message: Message) -> None:
+        mark.kind = RESULT
+        # Only the result of a write has a log index.
+        if message.code == codes.ACCEPTED or not message.index:
+            mark.caption = "receipt"
+            return
+        mark.caption = f"#{message.index} is committed"
+        mark.is_notable = self._is_new(mark, (message.dst, message.index))
+        # A follower may know of a commit before its own ack has told the leader.
+        if message.src == self._leader:
+            self._commit_index = max(self._commit_index, message.index)
+
+    _DESCRIBE = {
+        codes.APPEND: _on_entries,
+        codes.CATCH_UP: _on_entries,
+        codes.SNAPSHOT: _on_snapshot,
+        codes.ACK: _on_ack,
+        codes.VOTE_REQUEST: _on_vote_request,
+        codes.VOTE: _on_vote,
+        codes.FORWARD: _on_write,
+        codes.RESULT: _on_result,
+    }

@@ -1,0 +1,55 @@
+"""The role history of each node."""
+
+from collections import deque
+
+from raftnow.host_ui.client.protocol.client import ReceivedFrame
+from raftnow.host_ui.model.history.recording import Item
+from raftnow.host_ui.model.state.events import SILENT
+from raftnow.host_ui.model.state.model import SILENT_MS, Model
+from raftnow.host_ui.model.state.report import Report
+
+# At most this many role changes are kept for each node.
+CHANGES_MAX = 4000
+
+
+class Roles:
+    """The roles of all nodes over time.
+
+    Attributes:
+        lanes: {node: [(start time in ms, role, term)]}. The role is None while it is unknown, and
+            SILENT while the node is silent.
+    """
+
+    SILENT = -1
+
+    def __init__(self) -> None:
+        self.lanes = {}
+        self._event_count = 0
+
+    def take(self, model: Model, item: Item) -> None:
+        """Record the roles in `model` after it has processed `item`. Call this for each item."""
+        for event in model.events_after(self._event_count):
+            if event.kind == SILENT and event.node is not None:
+                # The silence began SILENT_MS before it was detected.
+                self._record_role(event.node, event.at_ms - SILENT_MS, self.SILENT, None)
+        self._event_count = model.event_count
+
+        if isinstance(item, Report):
+            if item.role is None:  # The node has no power.
+                self._record_role(item.node, item.at_ms, self.SILENT, None)
+            else:
+                self._record_role(item.node, item.at_ms, item.role, item.term)
+        elif isinstance(item, ReceivedFrame) and item.message:
+            node = model.nodes.get(item.message.src)
+            # If the sender still counts as silent, the frame was a replay.
+            if node and not node.silent and not node.is_reported:
+                self._record_role(node.node_id, item.at_ms, node.role, node.term)
+
+    def _record_role(self, node: int, at_ms: int, role: int | None, term: int | None) -> None:
+        """Append the role and term to the node's lane, unless both are unchanged."""
+        lane = self.lanes.setdefault(node, deque(maxlen=CHANGES_MAX))
+        if lane:
+            _, last_role, last_term = lane[-1]
+            if (last_role, last_term) == (role, term):
+                return
+        lane.append((at_ms, role, term))

@@ -1,0 +1,1 @@
+"""What a user interface shows, as plain data. Start with `player.Player`."""

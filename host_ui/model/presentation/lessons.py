@@ -1,0 +1,208 @@
+"""Lessons: recorded simulator scenarios that pause at each step (docs/how-to/teaching.md)."""
+
+import re
+from itertools import pairwise
+from typing import NamedTuple
+
+from raftnow.host_ui.model.history.recording import ANSWER, QUESTION, SHOWS, STEP, Note
+from raftnow.host_ui.model.presentation.player import Player
+
+# This maps the name of each lesson's scenario to its title. The easiest lesson comes first.
+LESSONS = {
+    "one_write": "One write: set 1 to 34",
+    "leader_dies": "The leader dies, and the others elect",
+    "split_vote": "Two nodes ask for votes at once",
+    "minority_heals": "The leader is in the minority partition",
+    "all_lose_power": "All nodes lose power",
+    "replace_node": "A dead node is replaced",
+    "missed_change": "A node that missed a write campaigns",
+    "stale_tail": "A follower has a longer log than its leader",
+    "figure_8": "Figure 8: an old entry on three of five nodes",
+}
+# A lesson's header lists what to show besides roles and terms. These are the choices.
+TOPICS = {
+    "store": "each node's store",
+    "log": "each node's log",
+    "terms": "each entry's term instead of what it writes",
+    "members": "the members that the entries list",
+    "votes": "each node's vote",
+    "timers": "each node's election timer",
+}
+
+_LIST = r"(\d+(?:(?:, | and | to )\d+)*)"
+
+
+class Named(NamedTuple):
+    """What the text of a step names, and so what a view highlights."""
+
+    nodes: frozenset[int] = frozenset()
+    entries: frozenset[int] = frozenset()
+    keys: frozenset[int] = frozenset()
+
+
+def _numbers_after(word: str, text: str) -> frozenset[int]:
+    """Return the numbers in phrases like `nodes 2, 4 and 5` or `entries 2 to 4`."""
+    numbers = set()
+    for phrase in re.findall(rf"\b(?:{word}) {_LIST}", text, re.IGNORECASE):
+        listed = [int(digits) for digits in re.findall(r"\d{1,4}", phrase)]
+        numbers.update(range(listed[0], listed[1] + 1) if " to " in phrase else listed)
+    return frozenset(numbers)
+
+
+class Step(NamedTuple):
+    """A step of a lesson. `kind` is STEP, QUESTION or ANSWER."""
+
+    kind: str
+    text: str
+
+
+class Lesson:
+    """A lesson that plays the scenario `name` in `player`.
+
+    Playback pauses at each step. A step's text describes that moment, so it is shown only there.
+    Playback does not pass the question until the user has answered Yes or No.
+
+    Attributes:
+        shows: The TOPICS that the lesson is about.
+        following: The name of the next lesson, or None.
+        steps: {item number in the history: step}, in ascending order.
+        guessed: The user's answer, or None.
+    """
+
+    def __init__(self, name: str, player: Player) -> None:
+        self.following = dict(pairwise(LESSONS)).get(name)  # the name of the next lesson
+        self.guessed: str | None = None
+        self._player = player
+
+        player.history.read()
+        items = enumerate(player.history.items(), 1)
+        notes = {number: item for number, item in items if isinstance(item, Note)}
+        # A lesson's first note is its title, and the second lists its topics.
+        self.title, shows, *_ = (note.text for note in notes.values())
+        self.shows = frozenset(shows.removeprefix(SHOWS).split())
+
+        self.steps: dict[int, Step] = {}
+        for number, note in notes.items():
+            for kind in (STEP, QUESTION, ANSWER):
+                if note.text.startswith(kind):
+                    self.steps[number] = Step(kind, note.text.removeprefix(kind))
+
+        # Play slowly, pause at every step, and begin at the first step.
+        self._stops = {number: notes[number].at_ms for number in self.steps}
+        player.stops = self._stops
+        if self.steps:
+            self._pause_at(min(self.steps))
+
+    @property
+    def step(self) -> Step | None:
+        """The step at which playback stands; None between two steps."""
+        number = self._player.number
+        # Compare the time too: when playback leaves a step, `number` stays the same until the next
+        # item.
+        is_there = number in self.steps and self._player.at_ms == self._stops[number]
+        return self.steps[number] if is_there else None
+
+    @property
+    def named(self) -> Named:
+        """What the current step names. A list of all nodes singles none out, so it is ignored."""
+        text = self.step.text if self.step else ""
+        everybody = self._player.model.nodes.keys()
+        phrases = re.findall(rf"\bnodes? {_LIST}", text, re.IGNORECASE)
+        lists = [_numbers_after("nodes", f"nodes {phrase}") for phrase in phrases]
+        nodes = frozenset().union(*(ids for ids in lists if ids != everybody))
+        if nodes == everybody:
+            nodes = frozenset()
+        return Named(nodes, _numbers_after("entry|entries", text), _numbers_after("key", text))
+
+    @property
+    def position(self) -> str:
+        """The last step that playback has reached, like `step 2 of 5`; "" if there is none."""
+        reached = len(self._reached_steps())
+        return f"step {reached} of {len(self.steps)}" if reached else ""
+
+    @property
+    def asks(self) -> bool:
+        """True while the question is shown and the user has not answered."""
+        return self.guessed is None and self.step is not None and self.step.kind == QUESTION
+
+    @property
+    def is_over(self) -> bool:
+        """True once playback has reached the last step, and no question awaits an answer."""
+        return self._player.number >= max(self.steps, default=0) and not self.asks
+
+    @property
+    def can_continue(self) -> bool:
+        """True if playback is paused, and `resume` leads to another step."""
+        return not (self._player.playing or self.asks or self.is_over)
+
+    @property
+    def can_go_back(self) -> bool:
+        """True once playback has left the first step."""
+        return self._previous_step() is not None
+
+    def _reached_steps(self) -> list[int]:
+        """Return the item numbers of the steps that playback has reached."""
+        return [number for number in self.steps if number <= self._player.number]
+
+    def _previous_step(self) -> int | None:
+        """Return the previous step's item number, or None if there is no previous step."""
+        reached = self._reached_steps()
+        if self.step is not None:
+            reached.pop()  # Leave out the current step.
+        return max(reached, default=None)
+
+    def back(self) -> None:
+        """Return to the previous step. If that is the question, it is asked again."""
+        number = self._previous_step()
+        if number is None:
+            return
+        if self.steps[number].kind == QUESTION:
+            self.guessed = None
+        self._pause_at(number)
+
+    def _pause_at(self, number: int) -> None:
+        """Pause playback at the item `number`, and at exactly that item's time."""
+        # Stepping onto an item sets the playback time. Playback may already be at this item, so
+        # first go to the one before it.
+        item_before = number - 1
+        self._player.step(item_before - self._player.number)
+        self._player.step(1)
+
+    def resume(self) -> None:
+        """Play until the next step."""
+        self._player.playing = True
+
+    def guess(self, word: str) -> None:
+        """Record the user's answer, Yes or No, and resume playback."""
+        if self.asks:
+            self.guessed = word
+            self.resume()
+
+    def hold_at_question(self) -> None:
+        """Return to the question, if playback has passed it without an answer."""
+        player = self._player
+        for number, step in self.steps.items():
+            is_unanswered = step.kind == QUESTION and self.guessed is None
+            is_paused_at_question = self.asks and not player.playing
+            if is_unanswered and player.number >= number and not is_paused_at_question:
+                self._pause_at(number)
+
+    @property
+    def text(self) -> tuple[str, str]:
+        """The text to show now: (the verdict on the user's answer, the rest). Both may be empty."""
+        step = self.step
+        if step is None:  # Playback is between two steps, or past the last one.
+            text = "" if self.is_over else "Watch what happens next."
+            return "", text
+        if step.kind != ANSWER:
+            return "", step.text
+
+        # The text of an answer is "Yes." or "No.", followed by the explanation.
+        word, _, why = step.text.partition(". ")
+        if self.guessed is None:
+            verdict = ""
+        elif self.guessed == word:
+            verdict = "✓ Right."
+        else:
+            verdict = "✗ Not quite."
+        return verdict, f" The answer is {word.lower()}. {why}"

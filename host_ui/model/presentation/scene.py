@@ -1,0 +1,503 @@
+"""The topology view of one moment as plain data, which both the viewer and the demo page draw."""
+
+import math
+from collections.abc import Collection, Iterator
+from functools import cached_property
+from itertools import pairwise
+from typing import Any, NamedTuple
+
+from raftnow.firmware.store.text import format_text
+from raftnow.host_ui.client.text.printing import printable
+from raftnow.host_ui.model.history import marks
+from raftnow.host_ui.model.history.marks import Mark
+from raftnow.host_ui.model.presentation.player import Moment
+from raftnow.host_ui.model.state.model import QUIET_MS, SILENT_MS
+from raftnow.host_ui.model.state.node_state import APP_ERROR, ASLEEP, DISTANT, NodeState
+from raftnow.host_ui.model.state.report import WAITING, Way
+from raftnow.raft.message import CANDIDATE, FIRST_CLIENT_ID, LEADER, PRE_CANDIDATE
+from raftnow.raft.settings import Settings
+
+_TIMEOUTS = Settings()  # the nodes' defaults
+# A node that was switched off is gone, unless it has sent a frame this long afterwards.
+_LAST_FRAME_MS = 300
+_ELECTED_MS = 1500  # A new leader shows its votes for this long.
+_FAILED_WRITE_MS = 5000
+_SLOW_WRITE_MS = 200  # In real time, a shorter wait would only flicker.
+_PULSE_MS = 1000  # One pulse stands for all the heartbeats of this time.
+VALUES_MAX = 5  # A card shows the values of this many keys.
+
+# The styles of a node, each with its colour. A node's ring and text tell them apart, too.
+LEADS = "leads"
+FOLLOWS = "follows"
+CAMPAIGNS = "campaigns"
+GONE = "gone"
+UNKNOWN = "unknown"
+_STYLES = {LEADER: LEADS, CANDIDATE: CAMPAIGNS, PRE_CANDIDATE: CAMPAIGNS}
+_COLOURS = {LEADS: "lead", FOLLOWS: "dim", CAMPAIGNS: "campaign", GONE: "bad", UNKNOWN: "dim"}
+_MARK_COLOURS = {
+    marks.VOTE_REQUEST: "campaign",
+    marks.VOTE: "campaign",
+    marks.RESULT: "good",
+    marks.HEARTBEAT: "dim",
+}
+
+# The user can drag these kinds of parts. Each maps to its minimum and maximum value.
+RANGES = {"slider": (0.0, 1.0), "thermometer": (-10.0, 50.0)}
+# PWM in this range drives a buzzer. A lamp's PWM is faster.
+_AUDIBLE_MIN_HZ = 20
+_AUDIBLE_MAX_HZ = 5000
+
+
+def caption_of(part: dict[str, Any]) -> str:
+    """Return the caption of a hardware part: its name in the app, or else its pin."""
+    return part.get("name") or f"pin {part['pin']}"
+
+
+def range_of(part: dict[str, Any]) -> tuple[float, float] | None:
+    """Return the minimum and maximum of a part that the user can drag, or else None."""
+    return part.get("range") or RANGES.get(part["kind"])
+
+
+def label_of(part: dict[str, Any]) -> str:
+    """Return the value to show beside a hardware part, like "21.5°", or "" if there is none."""
+    if part["kind"] == "thermometer":
+        return f"{part['value']:.1f}°"
+    if "range" in part:  # a slider that the user has defined
+        return f"{part['value']:.4g}"
+    if _AUDIBLE_MIN_HZ <= part.get("hz", 0) < _AUDIBLE_MAX_HZ and part["level"]:
+        return f"{part['hz']} Hz"
+    return ""
+
+
+class Badge(NamedTuple):
+    """A note on the edge of a card. It has `needed` dots, of which `count` are filled."""
+
+    text: str
+    colour: str
+    count: int = 0
+    needed: int = 0
+
+
+class SceneNode(NamedTuple):
+    """The card of one node.
+
+    Attributes:
+        style: LEADS, FOLLOWS, CAMPAIGNS, GONE or UNKNOWN.
+        word: Its role, or a state such as "asleep".
+        lines: The text below its title. Only a lesson has more than one line.
+        parts: What is attached to a simulated node's pins (host_ui.client.protocol.simulated).
+        values: The first values of its store, if it has no parts.
+        is_on: The position of its power switch; None for a real board.
+        timer: What is left of its election timer, from 0 to 1; None if it has none.
+        app: The name of its app, or "".
+    """
+
+    node_id: int
+    style: str
+    colour: str
+    title: str
+    word: str
+    lines: list[str]
+    parts: list[dict[str, Any]]
+    values: list[str]
+    badge: Badge | None
+    is_on: bool | None
+    timer: float | None
+    app: str
+
+
+class Flight(NamedTuple):
+    """A mark between two nodes, with its `progress` from 0 to 1. A client is FIRST_CLIENT_ID."""
+
+    mark: Mark
+    src: int
+    dst: int
+    progress: float
+    colour: str
+
+
+class Scene(NamedTuple):
+    """The topology view at one point in time.
+
+    Attributes:
+        groups: The sides of a partition; empty if there is none.
+        titles: A heading for each of `groups`.
+        links: (a node, the node that it follows or has voted for, or the relay node in between).
+        pulse: The phase of the heartbeats' pulse from 0 to 1, or None while time is slowed.
+        glow: See Moment.
+        headline: Who leads.
+        summary: How the cluster is doing.
+        colour: The colour of the headline's dot.
+        way: How this host reaches the cluster. None in a scenario.
+    """
+
+    nodes: dict[int, SceneNode]
+    groups: list[list[int]]
+    titles: list[str]
+    links: list[tuple[int, int]]
+    flights: list[Flight]
+    pulse: float | None
+    glow: float
+    headline: str
+    summary: str
+    colour: str
+    way: Way | None
+    has_client: bool
+    frame_bytes_max: int
+
+
+def scene_of(moment: Moment, is_detailed: bool = False, shows: Collection[str] = ()) -> Scene:
+    """Return the Scene of `moment`. `shows` is `Lesson.shows` in a lesson."""
+    return _Builder(moment, is_detailed or bool(shows), shows).scene()
+
+
+def ring(count: int) -> list[tuple[float, float]]:
+    """Return `count` points on a ring, clockwise from its top, stretched to the unit square."""
+    angles = [2 * math.pi * at / count for at in range(count)]
+
+    def normalize(values: list[float]) -> list[float]:
+        """Scale `values` to span 0 to 1. If they are all about equal, centre them at 0.5."""
+        low = min(values, default=0)
+        span = max(values, default=0) - low
+        if span <= 0.01:
+            return [0.5] * len(values)
+        return [round((value - low) / span, 3) for value in values]
+
+    across = [math.sin(angle) for angle in angles]
+    down = [-math.cos(angle) for angle in angles]
+    return list(zip(normalize(across), normalize(down), strict=True))
+
+
+def capitalized(text: str) -> str:
+    """Begin a sentence with "Node 3", but keep the spelling of a name or a key."""
+    word, space, rest = text.partition(" ")
+    is_word = word in ("a", "the", "node", "nodes", "set", "delete") and not rest.startswith("=")
+    return word.capitalize() + space + rest if is_word else text
+
+
+class _Builder:
+    def __init__(self, moment: Moment, is_detailed: bool, shows: Collection[str]) -> None:
+        self._moment = moment
+        self._model = moment.model
+        self._now_ms = moment.at_ms
+        self._is_detailed = is_detailed
+        self._shows = shows
+
+        self._killed_ms: dict[int, int] = {}
+        self._groups: list[list[int]] = []
+        self._parted_ms = 0
+        for fault, at_ms in self._model.active_faults(self._now_ms).items():
+            if fault.kind == "kill":
+                self._killed_ms |= dict.fromkeys(fault.nodes, at_ms)
+            elif fault.is_total_partition:
+                self._groups = self._sides(fault.groups)
+                self._parted_ms = at_ms
+        self._cards = {node_id: self._card(node_id) for node_id in self._model.node_ids()}
+
+    def _sides(self, groups: tuple[tuple[int, ...], ...]) -> list[list[int]]:
+        """Return the known nodes of each group. A node that is in none goes to the last one."""
+        known = self._model.nodes.keys()
+        sides = [[node_id for node_id in group if node_id in known] for group in groups]
+        sides[-1] += sorted(set(known).difference(*sides))
+        sides = [side for side in sides if side]
+        return sides if len(sides) > 1 else []
+
+    def scene(self) -> Scene:
+        model = self._model
+        pulse = None if self._moment.is_slowed else self._now_ms % _PULSE_MS / _PULSE_MS
+        return Scene(
+            self._cards,
+            self._groups,
+            [self._group_title(group) for group in self._groups],
+            list(self._links()),
+            list(self._flights()),
+            pulse,
+            self._moment.glow,
+            *self._headline(),
+            model.way,
+            model.has_client,
+            model.frame_bytes_max,
+        )
+
+    # Cards.
+
+    def _card(self, node_id: int) -> SceneNode:
+        node = self._model.nodes[node_id]
+        style, word = self._state(node)
+        is_active = style not in (GONE, UNKNOWN) and word not in (ASLEEP, DISTANT)
+        if is_active and len(route := self._model.route(node_id)) > 1:
+            word = f"{word} via {self._model.label(route[1])}"
+
+        lines = self._lines(node, word, is_active)
+        hardware = node.hardware
+        parts = hardware.parts if hardware else []
+        return SceneNode(
+            node_id=node_id,
+            style=style,
+            colour=_COLOURS[style],
+            title=node.label,
+            word=word,
+            lines=lines,
+            parts=parts,
+            values=self._values(node) if is_active and not parts and len(lines) == 1 else [],
+            badge=self._badge(node) if is_active else None,
+            is_on=hardware.has_power if hardware else None,
+            timer=self._timer(node) if is_active else None,
+            app=node.app or "",
+        )
+
+    def _state(self, node: NodeState) -> tuple[str, str]:
+        """Return the node's style, and the word for its role or state."""
+        way = self._model.way
+        if node.is_reported and way is not None and not way.is_up:
+            return UNKNOWN, "unknown"  # No report can arrive, and such a node never falls silent.
+
+        hardware = node.hardware
+        if hardware and hardware.is_asleep:
+            return FOLLOWS, ASLEEP
+        if hardware and not hardware.has_power:
+            return GONE, "switched off"
+        if node.is_off:
+            return GONE, "restarting" if hardware else node.reported_state or ""
+
+        if not node.is_reported:
+            killed_ms = self._killed_ms.get(node.node_id)
+            if killed_ms is not None and node.last_seen_ms - killed_ms < _LAST_FRAME_MS:
+                return GONE, "switched off"
+            if node.is_distant:
+                return FOLLOWS, DISTANT
+            is_all_quiet = self._now_ms - self._model.heard_ms > QUIET_MS
+            if node.silent and (is_all_quiet or self._is_link_recovering(node)):
+                return UNKNOWN, "unknown"
+            if node.silent or node.node_id in self._moment.missing:
+                return GONE, "silent"
+
+        if node.role == PRE_CANDIDATE and not self._is_detailed:
+            return CAMPAIGNS, "has no leader"
+        return _STYLES.get(node.role, FOLLOWS), node.role_name or ""
+
+    def _is_link_recovering(self, node: NodeState) -> bool:
+        """Return True if `node` fell silent with all others, and has had no time to return."""
+        way = self._model.way
+        return node.was_link_down and way is not None and self._now_ms - way.at_ms < SILENT_MS
+
+    def _lines(self, node: NodeState, word: str, is_active: bool) -> list[str]:
+        if self._shows:
+            return self._lesson_lines(node, word)
+        if not is_active or node.term is None or word == "has no leader":
+            return [word]
+        if candidate := self._candidate_of(node):
+            return [f"voted for {self._model.label(candidate)}"]
+        return [f"{word}, term {node.term}" if word else f"term {node.term}"]
+
+    def _lesson_lines(self, node: NodeState, word: str) -> list[str]:
+        lines = [f"{word}, term {node.term}"]  # A crashed node still has its term on flash.
+        if "votes" in self._shows:
+            vote = node.vote
+            lines.append(f"voted for {self._model.label(vote)}" if vote else "has not voted")
+        if "timers" in self._shows:
+            if node.election_at_ms is None or node.role == LEADER:
+                lines.append("no election timer")
+            else:
+                lines.append(f"times out in {max(0, node.election_at_ms - self._now_ms):.0f} ms")
+        return lines
+
+    def _candidate_of(self, node: NodeState) -> int | None:
+        """Return the node for which `node` has voted, unless it knows that election's result."""
+        has_voted = node.vote in self._model.nodes and node.vote != node.node_id
+        return node.vote if has_voted and not node.leader and node.role != PRE_CANDIDATE else None
+
+    def _values(self, node: NodeState) -> list[str]:
+        if node.store is None or (self._shows and "store" not in self._shows):
+            return []
+        values = [node.store.values.get(key) for key in self._first_keys]
+        return ["–" if value is None else printable(format_text(value)) for value in values]
+
+    @cached_property
+    def _first_keys(self) -> list:
+        return self._model.keys()[:VALUES_MAX]
+
+    def _badge(self, node: NodeState) -> Badge | None:
+        needed = self._model.majority()
+        if node.role == CANDIDATE:
+            count = min(self._votes(node), needed)
+            return Badge(f"{count} of {needed} votes", "campaign", count, needed)
+        if node.role == LEADER and node.was_elected and self._now_ms - node.role_ms < _ELECTED_MS:
+            return Badge(f"{needed} of {needed} votes: elected", "lead", needed, needed)
+        if node.app_error:
+            return Badge(APP_ERROR, "bad")
+
+        write = node.hardware.write if node.hardware else ""
+        age_ms = self._now_ms - node.write_ms
+        if write == WAITING:
+            is_visible = self._moment.is_slowed or age_ms > _SLOW_WRITE_MS
+            return Badge(write, "flight") if is_visible else None
+        return Badge(write, "bad") if write and age_ms < _FAILED_WRITE_MS else None
+
+    def _votes(self, candidate: NodeState) -> int:
+        """Return how many votes have landed at `candidate`, including its own."""
+        progresses = [
+            progress
+            for mark, progress in self._moment.marks
+            if mark.kind == marks.VOTE and mark.is_notable and mark.dst == candidate.node_id
+        ]
+        landed = len([progress for progress in progresses if progress >= 1])
+        if candidate.is_reported:
+            return candidate.granted + landed
+        # The model counts a real board's vote as soon as it is sent.
+        return max(1, candidate.granted - len(progresses) + landed)
+
+    def _timer(self, node: NodeState) -> float | None:
+        if node.role == LEADER or not node.votes:
+            return None
+        if node.role == PRE_CANDIDATE:
+            return 0
+        if node.is_reported:
+            if node.election_at_ms is None:
+                return 1
+            return self._left_of(node, node.timer_set_ms, node.election_at_ms)
+
+        # A real board does not tell its random timeout, so assume the longest one.
+        leader = self._model.nodes.get(node.leader or 0)
+        if node.role == CANDIDATE:
+            reset_ms = node.role_ms
+        elif leader and leader.node_id in self._moment.missing:
+            reset_ms = leader.last_seen_ms
+        elif leader and self._are_apart(node.node_id, leader.node_id):
+            reset_ms = self._parted_ms
+        else:
+            return 1
+        start_ms = reset_ms + _TIMEOUTS.heartbeat_ms
+        return self._left_of(node, start_ms, reset_ms + _TIMEOUTS.election_max_ms)
+
+    def _left_of(self, node: NodeState, start_ms: float, end_ms: float) -> float:
+        """Return the share of the node's timer that is left, if it ends at about `end_ms`."""
+        timeout = self._moment.timeout
+        if timeout is not None and timeout.src == node.node_id:
+            end_ms = timeout.at_ms
+        return max(0, min(1, (end_ms - self._now_ms) / max(1, end_ms - start_ms)))
+
+    # Links and marks.
+
+    def _are_apart(self, one: int, other: int) -> bool:
+        return any((one in group) != (other in group) for group in self._groups)
+
+    def _is_up(self, node_id: int) -> bool:
+        return node_id in self._cards and self._cards[node_id].style not in (GONE, UNKNOWN)
+
+    def _can_reach(self, one: int, other: int) -> bool:
+        return self._is_up(one) and self._is_up(other) and not self._are_apart(one, other)
+
+    def _links(self) -> Iterator[tuple[int, int]]:
+        for node_id, node in self._model.nodes.items():
+            target = self._candidate_of(node) or node.leader
+            if node.silent or not target or target == node_id:
+                continue
+            if self._can_reach(node_id, target) and self._cards[target].style != FOLLOWS:
+                _, next_hop, *_ = *self._model.route(node_id), target
+                if next_hop in self._cards:
+                    yield node_id, next_hop
+
+    def _flights(self) -> Iterator[Flight]:
+        """Yield each mark on its way to each receiver. A relayed mark goes from hop to hop."""
+        seen = set()
+        for mark, progress in self._moment.marks:
+            if not 0 <= progress < 1:
+                continue
+            colour = _MARK_COLOURS.get(mark.kind, "flight")
+            if mark.kind == marks.RESULT and not mark.is_notable:
+                colour = "dim"
+            for path in self._paths(mark):
+                legs = list(pairwise(path))
+                leg, leg_progress = divmod(progress * len(legs), 1)
+                src, dst = legs[int(leg)]
+                if (mark.number, src, dst) not in seen:
+                    seen.add((mark.number, src, dst))
+                    yield Flight(mark, src, dst, leg_progress, colour)
+
+    def _paths(self, mark: Mark) -> Iterator[list[int]]:
+        """Yield the nodes through which `mark` passes, for each of its receivers."""
+        src = min(mark.src, FIRST_CLIENT_ID)
+        if mark.dst is not None:
+            targets = [min(mark.dst, FIRST_CLIENT_ID)]
+        else:
+            targets = [node for node in self._cards if self._is_up(node) and node != src]
+
+        leader = self._model.leader()
+        for target in targets:
+            is_between_nodes = FIRST_CLIENT_ID not in (src, target)
+            if target == src or (is_between_nodes and self._are_apart(src, target)):
+                continue
+            # Routes are known only to and from the leader.
+            if src == leader:
+                yield [src, *reversed(self._model.route(target))]
+            elif target == leader:
+                yield [*self._model.route(src), target]
+            else:
+                yield [src, target]
+
+    # Headlines.
+
+    def _live_voters(self, group: Collection[int]) -> list[int]:
+        return [node for node in self._model.voters() if node in group and self._is_up(node)]
+
+    def _group_title(self, group: list[int]) -> str:
+        votes = len(self._live_voters(group))
+        verdict = "a majority" if votes >= self._model.majority() else "no majority"
+        return f"{votes} of {len(self._model.voters())} votes: {verdict}"
+
+    def _headline(self) -> tuple[str, str, str]:
+        """Return `headline`, `summary` and `colour` of the Scene."""
+        model = self._model
+        cards = self._cards
+        if not cards:
+            return "Looking for the nodes…", "", "dim"
+        members = [node_id for node_id, node in model.nodes.items() if node.is_member]
+        up = len(list(filter(self._is_up, members)))
+        if not any(map(self._is_up, cards)):
+            if model.way and not model.way.is_up:
+                return "No connection", "the nodes may well be running", "dim"
+            is_known = all(card.style == GONE for card in cards.values())
+            return "No node is reachable", "", "bad" if is_known else "dim"
+        count = f"{up} of {len(members)} nodes are up" if len(members) > 1 else "the only node"
+
+        leader = model.leader()
+        if leader is not None and self._is_up(leader):
+            return self._leader_headline(leader, count)
+        candidates = [node for node in model.nodes.values() if node.role == CANDIDATE]
+        if candidates := [node for node in candidates if self._is_up(node.node_id)]:
+            newest = max(candidates, key=lambda node: node.term or 0)
+            summary = f"{newest.label} asks for votes in term {newest.term} · {count}"
+            return "Election", summary, "campaign"
+        return self._headline_without_leader(count)
+
+    def _leader_headline(self, leader: int, count: str) -> tuple[str, str, str]:
+        model = self._model
+        side = [node_id for node_id in self._cards if self._can_reach(node_id, leader)]
+        followers = [node_id for node_id in side if self._cards[node_id].style != CAMPAIGNS]
+        spare = len(self._live_voters(followers)) - model.majority()
+        if spare < 0:
+            verdict = "no majority: nothing can be committed"
+        else:
+            verdict = f"{spare or 'none'} may fail"
+        if self._groups:
+            count = f"its side has {len(side)} of {len(self._cards)} nodes"
+        headline = capitalized(f"{model.label(leader)} leads")
+        return headline, f"term {model.term} · {count} · {verdict}", "bad" if spare < 0 else "good"
+
+    def _headline_without_leader(self, count: str) -> tuple[str, str, str]:
+        model = self._model
+        # A majority may still follow a leader that is out of this host's radio range.
+        for leader, group in model.groups().items():
+            node = model.nodes.get(leader)
+            is_known_off = leader in self._killed_ms or (node is not None and node.is_reported)
+            is_out_of_range = (node is None or node.silent) and not is_known_off
+            if is_out_of_range and len(self._live_voters(group)) >= model.majority():
+                # The headline and the summary form one sentence.
+                headline = capitalized(f"{model.label(leader)} leads")
+                return headline, "say the others: this host does not receive it", "good"
+
+        sides = self._groups or [list(self._cards)]
+        if all(len(self._live_voters(side)) < model.majority() for side in sides):
+            return "No leader", f"{count} · no majority: nothing can be committed", "bad"
+        return "No leader", f"{count} · the first whose timer runs out asks for votes", "bad"

@@ -1,0 +1,83 @@
+"""Short labels of log entries, for the log, the marks and the events."""
+
+from collections.abc import Iterator
+from functools import lru_cache
+
+from raftnow.firmware.store.encoding import LOCK, RESERVED, decode_value
+from raftnow.firmware.store.kvstore import ADD, EXPECT, parse
+from raftnow.firmware.store.text import format_text
+from raftnow.host_ui.client.text.printing import printable
+from raftnow.host_ui.client.text.store_text import commands_of, shorten
+from raftnow.raft.membership import decode
+from raftnow.raft.message import CONFIGURATION, LEARNER, METADATA, NOOP, OPEN_SESSION, VOTER
+
+LETTERS_MAX = 24
+_OWN_LABELS = {
+    NOOP: "new leader",
+    CONFIGURATION: "members",
+    OPEN_SESSION: "session",
+    METADATA: "metadata",
+}
+
+
+@lru_cache(maxsize=256)
+def entry_label(kind: int, data: bytes) -> str:
+    """Return what a user has written, like `lamp = true`, or else a name such as `new leader`."""
+    return written_text(kind, data) or _OWN_LABELS.get(kind, "internal")
+
+
+def written_text(kind: int, data: bytes) -> str:
+    """Return an entry's first change, with an ellipsis if it has more. "" for an internal entry."""
+    changes = list(_changes(kind, data))
+    if not changes:
+        return ""
+    first = shorten(printable(changes[0]), LETTERS_MAX)
+    return first if len(changes) == 1 else f"{first}, …"
+
+
+def has_condition(kind: int, data: bytes) -> bool:
+    """Return True if the entry changes the store only if that has the expected values."""
+    return any(op == EXPECT for op, _, _ in _clauses(kind, data))
+
+
+def members_label(data: bytes) -> str:
+    """Describe a configuration entry, like `voters 1 2 3, learner 4`."""
+    members = decode(data).members
+    words = []
+    for word, wanted in (("voters", VOTER), ("learner", LEARNER)):
+        if ids := [str(member) for member, _, role, _ in members if role == wanted]:
+            words.append(" ".join([word, *ids]))
+    return ", ".join(words)
+
+
+def key_label(key: str) -> str:
+    """Put an integer key in brackets, because `0 = 7` would look like a false equation."""
+    return f"[{key}]" if key.removeprefix("-").isdecimal() else key
+
+
+def _clauses(kind: int, data: bytes) -> Iterator[tuple[int, bytes, bytes]]:
+    """Yield (operation, key, encoded value) for each clause of the commands in a log entry."""
+    for command in commands_of(kind, data):
+        yield from parse(command) or ()
+
+
+def _changes(kind: int, data: bytes) -> Iterator[str]:
+    """Yield a short description of each change in an entry, except for internal changes."""
+    for op, key, encoded in _clauses(kind, data):
+        # A key's first byte tells its kind. Of the reserved kinds, users see only locks.
+        is_lock = key[:1] == LOCK
+        is_internal = key >= RESERVED and not is_lock
+        if op == EXPECT or is_internal:
+            continue
+
+        value = decode_value(encoded)
+        if is_lock:
+            verb = "lock" if value else "unlock"
+            yield f"{verb} {key[1:].decode(errors='replace')}"
+            continue
+        name = key_label(key.decode(errors="replace"))
+        if value is None:
+            yield f"delete {name}"
+        else:
+            operator = "+=" if op == ADD else "="
+            yield f"{name} {operator} {format_text(value)}"

@@ -1,0 +1,318 @@
+"""The cluster's state, reconstructed from overheard frames. It uses no Qt, clock or socket.
+
+observe.py updates it with the frames from a Client or a recording, and `Model.tick` detects silent
+nodes. The state at any time depends only on the preceding frames and notes, not on how often `tick`
+was called, so any past state can be rebuilt.
+"""
+
+import re
+from collections import deque
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from raftnow.host_ui.client.operations.faults import LASTING, POWER, Fault, FaultError, parse
+from raftnow.host_ui.client.text.node_names import node_names
+from raftnow.host_ui.client.text.printing import node_label
+from raftnow.host_ui.client.text.store_text import Key, is_same, natural_order
+from raftnow.host_ui.model.state.copying import copy_record
+from raftnow.host_ui.model.state.events import BACK, FAULT, NOTE, SILENT, Event
+from raftnow.host_ui.model.state.logs import ObservedLog
+from raftnow.host_ui.model.state.node_state import NodeState
+from raftnow.host_ui.model.state.report import Way
+from raftnow.host_ui.model.state.stores import Store
+from raftnow.host_ui.model.state.trace_checker import TraceChecker
+from raftnow.raft.message import LEADER, NOBODY
+
+SILENT_MS = 1500  # A node counts as silent after this long without a frame.
+PUSH_MS = 3000  # An app transfer counts as over after this long without a chunk.
+DISTANT_MS = 5000  # A leader's neighbour table is valid for this long.
+EVENTS_MAX = 1000
+# If no node at all has been heard for this long, the cause is probably the link to this host.
+QUIET_MS = 500
+# Prefixes of notes: an injected fault, and the start of another example in the demo.
+FAULT_NOTE = "fault: "
+EXAMPLE_NOTE = "another example follows entry "
+
+
+class NeighbourTable(NamedTuple):
+    """The table of `links` (see `decode_neighbours`) that `leader` sent in `epoch`, at `at_ms`."""
+
+    leader: int
+    epoch: int | None
+    at_ms: int
+    links: dict
+
+
+@dataclass(eq=False)
+class Model:
+    """The cluster's state, as far as frames have revealed it."""
+
+    nodes: dict[int, NodeState] = field(default_factory=dict)
+    # This maps the id of each member to whether it votes. Members that were never seen are
+    # included.
+    members: dict[int, bool] = field(default_factory=dict)
+    events: deque[Event] = field(default_factory=lambda: deque(maxlen=EVENTS_MAX))
+    # This counts all events so far, including the evicted ones.
+    event_count: int = 0
+    # {fault: when it was injected}, for power cuts and network faults. Some may have expired.
+    faults: dict[Fault, int] = field(default_factory=dict)
+    way: Way | None = None
+    heard_ms: int = 0  # when a node's frame last arrived
+    frame_bytes_max: int = 0
+    # When the demo's current example began, and the last entry of the one before.
+    example_ms: int = 0
+    example_index: int = 0
+    # What a simulator has reported of the entries: {(index, term): (kind, data)}.
+    reported_entries: dict[tuple[int, int], tuple[int, bytes]] = field(default_factory=dict)
+    term: int | None = None  # the highest term seen
+    # This is the highest commit index that a leader has reported.
+    commit_index: int | None = None
+    committed: ObservedLog | None = None  # the log up to `commit_index`
+    # `beat_ms` is the time at which the leader of the highest term last sent AppendEntries.
+    beat_ms: int | None = None
+    # This is True once a host has sent a write.
+    has_client: bool = False
+    alarms: int = 0
+    # This counts the frames that came from a relay node, including duplicates.
+    copies: int = 0
+    app_size: int = 0  # size in bytes of the last app sent to the nodes
+    # `app_ms` is the time at which a chunk of an app was last sent.
+    app_ms: int = -PUSH_MS
+    checker: TraceChecker = field(default_factory=TraceChecker)
+    # This maps each term to the node that sent AppendEntries in it.
+    leaders: dict[int, int] = field(default_factory=dict)
+    # The newest whole stores, by (applied index, digest).
+    stores: dict[tuple[int, int], Store] = field(default_factory=dict)
+    # This is the most recent neighbour table from a leader.
+    neighbours: NeighbourTable | None = None
+    # `unverified_ms` maps a node id to the time at which its last unverified frame arrived. A node
+    # that wakes only briefly never completes the handshake, so its frames stay unverified.
+    unverified_ms: dict[int, int] = field(default_factory=dict)
+    # `silence_ms` is the earliest time at which a node can become silent, or None if no node can.
+    silence_ms: int | None = None
+
+    def copy(self) -> "Model":
+        """Return an independent copy."""
+        return copy_record(self)
+
+    def leader(self) -> int | None:
+        """Return the leader of the highest term, or None if it is unknown or silent."""
+        if self.term is None:
+            return None
+        node = self.leader_of(self.term)
+        if node is None or node.silent or node.role != LEADER:
+            return None
+        return node.node_id
+
+    def leader_of(self, term: int) -> NodeState | None:
+        """Return the node that was seen to lead `term`, if any."""
+        node_id = self.leaders.get(term)
+        return None if node_id is None else self.nodes.get(node_id)
+
+    def groups(self) -> dict[int, list[int]]:
+        """Return {leader: the leader and its followers}, leaving out silent nodes.
+
+        More than one group means that the cluster is partitioned, or has just elected a new leader.
+        """
+        groups = {}
+        for node_id in self.node_ids():
+            node = self.nodes[node_id]
+            if not node.silent and node.leader not in (None, NOBODY):
+                groups.setdefault(node.leader, []).append(node_id)
+        return groups
+
+    def route(self, node_id: int) -> list[int]:
+        """Return `node_id`, followed by the relay nodes between it and the leader."""
+        route = [node_id]
+        while (node := self.nodes.get(route[-1])) and not node.silent:
+            # `via` is the node's next hop. Outdated hops could form a loop.
+            if node.via is None or node.via == self.leader() or node.via in route:
+                break
+            route.append(node.via)
+        return route
+
+    def followers(self) -> list[int]:
+        """Return the leader and its known followers. Without a leader, return []."""
+        leader = self.leader()
+        if leader is None:
+            return []
+        in_range = self.groups().get(leader, ())
+        # A distant node is out of this host's range, but the leader hears it.
+        distant = [node_id for node_id, node in self.nodes.items() if node.is_distant]
+        return sorted({leader, *in_range, *distant})
+
+    def voters(self) -> list[int]:
+        return [node_id for node_id, node in self.nodes.items() if node.votes]
+
+    def majority(self) -> int:
+        return len(self.voters()) // 2 + 1
+
+    def label(self, node_id: int) -> str:
+        """Return the node's name or, if it has none or is unknown, `node 3`."""
+        return node_label(node_id, self.nodes[node_id].name if node_id in self.nodes else "")
+
+    def names(self) -> dict[int, str]:
+        """Return {node id: its name, or ""}."""
+        return {node_id: node.name for node_id, node in self.nodes.items()}
+
+    def node_ids(self) -> list[int]:
+        """Return the ids of all nodes ever seen, in ascending order."""
+        return sorted(self.nodes)
+
+    def keys(self) -> list[Key]:
+        """Return the keys of all known stores, sorted: numbers first, then names."""
+        # Nodes often share one Store, which is then visited only once.
+        stores = {id(node.store): node.store.values for node in self.nodes.values() if node.store}
+        keys = set().union(*stores.values())
+        return sorted(keys, key=natural_order)
+
+    def newest_store(self) -> Store | None:
+        """Return the known store with the highest applied index, or None."""
+        newest = None
+        newest_rank = (0, 0)
+        for node in self.nodes.values():
+            if node.store is None:
+                continue
+            rank = (node.store.index, node.term or 0)
+            if newest is None or rank > newest_rank:
+                newest = node.store
+                newest_rank = rank
+        return newest
+
+    def lock_holders(self) -> dict[str, int]:
+        """Return {lock name: holder's node id}, according to the newest known store."""
+        newest = self.newest_store()
+        return newest.lock_holders if newest else {}
+
+    def ephemeral_owners(self) -> dict[Key, int]:
+        """Return {ephemeral key: owner's node id}, according to the newest known store."""
+        newest = self.newest_store()
+        return newest.ephemeral_owners if newest else {}
+
+    def differs(self, node_id: int, key: Key, newest: Store | None = None) -> bool:
+        """Return True if the node's value of `key` differs from that in the newest store.
+
+        Pass that store as `newest` to avoid looking it up again.
+        """
+        node = self.nodes[node_id]
+        if node.store is None or node.outdated:
+            return False  # The node's present value is unknown.
+        if newest is None:
+            newest = self.newest_store()
+            assert newest is not None  # At least this node has a store.
+        return not is_same(node.store.values.get(key), newest.values.get(key))
+
+    def events_after(self, count: int) -> list[Event]:
+        """Return the events after the first `count`, except those already evicted."""
+        new_count = self.event_count - count
+        return list(self.events)[-new_count:] if new_count else []
+
+    def note(self, at_ms: int, node: int | None, text: str, is_detail: bool = False) -> None:
+        """Add a note from this host to the events."""
+        self.tick(at_ms)  # If a node has become silent before the note, that event comes first.
+        if text.startswith(FAULT_NOTE):
+            self._note_fault(at_ms, text)
+        elif found := re.fullmatch(EXAMPLE_NOTE + "([0-9]{1,10})", text):
+            self.example_ms = at_ms
+            self.example_index = int(found[1])
+            self.add_event(at_ms, NOTE, node, text, is_detail=True)
+        else:
+            self.add_event(at_ms, NOTE, node, text, is_detail)
+
+    def _note_fault(self, at_ms: int, text: str) -> None:
+        try:
+            fault = parse(text.removeprefix(FAULT_NOTE))
+        except FaultError:  # The recording has been edited.
+            self.add_event(at_ms, NOTE, None, text)
+            return
+        active = self.active_faults(at_ms)
+        self.faults = {earlier: ms for earlier, ms in active.items() if not fault.ends(earlier)}
+        if fault.kind == "kill" or fault.kind in LASTING:
+            self.faults[fault] = at_ms
+        kind = BACK if fault.kind in ("start", "heal") else FAULT
+        self.add_event(at_ms, kind, None, text, brief=self._fault_words(fault))
+
+    def _fault_words(self, fault: Fault) -> str:
+        """Describe the most common faults in a user's words. Return "" for the others."""
+        if fault.kind in POWER and len(fault.nodes) == 1:
+            state = "off" if fault.kind == "kill" else "on"
+            return f"{self.label(fault.nodes[0])} is switched {state}"
+        if fault.is_total_partition:
+            sides = [node_names(group, 0, self.names()) for group in fault.groups]
+            return "a partition separates " + " from ".join(sides)
+        return "the network is healed" if fault == Fault("heal") else ""
+
+    def active_faults(self, now_ms: float) -> dict[Fault, int]:
+        """Return {fault: when it was injected} for those `faults` that have not expired."""
+        return {fault: ms for fault, ms in self.faults.items() if now_ms - ms < fault.lasts_ms}
+
+    def tick(self, now_ms: int) -> None:
+        """Expire the leader's neighbour table, and detect the nodes that have become silent."""
+        if self.neighbours is not None and now_ms - self.neighbours.at_ms > DISTANT_MS:
+            self.neighbours = None
+            for node in self.nodes.values():
+                node.is_distant = False
+
+        if self.silence_ms is not None and now_ms >= self.silence_ms:
+            self._mark_silent_nodes(now_ms)
+
+    def _mark_silent_nodes(self, now_ms: int) -> None:
+        """Mark the nodes that have become silent, and set `silence_ms` to when to check again."""
+        online = [node for node in self.nodes.values() if not node.silent and not node.is_reported]
+        for node in sorted(online, key=lambda node: (node.last_seen_ms, node.node_id)):
+            deadline_ms = node.last_seen_ms + SILENT_MS
+            if now_ms < deadline_ms:
+                # The nodes are sorted, so no remaining node can become silent before this one.
+                self.silence_ms = deadline_ms
+                return
+
+            node.silent = True
+            text = f"{node.label} is silent"
+            if node.role == LEADER:
+                text += f": it was the leader of term {node.term}"
+            node.was_link_down = deadline_ms - self.heard_ms > QUIET_MS
+            brief = f"{node.label} is silent"
+            self.add_event(deadline_ms, SILENT, node.node_id, text, node.was_link_down, brief)
+        self.silence_ms = None  # No node is left that could become silent.
+
+    def add_event(
+        self,
+        at_ms: int,
+        kind: str,
+        node: int | None,
+        text: str,
+        is_detail: bool = False,
+        brief: str = "",
+    ) -> None:
+        self.events.append(Event(at_ms, kind, node, text, is_detail, brief))
+        self.event_count += 1
+
+    def holders(self, index: int, term: int) -> list[int]:
+        """Return the sorted ids of the nodes that have durably stored entry `index` of `term`."""
+        return [
+            node_id
+            for node_id, node in sorted(self.nodes.items())
+            if node.log is not None
+            and node.log.term_at(index) == term
+            and (node.durable_index or 0) >= index
+        ]
+
+    def committed_term(self, index: int) -> int | None:
+        """Return the term of the entry that is committed at `index`, or None if none is known."""
+        return None if self.committed is None else self.committed.term_at(index)
+
+    def is_committed(self, index: int, term: int) -> bool:
+        """Return True if entry `index` of `term` is known to be committed."""
+        return self.committed_term(index) == term
+
+    def is_overruled(self, index: int, term: int) -> bool:
+        """Return True if an entry of another term is committed at `index`."""
+        return self.committed_term(index) not in (None, term)
+
+    def entry(self, index: int, term: int) -> tuple[int, bytes] | None:
+        """Return (kind, data) of entry `index` of `term`; None if it was not seen or is evicted."""
+        known = self.checker.entries.get((index, term))
+        if known is None:
+            return self.reported_entries.get((index, term))
+        _, kind, data = known.value
+        return kind, data

@@ -1,0 +1,161 @@
+"""The items of a history that are not frames: what a simulator reports, and what this host knows.
+
+Frames tell only what a node has said, and they tell it late. A simulator reports each node's true
+state instead. From its first report on, a node's frames no longer change the node in the model.
+
+Each class raises ValueError if a field is out of range, as it may be in an edited recording.
+"""
+
+from dataclasses import dataclass, field
+from functools import lru_cache
+from typing import Any
+
+from raftnow.host_ui.client.protocol.simulated import is_drawable
+from raftnow.host_ui.client.text.names import ROLE_NAMES
+from raftnow.host_ui.model.state.logs import ObservedLog
+from raftnow.host_ui.model.state.stores import Store
+from raftnow.raft.message import REMOVED, VOTER
+
+read_store = lru_cache(maxsize=16)(Store.read)
+
+# What has become of an app's newest write. After a commit, it is "".
+WAITING = "write is waiting"
+NOT_SAVED = "not saved"
+UNKNOWN = "result unknown"
+
+# The ways from the cluster to this host.
+UDP = "UDP"
+USB = "USB"
+SIMULATED = "simulated"
+
+
+@dataclass(slots=True, frozen=True)
+class Report:
+    """The Raft state of `node` at `at_ms`. For a node without power, the state on its flash.
+
+    Attributes:
+        vote: The id of the node for which it has voted in `term`, or NOBODY.
+        first: The index of the first entry in `terms`.
+        terms: The term of each entry. Entry 0, of term 0, precedes the first real entry.
+        member: VOTER, LEARNER or REMOVED, in the newest configuration that any node has.
+        role: None if the node is not running.
+        digest: The digest of its store after entry `applied_index`.
+        store: A snapshot of that store. None if an earlier report had the same one.
+        election_at_ms: When its election timer expires. May be None while heartbeats reset it.
+        granted: How many votes it has received as a candidate.
+        entries: [index, kind, data in hex] of the entries that no earlier report had.
+    """
+
+    at_ms: int
+    node: int
+    term: int
+    vote: int
+    first: int
+    terms: list[int]
+    durable_index: int
+    member: int = VOTER
+    role: int | None = None
+    commit_index: int = 0
+    applied_index: int = 0
+    digest: int = 0
+    store: bytes | None = None
+    leader: int | None = None
+    election_at_ms: int | None = None
+    granted: int = 0
+    entries: list[list] = field(default_factory=list)
+
+    def __post_init__(self) -> None:
+        numbers = self.node, self.term, self.vote, self.first, self.durable_index, self.commit_index
+        are_numbers_valid = all(
+            type(number) is int and 0 <= number < 1 << 32 for number in (*numbers, *self.terms)
+        )
+        is_role_valid = self.role is None or self.role in range(len(ROLE_NAMES))
+        is_timer_valid = abs(self.election_at_ms or 0) < 1 << 53  # A float can hold it.
+        if not (are_numbers_valid and self.terms and is_role_valid and is_timer_valid):
+            raise ValueError("not the state of a node")
+        # These calls raise ValueError if the data is corrupt.
+        self.contents()
+        if self.store is not None:
+            read_store(self.applied_index, self.store)
+
+    def contents(self) -> dict[tuple[int, int], tuple[int, bytes]]:
+        """Return `entries` as {(index, term): (kind, data)}."""
+        contents = {}
+        for index, kind, data in self.entries:
+            if not self.first < index < self.first + len(self.terms) or type(kind) is not int:
+                raise ValueError("not an entry of this log")
+            contents[index, self.terms[index - self.first]] = kind, bytes.fromhex(data)
+        return contents
+
+    @property
+    def facts(self) -> dict[str, Any]:
+        """The reported attributes of a NodeState by name, except for its store."""
+        log = ObservedLog.segment(self.first, self.terms[0], self.terms[1:])
+        is_off = self.role is None
+        return {
+            "is_off": is_off,
+            "silent": is_off,
+            "role": self.role,
+            "vote": self.vote,
+            "term": self.term,
+            "log": log,
+            "last_index": log.last,
+            "votes": self.member == VOTER,
+            "is_member": self.member != REMOVED,
+            "leader": self.leader,
+            "election_at_ms": self.election_at_ms,
+            "granted": self.granted,
+            "applied_index": self.applied_index,
+            "durable_index": self.durable_index,
+            "commit_index": self.commit_index,
+        }
+
+
+@dataclass(slots=True, frozen=True)
+class Hardware:
+    """What can be seen of the simulated board `node` from outside.
+
+    Attributes:
+        parts: What is attached to its pins: see host_ui.client.protocol.simulated.
+        write: WAITING, NOT_SAVED, UNKNOWN or "".
+    """
+
+    at_ms: int
+    node: int
+    parts: list[dict]
+    name: str = ""
+    has_power: bool = False
+    is_asleep: bool = False
+    write: str = ""
+
+    def __post_init__(self) -> None:
+        if not all(map(is_drawable, self.parts)):
+            raise ValueError("not the parts of a board")
+
+
+@dataclass(slots=True, frozen=True)
+class Way:
+    """How this host reaches the cluster.
+
+    Attributes:
+        way: UDP, USB or SIMULATED, or "" if no way has been found yet.
+        address: The collector's address, or the serial port.
+        node: The node on USB.
+        channel: The radio channel; 0 if it is unknown.
+    """
+
+    at_ms: int
+    way: str
+    address: str = ""
+    node: int = 0
+    channel: int = 0
+    is_up: bool = False
+
+
+@dataclass(slots=True, frozen=True)
+class Absent:
+    """The member `absent` has sent no frame since this host began to listen."""
+
+    at_ms: int
+    absent: int
+    name: str = ""

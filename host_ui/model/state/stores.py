@@ -1,0 +1,30 @@
+"""A copy of a node's store, as it was observed."""
+
+from dataclasses import dataclass
+
+from raftnow.host_ui.client.text import store_text
+from raftnow.host_ui.client.text.store_text import Key, Value
+
+
+@dataclass(slots=True, frozen=True)
+class Store:
+    """A node's store after entry `index`. Nodes and checkpoints share it, so it never changes."""
+
+    index: int
+    values: dict[Key, Value]
+    lock_holders: dict[str, int]  # lock: node id
+    ephemeral_owners: dict[Key, int]  # key: node id
+    # This maps a key to its TTL, formatted as text.
+    ttls: dict[Key, str]
+
+    @classmethod
+    def read(cls, index: int, snapshot: bytes) -> "Store":
+        """Decode snapshot data. Raises ValueError if it is corrupt."""
+        store = store_text.store_of(snapshot)
+        return cls(
+            index,
+            values=store_text.contents(store),
+            lock_holders=store_text.lock_holders(store),
+            ephemeral_owners=store_text.ephemeral_owners(store),
+            ttls=store_text.expiring_keys(store),
+        )

@@ -1,0 +1,1 @@
+"""The bars and banners around the picture, and the actions that they offer."""

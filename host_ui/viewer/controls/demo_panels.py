@@ -1,0 +1,56 @@
+"""What the viewer shows only for the demo: what this is, what to try, and the examples."""
+
+from html import escape
+
+from PyQt6.QtWidgets import QMenu
+
+from raftnow.host_ui.model.presentation.examples import ABOUT, EXAMPLES
+from raftnow.host_ui.viewer.source.feed import Feed
+from raftnow.host_ui.viewer.stage.topology import TopologyView
+from raftnow.host_ui.viewer.widgets.banner import Banner
+from raftnow.host_ui.viewer.widgets.qt import not_null
+
+OWN_APP = "The nodes have your app. To replace it, drop its file or folder on this window."
+
+
+class DemoBanner(Banner):
+    """Says what to try with the running example, until the user has acted on a node.
+
+    Its `menu` starts another example.
+    """
+
+    def __init__(self, feed: Feed, topology: TopologyView) -> None:
+        super().__init__("guide")
+        self._feed = feed
+        self._simulated = simulated = feed.simulated
+        for signal in (topology.touched, topology.switched, topology.divided):
+            signal.connect(self.note_obeyed)
+        self.menu = QMenu("Examples", self)
+        self.choices = {}
+        for name, example in EXAMPLES.items():
+            action = not_null(self.menu.addAction(example.title))
+            self.choices[name] = action
+            action.setCheckable(True)
+            action.triggered.connect(lambda _, name=name: simulated.run_example(name))
+
+    @property
+    def example(self) -> str | None:
+        """The running example: a key of EXAMPLES, "" for another app, or None if it is unknown."""
+        state = self._simulated.state
+        return state.example if state else None
+
+    def note_obeyed(self) -> None:
+        self._feed.obeyed_example = self.example
+
+    def refresh(self) -> None:
+        """Mark the example that the nodes report, and show its hint."""
+        for name, action in self.choices.items():
+            action.setChecked(name == self.example)
+
+        if self.example in (None, self._feed.obeyed_example):
+            self.show_text("")
+            return
+        hint = EXAMPLES[self.example].hint if self.example in EXAMPLES else OWN_APP
+        is_first = self._feed.obeyed_example is None
+        about = f"{ABOUT}<br>" if is_first else ""
+        self.show_text(f"{about}<b>{escape(hint, quote=False)}</b>")

@@ -1,0 +1,84 @@
+"""The top of the window: the headline, and a few buttons."""
+
+from collections.abc import Callable, Iterable
+
+from PyQt6.QtCore import QPointF, QRectF, QSize
+from PyQt6.QtGui import QAction, QPainter
+from PyQt6.QtWidgets import QFrame, QHBoxLayout, QMenu, QPushButton
+
+from raftnow.host_ui.model.presentation.scene import Scene
+from raftnow.host_ui.viewer.widgets import theme
+from raftnow.host_ui.viewer.widgets.drawing import Canvas, draw_circle, draw_text, text_width
+
+BACK = "Back to the cluster"
+
+
+class Headline(Canvas):
+    """A coloured dot, who leads, and a summary that is shortened if it does not fit."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._texts = "", "", "dim"
+
+    def text(self) -> str:
+        headline, summary, _ = self._texts
+        return f"{headline}: {summary}"
+
+    def show_scene(self, scene: Scene) -> None:
+        texts = scene.headline, scene.summary, scene.colour
+        if texts != self._texts:
+            self._texts = texts
+            self.setAccessibleName(self.text())
+            self.update()
+
+    def minimumSizeHint(self) -> QSize:
+        return QSize(160, 2 * self.fontMetrics().height())
+
+    def paint(self, painter: QPainter) -> None:
+        headline, summary, shade = self._texts
+        px = self.fontInfo().pixelSize()
+        draw_circle(painter, QPointF(px, self.height() / 2), 0.47 * px, shade)
+        box = QRectF(self.rect()).adjusted(2.2 * px, 0, 0, 0)
+        is_alarming = shade == "bad"
+        draw_text(painter, box, headline, shade if is_alarming else "text", 1.4 * px, bold=True)
+        box.adjust(text_width(headline, 1.4 * px, bold=True) + px, 1, 0, 1)
+        if box.width() > 4 * px:
+            draw_text(painter, box, summary, "dim", 1.05 * px)
+
+
+class Header(QFrame):
+    """The headline, a button for each of `menus` that is not empty, and one for `details`.
+
+    If `leave` is given, a further button calls it to return to the live cluster.
+    """
+
+    def __init__(
+        self, menus: Iterable[QMenu], details: QAction, leave: Callable[[], None] | None
+    ) -> None:
+        super().__init__()
+        self.setObjectName("head")
+        self.label = Headline()
+
+        self.buttons: dict[str, QPushButton] = {}
+        if leave is not None:
+            self.buttons[BACK] = QPushButton(BACK)
+            self.buttons[BACK].clicked.connect(lambda: leave())
+        for menu in menus:
+            if not menu.isEmpty():
+                button = QPushButton(f"{menu.title()} ▾")
+                button.setMenu(menu)
+                self.buttons[menu.title()] = button
+
+        button = QPushButton("Details")
+        self.buttons["Details"] = button
+        button.setToolTip("Show or hide the menus, the other panels, and all events (D)")
+        button.setCheckable(True)
+        button.clicked.connect(details.setChecked)
+        details.toggled.connect(button.setChecked)
+
+        row = QHBoxLayout(self)
+        row.setContentsMargins(theme.GAP, theme.GAP, theme.MARGIN, theme.GAP)
+        row.setSpacing(theme.GAP)
+        row.addWidget(self.label, 1)
+        for button in self.buttons.values():
+            row.addWidget(button)

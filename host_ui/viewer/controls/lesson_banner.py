@@ -1,0 +1,65 @@
+"""The lesson banner, which shows the text of each step."""
+
+from collections.abc import Callable
+from html import escape
+
+from PyQt6.QtCore import Qt
+from PyQt6.QtWidgets import QSizePolicy
+
+from raftnow.host_ui.model.presentation.lessons import Lesson
+from raftnow.host_ui.model.presentation.player import Player
+from raftnow.host_ui.viewer.widgets import theme
+from raftnow.host_ui.viewer.widgets.banner import Banner
+
+
+class LessonBanner(Banner):
+    """The banner for the lesson `name`, played by `player`. `teach(name)` opens another lesson."""
+
+    def __init__(self, name: str, player: Player, teach: Callable[[str], None]) -> None:
+        super().__init__(
+            "lesson",
+            {
+                "&Back": lambda: self.lesson.back(),
+                "&Yes": lambda: self.lesson.guess("Yes"),
+                "&No": lambda: self.lesson.guess("No"),
+                "&Continue": lambda: self.lesson.resume(),
+                "Ne&xt lesson": lambda: self._open_next(teach),
+            },
+            has_button_row=True,
+        )
+        self.lesson = Lesson(name, player)
+        _back, *forward_buttons = self.buttons.values()
+        for button in forward_buttons:
+            button.setObjectName("main")
+        self.label.setAlignment(Qt.AlignmentFlag.AlignTop)
+        self.setSizePolicy(QSizePolicy.Policy.Preferred, QSizePolicy.Policy.Maximum)
+        # The step that was shown last.
+        self._step = None
+
+    def _open_next(self, teach: Callable[[str], None]) -> None:
+        assert self.lesson.following is not None  # In the last lesson, the button is hidden.
+        teach(self.lesson.following)
+
+    def refresh(self) -> None:
+        """Update the text and the buttons for the displayed time."""
+        lesson = self.lesson
+
+        back, yes, no, resume, next_lesson = self.buttons.values()
+        back.setEnabled(lesson.can_go_back)
+        for answer in (yes, no):
+            answer.setVisible(lesson.asks)
+        resume.setVisible(not lesson.asks and not lesson.is_over)
+        resume.setEnabled(lesson.can_continue)
+        next_lesson.setVisible(lesson.is_over and lesson.following is not None)
+
+        position = theme.dimmed(lesson.position)
+        verdict, rest = (escape(text, quote=False) for text in lesson.text)
+        verdict = f"<b>{verdict}</b>" if verdict else ""
+        title = escape(lesson.title, quote=False)
+        self.show_text(f"<b>{title}</b> &nbsp; {position}<br>{verdict}{rest}", lines=6)
+
+        # At each new step, a button gets the focus, so that the user can go on by keyboard.
+        if lesson.step is not None and lesson.step != self._step:
+            button = yes if lesson.asks else next_lesson if lesson.is_over else resume
+            button.setFocus()
+        self._step = lesson.step

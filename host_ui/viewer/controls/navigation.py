@@ -1,0 +1,138 @@
+"""Where a click in one panel leads in the others."""
+
+from collections.abc import Callable
+
+from raftnow.host_ui.model.history.marks import Mark
+from raftnow.host_ui.model.presentation.examples import NO_APP
+from raftnow.host_ui.model.presentation.player import Player
+from raftnow.host_ui.model.presentation.scene import GONE, UNKNOWN, SceneNode
+from raftnow.host_ui.model.state.events import Event
+from raftnow.host_ui.viewer.controls.demo_panels import DemoBanner
+from raftnow.host_ui.viewer.controls.faults import IN_THE_PAST
+from raftnow.host_ui.viewer.panels.panels import Panels
+from raftnow.host_ui.viewer.stage.topology import TopologyView
+from raftnow.host_ui.viewer.widgets.actions import Actions
+from raftnow.host_ui.viewer.widgets.keys import VIEW, Row
+
+
+class Navigation:
+    """Connects the topology view and the panels, and opens and closes the form.
+
+    Args:
+        player: Plays the cluster's history.
+        topology: The view in which a node is selected.
+        panels: The panels.
+        actions: The window's actions, with "details". The keys that navigate are added to them.
+        demo: The demo's banner, or None. Only the demo hides the form until it is needed.
+        show_error: Displays an error message.
+    """
+
+    def __init__(
+        self,
+        player: Player,
+        topology: TopologyView,
+        panels: Panels,
+        actions: Actions,
+        demo: DemoBanner | None,
+        show_error: Callable[[str], None],
+    ) -> None:
+        self._player = player
+        self._topology = topology
+        self._panels = panels
+        self._details = actions.by_name["details"]
+        self._demo = demo
+        self._show_error = show_error
+        self._is_form_wanted = False
+
+        write = Row("write", VIEW, "&Change the store", "W", self._open_form)
+        actions.add([write], is_enabled=panels.form is not None)
+        actions.add_digits(self.select)
+
+        topology.picked.connect(self.select)
+        topology.mark_picked.connect(self._on_mark_click)
+        panels.nodes.chosen.connect(lambda _, column: self.select(self._card_of(column).node_id))
+        panels.store.chosen.connect(self._on_store_click)
+        panels.logs.chosen.connect(self._on_log_click)
+        panels.events.chosen.connect(self._on_event_click)
+        panels.timeline.moved.connect(player.hold_at)
+        panels.plot.curve.moved.connect(player.hold_at)
+        if panels.form is not None:
+            panels.form.escaped.connect(self.leave_form)
+            if demo is not None:
+                demo.menu.triggered.connect(panels.form.clear)
+                panels.form.sent.connect(demo.note_obeyed)
+
+    def select(self, node: int | None) -> None:
+        """Select `node` as the target of the Node menu."""
+        if node is not None and node in self._player.model.nodes:
+            self._topology.select(node)
+
+    def refresh_form(self) -> None:
+        """Show or hide the form, and update it."""
+        form = self._panels.form
+        if form is not None:
+            # While the demo runs an app, the form appears only on request.
+            is_permanent = self._demo is None or self._demo.example == NO_APP
+            form.setVisible(is_permanent or self._is_form_wanted)
+            form.setEnabled(self._player.live)
+            form.refresh()
+
+    def leave_form(self) -> None:
+        """Take the focus from the form, so that single-key shortcuts work again."""
+        self._is_form_wanted = False
+        self._topology.setFocus()
+
+    def _open_form(self) -> None:
+        """Open the form, and give it the focus."""
+        form = self._panels.form
+        if not self._player.live:
+            self._show_error(IN_THE_PAST)
+        elif form is not None:
+            self._is_form_wanted = True
+            # Show the form at once, because the user may type before the next refresh.
+            self.refresh_form()
+            field = form.value if form.key.text() else form.key
+            field.setFocus()
+
+    def _card_of(self, column: int) -> SceneNode:
+        """Return the node of a table's column as it is drawn. The playhead may have moved since."""
+        return list(self._topology.scene.nodes.values())[column]
+
+    def _on_store_click(self, row: int, column: int) -> None:
+        """Handle a click in the Store panel: select the node, plot the key, and fill the form.
+
+        `row` is negative for a click on the column's header.
+        """
+        node = self._card_of(column)
+        self.select(node.node_id)
+
+        # The form cannot be used while the past is displayed.
+        form = self._panels.form if self._player.live else None
+        if row >= 0 and form is not None:
+            self._open_form()
+
+        keys = self._player.model.keys()
+        is_key_row = 0 <= row < len(keys)  # The rows after the keys show locks.
+        if is_key_row:
+            self._panels.plot.choose(keys[row])
+            if form is not None:
+                can_answer = node.style not in (GONE, UNKNOWN)
+                form.fill(keys[row], node.node_id if can_answer else None)
+
+    def _on_log_click(self, index: int) -> None:
+        """Handle a click in the Log panel: if Details is on, list the frames with that entry."""
+        if self._details.isChecked():
+            self._show_frames(f"entry:{index}")
+
+    def _on_mark_click(self, mark: Mark) -> None:
+        """Show the frame that `mark` stands for in the Frames panel."""
+        self._show_frames(f"src:{mark.src} seq:{mark.seq} term:{mark.term}")
+
+    def _show_frames(self, filter_text: str) -> None:
+        self._details.setChecked(True)
+        self._panels.show("frames")
+        self._panels.frames.show_only(filter_text, self._player.number)
+
+    def _on_event_click(self, event: Event) -> None:
+        self._player.hold_at(event.at_ms)
+        self.select(event.node)

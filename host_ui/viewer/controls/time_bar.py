@@ -1,0 +1,143 @@
+"""The time bar: who has led when, the playhead, and the controls of the view's one clock."""
+
+from collections.abc import Iterator
+
+from PyQt6.QtCore import QPointF, QRectF, Qt
+from PyQt6.QtGui import QAction, QMouseEvent, QPainter
+from PyQt6.QtWidgets import QFrame, QHBoxLayout, QPushButton
+
+from raftnow.host_ui.model.history.output import clock_time
+from raftnow.host_ui.model.presentation.player import Player
+from raftnow.host_ui.model.presentation.style import term_colour
+from raftnow.host_ui.viewer.widgets import theme
+from raftnow.host_ui.viewer.widgets.drawing import (
+    Canvas,
+    draw_box,
+    draw_circle,
+    draw_line,
+    draw_text,
+    pen_of,
+    text_width,
+)
+from raftnow.raft.message import CANDIDATE, LEADER
+
+BAR_HEIGHT = 20
+INSET = 6  # px at each end, for the playhead's knob
+ELECTION_WIDTH_MIN = 4
+LONGEST_SPEED_TEXT = "10× slower while timers run out"
+
+
+class Bar(Canvas):
+    """The whole history of `player` from left to right. A click or a drag moves the playhead."""
+
+    def __init__(self, player: Player) -> None:
+        super().__init__()
+        self._player = player
+        self.setMinimumSize(100, 36)
+        self.setMouseTracking(True)
+        self.setAccessibleName("Time bar")
+
+    def _x_of(self, ms: float) -> float:
+        history = self._player.history
+        share = (ms - history.first_ms) / max(1, history.last_ms - history.first_ms)
+        return INSET + max(0, min(share, 1)) * (self.width() - 2 * INSET)
+
+    def _ms_at(self, x: float) -> float:
+        history = self._player.history
+        share = (x - INSET) / (self.width() - 2 * INSET)
+        return history.first_ms + share * (history.last_ms - history.first_ms)
+
+    def segments(self) -> Iterator[tuple[float, float, int, int, int]]:
+        """Yield (start ms, end ms, node, role, term) for each leader and each candidate."""
+        player = self._player
+        history = player.history
+        # What is still to come would show an election's result before its votes.
+        is_ahead_hidden = player.live or player.stops is not None
+        last_ms = player.at_ms if is_ahead_hidden else history.last_ms
+        for node, lane in history.roles.lanes.items():
+            ends_ms = [start_ms for start_ms, _, _ in lane][1:] + [last_ms]
+            for (start_ms, role, term), end_ms in zip(lane, ends_ms, strict=True):
+                is_visible = start_ms < last_ms and end_ms > history.first_ms
+                if role in (LEADER, CANDIDATE) and is_visible:
+                    yield start_ms, min(end_ms, last_ms), node, role, term
+
+    def paint(self, painter: QPainter) -> None:
+        top = (self.height() - BAR_HEIGHT) / 2
+        draw_box(painter, QRectF(INSET, top, self.width() - 2 * INSET, BAR_HEIGHT), 4, "field")
+
+        # Newer terms cover older ones, and elections cover both.
+        segments = sorted(self.segments(), key=lambda one: (one[3] == CANDIDATE, one[4]))
+        for start_ms, end_ms, node, role, term in segments:
+            left = self._x_of(start_ms)
+            box = QRectF(left, top, self._x_of(end_ms) - left, BAR_HEIGHT)
+            if role == CANDIDATE:
+                box.setLeft(min(left, box.right() - ELECTION_WIDTH_MIN))
+                draw_box(painter, box, 1, "campaign")
+                continue
+            draw_box(painter, box, 4, term_colour(term))
+            text = f"{self._player.history.model.label(node)} leads term {term}"
+            if text_width(text, 12) + 24 < box.width():
+                draw_text(painter, box.adjusted(8, 0, 0, 0), text, "text", 12)
+
+        x = self._x_of(self._player.at_ms)
+        draw_line(painter, QPointF(x, 4), QPointF(x, self.height() - 2), pen_of("text", 2))
+        draw_circle(painter, QPointF(x, 4), 4, "text")
+
+    def mousePressEvent(self, event: QMouseEvent) -> None:
+        self._player.hold_at(self._ms_at(event.position().x()))
+
+    def mouseMoveEvent(self, event: QMouseEvent) -> None:
+        at_ms = self._ms_at(event.position().x())
+        if event.buttons() & Qt.MouseButton.LeftButton:
+            self._player.hold_at(at_ms)
+        elif self._player.stops is None:
+            time_of_day = clock_time(at_ms + self._player.history.wall_ms, with_ms=False)
+            theme.show_tip(self, event, f"{time_of_day}\nclick: show this moment")
+
+
+class TimeBar(QFrame):
+    """The bar, between buttons for the `actions` "pause", "live" and "real time"."""
+
+    def __init__(self, player: Player, actions: dict[str, QAction]) -> None:
+        super().__init__()
+        self.setObjectName("foot")
+        self._player = player
+        self.bar = Bar(player)
+        self.pause = _button_for(actions["pause"], "Pause or play (Space)")
+        self.back = _button_for(actions["live"], "Return to the present (End)")
+        self.speed = _button_for(
+            actions["real time"],
+            "Switch between real time, and slow motion for writes and elections."
+            "\nThe cluster itself is never slowed.",
+        )
+        self.speed.setEnabled(player.stops is None)
+
+        row = QHBoxLayout(self)
+        row.setContentsMargins(theme.MARGIN, theme.GAP, theme.MARGIN, theme.GAP)
+        row.setSpacing(theme.GAP)
+        row.addWidget(self.pause)
+        row.addWidget(self.bar, 1)
+        row.addWidget(self.back)
+        row.addWidget(self.speed)
+        self.refresh()
+
+    def refresh(self) -> None:
+        player = self._player
+        metrics = self.fontMetrics()
+        self.pause.setText("❚❚" if player.playing else "▶")
+        self.pause.setAccessibleName("Pause" if player.playing else "Play")
+        self.pause.setFixedWidth(4 * metrics.height())
+        self.speed.setText(player.speed_text if player.playing else "paused")
+        self.speed.setFixedWidth(metrics.horizontalAdvance(LONGEST_SPEED_TEXT) + 40)
+        self.back.setText(f"{player.lag_ms / 1000:.0f} s ago · back to now")
+        self.back.setVisible(player.is_history_growing and not player.live)
+        self.bar.update()
+
+
+def _button_for(action: QAction, tip: str) -> QPushButton:
+    button = QPushButton()
+    button.setToolTip(tip)
+    # With the focus, the button would take the key Space from the window.
+    button.setFocusPolicy(Qt.FocusPolicy.TabFocus)
+    button.clicked.connect(action.trigger)
+    return button

@@ -1,0 +1,308 @@
+"""The Events and Frames panels, both filterable lists."""
+
+import time
+from collections.abc import Callable, Sequence
+from html import escape
+from typing import Any
+
+from PyQt6.QtCore import QAbstractListModel, QModelIndex, QPointF, QRectF, QSize, Qt, pyqtSignal
+from PyQt6.QtGui import QBrush, QPainter
+from PyQt6.QtWidgets import (
+    QLabel,
+    QLineEdit,
+    QListView,
+    QSplitter,
+    QStyledItemDelegate,
+    QStyleOptionViewItem,
+    QTextEdit,
+    QVBoxLayout,
+    QWidget,
+)
+
+from raftnow.host_ui.client.protocol.client import ReceivedFrame
+from raftnow.host_ui.model.history import frames
+from raftnow.host_ui.model.history.filter import Filter, FilterError
+from raftnow.host_ui.model.history.output import clock_time
+from raftnow.host_ui.model.history.timeline import History
+from raftnow.host_ui.model.presentation.scene import capitalized
+from raftnow.host_ui.model.presentation.style import EVENT_COLOURS
+from raftnow.host_ui.model.state.events import FIELDS, Event
+from raftnow.host_ui.model.state.model import Model
+from raftnow.host_ui.viewer.widgets import theme
+from raftnow.host_ui.viewer.widgets.drawing import draw_circle, draw_text, elided, text_width
+from raftnow.host_ui.viewer.widgets.qt import follow_end, not_null
+
+SEARCH_S = 0.005  # time budget for the frame search in each refresh
+# After a click, the search may take this long. The UI is blocked meanwhile.
+AT_ONCE_S = 0.2
+# A result of the frame search is (the frame's item number in the history, the frame).
+_Found = tuple[int, ReceivedFrame]
+NO_PARENT = QModelIndex()
+EVENTS_MAX = 200
+
+
+class _Rows(QAbstractListModel):
+    """A list model with one line of text for each item in `rows`."""
+
+    def __init__(self, text: Callable, colour: Callable) -> None:
+        super().__init__()
+        self._text = text
+        self._colour = colour
+        self.rows = []
+
+    def rowCount(self, parent: QModelIndex = NO_PARENT) -> int:
+        # With a valid `parent`, Qt asks for the children of a row. A list's rows have none.
+        return 0 if parent.isValid() else len(self.rows)
+
+    def data(
+        self, index: QModelIndex, role: int = Qt.ItemDataRole.DisplayRole
+    ) -> str | QBrush | None:
+        row = self.rows[index.row()]
+        if role == Qt.ItemDataRole.DisplayRole:
+            return self._text(row)
+        if role == Qt.ItemDataRole.ToolTipRole:
+            return theme.plain(self._text(row))
+        if role == Qt.ItemDataRole.ForegroundRole:
+            return QBrush(theme.colour(self._colour(row)))
+        return None
+
+
+class FilteredList(QWidget):
+    """A list, newest row last, with a filter field above it.
+
+    Emits `chosen(row)` when the user clicks a row or presses Enter.
+
+    Args:
+        name: The accessible name.
+        example: An example filter, for the placeholder text.
+        names: The field names that a filter may use.
+        text: Returns the text of a row.
+        colour: Returns the colour of a row, as a name in style.THEMES.
+    """
+
+    chosen = pyqtSignal(object)
+
+    def __init__(
+        self,
+        name: str,
+        example: str,
+        names: Sequence[str],
+        text: Callable[[Any], str],
+        colour: Callable[[Any], str],
+    ) -> None:
+        super().__init__()
+        self.setAttribute(Qt.WidgetAttribute.WA_StyledBackground)
+        self._names = names
+        self.filter = Filter("", names)
+
+        # Build the filter's input line, and the label for its syntax errors.
+        self.line = QLineEdit()
+        self.line.setPlaceholderText(f"Filter, for example: {example}")
+        self.line.setToolTip("You can filter by: " + ", ".join(names))
+        self.line.setClearButtonEnabled(True)
+        self.line.setAccessibleName(f"Filter for {name}")
+        self.line.textChanged.connect(self._set_filter)
+        self.error_label = QLabel()
+        self.error_label.setWordWrap(True)
+        self.error_label.hide()
+
+        # Build the list.
+        self.model = _Rows(text, colour)
+        self.view = QListView()
+        self.view.setModel(self.model)
+        self.view.setUniformItemSizes(True)
+        # Let the list shrink to two lines, to leave more room for the tables.
+        self.view.setMinimumHeight(2 * self.fontMetrics().height())
+        self.view.setAccessibleName(name)
+        follow_end(not_null(self.view.verticalScrollBar()))
+        self.view.setHorizontalScrollBarPolicy(Qt.ScrollBarPolicy.ScrollBarAlwaysOff)
+        for signal in (self.view.clicked, self.view.activated):
+            signal.connect(lambda index: self.chosen.emit(self.model.rows[index.row()]))
+
+        layout = QVBoxLayout(self)
+        layout.setContentsMargins(4, 0, theme.GAP, 0)
+        for widget in (self.line, self.error_label, self.view):
+            layout.addWidget(widget)
+
+    def sizeHint(self) -> QSize:
+        return self.minimumSizeHint()  # The list gets the height that the tables leave.
+
+    def _set_filter(self, text: str) -> None:
+        """Use `text` as the filter. If it is invalid, show the error and keep the old filter."""
+        problem = ""
+        try:
+            self.filter = Filter(text, self._names)
+        except FilterError as error:
+            problem = str(error)
+        self.error_label.setText(theme.plain(problem))
+        self.error_label.setVisible(bool(problem))
+
+    def show_rows(self, rows: list) -> None:
+        """Show `rows`, preserving the selection. Scroll to the end, unless the user scrolled up."""
+        model = self.model
+        view = self.view
+        old_rows = self.model.rows
+        if rows == old_rows:
+            return
+
+        # Remember the selected row and, if the user has scrolled up, the first visible row.
+        bar = not_null(view.verticalScrollBar())
+        selected_index = view.currentIndex().row()
+        top_index = bar.value()
+        is_scrolled_up = top_index < min(bar.maximum(), len(old_rows))
+        top_row = old_rows[top_index] if is_scrolled_up else None
+        selected_row = old_rows[selected_index] if 0 <= selected_index < len(old_rows) else None
+
+        model.beginResetModel()
+        model.rows = rows
+        model.endResetModel()
+
+        # Restore the selection and the scroll position, if those rows still exist.
+        if selected_row in rows:
+            view.setCurrentIndex(model.index(rows.index(selected_row)))
+        view.scrollToBottom()
+        if top_row in rows:
+            bar.setValue(rows.index(top_row))
+
+
+class Events(FilteredList):
+    """The Events panel. `wall_ms` is the offset from model time to Unix time, in ms.
+
+    A row has an event's words, and its tooltip has the full text with indexes and terms.
+    """
+
+    def __init__(self, wall_ms: float) -> None:
+        self._wall_ms = wall_ms
+        self._has_details = False
+        self._shown: tuple = ()
+        super().__init__(
+            "events",
+            "type:election node:4",
+            FIELDS,
+            text=lambda event: event.text,
+            colour=lambda event: EVENT_COLOURS[event.kind],
+        )
+        self.view.setItemDelegate(_EventPainter(self))
+
+    def texts_of(self, event: Event) -> tuple[str, str]:
+        """Return the time and the words in the row of `event`."""
+        at = clock_time(event.at_ms + self._wall_ms, with_ms=self._has_details)
+        return at, capitalized(event.text if self._has_details else event.words)
+
+    def show_details(self, on: bool) -> None:
+        """Show or hide the filter, the milliseconds, and the events that only an expert needs."""
+        self._has_details = on
+        self.line.clear()
+        self.line.setVisible(on)
+        self._shown = ()
+
+    def refresh(self, model: Model) -> None:
+        """Show the newest events of `model`. Those of an earlier example are only in Details."""
+        shown = model.event_count, model.example_ms, self.filter
+        if shown == self._shown:
+            return
+        self._shown = shown
+        events = list(model.events)
+        if not self._has_details:
+            events = [e for e in events if not e.is_detail and e.at_ms >= model.example_ms]
+        events = [event for event in events if self.filter.matches(event.text, event.field)]
+        self.show_rows(events[-EVENTS_MAX:])
+
+
+class _EventPainter(QStyledItemDelegate):
+    """Paints an event as its time, a dot in its colour, and its words."""
+
+    def __init__(self, events: Events) -> None:
+        super().__init__(events)
+        self._events = events
+
+    def sizeHint(self, option: QStyleOptionViewItem, index: QModelIndex) -> QSize:
+        return QSize(100, round(1.8 * self._events.fontInfo().pixelSize()))
+
+    def paint(
+        self, painter: QPainter | None, option: QStyleOptionViewItem, index: QModelIndex
+    ) -> None:
+        painter = not_null(painter)
+        event = self._events.model.rows[index.row()]
+        at, words = self._events.texts_of(event)
+        px = self._events.fontInfo().pixelSize()
+        box = QRectF(option.rect)
+        painter.save()
+        painter.setRenderHint(QPainter.RenderHint.Antialiasing)
+        if index == self._events.view.currentIndex() and self._events.view.hasFocus():
+            painter.fillRect(box, theme.colour("field"))
+        draw_text(painter, box, at, "dim", px - 1)
+        box.adjust(text_width(at, px - 1) + 2 * px, 0, 0, 0)
+        dot = QPointF(box.left() - px, box.center().y())
+        draw_circle(painter, dot, 0.28 * px, EVENT_COLOURS[event.kind])
+        draw_text(painter, box, elided(words, box.width(), px), "text", px)
+        painter.restore()
+
+
+class Frames(QSplitter):
+    """The Frames panel: the frames up to the displayed time, and the selected frame's fields."""
+
+    def __init__(self, history: History) -> None:
+        super().__init__(Qt.Orientation.Vertical)
+        self._history = history
+        wall_ms = history.wall_ms
+
+        def text(record: _Found) -> str:
+            _, received = record
+            return f"{clock_time(received.at_ms + wall_ms)}  {frames.format_frame(received)}"
+
+        def colour(record: _Found) -> str:
+            _, received = record
+            if received.reason:  # The frame was dropped.
+                return "bad"
+            return "dim" if received.ours else "text"
+
+        example = "type:vote node:4 term>3"
+        self.list = FilteredList("frames", example, frames.NAMES, text, colour)
+        not_null(self.list.view.selectionModel()).currentChanged.connect(self._show_fields)
+        self._search = frames.Search(history, self.list.filter)
+
+        self.fields = QTextEdit()
+        self.fields.setReadOnly(True)
+        self.fields.setAccessibleName("frame fields")
+        # This is the frame whose fields are shown.
+        self.received = None
+
+        self.addWidget(self.list)
+        self.addWidget(self.fields)
+        self.setSizes([1000, 1500])  # Only the ratio of these sizes matters.
+        self.fields.hide()  # The fields appear when a frame is selected.
+
+    def refresh(self, number: int, seconds: float = SEARCH_S) -> None:
+        """Show the matching frames up to history item `number`.
+
+        The search stops after `seconds`, and resumes in the next call.
+        """
+        if self._search.filter is not self.list.filter:  # The filter has been edited.
+            self._search = frames.Search(self._history, self.list.filter)
+        deadline_s = time.perf_counter() + seconds
+        self._search.go(number, lambda: time.perf_counter() < deadline_s)
+        oldest_first = self._search.found[::-1]
+        self.list.show_rows(oldest_first)
+
+    def show_only(self, text: str, number: int) -> None:
+        """Apply the filter `text` up to history item `number`, and select a matching frame.
+
+        The oldest match found within AT_ONCE_S is selected.
+        """
+        self.list.line.setText(text)
+        self.refresh(number, AT_ONCE_S)
+        if self.list.model.rows:
+            self.list.view.setCurrentIndex(self.list.model.index(0))
+
+    def _show_fields(self, index: QModelIndex) -> None:
+        if not index.isValid():
+            return
+        _, self.received = self.list.model.rows[index.row()]
+        rows = "".join(
+            f"<tr><td align='right'>{name}</td><td><b>{escape(value)}</b></td>"
+            f"<td>{escape(meaning)}</td></tr>"
+            for name, value, meaning in frames.explain_fields(self.received)
+        )
+        self.fields.setHtml(f"<table cellpadding='3'>{rows}</table>")
+        self.fields.show()

@@ -1,0 +1,1 @@
+"""Where a window's history comes from: a live cluster or a recording."""

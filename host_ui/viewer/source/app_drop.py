@@ -1,0 +1,96 @@
+"""Deployment of an app whose file is dropped on the window. Independent of Qt."""
+
+from collections.abc import Callable
+
+from raftnow.firmware.node.admin import ADMIN_RUN, APP_STATUS
+from raftnow.host_ui.client.connection.link import Link
+from raftnow.host_ui.client.operations.push import Push
+from raftnow.host_ui.model.state.model import Model
+from raftnow.raft.message import STALE
+
+# The nodes get this long to start the new app.
+START_MS = 1000
+# An upload waits this long for a leader to be elected.
+LEADER_MS = 3000
+
+
+class AppDrop:
+    """Uploads an app to the nodes and then starts it. Call `tick` regularly.
+
+    Args:
+        link: The connection to the cluster.
+        load: `load(path, is_source)` returns the app's (name, bundle, number), or raises
+            ValueError. Simulated nodes get source code.
+        show_text: Displays a progress message.
+    """
+
+    def __init__(self, link: Link, load: Callable, show_text: Callable[[str], None]) -> None:
+        self._link = link
+        self._load = load
+        self._show_text = show_text
+        self._push = None  # the upload in progress, if any
+        self._name = ""
+        self._number = 0
+        # `_poll_at_ms` is when to ask the nodes for their app status, or None for no poll.
+        self._poll_at_ms = None
+        # This is the last time at which there was a leader.
+        self._leader_seen_ms = 0
+
+    def take(self, path: str, model: Model) -> None:
+        """Start uploading the app at `path` to all reachable nodes.
+
+        Raises:
+            ValueError: The app cannot be loaded, or cannot be deployed now.
+        """
+        if self._push is not None:
+            raise ValueError(f"{self._name} is still being sent: wait, then drop your app again")
+        if self._link.leader() is None:
+            raise ValueError("there is no leader: wait for one, then drop your app again")
+
+        self._name, bundle, self._number = self._load(path, self._link.is_simulated)
+        nodes = [node.node_id for node in model.nodes.values() if not node.silent]
+        learners = [node for node in nodes if not model.nodes[node].votes]
+        self._push = Push(self._link.client, self._number, bundle, nodes, learners=learners)
+        self._show_text(f"sending {self._name} to {len(nodes)} nodes")
+
+    def tick(self, now_ms: int) -> None:
+        """Do the next step: upload the app, start it, or poll its status."""
+        self._poll_status(now_ms)
+        self._advance_upload(now_ms)
+
+    def _poll_status(self, now_ms: int) -> None:
+        """Ask every node for its app status, once, when the time for that has come."""
+        if self._poll_at_ms is not None and now_ms >= self._poll_at_ms:
+            self._poll_at_ms = None
+            for node in self._link.client.nodes:
+                # The model picks up the response.
+                self._link.client.read(node, now_ms, STALE, APP_STATUS)
+
+    def _advance_upload(self, now_ms: int) -> None:
+        """Continue the upload, if any, and start the app when the upload is complete.
+
+        The upload waits while there is no leader, and is abandoned after LEADER_MS without one.
+        """
+        leader = self._link.leader()
+        if leader is not None:
+            self._leader_seen_ms = now_ms
+        if self._push is None:
+            return  # No upload is in progress.
+        if leader is None:
+            if now_ms - self._leader_seen_ms > LEADER_MS:
+                self._push = None
+                self._show_text("the app was not deployed: there is no leader")
+            return
+
+        is_over = self._push.step(now_ms)
+        if not is_over:
+            return
+
+        push = self._push
+        self._push = None
+        if push.problem:
+            self._show_text(f"the app was not deployed: {push.problem}")
+        else:
+            self._link.client.admin_request(leader, ADMIN_RUN, self._number, now_ms)
+            self._show_text(f"starting {self._name} on all nodes")
+            self._poll_at_ms = now_ms + START_MS

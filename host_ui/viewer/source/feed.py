@@ -1,0 +1,73 @@
+"""The path from a live cluster into a window's history."""
+
+from pathlib import Path
+
+from raftnow.host_ui.client.connection.link import Link
+from raftnow.host_ui.client.operations.simulation_control import SimulationControl
+from raftnow.host_ui.client.protocol.requests import DONE
+from raftnow.host_ui.model.history.node_actions import NodeActions, is_news
+from raftnow.host_ui.model.history.timeline import Live
+from raftnow.host_ui.viewer.source.recordings import save_alarm
+from raftnow.host_ui.viewer.source.status import StatusMonitor
+
+# Connection errors are hidden for this long after the window opens.
+OPENING_MS = 1500
+
+
+class Feed:
+    """Adds what `link` receives to a history. Call `tick` regularly.
+
+    Args:
+        link: The connection to the cluster.
+        recordings: The directory in which the history is saved at the first alarm.
+
+    Attributes:
+        history: Everything that has been received.
+        simulated: Controls simulated nodes. It is falsy for real boards.
+        actions: Injects faults.
+        may_inject: True once the user has agreed to inject faults on real boards.
+        obeyed_example: The example of the demo whose hint the user has followed.
+    """
+
+    def __init__(self, link: Link, recordings: Path) -> None:
+        self.link = link
+        self.history = Live(link.cluster, link.now_ms())
+        self.simulated = SimulationControl(link)
+        self.actions = NodeActions(self.history, link.client, self.simulated)
+        self.may_inject = False
+        self.obeyed_example: str | None = None
+        self._status = StatusMonitor(link, self.simulated)
+        self._recordings = recordings
+        self._is_alarm_saved = False
+        self._opened_ms = link.now_ms()
+
+    def tick(self, now_ms: int) -> None:
+        """Process what the link has received."""
+        history = self.history
+        history.follow(self.link, now_ms)
+        history.output.follow(self.link)
+        self.actions.tick(now_ms)
+
+        for command in self.link.client.finished():
+            # A committed write needs no note, because its log entry already appears as an event.
+            is_logged = command.state == DONE and not command.is_admin_request
+            if is_news(command) and not is_logged:
+                history.note(now_ms, command.node, f"{command.words}: {command.text}")
+
+        # The history only covers ten minutes, so the evidence for an alarm is saved at once.
+        if history.model.alarms and not self._is_alarm_saved:
+            self._is_alarm_saved = True
+            self.note(save_alarm(self._recordings, history))
+        self._status.tick(history.model, now_ms)
+
+    def note(self, text: str) -> None:
+        """Add a note to the events."""
+        self.history.note(self.link.now_ms(), None, text)
+
+    def problems(self) -> list[str]:
+        """Return what is wrong with the connection or the nodes, as sentences for the user."""
+        # Just after the start, silence is normal, because nobody has had time to answer.
+        if self.link.now_ms() - self._opened_ms <= OPENING_MS:
+            return []
+        texts = self._status.diagnosis(), self.history.warning.capitalize()
+        return [text for text in texts if text]

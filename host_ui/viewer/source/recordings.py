@@ -1,0 +1,37 @@
+"""Opening and saving recordings."""
+
+import time
+from pathlib import Path
+
+from PyQt6.QtWidgets import QFileDialog, QWidget
+
+from raftnow.host_ui.model.history.recording import SUFFIX, RecordingError, RecordingWriter
+from raftnow.host_ui.model.history.timeline import History
+
+FILTER = f"Recording (*{SUFFIX})"
+
+
+def ask_to_open(parent: QWidget) -> str:
+    """Let the user choose a recording, and return its path, or "" if the user cancels."""
+    path, _ = QFileDialog.getOpenFileName(parent, "Open recording", "", FILTER)
+    return path
+
+
+def ask_to_save(parent: QWidget, history: History) -> None:
+    """Let the user choose a new file, and save `history` in it. Raises RecordingError."""
+    # The dialog must not offer to overwrite a file, because RecordingWriter never does.
+    options = QFileDialog.Option.DontConfirmOverwrite
+    path, _ = QFileDialog.getSaveFileName(parent, "Save recording", "", FILTER, options=options)
+    if path:
+        RecordingWriter(path.removesuffix(SUFFIX) + SUFFIX, history.encode_recording()).close()
+
+
+def save_alarm(folder: Path, history: History) -> str:
+    """Save `history` in `folder` after an alarm, and return a note that says where."""
+    path = folder / time.strftime("raftnow-%Y%m%d-%H%M%S-alarm" + SUFFIX)
+    try:
+        folder.mkdir(parents=True, exist_ok=True)
+        RecordingWriter(str(path), history.encode_recording()).close()
+    except (OSError, RecordingError) as error:
+        return f"the alarm could not be recorded: {error}"
+    return f"alarm: recorded in {path}"

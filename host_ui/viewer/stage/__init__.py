@@ -1,0 +1,1 @@
+"""The picture of the nodes and their frames. Start with `topology`."""

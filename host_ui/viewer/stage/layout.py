@@ -1,0 +1,106 @@
+"""Where the cards go: on a ring, or around a rectangle if they can then be larger."""
+
+from collections.abc import Iterator, Sequence
+from functools import lru_cache
+from itertools import combinations
+from typing import NamedTuple
+
+from raftnow.host_ui.model.presentation.scene import ring
+
+Places = tuple[tuple[float, float], ...]  # x and y of each card, from 0 to 1
+# The space between two cards, at zoom 1. It grows with them, to leave room for the marks.
+_GAP = 22
+_ROOMY_GAP = 70
+_ZOOM_MIN = 0.1  # Between many walls, the margins alone may fill an area.
+_ZOOM_MAX = 1.7
+_RING_ZOOM_MIN = 0.8  # Below this zoom, a ring is not worth its empty corners.
+_STRETCH_MAX = 1.8  # the largest ratio of a ring's width to its height
+
+
+class Area(NamedTuple):
+    """A rectangle, in px."""
+
+    left: float
+    top: float
+    width: float
+    height: float
+
+
+@lru_cache(maxsize=8)
+def arrange(
+    counts: tuple[int, ...], areas: tuple[Area, ...], card: tuple[float, float]
+) -> tuple[float, list[list[tuple[float, float]]]]:
+    """Place `counts[i]` cards in `areas[i]`. `card` is their (width, height) at zoom 1.
+
+    Returns:
+        The zoom, and the centres of the cards in each area.
+    """
+    choices = [_best_places(count, area, card) for count, area in zip(counts, areas, strict=True)]
+    zoom = max(_ZOOM_MIN, min(its_zoom for its_zoom, _ in choices))
+    width, height = card[0] * zoom, card[1] * zoom
+
+    centres = []
+    for (_, places), area in zip(choices, areas, strict=True):
+        range_x = min(area.width, _STRETCH_MAX * area.height + width) - width
+        range_y = area.height - height
+        middle_x = area.left + area.width / 2
+        middle_y = area.top + area.height / 2
+        centres.append(
+            [(middle_x + (x - 0.5) * range_x, middle_y + (y - 0.5) * range_y) for x, y in places]
+        )
+    return zoom, centres
+
+
+def _best_places(count: int, area: Area, card: tuple[float, float]) -> tuple[float, Places]:
+    """Return (zoom, places) of the arrangement that shows `count` cards best."""
+    circle = tuple(ring(count))
+    if count == 2 and area.width > area.height:
+        circle = ((0, 0.5), (1, 0.5))
+
+    roomy_zoom = _zoom(circle, area, card, _ROOMY_GAP)
+    if roomy_zoom >= 1:
+        return min(roomy_zoom, _ZOOM_MAX), circle
+    ring_zoom = min(1, _zoom(circle, area, card, _GAP))
+    if ring_zoom >= _RING_ZOOM_MIN:
+        return max(roomy_zoom, _RING_ZOOM_MIN), circle
+    others = [(min(1, _zoom(places, area, card, _GAP)), places) for places in _rectangles(count)]
+    return max([(ring_zoom, circle), *others], key=lambda choice: choice[0])
+
+
+def _rectangles(count: int) -> Iterator[Places]:
+    """Yield the ways to put `count` cards clockwise around a rectangle, or in one column."""
+    if count > 1:
+        yield tuple((0.5, row / (count - 1)) for row in range(count))
+    for columns in range(2, count):
+        rows = max(2, -(-count // 2) + 2 - columns)
+        across = [column / (columns - 1) for column in range(columns)]
+        down = [row / (rows - 1) for row in range(1, rows - 1)]
+        top = [(x, 0.0) for x in across] + [(1.0, y) for y in down]
+        left = [(0.0, y) for y in reversed(down)]
+        # The bottom row has the cards that remain, spread evenly.
+        remaining = count - len(top) - len(left)
+        if 0 < remaining <= columns:
+            shares = [at / (remaining - 1) for at in range(remaining)] if remaining > 1 else [0.5]
+            yield (*top, *[(1 - share, 1.0) for share in shares], *left)
+
+
+def _zoom(
+    places: Sequence[tuple[float, float]], area: Area, card: tuple[float, float], gap: float
+) -> float:
+    """Return the largest zoom at which the cards fit into `area`, at least `gap` apart."""
+    card_width, card_height = card
+    zoom = min(area.width / card_width, area.height / card_height)
+    for (x, y), (other_x, other_y) in combinations(places, 2):
+        # It is enough if two cards are apart in one direction.
+        side_by_side = _zoom_that_separates(abs(x - other_x), area.width, card_width, gap)
+        stacked = _zoom_that_separates(abs(y - other_y), area.height, card_height, gap)
+        zoom = min(zoom, max(side_by_side, stacked))
+    return zoom
+
+
+def _zoom_that_separates(distance: float, area_px: float, card_px: float, gap: float) -> float:
+    """Return the largest zoom that leaves `gap` between two cards that are `distance` apart."""
+    if distance == 0:
+        return 0.0
+    range_of_centres_px = (card_px + gap) / distance
+    return area_px / (range_of_centres_px + card_px)  # Half a card extends beyond each end.

@@ -1,0 +1,389 @@
+"""The topology view, which paints a `Scene` and lets the user act on it."""
+
+from typing import NamedTuple
+
+from PyQt6.QtCore import QLineF, QPointF, QRectF, QSizeF, Qt, pyqtSignal
+from PyQt6.QtGui import QMouseEvent, QPainter, QPaintEvent, QResizeEvent, QTransform
+
+from raftnow.host_ui.client.connection.link import clock_ms
+from raftnow.host_ui.model.history.marks import Mark
+from raftnow.host_ui.model.presentation.player import Moment
+from raftnow.host_ui.model.presentation.scene import Scene, scene_of
+from raftnow.host_ui.model.state.model import Model
+from raftnow.host_ui.model.state.report import USB
+from raftnow.host_ui.viewer.stage import card, flights, way
+from raftnow.host_ui.viewer.stage.layout import Area, arrange
+from raftnow.host_ui.viewer.stage.parts import Parts
+from raftnow.host_ui.viewer.widgets import theme
+from raftnow.host_ui.viewer.widgets.drawing import (
+    CENTRE,
+    Canvas,
+    centred,
+    draw_box,
+    draw_circle,
+    draw_line,
+    draw_text,
+    faded,
+    pen_of,
+    text_width,
+)
+from raftnow.raft.message import FIRST_CLIENT_ID
+
+CROWD = 9  # In a larger cluster, the cards are compact.
+MARGIN = 26  # px, which is enough for a badge above a card
+TITLE_HEIGHT = 40
+GLIDE_SHARE = 0.25  # In each frame, a card moves by this share of the remaining distance.
+RIPPLE_MS = 700
+DRAG_MIN = 40  # A shorter line is a click.
+WALL_REACH = 14  # A click this close to a wall hits it.
+AS_TEXT = "The Nodes and Events panels show the same information as text"
+TIMER_TIP = "its election timer: each heartbeat of the leader fills it again"
+REAL_TIMER_TIP = (
+    "\nA board does not tell its random timeout, so the ring assumes the longest one,"
+    "\nunless this node is the first to time out."
+)
+
+
+class _Click(NamedTuple):
+    """What acknowledges a click until the view shows its effect: a ripple, or the user's line."""
+
+    at: QPointF | QLineF
+    clock_ms: int
+
+
+class TopologyView(Canvas):
+    """The nodes, the marks between them, and the way to this computer. Call `show_scene` often.
+
+    Attributes:
+        boxes: {node id: its card, in px}.
+        selected: The id of the node to which the Node menu applies, or None.
+        highlighted: The ids of the nodes that a lesson names.
+        is_live: Whether the user can act on the nodes.
+        is_paused: Whether marks stand still, so that they can be clicked.
+    """
+
+    picked = pyqtSignal(int)  # a node was clicked
+    menu_wanted = pyqtSignal(object)  # with the position on the screen
+    mark_picked = pyqtSignal(object)
+    touched = pyqtSignal(int, int, float)  # node, pin, value
+    switched = pyqtSignal(int, bool)  # node, whether to switch it on
+    divided = pyqtSignal(list, list)  # the nodes on each side of a line that the user has dragged
+    wall_clicked = pyqtSignal()
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.scene: Scene = scene_of(Moment(Model(), 0))
+        self.parts = Parts(self.touched.emit)
+        self.boxes: dict[int, QRectF] = {}
+        self.selected: int | None = None
+        self.highlighted: frozenset[int] = frozenset()
+        self.is_live = False
+        self.is_paused = False
+        self.painted = 0  # number of repaints
+        self._needed_size = QSizeF(card.SIZE)
+        self._zoom = 1.0
+        self.walls: list[float] = []  # the x position of each
+        self._line: QLineF | None = None  # while the user drags it
+        self._click: _Click | None = None
+        self._shown: tuple = ()
+
+        self.setAttribute(Qt.WidgetAttribute.WA_OpaquePaintEvent)
+        self.setMinimumSize(320, 300)
+        self.setMouseTracking(True)
+        self.setFocusPolicy(Qt.FocusPolicy.StrongFocus)
+        self.setAccessibleName("Nodes")
+        self.setAccessibleDescription(AS_TEXT)
+
+    def select(self, node: int) -> None:
+        self.selected = node
+        self.setAccessibleDescription(f"Node {node} is selected. {AS_TEXT}")
+
+    def show_scene(self, scene: Scene) -> None:
+        """Show `scene`. The view is repainted only if that changes it."""
+        self.scene = scene
+        # The cards never shrink by themselves, or an app that restarts would move them.
+        for node in scene.nodes.values():
+            self._needed_size = self._needed_size.expandedTo(card.size_of(node))
+        self._arrange()
+
+        if self._click and clock_ms() - self._click.clock_ms > RIPPLE_MS:
+            self._click = None
+        is_pulsing = scene.pulse is not None and scene.pulse < card.PULSE_SHARE
+        state = self.selected, self.highlighted, self.is_live, theme.look.name, self._click
+        shown = scene._replace(pulse=is_pulsing and scene.pulse), self.boxes, state
+        if shown != self._shown or self._click:
+            self._shown = shown
+            self.update()
+
+    def reset_card_size(self) -> None:
+        """Let the cards shrink to what their parts need, because another app has begun."""
+        self._needed_size = QSizeF(card.SIZE)
+
+    # Geometry.
+
+    @property
+    def _card_size(self) -> QSizeF:
+        return card.COMPACT_SIZE if len(self.scene.nodes) > CROWD else self._needed_size
+
+    @property
+    def _way_zoom(self) -> float:
+        return min(self.width() / way.WIDTH, max(0.85, self.height() / 680))
+
+    @property
+    def _nodes_height(self) -> float:
+        return self.height() - way.HEIGHT * self._way_zoom
+
+    @property
+    def _mark_zoom(self) -> float:
+        return max(0.9, min(self._zoom, 1.4))
+
+    def _way_transform(self) -> QTransform:
+        left = (self.width() - way.WIDTH * self._way_zoom) / 2
+        return QTransform(self._way_zoom, 0, 0, self._way_zoom, left, self._nodes_height)
+
+    def _card_transform(self, node: int) -> QTransform:
+        box = self.boxes[node]
+        return QTransform(self._zoom, 0, 0, self._zoom, box.left(), box.top())
+
+    def _arrange(self) -> None:
+        """Give each side of a partition a column, and move the cards towards their places."""
+        groups = self.scene.groups or [list(self.scene.nodes)]
+        top = MARGIN + (TITLE_HEIGHT if self.scene.groups else 0)
+        # A side with more than two nodes needs room for two cards next to each other.
+        weights = [1 if len(group) <= 2 else 1.6 for group in groups]
+        edges = [self.width() * sum(weights[:at]) / sum(weights) for at in range(len(groups) + 1)]
+        self.walls = edges[1:-1]
+        areas = tuple(
+            Area(left + MARGIN, top, right - left - 2 * MARGIN, self._nodes_height - top - 8)
+            for left, right in zip(edges, edges[1:], strict=False)
+        )
+
+        size = self._card_size
+        counts = tuple(map(len, groups))
+        self._zoom, centres = arrange(counts, areas, (size.width(), size.height()))
+        boxes = {}
+        for group, points in zip(groups, centres, strict=True):
+            for node, point in zip(group, points, strict=True):
+                boxes[node] = centred(self._glide(node, QPointF(*point)), size * self._zoom)
+        self.boxes = boxes
+
+    def _glide(self, node: int, target: QPointF) -> QPointF:
+        previous = self.boxes[node].center() if node in self.boxes else target
+        is_there = (target - previous).manhattanLength() < 1
+        return target if is_there else previous + (target - previous) * GLIDE_SHARE
+
+    def resizeEvent(self, _event: QResizeEvent) -> None:
+        self.boxes = {}  # If the cards glided, they could be out of view for a moment.
+        self._arrange()
+
+    def switch_of(self, node: int) -> QRectF:
+        """Return where a click operates the power switch of `node`."""
+        return self._card_transform(node).mapRect(card.switch_box(self._card_size))
+
+    def _ends(self) -> dict[int, QRectF]:
+        """Return the boxes between which marks travel. A client's marks use the way's first box."""
+        box = way.COLLECTOR if self.scene.way else way.COMPUTER
+        return self.boxes | {FIRST_CLIENT_ID: self._way_transform().mapRect(box)}
+
+    def marks_in_flight(self) -> list[flights.Placed]:
+        return list(flights.place(self.scene.flights, self._ends(), self._mark_zoom))
+
+    # Painting.
+
+    def paintEvent(self, _event: QPaintEvent) -> None:
+        super().paintEvent(_event)
+        self.painted += 1
+
+    def paint(self, painter: QPainter) -> None:
+        painter.fillRect(self.rect(), theme.colour("window"))
+        placed = self.marks_in_flight()
+        self._paint_links(painter)
+        flights.paint_trails(painter, placed, self._ends())
+        self._paint_way(painter)
+        self._paint_walls(painter)
+
+        self.parts.areas.clear()
+        for node_id in self.scene.nodes:
+            painter.setTransform(self._card_transform(node_id))
+            self._paint_node(painter, node_id)
+        for node_id, node in self.scene.nodes.items():
+            if node.badge:
+                painter.setTransform(self._card_transform(node_id))
+                card.paint_badge(painter, node.badge, self._card_size)
+        painter.resetTransform()
+        flights.paint_labels(painter, placed, self._mark_zoom)
+        self._paint_gesture(painter)
+
+    def _paint_links(self, painter: QPainter) -> None:
+        for one, other in self.scene.links:
+            ends = self.boxes[one].center(), self.boxes[other].center()
+            draw_line(painter, *ends, pen_of("line", 1.5))
+            if self.scene.glow:
+                draw_line(painter, *ends, pen_of(faded("flight", 0.8 * self.scene.glow), 3))
+
+    def _paint_way(self, painter: QPainter) -> None:
+        zoom = self._way_zoom
+        painter.setTransform(QTransform(zoom, 0, 0, zoom, 0, self._nodes_height))
+        way.paint_radio(painter, self.scene, self.width() / zoom)
+        painter.setTransform(self._way_transform())
+        way.paint_way(painter, self.scene)
+        painter.resetTransform()
+
+    def _paint_walls(self, painter: QPainter) -> None:
+        """Draw a title above each side of a partition, and a wall between the sides."""
+        edges = [0, *self.walls, self.width()]
+        for title, left, right in zip(self.scene.titles, edges, edges[1:], strict=False):
+            box = QRectF(left + 10, 8, right - left - 20, 24)
+            shade = "bad" if "no majority" in title else "good"
+            draw_text(painter, box, title, shade, 14, CENTRE, bold=True)
+
+        for x in self.walls:
+            bottom = QPointF(x, self._nodes_height)
+            draw_line(painter, QPointF(x, 10), bottom, pen_of(faded("bad", 0.15), 12))
+            draw_line(painter, QPointF(x, 10), bottom, pen_of("bad", 2.5, is_dashed=True))
+            if self.is_live:
+                self._paint_wall_label(painter, QPointF(x, self._nodes_height / 2))
+
+    def _paint_wall_label(self, painter: QPainter, middle: QPointF) -> None:
+        text = "click to heal"
+        box = centred(QPointF(), QSizeF(text_width(text, 12) + 24, 22))
+        painter.translate(middle)
+        painter.rotate(-90)
+        draw_box(painter, box, 11, "panel", pen_of("bad", 1.2))
+        draw_text(painter, box, text, "text", 12, CENTRE)
+        painter.resetTransform()
+
+    def _paint_node(self, painter: QPainter, node_id: int) -> None:
+        node = self.scene.nodes[node_id]
+        size = self._card_size
+        around = QRectF(QPointF(), size).adjusted(-8, -8, 8, 8)
+        if node_id in self.highlighted:
+            draw_box(painter, around, 18, faded("text", 0.12), pen_of("text", 1.6))
+        elif node_id == self.selected:
+            draw_box(painter, around, 18, None, pen_of("dim", 1, is_dashed=True))
+        card.paint_card(painter, node, size, self.scene.pulse)
+        if size != card.COMPACT_SIZE:
+            self.parts.paint(painter, node, card.content_box(size).topLeft())
+
+    def _paint_gesture(self, painter: QPainter) -> None:
+        """Draw the line that the user drags, and the answer to the last click."""
+        if self._line is not None and self._line.length() > DRAG_MIN:
+            draw_line(painter, self._line.p1(), self._line.p2(), pen_of("bad", 2.5, is_dashed=True))
+        if self._click is None:
+            return
+        at = self._click.at
+        share = (clock_ms() - self._click.clock_ms) / RIPPLE_MS
+        if isinstance(at, QLineF):
+            draw_line(painter, at.p1(), at.p2(), pen_of(faded("bad", 1.4 - share), 4))
+        else:
+            draw_circle(painter, at, 10 + 22 * share, None, pen_of(faded("text", 1 - share), 2.5))
+
+    def acknowledge(self, at: QPointF | QLineF) -> None:
+        """Answer a click at once, although its effect appears only when the playhead gets there."""
+        self._click = _Click(at, clock_ms())
+        self.update()
+
+    # Mouse.
+
+    def node_at(self, point: QPointF) -> int | None:
+        return next((node for node, box in self.boxes.items() if box.contains(point)), None)
+
+    def mark_at(self, point: QPointF) -> Mark | None:
+        """Return the mark at `point`. A moving mark would be hit only by accident."""
+        placed = self.marks_in_flight() if self.is_paused else ()
+        return next((one.flight.mark for one in placed if one.box.contains(point)), None)
+
+    def _switch_at(self, point: QPointF) -> int | None:
+        node = self.node_at(point)
+        has_switch = node is not None and self.scene.nodes[node].is_on is not None
+        return node if node and has_switch and self.switch_of(node).contains(point) else None
+
+    def _is_wall_at(self, point: QPointF) -> bool:
+        is_beside_nodes = point.y() < self._nodes_height
+        return is_beside_nodes and any(abs(point.x() - x) < WALL_REACH for x in self.walls)
+
+    def mousePressEvent(self, event: QMouseEvent) -> None:
+        point = event.position()
+        is_left = event.button() == Qt.MouseButton.LeftButton
+        has_shift = bool(event.modifiers() & Qt.KeyboardModifier.ShiftModifier)
+        if mark := self.mark_at(point):
+            self.mark_picked.emit(mark)
+        elif is_left and self._operate(point, has_shift):
+            if self.is_live:
+                self.acknowledge(point)
+        elif node := self.node_at(point):
+            self.picked.emit(node)
+            if event.button() == Qt.MouseButton.RightButton:
+                self.menu_wanted.emit(event.globalPosition().toPoint())
+        elif is_left and self.is_live:
+            self._line = QLineF(point, point)
+
+    def _operate(self, point: QPointF, has_shift: bool) -> bool:
+        """Operate the switch, wall or part at `point`. Return False if there is none."""
+        if node := self._switch_at(point):
+            self.switched.emit(node, not self.scene.nodes[node].is_on)
+        elif self._is_wall_at(point):
+            self.wall_clicked.emit()
+        else:
+            return self.parts.press(point, stays=has_shift)
+        return True
+
+    def mouseMoveEvent(self, event: QMouseEvent) -> None:
+        point = event.position()
+        if self._line is not None:
+            self._line.setP2(point)
+            self.update()
+        elif self.parts.drag(point):
+            self.update()
+        else:
+            theme.show_tip(self, event, self._tip_at(point))
+
+    def mouseReleaseEvent(self, event: QMouseEvent) -> None:
+        self.parts.release()
+        line, self._line = self._line, None
+        self.update()
+        if line is None:
+            return
+        line.setP2(event.position())
+        # The line is extended in both directions, so it need not cross the whole view.
+        normal = QPointF(-line.dy(), line.dx())
+        one_side = [
+            node
+            for node, box in sorted(self.boxes.items(), key=lambda item: item[0])
+            if QPointF.dotProduct(box.center() - line.p1(), normal) > 0
+        ]
+        other_side = sorted(self.boxes.keys() - one_side)
+        if line.length() > DRAG_MIN and one_side and other_side:
+            self.acknowledge(line)
+            self.divided.emit(*sorted((one_side, other_side), key=self._mean_x))
+
+    def _mean_x(self, nodes: list[int]) -> float:
+        return sum(self.boxes[node].center().x() for node in nodes) / len(nodes)
+
+    def _tip_at(self, point: QPointF) -> str:
+        if mark := self.mark_at(point):
+            return f"{mark.kind}, {mark.size} bytes\nclick: show its fields"
+        if self._switch_at(point):
+            return "its power switch"
+        if tip := self.parts.tip_at(point):
+            return tip
+        if node_id := self.node_at(point):
+            return self._node_tip(node_id, point)
+        if not self.is_live or point.y() > self._nodes_height or len(self.boxes) < 2:
+            return ""
+        if self._is_wall_at(point):
+            return "a partition\nclick: heal it"
+        return "drag a line between nodes to partition them"
+
+    def _node_tip(self, node_id: int, point: QPointF) -> str:
+        node = self.scene.nodes[node_id]
+        ring = self._card_transform(node_id).mapRect(card.ring_box(self._card_size))
+        if node.timer is not None and ring.contains(point):
+            is_real = node.is_on is None and self.scene.way is not None
+            return TIMER_TIP + (REAL_TIMER_TIP if is_real else "")
+        lines = [f"{node.title} runs {node.app}" if node.app else node.title]
+        if self.scene.way and self.scene.way.way == USB and self.scene.way.node == node_id:
+            lines.append("its USB cable is the link to this computer")
+        if self.is_live:
+            lines.append("right-click: split it off, pause it, and more")
+        return "\n".join(lines)

@@ -1,0 +1,102 @@
+"""The way to this computer, below the nodes: the radio, then a collector or a USB cable."""
+
+from PyQt6.QtCore import QPointF, QRectF
+from PyQt6.QtGui import QPainter
+
+from raftnow.host_ui.model.presentation.scene import GONE, UNKNOWN, Scene
+from raftnow.host_ui.model.state.report import SIMULATED, USB, Way
+from raftnow.host_ui.viewer.stage.card import paint_copper
+from raftnow.host_ui.viewer.widgets.drawing import (
+    CENTRE,
+    draw_box,
+    draw_cross,
+    draw_line,
+    draw_text,
+    pen_of,
+)
+from raftnow.raft.wire import FRAME_MAX
+
+# Sizes and positions are in px, before the strip is magnified.
+WIDTH = 560
+HEIGHT = 104
+_RADIO_Y = 24
+_LINK_Y = 68
+COLLECTOR = QRectF(20, 40, 170, 56)
+COMPUTER = QRectF(360, 48, 58, 38)
+_LINK_LEFT = COLLECTOR.right()
+
+
+def radio_text(scene: Scene) -> str:
+    channel = f", channel {scene.way.channel}" if scene.way and scene.way.channel else ""
+    if not scene.frame_bytes_max:
+        return f"ESP-NOW{channel}"
+    return f"ESP-NOW{channel} · largest frame {scene.frame_bytes_max} of {FRAME_MAX} bytes"
+
+
+def paint_radio(painter: QPainter, scene: Scene, width: float) -> None:
+    """Paint the line that stands for the radio channel, across the whole `width`."""
+    draw_text(painter, QRectF(20, 4, width - 40, 16), radio_text(scene), "dim", 12)
+    pen = pen_of("edge", 1, is_dashed=True)
+    draw_line(painter, QPointF(20, _RADIO_Y), QPointF(width - 20, _RADIO_Y), pen)
+
+
+def paint_way(painter: QPainter, scene: Scene) -> None:
+    """Paint the computer, and what connects it to the nodes."""
+    way = scene.way
+    if way is None:  # A scenario has only clients.
+        if scene.has_client:
+            _paint_computer(painter, "client")
+        return
+
+    _paint_computer(painter, "this computer")
+    if way.way == USB:
+        node = scene.nodes.get(way.node)
+        _paint_board(painter, node.title if node else "a node", "also the link", way)
+        _paint_link(painter, "USB cable", way.address, way.is_up)
+    elif way.way:
+        _paint_board(painter, "collector", _hearing(scene) if way.is_up else "no answer", way)
+        _paint_link(painter, "UDP", "simulated" if way.way == SIMULATED else way.address, way.is_up)
+    else:
+        _paint_board(painter, "collector", "or a node on USB", way)
+        _paint_link(painter, "searching", "", is_up=False)
+
+
+def _hearing(scene: Scene) -> str:
+    heard = [node for node in scene.nodes.values() if node.style not in (GONE, UNKNOWN)]
+    if len(heard) == len(scene.nodes):
+        return "hears the node" if len(heard) == 1 else f"hears all {len(heard)} nodes"
+    return f"hears {len(heard)} of {len(scene.nodes)} nodes"
+
+
+def _paint_board(painter: QPainter, title: str, line: str, way: Way) -> None:
+    box = COLLECTOR
+    top = QPointF(box.center().x(), box.top())
+    pen = pen_of("good" if way.is_up else "edge", 1.6, is_dashed=True)
+    draw_line(painter, QPointF(top.x(), _RADIO_Y), top, pen)
+    draw_box(painter, box, 9, "board", pen_of("edge", 1.3, is_dashed=not way.is_up))
+    paint_copper(painter, box, "copper" if way.is_up else "line")
+    row = QRectF(box.left() + 29, box.top() + 12, box.width() - 37, 17)
+    draw_text(painter, row, title, "text" if way.is_up else "dim", 14, bold=True)
+    draw_text(painter, row.translated(0, 16), line, "dim", 11)
+
+
+def _paint_link(painter: QPainter, name: str, address: str, is_up: bool) -> None:
+    shade = "good" if is_up else "bad"
+    start = QPointF(_LINK_LEFT, _LINK_Y)
+    end = QPointF(COMPUTER.left() - 8, _LINK_Y)
+    draw_line(painter, start, end, pen_of(shade, 2, is_dashed=not is_up))
+    if not is_up:
+        draw_cross(painter, (start + end) / 2, 6, pen_of("bad", 2.6))
+    row = QRectF(start.x() + 6, _LINK_Y - 25, end.x() - start.x() - 12, 16)
+    draw_text(painter, row, name, shade, 12, CENTRE, bold=True)
+    draw_text(painter, row.translated(0, 34), address, "dim", 11, CENTRE)
+
+
+def _paint_computer(painter: QPainter, name: str) -> None:
+    draw_box(painter, COMPUTER, 4, "field", pen_of("dim", 1.4))
+    overhang = QPointF(9, 0)
+    below = QPointF(0, 5)
+    start = COMPUTER.bottomLeft() + below - overhang
+    draw_line(painter, start, COMPUTER.bottomRight() + below + overhang, pen_of("dim", 3))
+    left = COMPUTER.right() + 20
+    draw_text(painter, QRectF(left, _LINK_Y - 10, WIDTH - left, 20), name, "text", 13)

@@ -1,0 +1,72 @@
+"""The base class of the banners beside the topology view."""
+
+from collections.abc import Callable, Mapping
+
+from PyQt6.QtCore import Qt
+from PyQt6.QtWidgets import QFrame, QHBoxLayout, QLabel, QPushButton, QSizePolicy, QVBoxLayout
+
+from raftnow.host_ui.viewer.widgets import theme
+
+
+class Banner(QFrame):
+    """A strip with a message and buttons, hidden while the text is empty.
+
+    Args:
+        name: The object name, which selects its colours in the style sheet.
+        buttons: Maps each button's label to its click handler.
+        has_button_row: Whether the buttons go below the message, instead of beside it.
+    """
+
+    def __init__(
+        self,
+        name: str,
+        buttons: Mapping[str, Callable[[], object]] | None = None,
+        has_button_row: bool = False,
+    ) -> None:
+        super().__init__()
+        self.setObjectName(name)
+        self.label = QLabel()
+        self.label.setWordWrap(True)
+        self.label.setTextFormat(Qt.TextFormat.RichText)
+        self.label.setSizePolicy(QSizePolicy.Policy.Ignored, QSizePolicy.Policy.Preferred)
+
+        layout = QHBoxLayout()
+        whole = QVBoxLayout(self)
+        whole.setContentsMargins(theme.MARGIN, theme.GAP, theme.MARGIN, theme.GAP)
+        whole.setSpacing(theme.GAP if has_button_row else 0)
+        if has_button_row:
+            whole.addWidget(self.label, 1)
+            layout.addStretch(1)
+        else:
+            layout.addWidget(self.label, 1)
+        whole.addLayout(layout)
+
+        self.buttons: dict[str, QPushButton] = {}
+        for text, handler in (buttons or {}).items():
+            button = QPushButton(text)
+            self.buttons[text] = button
+            button.clicked.connect(lambda _, handler=handler: handler())
+            layout.addWidget(button)
+        self._fitted: tuple = ()
+        self.hide()
+
+    def show_text(self, text: str, lines: int = 1) -> None:
+        """Show the HTML `text`, or hide the banner if it is empty.
+
+        Args:
+            text: HTML. The caller must escape untrusted parts.
+            lines: Minimum height in lines, so that the buttons stay in place when the text changes.
+        """
+        if text != self.label.text():
+            self.label.setText(text)
+        # Within a scroll area, Qt would not give wrapped text its whole height.
+        size = self.label.width(), self.label.fontMetrics().lineSpacing()
+        if (text, size) != self._fitted:
+            self._fitted = text, size
+            self.label.setMinimumHeight(0)
+            needed = self.label.heightForWidth(self.label.width()) if self.isVisible() else 0
+            self.label.setMinimumHeight(max(needed, lines * size[1]))
+        is_shown = not self.isHidden()
+        has_text = bool(text)
+        if is_shown != has_text:
+            self.setVisible(has_text)

@@ -1,0 +1,136 @@
+"""The viewer's light and dark themes, in the colours of host_ui.model.presentation.style."""
+
+from types import SimpleNamespace
+
+from PyQt6.QtCore import Qt
+from PyQt6.QtGui import QColor, QGuiApplication, QMouseEvent, QPalette
+from PyQt6.QtWidgets import QToolTip, QWidget
+
+from raftnow.host_ui.model.presentation.style import THEMES
+from raftnow.host_ui.viewer.widgets.qt import application, not_null
+
+MARGIN = 16
+GAP = 8
+
+
+class Theme(SimpleNamespace):
+    """A theme: a `name`, and one #rrggbb attribute for each colour in style.THEMES."""
+
+    def palette(self) -> QPalette:
+        """Return the palette for Qt's Fusion style."""
+        palette = QPalette(QColor(self.panel), QColor(self.panel))
+        role = QPalette.ColorRole
+        for colour_role, colour in (
+            (role.WindowText, self.text),
+            (role.Base, self.field),
+            (role.Text, self.text),
+            (role.ButtonText, self.text),
+            (role.ToolTipBase, self.panel),
+            (role.ToolTipText, self.text),
+            (role.PlaceholderText, self.dim),
+            (role.Highlight, self.text),
+            (role.HighlightedText, self.on_bright),
+        ):
+            palette.setColor(colour_role, QColor(colour))
+        for colour_role in (role.Text, role.WindowText, role.ButtonText):
+            palette.setColor(QPalette.ColorGroup.Disabled, colour_role, QColor(self.dim))
+        return palette
+
+    def style_sheet(self, points: float) -> str:
+        """Return the styles that a palette cannot express. `points` is the font size."""
+        return f"""
+            QToolTip {{ border: 1px solid {self.line}; padding: 4px; }}
+            QMenuBar, QAbstractScrollArea::corner {{ background: transparent; }}
+            QMenuBar::item {{ padding: 6px 7px; }}
+            QMenuBar::item:selected, QMenu::item:selected {{ background: {self.line}; }}
+            QMenu {{ background: {self.panel}; border: 1px solid {self.line}; padding: 4px; }}
+            QMenu::item {{ padding: 5px 24px; }}
+            QScrollArea#side {{ border: none; border-left: 1px solid {self.line}; }}
+            QFrame#head, QFrame#guide, QFrame#lesson, QFrame#alarm, QFrame#fault, QFrame#error,
+                QFrame#section, QFrame#menus {{ background: {self.panel};
+                border: none; border-bottom: 1px solid {self.line}; }}
+            QFrame#foot {{ border-top: 1px solid {self.line}; }}
+            QFrame#guide {{ background: {self.field}; }}
+            QFrame#alarm, QFrame#fault, QFrame#error {{ border-left: 4px solid {self.bad}; }}
+            QFrame#lesson QLabel {{ font-size: {points * 1.3:.1f}pt; }}
+            QLabel#title {{ font-size: {points * 1.1:.1f}pt; font-weight: bold; }}
+            QLabel#dim {{ color: {self.dim}; }}
+            QLineEdit, QComboBox, QPushButton, QToolButton {{ background: {self.field};
+                border: 1px solid {self.line}; border-radius: 6px; padding: 5px 8px; }}
+            QPushButton {{ padding: 6px 14px; }}
+            QToolButton {{ padding: 1px 4px; }}
+            QLineEdit {{ background: {self.window}; }}
+            QPushButton::menu-indicator {{ width: 0; }}
+            QComboBox::drop-down {{ border: none; width: 0; }}
+            QLineEdit:focus, QComboBox:focus, QPushButton:hover, QPushButton:focus,
+                QToolButton:hover {{ border-color: {self.dim}; }}
+            QLineEdit[wrong="true"] {{ border-color: {self.bad}; }}
+            QPushButton#main:enabled, QPushButton:checked, QToolButton:checked {{
+                background: {self.text}; color: {self.on_bright}; }}
+            QPushButton:disabled {{ background: {self.panel}; color: {self.dim}; }}
+            QTableView {{ background: {self.panel}; border: none; padding: 0 {MARGIN - 2}px; }}
+            QListView, QPlainTextEdit {{ background: {self.panel}; border: none;
+                padding-left: {MARGIN - 4}px; }}
+            QListView::item {{ padding: 2px 0; }}
+            QScrollBar {{ background: {self.panel}; width: 8px; height: 8px; }}
+            QScrollBar::handle {{ background: {self.line}; border-radius: 4px; min-width: 24px;
+                min-height: 24px; }}
+            QScrollBar::add-line, QScrollBar::sub-line {{ width: 0; height: 0; }}
+            QScrollBar::add-page, QScrollBar::sub-page {{ background: none; }}
+            QHeaderView {{ background: {self.panel}; }}
+            QHeaderView::section, QTableCornerButton::section {{ background: {self.panel};
+                border: none; color: {self.dim}; padding: 2px; }}
+        """
+
+
+DARK = Theme(name="dark", **THEMES["dark"])
+LIGHT = Theme(name="light", **THEMES["light"])
+# The active theme.
+look = Theme(**vars(DARK))
+
+
+def apply(theme: Theme) -> None:
+    """Apply `theme` to all windows, at the current font size."""
+    # Other modules have imported `look`, so it is changed in place.
+    vars(look).update(vars(theme))
+    app = application()
+    style_sheet = look.style_sheet(app.font().pointSizeF())
+    # Setting a style sheet makes Qt restyle every widget, even if the sheet has not changed.
+    if style_sheet != app.styleSheet():
+        app.setPalette(look.palette())
+        app.setStyleSheet(style_sheet)
+
+
+def colour(name: str) -> QColor:
+    """Return the colour `name` of the active theme."""
+    return QColor(getattr(look, name))
+
+
+def dimmed(html: str) -> str:
+    """Return `html` in the active theme's colour for secondary text."""
+    return f"<span style='color: {look.dim}'>{html}</span>"
+
+
+def plain(text: str) -> str:
+    """Escape `text` so that a label or tooltip never interprets it as HTML.
+
+    Otherwise a string from a node could make Qt load files.
+    """
+    # The type stubs lack the two functions below, which exist only once QtGui is imported.
+    if not Qt.mightBeRichText(text):  # pyright: ignore[reportAttributeAccessIssue]
+        return text
+    mode = Qt.WhiteSpaceMode.WhiteSpaceNormal
+    return Qt.convertFromPlainText(text, mode)  # pyright: ignore[reportAttributeAccessIssue]
+
+
+def show_tip(widget: QWidget, event: QMouseEvent, text: str) -> None:
+    """Show `text` as a tooltip of `widget` at the mouse position."""
+    QToolTip.showText(event.globalPosition().toPoint(), plain(text), widget)
+
+
+def resolve(name: str = "") -> Theme:
+    """Return the theme `name`. For "", follow the system's colour scheme, defaulting to dark."""
+    if not name:
+        scheme = not_null(QGuiApplication.styleHints()).colorScheme()
+        name = "light" if scheme == Qt.ColorScheme.Light else "dark"
+    return LIGHT if name == "light" else DARK
