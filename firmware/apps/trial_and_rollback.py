@@ -9,6 +9,9 @@ and has all chunks (firmware.apps.deploy). The app runner reads `running_app`, a
 
 Trial rule: a push begins ON_TRIAL, and only then can failures roll it back. The leader ends the
 trial after a limited time. It does not wait for nodes that sleep, are off, or keep failing.
+
+`raftnow selftest` makes each node run a test app instead. That choice is the node's own, so the
+metadata, with the target of a rollback, stays as it is.
 """
 
 from struct import pack
@@ -42,9 +45,9 @@ if TYPE_CHECKING:
     from raftnow.firmware.wifi.station import Station
     from raftnow.raft.message import Message
 
-# Header of an app status. Four app numbers: this node's, the cluster's, the previous one, and the
-# one being downloaded. Then: seconds since the last switch; free flash in KB if that is not enough,
-# else 0; length in bytes of the bitmap of missing chunks that follows.
+# Header of an app status. Four app numbers: this node's, the cluster's, the previous one with the
+# flag ON_TRIAL, and the one being downloaded. Then: seconds since the last switch; free flash in KB
+# if that is not enough, else 0; length in bytes of the bitmap of missing chunks that follows.
 HEAD = "<IIIIIHB"
 # In the metadata, APP + _PREVIOUS is the field PREVIOUS_APP, and likewise for SETTINGS.
 _PREVIOUS = const(1)
@@ -132,6 +135,7 @@ class AppManager:
         replica.on_admin(admin.ADMIN_FAILS, self.note_failure)
         replica.on_admin(admin.ADMIN_RELIEVE, self._on_relieve)
         replica.on_admin(admin.ADMIN_RESTART_APP, self._on_restart)
+        replica.on_admin(admin.ADMIN_TEST_APP, self._on_test_app)
 
     def _is_voter(self) -> bool:
         raft = self._replica.raft
@@ -168,7 +172,7 @@ class AppManager:
         """Switch apps, download and report as needed. Return the next deadline (ms)."""
         raft = self._replica.raft
         metadata = self._replica.metadata()
-        app = metadata[APP]
+        app = self._numbers.get(nvs.TEST_APP) or metadata[APP]
         previous = metadata[PREVIOUS_APP] % ON_TRIAL
         due_ms = min(self._watch_trials(now_ms), self._report_failure(now_ms))
 
@@ -237,6 +241,14 @@ class AppManager:
         self.must_restart = True
         self._since_ms = self._replica.now_ms()
 
+    def _on_test_app(self, sender: int, number: int) -> None:
+        """Run app `number` instead of the cluster's app, also after a restart. 0 ends that."""
+        self._numbers.set(nvs.TEST_APP, number)
+        # A test restarts the node and hangs its app on purpose, which is nothing to report.
+        self._numbers.set(nvs.RESTARTS, 0)
+        self._error = b""
+        self._replica.schedule(self)
+
     def is_outdated(self) -> bool:
         """Return True if this node is still downloading the cluster's current app."""
         return self._replica.metadata()[APP] != self.running_app
@@ -272,7 +284,7 @@ class AppManager:
             incoming_app, missing, free_kb = self._deployment.progress()
         metadata = self._replica.metadata()
         app = metadata[APP]
-        previous = metadata[PREVIOUS_APP] % ON_TRIAL
+        previous = metadata[PREVIOUS_APP]
         since_s = (self._replica.now_ms() - self._since_ms) // 1000
         head = pack(
             HEAD, self.running_app, app, previous, incoming_app, since_s, free_kb, len(missing)

@@ -4,6 +4,8 @@
 APP = "program"
 # GOOD_APP identifies the last app that ran for a minute without failing.
 GOOD_APP = "good program"
+# The app of `raftnow selftest`, while it runs instead of the cluster's.
+TEST_APP = "test app"
 # SETTINGS identifies the pushed settings that have passed their trial.
 SETTINGS = "settings"
 # PREVIOUS_SETTINGS holds the value that SETTINGS had before the latest trial.

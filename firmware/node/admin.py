@@ -44,6 +44,7 @@ ADMIN_PACE = const(16)
 ADMIN_RELIEVE = const(17)
 ADMIN_SET_TIME = const(18)
 ADMIN_WIFI_FOUND = const(19)
+ADMIN_TEST_APP = const(20)
 
 # The operation of a FAULT that clears all faults. firmware.services.fault_injection has the others.
 FAULT_HEAL = const(0)

@@ -44,6 +44,8 @@ TTL_OF = b"\xf7"
 LOCK = b"\xf8"
 OWNER_OF = b"\xf9"
 ABSENT = b"\xff"
+# The keys of `raftnow selftest` begin with this. The gateway does not publish them.
+TEST_PREFIX = const("raftnow-test/")
 
 _RECORD_MAX = const(4 + KEY_MAX_BYTES + VALUE_MAX_BYTES)
 _RESERVED_BYTE = const(0xF7)

@@ -34,6 +34,7 @@ from raftnow.firmware.store.encoding import (
     LOCK,
     OWNER_OF,
     RESERVED,
+    TEST_PREFIX,
     TTL_OF,
     VALUE_MAX_BYTES,
     encode_key,
@@ -776,6 +777,8 @@ class BrokerConnection:
 
 def entry_of(key: str, entities: dict[str, dict]) -> dict:
     """Return the settings of `key`: its own entry, or the longest match such as "shed/*"."""
+    if key.startswith(TEST_PREFIX):
+        return {"exclude": True}
     longest_prefix = ""
     for name in entities:
         if len(name) > len(longest_prefix) and name[-1] == "*" and key.startswith(name[:-1]):

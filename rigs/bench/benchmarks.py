@@ -5,7 +5,7 @@ from itertools import product
 
 from raftnow.raft.message import ACK, APPEND, COMMITTED
 from raftnow.tools.sim.timing.model import FLASH_MHZ
-from rigs.bench.cluster import BenchCluster, median_and_p99
+from raftnow.tools.sim.workloads.bench_cluster import BenchCluster, median_and_p99
 
 _LOSSES = (0.0, 0.05, 0.2)
 _IDLE_MS = 20_000
@@ -68,23 +68,11 @@ def failover(
         until_write_ms = []
         split_votes = 0
         for _ in range(deaths):
-            cluster.warm_up()
-            # Cut the power at a random point between two heartbeats.
-            cluster.world.run(100 + cluster.world.random.randrange(200))
-            dead = cluster.leader()
-            term = cluster.world.nodes[dead].raft.term
-            cluster.world.crash(dead)
-            last_frame_us = cluster.last_us[dead]
-
-            cluster.wait(cluster.world.leader)
-            until_leader_ms.append((cluster.world.now_us - last_frame_us) / 1000)
-            if cluster.world.nodes[cluster.leader()].raft.term > term + 1:
+            death = cluster.replace_leader()
+            until_leader_ms.append(death.until_leader_ms)
+            until_write_ms.append(death.until_write_ms)
+            if death.terms > 1:
                 split_votes += 1
-            cluster.write(cluster.leader())
-            until_write_ms.append((cluster.world.now_us - last_frame_us) / 1000)
-
-            cluster.world.restart(dead)
-            cluster.wait_until_settled()
 
         row = {"loss": loss, "deaths": deaths, "split": round(split_votes / deaths, 4)}
         rows.append(

@@ -4,7 +4,7 @@ from functools import partial
 from statistics import quantiles
 
 from raftnow.raft.message import COMMITTED
-from rigs.bench.cluster import BenchCluster
+from raftnow.tools.sim.workloads.bench_cluster import BenchCluster
 
 _LIMIT_S = 15
 # The writer continues for at least this long, even if all nodes catch up earlier.

@@ -12,7 +12,7 @@ from raftnow.host_ui.client.operations.push import Push
 from raftnow.raft.message import COMMITTED
 from raftnow.tools.app.packing import pack
 from raftnow.tools.sim.node import SimulatedNode
-from rigs.bench.cluster import BenchCluster, longest_gap_ms, median_and_p99
+from raftnow.tools.sim.workloads.bench_cluster import BenchCluster, longest_gap_ms, median_and_p99
 from rigs.bench.viewer import POLL_US, Viewer
 from rigs.wifi import GATEWAY_SETTINGS, ROUTER_OFF, Wifi, keep_own_lock
 

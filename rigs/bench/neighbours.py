@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 
 from raftnow.raft.message import COMMITTED
-from rigs.bench.cluster import BenchCluster, median_and_p99
+from raftnow.tools.sim.workloads.bench_cluster import BenchCluster, median_and_p99
 from rigs.shared_channel import send_as_neighbour
 
 _WRITES_PER_S = 2

@@ -5,7 +5,7 @@ from statistics import median
 from typing import NamedTuple
 
 from raftnow.raft.message import COMMITTED
-from rigs.bench.cluster import BenchCluster
+from raftnow.tools.sim.workloads.bench_cluster import BenchCluster
 
 # After power-up, every node has `_START_MS` to become able to write.
 _START_MS = 5000

@@ -17,6 +17,7 @@ from raftnow.raft.membership import NODES_MAX, VOTERS_MAX
 from raftnow.raft.message import APPEND, SNAPSHOT
 from raftnow.raft.snapshot import BURST
 from raftnow.raft.wire import SNAPSHOT_DATA_MAX, TYPE_AT
+from raftnow.tools.sim.workloads.bench_cluster import BenchCluster
 from rigs import __main__ as rigs
 from rigs.bench import (
     benchmarks,
@@ -29,7 +30,6 @@ from rigs.bench import (
     relay,
     report,
 )
-from rigs.bench.cluster import BenchCluster
 from rigs.docs import tables
 from rigs.ram import measure
 from tests.portable.testbed import Testbed

@@ -7,9 +7,9 @@ from raftnow.firmware.node.pacing import Pacing
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.message import COMMITTED
 from raftnow.raft.wire import TYPE_AT
+from raftnow.tools.sim.workloads.bench_cluster import BenchCluster
 from raftnow.tools.sim.workloads.holders import Holder
 from rigs.bench import catching_up
-from rigs.bench.cluster import BenchCluster
 from tests.support.worlds import settled_world
 
 

@@ -17,9 +17,9 @@ from raftnow.raft.wire import TYPE_AT
 from raftnow.tools.build import ROOT
 from raftnow.tools.sim.faults.random_faults import RandomFaults
 from raftnow.tools.sim.hardware.radio import RXBUF_BYTES
+from raftnow.tools.sim.workloads.bench_cluster import BenchCluster
 from raftnow.tools.sim.world import World
 from rigs import __main__ as rigs
-from rigs.bench.cluster import BenchCluster
 from rigs.fuzz import campaign
 from rigs.fuzz.campaign import fuzz, run
 from rigs.fuzz.endurance import LONG_S

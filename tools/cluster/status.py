@@ -21,7 +21,7 @@ from raftnow.host_ui.client.connection.link import Link, LinkError
 from raftnow.host_ui.client.protocol.client import ReceivedFrame
 from raftnow.host_ui.client.protocol.requests import DONE
 from raftnow.host_ui.client.status import gateway_status
-from raftnow.host_ui.client.status.app_status import app_error_texts
+from raftnow.host_ui.client.status.app_status import IN_TEST, app_error_texts
 from raftnow.host_ui.client.text.names import MEMBER_NAMES
 from raftnow.host_ui.client.text.printing import node_label, printable
 from raftnow.host_ui.model.state import observe
@@ -55,6 +55,8 @@ LOSS_HIGH = 0.2  # Above this loss rate, a node starts spurious elections.
 LOSS_FRAMES = 40  # With fewer frames than this, the loss rate is not assessed.
 LAG_MAX_ENTRIES = 16  # In a busy cluster, a healthy node may lag by this many entries.
 CLOCK_TOLERANCE_S = 3  # A smaller difference from this host's clock is not worth mentioning.
+
+END_TEST_ADVICE = "to end the test, plug in the boards, and run 'raftnow selftest --end'"
 
 HEALTHY = "healthy"
 DEGRADED = "degraded"
@@ -568,7 +570,7 @@ def _store_and_app_problems(nodes: list[dict], facts: dict) -> Iterator[Problem]
         app_errors[node["id"]] = node.get("app") if may_run_app else None
     advice = "see 'raftnow logs'; then 'raftnow app push' a fix, or the last app that worked"
     for what in app_error_texts(app_errors, _names(nodes)):
-        yield printable(what), advice
+        yield printable(what), END_TEST_ADVICE if what.endswith(IN_TEST) else advice
 
 
 def _quorum_problems(nodes: list[dict], voters: _Voters, leader: int) -> Iterator[Problem]:

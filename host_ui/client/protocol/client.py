@@ -36,6 +36,7 @@ from raftnow.firmware.node.admin import (
     ADMIN_RESTART_APP,
     ADMIN_RUN,
     ADMIN_SET_TIME,
+    ADMIN_TEST_APP,
     STORE,
 )
 from raftnow.firmware.node.peers import name_in
@@ -75,6 +76,7 @@ LEADER_SILENCE_MAX_MS = 250
 # Request numbers count up from a random start. The start is limited to this value, so that at least
 # half of the numbers lie above it.
 FIRST_REQUEST_MAX = 1 << 29
+_WITHOUT_NODE_ID = ADMIN_RUN, ADMIN_CONFIGURE, ADMIN_RESTART, ADMIN_RESTART_APP, ADMIN_TEST_APP
 
 
 @dataclass(slots=True)
@@ -321,7 +323,7 @@ class Client:
             ValueError: If a number is out of range.
         """
         words = ADMIN_TEXTS[operation]
-        if operation not in (ADMIN_RUN, ADMIN_CONFIGURE, ADMIN_RESTART, ADMIN_RESTART_APP):
+        if operation not in _WITHOUT_NODE_ID:
             # The target is a node id or a channel, so add it to the description.
             check_node(target)
             words += f" ({target})"

@@ -10,7 +10,11 @@ from struct import calcsize, unpack_from
 from raftnow.firmware.apps.app_files import STAMP_DIGITS, AppFile, AppFileSystem, count_chunks
 from raftnow.firmware.apps.trial_and_rollback import HEAD
 from raftnow.firmware.frame_types import APP_CHUNK_MAX
+from raftnow.firmware.node.metadata import ON_TRIAL
 from raftnow.host_ui.client.text.node_names import node_names
+
+TEST_APP = "raftnow_selftest.py"
+IN_TEST = "runs the self-test instead of its app"
 
 
 def app_error_texts(app_errors: Mapping[int, str | None], names: Mapping[int, str]) -> list[str]:
@@ -84,10 +88,13 @@ class AppStatus:
     error: str = ""
     # `failed` is the error of a newer app that failed and was rolled back, if there was one.
     failed: str = ""
+    is_on_trial: bool = False
 
     @property
     def app_error(self) -> str:
         """The error to show to the user; empty if there is none."""
+        if self.name == TEST_APP:
+            return IN_TEST
         if self.desired_app and not self.running_app and not self.error:
             return "does not run the cluster's app, which it has not received yet"
         if not self.failed:
@@ -123,6 +130,6 @@ class AppStatus:
         module, _, errors = data[bitmap_end:].decode(errors="replace").partition("\n")
         error, _, failed = errors.partition("\n")
         name = f"{module}.py" if module else ""
-        return cls(
-            running, desired, before, incoming, missing, free_kb, since_s, name, error, failed
-        )
+        numbers = running, desired, before % ON_TRIAL, incoming
+        is_on_trial = before >= ON_TRIAL
+        return cls(*numbers, missing, free_kb, since_s, name, error, failed, is_on_trial)

@@ -23,6 +23,7 @@ ADMIN_TEXTS = {
     admin.ADMIN_RELIEVE: "ask a voter to take over from a leader whose app keeps blocking",
     admin.ADMIN_SET_TIME: "set the time of day",
     admin.ADMIN_WIFI_FOUND: "report that some node has found the router on the cluster's channel",
+    admin.ADMIN_TEST_APP: "run a test app instead of the cluster's app",
 }
 
 # The meaning of the `argument` field for each operation.
@@ -46,6 +47,7 @@ ADMIN_ARGUMENTS = {
     admin.ADMIN_RELIEVE: "0",
     admin.ADMIN_SET_TIME: "seconds since 2025-01-01 00:00 UTC, when this frame is sent",
     admin.ADMIN_WIFI_FOUND: "1 if that node has an address, else 0",
+    admin.ADMIN_TEST_APP: "app number, or 0 to return to the cluster's app",
 }
 
 PART_TEXTS = {

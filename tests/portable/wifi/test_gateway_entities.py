@@ -3,7 +3,7 @@
 import json
 
 from raftnow.firmware.services.expiry import ttl_of, with_ttl
-from raftnow.firmware.store.encoding import OWNER_OF, RESERVED
+from raftnow.firmware.store.encoding import OWNER_OF, RESERVED, TEST_PREFIX
 from raftnow.firmware.store.kvstore import (
     AS_EPHEMERAL,
     AS_OWNER,
@@ -75,6 +75,21 @@ def test_most_specific_entry_applies_to_a_key():
     assert not [topic for topic, _ in home.broker.published if "job" in topic]
     assert "excluded" in home.command("job", "2")
     assert home.store.get("job") == 1
+
+
+def test_keys_of_the_self_test_are_not_published_whatever_the_settings():
+    rng = Rng(1)
+    for entities in {}, {"*": entry("sensor")}, {TEST_PREFIX + "1": entry("switch")}:
+        home = Home(entities)
+        for _ in range(30):
+            home.set(TEST_PREFIX + str(rng.below(3)), rng.pick(VALUES[3:]))
+            home.set("lamp", rng.below(9))
+            home.run(rng.below(100))
+        home.run(500)
+
+        topics = [topic for topic, _ in home.broker.published]
+        assert [topic for topic in topics if "lamp" in topic]
+        assert not [topic for topic in topics if "raftnow-test" in topic]
 
 
 def test_string_can_be_emptied_but_not_by_invalid_text():

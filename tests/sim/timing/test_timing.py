@@ -8,9 +8,9 @@ from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.message import ACK, COMMITTED
 from raftnow.tools.sim.timing import probes
 from raftnow.tools.sim.timing.model import SECTORS, TICK_US, Costs, Processor, Timing, costs
+from raftnow.tools.sim.workloads.bench_cluster import BenchCluster
 from raftnow.tools.sim.workloads.holders import start_holder
 from rigs.bench import chip
-from rigs.bench.cluster import BenchCluster
 from rigs.costs.staleness import python_calls
 from tests.sim.listening import record_times_us
 from tests.support.worlds import world_with_leader

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator, Sequence
 from itertools import pairwise
 from math import cos, pi, sin
 from statistics import median, quantiles
-from typing import Any
+from typing import Any, NamedTuple
 
 from raftnow.firmware.config.values import FAR
 from raftnow.firmware.store.kvstore import set_command
@@ -27,6 +27,14 @@ _KEY = "sensor %03d"
 _VALUE = 1 << 20
 _KEYS_MAX = 1000
 _LIMIT_MS = 60_000
+
+
+class Failover(NamedTuple):
+    """The replacement of a dead leader. The times count from its last frame."""
+
+    until_leader_ms: float
+    until_write_ms: float
+    terms: int
 
 
 class BenchCluster:
@@ -153,6 +161,27 @@ class BenchCluster:
         """Run until there is a leader and all logs are equal."""
         world = self.world
         self.wait(lambda: world.leader() and world.checks.all_equal())
+
+    def replace_leader(self) -> Failover:
+        """Cut the leader's power, commit a write under the next one, and restore the power."""
+        world = self.world
+        self.warm_up()
+        # Cut the power at a random point between two heartbeats.
+        world.run(100 + world.random.randrange(200))
+        dead = self.leader()
+        term = world.nodes[dead].raft.term
+        world.crash(dead)
+        last_frame_us = self.last_us[dead]
+
+        self.wait(world.leader)
+        until_leader_ms = (world.now_us - last_frame_us) / 1000
+        terms = world.nodes[self.leader()].raft.term - term
+        self.write(self.leader())
+        until_write_ms = (world.now_us - last_frame_us) / 1000
+
+        world.restart(dead)
+        self.wait_until_settled()
+        return Failover(until_leader_ms, until_write_ms, terms)
 
     def leader(self) -> int:
         """Return the id of the leader, which must exist."""
