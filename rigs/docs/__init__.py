@@ -1,6 +1,7 @@
 """Generators for the documentation and the website.
 
 tables.py, markup.py                   the generated parts of docs/
+architecture.py                        the sizes in ARCHITECTURE.md
 commands.py, settings.py               the reference of the commands, and of cluster.toml
 api.py                                 the reference of the app, host and testing APIs
 wire_format.py                         the reference of the wire protocol

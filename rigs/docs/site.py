@@ -13,7 +13,7 @@ from pathlib import Path
 from raftnow.tools.build import ROOT
 
 # A user may keep other Markdown files in the clone's top folder.
-_TOP_LEVEL = ("CHANGELOG.md", "CONTRIBUTING.md", "README.md", "SECURITY.md")
+_TOP_LEVEL = ("ARCHITECTURE.md", "CHANGELOG.md", "CONTRIBUTING.md", "README.md", "SECURITY.md")
 DOCUMENTS = [*(ROOT / name for name in _TOP_LEVEL), *sorted((ROOT / "docs").rglob("*.md"))]
 # The demo page exists only on the website. In the repository, links to the demo lead to a section
 # that describes it. On the website, they are redirected to the page.

@@ -18,7 +18,7 @@ from raftnow.tools.image import images
 from raftnow.tools.sim.board.fakes._models import MODELS as SIMULATED_CHIPS
 from raftnow.tools.sim.scenario.scenario import Scenario, path_of
 from rigs import snippets
-from rigs.docs import api, commands, settings, wire_format
+from rigs.docs import api, architecture, commands, settings, wire_format
 from rigs.docs.markup import table, with_parts
 from rigs.fuzz.profiles import PROFILES
 from rigs.spec import campaign as spec
@@ -319,6 +319,7 @@ def _format_ranges(numbers: Sequence[int]) -> str:
 # This maps each document to the function that generates its parts.
 DOCUMENTS = {
     README: readme_parts,
+    architecture.DOCUMENT: architecture.parts,
     WIRE_PROTOCOL: wire_format.parts,
     _DOCS / "reference" / "app-api.md": api.app_parts,
     _DOCS / "reference" / "host-api.md": api.host_parts,

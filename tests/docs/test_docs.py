@@ -1,5 +1,6 @@
 """Consistency of the docs with the code: generated tables, rules, links and commands."""
 
+import ast
 import html
 import pkgutil
 import re
@@ -15,9 +16,10 @@ from raftnow.host_ui.client.config import cluster_schema
 from raftnow.host_ui.client.config.cluster_config import BoardEntry, ClusterConfig
 from raftnow.raft import wire
 from raftnow.tools.build import ROOT
-from rigs.docs import site, tables
+from rigs.docs import architecture, site, tables
 from rigs.docs.site import DOCUMENTS
 
+ARCHITECTURE = architecture.DOCUMENT.read_text()
 PROTOCOL = (ROOT / "docs" / "design" / "protocol.md").read_text()
 RULES = re.findall(r"^\| .* \| .* \| `([\w.]+)` \| `(test_\w+)` \|", PROTOCOL, re.M)
 TESTS = "\n".join(p.read_text() for p in (ROOT / "tests").rglob("test_*.py"))
@@ -80,15 +82,52 @@ def test_new_cluster_file_accepts_every_documented_setting(tmp_path):
         assert effective_settings[name] == tomllib.loads(line)[name]
 
 
-def test_contributing_lists_all_layers_in_their_order():
-    """The first column of its layout table must match the contract of the import linter."""
-    layout = (ROOT / "CONTRIBUTING.md").read_text().split("Within `firmware/`")[0]
-    rows = re.findall(r"^\| (`.*?) \|", layout, re.M)
-    documented = [name.replace("/", ".") for name in re.findall(r"`([^`]+)`", " ".join(rows))]
+def test_architecture_lists_all_layers_in_their_order():
+    """The first column of its code map must match the contract of the import linter."""
+    documented = re.findall(r"^\| `(.*?)` \|", ARCHITECTURE.split("## Code map")[1], re.M)
     linter = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["importlinter"]
 
     layers = linter["contracts"][0]["layers"]
-    assert documented == [layer.removeprefix("raftnow.") for layer in reversed(layers)]
+    expected = [layer.removeprefix("raftnow.") for layer in reversed(layers)]
+    assert [module_at(path).removeprefix("raftnow.") for path in documented] == expected
+
+
+def module_at(path):
+    """Return a name like "raft.core" for a path like "raft/core.py"."""
+    return path.removesuffix(".py").removesuffix("/").replace("/", ".")
+
+
+def test_architecture_names_paths_that_exist():
+    paths = [name for name in re.findall(r"`([^`]+)`", ARCHITECTURE) if "/" in name]
+
+    assert paths
+    assert [path for path in paths if not (ROOT / path).exists()] == []
+    for text, target in re.findall(r"\[`([^`]+)`\]\((.*?)\)", ARCHITECTURE):
+        assert text == target
+
+
+def test_architecture_names_functions_that_exist():
+    """In the heart and the invariants, a name must be in the first file that its line links to."""
+    checked = []
+    for line in ARCHITECTURE.split("## Three unusual choices")[0].splitlines():
+        paths = re.findall(r"\[`(.+?)`\]", line)
+        for name in re.findall(r"`([\w.]+)`", line):
+            source = (ROOT / paths[0]).read_text()
+            checked.append(name)
+            assert is_defined(name, ast.parse(source)), (paths[0], name)
+    assert "RaftState.commit_if_majority" in checked
+
+
+def is_defined(name, scope):
+    """Return whether a syntax tree defines `name`, such as "Codec.encode" or "FRAME_MAX"."""
+    first, _, rest = name.partition(".")
+    for node in scope.body:
+        match node:
+            case ast.ClassDef(name=found) | ast.FunctionDef(name=found) if found == first:
+                return not rest or is_defined(rest, node)
+            case ast.Assign(targets=[ast.Name(id=found)]) if found == name:
+                return True
+    return False
 
 
 def test_the_changelog_begins_with_this_version_and_its_protocols():

@@ -21,7 +21,7 @@ from tests.docs.documents import python_files
 from tests.support.cli import DEGRADED
 
 DOC_PAGES = sorted(str(path.relative_to(ROOT)) for path in ROOT.glob("docs/*/*.md"))
-PAGES = ["README.md", "CONTRIBUTING.md", *DOC_PAGES]
+PAGES = ["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", *DOC_PAGES]
 # These commands need USB, a display or user input, so only their arguments are checked here.
 NOT_RUN = (
     r"demo|app push|flash|update|logs|measure|voter|lesson \w|cluster (rotate-secret|destroy)"
