@@ -299,6 +299,19 @@ def test_server_can_bind_its_port_again_after_it_has_served_a_request(network):
     assert "BOUND BOUND IN USE" in network.console()
 
 
+def test_sendto_takes_an_address_but_no_host_name(network):
+    network.start("""
+        sender = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
+        for host in "127.0.0.1", "example.org":
+            try:
+                print("SENT", sender.sendto(b"x", (host, FREE_PORT)), end=" ")
+            except Exception as error:
+                print(type(error).__name__)
+    """)
+
+    assert "SENT 1 ValueError" in network.console()
+
+
 def test_socket_code_is_imported_without_a_search_of_the_apps_folders(network):
     """On a chip, that search blocks the node for over 100 ms."""
     network.start("""

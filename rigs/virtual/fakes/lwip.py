@@ -27,13 +27,16 @@ def __getattr__(name: str) -> object:
     return getattr(_host, name)
 
 
+def _is_numeric(host: str) -> bool:
+    return all(part.isdigit() and int(part) < 256 for part in host.split("."))
+
+
 def getaddrinfo(
     host: str, port: int, family: int = 0, kind: int = 0, protocol: int = 0, flags: int = 0
 ) -> list:
     """Resolve a numeric address. Looking up a name blocks the whole board, and then fails."""
     host = host or "0.0.0.0"
-    is_numeric = all(part.isdigit() and int(part) < 256 for part in host.split("."))
-    if is_numeric:
+    if _is_numeric(host):
         return [(_host.AF_INET, kind or _host.SOCK_STREAM, protocol, host, (host, port))]
     if flags & _AI_NUMERICHOST:
         raise OSError(_EAI_NONAME)
@@ -82,4 +85,7 @@ class socket(io.IOBase):
         self._socket.connect(_loopback_address(address))
 
     def sendto(self, data: bytes, address: tuple) -> int:
+        # Unlike `bind` and `connect`, the chip's `sendto` looks up no name.
+        if address[0] and not _is_numeric(address[0]):
+            raise ValueError("invalid arguments")
         return self._socket.sendto(data, _loopback_address(address))

@@ -3,7 +3,7 @@
 import pytest
 
 from raftnow import LockLost
-from raftnow.testing import Simulation
+from raftnow.testing import Simulation, SimulationFailure
 from raftnow.tools.sim.board.stack import TOO_DEEP
 from rigs import lock_apps
 from rigs.lock_apps import OUTPUT, SILENT_SERVER
@@ -57,6 +57,14 @@ def test_call_fails_as_late_as_on_a_board_and_keeps_the_lock(tmp_path, call, err
     [line] = output_of(tmp_path, call)
     assert error in line
     assert line.endswith(f"after {seconds}")
+
+
+def test_sendto_takes_an_address_but_no_host_name(tmp_path):
+    call = "socket.socket(socket.AF_INET, socket.SOCK_DGRAM).sendto(b'x', ({!r}, 9))"
+    assert output_of(tmp_path, call.format("10.0.0.5"), Simulation.internet_on) == ["1 after 0"]
+
+    with pytest.raises(SimulationFailure, match="ValueError.*invalid arguments"):
+        output_of(tmp_path, call.format("example.org"), Simulation.internet_on)
 
 
 def test_ntptime_needs_wifi(tmp_path):

@@ -360,7 +360,16 @@ class socket:
             self._network.connect(_as_str(address[0]), self._timeout_s, _SOCKET_CALLS)
 
     def sendto(self, data: Any, address: tuple = ()) -> int:
-        """Discard a UDP datagram as if it were sent. Raise OSError for TCP, or without Wi-Fi."""
+        """Discard a UDP datagram as if it were sent.
+
+        Raises:
+            ValueError: `address` has a host name, which a board's `sendto` does not look up.
+            OSError: The socket is TCP, or there is no Wi-Fi.
+        """
+        host = _as_str(address[0]) if address else ""
+        # `getaddrinfo` gives a silent server's name as its address.
+        if host and not (is_ip_address(host) or self._network.is_silent(host)):
+            raise ValueError("invalid arguments: sendto needs an address from getaddrinfo")
         if not (self._is_udp and self._network.is_connected()):
             self._network.refuse()
         return len(data)
