@@ -1,6 +1,7 @@
 # Each push runs what .ci/run says. A tag such as v0.1.0 makes a release of it, if that went well. Before
 # the first tag, the repository's settings need: Pages, source "GitHub Actions"; Environments,
-# github-pages: allow tags "v*"; and the website's address under "About".
+# github-pages: allow tags "v*"; the website's address under "About"; and private vulnerability
+# reporting, to which SECURITY.md refers.
 name: ci
 on:
   push:

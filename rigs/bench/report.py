@@ -11,6 +11,7 @@ from rich.table import Table
 
 from raftnow.host_ui.client.errors import UserError
 from raftnow.tools.cli.common import has_screen
+from raftnow.tools.sim.timing.model import FLASH_MHZ
 from rigs.bench import (
     benchmarks,
     catching_up,
@@ -130,7 +131,9 @@ def _key_figures(rows: dict[str, list[dict]]) -> str:
     for text, linked_benchmark, column, unit in figures:
         link = f"[{text}](docs/reference/benchmarks.md#{linked_benchmark})"
         lines.append([link, *(f"{speed[column]:.0f} {unit}" for speed in speeds)])
-    heads = [f"Flash at {speed['flash_mhz']} MHz" for speed in speeds]
+    heads = [
+        "ESP32" if speed["flash_mhz"] == FLASH_MHZ else "with `fast_flash`" for speed in speeds
+    ]
     return markup.table(["Five nodes", *heads], lines)
 
 

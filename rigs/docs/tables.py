@@ -42,7 +42,7 @@ def readme_parts() -> dict[str, str]:
     sizes = (
         "**Memory is tight.** In a small cluster, an app gets"
         f" [{esp32.ordinary} KB on an ESP32](docs/reference/app-environment.md#size)"
-        f" and {s3.ordinary} KB on an ESP32-S3.\n"
+        f" and an estimated {s3.ordinary} KB on an ESP32-S3.\n"
         "In a busy cluster with a full store, the app gets only"
         f" {esp32.worst} KB on an ESP32 and {s3.worst} KB on an S3.\n"
         f"An ESP32 that also runs the MQTT gateway leaves its app {gateway.ordinary} KB,"
