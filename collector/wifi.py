@@ -67,7 +67,7 @@ class WifiStation:
         self._settings = settings
         self._wlan = network.WLAN(network.STA_IF)
         self.is_connected = False
-        # `_is_away` is True between `visit` and `settle`.
+        # True between `visit` and `settle`.
         self._is_away = False
         self._due_ms = 0
         self._log_ms = 0

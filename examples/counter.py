@@ -35,4 +35,4 @@ async def main(cluster):
         screen.fill(0)
         screen.text(cluster.node.name, 8, 16)
         screen.text("count %d" % (count or 0), 8, 40)
-        i2c.writeto_mem(ADDRESS, DATA, pixels)  # This call blocks the node for 23 ms.
+        i2c.writeto_mem(ADDRESS, DATA, pixels)  # Blocks the node for 23 ms.

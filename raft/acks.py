@@ -48,7 +48,7 @@ class AckState:
         self.matched_index = 0  # Our log matches the leader's up to this index.
         # Until this time, we report a gap in our log only if the leader requests an ack.
         self.quiet_until_ms = 0
-        # `leader_commit` is the highest commit index that the leader has sent.
+        # The highest commit index that the leader has sent.
         self.leader_commit = 0
         # Epoch and sequence number of the newest AppendEntries. Our next ack echoes them.
         self.epoch = 0
@@ -71,16 +71,16 @@ class AckState:
         # A reply goes through two phases: it waits for our write to storage, then for its slot.
         # `due_ms` is when the slot begins. It is set only in the second phase.
         self.due_ms: int | None = None
-        # `wait_ms` is the delay between the write and the slot. It is set only in the first phase.
+        # The delay between the write and the slot. It is set only in the first phase.
         self.wait_ms: int | None = None
 
-        # `is_requested` is True for an ack that the leader has asked for, or that reports a gap.
+        # True for an ack that the leader has asked for, or that reports a gap.
         self.is_requested = False
         # We send an unsolicited ack only if committing `pending_index` may depend on it.
         self.pending_index = 0
 
-        # `gap_index` is None unless the ack reports a gap. Then it is the last index at which our
-        # log may match the leader's.
+        # None unless the ack reports a gap. Then the last index at which our log may match the
+        # leader's.
         self.gap_index: int | None = None
         self.gap_term = 0  # the term of our entry at `gap_index`
 

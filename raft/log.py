@@ -32,8 +32,7 @@ class Log:
         self._data: list[bytes] = []
         self.base_index = 0
         self.base_term = 0
-        # This is read several times per frame, so it is a plain attribute. A property would be
-        # slower.
+        # A plain attribute, because it is read several times per frame. A property would be slower.
         self.last_index = 0
         self.durable_index = 0
         self.size = 0

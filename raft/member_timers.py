@@ -37,9 +37,9 @@ class Report:
 
     def __init__(self) -> None:
         self.data = b""  # the encoded timers
-        # `at_ms` is when the report was sent or received.
+        # When the report was sent or received.
         self.at_ms = 0
-        # `due_ms` is when a leader sends its next report.
+        # When a leader sends its next report.
         self.due_ms = 0
 
 

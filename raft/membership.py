@@ -51,7 +51,7 @@ _ROLE = const(2)
 
 _MEMBER_SIZE = const(8)  # bytes per member in an encoded configuration
 _INCARNATION_MAX = const(0xFFFF)
-# This limit counts both voters and learners. The benchmarks cover no larger cluster.
+# Voters and learners together. The benchmarks cover no larger cluster.
 NODES_MAX = const(20)
 # The most members that fit into one configuration entry. Removed nodes count too.
 MEMBERS_MAX = const(22)

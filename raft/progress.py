@@ -46,27 +46,26 @@ class Progress:
 
     def __init__(self, now_ms: int) -> None:
         self.match_index = 0  # The follower's log is durable and matches ours up to this index.
-        # This is the `seq` of the newest AppendEntries that the follower has accepted.
+        # The `seq` of the newest AppendEntries that the follower has accepted.
         self.matched_seq = 0
-        # This is the `seq` of the newest AppendEntries that the follower has answered.
+        # The `seq` of the newest AppendEntries that the follower has answered.
         self.acked_seq = 0
-        # `last_contact_ms` is when we sent the AppendEntries with `acked_seq`.
+        # When we sent the AppendEntries with `acked_seq`.
         self.last_contact_ms = now_ms
-        # `last_ack_ms` is when the last ack arrived.
         self.last_ack_ms = now_ms
-        # `last_direct_ms` is when the last direct (not relayed) ack arrived.
+        # When the last direct (not relayed) ack arrived.
         self.last_direct_ms = now_ms
         # When we last found that its direct acks had stopped (`member_timers.send_report`).
         self.last_far_ms = now_ms
-        # `is_electable` is False if the follower reports too few voters in its range.
+        # False if the follower reports too few voters in its range.
         self.is_electable = True
-        # This is the follower's own `may_vote`. It is None until the first ack arrives.
+        # The follower's own `may_vote`. None until the first ack arrives.
         self.may_vote: bool | None = None
-        # This tells whether the follower's newest ack granted the lease.
+        # Whether the follower's newest ack granted the lease.
         self.grants_lease = False
-        # This is True while a requested ack has not arrived.
+        # True while a requested ack has not arrived.
         self.is_ack_pending = True
-        # `ack_requested_ms` is when we first asked for the pending ack.
+        # When we first asked for the pending ack.
         self.ack_requested_ms = 0
         # When the follower caught up, or None while it lags. It counts as caught up if it lags by
         # at most a quarter of `settings.window`.
@@ -144,13 +143,13 @@ class AckSchedule:
 
     def __init__(self) -> None:
         self.beat = 0  # number of heartbeat periods so far
-        # `beat_at_ms` is when the next heartbeat period starts.
+        # When the next heartbeat period starts.
         self.beat_at_ms = 0
         # The round-robin choice of voters continues from this slot.
         self.next_slot = 0
-        # This lists each follower's bit in the ack mask, together with its progress.
+        # Each follower's bit in the ack mask, together with its progress.
         self.members: list[tuple[int, Progress]] = []
-        # This ack mask selects the voters among `members`.
+        # The ack mask of the voters among `members`.
         self.voter_mask = 0
         # Pending reads need a confirmation of our leadership. For that, a majority must ack an
         # AppendEntries whose `seq` is higher than this value.
@@ -185,8 +184,8 @@ class AckSchedule:
         """
         now_ms = raft.now_ms
         heartbeat_ms = raft.settings.heartbeat_ms
-        # `overdue` is the mask of the followers that should have acked by now. Either our request
-        # or their ack was probably lost.
+        # The mask of the followers that should have acked by now. Either our request or their ack
+        # was probably lost.
         overdue = self._pending_before(now_ms - raft.settings.response_ms - self.lag_ms)
         mask = 0
         if not has_new_entries and raft.commit_index < raft.sent_index and not self.lag_ms:

@@ -192,18 +192,17 @@ class RawNode:
         self._proposals = Proposals(raft, int.from_bytes(nonce[_EPOCH_BYTES:], "little"))
         self._reads = ReadQueue(raft)
         self._codec = wire.Codec(0, _Checksum(), node_id, _INCARNATION, epoch)
-        # `_origin_ms` is the time on the caller's clock at which the core's clock is 0.
+        # The time on the caller's clock at which the core's clock is 0.
         self._origin_ms: int | None = None
-        # `_saved_hard_state` is the hard state that was last persisted. It is None until the first
-        # record is durable.
+        # The hard state that was last persisted. None until the first record is durable.
         self._saved_hard_state = hard_state
-        # This is True from the moment that a `Ready` is returned until `advance` is called.
+        # True from the moment that a `Ready` is returned until `advance` is called.
         self._is_persisting = False
         self._needs_tick = True
         # Callbacks are queued until the end of `advance`, where they can safely call this node's
         # methods.
         self._callbacks: list[Callable[[], object]] = []
-        # `advance` has not returned these frames yet.
+        # The frames that `advance` has not returned yet.
         self._frames: list[bytes] = []
 
         raft.restore(term, vote, entries, snapshot)

@@ -50,15 +50,15 @@ class _Read:
         deadline_ms: int,
         key: object = None,
     ) -> None:
-        # This is the follower's (id, incarnation, epoch, request number). A local read has None.
+        # The follower's (id, incarnation, epoch, request number). A local read has None.
         self.requester = requester
         self.level = level
         self.done = done
         self.deadline_ms = deadline_ms
         self.key = key
-        # This is the confirmed read index. It is None until the index is known.
+        # The confirmed read index, or None until it is known.
         self.index: int | None = None
-        # `term` is the term in which a leader recorded the read index.
+        # The term in which a leader recorded the read index.
         self.term = 0
         # On the leader: `unconfirmed_index` becomes the read index once a majority has acked an
         # AppendEntries newer than `after_seq`.
@@ -141,7 +141,7 @@ class ReadQueue:
                 continue
             if read.requester[_REQUESTER_ID] == message.src:
                 if read.requester == requester:
-                    return  # This is a retry of a request that is still pending.
+                    return  # A retry of a request that is still pending.
                 self._reads.remove(read)
                 break
         deadline_ms = raft.now_ms + raft.settings.absent_ms
@@ -173,8 +173,8 @@ class ReadQueue:
             self._advance_all()
 
     def _advance_all(self) -> None:
-        # This is separate from `tick`, because a function that contains a comprehension allocates
-        # on every call.
+        # Separate from `tick`, because a function that contains a comprehension allocates on every
+        # call.
         self._reads = [read for read in self._reads if not self._advance(read)]
 
     def _advance(self, read: _Read) -> bool:
@@ -189,7 +189,7 @@ class ReadQueue:
             if raft.role == codes.LEADER:
                 self._confirm(read)
             elif read.requester is not None:
-                # This is a follower's request, but we no longer lead. It will ask the next leader.
+                # A follower's request, but we no longer lead. It will ask the next leader.
                 return True
             elif raft.leader != codes.NOBODY:
                 self._ask_leader(read)

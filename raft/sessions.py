@@ -77,10 +77,9 @@ _NOT_APPLIED = bytes(_RESULT_SIZE)
 _METADATA_SIZE = const(28)
 # Offsets in a session.
 _ID_AT = const(11)
-# This field holds the oldest sequence number whose result is still cached.
+# The oldest sequence number whose result is still cached.
 _OLDEST_AT = const(15)
-# This field holds the log index of the session's latest entry. The session with the lowest index is
-# evicted first.
+# The log index of the session's latest entry. The session with the lowest index is evicted first.
 _USED_AT = const(19)
 _RESULTS_AT = const(23)
 _PART_BYTES = const(256)
@@ -198,7 +197,7 @@ class Sessions:
 
     def __init__(self, state_machine: "StateMachine") -> None:
         self.state_machine = state_machine
-        # This maps the id of each open session to the session. There are at most SESSIONS_MAX.
+        # Maps the id of each open session to the session. There are at most SESSIONS_MAX.
         self._open: dict[int, bytearray] = {}
         self.metadata: tuple[int, ...] = (0,) * 7
 

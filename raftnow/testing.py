@@ -256,7 +256,7 @@ class _Watcher(Observer[AppNode]):
 
     def app_failed(self, node: AppNode, error: BaseException) -> None:
         """Record a failure, unless the test allows this kind of `error` from the app."""
-        if isinstance(error, Violation):  # This is a bug in raftnow, which no test can allow.
+        if isinstance(error, Violation):  # A bug in raftnow, which no test can allow.
             self.record(_bug_report(error), error)
         elif not isinstance(error, self._allow):
             what = f"raised {error!r}"

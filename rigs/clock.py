@@ -94,7 +94,7 @@ class Clock:
     def __init__(self) -> None:
         self.now_us = random.SystemRandom().choice(_STARTS_US)
         self.lock = threading.RLock()
-        # `_thread_id` identifies the thread whose turn it is.
+        # The thread whose turn it is.
         self._thread_id = threading.get_ident()
         self._waiting: list[Task | _Waiter] = []
         self._due: deque[Task | _Waiter] = deque()

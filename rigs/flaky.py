@@ -12,7 +12,7 @@ from raftnow.tools.build import ROOT
 
 PYTEST = sys.executable, "-X", "utf8", "-m", "pytest"
 ON_ALL_CORES = "-n", "auto", "--maxprocesses", "8", "--dist", "loadgroup"
-# This extracts a test's id from pytest's summary, without the "@group" suffix or the message.
+# Extracts a test's id from pytest's summary, without the "@group" suffix or the message.
 _FAILED = re.compile(r"^(?:FAILED|ERROR) (.+?)(?:@\w+)?(?: - .*)?$", re.MULTILINE)
 
 

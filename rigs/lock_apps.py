@@ -9,7 +9,7 @@ from textwrap import indent
 OUTPUT = 5
 # An app prints this if its output is already on when the app starts.
 LEFT_ON = "was still on"
-# This call blocks the node, as a TLS handshake does. (`time.sleep` does not block it.)
+# Blocks the node, as a TLS handshake does. (`time.sleep` does not block it.)
 BLOCK = "time.sleep_us(20_000_000)"
 
 _APP = """\
@@ -53,7 +53,7 @@ def _code_that_retries(work: str) -> str:
     return f"while True:\n    try:\n        {work}\n    except:\n        pass"
 
 
-# This maps the name of each app to the body of its function `hold`.
+# Maps the name of each app to the body of its function `hold`.
 BODIES = {
     "careful": _code_inside_lock("await forever()"),
     "short finally": _code_inside_lock("await forever()", "await asyncio.sleep(0.1)\npump.off()"),
@@ -111,7 +111,7 @@ while True:
         call(%d)
     except OSError:
         await asyncio.sleep(0.1)"""
-# These bodies need `app_wifi`, and a network in which DNS and SILENT_SERVER do not answer.
+# Bodies that need `app_wifi`, and a network in which DNS and SILENT_SERVER do not answer.
 CALLERS = {
     "asks silent DNS": _code_inside_lock(_CALLS % ("http://example.org/", 2, 0)),
     "calls a silent server": _code_inside_lock(_CALLS % (f"http://{SILENT_SERVER}/", 2, 0)),

@@ -29,7 +29,7 @@ _QOS_1 = 2
 # A PUBLISH with QoS 0 has no packet id.
 _NO_PACKET_ID = 0
 
-# These subscription options leave out the client's own messages, and the retained ones.
+# The subscription options that leave out the client's own messages, and the retained ones.
 _NO_LOCAL = 0x04
 _SKIP_RETAINED = 0x20
 
@@ -125,16 +125,16 @@ class MemoryBroker(MemoryNetwork):
         self.serve_udp = lambda to, datagram: []
         self.udp_sockets = 0
         self.retained = {}
-        # This lists the client's messages in order, each as (topic, payload).
+        # The client's messages in order, each as (topic, payload).
         self.published = []
-        # This is the largest number of bytes that a node has sent between two pings.
+        # The largest number of bytes that a node has sent between two pings.
         self.most_at_once = 0
         self.connection = None
-        # This lists the unacknowledged messages, each as (packet id, topic, payload).
+        # The unacknowledged messages, each as (packet id, topic, payload).
         self._unacked = []
         self._packet_id = 0
         self._local_filters = set()  # the subscriptions that include the client's own messages
-        # `_session_end_ms` is the time at which the session ends, unless the client is connected.
+        # When the session ends, unless the client is connected.
         self._session_end_ms = -1
 
     def connect(self, router: object, host: str, port: int, is_udp: bool) -> "_Datagrams | _Stream":

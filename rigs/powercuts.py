@@ -44,7 +44,7 @@ _CHECKPOINT = 4
 NO_SNAPSHOT = Snapshot(0, 0)
 # One record holds at most this many bytes of a snapshot.
 FULL_CHUNK = SIZES[SNAPSHOT][1] - SIZES[SNAPSHOT][0]
-# These chunks are larger than real ones, so that a snapshot transfer can finish within one run.
+# Larger than real chunks, so that a snapshot transfer can finish within one run.
 _CHUNK = 1000
 _SECTORS = 8
 # A run first performs up to `_PAST_ACTIONS` actions without power cuts, to put data on the flash.
@@ -56,7 +56,7 @@ _FURTHER_CUTS = 2
 # At the end of a run, this many corruptions are tried, one at a time.
 _DAMAGES = 6
 
-# These offsets in a sector are those of firmware/flash/ring_storage.py.
+# Offsets in a sector, as in firmware/flash/ring_storage.py.
 _OPENED_AT = 12
 _RECORDS_AT = 32
 # An identity is (node id, incarnation, chip).
@@ -138,7 +138,7 @@ class JournalUser:
         self._report = report
         self._journal = Journal(storage)
         self._spool = storage.spool
-        # `_in_transit` holds the snapshot that is being written to the spool.
+        # The snapshot that is being written to the spool.
         self._in_transit = b""
         # The chunks at these offsets are not in the spool yet.
         self._missing = []
@@ -415,7 +415,7 @@ class PowerCutChecker:
         self._states = []
         # A node restarts from this copy of the flash.
         self._trial = bytearray(len(self._image))
-        # `_base` is a copy of `_trial` from before the restart.
+        # A copy of `_trial` from before the restart.
         self._base = bytearray(len(self._image))
         self._is_past_checkpoint = False
         self.operations = 0

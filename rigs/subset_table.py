@@ -33,8 +33,8 @@ _DICTIONARY_AT = 4
 _VALUE_AT = 4
 # The addresses of functions begin here.
 _CODE = 0x40000000
-# This address holds the source code to run: first its length in 4 bytes, and then its text. The
-# frozen script _START executes it.
+# The source code to run: first its length in 4 bytes, and then its text. The frozen script _START
+# executes it.
 _SOURCE_AT = 0x20000000
 _START = b"""\
 import uctypes
@@ -49,8 +49,8 @@ import sys
 anything = type("Anything", (), {"__getattr__": lambda self, name: 0})()
 sys.modules[%r] = type("module", (), dict.fromkeys(%r, anything))
 """
-# These classes compute their attributes or are written in Python, so their names are found by
-# examining an instance: {class name: an expression that creates an instance}.
+# The classes that compute their attributes or are written in Python, so that their names are found
+# by examining an instance: {class name: an expression that creates an instance}.
 _SAMPLES = {
     "float": "1.0",
     "range": "range(1)",
@@ -215,7 +215,7 @@ class _Tables:
 
 def text() -> str:
     """Return the contents of tools/app/subset.txt."""
-    # This maps each module or class to the names in it. A key looks like (subset.MODULE, "time").
+    # Maps each module or class to the names in it. A key looks like (subset.MODULE, "time").
     owners: dict[tuple[str, str], set[str]] = defaultdict(set)
     frozen = set()
     for kind in images.KINDS.values():

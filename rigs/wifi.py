@@ -12,7 +12,7 @@ from raftnow.tools.sim.workloads.holders import Holder, Keeper
 from raftnow.tools.sim.world import World
 from rigs.memory_broker import MemoryBroker
 
-# These settings allow any node to become the gateway.
+# Settings that allow any node to become the gateway.
 GATEWAY_SETTINGS: dict = {"gateway": gateway_settings("10.0.0.5", 1883)}
 # Passing this channel to `set_router` switches the router off.
 ROUTER_OFF = 0

@@ -152,7 +152,7 @@ Holders == {c \in Contender : phase[c] = "inside"}
 
 MutualExclusion == \A a, b \in Holders : a = b
 
-\* This implies MutualExclusion, also with contenders beyond those of the search.
+\* Implies MutualExclusion, also with contenders beyond those of the search.
 LeaseOutlivesBody == \A c \in Holders : log[commit].owner = c
 
 \* States are equivalent if they differ only in committed entries that no read can see.

@@ -53,7 +53,7 @@ def pytest_configure():
         raise pytest.UsageError(str(error)) from None
 
 
-# This hook must run before xdist reads the groups, and before -m reads the marks.
+# Must run before xdist reads the groups, and before -m reads the marks.
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items):
     """Add derived marks, and keep each file in one process to share its fixtures."""

@@ -26,17 +26,17 @@ HOST_ONLY = ("interfaces.py", "raw_node.py")
 # This file only exports RawNode. Boards lack RawNode, so they get an empty file instead.
 _LIBRARY = "/raftnow/raft/__init__.py"
 
-# This is the optimization level of mpy-cross. Any higher level removes assertions, which are the
-# core's safety checks: a node that finds an invariant broken must restart, not carry on.
+# The optimization level of mpy-cross. Any higher level removes assertions, which are the core's
+# safety checks: a node that finds an invariant broken must restart, not carry on.
 _LEVEL = "-O0"
 # Constants of these types are inlined.
 _LITERALS = (int, str, bytes, tuple)
 # The definition of such a constant may call these functions.
 _PURE_BUILTINS = {"bytes": bytes, "len": len}
-# `_FORGET_NAMES` is the statement that replaces the docstring of a module or class, to save heap.
-# It deletes the names that MicroPython has defined by then: `__name__` and `__file__` in a module,
-# or `__module__` and `__qualname__` in a class. Only packages need these names; tracebacks and
-# `type(x).__name__` work without them.
+# The statement that replaces the docstring of a module or class, to save heap. It deletes the names
+# that MicroPython has defined by then: `__name__` and `__file__` in a module, or `__module__` and
+# `__qualname__` in a class. Only packages need these names; tracebacks and `type(x).__name__` work
+# without them.
 _FORGET_NAMES = "locals().clear()"
 # `raftnow measure` runs this script on a board that already has the firmware.
 _MEASURE_SCRIPT = pathlib.Path(__file__).parent / "boards" / "measure_on_board.py"

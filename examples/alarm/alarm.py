@@ -27,7 +27,7 @@ REED = 33
 RETRY_MS = 5_000
 REPORT_MS = 3_600_000
 
-# These are the values of the key "state".
+# The values of the key "state".
 DISARMED = "disarmed"
 ARMED = "armed"
 INTRUDER = "intruder"
@@ -41,7 +41,7 @@ async def run_door(cluster):
     # RTC memory survives deep sleep, and is empty after a power cut.
     was_open, has_opened = rtc.memory() or (False, False)
     if not was_open and (is_open or machine.wake_reason() == machine.EXT0_WAKE):
-        has_opened = True  # This counts even if the door has closed again during the boot.
+        has_opened = True  # Counts even if the door has closed again during the boot.
 
     sleep_ms = REPORT_MS
     try:

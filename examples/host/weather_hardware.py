@@ -4,7 +4,7 @@ import struct
 
 ADDRESS = 0x76
 
-# These are the addresses of the sensor's registers.
+# The addresses of the sensor's registers.
 CALIBRATION = 0x88
 CHIP_ID = 0xD0
 HUMIDITY_CALIBRATION = 0xE1

@@ -40,7 +40,7 @@ async def show(cluster, display):
             pressure = await cluster.get("pressure/" + name, 0, stale=True)
             display.text(name, 0, 22 * row)
             display.text("%.1fC %d%% %d" % (degrees, humidity, pressure), 0, 22 * row + 10)
-        display.show()  # This call blocks the node for 23 ms.
+        display.show()  # Blocks the node for 23 ms.
         await asyncio.sleep(1)
 
 

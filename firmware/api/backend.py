@@ -154,7 +154,7 @@ class Backend:
         for lock in self.locks:
             lock.check()
 
-        revision = self._watched_revision  # This is 0 if no watcher has to be woken.
+        revision = self._watched_revision  # 0 if no watcher has to be woken.
         if revision and revision != self.replica.state_machine.revision:
             self._watched_revision = 0
             # Wake the tasks that wait now, and clear the event for their next wait.

@@ -335,7 +335,7 @@ class Cluster(StoreApi):
         self, command: bytes, ttl: float | None = None
     ) -> "Coroutine[Any, Any, tuple[int, int]]":
         """Add a header for a TTL or an ephemeral key if needed. Return the write to await."""
-        # This method is not a coroutine itself, which saves 64 bytes for each task that waits.
+        # Not a coroutine itself, which saves 64 bytes for each task that waits.
         self._backend.before_call()
         if ttl is not None:
             from raftnow.firmware.services.expiry import Expiry

@@ -103,8 +103,7 @@ class LockState:
         self._claim: LockClaim | None = None
         self._acquired = asyncio.Event()
         self.task: Any = None
-        # `_leave_ms` is the time by which the task must leave its `async with` block. It is None
-        # until the lock is lost.
+        # The time by which the task must leave its `async with` block. None until the lock is lost.
         self._leave_ms: int | None = None
         self.is_cancelled = False
         # The task's `cancelling()` count when it entered the block (CPython only).
@@ -112,8 +111,7 @@ class LockState:
 
     async def enter(self, task: "Any", lock: "Lock") -> "Lock":
         """Wait until `task` holds the lock, and return `lock` for its `async with`."""
-        # This check rejects asyncio.wait_for, which would enter the lock in a helper task that ends
-        # at once.
+        # Rejects asyncio.wait_for, which would enter the lock in a helper task that ends at once.
         if task is not asyncio.current_task():
             raise RuntimeError("a lock must be entered by the task that uses it: use `async with`")
         if self._claim is not None:
@@ -223,7 +221,7 @@ class LockState:
     def check(self) -> None:
         """End a wait that has timed out, or cancel the holding task if the lock is lost."""
         if self._has_timed_out():
-            self._acquired.set()  # This only wakes `enter`, which then notices the timeout.
+            self._acquired.set()  # Only wakes `enter`, which then notices the timeout.
         # The task is cancelled only once, because a second cancellation could cut its `finally`
         # blocks short. If the app is stopping, its tasks count as cancelled already.
         is_cancelled = self.is_cancelled or self._backend.is_stopping

@@ -53,7 +53,7 @@ class StoreApi:
         Raises:
             Unavailable: There is no quorum. A stale read on a node never raises this.
         """
-        encode_key(key)  # This validates the key.
+        encode_key(key)  # Validates the key.
         value = (await self._read(str(key), "", stale)).get(key)
         return default if value is None else value
 
@@ -66,7 +66,7 @@ class StoreApi:
         Raises:
             Unavailable: There is no quorum.
         """
-        encode_prefix(prefix)  # This validates the prefix.
+        encode_prefix(prefix)  # Validates the prefix.
         pairs = []
         for pair in (await self._read(None, prefix, stale)).items(prefix):
             pairs.append(pair)

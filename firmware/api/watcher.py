@@ -11,7 +11,7 @@ if TYPE_CHECKING:
 
     from raftnow.firmware.store.kvstore import KeyValueStore
 
-# These bytes can serve as separators, because they occur neither in UTF-8 nor in Base64.
+# Separators that occur neither in UTF-8 nor in Base64.
 _KEY = b"\xff"
 _VALUE = b"\xfe"
 
@@ -36,7 +36,7 @@ class Watcher:
         self._prefix = prefix
         # The store's revision when the latest search for changed keys began.
         self._revision = 0
-        # This iterator yields the keys that the search has yet to examine.
+        # The keys that the search has yet to examine.
         self._keys: Iterator[str] | None = None
         # The last value yielded for each key. This is a buffer, because a dict would allocate
         # objects for every key. Each entry is _KEY, the key, _VALUE, the value in Base64, and a

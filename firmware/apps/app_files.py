@@ -39,9 +39,9 @@ if TYPE_CHECKING:
 
 APP_CHUNKS_MAX = const(254)
 READ_ERRORS = OSError, ValueError, IndexError  # Reading a damaged file raises these errors.
-# This file holds app number 0, the app flashed over USB.
+# The file of app number 0, the app flashed over USB.
 FLASHED = "raftnow-app.bundle"
-# This package holds the image's frozen app code. Each of its folders is named after a digest of the
+# The package of the image's frozen app code. Each of its folders is named after a digest of the
 # code inside. The package lists the digests in DIGESTS.
 FROZEN = "raftnow_app"
 # The path of an app is this prefix, followed by the app's number.

@@ -22,8 +22,8 @@ if TYPE_CHECKING:
 
     from raftnow.firmware.interfaces import Files
 
-# This mark means "an app has changed this file, so do not delete it". In the record, it follows the
-# file's stamp.
+# Means "an app has changed this file, so do not delete it". In the record, it follows the file's
+# stamp.
 _CHANGED = "+"
 # A file is first written under this temporary name. The temporary file is created in the
 # destination folder, because a move between folders is unsafe: if the power fails during the move,
@@ -46,7 +46,7 @@ def unpack(files: "Files", number: int | None) -> "Iterator[None]":
         ValueError, IndexError: The stored app is damaged.
     """
     record = _read_record(files)  # {path: stamp} of the files that were unpacked earlier
-    # These files came with earlier apps and may be deleted. A file that an app has changed is kept.
+    # Files that came with earlier apps and may be deleted. A file that an app has changed is kept.
     leftovers = [path for path in record if not record[path].endswith(_CHANGED)]
     if number is None:
         yield from _delete_unchanged(files, leftovers, record)

@@ -35,8 +35,8 @@ class DeepSleep:
         self._apps = apps
         # A linearizable read starts below. `_read_ms` is when it ended, or None until then.
         self._read_ms: int | None = None
-        # This is the highest number of chunks that a download has saved. Only a new maximum counts
-        # as progress and keeps the node awake. Otherwise a download that keeps starting over would
+        # The highest number of chunks that a download has saved. Only a new maximum counts as
+        # progress and keeps the node awake. Otherwise a download that keeps starting over would
         # drain the battery.
         self._most_chunks = 0
         self._advanced_ms = 0  # when `_most_chunks` last grew
@@ -63,7 +63,7 @@ class DeepSleep:
             return has_waited and raft.leader == NOBODY
 
         # If a client follows the logs, stay awake until it polls again and so gets the last lines.
-        polled_ms = self._replica.logs_polled_ms  # This is 0 if no client has ever polled.
+        polled_ms = self._replica.logs_polled_ms  # 0 if no client has ever polled.
         is_followed = polled_ms > max(0, now_ms - _FOLLOWED_MS)
         if is_followed and polled_ms < self._read_ms:
             return False

@@ -85,9 +85,9 @@ class Deployment:
         self._complete_apps = []
         self._wanted = 0  # the number of the app to download
         self._download = None  # the Download of that app
-        # These chunks wait for the job `_save` to write them. The keys are their offsets.
+        # The chunks that wait for the job `_save` to write them, by offset.
         self._waiting: dict[int, bytes] = {}
-        # This is True while `_save` is pending. Meanwhile, only that job may change `_wanted`.
+        # True while `_save` is pending. Meanwhile, only that job may change `_wanted`.
         self._is_saving = False
         self._served_ms = -_PAUSE_MS  # when a request was last answered
         # The free flash in KB if the last app did not fit, and otherwise 0.
@@ -144,7 +144,7 @@ class Deployment:
         Return True if this must be called again, or False once the app is complete or the prefetch
         has timed out.
         """
-        if not self._prefetch_end_ms:  # This is the first call of a prefetch.
+        if not self._prefetch_end_ms:  # The first call of a prefetch.
             self._prefetch_end_ms = now_ms + _PREFETCH_MS
         is_needed = not self.holds(number) and now_ms < self._prefetch_end_ms
         if self._is_saving or is_needed:
@@ -197,7 +197,7 @@ class Deployment:
             # The app may be in flash already, if its chunk arrived before `_find_apps` had listed
             # the apps. Then there is nothing to write.
             if self.holds(self._wanted):
-                self._want(self._wanted)  # This protects the app from `remove_old`.
+                self._want(self._wanted)  # Protects the app from `remove_old`.
                 return
             download = self._download
             if download is None:

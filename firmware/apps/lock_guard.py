@@ -26,8 +26,8 @@ LOCK_OVERDUE = (
     "did not leave the lock %r in time:"
     " look for a blocking call, a bare `except:` or a slow `finally`"
 )
-# `watch` is called at this interval. It may take two calls to end a stuck app, and both must fit
-# into half of a lock's MARGIN_MS.
+# The interval at which `watch` is called. It may take two calls to end a stuck app, and both must
+# fit into half of a lock's MARGIN_MS.
 WATCH_MS = const(100)
 NO_TIMER = const("Timer(%d) belongs to the node, which watches the app with it: use a lower number")
 # While one task waits on a socket, no other task can switch an output off. So while the app holds a

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from raftnow.firmware.apps.interfaces import CrashCounter, Platform
     from raftnow.firmware.apps.trial_and_rollback import AppManager
 
-# These errors are not the app's fault. They are neither logged nor reported, and cause no backoff.
+# Errors that are not the app's fault. They are neither logged nor reported, and cause no backoff.
 OUTAGES = (Unavailable, Indeterminate, LockLost)
 # A failed app is restarted after this delay, which doubles with each further failure.
 _BACKOFF_MIN_MS = const(1000)
@@ -206,7 +206,7 @@ def describe(error: BaseException) -> str:
             return name + ": the flash is full, so delete old files"
         # A SyntaxError's `msg` is preferred, because it omits the file and the line.
         text = "%s: %s" % (name, getattr(error, "msg", error))
-        # This raises if the text is not valid Unicode. Then only the error's name is returned.
+        # Raises if the text is not valid Unicode. Then only the error's name is returned.
         text.encode()
         return text
     except Exception:

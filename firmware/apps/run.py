@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 BLOCKED = "blocked this node for too long"
 OUT_OF_MEMORY = "ran out of memory"
 
-# This is the longest time slice that an app may take. It allows for a socket timeout of 5 s.
+# The longest time slice that an app may take. It allows for a socket timeout of 5 s.
 BLOCKED_MS = const(8000)
 # A time slice of at least `SLOW_MS` (two heartbeat intervals) counts as blocking. It shortens the
 # limit for the next slices (`Run.charge`), and may cause a warning.

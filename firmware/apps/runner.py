@@ -119,10 +119,10 @@ class Runner:
         policy = RestartPolicy(apps, platform, crashes, self.is_replaced)
         self._policy = policy
         self._state = _WAITING
-        # `_until_ms` is the time at which the state WAITING, RUNNING or DISABLED times out.
+        # When the state WAITING, RUNNING or DISABLED times out.
         self._until_ms = replica.now_ms()
-        self._free_bytes = 0  # This much heap was free for the app when its current run began.
-        # `_warned_ms` is when we last warned about blocking, or None if that was not recently.
+        self._free_bytes = 0  # The app's free heap when its current run began.
+        # When we last warned about blocking, or None if that was not recently.
         self._warned_ms: int | None = None
         self._has_files = False
 
@@ -251,7 +251,7 @@ class Runner:
             self.run.strays.check(now_ms)
         if self._warned_ms is not None and now_ms - self._warned_ms >= _STABLE_MS:
             self._warned_ms = None
-            self._apps.started(self._policy.modules[0])  # This clears the warning for clients.
+            self._apps.started(self._policy.modules[0])  # Clears the warning for clients.
         if self._state == _RUNNING and now_ms >= self._until_ms:
             # The app has run for _STABLE_MS without a failure.
             self._enter(_STABLE)

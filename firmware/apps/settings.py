@@ -60,8 +60,8 @@ class SettingsManager:
         self._restart = restart
         self._number = config.pushed
         self._stamp = config.stamp
-        # `_settled` is the number of the last settings bundle that this node has fully handled.
-        # There is nothing to do until the cluster has a different number.
+        # The number of the last settings bundle that this node has fully handled. There is nothing
+        # to do until the cluster has a different number.
         self._settled = _UNSETTLED if numbers.get(nvs.TRIAL) > 0 else config.pushed
         self._rollout = None  # the generator of a change in progress
         replica.on_poll(admin.SETTINGS_STATUS, self.status)

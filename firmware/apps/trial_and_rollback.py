@@ -108,20 +108,20 @@ class AppManager:
             self.running_app = 0
         self.must_restart = False
         self._since_ms = replica.now_ms()
-        self._module = ""  # This is the name of the running module. It is empty if there is none.
+        self._module = ""  # The name of the running module. Empty if there is none.
         self._error = b""  # the running app's last error
         self.rollback_error = b""  # If a newer app was rolled back, this holds its error.
-        # `_report_ms` is when the next vote for a rollback is due, or None if none is planned.
+        # When the next vote for a rollback is due, or None if none is planned.
         self._report_ms: int | None = None
         # Voters prefetch the cluster's previous app whenever its number differs from
         # `_previous_app`. If that app is not in flash yet, 0 triggers the prefetch.
         self._previous_app = replica.metadata()[PREVIOUS_APP] % ON_TRIAL
         if not (self._previous_app and self._is_voter() and self._is_intact(self._previous_app)):
             self._previous_app = 0
-        # `_trial` identifies the trial that the leader is timing, and `_trial_ms` is when it began.
+        # The trial that the leader is timing. It began at `_trial_ms`.
         self._trial: tuple | None = None
         self._trial_ms = 0
-        # These nodes have reported the app's failure since `_trial_ms`.
+        # The nodes that have reported the app's failure since `_trial_ms`.
         self._failed_nodes = []
         # After its app has blocked, this node declines to take over as leader until this time.
         self._unfit_until_ms = 0
@@ -259,7 +259,7 @@ class AppManager:
         """Record that `module` is running without errors. An empty name means no app."""
         self._module = module
         if self._error:
-            self.failed("")  # This clears the error, and tells the clients.
+            self.failed("")  # Clears the error, and tells the clients.
 
     def failed(self, text: str) -> None:
         """Record the app's error `text`, truncated to fit in a frame. An empty text clears it.
@@ -302,7 +302,7 @@ class AppManager:
 
     def mark_stable(self) -> None:
         """Record that the app has run well for a minute. This node will not vote against it."""
-        self.started(self._module)  # This clears the app's last error.
+        self.started(self._module)  # Clears the app's last error.
         self._report_ms = None  # Stop voting for a rollback.
         self._numbers.set(nvs.GOOD_APP, self.running_app)
 

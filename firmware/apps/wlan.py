@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 NEEDS_APP_WIFI = "Wi-Fi needs memory: write app_wifi = true under [settings] in cluster.toml"
 NO_SCAN = "a scan would cut this node off from its cluster: just call connect"
 
-# These constants have the same values as in the ESP32's module `network`.
+# The same values as in the ESP32's module `network`.
 _STA_IF = const(0)
 _AP_IF = const(1)
 _STAT_IDLE = const(1000)
@@ -80,8 +80,8 @@ class GuardedWlan:
         self._ap = ap
         self._station = station
         self._sleep_ms = sleep_ms
-        # `_deferred` holds the access point's settings until the app switches the access point on.
-        # While the station runs, the driver rejects settings for an access point that is off.
+        # The access point's settings, until the app switches the access point on. While the station
+        # runs, the driver rejects settings for an access point that is off.
         self._deferred: dict[str, Any] = {}
         # The interface starts inactive, as after a boot, because some apps connect only if they
         # find it inactive.
@@ -106,7 +106,7 @@ class GuardedWlan:
         # `is_on` is a tuple that holds the optional argument. Act only if it asks for a change.
         if is_on and bool(is_on[0]) != self._is_active:
             if self is not self._ap:
-                # This is the station. Both active(True) and active(False) only disconnect it.
+                # On the station, both active(True) and active(False) only disconnect.
                 self.disconnect()
             elif self._is_active:  # Switch the access point off.
                 self._wlan.active(False)

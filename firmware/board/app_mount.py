@@ -47,7 +47,7 @@ def mount(files: "Files", number: int, free_bytes: int) -> tuple[list[str], bool
         vfs.mount(folder, _FOLDER)
         sys.path.insert(0, _FOLDER)
     else:
-        folder.umount()  # This closes the bundle.
+        folder.umount()  # Closes the bundle.
         if folder.heap_bytes:  # Some modules are not frozen, and they do not fit.
             text = "%s.py needs USB ('raftnow flash --app'): %d KB are not frozen, %d KB are free"
             raise MemoryError(text % (folder.names[0], folder.heap_bytes >> 10, free_bytes >> 10))

@@ -49,9 +49,9 @@ if TYPE_CHECKING:
     from raftnow.firmware.node.replica import Replica
 
 _MEASURE_MS = const(1000)  # interval between measurements of the heap
-_MEASURE_LOW_MS = const(250)  # This interval applies while little heap is free.
+_MEASURE_LOW_MS = const(250)  # The interval while little heap is free.
 _CTRL_C = const(3)
-_FIRMWARE_MODULES = ("asyncio", "raftnow")  # These stay loaded when an app is unloaded.
+_FIRMWARE_MODULES = ("asyncio", "raftnow")  # The modules that stay loaded when an app is unloaded.
 
 # The originals of the functions that are replaced while an app runs.
 _power_functions: dict = {name: getattr(machine, name, None) for name in POWER_FUNCTIONS}
@@ -90,8 +90,8 @@ class BoardPlatform:
         self._modules = _app_modules()
         self._path = sys.path[:]
         self._stopper: stopper.Stopper | None = None
-        # This holds an exception that was raised inside the app but must end the firmware: Ctrl-C,
-        # or an error of the node.
+        # An exception that was raised inside the app but must end the firmware: Ctrl-C, or an error
+        # of the node.
         self._fatal_error: BaseException | None = None
         self._is_halting = False
         self._measure_ms = time.ticks_ms()  # when the next measurement is due
@@ -174,7 +174,7 @@ class BoardPlatform:
         asyncio_internals.requeue_current_task()
         # Blame the app only during its time slice, or while the stopper is interrupting it.
         if not (self._stopper.is_running or self._stopper.is_interrupting):
-            raise error  # This is an error in the node, a restart, or the user's Ctrl-C.
+            raise error  # An error in the node, a restart, or the user's Ctrl-C.
         # The interrupt was meant for the app, but has arrived between two tasks.
         self._runner.run.fail(error, self.classify(error))
         self._stopper.end_slice()

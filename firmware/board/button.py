@@ -6,7 +6,7 @@ import os
 import machine
 
 _CONFIG = "raftnow-config.json"
-# This setting holds the button's GPIO. The value -1 means that there is no button.
+# The setting for the button's GPIO. -1 means that there is no button.
 _BUTTON = "button"
 # The BOOT button's GPIO (active low) by chip name. Other chips use GPIO 0.
 _BUTTONS = (("C2", 9), ("C3", 9), ("C6", 9), ("C5", 28))

@@ -37,7 +37,7 @@ class Crashes:
 
     def __init__(self, numbers: "Integers | None") -> None:
         self._numbers = numbers
-        # This is True if the boot follows a reset, and False after a power cut or deep sleep.
+        # True if the boot follows a reset, and False after a power cut or deep sleep.
         self._was_reset = False
         self._can_count = True
 
@@ -103,8 +103,8 @@ class Crashes:
         if cause == _POWER_ON:
             self.set("restarts", self.get("restarts") + 1)
         else:
-            # This is usually a wake-up from deep sleep. "restarts" is normally cleared after some
-            # uptime, but a node that sleeps may not stay up that long. So clear it here.
+            # Usually a wake-up from deep sleep. "restarts" is normally cleared after some uptime,
+            # but a node that sleeps may not stay up that long. So clear it here.
             self.set("restarts", 0)
         self.record_clean_stop()
         return None

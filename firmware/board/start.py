@@ -15,8 +15,8 @@ if TYPE_CHECKING:
 
     Started = tuple[Callable[[], object], None] | tuple[None, str]
 
-# These modules of raftnow.firmware are needed only during startup. They are imported inside
-# functions, so that they can be unloaded afterwards. That frees about 2 KB of heap.
+# The modules of raftnow.firmware that only startup needs. They are imported inside functions, so
+# that they can be unloaded afterwards. That frees about 2 KB of heap.
 _BOOT_MODULES = (
     "assemble",
     "board.hardware",

@@ -37,22 +37,22 @@ _STUCK_CHECKS_MAX = const(7)
 _WIFI_NEEDS = const(12_000)
 # On a board with plenty of memory, such as PSRAM, the heap grows by at least this many bytes.
 _AREA_MIN = const(50_000)
-# `_heap_size` may be off by this many bytes, because measuring allocates.
+# How far `_heap_size` may be off, in bytes, because measuring allocates.
 _SIZE_ERROR = const(2048)
 # MicroPython's scheduler queues at most this many functions.
 _SCHEDULER_DEPTH = const(8)
-# `_COLLECTS_MS` is a lower bound on the duration of a garbage collection. The heap grows only after
-# a collection, so a shorter time slice needs no check for growth.
+# A lower bound on the duration of a garbage collection. The heap grows only after a collection, so
+# a shorter time slice needs no check for growth.
 _COLLECTS_MS = const(2)
 # An app needs at least this long to fill the heap, because that triggers a garbage collection.
 _FILLS_MS = const(5)
 # The heap is measured often enough to stop an app that allocates up to this many bytes per ms.
 _GROWTH_PER_MS = const(300)
-# This much memory is set aside for stopping an app that has filled the heap.
+# Set aside for stopping an app that has filled the heap.
 _RESCUE_BYTES = const(512)
 _FREE_BYTES = const(1)  # index of "free bytes" in each tuple of idf_heap_info
 
-# This list has an element while the probe of `is_in_handler` waits in the scheduler's queue.
+# Not empty while the probe of `is_in_handler` waits in the scheduler's queue.
 _probes = []
 
 
@@ -103,7 +103,7 @@ class Stopper:
         # When `is_heap_full` was last called, or when the time slice began if that was later.
         self._called_ticks = time.ticks_ms()
         self._measure_ticks = self._called_ticks  # when `is_heap_full` must measure again
-        # This memory is freed when the app must stop.
+        # Freed when the app must stop.
         self._rescue_memory: bytearray | None = bytearray(_RESCUE_BYTES)
         self._feed = feed
         self.is_running = False

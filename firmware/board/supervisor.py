@@ -26,10 +26,10 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
     from typing import Any, NoReturn
 
-# This pause slows down a crash loop, whose log entries would wear out the flash.
+# Slows down a crash loop, whose log entries would wear out the flash.
 _RESTART_AFTER_MS = 1000
-# `_UNCOUNTED_AFTER_MS` is the longer pause that applies if the crash count cannot be saved. The
-# board then never enters safe mode, so a crash loop goes on for ever.
+# The longer pause that applies if the crash count cannot be saved. The board then never enters safe
+# mode, so a crash loop goes on for ever.
 _UNCOUNTED_AFTER_MS = 60000
 _DAY_MS = 86_400_000
 _REPR_MAX = 200
@@ -99,7 +99,7 @@ def run(start: "Callable") -> None:
         why, is_crash = request.args
         _reset(why, is_crash)
     except BaseException as error:
-        _crash(error)  # This waits and then restarts the board. It returns only on Ctrl-C.
+        _crash(error)  # Waits and then restarts the board. It returns only on Ctrl-C.
         why = "stopped from the keyboard after a crash"
 
     # Clean up for the REPL. Ctrl-C is disabled meanwhile, because a host may send it twice.

@@ -51,10 +51,10 @@ STATE_FORMAT = const("<bHBBBH")
 TAP_BYTES = const(2560)  # An open tap takes at most this much heap. `make ram` checks the number.
 NEEDS_BYTES = const(4096)  # The tap opens only if this much of the app's heap is free.
 CONSOLE_BYTES = const(259)  # the capacity of MicroPython's input buffer
-RECORD_MAX = const(512)  # This size is enough for a frame in which every byte is escaped.
+RECORD_MAX = const(512)  # Enough for a frame in which every byte is escaped.
 
-# These bytes are escaped in a record. Unescaped, a Ctrl-C would stop the firmware, and a Ctrl-D or
-# a line ending would make a REPL run its input.
+# The bytes that are escaped in a record. Unescaped, a Ctrl-C would stop the firmware, and a Ctrl-D
+# or a line ending would make a REPL run its input.
 _ESCAPES = const(
     (
         (b"}", b"}]"),
@@ -146,11 +146,11 @@ class Tap:
         # Shrink the backlog to a single END. The bytearray keeps its capacity, so it never has to
         # grow.
         self._backlog[:] = END
-        self._knocks = 0  # This counts the KNOCKs that are not acknowledged yet.
+        self._knocks = 0  # Counts the KNOCKs that are not acknowledged yet.
         self._credit = _CREDIT_BYTES  # the bytes that may still be written without another KNOCK
         self._dropped = 0
-        # `_senders` is a bit mask of the senders that `_is_urgent` has seen since the last STATE
-        # record. The first frame from each sender after that record counts as urgent.
+        # A bit mask of the senders that `_is_urgent` has seen since the last STATE record. The
+        # first frame from each sender after that record counts as urgent.
         self._senders = 0
         now_ms = driver.replica.now_ms()
         self._knocked_ms = now_ms

@@ -33,8 +33,8 @@ _READABLE = const(1)
 _WRITABLE = const(4)
 _FAILED = const(16)
 
-# This flag keeps lwIP, the chip's IP stack, from making a blocking DNS query. It would otherwise
-# take an invalid address like "10.0.0.256" for a name.
+# Keeps lwIP, the chip's IP stack, from making a blocking DNS query. It would otherwise take an
+# invalid address like "10.0.0.256" for a name.
 _AI_NUMERICHOST = const(4)
 _EAI_FAIL = const(-202)  # An ESP32 raises this error code for a name that it cannot resolve.
 _ALL = const((1 << 30) - 1)  # As a size, the largest small integer means "no limit".
@@ -203,8 +203,8 @@ class socket(io.IOBase):
         size = min(size, item_bytes * len(buffer))
         count = self._wait(called_ms, _READABLE, self._raw.readinto, buffer, size)
         while 0 < count < size:
-            # `rest` is the unfilled part of `buffer`. Unlike a memoryview, it can begin in the
-            # middle of an array's item.
+            # The unfilled part of `buffer`. Unlike a memoryview, it can begin in the middle of an
+            # array's item.
             rest = uctypes.bytearray_at(uctypes.addressof(buffer) + count, size - count)
             more = self._wait(called_ms, _READABLE, self._raw.readinto, rest)
             if not more:
@@ -249,7 +249,7 @@ class socket(io.IOBase):
         """
         if self._timeout_s == 0:  # non-blocking, or after `hand_over`
             return attempt(*arguments)
-        # This sleep gives the node a chance to run even if the socket never has to wait.
+        # Gives the node a chance to run even if the socket never has to wait.
         app_time.sleep_ms(0, IN_SOCKET)
         began_ms = clock.now_ms()
         is_ready = True

@@ -31,7 +31,7 @@ class Router:
         if network != self._network:
             # By default, the driver would never stop scanning after it loses the router.
             wlan.config(reconnects=0)
-            wlan.connect(*network)  # This is the only way to set the name and the password.
+            wlan.connect(*network)  # The only way to set the name and the password.
             wlan.disconnect()
             self._network = network
         wlan.config(channel=channel)

@@ -25,8 +25,8 @@ class GatewaySettings:
             options    the end of the discovery message, as JSON text: a dict takes far more heap
     """
 
-    # This class has no methods. A method would keep this module and the validators loaded, which
-    # costs 700 bytes of heap.
+    # No methods: one would keep this module and the validators loaded, which costs 700 bytes of
+    # heap.
     cluster_name: str
     wifi: str
     wifi_password: str

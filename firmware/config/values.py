@@ -15,7 +15,7 @@ CHANNELS = const(13)  # The radio's channels are numbered from 1.
 FAST = "fast"
 FAR = "far"
 FARTHEST = "farthest"
-RATES = FAST, FAR, FARTHEST  # These are the radio's data rates. A slower rate has a longer range.
+RATES = FAST, FAR, FARTHEST  # The radio's data rates. A slower rate has a longer range.
 NAME_MAX_BYTES = 16
 
 

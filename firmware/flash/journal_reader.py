@@ -81,7 +81,7 @@ class Recovery:
         # Data of a snapshot that is still incomplete.
         self._partial_snapshot: bytearray | None = None
         self._partial_index = 0
-        # This many bytes of the partial snapshot have been read.
+        # How many bytes of the partial snapshot have been read.
         self._partial_size = 0
 
     def run(self) -> Recovered:

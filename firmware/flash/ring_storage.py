@@ -61,7 +61,7 @@ _ERASE = const(6)
 
 # At boot, this many sectors are erased in advance.
 _AHEAD_AT_BOOT = const(2)
-# This many erased sectors are kept ready, which is enough for one compaction.
+# Erased sectors to keep ready: enough for one compaction.
 _RESERVE = const(3)
 # Every boot reads the whole chain. To keep the chain short, compaction is due once it has grown by
 # this many sectors.
@@ -74,7 +74,7 @@ _RUN_MAX = const(512)
 _NUMBER_SKIP = const(1000)
 _ENOSPC = const(28)
 _EIO = const(5)
-# These zeros are written over a header to invalidate it. They end before the sector's marks.
+# Written over a header to invalidate it. The zeros end before the sector's marks.
 _INVALID_HEADER = bytes(_COMPLETE)
 _INVALIDATING_ZEROS = const(8)  # To invalidate a record, zero this many bytes after its mark.
 _BLANK = b"\xff" * 128
@@ -101,21 +101,21 @@ class RingStorage(WearCounters):
         self._flash = partition
         self._states = bytearray(count)  # each sector's state
         self._erases = array("I", [0] * count)  # each sector's lifetime erase count
-        # `_chain` lists the sectors of the current chain, oldest first.
+        # The sectors of the current chain, oldest first.
         self._chain = []
         # Used only during recovery. For each sector of the chain, this holds the sequence number of
         # the last record before that sector (the header field `before`).
         self._previous_sequences = []
         self._rewriting = False
-        # `_replaced` is the newest sector of the chain that is being replaced.
+        # The newest sector of the chain that is being replaced.
         self._replaced = -1
         self._length_at_rewrite = 1  # length of the chain after the last compaction
-        # `_newest` is the sector that is being written.
+        # The sector that is being written.
         self._newest = -1
         self._number = 0  # the serial number in the header of the sector `_newest`
-        # `_lent` is the sector that was last lent to the spool.
+        # The sector that was last lent to the spool.
         self._lent = -1
-        # `_highest_number` is the highest serial number that any sector has had.
+        # The highest serial number that any sector has had.
         self._highest_number = 0
         self._opened = 0  # sectors opened since boot
         self._write_at = SECTOR  # offset of the next record
@@ -126,11 +126,11 @@ class RingStorage(WearCounters):
         self._run_size = 0  # bytes of all records in `_run`
         self._scratch = bytearray(len(_BLANK))
         self._view = memoryview(self._scratch)
-        # `_chain[_part]` is the sector that is being read.
+        # The position in `_chain` of the sector that is being read.
         self._part = 0
         self._buffer = None  # contents of that sector
         self._read_at = 0  # read offset in `_buffer`
-        # `_end` is the offset where the records in `_buffer` end. Only blank bytes follow.
+        # The offset where the records in `_buffer` end. Only blank bytes follow.
         self._end = 0
 
     def erases_incurred(self) -> int:
@@ -454,8 +454,8 @@ class RingStorage(WearCounters):
         if self._chain:
             self._mark(self._newest, _CLOSED)
         elif not self._rewriting:
-            # This is the first sector of an empty journal. There is nothing to copy from an older
-            # chain, so the new chain is complete at once.
+            # The first sector of an empty journal. There is nothing to copy from an older chain, so
+            # the new chain is complete at once.
             self._program(sector, _COMPLETE, _MARK)
         self._set_state(sector, _TAKEN)
         self._chain.append(sector)

@@ -7,17 +7,16 @@ handles them, and `host_ui.client.text.admin_names` describes them.
 from raftnow.raft.message import const
 
 # The parts of a node's state that a POLL can request. The modules named here define the replies.
-STORE = const(0)  # STORE reads a range of keys (firmware.store.pages).
+STORE = const(0)  # Reads a range of keys (firmware.store.pages).
 MEMBERS = const(1)
 NEIGHBOURS = const(3)  # firmware.node.neighbours
 WEAR = const(4)  # firmware.node.counts
 APP_STATUS = const(5)  # firmware.apps.trial_and_rollback
 GATEWAY_STATUS = const(6)  # firmware.wifi.gateway_appointer
-# CORRUPTION reads one byte, which is 1 if the store has diverged and 0 otherwise
-# (firmware.node.corruption).
+# Reads one byte, which is 1 if the store has diverged and 0 otherwise (firmware.node.corruption).
 CORRUPTION = const(7)
 TIME = const(8)  # firmware.services.time_of_day
-# LOGS reads a piece of the output or of the crash log (firmware.board.console).
+# Reads a piece of the output or of the crash log (firmware.board.console).
 LOGS = const(9)
 SETTINGS_STATUS = const(10)  # firmware.apps.settings
 SETTINGS_VALUES = const(11)  # firmware.apps.settings_files

@@ -35,7 +35,7 @@ class Airtime:
         # The node earns this much airtime in each millisecond.
         self._us_per_ms = 10 * percent
         self._capacity_us = self._us_per_ms * _DEPTH_MS  # the bucket's capacity
-        # This much airtime is left. The value is negative while the node has overspent.
+        # How much airtime is left. The value is negative while the node has overspent.
         self._credit_us = self._capacity_us
         self._refilled_ms = 0
         self.copies = 0

@@ -37,9 +37,9 @@ class ClusterClock:
     def __init__(self) -> None:
         self.base_term = 0
         self._offset_ms = 0  # cluster time minus local time
-        # This many heartbeats have arrived since the offset was last set.
+        # How many heartbeats have arrived since the offset was last set.
         self._beats = 0
-        # This is the smallest delay that we have estimated for any of those heartbeats.
+        # The smallest delay that we have estimated for any of those heartbeats.
         self._least_delay_ms = 0
 
     def at(self, now_ms: int) -> int:

@@ -54,7 +54,7 @@ class CorruptionCheck:
     index = 0
     digest = 0
     _applied_index = 0  # the applied index at the last tick
-    # `_repair_ms` is the earliest time to begin a repair, or 0 if none was requested.
+    # The earliest time to begin a repair, or 0 if none was requested.
     _repair_ms = 0
 
     def __init__(

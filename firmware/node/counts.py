@@ -25,9 +25,9 @@ WEAR = (
     "sectors",  # sectors in the journal
     "ready",  # sectors erased in advance
     "dirty",  # sectors awaiting a background erase
-    "bad",  # This many sectors cannot be erased or read.
+    "bad",  # Sectors that cannot be erased or read.
     "erases",
-    # This counts all erases since the flash was new, as far as the node knows.
+    # Counts all erases since the flash was new, as far as the node knows.
     "lifetime erases",
     "forced",  # An erase is forced if a write has to wait for it.
     "records",

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from raftnow.raft.interfaces import Entry
 
 _ROUNDS_PER_STEP = const(8)
-# `adjust_voters` takes milliseconds, so it runs only once in this many heartbeats.
+# Heartbeats between two runs of `adjust_voters`, which takes milliseconds.
 _ADJUST_BEATS = const(4)
 # A chip may wake late, so its sleep is set to end this long before the core's deadline.
 _AWAKE_MS = const(3)
@@ -57,12 +57,12 @@ class Driver:
         self._corruption = corruption
         self._storage = persistence.journal.storage
         self._clock_ms = replica.now_ms
-        # `_due_ms` is when the core's next timer expires. The services have their own deadline,
+        # When the core's next timer expires. The services have their own deadline,
         # `replica.due_ms`.
         self._due_ms = 0
-        # `_retry_ms` is when to tick the pending proposals and reads, or 0 if there are none.
+        # When to tick the pending proposals and reads, or 0 if there are none.
         self._retry_ms = 0
-        # `_job_ms` is the earliest time for the next step of a deferred job.
+        # The earliest time for the next step of a deferred job.
         self._job_ms = 0
 
     def start(self) -> None:

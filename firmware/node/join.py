@@ -92,15 +92,15 @@ class Joining:
         self.is_participating = state == frame_types.JOINED
         self.chip = chip
         self.waiting_ids = {raft.id}
-        # This maps the ids of the other initial voters to their states, NEW or READY.
+        # Maps the ids of the other initial voters to their states, NEW or READY.
         self._initial_states = {}
         self._bootstrap_until_ms = 0
         self._tries = 0
-        # This counts the recent HELLOs of other nodes that are waiting to be admitted.
+        # Counts the recent HELLOs of other nodes that are waiting to be admitted.
         self._rivals = 0
-        # `_hello_at_ms` is when this node repeats its HELLO, unless it has joined by then.
+        # When this node repeats its HELLO, unless it has joined by then.
         self._hello_at_ms = 0
-        # `_retry_ms` is an earlier time for that HELLO. It applies if a leader is in range.
+        # An earlier time for that HELLO. It applies if a leader is in range.
         self._retry_ms = 0
         self._ask_at_ms = 0
         # A leader records here the nodes that it has admitted. Each id maps to the tuple (assigned

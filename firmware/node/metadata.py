@@ -7,22 +7,22 @@ indexes into that tuple. In every field, 0 means none.
 from raftnow.raft.message import const
 
 CHANNEL = const(0)  # the radio channel (firmware.services.channels)
-# APP identifies the app that all nodes run (firmware.apps.trial_and_rollback).
+# The app that all nodes run (firmware.apps.trial_and_rollback).
 APP = const(1)
-# PREVIOUS_APP identifies the previous app. Its value may carry the flag ON_TRIAL.
+# The previous app. May carry the flag ON_TRIAL.
 PREVIOUS_APP = const(2)
-# GATEWAY names the active MQTT gateway. The low byte is the node's id, and the higher bits are the
-# number of the appointment.
+# The active MQTT gateway. The low byte is the node's id, and the higher bits are the number of the
+# appointment.
 GATEWAY = const(3)
-# SETTINGS identifies the pushed settings of all nodes (firmware.apps.settings).
+# The pushed settings of all nodes (firmware.apps.settings).
 SETTINGS = const(4)
-# PREVIOUS_SETTINGS identifies the previous settings. Its value may carry the flag ON_TRIAL.
+# The previous settings. May carry the flag ON_TRIAL.
 PREVIOUS_SETTINGS = const(5)
-# TURN names the node that may restart to change its settings. The low byte is the node's id, and
-# the higher bits are a serial number.
+# The node that may restart to change its settings. The low byte is the node's id, and the higher
+# bits are a serial number.
 TURN = const(6)
 
-# This flag is set while a push is on trial. Nodes can roll the push back only during that time.
+# Set while a push is on trial. Nodes can roll the push back only during that time.
 ON_TRIAL = const(1 << 29)
 
 # GATEWAY and TURN have a node id in their low byte. TURN's higher bits hold a serial number.

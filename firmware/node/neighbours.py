@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 LISTEN_MS = const(30_000)
 LINK = "<BbHH"
 _LINK_SIZE = const(6)
-# This many senders fit in one Status frame.
+# As many as fit in one Status frame.
 _SENDERS_MAX = const(24)
 _COUNTER_MAX = const(0xFFFF)  # the largest value of a 16-bit counter
 _RSSI_FRAMES = const(8)  # The RSSI is averaged over about this many frames.
@@ -28,7 +28,7 @@ _RSSI_FRAMES = const(8)  # The RSSI is averaged over about this many frames.
 # Indexes into a sender's statistics. They are kept in a list, which is smaller than an object.
 _EPOCH = const(0)
 _COUNT = const(1)  # the `count` of the sender's last frame
-_RSSI_SUM = const(2)  # This field holds the average RSSI multiplied by _RSSI_FRAMES.
+_RSSI_SUM = const(2)  # The average RSSI multiplied by _RSSI_FRAMES.
 _RECEIVED = const(3)
 _MISSED = const(4)
 

@@ -45,10 +45,10 @@ class Pacing:
         # `_demanded_ms` is the gap between requests that we demand of the followers. It is 0 unless
         # we are overloaded.
         self._demanded_ms = 0
-        # This many requests have waited too long in the current period.
+        # How many requests have waited too long in the current period.
         self._late_requests = 0
         # A follower's state.
-        self._gap_ms = 0  # This is the gap that the leader has last demanded.
+        self._gap_ms = 0  # The gap that the leader has last demanded.
         self._until_ms = 0  # when that demand expires
         replica.on_admin(ADMIN_PACE, self._on_pace)
 

@@ -47,14 +47,14 @@ if TYPE_CHECKING:
 
 _ECHO = "<BHBBI"
 _ECHO_SIZE = const(9)
-# This many echoes fit in a HELLO that carries the longest possible name.
+# As many as fit in a HELLO that carries the longest possible name.
 _ECHOES_MAX = const(20)
 # There is room for all nodes and for some clients.
 _CAPACITY = NODES_MAX + 8
 # A client's frame may arrive this late, because the network between it and a node may be slow.
 _CLIENT_AGE_MAX_MS = const(2000)
-# `VERIFIED_MS` is how long a peer's verification lasts. It must expire because clocks drift apart:
-# an error of 100 ppm amounts to 60 ms in these 10 minutes.
+# How long a peer's verification lasts. It must expire because clocks drift apart: an error of 100
+# ppm amounts to 60 ms in these 10 minutes.
 VERIFIED_MS = const(600_000)
 _JITTER_MS = const(30)
 _PAUSE_MS = const(50)  # minimum interval between HELLOs
@@ -157,16 +157,16 @@ class Peers:
         self._age_max_ms = age_max_ms
         self._random_below = random_below
         self._epoch = codec.epoch
-        # This maps each verified peer's identity to its record. `_verify` limits it to _CAPACITY
+        # Maps each verified peer's identity to its record. `_verify` limits it to _CAPACITY
         # entries.
         self._verified = {}
         # To be verified, an unknown peer must echo a `seq` of ours above `_forgotten_seq`. An older
         # echo may be a replay from a peer that we have forgotten.
         self._forgotten_seq = -1
-        # These are the echoes for our next HELLO, keyed by (id, epoch). `_add_echo` keeps at most
-        # _ECHOES_MAX of them.
+        # The echoes for our next HELLO, keyed by (id, epoch). `_add_echo` keeps at most _ECHOES_MAX
+        # of them.
         self._echoes = {}
-        # This many echoes were offered for the next HELLO, including those that were dropped.
+        # How many echoes were offered for the next HELLO, including those that were dropped.
         self._offered = 0
         self.due_ms = None
         # If this is True, the next HELLO is sent even if it has no echo.
@@ -175,9 +175,9 @@ class Peers:
         self._is_exempt = False
         self._sent_seq = 0  # the `seq` of our last HELLO
         self._next_ms = 0  # earliest time of our next HELLO
-        # `_ask_ms` is the earliest time to send a HELLO that holds nothing but challenges.
+        # The earliest time to send a HELLO that holds nothing but challenges.
         self._ask_ms = 0
-        # `_refilled_ms` is the time from which the rate limit allows a full burst again.
+        # The time from which the rate limit allows a full burst again.
         self._refilled_ms = 0
 
     def drop_reason(self, message: "Message", now_ms: int, asks: bool = True) -> str | None:

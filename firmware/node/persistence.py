@@ -43,7 +43,7 @@ class Persistence:
         self._raft = raft
         self._identity = identity
         self._erase_at_ms = 0
-        # `_applied_due_ms` is when to save the applied index, or None if it is already durable.
+        # When to save the applied index, or None if it is already durable.
         self._applied_due_ms = None
 
     def save(self) -> None:

@@ -205,7 +205,7 @@ class Repeater:
 
     def review(self, now_ms: int) -> None:
         """Forget the requests that have expired. A leader relays nothing."""
-        if self.relays:  # This test saves the allocation of an empty list below.
+        if self.relays:  # Saves the allocation of an empty list below.
             if self._raft.role == codes.LEADER:
                 self.relays.pop(self._raft.id, None)
             for node_id in list(self.relays):
@@ -238,9 +238,9 @@ class StuckElection:
         self._raft = raft
         self._joining = joining
         self._repeater = repeater
-        # `_stuck_ms` is when the election begins to count as stuck, or 0 while there is a leader.
+        # When the election begins to count as stuck, or 0 while there is a leader.
         self._stuck_ms = 0
-        # `_turn_ms` is the time at which the node decides again whether to relay.
+        # When the node decides again whether to relay.
         self._turn_ms = 0
         # A node that wins with relayed votes gets no acks from its far voters at first. It must not
         # step down for that reason before `_grace_until_ms` (see `review`).
@@ -269,7 +269,7 @@ class StuckElection:
                 # If this node wins, its far voters need time to find relay nodes (see `review`).
                 self._grace_until_ms = now_ms + NEED_BEATS * raft.settings.heartbeat_ms
         elif self.is_stuck(now_ms) and now_ms >= self._turn_ms:
-            # This is a RequestVote. The decision, whether yes or no, stands until `_turn_ms`.
+            # A RequestVote. The decision, whether yes or no, stands until `_turn_ms`.
             self._turn_ms = now_ms + HOLD_BEATS * raft.settings.heartbeat_ms
             if self._should_relay(message):
                 self._repeater.relays[raft.id] = self._turn_ms  # Relay until then.
@@ -331,7 +331,7 @@ class Census:
         self.until_ms = 0
         self.ack_flags = 0
         self._raft = raft
-        # This mask has a bit for each voter that was heard directly in this round.
+        # A bit for each voter that was heard directly in this round.
         self._in_range = 0
         self._round_end_ms = 0
 

@@ -40,8 +40,8 @@ LEADER_CHANGE = const(4)  # The term or the known leader has changed.
 UNKNOWN_PEER = const(8)  # `raft.unknown_peer` has been set
 
 IDLE_MS = const(60_000)  # A service without work returns `now_ms + IDLE_MS`.
-# `yield_leadership` waits before it retries, because a failed transfer can cost an election. The
-# first wait is this long.
+# The first wait before `yield_leadership` retries. It waits because a failed transfer can cost an
+# election.
 _YIELD_PAUSE_MS = const(6000)
 _YIELD_DOUBLINGS_MAX = const(9)  # The wait doubles with each attempt, up to 51 minutes.
 # The doubling starts afresh if a wait ends and no attempt follows within this time.
@@ -80,12 +80,12 @@ class Replica:
     is_diverged = False
     in_sync_until_ms = 0
     logs_polled_ms = 0
-    # `_committed_ms` tells how stale the store may be. Whatever was in the leader's log at that
-    # time is now committed on this node.
+    # How stale the store may be. Whatever was in the leader's log at this time is now committed on
+    # this node.
     _committed_ms = _NEVER_MS
-    # `_awaited_ms` becomes the new `_committed_ms` once we have committed `_awaited_index`.
+    # Becomes the new `_committed_ms` once we have committed `_awaited_index`.
     _awaited_ms = _NEVER_MS
-    # `_awaited_index` was the leader's last log index at `_awaited_ms`.
+    # The leader's last log index at `_awaited_ms`.
     _awaited_index = 0
     admits_read: "Callable[[int], bool] | None" = None
 
@@ -120,15 +120,15 @@ class Replica:
         self.status_encoders: dict[int, Callable[[], bytes]] = {}
         self.operations: dict[int, Callable[[int, int], object]] = {}
         self.jobs: list[Iterator[object]] = []
-        # `is_dirty` is True if the next step must run the core's timers.
+        # True if the next step must run the core's timers.
         self.is_dirty = True
-        # `due_ms` is the earliest deadline of any service.
+        # The earliest deadline of any service.
         self.due_ms = 0
         self._core = raft
         self._services: list[Service] = []
         # Each of these events wakes at least one service.
         self._awaited_events = 0
-        # This maps each reason for giving up leadership to (earliest retry time, attempt count).
+        # Maps each reason for giving up leadership to (earliest retry time, attempt count).
         self._yields: dict[str, tuple[int, int]] = {}
 
         # The core's state at the last call of `notice_events`, which detects changes by comparison.
@@ -374,7 +374,7 @@ class Replica:
 
     def drop_cancelled(self) -> None:
         """Forget the cancelled proposals at once, instead of in the next step."""
-        self._for_update()  # This call only wakes the driver.
+        self._for_update()  # Only wakes the driver.
         self.proposals.poll_ms = 0  # Force `tick` to scan the proposals right away.
         self.proposals.tick()  # A cancelled proposal counts as timed out, so a tick drops it.
 

@@ -46,7 +46,7 @@ NO_FRAME = const(0)
 IGNORED = const(1)
 HANDLED = const(2)
 
-_FRAMES_PER_STEP = const(32)  # This bounds how long incoming frames can delay a journal write.
+_FRAMES_PER_STEP = const(32)  # Bounds how long incoming frames can delay a journal write.
 _TRANSFER_MS = const(60_000)  # At the end of an epoch, a leader waits this long for a successor.
 # A node's lag is the time since its receive queue was last empty, in half heartbeat periods. When
 # the lag reaches a frame type's limit, the node drops such frames unread, and their senders retry
@@ -129,9 +129,9 @@ class Transport:
         # length.
         self._frame = self._out
         self._leader_rssi = 0
-        # `_is_behind` is True while our commit index is below the leader's.
+        # True while our commit index is below the leader's.
         self._is_behind = False
-        # `_caught_up_ms` is when the receive queue was last empty.
+        # When the receive queue was last empty.
         self._caught_up_ms = 0
         self._stall_ms = raft.settings.heartbeat_ms // 2  # A longer gap between polls is a stall.
 

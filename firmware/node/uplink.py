@@ -107,24 +107,24 @@ class Uplink:
         # Choosing a relay node.
         # `_choose_ms` is the earliest time at which the current search may pick a relay node.
         self._choose_ms = 0
-        # This becomes True when the leader is heard directly during the current search.
+        # True once the leader has been heard directly during the current search.
         self._is_leader_near = False
-        # `_tries` counts the relay nodes that we have tried in a row without success.
+        # Counts the relay nodes that we have tried in a row without success.
         self._tries = 0
-        # These ids have been tried in the current pass over the candidates.
+        # The ids that have been tried in the current pass over the candidates.
         self._tried: tuple[int, ...] = ()
         self._retry_ms = 0  # earliest time of the next choice
 
         # Keeping the relay node.
         self._ask_ms = 0  # when to repeat the request
-        # `_need_until_ms` is when we stop asking, unless the relay node helps again.
+        # When we stop asking, unless the relay node helps again.
         self._need_until_ms = 0
-        # This score measures how much we have recently depended on copies (see _COPY_SCORE).
+        # How much we have recently depended on copies (see _COPY_SCORE).
         self._copy_score = 0
 
         # Whether the leader hears us.
         self._report_ms = 0  # the arrival time of the last report that we examined
-        # This many reports in a row have said that the leader does not receive our acks.
+        # How many reports in a row have said that the leader does not receive our acks.
         self._unheard = 0
         # While we have no identity, we wait for a leader to admit us. `_term` is that leader's
         # term.
@@ -136,9 +136,9 @@ class Uplink:
         # us. `_hellos` counts the HELLOs that were received directly during about the last eight
         # reviews.
         self._hellos = 0
-        # `_last_direct_ms` is when the last AppendEntries came directly from the leader.
+        # When the last AppendEntries came directly from the leader.
         self._last_direct_ms = 0
-        # `_calm_ms` is the last time that the leader did not seem busy with handshakes.
+        # The last time that the leader did not seem busy with handshakes.
         self._calm_ms = 0
 
     def wants(self, frame: "Buffer", is_copy: bool, now_ms: int) -> bool:
@@ -291,7 +291,7 @@ class Uplink:
         """Read the leader's report: do our acks arrive directly, through a relay, or not at all?"""
         raft = self._raft
         self._report_ms = raft.timer_report.at_ms
-        unheard = 0  # This becomes the number of reports in a row that call this node silent.
+        unheard = 0  # How many reports in a row call this node silent.
         for peer, kind, _ in member_timers.records(raft.timer_report):
             if kind == member_timers.RELAYED:
                 self._census.extend(NEED_BEATS, now_ms)

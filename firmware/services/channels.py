@@ -95,10 +95,9 @@ class Channels:
         self._save_channel = keep
         self._peers = Peers(codec, _LATE_MS, raft.random_below)
         self._recall: Callable[[], object] | None = None  # see `lend_radio`
-        self.home = radio.channel  # This is the cluster's channel, as far as this node knows.
-        self._home_index = 0  # `home` was the cluster's channel at this commit index.
-        # `_next_home` is the channel to which the node switches at `_move_ms`. 0 means that no
-        # switch is planned.
+        self.home = radio.channel  # The cluster's channel, as far as this node knows.
+        self._home_index = 0  # The commit index at which `home` was the cluster's channel.
+        # The channel to which the node switches at `_move_ms`, or 0 if no switch is planned.
         self._next_home = 0
         self._move_ms = 0
         self._moved_ms = now_ms - _MOVE_GAP_MS
@@ -113,9 +112,8 @@ class Channels:
         # A scan begins _LOST_MS after a leader was last known. Backdate that time as needed for the
         # first scan to begin `first_ms` from now.
         self._leader_seen_ms = now_ms + first_ms - _LOST_MS
-        self._has_leader = False  # This is True if a leader was known at the last tick.
-        # This counts the remaining visits, including the current visit. It is 0 on the home
-        # channel.
+        self._has_leader = False  # True if a leader was known at the last tick.
+        # The remaining visits, including the current one, or 0 on the home channel.
         self._visits_left = 0
         # The first channel to visit depends on the id, so that nodes spread out. It also depends on
         # the epoch, so that a node that keeps restarting still visits all channels.

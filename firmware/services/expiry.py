@@ -81,7 +81,7 @@ class Expiry:
         # Only the leader uses the following state.
         self._term = 0
         self._is_proposing = False
-        self._unvisited = 0  # This many timers are yet to be examined in this term.
+        self._unvisited = 0  # How many timers are yet to be examined in this term.
 
     def expiring(self, command: bytes, ttl: float) -> bytes:
         """Return `command` with a header that makes its keys expire after `ttl` seconds."""
@@ -165,8 +165,7 @@ class Expiry:
         deadline = self._deadlines[position]
         key, timer = replica.state_machine.timer(position)
 
-        # These times are in quarters of a second. A deadline of 0 means that the timer has not
-        # started.
+        # In quarters of a second. A deadline of 0 means that the timer has not started.
         start = deadline - self._duration(timer)
         # This node's clock may be fast by half of `drift_percent`. Scale the elapsed time down by
         # that much, so that it is never overestimated: by 100/101 if `drift_percent` is 2.

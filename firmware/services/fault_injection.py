@@ -71,13 +71,13 @@ class FaultyRadio:
         self.rate = radio.rate
         self.tune = radio.tune
         self._mute = (0, 0)  # (percent, until ms)
-        # This maps a sender's id to (percent to drop, end time in ms). The key NOBODY stands for
-        # all senders.
+        # Maps a sender's id to (percent to drop, end time in ms). The key NOBODY stands for all
+        # senders.
         self._deaf = {}
         # A pause or a restart waits here until the reply has been sent.
         self._deferred_action = None
-        self._answered = False  # This is True once the reply has been sent.
-        # These come last, so that a MemoryError above leaves the node as it was.
+        self._answered = False  # True once the reply has been sent.
+        # Last, so that a MemoryError above leaves the node as it was.
         transport.radio = self
         transport.relay.repeater.radio = self
 

@@ -66,11 +66,11 @@ class LockClaim:
     token = 0
     is_full = False
     is_missed = False
-    # `index` is the applied index when a read last confirmed `lease`, or 0 if no read has yet.
+    # The applied index when a read last confirmed `lease`, or 0 if no read has yet.
     index = 0
     renewed_ms = 0  # when that read began
     enter_by_ms = 0  # `patience_ms` after the first such read
-    # `try_ms` is when to try acquiring the lock, or None while the lock is taken.
+    # When to try acquiring the lock, or None while the lock is taken.
     try_ms: int | None = None
 
     def __init__(self, key: bytes, ttl_ms: int, wake: "Callable[[], object]") -> None:
@@ -112,8 +112,8 @@ class Leases:
         self._is_proposing = False
         # True from the start of a renewal until it fails, or `_count_renewal` accepts it.
         self._is_renewing = False
-        # This is the result code of the last renewal. It is reset to 0 when that renewal is
-        # accepted, or when the next renewal begins.
+        # The result code of the last renewal. It is reset to 0 when that renewal is accepted, or
+        # when the next renewal begins.
         self._read_code = 0
         self._read_ms = 0  # when the last renewal began
         self._renewed_ms = 0  # when the last successful renewal began
@@ -122,8 +122,8 @@ class Leases:
         # `_leader_term` is the term in which this node leads, or 0 if it does not lead.
         # `_contact_ms` and `_expiry_index` are valid only for that term.
         self._leader_term = 0
-        # This maps each lease to the time of its last renewal. A new lease starts with the time at
-        # which the leader first saw it.
+        # Maps each lease to the time of its last renewal. A new lease starts with the time at which
+        # the leader first saw it.
         self._contact_ms: dict[bytes, int] = {}
         self._expiry_index = 0  # the log index of the last expiry that we appended
         self._expiries_left = 0  # The current tick may expire this many more leases.

@@ -34,7 +34,7 @@ class Restarts:
         self._replica = replica
         self._numbers = numbers
         self._restart = restart
-        # `_restart_ms` is when the node will restart, or 0 if no restart was requested.
+        # When the node will restart, or 0 if no restart was requested.
         self._restart_ms = 0
         replica.on_admin(admin.ADMIN_RESTART, self._on_request)
         replica.on_poll(admin.RESTARTS, self._report)

@@ -69,7 +69,7 @@ _SILENCE_MS = const(5000)
 # Each follower also waits a random time, up to this long, so that they do not all send at once.
 _STAGGER_MS = const(500)
 _DAY_S = const(86_400)
-_FOUR_YEARS_DAYS = const(1461)  # This holds until 2100, which is not a leap year.
+_FOUR_YEARS_DAYS = const(1461)  # Holds until 2100, which is not a leap year.
 
 
 class TimeOfDay:

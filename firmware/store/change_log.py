@@ -6,7 +6,7 @@ from raftnow.raft.message import const
 
 _KEYS_MAX = const(40)
 _BYTES_MAX = const(480)
-_SEPARATOR = b"\xff"  # This byte occurs in no key.
+_SEPARATOR = b"\xff"  # Occurs in no key.
 
 
 class ChangeLog:

@@ -233,7 +233,7 @@ def record_sizes(parts: "Iterable[Bytes]", size_max: int) -> bytearray | None:
     """
     sizes = bytearray()
     append = sizes.append
-    # `rest` holds the bytes that follow the last complete record.
+    # The bytes that follow the last complete record.
     rest = b""
     for part in parts:
         size_max -= len(part)

@@ -83,7 +83,7 @@ WITH_TTL = const(6)
 
 OWNER_ID_AT = const(2)  # the offset of the owner's id in a lease, after its incarnation (u16)
 
-# This is enough for 281 keys of ten letters whose values are integers.
+# Enough for 281 keys of ten letters whose values are integers.
 BYTES_MAX = const(4500)
 # A store holds at most capacity // BYTES_PER_KEY keys. That limits the size of the index.
 BYTES_PER_KEY = const(9)

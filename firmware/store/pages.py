@@ -24,10 +24,10 @@ if TYPE_CHECKING:
 PAGES_MAX = const(4)
 PAGE_HEAD = "<IB"  # revision, flags
 PAGE_HEAD_SIZE = const(5)
-# This flag tells the client to discard its copy of the store before it applies the page.
+# Tells the client to discard its copy of the store before it applies the page.
 RESTART = const(1)
-# This flag marks the page that completes the client's copy. The copy then holds the requested keys
-# as they were at the reply's applied index.
+# Marks the page that completes the client's copy. The copy then holds the requested keys as they
+# were at the reply's applied index.
 COMPLETE = const(2)
 # The key range (first, end) that covers all keys, including the reserved ones.
 ALL_KEYS = (b"", b"\xff")
@@ -74,7 +74,7 @@ def reply(store: "KeyValueStore", query: bytes) -> list[bytes]:
         # First update the keys that the client has already copied.
         while changes:
             changed_at, key = changes[0]
-            # This range contains only `key` itself.
+            # A range that contains only `key` itself.
             record, _ = store.records(key, key + b"\0", STATUS_DATA_MAX)
             if not record:  # the key was deleted
                 record = pack("B", len(key)) + key + ABSENT

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from raftnow.firmware.node.replica import Replica
 
 TRY_MS = const(1000)  # After this long, a request is sent again or given up.
-DNS_TRIES = const(7)  # This gives the same total timeout as an ESP32's own resolver.
+DNS_TRIES = const(7)  # Gives the same total timeout as an ESP32's own resolver.
 _MDNS_TRIES = const(5)
 _DNS_PORT = const(53)
 _MDNS_PORT = const(5353)
@@ -30,7 +30,7 @@ _POINTER = const(0xC0)  # A length byte of at least this value begins a pointer 
 _QUESTIONS_AT = const(5)
 _ANSWERS_AT = const(7)
 
-# These sizes and offsets count from the end of a record's name.
+# Sizes and offsets, counted from the end of a record's name.
 _QUESTION_BYTES = const(4)
 _LENGTH_AT = const(9)  # the low byte of the length of an answer's data
 _DATA_AT = const(10)

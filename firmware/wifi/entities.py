@@ -92,7 +92,7 @@ _MESSAGES_PER_POLL = const(4)
 _LEVEL_MAX = 3 * KEY_MAX_BYTES
 # At most this many retained topics are queued for correction. A resync finds any others.
 _STALE_MAX = const(64)
-_RESHAPED_MAX = const(32)  # `_reshaped` holds at most this many keys. One more key causes a resync.
+_RESHAPED_MAX = const(32)  # The most keys in `_reshaped`. One more causes a resync.
 # Each call of `_publish_next` is a turn, and `_TURNS` turns form a round. Changed values have
 # priority, except in the first two turns of a round.
 _TURNS = const(16)
@@ -107,7 +107,7 @@ _BIRTH = "homeassistant/status"
 _STORE = "store"
 _EPHEMERAL = "ephemeral"
 _TEXT_MAX = len(HEX) + 2 * VALUE_MAX_BYTES  # As text, a value takes at most this many bytes.
-# This maps the type of a value to its default Home Assistant component.
+# Maps the type of a value to its default Home Assistant component.
 _DEFAULT_COMPONENTS = {bool: "switch", int: "number", float: "number", str: "text", bytes: "text"}
 
 
@@ -146,11 +146,11 @@ class BrokerConnection:
         self._reshaped = {}
         # During a pass over the whole store, this is the last key that the pass has visited.
         self._cursor = None
-        # This is True if the current pass publishes entities as well as values.
+        # True if the current pass publishes entities as well as values.
         self._is_resync = False
         # True means that changes were missed, so another pass must follow.
         self._needs_pass = False
-        self._counts = {}  # This maps the key of each event entity to the count in its last event.
+        self._counts = {}  # Maps the key of each event entity to the count in its last event.
         for key, entry in self._entities.items():
             if entry.get("component") == "event":
                 self._counts[key] = replica.state_machine.get(key)
@@ -160,7 +160,7 @@ class BrokerConnection:
         self._stale = []
         self._needs_resync = True
         self._resync_ms = 0  # No resync starts before this time.
-        # This maps each node's id to the health payload that was last published for it. The entry 0
+        # Maps each node's id to the health payload that was last published for it. The entry 0
         # holds the last payload of the topic "leader".
         self._health = {}
         self._poll_ms = 0
@@ -649,7 +649,7 @@ class BrokerConnection:
         """
         try:
             key = key_of(levels[-1])
-            encode_key(key)  # This call only validates the key.
+            encode_key(key)  # Only validates the key.
         except ValueError:
             return None
         # A gateway escapes keys with `level`. A topic that is escaped differently is not from a

@@ -103,9 +103,9 @@ class Gateway(Appointer):
         self._random_bytes = random_bytes
         self.writer = GatewayWriter(replica)
         self._review_ms = 0
-        # These attributes are used while this node is the appointed gateway.
+        # Used while this node is the appointed gateway.
         self._task = None  # the generator `run`
-        self._sntp = None  # This generator sets the time of day.
+        self._sntp = None  # The generator that sets the time of day.
         self.retry_at_ms = 0  # when to retry after a failure
         self._since_ms = 0  # when the gateway became active
         self.own_report = None  # the gateway's report to the leader

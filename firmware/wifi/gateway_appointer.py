@@ -101,13 +101,13 @@ class Appointer:
         self._appointed_ms = 0
         self._contact_ms = 0  # when the appointee was last reachable
         self._reported_ms = 0  # when the appointee last reported
-        # `_active_ms` is when the appointee was last active. Until it becomes active, this is when
-        # it was appointed.
+        # When the appointee was last active. Until it becomes active, this is when it was
+        # appointed.
         self._active_ms = 0
         # The appointee's last report. If there is no appointee, the report gives the reason.
         self._report = CONNECTING
-        # `_failed_node` is the gateway that was dismissed last. It is NOBODY if that gateway was
-        # just unreachable, or had no Wi-Fi.
+        # The gateway that was dismissed last. NOBODY if that gateway was just unreachable, or had
+        # no Wi-Fi.
         self._failed_node = codes.NOBODY
         self._unjoined_ms = 0  # when this node was last seen without Wi-Fi
         replica.on_poll(admin.GATEWAY_STATUS, self.status)

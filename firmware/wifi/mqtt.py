@@ -96,16 +96,16 @@ class MqttClient:
     ) -> None:
         self._stream = stream
         self._in = b""
-        # These packets wait to be sent. Joining them would need a large contiguous allocation.
+        # The packets that wait to be sent. Joining them would need a large contiguous allocation.
         self._out = []
         self._out_size = 0  # their total size in bytes
-        self._is_connected = False  # This is True once the broker has accepted the connection.
-        self._unanswered = 1  # This counts the unanswered pings. The CONNECT counts as a ping.
+        self._is_connected = False  # True once the broker has accepted the connection.
+        self._unanswered = 1  # Counts the unanswered pings. The CONNECT counts as a ping.
         self._waits_since_ms = now_ms  # when `_unanswered` was last 0
         self._pinged_ms = now_ms
         self._received_ms = now_ms
         self._batch_size = 0  # bytes queued after the last ping
-        self._is_growing = False  # This is True if something was published since the last poll.
+        self._is_growing = False  # True if something was published since the last poll.
         self.has_session = False
 
         # Build and queue the CONNECT packet (MQTT 5, 3.1).

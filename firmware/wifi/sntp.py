@@ -17,14 +17,14 @@ if TYPE_CHECKING:
     from raftnow.firmware.node.replica import Replica
 
 _NTP_PORT = const(123)
-# `_RETRY_MS` is the first delay before a retry. The delay doubles after each failure. RFC 4330 §10
-# forbids less than 15 s.
+# The first delay before a retry. The delay doubles after each failure. RFC 4330 §10 forbids less
+# than 15 s.
 _RETRY_MS = const(16_000)
 _EVERY_MS = const(3_600_000)
 _NTP_FIRST_S = const(3_944_678_400)  # FIRST_S, counted from 1900
 
-# These constants describe a response (RFC 4330 §4). Its first byte has the leap indicator and the
-# mode, and its second byte is the stratum.
+# The layout of a response (RFC 4330 §4). Its first byte has the leap indicator and the mode, and
+# its second byte is the stratum.
 _LEAP_SHIFT = const(6)
 _LEAP_ALARM = const(3)
 _MODE_MASK = const(7)

@@ -54,8 +54,8 @@ _SLOT_MS = const(400)
 # A probe lasts this long. It must end within 120 ms, or the Wi-Fi driver moves on to the next
 # channel.
 _PROBE_MS = const(80)
-# `_FIRST_PASSIVE` is the first of the channels that the driver scans passively: it only listens for
-# the router's beacon.
+# The first of the channels that the driver scans passively: it only listens for the router's
+# beacon.
 _FIRST_PASSIVE = const(12)
 _BEACON_MS = const(105)  # A router sends a beacon every 102.4 ms.
 _PROBE_POLL_MS = const(20)
@@ -133,19 +133,19 @@ class Station:
         # makes the nodes start on different channels.
         self._other_channel = 5 * replica.raft.id % CHANNELS + 1
         self._misses = 0  # probes in a row without an answer
-        # This is when the leader last said that another node has found the router.
+        # When the leader last said that another node has found the router.
         self._found_ms = -FRESH_MS
         # The extra pause between probes. It grows while other nodes reach the router and this node
         # does not.
         self._pause_ms = 0
-        # `_alone_ms` is when this node began to look for its cluster.
+        # When this node began to look for its cluster.
         self._alone_ms = replica.now_ms()
         self._transfer_ms = 0  # when to transfer leadership, if no other node is searching
         # When the current sweep ends. Otherwise, when the wait for the next one began.
         self._swept_ms = 0
         self._patience_ms = _PATIENCE_MS  # the length of that wait
         self._reported = IDLE  # this node's last report
-        # `_leader` is the leader's id as of the last tick. It is not updated during a probe.
+        # The leader's id as of the last tick. It is not updated during a probe.
         self._leader = codes.NOBODY
         self._report_ms = 0
         replica.on_admin(admin.ADMIN_WIFI_FOUND, self._on_found)
@@ -404,7 +404,7 @@ class Station:
     def _report(self, now_ms: int) -> None:
         """Send the state to the leader if it has changed, or if a repetition is due."""
         raft = self.replica.raft
-        report = self.state + STATES * self.failure  # This packs both into one integer.
+        report = self.state + STATES * self.failure  # Packs both into one integer.
         is_due = raft.leader != self._leader or now_ms >= self._report_ms
         if report != self._reported or (is_due and self.state != IDLE):
             pause_ms = _REPORT_MS + raft.random_below(_REPORT_MS)

@@ -20,8 +20,8 @@ if TYPE_CHECKING:
 
     from raftnow.firmware.node.replica import Replica
 
-# These are the states of firmware.wifi.station. A report packs the station's state and its failure
-# code into one integer, as `state + STATES * failure`.
+# The states of firmware.wifi.station. A report packs the station's state and its failure code into
+# one integer, as `state + STATES * failure`.
 IDLE = const(0)
 SEARCHING = const(1)
 PROBING = const(2)
@@ -55,7 +55,7 @@ class WifiReports:
     def __init__(self, replica: "Replica", gateway_nodes: "Sequence[int]") -> None:
         self._replica = replica
         self._gateway_nodes = gateway_nodes
-        # This maps each node's id to its report and the time at which the report expires.
+        # Maps each node's id to its report and the time at which the report expires.
         self._reports: dict[int, tuple[int, int]] = {}
         replica.on_admin(admin.ADMIN_WIFI_REPORT, self._on_report)
 

@@ -4,7 +4,7 @@ import os
 import pathlib
 from functools import partial
 
-# `TEXT_MAX` is the default size limit of `read_text`, in bytes. No hand-edited file is as large.
+# The default size limit of `read_text`, in bytes. No hand-edited file is as large.
 TEXT_MAX = 16_000_000
 
 

@@ -4,7 +4,7 @@
 //   listener.onProgress(bytes)       with the download progress
 //   listener.onDisconnect(reason)    when the nodes have stopped; it restarts them if it can
 
-// This timeout is generous, because a lesson's scenario takes long on a slow phone.
+// Generous, because a lesson's scenario takes long on a slow phone.
 const STUCK_S = 20;
 
 /** Simulated nodes that run in a web worker. */

@@ -50,11 +50,11 @@ class Presenter:
         self._run_scenario = run_scenario
         self._simulated = SimulationControl(link)
         self._actions = NodeActions(live, link.client, self._simulated)
-        # `_commands` holds the commands whose results have not been reported yet.
+        # The commands whose results have not been reported yet.
         self._commands: list[Command] = []
-        # These notices are still to be shown to the user. Each is a pair of a kind and a text.
+        # The notices still to be shown to the user, each as (kind, text).
         self._notices: list[tuple[str, str]] = []
-        # This many lines of output have been sent already.
+        # How many lines of output have been sent already.
         self._sent_lines = 0
         self._clears = live.output.clears  # the value of `output.clears` in the last view state
         self._lesson: Lesson | None = None

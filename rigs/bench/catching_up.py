@@ -29,7 +29,7 @@ def _mass_return(seed: int) -> dict:
     world = cluster.world
     writer = cluster.followers()[0]
     returning = cluster.followers()[-10:]
-    cluster.write(writer)  # This opens the writer's session before the measurement.
+    cluster.write(writer)  # Opens the writer's session before the measurement.
     # Switch ten nodes off, and let them fall behind.
     for node_id in returning:
         world.crash(node_id)

@@ -55,7 +55,7 @@ BENCHMARKS: dict[str, Callable[..., list[dict]]] = {
 }
 FOLDER = pathlib.Path("build/bench")
 HOME_ASSISTANT = tables.README.parent / "docs" / "how-to" / "home-assistant.md"
-# These columns count failures. They must be 0, because the docs say that no benchmark has a
+# The columns that count failures. They must be 0, because the docs say that no benchmark has a
 # failure.
 _MUST_BE_ZERO = (
     "elections",

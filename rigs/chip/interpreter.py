@@ -37,7 +37,7 @@ STUB_HARDWARE = pathlib.Path(__file__).with_name("stub_hardware.py")
 _TASK = 0  # Without a FreeRTOS task, the current task's data is read from address 0.
 _STACK = 0x10010000
 _STACK_SIZE = 0x4000
-# This part of the stack is kept for MicroPython's own functions.
+# The part of the stack that is kept for MicroPython's own functions.
 _STACK_RESERVE = 0x400
 _PATH = 0x10010000
 _HEAP = 0x10011000

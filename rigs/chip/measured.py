@@ -35,7 +35,7 @@ _BLOCK_BYTES = 16
 _FLASH_DATA = 0x3C000000, 0x3C7FFFFF
 _LIMIT_S = 900  # CPU time
 
-# These constants must match on_chip.py, which explains them.
+# Must match on_chip.py, which explains them.
 _TRAP = 1 << 29
 _SHARED_AT = 0x20000000
 _WAITING = _SHARED_AT
@@ -100,7 +100,7 @@ class MeasuredChip(OfficialInterpreter):
         busy_us: The time that was not spent waiting.
     """
 
-    # These scripts are frozen into the image, and the last one is run.
+    # Frozen into the image. The last one is run.
     scripts: tuple[pathlib.Path, ...] = (_ON_CHIP,)
 
     def __init__(
@@ -135,8 +135,8 @@ class MeasuredChip(OfficialInterpreter):
         self._waits = 0
         self._return_waits = []
         self._is_leader = False
-        # This placeholder is needed because the interpreter may read the clock while it starts,
-        # before the real counter exists.
+        # A placeholder, because the interpreter may read the clock while it starts, before the real
+        # counter exists.
         self._counter = _Counter()
         # The chip requests an operation by its index in this tuple. The first four operations are
         # the marks that `probes` sends.
@@ -287,7 +287,7 @@ class MeasuredChip(OfficialInterpreter):
         The poll counts as a wait, and lets the peers catch up.
         """
         self._begin_wait()
-        self._now_us()  # This calls `on_time`, in which the peers run.
+        self._now_us()  # Calls `on_time`, in which the peers run.
 
     # Kinds of work
 

@@ -15,7 +15,7 @@ import asyncio  # asyncio must be imported before `select` is replaced by a fake
 import sys
 from time import sleep_ms as trap
 
-import probes  # This is tools/sim/timing/probes.py.
+import probes  # tools/sim/timing/probes.py
 import uctypes
 from micropython import const
 from stub_hardware import Fake, StubESPNow, put_files, put_modules

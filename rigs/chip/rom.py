@@ -5,7 +5,7 @@ import math
 import operator
 from functools import partial
 
-# This is the function that returns the processor's speed in MHz.
+# The function that returns the processor's speed in MHz.
 SPEED = 0x40000584
 
 # Functions of the C library, as machine code, because they are called very often.
@@ -92,7 +92,7 @@ ARITHMETIC = {
     0x400008C8: ("ff>I", lambda one, other: math.isnan(one) or math.isnan(other)),  # __unordsf2
 }
 
-# This maps the format character of a result to its C type.
+# Maps the format character of a result to its C type.
 TYPES = {
     "I": ctypes.c_uint32,
     "q": ctypes.c_int64,

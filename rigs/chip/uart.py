@@ -15,7 +15,7 @@ from rigs.chip.interpreter import OfficialInterpreter
 FIFO_BYTES = 128
 # A byte takes ten bits on the line, with its start bit and stop bit.
 _BYTE_US = 10 * 1_000_000 / BAUD
-# This is the layout of MicroPython's ringbuf_t: address, size, read index and write index.
+# The layout of MicroPython's ringbuf_t: address, size, read index and write index.
 _RING = struct.Struct("<IHHH")
 
 
@@ -25,7 +25,7 @@ class _Wire:
     def __init__(self) -> None:
         # Each item is a pair of an arrival time and the byte that arrives then.
         self._bytes: deque[tuple[float, int]] = deque()
-        # `idle_us` is the time at which the last queued byte arrives and the line becomes idle.
+        # When the last queued byte arrives and the line becomes idle.
         self.idle_us = 0.0
 
     def send(self, data: bytes, now_us: float) -> None:

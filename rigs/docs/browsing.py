@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 CHROMIUM = shutil.which(os.environ.get("CHROMIUM") or "chromium") or shutil.which("google-chrome")
 _DISABLED_FEATURES = ("quic", "background-networking", "component-update", "sync", "gpu")
-# `WAIT_MS` is a generous timeout, because a browser runs in real time and the host may be slow.
+# Generous, because a browser runs in real time and the host may be slow.
 WAIT_MS = 120_000
 # The width and height of each screenshot.
 SHOTS = {"browser.png": (1100, 720), "phone.png": (390, 720)}
@@ -34,7 +34,7 @@ def chromium(log: pathlib.Path | None = None) -> Iterator["Browser"]:
     """Start headless Chromium, which logs to `log`. Raises UserError if it is not installed."""
     if CHROMIUM is None:
         raise UserError("cannot find Chromium: install it, or set CHROMIUM to its path")
-    # This import is local, so that pytest can collect the tests without Playwright installed.
+    # Imported here, so that pytest can collect the tests without Playwright installed.
     from playwright.sync_api import sync_playwright
 
     with sync_playwright() as playwright:

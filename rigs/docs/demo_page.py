@@ -20,7 +20,7 @@ from raftnow.tools.build import ROOT
 PAGE = ROOT / "host_ui" / "web_ui"
 MODULES = ROOT / "build" / "npm" / "node_modules"
 PYODIDE = ("pyodide.mjs", "python_stdlib.zip", "package.json")
-# These files are served compressed, and python.js unpacks them.
+# Served compressed. python.js unpacks them.
 PACKED = ("pyodide.asm.mjs", "pyodide.asm.wasm")
 NOBLE = ("aes.js", "utils.js", "_polyval.js", "LICENSE")
 # compile.js loads these files on first use.

@@ -20,7 +20,7 @@ DOCUMENTS = [*(ROOT / name for name in _TOP_LEVEL), *sorted((ROOT / "docs").rglo
 WEBSITE_ONLY = {"docs/how-to/install.md#the-demo-in-a-browser": "try/index.html"}
 _MOVED = WEBSITE_ONLY | {"README.md": "index.md"}
 _COPIED = (".md", ".png", ".gif", ".svg")
-# This matches the target of a Markdown link, unless it is a URL or an anchor on the same page.
+# Matches the target of a Markdown link, unless it is a URL or an anchor on the same page.
 _LINK = re.compile(r"(?<=\]\()(?!\w+://|#)[^)\s]+")
 _SOURCE_PAGE = "---\nsearch:\n  exclude: true\n---\n\n# %s\n\n````%s\n%s````\n"
 

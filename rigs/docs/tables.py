@@ -316,7 +316,7 @@ def _format_ranges(numbers: Sequence[int]) -> str:
     return ", ".join(texts) if texts else "none"
 
 
-# This maps each document to the function that generates its parts.
+# Maps each document to the function that generates its parts.
 DOCUMENTS = {
     README: readme_parts,
     architecture.DOCUMENT: architecture.parts,

@@ -75,8 +75,8 @@ _CONTENTION_MS = 6000
 _JUMP_MS = 1000
 # How long to wait for the cluster clock to settle. A correction may stop the clock for a second.
 _CLOCK_SETTLES_MS = 2000
-# `_CLOCK_ERROR_MS` is how far the cluster clocks of two nodes may differ. It allows for the delay
-# of a frame and for the drift during a few heartbeats.
+# How far the cluster clocks of two nodes may differ. It allows for the delay of a frame and for the
+# drift during a few heartbeats.
 _CLOCK_ERROR_MS = 25
 _SET_TIME_S = 5  # the mean time between two calls of `set_time` in the cluster
 _EPHEMERAL_S = 2
@@ -124,9 +124,9 @@ class _ApiApp:
         self._boot = (node.id, node.boots)
         self._random = Random(f"{node.world.seed}/api {node.id} {node.boots}")
         self._loop = Loop(lambda: node.world.now_us / 1_000_000)
-        # This maps each waiting watcher's (key, prefix) to the values that it has yielded so far.
+        # Maps each waiting watcher's (key, prefix) to the values that it has yielded so far.
         self._waiting: dict[tuple, dict] = {}
-        # This maps each watcher's (key, prefix) to the store's revision at its last check.
+        # Maps each watcher's (key, prefix) to the store's revision at its last check.
         self._checked_revisions: dict[tuple, int] = {}
         self.backend = Backend(recording_replica(node.world, node))
         self.cluster = Cluster(self.backend)
@@ -597,7 +597,7 @@ class ApiRun(Observer[ApiNode]):
         self.writes: list[Write] = []
         self.tickets: list[int] = []
         self.leaders: set[int] = set()
-        # This maps each `base_term` of the cluster clock to when a leader last used it.
+        # Maps each `base_term` of the cluster clock to when a leader last used it.
         self.led_us: dict[int, int] = {}
         self._fenced = None  # the value of _FENCED at the last turn
         options["settings"] = options["settings"] | {"ephemeral_s": _EPHEMERAL_S}

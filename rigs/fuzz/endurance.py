@@ -63,7 +63,7 @@ class Endurance:
         self.expired: set[str] = set()
         self._seconds = seconds
         self._random = Random(f"{world.seed}/endurance")
-        # These are the source and the destination of the link that is cut, or () if none is.
+        # The source and the destination of the link that is cut, or () if none is.
         self._cut_link = ()
         self._voters = set()  # the voters at the last poll
 

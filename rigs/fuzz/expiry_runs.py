@@ -70,7 +70,7 @@ class ExpiryRun(ApiRun):
                     node.start_task(task(node.cluster))
         super()._turn()
 
-    # These tasks run during the faults.
+    # Tasks that run during the faults.
 
     async def _write_with_ttls(self, cluster: Cluster) -> None:
         """Keep writing one key with a TTL, and note when the latest successful write was called."""
@@ -146,7 +146,7 @@ class ExpiryRun(ApiRun):
                     await asyncio.sleep(0.03)
                 if is_overdue and not task.done() and not entered.is_set():
                     raise self.world.violation("api timeout", f"a wait of {timeout} s goes on")
-            task.result()  # This raises the task's violation, if it found one.
+            task.result()  # Raises the task's violation, if it found one.
             await asyncio.sleep(self._random.uniform(0, len(self.world.nodes)))
 
     async def _count_events(self, cluster: Cluster) -> None:
@@ -169,7 +169,7 @@ class ExpiryRun(ApiRun):
                 allowed_increases = (1,)
             await asyncio.sleep(self._random.choice((0, 0, 0.5 * len(self.world.nodes))))
 
-    # These checks run after the faults.
+    # Checks that run after the faults.
 
     def play(self) -> None:
         """Play ApiRun's ending, and then check timeouts, expiry and events. Raises Violation."""

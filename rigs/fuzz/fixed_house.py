@@ -20,8 +20,8 @@ from raftnow.tools.sim.world import World
 
 RANGE = "range"
 
-# `_SERVED_MS` is the time within which all nodes must be able to write. It is long, because a far
-# node may try several relay nodes, and waits longer after each failed attempt.
+# The time within which all nodes must be able to write. It is long, because a far node may try
+# several relay nodes, and waits longer after each failed attempt.
 _SERVED_MS = 120_000
 _ROUNDS = 3  # All nodes must write in this many consecutive rounds.
 # A round lasts as long as a relay request stays valid.

@@ -24,7 +24,7 @@ class HealthyRun:
         self._world = world
         self._random = random
         self._end_us = int(1e6 * seconds)
-        # `_term` is the term in which the faults began, or 0 until they begin.
+        # The term in which the faults began, or 0 until they begin.
         self._term = 0
         self._later(0, self._await_cluster)
 

@@ -28,8 +28,8 @@ _TROUBLE_S = 3  # the mean time between two faults of the holder
 _CUT_OFF_MS = 3000
 _STARTS_MS = 1500  # how long it usually takes after a push until some node holds the lock
 _CALM_APPS = 3
-# These apps stay inside their `async with` after the lock is lost, until the firmware ends them by
-# force. That is the hard case, so they are drawn more often.
+# The apps that stay inside their `async with` after the lock is lost, until the firmware ends them
+# by force. That is the hard case, so they are drawn more often.
 _STAYING = (
     "bare except",
     "bare except in a child",

@@ -54,10 +54,10 @@ class Overload(HealthyRun):
     def __init__(self, world: World, seconds: float, only: str = "") -> None:
         random = Random(f"{world.seed}/overload")
         super().__init__(world, seconds, random)
-        # `_change_load` increments this number. A task ends when it sees the number change.
+        # Incremented by `_change_load`. A task ends when it sees the number change.
         self._load_number = 0
         self._writes = 0
-        # These nodes are off or have yet to catch up.
+        # The nodes that are off or have yet to catch up.
         self._away: set[int] = set()
         self.kinds = [kind for kind in _KINDS if random.random() < 0.7]
         self._restrict(only, _KINDS)

@@ -21,8 +21,7 @@ from rigs.fuzz.runs import FaultRun, Plan, Run, Setup
 
 FAULTS_S = 30
 _LARGE = (12, 16, 20)
-# `_CHEAP` lists cluster sizes. They are small, because the cost of a run is quadratic in the number
-# of nodes.
+# Small cluster sizes, because the cost of a run is quadratic in the number of nodes.
 _CHEAP = (3, 5, 3)
 
 
@@ -63,7 +62,7 @@ def _world_factory(run_class: Callable[..., Any]) -> Callable[..., World]:
 
 
 def _new_household(plan: Plan) -> Run:
-    # This import is local, because it loads esptool, which takes a while.
+    # Imported here, because it loads esptool, which takes a while.
     from rigs.fuzz.household.run import HouseholdRun
 
     return HouseholdRun(plan)
@@ -143,7 +142,7 @@ PROFILES = {
     "household": Profile(
         28,
         "A random mix of features, and an owner who follows the guides, at times carelessly",
-        Setup(sizes=(3, 1, 3, 2, 3, 5, 3, 4, 3)),  # These count only the voters.
+        Setup(sizes=(3, 1, 3, 2, 3, 5, 3, 4, 3)),  # Voters only.
         new_run=_new_household,
     ),
 }

@@ -65,9 +65,9 @@ class RouterFaults(HealthyRun, Observer):
         random = Random(f"{world.seed}/router")
         super().__init__(world, seconds, random)
         self._writes = 0
-        # This is the node that must remain the leader.
+        # The node that must remain the leader.
         self._leader = NOBODY
-        # `_sensors` holds the ephemeral keys that have been seen.
+        # The ephemeral keys that have been seen.
         self._sensors: set[str] = set()
         self.kinds = [kind for kind in _LOADS if random.random() < 0.5]
         self.kinds += random.choice(([], [], ["crashes"], ["crashes", "isolation"]))

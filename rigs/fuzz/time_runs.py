@@ -62,7 +62,7 @@ class TimeChecker:
         self._world = world
         # {day, counted from FIRST_S: the call of `set_time` that set the clock to that day}
         self._settings: dict[int, _Setting] = {}
-        # This maps (node id, boot) to the setting that the node has followed last.
+        # Maps (node id, boot) to the setting that the node has followed last.
         self._followed: dict[tuple[int, int], _Setting] = {}
         self._kept: _Setting | None = None
 

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 SEEDS = 120
 SEED_S = 15
 _NODES = (3, 5)
-# These errors mean that a mutant's code uses something that has been renamed. They would fail every
+# Errors that mean that a mutant's code uses something that has been renamed. They would fail every
 # test, so they do not count as detecting the bug.
 _OUTDATED = re.compile(r"^(NameError|ImportError|AttributeError): (?!'NoneType').*", re.MULTILINE)
 

@@ -9,16 +9,16 @@ from raftnow.tools.sim.timing.model import MHZ
 from rigs.chip.interpreter import STUB_HARDWARE, OfficialInterpreter, with_firmware
 from rigs.chip.measured import MeasuredChip
 
-# These sizes were observed on a completely emulated ESP32 with the official image.
+# Observed on a completely emulated ESP32 with the official image.
 FIRST_AREA_BYTES = 56_000  # the first area of MicroPython's heap
 # ESP-IDF has this much memory left once Wi-Fi has started.
 IDF_BYTES = 98_304
 
-# This size must match on_board.py.
+# Must match on_board.py.
 _FAKES_BYTES = 10_240
 # The garbage collector's tables need 3 bits for every 128 bits of heap.
 _TABLES = 131 / 128
-# These addresses must match linked_hardware.py.
+# Must match linked_hardware.py.
 _IDF_FREE_AT = 0x20000010
 _HAS_RADIO_AT = 0x20000014
 _GROW = """\

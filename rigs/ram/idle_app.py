@@ -2,7 +2,7 @@
 
 
 async def main(cluster: object) -> None:
-    await cluster.holder("pump")  # This call loads the modules for locks.
+    await cluster.holder("pump")  # Loads the modules for locks.
     print("waits")
     async for _ in cluster.watch("lamp"):
         pass

@@ -46,7 +46,7 @@ TASKS = 8  # the number of writing tasks on each node
 
 _GATEWAY = {"wifi": "Home", "broker": "10.0.0.5"}
 _VOTERS = 5
-# `network.WLAN` takes this much heap. It is charged to the app, as a library's heap would be.
+# The heap that `network.WLAN` takes. It is charged to the app, as a library's heap would be.
 _WLAN_BYTES = 1024
 # A peer's task pauses this long between its writes.
 _PEER_PAUSE_MS = 1000
@@ -55,13 +55,12 @@ _PEER_PAUSE_MS = 1000
 _LED_PEER_PAUSE_MS = 4000
 _KEY = "sensor %03d"
 _LARGE_VALUE = 1 << 20
-# This number of keys is deliberately more than the store can hold.
+# Deliberately more than the store can hold.
 _KEYS = 300
 ORDINARY_KEYS = 20
 # In an ordinary cluster, a peer pauses this long between single writes.
 _ORDINARY_PAUSE_MS = 500
-# This many keys are deleted from the full store, to make room for the board's lock and its app's
-# keys.
+# Deleted from the full store, to make room for the board's lock and its app's keys.
 _SPARE_KEYS = 8
 _LOCK_MS = 60_000
 _LOAD_MS = 1500
@@ -193,18 +192,17 @@ class _Life(Workload):
 
     def __init__(self, case: Case, on_progress: Callable[[str], object]) -> None:
         self._case = case
-        # This is the time of the peers' next write, or None while they do not write.
+        # The time of the peers' next write, or None while they do not write.
         self._next_write_ms: float | None = None
         self._next_advance_us = 0
-        # `_next_poll_ms` is the time at which the board's logs are next read.
+        # When the board's logs are next read.
         self._next_poll_ms = 0.0
         self._polls = 0
         self._has_sent_output = False
         self._acked_index = 0  # the board's applied index
-        # This is the lowest free memory that the board has reported.
+        # The lowest free memory that the board has reported.
         self._lowest_kb = 0
-        # `_out_of_range` is the id of the peer whose frames reach the board only through a relay
-        # node.
+        # The id of the peer whose frames reach the board only through a relay node.
         self._out_of_range = codes.NOBODY
         # The board has sent frames of these types.
         self._sent_types = set()

@@ -2,7 +2,7 @@
 
 import sys
 
-import on_chip  # This is rigs/chip/on_chip.py.
+import on_chip  # rigs/chip/on_chip.py
 import uctypes
 from stub_hardware import Fake, StubPoller, nothing, put_files, put_modules
 

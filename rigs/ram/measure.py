@@ -67,22 +67,22 @@ CASES = {
     ),
     # Without pauses, this leader is so overloaded that it never gets to send the snapshot.
     "large": Case(chips.LARGE_APP_KB * 1024, nodes=15, pause_ms=1500),
-    # This app is measured in an ordinary cluster. Under the worst-case load it would fragment the
-    # heap, and the node would sometimes find no free block that is large enough.
+    # Measured in an ordinary cluster. Under the worst-case load this app would fragment the heap,
+    # and the node would sometimes find no free block that is large enough.
     "weather": _ORDINARY(0, is_gateway=True, also_runs=_STATION),
     "web": Case(0, app_wifi=True, tasks=1, also_runs=RESULTS.with_name("web_app.py")),
 }
-# These are the ways in which the gateway's app asks for too much. They are split over two runs,
-# because each failure doubles the delay before the app restarts.
+# The ways in which the gateway's app asks for too much. They are split over two runs, because each
+# failure doubles the delay before the app restarts.
 _OVERLOADS = {
     "overload": (("tasks", 32), ("tasks", 200), ("held", 1_000_000)),
     "hoard": (("held", -1500), ("held", 25_000), ("leak", 3000)),
 }
 _SLEEPER = Case(0, tasks=1, also_runs=RESULTS.with_name("sleeping_app.py"))
-# This much stack must stay free, because a real board needs more than the emulator. An interrupt
-# handler may run during the deepest step, and an ESP32's stack frames differ in size.
+# Must stay free, because a real board needs more than the emulator. An interrupt handler may run
+# during the deepest step, and an ESP32's stack frames differ in size.
 _SPARE_STACK_BYTES = 1500
-# These are the names of the measurements. Each measurement can run alone.
+# The measurements. Each can run alone.
 NAMES = (*CASES, *_OVERLOADS, "sleep", "basics", "entities", "link", "sockets")
 
 # An operation on the store should take about 5 ms. The limit is higher, because the measurement

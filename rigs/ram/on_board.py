@@ -9,7 +9,7 @@ import os
 
 import machine  # noqa: F401  A real board loads this module too.
 
-FAKES_BYTES = 10_240  # This size must match board.py.
+FAKES_BYTES = 10_240  # Must match board.py.
 
 
 def used() -> int:

@@ -22,8 +22,8 @@ async def main(cluster: object) -> None:
     async def show(request: object) -> None:
         display.text(request.body, 0, 0)
 
-    # This call only loads the server's modules. The board has no network, so the server must not
-    # start. The sleep below outlasts the measurement.
+    # Only loads the server's modules. The board has no network, so the server must not start. The
+    # sleep below outlasts the measurement.
     starting = asyncio.start_server(server.handle_request, "0.0.0.0", 80)
     await asyncio.sleep(3600)
     await starting

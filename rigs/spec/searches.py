@@ -265,7 +265,7 @@ THOROUGH = {
     ),
     "lock, three contenders": Search(LockBounds(3, terms=2), "remove by compare-and-set"),
 }
-# These bounds allow every action. A complete search would never end, so TLC samples at random.
+# Bounds that allow every action. A complete search would never end, so TLC samples at random.
 SIMULATIONS = {
     "five nodes": Search(
         RaftBounds(5, 3, terms=6, index=8, changes=3, behaviours=500),

@@ -76,12 +76,12 @@ class CoreTracer:
         """Start a new run."""
         self.events: list[dict] = []
         self.voters: list[int] = []
-        # This maps each node's identity to the node's state after its last event.
+        # Maps each node's identity to the node's state after its last event.
         self._last: dict[int, _State] = {}
         # A core that is not in this set is still being restored from its journal.
         self._started: set = set()
         self._sent: set[str] = set()
-        # This maps each node's identity to the node's value of `matched` in the specification.
+        # Maps each node's identity to the node's value of `matched` in the specification.
         self._matched: dict[int, int] = {}
 
     def _state(self, raft: "Raft") -> _State:

@@ -30,7 +30,7 @@ class VirtualAir:
         self._clock = clock
         self._macs = macs
         self._air = Air(random.Random(seed))
-        # This maps each board's MAC address to the address of its socket.
+        # Maps each board's MAC address to the address of its socket.
         self._addresses = {}
         self._socket = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
         self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4 << 20)

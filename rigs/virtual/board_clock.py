@@ -32,7 +32,7 @@ _STDIN = 0
 _READS_PER_MS = 200
 # Once a board has polled the clock this long without sleeping, its time advances in steps of 10 ms.
 _LOOP_MS = 20
-# These two tags belong to the dynamic section of an ELF file.
+# Two tags in the dynamic section of an ELF file.
 _DT_PLTRELSZ = 2
 _DT_PLTGOT = 3
 _RELOCATION_BYTES = 24
@@ -66,13 +66,13 @@ class BoardClock:
         self._slice_us = slice_us
         self._random = _random.Random(seed)
         self._now_us = 0
-        # This counts the reads of the clock since the last WAKE.
+        # Counts the reads of the clock since the last WAKE.
         self._reads = 0
-        # This is True if MicroPython may have a callback or a Ctrl-C to handle.
+        # True if MicroPython may have a callback or a Ctrl-C to handle.
         self._is_signalled = False
-        # This lock is held from a WAIT until its WAKE.
+        # Held from a WAIT until its WAKE.
         self._waiting = _thread.allocate_lock()
-        # This list keeps the C callbacks from being garbage-collected.
+        # Keeps the C callbacks from being garbage-collected.
         self._replacements = []
 
         self._replace(library.mp_hal_ticks_us, self._ticks_us, c_size_t)

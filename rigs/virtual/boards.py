@@ -31,7 +31,7 @@ from rigs.virtual.air import VirtualAir
 from rigs.virtual.image import VirtualBoardError
 from rigs.virtual.process import VirtualBoard
 
-# This prompt ends every REPL response. Code under test should not print it.
+# Ends every REPL response. Code under test should not print it.
 PROMPT = process.PROMPT.decode()
 WAIT_S = 30  # the timeout for console output
 OPTIONS = {
@@ -70,7 +70,7 @@ class VirtualBoards:
         self.directory = Path(directory).resolve()
         self.directory.mkdir(parents=True, exist_ok=True)
         try:
-            library()  # This call only checks that MicroPython is installed.
+            library()  # Only checks that MicroPython is installed.
         except ImportError as error:
             raise VirtualBoardError(str(error)) from None
 

@@ -22,7 +22,7 @@ from rigs.virtual.air import VirtualAir
 from rigs.virtual.board_clock import WAIT, WAKE
 from rigs.virtual.port import SerialPort
 
-# This maps each kind of reset to what machine.reset_cause() returns after it.
+# Maps each kind of reset to what machine.reset_cause() returns after it.
 CAUSES = {"power": 1, "hard": 2, "panic": 2, "wdt": 3, "deepsleep": 4, "soft": 5}
 
 # The length of a time slice. A board that computes without sleeping advances simulated time once
@@ -32,10 +32,10 @@ SLICE_US = 20_000
 _REBOOT_US = 200_000
 # Input and output that could not be delivered are tried again after this time.
 _RETRY_US = 1000
-# `_HEAP` sets a heap size that has room for both the heap of a chip and the fake modules.
+# A heap size that has room for both the heap of a chip and the fake modules.
 _HEAP = "heapsize=1M"
-# `_START` is the command that starts a board. It defines no global name, so the REPL sees only the
-# globals of boot.py and main.py.
+# The command that starts a board. It defines no global name, so the REPL sees only the globals of
+# boot.py and main.py.
 _START = "__import__('startup').main(globals())"
 # MicroPython's prompt in raw mode, and in normal mode.
 _RAW_PROMPT = b"raw REPL"
@@ -46,7 +46,7 @@ _INTERRUPT_US = 300_000
 # A Ctrl-C that comes from a scheduled callback is deferred for at most this long. The callback has
 # returned by then.
 _SCHEDULED_US = 40_000
-# This value disables a special key of a terminal.
+# Disables a special key of a terminal.
 _NO_KEY = bytes([os.pathconf("/", "PC_VDISABLE")])
 _CTRL_A = b"\x01"
 _CTRL_C = b"\x03"
@@ -61,7 +61,7 @@ class _Timer(NamedTuple):
     due_us: float
     # The period is NEVER if the timer fires only once.
     period_us: float
-    # These are the address of a MicroPython function and the argument to call it with.
+    # The address of a MicroPython function and the argument to call it with.
     call: tuple[int, int]
 
 
@@ -92,7 +92,7 @@ class VirtualBoard:
         self.state = "off"
         self.process = None
         self.boots = 0
-        # This maps each output pin to its level. Only deep sleep and a power cut release a pin.
+        # Maps each output pin to its level. Only deep sleep and a power cut release a pin.
         self.pins = {}
         self._directory = directory
         self._clock = clock
@@ -100,32 +100,32 @@ class VirtualBoard:
         self._router = router
         self._messages = -1  # file descriptor of the pipe from the fake chip
         self._unread = b""  # the incomplete last message
-        # This is the file descriptor of the terminal that the board's MicroPython uses.
+        # The file descriptor of the terminal that the board's MicroPython uses.
         self._terminal = -1
-        # This is the file descriptor of the socket to the board's clock (board_clock.py).
+        # The file descriptor of the socket to the board's clock (board_clock.py).
         self._channel = -1
-        # `_typed` holds the input that has not reached the terminal yet.
+        # The input that has not reached the terminal yet.
         self._typed = b""
-        # This is True while the board is starting and boot.py has not begun yet.
+        # True while the board is starting and boot.py has not begun yet.
         self._is_booting = False
-        # This is True if the board is computing while simulated time passes, and not sleeping.
+        # True if the board is computing while simulated time passes, and not sleeping.
         self._is_computing = False
         self._timers: dict[int, _Timer] = {}
-        # This is True if Ctrl-C interrupts the running code.
+        # True if Ctrl-C interrupts the running code.
         self._can_interrupt = False
-        # This is True if the REPL is in raw mode. The mode survives a soft reset.
+        # True if the REPL is in raw mode. The mode survives a soft reset.
         self._is_raw = False
-        # This is the Wi-Fi state, which survives a soft reset.
+        # The Wi-Fi state, which survives a soft reset.
         self._wlan = None
         self._cause = "power"
         self._watchdog_timeout_us = NEVER  # the watchdog's timeout
-        # `_watchdog_due` is the time at which the watchdog resets the board.
+        # When the watchdog resets the board.
         self._watchdog_due = NEVER
-        # `_reboots_at` is the time at which the board starts again after a reset.
+        # When the board starts again after a reset.
         self._reboots_at = NEVER
-        # `_wakes_at` is the time at which the process gets its next turn.
+        # When the process gets its next turn.
         self._wakes_at = NEVER
-        # `_interrupts_at` is the latest time at which a pending Ctrl-C is raised.
+        # The latest time at which a pending Ctrl-C is raised.
         self._interrupts_at = NEVER
         self._started_at = 0
         self._stalled_until = 0

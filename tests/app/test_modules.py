@@ -87,7 +87,7 @@ def test_simulated_nodes_reject_an_mpy_file_unless_it_has_its_source(tmp_path):
     with pytest.raises(UserError, match=r"crc\.mpy: simulated nodes .* --no-mpy"):
         Simulation(tmp_path)
 
-    write(tmp_path, FILES)  # This adds crc.py beside crc.mpy.
+    write(tmp_path, FILES)  # Adds crc.py beside crc.mpy.
     assert load(tmp_path, is_source=True).name == "main.py"
 
 

@@ -240,7 +240,7 @@ def test_chain_of_five_nodes_needs_relaying_and_a_dead_relay_node_is_replaced():
     assert chain["served"] == dense["served"] == 2
     assert chain["unrelayed"] == 0
 
-    # These columns are times in ms.
+    # Times in ms.
     assert chain["one_relay"] > 0
     assert chain["direct"] > 0
     assert dense["relay_dies"] > dense["one_relay"]

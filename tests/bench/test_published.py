@@ -18,8 +18,8 @@ pytestmark = pytest.mark.slow
 
 HEAP = json.loads(measure.RESULTS.read_text())
 HEAP_SLACK_BYTES = 256
-# `TIME_SLACK` is the fraction by which a time may differ from the published time. Merely moving
-# code affects its speed, because other functions then share a line of the emulated flash cache.
+# The fraction by which a time may differ from the published time. Merely moving code affects its
+# speed, because other functions then share a line of the emulated flash cache.
 TIME_SLACK = 0.05
 # The CPU load gets more slack. In five builds that differed only in the order of their modules,
 # it varied by over 5 %.

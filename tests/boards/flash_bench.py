@@ -74,7 +74,7 @@ class Bench(contextlib.ExitStack):
         self.failure: bytes | None = None
         # The firmware versions that commands have used. The last one is the current version.
         self._versions = [1]
-        # These boards have our partition table in their virtual flash.
+        # The boards that have our partition table in their virtual flash.
         self._formatted = set()
         self._steps_left = 0
         time = self.enter_context(clock.simulated_time())

@@ -157,7 +157,7 @@ class UsbBoard:
     # The chip.
 
     def _stop(self) -> None:
-        self._stops += 1  # This cancels the calls that `_call_later` has scheduled.
+        self._stops += 1  # Cancels the calls that `_call_later` has scheduled.
         self.mode = Mode.OFF
         self.virtual.end()
         if self._bootloader:

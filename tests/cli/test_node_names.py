@@ -85,7 +85,7 @@ def test_commands_take_a_name_wherever_they_take_an_id(tmp_path, is_in_file):
         output_of("transfer", "node2", on=demo)
         assert demo.world.leader() == 2
 
-        # This cuts the link from "to-do" to "2 gates". The second name spans two arguments.
+        # Cuts the link from "to-do" to "2 gates". The second name spans two arguments.
         output_of("fault", "--yes", "cut", "to-do", "to", "2", "gates", "for", "1", "s", on=demo)
         demo.kill(1)
         demo.sleep(2)

@@ -40,7 +40,7 @@ class DeployTestbed(Testbed):
         # Without a collector, the client is cut off from the nodes.
         self.has_collector = True
         self.from_client = []
-        # This maps each node to the time at which it finishes erasing a flash sector.
+        # Maps each node to the time at which it finishes erasing a flash sector.
         self.erase_end_ms = {}
         self.batch = protocol.Batch()
         self.client = Client("demo", SECRET, lambda size: bytes([7] * size))

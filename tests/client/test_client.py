@@ -68,7 +68,7 @@ def open_session(client, node, session=6, now_ms=0):
     client.datagram(result(node, client, command, COMMITTED, session + 1, term=1), now_ms)
     assert command.state == requests.DONE
     discard_sent(client)
-    client.finished()  # This empties the list of finished commands.
+    client.finished()  # Empties the list of finished commands.
 
 
 @pytest.fixture
@@ -192,7 +192,7 @@ def test_retried_indeterminate_command_keeps_its_sequence_number():
     command = client.set(node=3, key=0, value=1, now_ms=0)
     (first,) = sent(client)
     client.tick(now_ms=5000)
-    client.finished()  # This empties the list of finished commands.
+    client.finished()  # Empties the list of finished commands.
     discard_sent(client)
 
     # The retry sends the same bytes to node 4, which rejects them.

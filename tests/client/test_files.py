@@ -107,7 +107,7 @@ def test_saving_again_changes_nothing(file):
 
 def test_the_comment_of_a_board_is_deleted_with_it(file):
     cluster = ClusterConfig.load(file)
-    # This is the board "bb", whose comment mentions the pond.
+    # The board "bb", whose comment mentions the pond.
     del cluster.boards[1]
     cluster.save(file)
 

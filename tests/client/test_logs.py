@@ -16,8 +16,8 @@ from tests.harness.marks import slow_except
 from tests.support.cli import output_of, run_cli
 from tests.support.demo_cluster import DemoCluster
 
-# This app prints lines of 40 characters: a random number for each boot, and a count.
-# The %s stands for the pause after each line, in seconds.
+# Prints lines of 40 characters: a random number for each boot, and a count. The %s stands for the
+# pause after each line, in seconds.
 COUNTING_APP = """
 import asyncio, random
 async def main(cluster):

@@ -13,8 +13,8 @@ from raftnow.firmware.services.time_of_day import END_S, FIRST_S, TimeOfDay
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig, ClusterError
 from raftnow.host_ui.client.config.time_of_day import encode_zone, host_zone_name
 
-# These zones include unusual cases: the southern hemisphere, offsets that are not whole hours,
-# a daylight saving shift of 30 minutes, and clock changes for Ramadan.
+# Zones with unusual cases: the southern hemisphere, offsets that are not whole hours, a daylight
+# saving shift of 30 minutes, and clock changes for Ramadan.
 ZONES = """
     UTC Europe/Berlin Europe/Dublin America/St_Johns America/Santiago America/Nuuk Asia/Kathmandu
     Australia/Lord_Howe Pacific/Chatham Pacific/Kiritimati Etc/GMT+12 Africa/Casablanca Asia/Gaza

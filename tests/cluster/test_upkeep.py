@@ -11,8 +11,8 @@ from tests.support.home import Home
 
 pytestmark = pytest.mark.costly
 
-# This command asks, for each unplugged board, whether the board is gone. Then it asks for
-# permission to delete files.
+# Asks, for each unplugged board, whether the board is gone. Then it asks for permission to delete
+# files.
 LOCK_OUT_COMMAND = "cluster rotate-secret --stolen"
 JOINS_WIFI = b"""
 import asyncio, network

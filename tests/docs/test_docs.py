@@ -144,7 +144,7 @@ def test_links_in_documents_work():
         headings = re.findall(r"^#+ (.*)$", path.read_text(), re.M)
         return {re.sub(r"[^\w -]", "", heading).lower().replace(" ", "-") for heading in headings}
 
-    # This matches `](file#anchor)`, but not a URL. Either the file or the anchor may be empty.
+    # Matches `](file#anchor)`, but not a URL. Either the file or the anchor may be empty.
     local_link = re.compile(r"\]\((?!\w+://)([^)#]*)#?([^)]*)\)")
     links = []
     for document in DOCUMENTS:

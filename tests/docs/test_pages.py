@@ -22,12 +22,12 @@ from tests.support.cli import DEGRADED
 
 DOC_PAGES = sorted(str(path.relative_to(ROOT)) for path in ROOT.glob("docs/*/*.md"))
 PAGES = ["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", *DOC_PAGES]
-# These commands need USB, a display or user input, so only their arguments are checked here.
+# Commands that need USB, a display or user input, so only their arguments are checked here.
 NOT_RUN = (
     r"demo|app push|flash|update|logs|measure|voter|lesson \w|cluster (rotate-secret|destroy)"
     r"|use-port|fault \S+[.]faults"
 )
-# These commands read a file, and take no --cluster.
+# Commands that read a file, and take no --cluster.
 CLUSTERLESS = {"replay", "check", "export", "play", "lesson"}
 
 parser_of = functools.cache(typer.main.get_command)
@@ -61,7 +61,7 @@ def check_command(words):
             command = command.get_command(None, name)
             if command is None:
                 raise KeyError(name)
-        # This parses the remaining words as arguments, without running the command.
+        # Parses the remaining words as arguments, without running the command.
         command.make_context(name, words)
 
 

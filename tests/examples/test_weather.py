@@ -57,7 +57,7 @@ def test_readings_reach_home_assistant_with_the_documented_settings(tmp_path):
     world = World(1, 2, kind=AppNode, observers=[wifi], settings={"gateway": gateway})
     world.own_app = sources(libraries.copy_example("weather", tmp_path))
     attach(HARDWARE, world.nodes.values())
-    # These are readings of the sensors in HARDWARE. In a topic, the "/" of a key becomes "%2F".
+    # Readings of the sensors in HARDWARE. In a topic, the "/" of a key becomes "%2F".
     wanted = {"temperature%2Fnode1": "18.5", "humidity%2Fnode2": "54", "pressure%2Fnode2": "1013"}
 
     def published_readings():

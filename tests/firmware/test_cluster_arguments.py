@@ -36,7 +36,7 @@ SCALARS = st.one_of(
     st.integers(),
     st.builds(lambda bits, offset: (1 << bits) + offset, st.integers(0, 64), st.integers(-1, 1)),
     st.floats(),
-    # These strings may contain lone surrogates.
+    # May contain lone surrogates.
     st.text(st.characters(exclude_categories=()), max_size=200),
     st.binary(max_size=300),
     st.binary().map(bytearray),

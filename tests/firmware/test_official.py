@@ -24,7 +24,7 @@ LEAD_MS = 1000
 # Some tests keep whole flash chips in memory.
 HEAP_BYTES = 4 << 20
 ARGUMENTS_AT = 0x20000000
-# These portable tests are left out, because each takes 6 seconds or more in the emulator.
+# Left out, because each takes 6 seconds or more in the emulator.
 SLOW = {
     "acks",
     "cluster",
@@ -46,13 +46,13 @@ SLOW = {
     "settings",
     "snapshot",
 }
-# These portable tests need files or sockets, which the emulator lacks.
+# The portable tests that need files or sockets, which the emulator lacks.
 FILES = {"gateway", "gateway_entities", "gateway_faults", "crashes"}
-# These portable tests need floats. Float arithmetic calls functions in the chip's ROM, and the
+# The portable tests that need floats. Float arithmetic calls functions in the chip's ROM, and the
 # emulator has no ROM.
 FLOATS = {"cluster_arguments"}
 
-# `STAND_INS` lists the modules of the simulator and the rigs that the portable tests import.
+# The modules of the simulator and the rigs that the portable tests import.
 STAND_INS = [
     "raftnow/tools/__init__.py",
     "raftnow/tools/sim/__init__.py",
@@ -120,7 +120,7 @@ def test_a_leader_stays_leader_when_the_ticks_wrap():
 
 
 def test_module_without_tests_passes_nothing_and_a_missing_module_raises():
-    # This runs tests/portable/run.py on network.py, which has only helpers.
+    # Runs tests/portable/run.py on network.py, which has only helpers.
     assert "0 passed, 0 failed" in run("run", "network")
     with pytest.raises(ProgramError, match="ImportError"):
         run("no_such_module")

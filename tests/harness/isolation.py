@@ -101,7 +101,7 @@ def isolated_test(request):
     seed = _seed_of(_id_of(request.node))
     seeding.use_seed(seed)
     if hypothesis.is_hypothesis_test(request.function):
-        # This decorator stores the seed on the function itself, so its result is not needed.
+        # Stores the seed on the function itself, so its result is not needed.
         hypothesis.seed(seed)(request.function)
 
     keeps_real_time = test.get_closest_marker("real_time") or not runs_like_a_fast_test(test)

@@ -8,9 +8,9 @@ from pathlib import Path
 
 # Only a failing test waits this long.
 WAIT_S = 30  # seconds of simulated time
-# This is the default timeout of `wait_until`. tests/conftest.py shortens it for fast tests.
+# The default timeout of `wait_until`. tests/conftest.py shortens it for fast tests.
 CONDITION_S = WAIT_S
-# This timeout is for an external program, which runs in real time.
+# For an external program, which runs in real time.
 REAL_WAIT_S = 120
 
 

@@ -22,7 +22,7 @@ from tests.support.emulated_chip import STUB_MODULES
 pytestmark = [pytest.mark.slow, pytest.mark.needs("images")]
 
 BUNDLE_AT = 0x20000000
-# This script mounts the app at BUNDLE_AT as a board does, runs the code in `%s`, and unmounts it.
+# Mounts the app at BUNDLE_AT as a board does, runs the code in `%s`, and unmounts it.
 SCRIPT = f"""
 import array, asyncio, framebuf, gc, io, json, machine, re, sys, uctypes
 from raftnow.firmware.board import app_mount, board_runner
@@ -39,7 +39,7 @@ for name in set(sys.modules) - loaded:
     del sys.modules[name]
 app_mount.unmount(path)
 """
-# This script prints {module: [its version, whether it is frozen]}.
+# Prints {module: [its version, whether it is frozen]}.
 IMPORTS_ALL = f"""
 found = {{}}
 for name in {MODULES!r}:

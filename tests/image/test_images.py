@@ -64,7 +64,7 @@ def test_the_official_release_is_downloaded_once(network):
         images.get(ESP32)
 
     text = "[SSL: CERTIFICATE_VERIFY_FAILED] certificate verify failed: unable to get local issuer"
-    # This error is common on Macs.
+    # Common on Macs.
     network[url] = URLError(ssl.SSLCertVerificationError(1, text))
     with pytest.raises(ImageError, match="local issuer.*open 'Install Certificates.command'"):
         images.get(ESP32)

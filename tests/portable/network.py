@@ -36,10 +36,10 @@ from raftnow.raft.wire import FRAME_MAX, TYPE_AT
 from raftnow.tools.sim.hardware.memory_storage import MemorySpool
 
 SECRET = b"0123456789abcdef"
-# `LONG_MS` is longer than any timeout or lease grant.
+# Longer than any timeout or lease grant.
 LONG_MS = 1000
 
-# `begin_ms` is the time at which each Network starts. run.py may override it.
+# When each Network starts. run.py may override it.
 begin_ms = 0
 
 # One frame on its way to one receiver.

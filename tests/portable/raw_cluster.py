@@ -111,7 +111,7 @@ class Cluster:
 class RandomRun(Cluster):
     """Random requests under random faults, with checks of all that a user can observe."""
 
-    # This node returns from a crash with old records, or with none.
+    # The node that returns from a crash with old records, or with none.
     FORGETFUL = 5
 
     def __init__(self, seed):
@@ -121,7 +121,7 @@ class RandomRun(Cluster):
         self.isolated = []
         self.leaders = {}  # {term: id}
         self.longest = []  # the longest history of any node
-        # This maps each command to its result code. The code is None while the command is pending.
+        # Maps each command to its result code. The code is None while the command is pending.
         self.results = {}
         # {token of a pending request: the node that must report the result}
         self.pending = {}
@@ -275,8 +275,8 @@ class RandomRun(Cluster):
         # The commands that were proposed after the faults must all be committed.
         for number in range(proposed_under_faults, len(self.results)):
             assert self.results[b"%d" % number] == COMMITTED
-        # `copies` says, for each result code, how many times the command can appear in the history.
-        # None means that the proposing node crashed before it reported a result.
+        # For each result code, how many times the command can appear in the history. None means
+        # that the proposing node crashed before it reported a result.
         copies = {COMMITTED: (1,), NO_LEADER: (0,), BUSY: (0,), INDETERMINATE: (0, 1), None: (0, 1)}
         for command, code in self.results.items():
             assert self.longest.count(command) in copies[code], (command, code)

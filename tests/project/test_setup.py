@@ -18,7 +18,7 @@ from rigs import interpreter
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())
 DECLARED = PROJECT["project"]["optional-dependencies"] | PROJECT["dependency-groups"]
 DECLARED["base"] = PROJECT["project"]["dependencies"] + DECLARED.pop("build")
-# This maps each make target to the module that the target's command imports.
+# Maps each make target to the module that the target's command imports.
 IMPORTS = {
     "demo": "raftnow.tools.demo.demo",
     "flash": "raftnow.tools.boards.flash",
@@ -28,7 +28,7 @@ IMPORTS = {
     "bench": "rigs.bench.report",
     "ram": "rigs.ram.measure",
 }
-# This script takes module names as arguments. It blocks all but the first, and then imports the
+# A script that takes module names as arguments. It blocks all but the first, and then imports the
 # first.
 IMPORT_WITHOUT = """
 import importlib, sys

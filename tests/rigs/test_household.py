@@ -150,7 +150,7 @@ def test_final_write_is_repeated_if_its_node_restarts():
 
     world.propose = propose_and_restart
 
-    # This raises unless its final write succeeds.
+    # Raises unless its final write succeeds.
     settle(world)
 
     assert world.propose == propose, "the restart must have happened"

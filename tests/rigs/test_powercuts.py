@@ -27,7 +27,7 @@ class MarksFirst(RingStorage):
             super()._program(sector, at, data)
             return
 
-        # This is the deliberate bug: the mark is written before the record's data.
+        # The deliberate bug: the mark is written before the record's data.
         self._flash.writeblocks(sector, b"\0", at)
         self._flash.writeblocks(sector, data, at)
 

@@ -21,7 +21,7 @@ from tests.support.scenario_files import write_scenario
 
 NODES = 3
 SECONDS = 5
-# `LIMIT_S` allows 60 attempts, because the fixture below makes each attempt count as one second.
+# Allows 60 attempts, because the fixture below makes each attempt count as one second.
 LIMIT_S = 60
 
 

@@ -72,7 +72,7 @@ def write(folder: Path, files: dict[str, str] = FILES, compiled: str | tuple = (
     return folder
 
 
-# `random_app` picks from these modules. Package p has an __init__.py, and package q has none.
+# The modules from which `random_app` picks. Package p has an __init__.py, and package q has none.
 MODULES = ("a", "b", "p/__init__", "p/x", "p/y", "q/z")
 
 

@@ -12,9 +12,9 @@ from raftnow.tools.sim.world import World
 # With these settings, a node fails its trial at once.
 INVALID = {"txpower": 99}
 _TRIAL_END_MS = 125_000 + LIVENESS_MS
-# This timeout covers the slowest case: nobody receives the frames of a sole voter. The newest
-# settings fail after one trial, and the voter returns to the previous settings. If it never
-# confirmed them, they take up to TRIAL_BOOTS_MAX more trials to fail.
+# Covers the slowest case: nobody receives the frames of a sole voter. The newest settings fail
+# after one trial, and the voter returns to the previous settings. If it never confirmed them, they
+# take up to TRIAL_BOOTS_MAX more trials to fail.
 _SETTLED_MS = TURN_MS + (1 + TRIAL_BOOTS_MAX) * TRIAL_MS + LIVENESS_MS
 
 
@@ -87,7 +87,7 @@ def demand_equal_settings(world: World) -> None:
 
     demand(world, are_settled, "the same settings on all nodes", _SETTLED_MS)
     for node in world.nodes.values():
-        # This raises if the node mixes two revisions.
+        # Raises if the node mixes two revisions.
         revision_of(node)
 
 

@@ -2,7 +2,7 @@
 
 from rigs import lock_apps
 
-# This app is the example from MicroPython's quick reference for the ESP32, inside a loop.
+# The example from MicroPython's quick reference for the ESP32, inside a loop.
 DS18B20 = """
 from machine import Pin
 import onewire
@@ -66,7 +66,7 @@ async def main(cluster):
     await asyncio.sleep(10)
 """
 
-# This app sleeps inside a timer's handler, where no other timer can interrupt it.
+# Sleeps inside a timer's handler, where no other timer can interrupt it.
 HANDLER_SLEEPS = lock_apps.source("careful").replace(
     "pump.on()",
     "pump.on(); machine.Timer(0).init(period=1500, callback=lambda timer: time.sleep(10))",
@@ -103,8 +103,8 @@ MEASURES_WHILE_LEAVING = (_WITH_SENSOR % "pass").replace(
     "  pump.off()", "  pump.off(); asyncio.create_task(sensor(750)); await asyncio.sleep(0.02)"
 )
 
-# This app tries each way to sleep, and checks whether the node has kept running meanwhile. For that
-# it reads the Raft core's clock, which advances only when the node runs.
+# Tries each way to sleep, and checks whether the node has kept running meanwhile. For that it reads
+# the Raft core's clock, which advances only when the node runs.
 SPELLINGS = """
 from time import *
 from time import sleep as imported

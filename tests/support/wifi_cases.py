@@ -8,7 +8,7 @@ This module imports nothing, so that a virtual board can run it.
 
 NETWORK = "home", "eight letters"
 
-# These are results of wlan.status().
+# Results of wlan.status().
 _HANDSHAKE_TIMEOUT = 15
 _BEACON_TIMEOUT = 200
 _NO_AP_FOUND = 201

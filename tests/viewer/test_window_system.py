@@ -11,7 +11,7 @@ from tests.harness.waiting import REAL_WAIT_S
 pytestmark = [pytest.mark.slow, pytest.mark.needs("xvfb", "x11", "font")]
 
 
-# This prefix runs Python with an X server of its own.
+# Runs Python with an X server of its own.
 PYTHON_UNDER_XVFB = [
     "env",
     "--unset=TMPDIR",  # xvfb-run fails if it contains a space.
@@ -51,8 +51,7 @@ def test_write_typed_into_the_form_appears_on_all_nodes(tmp_path):
     assert len(colours) > 20, "an empty window has few colours"
 
 
-# This script runs the demo. Then it closes the window, or sends SIGINT while the window is being
-# painted.
+# Runs the demo. Then it closes the window, or sends SIGINT while the window is being painted.
 CLOSING_SCRIPT = """
 import signal, sys
 from PyQt6.QtCore import QTimer

@@ -120,7 +120,7 @@ IMPORT_UNGUARDED_NETWORK = "from raftnow.firmware.board.espnow import network\n"
         ("async def main(cluster:\n", "SyntaxError"),
         # Three resets in a row must not lead to safe mode.
         ("import machine\nmachine.reset()\n", "app.py restarts in 4 s"),
-        # This app switches off the radio, so the node restarts itself.
+        # An app that switches off the radio, so the node restarts itself.
         (
             IMPORT_UNGUARDED_NETWORK + "network.WLAN(0).active(False)\n",
             "app.py is disabled for 10 min",

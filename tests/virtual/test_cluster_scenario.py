@@ -87,7 +87,7 @@ def members(link, node):
 def flip_a_bit_of_the_journal(path):
     _, _, address, size, _ = partitions.JOURNAL
     storage = RingStorage(MemoryFlash(image=bytearray(path.read_bytes()[address:][:size])))
-    # This fills `_chain`, which lists the journal's sectors in order.
+    # Fills `_chain`, which lists the journal's sectors in order.
     storage.find()
     first_sector_at = address + storage._chain[0] * nor.SECTOR
 

@@ -28,7 +28,7 @@ HEAVY_CODE = """
 from raftnow.firmware.apps import app_files
 app_files.loaded_bytes = lambda size: 200 * size
 """
-# This app prints the module versions that it was written for, and the versions that it finds.
+# Prints the module versions that it was written for, and the versions that it finds.
 MAIN = "found = {}\nasync def main(cluster):\n    print('RUNS', %r, sorted(found.items()))\n"
 IMPORT = """
 try:

@@ -47,7 +47,7 @@ class Pumps(VirtualCluster):
 
     def __init__(self):
         super().__init__("test-locks", nodes=3, app=APP.format(version="first", output=OUTPUT))
-        # This is the highest number of outputs that have been on at the same time.
+        # The highest number of outputs that have been on at the same time.
         self.most_on = 0
         self._counting = Thread(target=self._watch_outputs)
         self._counting.start()

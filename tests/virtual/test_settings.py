@@ -15,8 +15,7 @@ from tests.support.cli import output_of
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 
-# This app reports its node's name. It also reports any modules that stay loaded after a settings
-# change.
+# Reports its node's name. It also reports any modules that stay loaded after a settings change.
 APP = """
 import asyncio, sys
 async def main(cluster):

@@ -24,7 +24,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 
 TRANSCRIPTS = sorted((ROOT / "tests" / "golden").glob("*.txt"))
 MAC = "100100c40a25"  # the MAC in most transcripts
-# This pause is longer than a frame's airtime.
+# Longer than a frame's airtime.
 PAUSE_S = 0.04
 # Traceback frames, the driver's log and the REPL's banner are not compared.
 NOT_COMPARED = r"E \(|Traceback|  File |Warning: |Type \"help|MicroPython .* on |\[\.\.\. rst:"

@@ -53,8 +53,8 @@ async def main(cluster):
     held = held, [bytes(200) for _ in range((free_bytes + 700) // 150)]
     await asyncio.Event().wait()
 """
-# This app makes os.dupterm fail at random. That disturbs the USB tap, which calls os.dupterm for
-# each read and write.
+# Makes os.dupterm fail at random. That disturbs the USB tap, which calls os.dupterm for each read
+# and write.
 SABOTEUR = """\
 import asyncio, os, random
 def dupterm(stream, real=os.dupterm):

@@ -13,8 +13,8 @@ pytestmark = [pytest.mark.slow, pytest.mark.needs("website")]
 MB_MAX = 8
 READ_CLIPBOARD = "navigator.clipboard.readText()"
 EDITOR = ".cm-content"
-# This script releases the button right after pressing it, because a held button would switch the
-# lamps repeatedly.
+# Releases the button right after pressing it, because a held button would switch the lamps
+# repeatedly.
 PRESS = """button => {
   button.dispatchEvent(new KeyboardEvent("keydown", { key: "Enter" }));
   button.dispatchEvent(new KeyboardEvent("keyup", { key: "Enter" }));
@@ -22,7 +22,7 @@ PRESS = """button => {
 LAMPS_ARE_ON_WHILE_THE_ENTRY_FLIES = """() =>
   /#[0-9]+ lamp = false/.test(document.querySelector(".marks").textContent) &&
   document.querySelectorAll("[aria-label*='lamp on']").length === 5"""
-# This script keeps the page's worker, and the newest view state that the worker has sent.
+# Keeps the page's worker, and the newest view state that the worker has sent.
 NOTE_THE_WORKER = """
 self.Worker = class extends Worker {
   constructor(...options) {
@@ -203,7 +203,7 @@ def test_lesson_waits_for_a_guess_and_history_can_be_replayed(page, address):
 
 def test_nodes_restart_when_an_app_blocks_the_worker(page, address):
     open_editor(page, address)
-    # This app blocks within a single line.
+    # An app that blocks within a single line.
     write_and_run(page, "async def main(cluster):\n    sum(range(10**15))\n")
     page.get_by_text("The nodes are restarting").wait_for()
 
@@ -215,7 +215,7 @@ def test_nodes_restart_when_an_app_blocks_the_worker(page, address):
 
 def test_failing_line_is_marked_and_edits_are_never_lost(page, address):
     open_editor(page, address)
-    # This app compiles on CPython, but not on MicroPython.
+    # An app that compiles on CPython, but not on MicroPython.
     write_and_run(page, "async def main(c):\n    print('ran', [await c.get(k) for k in 'ab'])\n")
     page.locator(".failing", has_text="c.get(k)").wait_for()
     assert page.text_content("#printed").startswith("app.py, line 2: SyntaxError")

@@ -15,7 +15,7 @@ from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.host_ui.client.text.node_names import node_names
 from raftnow.tools.app import chips, files, hazards, modules, mpy, packing
 
-# This prefix starts each line about something that will probably not work.
+# Starts each line about something that will probably not work.
 WARNING = "warning: "
 # Frozen code stays in flash, but its function objects, classes and global variables take heap. Each
 # function takes about this many bytes.
@@ -26,7 +26,7 @@ _TOP_LEVEL_FACTOR = 2
 _POOL_BYTES = 100
 _TLS = ("ssl", "ussl", "tls")
 _HTTP = ("requests", "urequests", "aiohttp")
-# This pattern matches a Wi-Fi scan, but not the scan of a bus such as I2C.
+# Matches a Wi-Fi scan, but not the scan of a bus such as I2C.
 _WLAN_SCAN = r"(?i)[\w.()]*(wlan|wifi|sta|net|nic)[\w.()]*\.scan\(\)"
 # The warning about an oversized app lists this many of its largest modules.
 _LARGEST = 3

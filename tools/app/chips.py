@@ -25,18 +25,18 @@ class Heap(NamedTuple):
 
 # All of the following budgets are for a plain ESP32.
 APP_KB = Heap(24, 12)
-# This budget applies with the setting `app_wifi`.
+# The budget with the setting `app_wifi`.
 WIFI_APP_KB = Heap(17, 6)
-# This budget applies on a node that may be the MQTT gateway.
+# The budget on a node that may be the MQTT gateway.
 GATEWAY_APP_KB = Heap(9, 2)
 # The worst case normally has eight tasks that write at once. Eight do not fit into a gateway's
 # heap, so its worst case has only `GATEWAY_TASKS` tasks.
 GATEWAY_TASKS = 4
-# This is the worst-case budget in a cluster of 15 nodes instead of five.
+# The worst-case budget in a cluster of 15 nodes instead of five.
 LARGE_APP_KB = 8
 
 ESP32 = "ESP32"
-# This suffix follows the name of a chip whose image uses external RAM.
+# Follows the name of a chip whose image uses external RAM.
 WITH_PSRAM = " with PSRAM"
 
 

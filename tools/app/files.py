@@ -12,9 +12,9 @@ _DATA = "data/"
 _LIB = "lib/"
 # Code is never sent as a plain file, so an app cannot replace boot.py, main.py or app.py.
 _CODE = (".py", ".mpy", ".pyc")
-# This pattern finds the secret in a cluster file, so that even a renamed copy is never sent.
+# Finds the secret in a cluster file, so that even a renamed copy is never sent.
 _SECRET = re.compile(rb"""(?m)^[ \t]*secret\s*=\s*["'][0-9a-fA-F]{32}""")
-# This pattern matches the folder in which `raftnow flash` saves a board's old files.
+# Matches the folder in which `raftnow flash` saves a board's old files.
 _BOARD_COPY = re.compile(r"/saved/[0-9a-f]{12}$")
 _LISTED = 8  # A message lists at most this many files that are left out.
 _PATH_MAX = 255  # A longer string is not taken for a path.

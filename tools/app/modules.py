@@ -26,14 +26,14 @@ _INIT = "__init__"
 _MPY_VERSION = 6
 _MPY_SUB_VERSION = 3
 _SMALL_INT_BITS = 31
-# These constants decode the feature flags, which are the third byte of the header.
+# The layout of the feature flags, which are the third byte of the header.
 _SUB_VERSION_MASK = 0x03
 _ARCHITECTURE_SHIFT = 2
 _ARCHITECTURE_MASK = 0x0F
 _HAS_ARCHITECTURE_FLAGS = 0x40
 _ARCHITECTURES = {10: "xtensawin", 11: "rv32imc"}  # the processors of the ESP32 chips
 
-# These conditions are false when a board imports a module, so imports under them are ignored.
+# Conditions that are false when a board imports a module, so imports under them are ignored.
 _NEVER_TRUE = ("TYPE_CHECKING", "typing.TYPE_CHECKING", "__name__ == '__main__'")
 _FUNCTIONS = {ast.FunctionDef, ast.AsyncFunctionDef}
 _ADD_MODULE = "make the app a folder with that module in it or in its lib/, and name the folder"

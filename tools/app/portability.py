@@ -17,7 +17,7 @@ from raftnow import Cluster
 from raftnow.firmware.apps.lock_guard import NO_TIMER
 from raftnow.tools.app import source, subset
 
-# This pattern matches a condition that tests on which platform the code runs.
+# Matches a condition that tests on which platform the code runs.
 _TESTS_PLATFORM = re.compile(
     r"(?i)TYPE_CHECKING|__name__|(has|get)attr|platform|implementation|version|uname|python"
     # Libraries such as mqtt_as set flags with these names from `sys.platform`.
@@ -170,9 +170,9 @@ class _Scope:
     """
 
     def __init__(self, tree: ast.Module, assigned: set[str], defined: set[str]) -> None:
-        # This is {name: its meanings} for every name that the module binds. See `_bindings`.
+        # {name: its meanings} for every name that the module binds. See `_bindings`.
         self._meanings: dict[str, set[str | None]] = defaultdict(set)
-        # These names are not reported as missing.
+        # The names that are not reported as missing.
         self._exempt = set(assigned)
         self._defined = defined
         for node in ast.walk(tree):
@@ -196,7 +196,7 @@ class _Scope:
         match node:
             case ast.Name(id="start_new_thread") | ast.Attribute(attr="start_new_thread"):
                 yield _NO_THREADS, Reach.CERTAIN
-            # This case finds `start_new_thread` if it was imported under another name.
+            # Finds `start_new_thread` if it was imported under another name.
             case ast.Name() if references == [("_thread", "start_new_thread")]:
                 yield _NO_THREADS, Reach.CERTAIN
             case ast.Try():

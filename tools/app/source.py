@@ -141,7 +141,7 @@ def _mistakes(tree: ast.Module) -> Iterator[tuple[ast.expr, str]]:
             hint = _HINTS.get(node.attr, "use one of " + ", ".join(_NAMES))
             yield node, f"there is no `{ast.unparse(node)}`: {hint}"
         elif isinstance(parent, ast.Call) and parent.func is node:
-            # This is a method call, such as `cluster.set(...)`.
+            # A method call, such as `cluster.set(...)`.
             innermost_function = functions[0]
             if mistake := _call_mistake(parent, node.attr, innermost_function, parents):
                 yield node, mistake

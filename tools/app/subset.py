@@ -21,7 +21,7 @@ MODULE = "module"
 TYPE = "type"
 ALIAS = "alias"
 VERSION = "version"
-POSITIONAL = "/"  # This mark follows a function that takes no keyword arguments.
+POSITIONAL = "/"  # Follows a function that takes no keyword arguments.
 # A module or class with this mark may have more names than the table lists.
 UNKNOWN = "*"
 
@@ -41,7 +41,7 @@ REPLACEABLE = (
     "apa106",
 )
 
-# This maps each class of CPython to its name in the table. The most common classes come first.
+# Maps each class of CPython to its name in the table. The most common classes come first.
 HOST_TYPES: dict[type, str] = {
     **{kind: kind.__name__ for kind in (str, int, float, bytes, bytearray, memoryview, range)},
     **{kind: kind.__name__ for kind in (list, tuple, dict, set, frozenset, BaseException, OSError)},
@@ -61,8 +61,8 @@ HOST_TYPES: dict[type, str] = {
 DEQUE = "collections.deque"
 STRUCT_FUNCTIONS = ("calcsize", "pack", "pack_into", "unpack", "unpack_from")
 _STRUCT_FORMAT = re.compile(r"[@<>!]?[\dbBhHiIlLqQefdsxPOS]*")
-# This table lists the keyword arguments that some functions accept. It is written by hand, because
-# an image shows whether a function takes keywords, but not their names.
+# The keyword arguments that some functions accept. Written by hand, because an image shows whether
+# a function takes keywords, but not their names.
 _KEYWORDS = {
     "print": ("sep", "end", "file"),
     "json.dump": ("separators",),

@@ -6,7 +6,7 @@ from collections.abc import Collection, Mapping
 from pathlib import Path
 
 _Function = ast.FunctionDef | ast.AsyncFunctionDef
-# These decorators never call their function. Any other decorator may.
+# The decorators that never call their function. Any other decorator may.
 _PLAIN_DECORATORS = {"staticmethod", "classmethod", "property"}
 
 

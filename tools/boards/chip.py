@@ -40,9 +40,9 @@ _FAST_BAUD = 460800
 _CHUNK = 0x10000
 _SECTOR = 4096
 _LITTLEFS_MAGIC_OFFSET = 8  # littlefs SPEC.md, "LFS_TYPE_SUPERBLOCK"
-# This mark replaces the partition table until the rest of the image is written. It keeps a
-# half-written board from booting. After an interruption, the next run finds the mark, and does not
-# ask the user again before it overwrites the flash.
+# Replaces the partition table until the rest of the image is written. It keeps a half-written board
+# from booting. After an interruption, the next run finds the mark, and does not ask the user again
+# before it overwrites the flash.
 _IN_PROGRESS_MARK = b"raftnow writes this board, run it again "
 # Only this many bytes are erased at the start of each data partition. That is enough for
 # MicroPython and raftnow to treat the partition as blank.

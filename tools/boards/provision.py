@@ -36,8 +36,7 @@ _UP_S = 10
 _DIGEST_BYTES = 32
 _BLOCK_BYTES = 4096
 
-# `_IDENTIFY` is a script that runs on a board, and prints the fields of BoardIdentity as a JSON
-# list.
+# A script that runs on a board, and prints the fields of BoardIdentity as a JSON list.
 _IDENTIFY = f"""
 import binascii, esp32, json, network, os
 raft = esp32.Partition.find(esp32.Partition.TYPE_DATA, label="raft")
@@ -69,15 +68,15 @@ print(json.dumps([
     number({nvs.APP!r}),
 ]))
 """
-# `_READ_DIGEST` is a script that prints the 32 bytes at (block, offset) of the running application.
+# A script that prints the 32 bytes at (block, offset) of the running application.
 _READ_DIGEST = """
 import binascii, esp32
 end = bytearray(32)
 esp32.Partition(esp32.Partition.RUNNING).readblocks(%d, end, %d)
 print(binascii.hexlify(end).decode())
 """
-# This script deletes top-level files and folders. To choose which, replace %s with a test of the
-# path, such as "== '/app.py'".
+# Deletes top-level files and folders. To choose which, replace %s with a test of the path, such as
+# "== '/app.py'".
 _DELETE = """
 import os
 def delete(folder, is_chosen):
@@ -89,8 +88,7 @@ def delete(folder, is_chosen):
             os.remove(path)
 delete("", lambda path: path %s)
 """
-# `_ERASE_JOURNAL` is a script that erases the used blocks of the journal. Ioctl 4 counts blocks,
-# and 6 erases a block.
+# A script that erases the used blocks of the journal. Ioctl 4 counts blocks, and 6 erases a block.
 _ERASE_JOURNAL = """
 import esp32
 block = bytearray(4096)
@@ -119,7 +117,7 @@ class BoardIdentity(NamedTuple):
     """A board's identity and state, as reported by MicroPython."""
 
     chip: str  # the Wi-Fi MAC in hex
-    # `machine` names the hardware for which MicroPython was built.
+    # The hardware for which MicroPython was built.
     machine: str
     # Whether the board has the raftnow firmware and partition table, and a mounted file system.
     is_ours: bool = True
@@ -128,7 +126,7 @@ class BoardIdentity(NamedTuple):
     # The chip model, as in images.Kind.
     number: int = -1
     has_psram: bool = False
-    # This text lists the digests of the app's frozen modules, separated by spaces.
+    # The digests of the app's frozen modules, separated by spaces.
     frozen: str = ""
     # If the board runs a pushed app, `pushed_app` is that app's number.
     pushed_app: int = 0

@@ -199,7 +199,7 @@ class ImageWriter:
 
             self._reporter.info(port.name, "crashes: restoring the official MicroPython")
             kind, file = self._written.pop(port)
-            image = images.get(kind, file)  # This is plain MicroPython, without our firmware.
+            image = images.get(kind, file)  # Plain MicroPython, without our firmware.
             with Chip(port, partial(self._reporter.info, port.name)) as chip:
                 chip.write(
                     image, keep_data=True, progress=partial(self._reporter.progress, port.name)

@@ -50,7 +50,7 @@ def _cluster_option(callback: Callable[[str], str] | None) -> typer.models.Optio
 
 
 ClusterFile = Annotated[str, _cluster_option(find_cluster)]
-# This variant leaves the path as the user typed it. The command calls `find_cluster` itself.
+# Leaves the path as the user typed it. The command calls `find_cluster` itself.
 ClusterName = Annotated[str, _cluster_option(None)]
 Nodes = Annotated[
     list[str] | None, typer.Argument(show_default="all", help="The ids or names of nodes.")

@@ -29,11 +29,11 @@ SPARE_DB = 10
 # The report warns if the cluster uses more than this share of the airtime. A cluster's budget is
 # 30 % (raft.settings).
 AIRTIME_HIGH = 0.25
-SEPARATE_CHANNELS = (1, 6, 11)  # These Wi-Fi channels do not overlap.
+SEPARATE_CHANNELS = (1, 6, 11)  # Wi-Fi channels that do not overlap.
 
 # The quality of a link is (sender, receiver, RSSI in dBm, loss rate).
 Quality = tuple[int, int, int, float | None]
-# This type maps each sender to (RSSI in dBm, frames received, frames missed).
+# Maps each sender to (RSSI in dBm, frames received, frames missed).
 Neighbours = dict[int, tuple[int, int, int]]
 Names = Iterable[tuple[int, str]]  # (node id, name)
 

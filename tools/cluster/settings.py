@@ -239,8 +239,8 @@ def _flatten(table: dict, prefix: str = "") -> dict:
         elif prefix:
             flat[prefix + name] = value
         else:
-            # This is a top-level setting. Use the cluster file's name for it: a node's
-            # "gateway_nodes" is "gateway.nodes" there.
+            # A top-level setting. Use the cluster file's name for it: a node's "gateway_nodes" is
+            # "gateway.nodes" there.
             flat[name.replace("gateway_", "gateway.")] = value
     return flat
 

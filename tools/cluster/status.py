@@ -45,10 +45,10 @@ from raftnow.tools.cluster.settings import read_reports
 LISTEN_S = 3  # Each node sends a status report within this time.
 COLLECTOR_S = 6  # timeout for the collector's response
 READ_S = 3
-# This is the timeout for reading one small report from a node, such as its flash wear.
+# The timeout for reading one small report from a node, such as its flash wear.
 PART_S = 1
 RELAYS_S = 1.3  # Each far node sends two relay requests within this time.
-# This many restarts in a row are reported as a problem. Fewer may just be manual resets.
+# How many restarts in a row are reported as a problem. Fewer may just be manual resets.
 RESTARTS_HIGH = 5
 WEAK_DBM = -85  # Slightly below this RSSI, most of the leader's frames are lost.
 LOSS_HIGH = 0.2  # Above this loss rate, a node starts spurious elections.
@@ -113,7 +113,7 @@ def collect(cluster: ClusterConfig, seconds: float = LISTEN_S) -> dict:
 
 def _collect(cluster: ClusterConfig, seconds: float) -> dict:
     model = Model()
-    # This maps the (node id, chip id) of each board to its latest join state.
+    # Maps the (node id, chip id) of each board to its latest join state.
     hellos: dict[tuple[int, int], int] = {}
 
     # The callback feeds each frame to the model, and notes the join state in each HELLO.
@@ -454,7 +454,7 @@ def _explain_silence(nodes: list[dict], facts: dict) -> None:
         may_sleep = node["id"] in facts.get("may_sleep", ()) and node["member"] == "learner"
         is_off = node["id"] in facts.get("switched_off", ())
         if may_sleep and node["silent"] and not is_off:
-            # This is a guess, because a node with a flat battery looks the same.
+            # A guess, because a node with a flat battery looks the same.
             node["role"] = ASLEEP
         if node["silent"] and node["id"] in _nodes_waiting_for_secret(facts):
             node["role"] = _WAITING

@@ -44,7 +44,7 @@ class SimulatedCollector(Collector):
         names = [cluster_hash(cluster.network_name)]
         super().__init__(live.radio, udp, cluster.discovery_key, names, os.urandom)
         self._live = live
-        # These are the fields of the last SimulationState that was sent, except for its time.
+        # The fields of the last SimulationState that was sent, except for its time.
         self._sent_fields: tuple | None = None
         self._send_at_s = 0.0
         self._readers: list[Subscriber] = []  # the subscribers that have asked for reports

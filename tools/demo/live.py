@@ -136,7 +136,7 @@ class LiveCluster(Observer[DemoNode]):
         self.app_start: dict[int, int] = {}
         self.example_index = 0
         self._last_advance_s: float | None = None  # the caller's clock at the last advance()
-        # This is the most recently chosen example, as (name, app).
+        # The most recently chosen example, as (name, app).
         self._example: _Example = NO_APP, {}
 
         world.at(0, self._write_first_values, NO_APP)

@@ -27,7 +27,7 @@ class DemoNode(AppNode):
 
     def __init__(self, world: World, settings: dict, timing: Timing | None, drift_ppm: int) -> None:
         super().__init__(world, settings, timing, drift_ppm)
-        # This message is printed at the next boot, because a sleeping node cannot send output.
+        # Printed at the next boot, because a sleeping node cannot send output.
         self._boot_message = ""
         # Each pin has a token that identifies its latest input. A delayed button release is skipped
         # if a newer input has replaced the token.

@@ -36,13 +36,13 @@ def is_running(cluster_file: Path) -> bool:
     path = cluster_file.with_suffix(".lock")
     try:
         if sys.platform == "win32":
-            # This fails while the demo runs, because Windows cannot delete an open file.
+            # Fails while the demo runs, because Windows cannot delete an open file.
             path.unlink()
         else:
             import fcntl
 
             with path.open("rb") as lock_file:
-                # This fails while the demo holds its exclusive lock.
+                # Fails while the demo holds its exclusive lock.
                 fcntl.flock(lock_file, fcntl.LOCK_SH | fcntl.LOCK_NB)
     except FileNotFoundError:
         return False

@@ -19,7 +19,7 @@ from raftnow.tools.demo.demo import Demo
 from raftnow.tools.demo.running_demo import DemoError
 
 NODES = (1, 2, 3, 4, 5)
-# These times are simulated, so a busy host makes the tour slower but does not make it fail.
+# Simulated times, so a busy host makes the tour slower but does not make it fail.
 WAIT_S = 10
 # When the cluster has no majority, the client gives up on its write after this long.
 MINORITY_S = 3

@@ -38,7 +38,7 @@ class Application:
             for segment in self._image.segments
         ]
         self._constants = segments[0]
-        # This special name makes esptool put the segment first in the image.
+        # A special name, which makes esptool put the segment first in the image.
         self._constants.name = ".flash.appdesc"
         self._image.segments = sorted(segments, key=lambda segment: segment.addr)
         # Rejoin the RAM segments, which were split to fill gaps between the flash-mapped segments.

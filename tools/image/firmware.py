@@ -49,7 +49,7 @@ def firmware_image(official: Image, modules: dict[str, bytes] | None = None) -> 
     # begins at the flash address `kind.offset`, so subtract that to get a position in its data.
     kind = official.kind
     head = official.data[: application_address - kind.offset]
-    _, table = official.table  # This is raftnow's table, not the one in the official image.
+    _, table = official.table  # raftnow's table, not the one in the official image.
     table_start = partitions.TABLE_ADDRESS - kind.offset
     table_end = table_start + partitions.TABLE_BYTES
     data = head[:table_start] + table + head[table_end:] + frozen

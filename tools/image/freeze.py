@@ -23,11 +23,10 @@ _PAGE = 0x10000
 # move the rest of the image.
 _STEP = 0x4000
 
-# This is the header of a pool of qstrs (interned strings). Its fields are: previous pool, number of
-# strings in earlier pools, capacity, length, hashes, sizes. The pointers to the strings follow the
-# header.
+# The header of a pool of qstrs (interned strings). Its fields are: previous pool, number of strings
+# in earlier pools, capacity, length, hashes, sizes. The pointers to the strings follow the header.
 _POOL = struct.Struct("<6I")
-_SORTED = 1 << 31  # This bit of the second field says that the pool is sorted.
+_SORTED = 1 << 31  # In the second field: the pool is sorted.
 _POOL_CAPACITY = 10  # the capacity field of each pool in the official image
 
 # MicroPython encodes objects with these numbers (py/obj.h, py/mpz.h and py/emitglue.h).
@@ -42,7 +41,7 @@ _KIND_BYTECODE = 2
 _REGION = struct.Struct("<6I")
 _REGION_ADDRESS_MASK = 0x1FFFFFF
 
-# These are the RISC-V opcodes that load an address.
+# The RISC-V opcodes that load an address.
 _LUI = 0x37
 _ADDI = 0x13
 

@@ -54,7 +54,7 @@ KINDS = {
     )
 }
 BY_NUMBER = {kind.number: kind for kind in KINDS.values()}
-# These chips send ESP-NOW frames at 1 Mbit/s only.
+# The chips that send ESP-NOW frames at 1 Mbit/s only.
 WIFI_6 = (KINDS["ESP32-C5"].number, KINDS["ESP32-C6"].number)
 # The digests of the official images of RELEASE.
 SHA256 = {
@@ -171,7 +171,7 @@ def _load_official(kind: Kind) -> bytes:
         with urllib.request.urlopen(URL + path.name, timeout=30) as answer:
             data = answer.read()
     except (OSError, http.client.HTTPException) as error:
-        data = b""  # This fails the check below, which reports the error.
+        data = b""  # Fails the check below, which reports the error.
         why = str(error)
     else:
         # The check below may still fail, for example if a captive portal sent its login page.

@@ -30,7 +30,7 @@ class CollectorRadio(Observer[SimulatedNode]):
         self.frame = bytearray(FRAME_MAX)
         self.rssi = _RSSI
         self.mac = b""
-        # `ticks_ms` is the time at which the frame arrived, on the world's clock.
+        # When the frame arrived, on the world's clock.
         self.ticks_ms = 0
         self.unheard: set[int] = set()
         self.heard = 0

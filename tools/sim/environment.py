@@ -24,9 +24,9 @@ from raftnow.tools.sim.medium.air import Air
 from raftnow.tools.sim.medium.memory_router import MemoryNetwork
 from raftnow.tools.sim.observer import Observer
 
-# This is the MAC address of the station that clients and the collector share. It is not a node.
+# The MAC address of the station that clients and the collector share. It is not a node.
 OUTSIDER = b"\x02client"[:6]
-# This many frames are kept for replay attacks. A cluster sends them in about an hour.
+# Kept for replay attacks. A cluster sends this many in about an hour.
 _SENT_FRAMES_KEPT = 100_000
 _NEW_YEAR_S = 1_767_225_600  # 2026-01-01
 T = TypeVar("T")
@@ -113,7 +113,7 @@ class Environment:
         self.held: dict[bytes, Interception] = {}
         self._replay = replay
         self._listeners: list[Callable[[bytes], object]] = []
-        # `_air_us` is the time at which the next call of `air.advance` is due.
+        # When the next call of `air.advance` is due.
         self._air_us: int | None = None
         self._sequence = 0
         # The queue is a heap of (time in us, sequence number, function, arguments).

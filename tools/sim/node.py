@@ -125,10 +125,10 @@ class SimulatedNode:
         self._timing = timing
         self._partition: MemoryFlash | None = None
         self._printed_s = 0
-        # `_wake_us` is the time at which the next step is due.
+        # When the next step is due.
         self._wake_us = 0
         self._timer_us: int | None = None  # the node's earliest timer in the world's queue
-        # This is when a stall began, or None if there was no stall since the last step.
+        # When a stall began, or None if there was no stall since the last step.
         self._paused_us: int | None = None
 
     @classmethod

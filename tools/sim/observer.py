@@ -33,7 +33,7 @@ class SimulatedRead:
     boot: int
     level: int
     at_us: int
-    # This is the newest index that any client knew to be committed at the time `at_us`.
+    # The newest index that any client knew to be committed at the time `at_us`.
     known_index: int
     answered_us: int | None = None
     code: int | None = None

@@ -114,20 +114,20 @@ class ClusterConfig:
     secret: bytes  # 32 bytes
     nodes: list[int]  # node ids of the initial configuration
     channel: int = 1  # 1 to 13
-    # This is the radio's data rate. A slower rate has a longer range.
+    # The radio's data rate. A slower rate has a longer range.
     rate: str = FAST
-    # This is the IANA name of a time zone. If it is empty, each board gets the zone of the host
-    # that flashes it.
+    # The IANA name of a time zone. If it is empty, each board gets the zone of the host that
+    # flashes it.
     timezone: str = ""
-    # This is the collector's address. If it is empty, the host searches for the collector.
+    # The collector's address. If it is empty, the host searches for the collector.
     host: str = "127.0.0.1"
     port: int = PORT
     # The generation grows each time the cluster is re-created (firmware.auth.network_name).
     generation: int = 1
     # The revision grows with each push of the settings (firmware.apps.settings_files).
     revision: int = 0
-    # `fast_flash` raises a plain ESP32's flash clock to 80 MHz. The setting is built into the flash
-    # image (tools.image.firmware.with_fast_flash).
+    # Raises a plain ESP32's flash clock to 80 MHz. The setting is built into the flash image
+    # (tools.image.firmware.with_fast_flash).
     fast_flash: bool = False
     # The MAC addresses of the boards that may have received `secret` during an unfinished rotation
     # (tools.boards.secret_rotation). An address stays here even if its board leaves `boards`.
@@ -135,16 +135,16 @@ class ClusterConfig:
     # True during a rotation that follows a theft.
     is_compromised: bool = False
     settings: dict = field(default_factory=dict)  # additional settings for all nodes
-    # These are the settings with which the cluster was created. `begin` records them.
+    # The settings with which the cluster was created. `begin` records them.
     created_with: dict = field(default_factory=dict)
     # Wi-Fi and MQTT broker (firmware.config.gateway.GatewaySettings)
     gateway: dict = field(default_factory=dict)
     boards: list[BoardEntry] = field(default_factory=list)  # all boards that have been flashed
-    # This says how the collector reaches the host.
+    # How the collector reaches the host.
     link: str = LINKS[0]
-    # `ssid` is the name of the Wi-Fi network that the collector opens or joins.
+    # The name of the Wi-Fi network that the collector opens or joins.
     ssid: str = ""
-    # This is the password of the Wi-Fi network. It is empty for an open network.
+    # Empty for an open network.
     password: str | None = None
     path: pathlib.Path | None = field(default=None, compare=False)  # the path of the cluster file
 
@@ -259,7 +259,7 @@ class ClusterConfig:
         path = self.path.resolve()
         values = vars(self) | {"secret": self.secret.hex()}
         values["boards"] = {board.chip: _without_none(vars(board)) for board in self.boards}
-        # These values appear in the file only if they are set.
+        # In the file only if they are set.
         for name in ("secret_given_to", "is_compromised", "created_with"):
             if not values[name]:
                 del values[name]

@@ -58,8 +58,8 @@ class Component(NamedTuple):
     required: tuple[str, ...] = ()
 
 
-# These templates and options go into MQTT discovery messages. The options have Home Assistant's
-# abbreviated names: "pl" is payload, "stat" is state, "tpl" is template, and "t" is topic.
+# Templates and options for MQTT discovery messages. The options have Home Assistant's abbreviated
+# names: "pl" is payload, "stat" is state, "tpl" is template, and "t" is topic.
 _ON_OFF = "{{'ON' if value|bool(value|float(0)) else 'OFF'}}"
 _OR_UNKNOWN = "{{value or None}}"  # The topic of a missing key is empty.
 _OR_ZERO = "{{value or 0}}"
@@ -68,8 +68,8 @@ _LIGHT = Role(False, options={"stat_val_tpl": _ON_OFF})
 _OPENS = _SWITCH | {"pl_open": "ON", "pl_cls": "OFF", "stat_open": "ON", "stat_clsd": "OFF"}
 _LOCKS = _SWITCH | {"pl_lock": "ON", "pl_unlk": "OFF", "stat_locked": "ON", "stat_unlocked": "OFF"}
 _SLIDES = {"pos_tpl": _OR_ZERO, "pl_open": "100", "pl_cls": "0", "pl_stop": None}
-# `_HEATS` holds the options of a climate entity. That entity uses the same template, "val_tpl", for
-# all of its topics.
+# The options of a climate entity. That entity uses the same template, "val_tpl", for all of its
+# topics.
 _HEATS = {"modes": ["off", "heat"], "val_tpl": _OR_UNKNOWN}
 _TEMPLATES = " command_template value_template optimistic"
 
@@ -154,8 +154,8 @@ ABBREVIATIONS = {
 }
 # A gateway may set these options itself, unless an entry lists them in "omit".
 _GATEWAY_DEFAULTS = ("name", "dev", "stat_t", "cmd_t", "min", "max", "step", "mode", "val_tpl")
-# This maps a device class to its state class. It lists only the device classes whose state class is
-# not "measurement".
+# Maps a device class to its state class. It lists only the device classes whose state class is not
+# "measurement".
 _STATE_CLASSES = {
     **dict.fromkeys(("date", "enum", "timestamp", "uptime"), None),
     **dict.fromkeys(("energy", "gas", "reactive_energy", "volume", "water"), "total_increasing"),

@@ -26,8 +26,8 @@ _QUARTERS = (END_S - FIRST_S) // QUARTER_S
 # A day has this many quarters of an hour. No zone changes its offset twice in one day.
 _QUARTERS_PER_DAY = 96
 _PERIOD_MAX = 0xFFFF
-# `_EPOCH` is the start of Unix time. Dates are computed as offsets from it, because `fromtimestamp`
-# fails for times after 2038 on a 32-bit host.
+# The start of Unix time. Dates are computed as offsets from it, because `fromtimestamp` fails for
+# times after 2038 on a 32-bit host.
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 
@@ -94,7 +94,7 @@ def host_zone_name() -> str:
     # Reduce a path like ":/usr/share/zoneinfo/Europe/Berlin" to "Europe/Berlin".
     _, _, name = name.removeprefix(":").rpartition("zoneinfo/")
     try:
-        zone_named(name)  # This only checks that such a zone exists.
+        zone_named(name)  # Only checks that such a zone exists.
     except ConfigError:
         return ""
     return name

@@ -24,15 +24,15 @@ if TYPE_CHECKING:
     from raftnow.firmware.interfaces import Key, Value
 
 TICK_S = 0.01
-# This is the minimum interval between two retries, and between two reads made for `watch`.
+# The minimum interval between two retries, and between two reads made for `watch`.
 RETRY_MS = 100
 # If a read makes no progress for this long, the client tries another node.
 FAILOVER_MS = 1500
-# `watch` confirms its copy of the store with a linearizable read, this many times per timeout.
+# How many times per timeout `watch` confirms its copy of the store with a linearizable read.
 _CONFIRMATIONS_PER_TIMEOUT = 5
 _OWN_CLOCK = "use the host's own clock"
-# These attributes of `cluster` exist only in an app. Each maps to the advice that a script gets if
-# it uses the attribute.
+# The attributes of `cluster` that exist only in an app. Each maps to the advice that a script gets
+# if it uses the attribute.
 APP_ONLY = {
     "lock": "a lock belongs to a node; use cas() to claim a key instead",
     "node": "a host is not a node",
@@ -95,16 +95,16 @@ class Connection(StoreApi):
         self._client.polls_in_background = False
         self._timeout_ms = 1000 * timeout_s
         self._node = node
-        # This is the node that answered the last read.
+        # The node that answered the last read.
         self._read_node = 0
         self._copy = store_of(b"")
-        # This is the applied index of `_copy`. It is -1 before the first read.
+        # The applied index of `_copy`, or -1 before the first read.
         self._copy_index = -1
-        # `_confirmed_ms` is the time at which a quorum last confirmed `_copy`.
+        # When a quorum last confirmed `_copy`.
         self._confirmed_ms = 0
-        # This is the number of failed reads since `_confirmed_ms`.
+        # The number of failed reads since `_confirmed_ms`.
         self._failures = 0
-        # `_warned_ms` is the time at which a watcher last raised Unavailable.
+        # When a watcher last raised Unavailable.
         self._warned_ms = 0
         self._copy_task: asyncio.Task | None = None
 
@@ -198,7 +198,7 @@ class Connection(StoreApi):
         await asyncio.sleep(0)  # Other tasks get a turn even if there is nothing to wait for.
         while True:
             self._link.poll()
-            self._client.finished()  # This empties the client's queue of finished commands.
+            self._client.finished()  # Empties the client's queue of finished commands.
             if is_done() or self._link.now_ms() >= end_ms:
                 return
             await pause()
@@ -254,7 +254,7 @@ class Connection(StoreApi):
         A failed read is repeated, on another node if possible. Raises Unavailable at the timeout.
         """
         end_ms = self._link.now_ms() + self._timeout_ms
-        # `failed` is {node id: time of its last failed read}.
+        # {node id: time of its last failed read}.
         failed: dict[int, int] = {}
         while self._link.now_ms() < end_ms:
             node = self._node or self._best_node(failed)
@@ -329,7 +329,7 @@ class Connection(StoreApi):
         Raises Unavailable if no quorum has confirmed the copy within the timeout.
         """
         if self._copy_task is None:
-            # This is the first watcher. Start the copy, and count the timeout from now.
+            # The first watcher. Start the copy, and count the timeout from now.
             self._confirmed_ms = self._link.now_ms()
             self._copy_task = asyncio.create_task(self._keep_copy())
         copy_task = self._copy_task
@@ -362,7 +362,7 @@ class Connection(StoreApi):
         A node that is cut off from the leader keeps answering stale reads with old values. To
         detect this, some of the reads are linearizable.
         """
-        # `failed` is {node id: start time of its last failed read}.
+        # {node id: start time of its last failed read}.
         failed: dict[int, int] = {}
         while True:
             level = LINEARIZABLE if self._is_confirmation_due() else STALE

@@ -31,21 +31,20 @@ from raftnow.host_ui.client.text.store_text import Key
 from raftnow.raft.message import LINEARIZABLE, REMOVED, STALE
 
 RECEIVE_MAX = 65535
-# `DATAGRAMS_PER_POLL` limits the datagrams that one poll reads, so that a flood of frames cannot
-# block the caller.
+# Limits the datagrams that one poll reads, so that a flood of frames cannot block the caller.
 DATAGRAMS_PER_POLL = 2000
 TICK_S = 0.02
 # A read of the member list, or of another part of a node's state, times out after this long.
 MEMBERS_S = 5
-# This is the number of attempts to read the member list. One is not enough, because the leader may
-# fail or be blocked by its app at that moment.
+# The number of attempts to read the member list. One is not enough, because the leader may fail or
+# be blocked by its app at that moment.
 MEMBERS_TRIES = 3
 # The leader receives a frame of each running member, and answers a short read, within this time.
 NEIGHBOURS_S = 1
 _T = TypeVar("_T")
-# `with_names` waits this long for the nodes to announce their names.
+# How long `with_names` waits for the nodes to announce their names.
 NAMES_S = 2
-# `members` waits this long for a leader.
+# How long `members` waits for a leader.
 LEADER_S = 20
 TICKS_MAX = 0x3FFFFFFF  # The collector's clock wraps to 0 after this value.
 # Discovery addresses: this host, the collector's own access point, and the local broadcast address.
@@ -149,9 +148,9 @@ class Link:
         self.host = host
         self.port = port
         self.client = Client(cluster, secret, os.urandom, config.names if config else None)
-        # This is True if an ICMP "port unreachable" has shown that nothing listens on the port.
+        # True if an ICMP "port unreachable" has shown that nothing listens on the port.
         self.rejected = False
-        # These are the nodes that the cluster file lists.
+        # The nodes that the cluster file lists.
         self.listed_nodes: set[int] = config.node_ids if config else set()
         self._on_frame = on_frame
         self.config = config
@@ -160,14 +159,13 @@ class Link:
         self._clock = SimulationClock(clock_ms)
         now_ms = self.now_ms()
         self._polled_ms = now_ms  # the time of the last poll
-        # `_listening_since_ms` is when polling last resumed after a gap of more than AWAY_MS.
+        # When polling last resumed after a gap of more than AWAY_MS.
         self._listening_since_ms = now_ms
         self._subscribed_ms = now_ms  # the time of the collector's first response
         # A Route searches for a collector or a node on USB. `_route` stays None if `host` is the
         # only way to the cluster.
         self._route: Route | None = None
         self._route_changed_ms = 0  # the time of the last change of route
-        # This is True once `call_nodes` has run.
         self._has_called = False
         self._socket = udp or self._open_socket()
 
@@ -579,7 +577,7 @@ class Link:
         self.wait_connected()
         if self.run(can_parse, NAMES_S):
             return read(announced_names())
-        self.wait_node(timeout_s=0)  # This raises LinkError if no node has answered at all.
+        self.wait_node(timeout_s=0)  # Raises LinkError if no node has answered at all.
         return read(self.client.names)
 
     def node_id(self, node: str | int) -> int:
@@ -647,7 +645,7 @@ class Link:
             if was_sent:
                 raise LinkError(f"the change may still be committed: {error}") from None
             raise
-        self.client.finished()  # This empties the client's queue of finished commands.
+        self.client.finished()  # Empties the client's queue of finished commands.
         return command
 
     def read(

@@ -32,7 +32,7 @@ def transfer(link: Link, target: int, timeout_s: float) -> None:
     _check_member(link, target)
     command = link.client.admin_request(leader, ADMIN_TRANSFER, target, link.now_ms())
     link.run(lambda: command.state == STATE_REJECTED or link.leader() == target, timeout_s)
-    link.client.finished()  # This empties the client's queue of finished commands.
+    link.client.finished()  # Empties the client's queue of finished commands.
 
     if link.leader() != target:
         if command.state == STATE_REJECTED:
@@ -108,7 +108,7 @@ def restart(link: Link, node: int, timeout_s: float) -> None:
     # The reply may be lost, so a change of the node's `boot` also counts as success.
     link.run(lambda: nodes[node].boot != old_boot or request.state == STATE_REJECTED, timeout_s)
     link.client.cancel(request, link.now_ms())
-    link.client.finished()  # This empties the client's queue of finished commands.
+    link.client.finished()  # Empties the client's queue of finished commands.
 
     if nodes[node].boot == old_boot:
         if request.state != DONE:

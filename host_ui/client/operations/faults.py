@@ -33,13 +33,13 @@ from raftnow.host_ui.client.protocol.requests import Command
 from raftnow.host_ui.client.text.node_names import DEFAULT_NAME, or_one_of, read_node
 from raftnow.raft.message import FIRST_CLIENT_ID
 
-# These are the default durations of a network fault and of a pause.
+# The default durations of a network fault and of a pause.
 LASTS_S = 60
 PAUSE_MS = 2000
 PAUSE_MAX_MS = 10_000  # A longer pause would trigger the node's watchdog.
 _TIME_OUT_MAX_MS = 0xFFFF
-# This maps each kind of fault to its description and the firmware's code for it. The code is None
-# for admin requests and power faults.
+# Maps each kind of fault to its description and the firmware's code for it. The code is None for
+# admin requests and power faults.
 KINDS = {
     "mute": ("frames from the node are lost", MUTE),
     "deafen": ("all frames to the node are lost", DEAFEN),
@@ -58,7 +58,8 @@ KINDS = {
 }
 ADMIN_OPERATIONS = {"transfer": ADMIN_TRANSFER, "add": ADMIN_PROMOTE, "remove": ADMIN_REMOVE}
 POWER = ("kill", "start")
-# These network faults last for some time. Their amount is the percentage of frames that are lost.
+# The network faults that last for some time. Their amount is the percentage of frames that are
+# lost.
 LASTING = ("mute", "deafen", "cut", "partition")
 TIMED = ("pause", "time-out")  # The amount of these faults is in milliseconds.
 REAL_BOARDS_QUESTION = "This disturbs real boards and their apps. Continue?"
@@ -353,7 +354,7 @@ class FaultInjector:
         for node in fault.nodes:
             if fault.lasts_s is None:
                 kill_or_start(node)
-            else:  # This is a "kill", because a "start" has no duration.
+            else:  # A "kill", because a "start" has no duration.
                 kill_or_start(node, fault.lasts_s)
 
     def _ask_leader(self, fault: Fault, now_ms: int) -> list[Command]:

@@ -34,16 +34,15 @@ _LONG_UPTIME_S = 86_400
 _OUTPUT = 0
 _CRASH_LOG = 1
 _OLD_CRASH_LOG = 2
-# `_TIME` matches a time marker, which gives the time of the output that precedes it
-# (Console.note_time).
+# Matches a time marker, which gives the time of the output that precedes it (Console.note_time).
 _TIME = re.compile(b"\x1e([0-9a-f]{1,8})\x1f")
-# This matches the end of a time marker whose beginning was lost in a gap.
+# Matches the end of a time marker whose beginning was lost in a gap.
 _CUT_TIME = re.compile(b"^[0-9a-f]{0,8}\x1f")
 
 GAP = "[output is missing here]"
 EARLIER = "[earlier output is no longer kept]"
 RESTARTED = "[has restarted; its last output may be missing]"
-# This is the prefix of a line whose beginning is missing.
+# The prefix of a line whose beginning is missing.
 CUT = "…"
 CRASH = "crash log: "  # the prefix of each line of a crash log
 
@@ -70,7 +69,7 @@ class _Reader:
         self.due_ms = now_ms
         self.reading: Reading | None = None
         self.boot: tuple | None = None  # the node's (incarnation, epoch)
-        # This becomes True once everything that the log held at the first poll has been read.
+        # True once everything that the log held at the first poll has been read.
         self.is_complete = False
 
     def turn_ms(self) -> int:
@@ -88,13 +87,13 @@ class _OutputReader(_Reader):
 
     def __init__(self, node: int, now_ms: int) -> None:
         super().__init__(node, _OUTPUT, now_ms)
-        # `_text` buffers output. A line stays here until it is complete and its time is known.
+        # Buffered output. A line stays here until it is complete and its time is known.
         self._text = b""
-        # `_gap_notice` is the notice to show if output is missing before `_text`: GAP or EARLIER.
+        # The notice to show if output is missing before `_text`: GAP or EARLIER.
         self._gap_notice = ""
-        # This is True if output was missing before the last piece.
+        # True if output was missing before the last piece.
         self._had_gap = False
-        # `_backlog_bytes` is how much must still be read before `is_complete` becomes True.
+        # How much must still be read before `is_complete` becomes True.
         self._backlog_bytes: int | None = None
         self._node_s = 0  # the node's uptime in the last piece
         self._at_ms: int | None = None  # the time of the last line
@@ -160,7 +159,7 @@ class _OutputReader(_Reader):
 
         # The backlog is the output that the node held at the first poll. Count how many of those
         # bytes are still to be read. Note that `piece.left` includes the piece itself.
-        if self._backlog_bytes is None:  # This is the first piece.
+        if self._backlog_bytes is None:  # The first piece.
             backlog_bytes = piece.left - len(piece.data)
         else:
             backlog_bytes = self._backlog_bytes - lost_bytes - len(piece.data)
@@ -290,7 +289,7 @@ class LogFollower:
         self._nodes = nodes
         self._with_old_crashes = with_old_crashes
         self._readers: dict[int, tuple[_OutputReader, _CrashLogReader]] = {}
-        # This maps each node id to the position at which the node's reader will start.
+        # Maps each node id to the position at which the node's reader will start.
         self._starts: dict[int, int] = {}
         self._next_poll_at_ms = 0  # the earliest time for the next poll
 

@@ -18,7 +18,7 @@ AIRTIME_SHARE = 0.1
 ASK_EVERY = 4
 # A push waits this long if another client is deploying an app.
 BACK_OFF_MS = 500
-# This limits the rounds of retransmission. Even a poor radio link needs far fewer.
+# Limits the rounds of retransmission. Even a poor radio link needs far fewer.
 ROUNDS_MAX = 200
 # A push tries this many times to reach a majority, because the radio may be busy for a while.
 TRIES = 3
@@ -125,7 +125,7 @@ class Push:
                 self._check_can_finish(node, status)
             else:
                 self.holds.append(node)
-        self._readings = []  # This makes `step` ask the nodes again in the next round.
+        self._readings = []  # Makes `step` ask the nodes again in the next round.
 
         # A majority must hold the app. If every node that answered has it and that is still no
         # majority, retry the silent nodes.

@@ -182,16 +182,15 @@ class Client:
         # Background polls keep `stores` and the nodes' status up to date.
         self.polls_in_background = True
 
-        # `frames` counts the frames that the collector has delivered.
+        # Counts the frames that the collector has delivered.
         self.frames = 0
-        # `other_versions` is {node id: protocol version}, for the nodes whose version differs from
-        # ours.
+        # {node id: protocol version}, for the nodes whose version differs from ours.
         self.other_versions: dict[int, int] = {}
-        # This maps each node id to the node's name, which is "" for an unnamed node.
+        # Maps each node id to the node's name, which is "" for an unnamed node.
         self.names = dict(names or {})
         self.leader: tuple[int, int] | None = None  # (term, node) of the current leader
         self._last_appender: tuple | None = None  # (sender, epoch, term) of the last AppendEntries
-        # `_leader_alive_ms` is the time at which a frame last showed that a leader exists.
+        # When a frame last showed that a leader exists.
         self._leader_alive_ms = -REACHABLE_MS
 
         self._handshake = Handshake(self.codec, self._send, self._on_handshake)
@@ -523,7 +522,7 @@ class Client:
             self._last_appender = (message.sender, message.epoch, message.term)
         received.reason = self._handshake.drop_reason(message, now_ms)
         if received.reason is not None:
-            received.message = None  # This marks the recorded frame as dropped.
+            received.message = None  # Marks the recorded frame as dropped.
         elif message.src < FIRST_CLIENT_ID:
             self._on_node_frame(received, message, now_ms)
 

@@ -80,20 +80,20 @@ class Commands:
         self._choose_node = choose_node
         self._session = 0  # 0 while no session is open
         self._sequence = 0  # last sequence number assigned in the session
-        # This counter grows with each new session. A session is opened under a name that consists
-        # of the client's id, its incarnation and this counter.
+        # Grows with each new session. A session is opened under a name that consists of the
+        # client's id, its incarnation and this counter.
         self._openings = codec.epoch - 1
         self._open_request = 0  # the request number of the pending OPEN_SESSION; 0 if there is none
-        # This is the earliest time at which OPEN_SESSION may be sent again.
+        # The earliest time at which OPEN_SESSION may be sent again.
         self._open_due_ms = 0
-        # This is the highest commit index that a node has reported.
+        # The highest commit index that a node has reported.
         self._commit_index = 0
-        # `_reported_ms` is the time at which a node last reported a commit index.
+        # When a node last reported a commit index.
         self._reported_ms: int | None = None
-        # This maps each node id to the epoch in which the node completed the handshake.
+        # Maps each node id to the epoch in which the node completed the handshake.
         self._handshake_epochs: dict[int, int] = {}
         self._pending: dict[int, Command] = {}
-        # These are the most recent indeterminate commands, which can still be retried.
+        # The most recent indeterminate commands, which can still be retried.
         self._indeterminate: list[Command] = []
         self._finished: list[Command] = []
 
@@ -258,7 +258,7 @@ class Commands:
     def _resend_in_new_session(self, command: Command, now_ms: int) -> None:
         """Start over with a `command` whose session has expired."""
         if command.session == self._session:
-            self._session = 0  # This makes `_transmit` request a new session.
+            self._session = 0  # Makes `_transmit` request a new session.
         # The write gets a new session and sequence number when it is next sent.
         command.session = 0
         command.sequence = 0
@@ -294,7 +294,7 @@ class Commands:
                 time_ms = command.target + now_ms - command.started_ms
                 message.argument = (time_ms + 500) // 1000
         elif self._assign_sequence(command):
-            # This is a write that has its sequence number.
+            # A write that has its sequence number.
             message.type = FORWARD
             message.kind = SESSION_COMMAND
             command.copies += 1
@@ -302,7 +302,7 @@ class Commands:
             waiting = command.sequence - self._oldest_needed_sequence(command)
             message.data = commands_entry(command.session, command.sequence, waiting, command.data)
         else:
-            # This is a write that must wait: there is no session, or the session's window is full.
+            # A write that must wait: there is no session, or the session's window is full.
             if not self._session and now_ms >= self._open_due_ms:
                 self._request_session(command.node, now_ms)
             command.due_ms = now_ms + RESEND_MS

@@ -65,7 +65,7 @@ REACHABLE_MS = 1000  # A node counts as reachable for this long after its last f
 # While the copy of a node's store is up to date, polls ask for these other parts in rotation.
 TURNS = (APP_STATUS, MEMBERS, WEAR)
 
-# These are the reasons to poll a node, the most urgent first.
+# The reasons to poll a node, the most urgent first.
 _PARTLY_READ = 0
 _STORE_CHANGED = 1
 _STORE_CHANGED_TO_KNOWN = 2  # The new contents were already read from another node.
@@ -93,17 +93,17 @@ class KnownNode:
 
     boot: tuple[int, int]  # incarnation, epoch
     last_seen_ms: int = 0
-    # `reported` is the (applied index, digest) that the node last reported. The digest may be None.
+    # The (applied index, digest) that the node last reported. The digest may be None.
     reported: tuple | None = None
     known: tuple | None = None  # (applied index, digest) of `store`
     store: tuple | None = None  # (applied index, {key: value})
-    # `mirror` holds the records of `store`, so the next full read only needs to fetch the changes.
+    # The records of `store`, so that the next full read only needs to fetch the changes.
     mirror: Mirror | None = None
     # The airtime budget assumes that the node's next response has this many bytes.
     answer_length: int = FRAME_MAX
     poll: Reading | None = None  # the most recent poll
     polled_ms: int = -EVERY_MS
-    # This counts the periodic polls. The count selects the next item of TURNS.
+    # Counts the periodic polls. The count selects the next item of TURNS.
     turns: int = 0
 
     def urgency(self, now_ms: int, known_stores: set) -> int | None:
@@ -382,7 +382,7 @@ class ClientReads:
         mirror = reading.mirror
         reply = reading.chunks
         boot = (message.incarnation, message.epoch)
-        # `moment` identifies the state of the store from which the node made this page.
+        # Identifies the state of the store from which the node made this page.
         moment = (message.applied_index, message.digest)
         # After a restart of the node, the mirror's revision is no longer valid.
         has_restarted = mirror.boot is not None and mirror.boot != boot
@@ -398,7 +398,7 @@ class ClientReads:
             is_complete = mirror.take(bytes(message.data))
             reply.data += message.data
             reply.moment = moment
-            reading.copies = 0  # `copies` counts the POLLs since the last answer.
+            reading.copies = 0  # Counts the POLLs since the last answer.
             mirror.boot = boot
             reading.boot = boot
             # Only a page that reaches new keys counts as progress, and so postpones the timeout.

@@ -54,21 +54,20 @@ class Command:
     # (firmware.services.fault_injection).
     fault: bytes | None = None
     code: int = 0  # code of the last RESULT
-    # This is the output of a committed write, such as the sum of an `add`.
+    # The output of a committed write, such as the sum of an `add`.
     output: int = 0
-    # This is 0 until the write is assigned to a session.
+    # 0 until the write is assigned to a session.
     session: int = 0
     sequence: int = 0  # the write's sequence number in its session
     copies: int = 0  # number of transmissions
-    # `after_index` is the highest commit index that the client knew when the write got its sequence
-    # number.
+    # The highest commit index that the client knew when the write got its sequence number.
     after_index: int = 0
-    # This counts the nodes that have been tried. A node that has restarted counts again.
+    # Counts the nodes that have been tried. A node that has restarted counts again.
     nodes_asked: int = 1
     result_timeout_ms: float = 5000  # timeout for the result
-    # This is True if the caller named no node. The command may then fail over to another node.
+    # True if the caller named no node. The command may then fail over to another node.
     any_node: bool = False
-    # This is True if `node` has responded since the last transmission.
+    # True if `node` has responded since the last transmission.
     is_answered: bool = False
     names: Mapping[int, str] = field(default_factory=dict)  # the client's {node id: name}
 
@@ -186,23 +185,22 @@ class Reading:
     started_ms: int
     level: int = LINEARIZABLE
     part: int = STORE
-    # This is True for a background poll, to which the airtime budget applies.
+    # True for a background poll, to which the airtime budget applies.
     is_poll: bool = False
-    # `query` is the payload of each poll. If `part` is STORE, `mirror` supplies the payload
-    # instead.
+    # The payload of each poll. If `part` is STORE, `mirror` supplies the payload instead.
     query: bytes = b""
     state: str = SENT
     # The type depends on `part`. For MEMBERS, each item is (id, incarnation, role, chip).
     values: object = None
     applied_index: int = 0
-    # These are the incarnation and the epoch of the node that answered.
+    # The incarnation and the epoch of the node that answered.
     boot: tuple | None = None
     reason: str = ""
     due_ms: int = 0
     copies: int = 0  # transmissions of the current query
-    # `advanced_ms` is when the read started, or when `farthest` last grew.
+    # When the read started, or when `farthest` last grew.
     advanced_ms: int = 0
-    # This is the highest `mirror.cursor` that this read has reached.
+    # The highest `mirror.cursor` that this read has reached.
     farthest: bytes = b""
     # When the store is read, `chunks` collects the current reply's pages. `mirror` collects the
     # records from all replies.

@@ -141,7 +141,7 @@ class SimulationClock:
     def __init__(self, host_clock: Callable[[], int]) -> None:
         self._host_clock = host_clock
         self._state: SimulationState | None = None
-        # `_received_ms` is the time on the host's clock at which `_state` arrived.
+        # The time on the host's clock at which `_state` arrived.
         self._received_ms = 0
         self._ahead_ms = 0  # offset of this clock from simulated time
         self._last_ms = 0

@@ -23,25 +23,25 @@ class Subscription:
         self.name = name
         self.last_seen_ms: int | None = None  # when the collector last responded
         self.channel = None
-        # This counts the datagrams from the collector that were lost.
+        # Counts the datagrams from the collector that were lost.
         self.lost = 0
-        # This counts the overheard frames for which the USB link had no room.
+        # Counts the overheard frames for which the USB link had no room.
         self.dropped = 0
-        # This counts how often the collector rejected a datagram from this host.
+        # Counts how often the collector rejected a datagram from this host.
         self.rejected = 0
         self.rejection = None  # the message for the last rejection
-        # `state` is the latest SimulationState, if the nodes are simulated.
+        # The latest SimulationState, if the nodes are simulated.
         self.state = None
-        # `denied` is the message for the user if the collector rejects the subscription itself.
+        # The message for the user if the collector rejects the subscription itself.
         self.denied = None
         self._nonce = bytes(protocol.NONCE_SIZE)
-        # This is the sequence number of the last datagram that this host signed.
+        # The sequence number of the last datagram that this host signed.
         self._sent_number = 0
-        # This is the highest sequence number that the collector has acknowledged.
+        # The highest sequence number that the collector has acknowledged.
         self._acked_number = 0
         self._due_ms = 0
         self._ticks_ms = 0
-        # `_dropped_total` is the total of dropped frames in the collector's last WELCOME.
+        # The total of dropped frames in the collector's last WELCOME.
         self._dropped_total: int | None = None
         self._sequence = None  # the highest sequence number of a FRAMES datagram so far
         self.use_secret(secret)

@@ -71,22 +71,22 @@ class AppStatus:
     """A node's report on its apps. Apps are identified by number; 0 means no app."""
 
     running_app: int
-    # This is the cluster's current app, as far as this node knows.
+    # The cluster's current app, as far as this node knows.
     desired_app: int
-    # `before` is the app to which a rollback returns. If there is none, it equals `desired_app`.
+    # The app to which a rollback returns. If there is none, it equals `desired_app`.
     before: int
-    # This is the app that was last sent to the node.
+    # The app that was last sent to the node.
     incoming_app: int
-    # `missing` holds the offset of each chunk of `incoming_app` that the node still needs.
+    # The offset of each chunk of `incoming_app` that the node still needs.
     missing: frozenset[int]
-    # `free_kb` is the node's free flash if an app did not fit, and 0 otherwise.
+    # The node's free flash if an app did not fit, and 0 otherwise.
     free_kb: int
     since_s: int
-    # This is the file name of the running app. It is empty if no app runs.
+    # The file name of the running app. Empty if no app runs.
     name: str
-    # This is the error of the running app. It is empty if the app has no error.
+    # The error of the running app, or empty if it has none.
     error: str = ""
-    # `failed` is the error of a newer app that failed and was rolled back, if there was one.
+    # The error of a newer app that failed and was rolled back, if there was one.
     failed: str = ""
     is_on_trial: bool = False
 

@@ -18,7 +18,7 @@ from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.host_ui.client.text.printing import node_label
 
 _BAD_CREDENTIALS = (0x86, 0x87)  # MQTT reason codes for a wrong user name or password
-# This MQTT reason code means that another client has connected with the same id.
+# The MQTT reason code for "another client has connected with the same id".
 _SESSION_TAKEN_OVER = 0x8E
 
 _CORRECT_AND_PUSH = "correct it in cluster.toml, then run 'raftnow config push'"

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping
 from raftnow.host_ui.client.text.printing import node_label, printable
 from raftnow.raft.message import FIRST_CLIENT_ID
 
-# This regular expression matches the default names, such as node3.
+# Matches the default names, such as node3.
 DEFAULT_NAME = "node[0-9]{1,9}"
 
 

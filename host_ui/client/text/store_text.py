@@ -44,7 +44,7 @@ Key = str
 # None stands for a key that does not exist.
 Value = int | float | bool | str | bytes | None
 
-# This maps each operation to the function that encodes its command.
+# Maps each operation to the function that encodes its command.
 CHANGES = {"set": set_command, "add": add_command, "cas": cas_command, "delete": delete_command}
 # Descriptions of the log entries that carry no client command.
 OWN_ENTRIES = {
@@ -197,7 +197,7 @@ def _describe_clauses(clauses: list[tuple[int, bytes, bytes]]) -> tuple[list[str
     conditions = []
     for op, encoded_key, encoded_value in clauses:
         if encoded_key >= RESERVED:
-            # This clause checks a lock, whose key is a reserved byte followed by the lock's name.
+            # Checks a lock, whose key is a reserved byte followed by the lock's name.
             conditions.append(f"lock {key_text(encoded_key[1:].decode())} is held")
             continue
         key = key_text(encoded_key.decode())

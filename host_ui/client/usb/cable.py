@@ -12,7 +12,7 @@ from raftnow.host_ui.client.usb.line import SILENT_MS, Line, NodeState, Notice
 STEP_S = 0.005  # Ports are polled, because `select` cannot wait for them on Windows.
 _READ_BYTES = 4096
 _WRITE_S = 0.2
-# `close` waits this long for the node to stop forwarding frames.
+# How long `close` waits for the node to stop forwarding frames.
 _GOODBYE_MS = 300
 # A board gets this long to identify itself. That is enough even if opening its port restarts it.
 _IDENTIFY_MS = 3000

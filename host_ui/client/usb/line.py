@@ -10,8 +10,8 @@ from raftnow.firmware.board import usb_tap
 # The tap is the part of the firmware that forwards frames over USB. It counts as silent if it sends
 # nothing for this long. A working tap sends its state three times in that period.
 SILENT_MS = 800
-# `_KNOCK_MS` is the interval at which an idle host sends a KNOCK. A KNOCK is a byte that the tap
-# acknowledges, for flow control.
+# The interval at which an idle host sends a KNOCK. A KNOCK is a byte that the tap acknowledges, for
+# flow control.
 _KNOCK_MS = 100
 _UNACKNOWLEDGED_MS = 300  # After this long, the KNOCKs in flight count as lost.
 _SEGMENT_BYTES = 62  # At most this many bytes are sent before each KNOCK.
@@ -19,8 +19,8 @@ _SEGMENT_BYTES = 62  # At most this many bytes are sent before each KNOCK.
 _WINDOW = usb_tap.CONSOLE_BYTES // (_SEGMENT_BYTES + 1)
 _UNSENT_MAX = 1024  # New frames are rejected while the queue holds more bytes than this.
 _TEXT_MAX = 4096  # At most this many bytes of an incomplete line are kept.
-# This probe detects a board at the REPL, which echoes the "#". The backspace then erases the "#"
-# from the REPL's input. The firmware ignores both bytes.
+# Detects a board at the REPL, which echoes the "#". The backspace then erases the "#" from the
+# REPL's input. The firmware ignores both bytes.
 _ECHO_PROBE = b"#\b"
 _BOOT_MESSAGE = b"rst:0x"  # The chip's ROM prints this text after a reset.
 
@@ -30,10 +30,10 @@ class NodeState(NamedTuple):
 
     cluster: int  # the hash of the network name
     id: int
-    # This is the id of the node's leader. It is NOBODY if the node has no leader.
+    # The id of the node's leader, or NOBODY if it has none.
     leader: int
     channel: int
-    # This counts the frames for which the line had no room. It wraps at 2**16.
+    # Counts the frames for which the line had no room. It wraps at 2**16.
     dropped: int
 
 
@@ -70,7 +70,7 @@ class Line:
         self._unsent = b""
         self._in_flight = 0  # the number of unacknowledged KNOCKs
         self._knocked_ms = now_ms - _KNOCK_MS  # The first KNOCK is due at once.
-        # This is True if _ECHO_PROBE has been sent since the last record arrived from the node.
+        # True if _ECHO_PROBE has been sent since the last record arrived from the node.
         self._has_probed = False
 
     def send(self, frame: bytes) -> bool:

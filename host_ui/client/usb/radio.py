@@ -24,9 +24,9 @@ _BOOT_MS = 3000
 # If the board at a port could not serve as the link, the port is opened again after this long.
 _RETRY_MS = 2000
 # The `_BETTER_` constants apply when the link already has a node and looks for a better one.
-_BETTER_SEARCH_MS = 1000  # This replaces _SEARCH_MS, and is longer than an election takes.
+_BETTER_SEARCH_MS = 1000  # Replaces _SEARCH_MS, and is longer than an election takes.
 _BETTER_SILENT_MS = 3000  # An unused port is closed after this much silence.
-_BETTER_RETRY_MS = 60_000  # This replaces _RETRY_MS.
+_BETTER_RETRY_MS = 60_000  # Replaces _RETRY_MS.
 _TICKS_MAX = 0x3FFFFFFF  # A collector's clock wraps to 0 after this value.
 
 
@@ -50,7 +50,7 @@ class _Failure(NamedTuple):
     # True if the port did open. The retry is then delayed, because opening a port costs the board
     # time.
     was_open: bool
-    # This is True if opening the port has restarted its board.
+    # True if opening the port has restarted its board.
     was_reset: bool = False
 
 
@@ -74,11 +74,11 @@ class UsbRadio:
         self.ticks_ms = 0
         # Each cable's ExitStack closes the cable and releases the claim on its port.
         self._open_cables: dict[Cable, contextlib.ExitStack] = {}
-        # This maps the name of each port to its last failure.
+        # Maps the name of each port to its last failure.
         self._failures: dict[str, _Failure] = {}
         self._rank = Rank.SILENT  # the rank of `cable`
         self._present_ports: list[str] = []  # the cluster's ports at the last search
-        # These ports look like boards, but are not among the cluster's ports.
+        # The ports that look like boards, but are not among the cluster's ports.
         self._unrecorded: list[str] = []
         self._search_due_ms = 0
         self._claims_due_ms = 0

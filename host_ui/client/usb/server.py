@@ -56,7 +56,7 @@ class UsbServer:
     def __init__(self, cluster: ClusterConfig) -> None:
         self.report = UsbReport()
         self.cluster = cluster
-        # `_content` holds the bytes of the cluster file as it was last loaded.
+        # The bytes of the cluster file as it was last loaded.
         self._content = b""
         self._reload_due_ms = 0
         self._is_closed = False

@@ -200,14 +200,14 @@ class Search:
     """An incremental search for the newest `most` frames in `history` that match `filter`."""
 
     def __init__(self, history: History, filter: Filter, most: int = 500) -> None:
-        # This holds pairs of an item number and a ReceivedFrame, with the newest first.
+        # Pairs of an item number and a ReceivedFrame, with the newest first.
         self.found = []
         self._history = history
         self.filter = filter
         self._most = most
-        # This is the number of the newest item that has been searched.
+        # The number of the newest item that has been searched.
         self._newest_searched = None
-        # This yields the older items, which have not been searched yet.
+        # Yields the older items, which have not been searched yet.
         self._unsearched = iter(())
 
     def go(self, number: int, has_time: Callable[[], bool]) -> None:
@@ -217,7 +217,7 @@ class Search:
             # `number` has advanced only a little, so the matches found so far are kept.
             self._add_newer(searched, number)
         else:
-            # This is the first call, or `number` has moved back or far ahead. Start a new search.
+            # The first call, or `number` has moved back or far ahead. Start a new search.
             self.found = []
             self._unsearched = self._history.items_back_from(number)
         self._newest_searched = number

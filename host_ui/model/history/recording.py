@@ -36,8 +36,8 @@ from raftnow.raft.message import Message
 SUFFIX = ".raftlog"
 VERSION = "recording 4"
 HEADER_MAX = 1000  # bytes
-# `MS_MAX` bounds the times in a recording to about 2,000 years, because `datetime` cannot show much
-# later times.
+# Bounds the times in a recording to about 2,000 years, because `datetime` cannot show much later
+# times.
 MS_MAX = 1 << 46
 
 # Prefixes of special notes: what a lesson shows, and its three kinds of step.

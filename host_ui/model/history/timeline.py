@@ -41,16 +41,16 @@ from raftnow.host_ui.model.state.report import SIMULATED, UDP, USB, Absent, Hard
 from raftnow.raft.message import STALE
 
 KEEP_MS = 600_000
-# This host asks the leader at this interval whether it still hears the silent nodes.
+# The interval at which this host asks the leader whether it still hears the silent nodes.
 NEIGHBOURS_MS = 2000
 # A simulator is asked for all its reports at this interval, in case one was lost.
 REPORTS_MS = 2000
-# `LINES_MAX` limits the lines that are kept, because each takes about 200 bytes of memory.
+# Limits the lines that are kept, because each takes about 200 bytes of memory.
 LINES_MAX = 250_000
 # At first, checkpoints are this many items apart. The distance doubles whenever there are too many
 # checkpoints.
 CHECKPOINT_EVERY = 1000
-# `CHECKPOINTS_MAX` limits the checkpoints that are kept, because each takes about 200 KB of memory.
+# Limits the checkpoints that are kept, because each takes about 200 KB of memory.
 CHECKPOINTS_MAX = 250
 EVENTS_MAX = 100_000
 _COPY_COST = 100  # Copying a checkpoint takes about as long as replaying this many items.
@@ -87,7 +87,7 @@ class History:
         self.marks = Marks()
         self.roles = Roles()
         self.series = Series()
-        # This counts all items so far, including the evicted ones.
+        # Counts all items so far, including the evicted ones.
         self.count = 0
         self._lines = []
         self._unpacker = Unpacker(cluster)
@@ -180,14 +180,14 @@ class Live(History):
         self._writers = []
         self._keep_ms = keep_ms
         self._now_ms = now_ms
-        # This is the earliest time at which the leader's neighbour table may be read again.
+        # The earliest time at which the leader's neighbour table may be read again.
         self._neighbours_due_ms = now_ms
         self._reports_due_ms = now_ms
         self._example: tuple[str, int] | None = None
         self._freshness = Freshness()
-        # This is True while no node is reachable.
+        # True while no node is reachable.
         self._has_lost_contact = False
-        # `_recovery_note` is the text of the note to add when nodes become reachable again.
+        # The text of the note to add when nodes become reachable again.
         self._recovery_note = ""
 
     @property

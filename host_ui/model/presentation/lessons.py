@@ -7,7 +7,7 @@ from typing import NamedTuple
 from raftnow.host_ui.model.history.recording import ANSWER, QUESTION, SHOWS, STEP, Note
 from raftnow.host_ui.model.presentation.player import Player
 
-# This maps the name of each lesson's scenario to its title. The easiest lesson comes first.
+# Maps the name of each lesson's scenario to its title. The easiest lesson comes first.
 LESSONS = {
     "one_write": "One write: set 1 to 34",
     "leader_dies": "The leader dies, and the others elect",

@@ -18,7 +18,7 @@ SPREADS_MS = 200
 # Above this many nodes, the columns get narrow and show symbols instead of words.
 WIDE_COLUMNS_MAX = 6
 UNKNOWN = "·"  # the symbol for an unknown value
-# This symbol stands for a missing key or a free lock.
+# Stands for a missing key or a free lock.
 NOTHING = "–"
 LETTERS_MAX = 9  # Longer strings are truncated. The tooltip shows them in full.
 

@@ -41,7 +41,7 @@ class Source:
     epoch: int
     seq: int
     type: int
-    # This is the sender's frame counter, which wraps at 256.
+    # The sender's frame counter, which wraps at 256.
     count: int
 
     def is_before(self, other: "Source") -> bool:

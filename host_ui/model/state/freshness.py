@@ -31,8 +31,8 @@ class Freshness:
         self.is_behind = False
         # The store is known to contain every write that was committed before this time.
         self._current_as_of_ms: int | None = None
-        # This is (a past time, the commit index at that time). `tick` waits for the store to reach
-        # that index.
+        # (a past time, the commit index at that time). `tick` waits for the store to reach that
+        # index.
         self._goal: tuple[int, int] | None = None
         self._reading: Reading | None = None
 

@@ -48,11 +48,10 @@ class Model:
     """The cluster's state, as far as frames have revealed it."""
 
     nodes: dict[int, NodeState] = field(default_factory=dict)
-    # This maps the id of each member to whether it votes. Members that were never seen are
-    # included.
+    # Maps the id of each member to whether it votes. Members that were never seen are included.
     members: dict[int, bool] = field(default_factory=dict)
     events: deque[Event] = field(default_factory=lambda: deque(maxlen=EVENTS_MAX))
-    # This counts all events so far, including the evicted ones.
+    # Counts all events so far, including the evicted ones.
     event_count: int = 0
     # {fault: when it was injected}, for power cuts and network faults. Some may have expired.
     faults: dict[Fault, int] = field(default_factory=dict)
@@ -65,30 +64,30 @@ class Model:
     # What a simulator has reported of the entries: {(index, term): (kind, data)}.
     reported_entries: dict[tuple[int, int], tuple[int, bytes]] = field(default_factory=dict)
     term: int | None = None  # the highest term seen
-    # This is the highest commit index that a leader has reported.
+    # The highest commit index that a leader has reported.
     commit_index: int | None = None
     committed: ObservedLog | None = None  # the log up to `commit_index`
-    # `beat_ms` is the time at which the leader of the highest term last sent AppendEntries.
+    # When the leader of the highest term last sent AppendEntries.
     beat_ms: int | None = None
-    # This is True once a host has sent a write.
+    # True once a host has sent a write.
     has_client: bool = False
     alarms: int = 0
-    # This counts the frames that came from a relay node, including duplicates.
+    # Counts the frames that came from a relay node, including duplicates.
     copies: int = 0
     app_size: int = 0  # size in bytes of the last app sent to the nodes
-    # `app_ms` is the time at which a chunk of an app was last sent.
+    # When a chunk of an app was last sent.
     app_ms: int = -PUSH_MS
     checker: TraceChecker = field(default_factory=TraceChecker)
-    # This maps each term to the node that sent AppendEntries in it.
+    # Maps each term to the node that sent AppendEntries in it.
     leaders: dict[int, int] = field(default_factory=dict)
     # The newest whole stores, by (applied index, digest).
     stores: dict[tuple[int, int], Store] = field(default_factory=dict)
-    # This is the most recent neighbour table from a leader.
+    # The most recent neighbour table from a leader.
     neighbours: NeighbourTable | None = None
-    # `unverified_ms` maps a node id to the time at which its last unverified frame arrived. A node
-    # that wakes only briefly never completes the handshake, so its frames stay unverified.
+    # Maps a node id to the time at which its last unverified frame arrived. A node that wakes only
+    # briefly never completes the handshake, so its frames stay unverified.
     unverified_ms: dict[int, int] = field(default_factory=dict)
-    # `silence_ms` is the earliest time at which a node can become silent, or None if no node can.
+    # The earliest time at which a node can become silent, or None if no node can.
     silence_ms: int | None = None
 
     def copy(self) -> "Model":

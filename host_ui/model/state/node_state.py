@@ -10,7 +10,7 @@ from raftnow.host_ui.model.state.report import Hardware
 from raftnow.host_ui.model.state.stores import Store
 from raftnow.raft.message import FOLLOWER, LEADER
 
-# This maps each `NodeState.role_name` to the symbol that tables show for it.
+# Maps each `NodeState.role_name` to the symbol that tables show for it.
 ROLE_SIGNS = {
     "leader": "♛",
     "candidate": "▲",
@@ -20,7 +20,7 @@ ROLE_SIGNS = {
     "joining": "○",
     None: "·",
 }
-DISTANT = "far from host"  # This text replaces the role of a node that `is_distant`.
+DISTANT = "far from host"  # Replaces the role of a node that `is_distant`.
 
 # A node is low on memory if its free heap is below `LOW_MEMORY_KB`. A burst of writes could use up
 # the rest, and the node would then stop its app.
@@ -29,7 +29,7 @@ LOW_MEMORY = "%s is low on memory: at times, only %d KB were free for its app"
 YEARS_LOW = 2  # Users are warned if the flash would wear out within this many years.
 WEARS_OUT = "at this rate, the flash of %s wears out in two years or less"
 WEARS_OUT_ADVICE = "write only values that have changed, and less often or several at once"
-APP_ERROR = "⚠ app error"  # This text is shown beside the role of a node with an `app_error`.
+APP_ERROR = "⚠ app error"  # Shown beside the role of a node with an `app_error`.
 ASLEEP = "asleep"
 
 
@@ -42,17 +42,17 @@ class NodeState:
 
     node_id: int
     last_seen_ms: int
-    # This is True if the node's frames no longer reach the collector.
+    # True if the node's frames no longer reach the collector.
     silent: bool = False
     was_link_down: bool = False  # True if all nodes fell silent together with this one
-    # This is True if the node is silent, but its frames still reach the leader.
+    # True if the node is silent, but its frames still reach the leader.
     is_distant: bool = False
-    # This is True if the node has no power.
+    # True if the node has no power.
     is_off: bool | None = None
     role: int | None = None
     votes: bool = True  # False for a learner
     is_member: bool = True
-    # `election_at_ms` is the time at which the node's election timer expires.
+    # When the election timer expires.
     election_at_ms: int | None = None
     timer_set_ms: int = 0  # when `election_at_ms` was reported
     role_ms: int = 0  # when the node got its role
@@ -61,7 +61,7 @@ class NodeState:
     hardware: Hardware | None = None
     write_ms: int = 0  # when `hardware.write` changed
     term: int | None = None
-    # `vote` is the candidate that the node voted for in `term`, or NOBODY if it has not voted.
+    # The candidate that the node voted for in `term`, or NOBODY if it has not voted.
     vote: int | None = None
     leader: int | None = None
     log: ObservedLog | None = None
@@ -70,35 +70,34 @@ class NodeState:
     commit_index: int | None = None
     applied_index: int | None = None
     store: Store | None = None
-    # This maps each key to the time at which its value changed.
+    # Maps each key to the time at which its value changed.
     changed_ms: dict[Key, int] = field(default_factory=dict)
     # The node's app may still allocate this much heap. The amount is unknown for a simulated node.
     free_kb: int | None = None
-    # This is the lowest `free_kb` since the app was first started.
+    # The lowest `free_kb` since the app was first started.
     lowest_free_kb: int | None = None
     uptime_s: int | None = None
     # The node receives the leader's frames with this strength, in dBm.
     leader_rssi: int | None = None
-    # This node asks the relay node `via` to repeat its frames. None means that it needs no relay.
+    # The relay node that this node asks to repeat its frames, or None if it needs no relay.
     via: int | None = None
     via_ms: int = 0  # the time of the node's last relay request
     incarnation: int | None = None
     epoch: int | None = None
     seq: int | None = None
-    # This is the node's frame counter, which wraps at 256.
+    # The node's frame counter, which wraps at 256.
     count: int = 0
     frames: int = 0
-    # This counts the node's frames that this host did not receive.
+    # Counts the node's frames that this host did not receive.
     missed: int = 0
     wear: dict[str, int] | None = None  # flash wear counters (firmware.node.counts)
-    # This is the file name of the running app. It is empty if no app runs.
+    # The file name of the running app. Empty if no app runs.
     app: str | None = None
-    # This is the app's error. It is empty if the app has no error.
+    # Empty if the app has no error.
     app_error: str | None = None
-    # `percent` is how much of an incoming app the node has received. It is None if no app is being
-    # transferred.
+    # How much of an incoming app the node has received, or None if no app is being transferred.
     percent: int | None = None
-    # This is empty if the node has no name.
+    # Empty if the node has no name.
     name: str = ""
     # Some settings must be the same on all nodes. These are this node's values for them.
     settings: dict[str, int] | None = None

@@ -14,7 +14,7 @@ class Store:
     values: dict[Key, Value]
     lock_holders: dict[str, int]  # lock: node id
     ephemeral_owners: dict[Key, int]  # key: node id
-    # This maps a key to its TTL, formatted as text.
+    # Maps a key to its TTL, formatted as text.
     ttls: dict[Key, str]
 
     @classmethod

@@ -80,19 +80,19 @@ class Commit(NamedTuple):
 class TraceChecker:
     """The nodes' claims so far, each with the Source of its frame."""
 
-    # This maps each term to the identity of its leader.
+    # Maps each term to the identity of its leader.
     leaders: dict[int, Fact[int]] = field(default_factory=dict)
-    # This maps (term, voter) to the candidate that got the vote.
+    # Maps (term, voter) to the candidate that got the vote.
     votes: dict[tuple[int, int], Fact[int]] = field(default_factory=dict)
-    # This maps an entry's (index, term) to (term of the preceding entry, kind, data).
+    # Maps an entry's (index, term) to (term of the preceding entry, kind, data).
     entries: dict[tuple[int, int], Fact[tuple[int, int, bytes]]] = field(default_factory=dict)
-    # This tracks each leader's log, as {(leader's term, index): entry's term}.
+    # Each leader's log, as {(leader's term, index): entry's term}.
     held: dict[tuple[int, int], Fact[int]] = field(default_factory=dict)
-    # This maps a leader's term to the highest commit index that the leader has reported.
+    # Maps a leader's term to the highest commit index that the leader has reported.
     commits: dict[int, Fact[int]] = field(default_factory=dict)
-    # This maps an index to the earliest known commit of the entry at that index.
+    # Maps an index to the earliest known commit of the entry at that index.
     committed: dict[int, Commit] = field(default_factory=dict)
-    # This maps an applied index to the digest that the store has at that index.
+    # Maps an applied index to the digest that the store has at that index.
     states: dict[int, Fact[int]] = field(default_factory=dict)
     # Each read is identified by (client, request). It maps to the highest index that had been
     # confirmed to any client when the read started.
@@ -101,10 +101,10 @@ class TraceChecker:
     terms: dict[int, Fact[int]] = field(default_factory=dict)  # {identity: its last term}
     now_ms: int = 0
     frames: int = 0
-    # This counts the frames that nodes sent but this host did not receive.
+    # Counts the frames that nodes sent but this host did not receive.
     missed: int = 0
     alarms: deque[Alarm] = field(default_factory=lambda: deque(maxlen=ALARMS_MAX))
-    # This maps each violated invariant to the text of its last alarm.
+    # Maps each violated invariant to the text of its last alarm.
     broken: dict[str, str] = field(default_factory=dict)
     alarm_count: int = 0  # total, including evicted alarms
 
@@ -139,7 +139,7 @@ class TraceChecker:
         """Check that a node's term never decreases, and count missed frames."""
         last_term, last_source = self.terms.setdefault(source.who, Fact(term, source))
         if not last_source.is_before(source):
-            return  # This is the node's first frame, a duplicate, or a late frame.
+            return  # The node's first frame, a duplicate, or a late frame.
 
         # `count` numbers a node's frames modulo 256, and starts again in each epoch.
         last_count = last_source.count if source.epoch == last_source.epoch else 0
@@ -296,7 +296,7 @@ class TraceChecker:
             lacks_incarnation = known.value <= _ID_MASK or candidate <= _ID_MASK
             is_same_id = (known.value & _ID_MASK) == (candidate & _ID_MASK)
             if lacks_incarnation and is_same_id:
-                return  # This is the vote that is already known.
+                return  # The vote that is already known.
         self._record_claim(
             VOTES, self.votes, key, candidate, source, lambda who: _vote_text(who, term)
         )
@@ -434,7 +434,7 @@ class TraceChecker:
         self.alarm_count += 1
         self.alarms.append(Alarm(self.now_ms, name, text, earlier, later))
 
-    # This maps a frame type to the method that checks what such a frame claims.
+    # Maps a frame type to the method that checks what such a frame claims.
     _HANDLERS = {
         APPEND: _on_append,
         ACK: _check_digest,

@@ -265,7 +265,7 @@ class Frames(QSplitter):
         self.fields = QTextEdit()
         self.fields.setReadOnly(True)
         self.fields.setAccessibleName("frame fields")
-        # This is the frame whose fields are shown.
+        # The frame whose fields are shown.
         self.received = None
 
         self.addWidget(self.list)

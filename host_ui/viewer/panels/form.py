@@ -169,7 +169,7 @@ class Form(QWidget):
         try:
             action()
         except ValueError as error:
-            self.command = None  # This stops `refresh` from overwriting the error message.
+            self.command = None  # Stops `refresh` from overwriting the error message.
             self._highlight(self._field_named_in(str(error)))
             self._show_text(f"✕  {error}", "bad")
         self.refresh()

@@ -17,7 +17,7 @@ from raftnow.raft.message import CANDIDATE, LEADER, PRE_CANDIDATE
 
 NEAR_PX = 5  # An event this close to the mouse appears in the tooltip.
 TIP_EVENTS_MAX = 8
-# This maps a kind of event to the colour of its dot.
+# Maps a kind of event to the colour of its dot.
 DOT_COLOURS = {REBOOT: "bad", FAULT: "bad", NOTE: "text", ALARM: "bad"}
 
 

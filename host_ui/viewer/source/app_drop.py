@@ -31,9 +31,9 @@ class AppDrop:
         self._push = None  # the upload in progress, if any
         self._name = ""
         self._number = 0
-        # `_poll_at_ms` is when to ask the nodes for their app status, or None for no poll.
+        # When to ask the nodes for their app status, or None for no poll.
         self._poll_at_ms = None
-        # This is the last time at which there was a leader.
+        # The last time at which there was a leader.
         self._leader_seen_ms = 0
 
     def take(self, path: str, model: Model) -> None:

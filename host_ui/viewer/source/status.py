@@ -19,13 +19,13 @@ class _Counts(NamedTuple):
 
     # The nodes have sent this many frames.
     sent: int = 0
-    # `missed` counts the frames that the nodes sent but this host did not receive.
+    # Counts the frames that the nodes sent but this host did not receive.
     missed: int = 0
-    # `rejected` counts the datagrams that this host sent and the collector rejected.
+    # Counts the datagrams that this host sent and the collector rejected.
     rejected: int = 0
-    # `dropped` counts the frames that were dropped because the USB link was full.
+    # Counts the frames that were dropped because the USB link was full.
     dropped: int = 0
-    # This many datagrams from the collector did not arrive.
+    # How many datagrams from the collector did not arrive.
     lost_datagrams: int = 0
 
     def since(self, earlier: "_Counts") -> "_Counts":
@@ -78,7 +78,7 @@ class StatusMonitor:
             )
             return f"{versions} of the protocol, this host {VERSION}: update the older one."
 
-        # These are the counts of the last LOSS_S seconds.
+        # The counts of the last LOSS_S seconds.
         recent = self._counts[-1].since(self._counts[0])
         if recent.rejected:
             bridge = "The USB link" if self._link.is_usb else "The collector"

@@ -6,7 +6,7 @@ from PyQt6.QtWidgets import QApplication
 from raftnow.host_ui.viewer.widgets import theme
 from raftnow.host_ui.viewer.widgets.preferences import Preferences
 
-# These font sizes are in percent of the default size.
+# Font sizes, in percent of the default size.
 FONT_PERCENT_MIN = 80
 FONT_PERCENT_MAX = 200
 FONT_PERCENT_STEP = 10

@@ -3,9 +3,9 @@
 from collections.abc import Sequence
 from textwrap import indent
 
-# This maps the name of each lock to the output that its holder switches on.
+# Maps the name of each lock to the output that its holder switches on.
 LOCKS = {"pump": 5, "heater": 18}
-# These input pins tell an app about its board.
+# The input pins that tell an app about its board.
 ON_BATTERY = 25
 IS_LOGGING = 26
 IS_BROKEN = 27
@@ -16,8 +16,7 @@ CRASH = "crashes its node"  # A node crashes when its app prints this text.
 SERVER = "alerts.example.org"  # The holder of the pump keeps calling this server.
 WRONG_FILES = "has the files of another app"
 
-# This maps the name of each app to the statements with which its `main` begins. Add further apps
-# here.
+# Maps the name of each app to the statements with which its `main` begins. Add further apps here.
 GOOD = {"plain": "pass"}
 BAD = {
     "raises": "1 / 0",

@@ -39,7 +39,7 @@ _PATIENT_MS = 200_000
 # With the real timers, a useless access point may keep the cluster from the router for this long.
 _ROUTER_MS = 1_200_000
 _POLL_MS = 100
-# These bits of metadata[TURN] hold a node id.
+# The bits of metadata[TURN] that hold a node id.
 _TURN_NODE_MASK = 0xFF
 _CHORES_MAX = 12
 # `raftnow status` gets several tries, because on weak links it may happen to see an election.

@@ -27,7 +27,7 @@ from rigs.fuzz.household import apps
 from rigs.second_cluster import add_second_cluster
 from rigs.wifi import GATEWAY_SETTINGS, Wifi
 
-# This maps the name of each feature to the share of the runs that have it.
+# Maps the name of each feature to the share of the runs that have it.
 FEATURES = {
     "row": 0.4,  # A board's radio reaches only its own room and the adjacent rooms.
     "weak_links": 0.3,  # Every link is lossy, especially for long frames.
@@ -51,7 +51,7 @@ FEATURES = {
     "second_cluster": 0.15,  # Another cluster uses the same channel.
     "far_spare": 0.12,  # The spare hears only one voter, and stands in for another for a while.
 }
-# These features include others.
+# Features that include others.
 IMPLIED = {"stuck_standby": ["locks"], "far_spare": ["row", "spare"]}
 ROOMS = 3
 _SHORT_SETTINGS = {"promote_ms": 3000, "replace_ms": 30_000}
@@ -61,7 +61,7 @@ _SMALL_STORE = 450
 # The time between two turns of an app. At 10 ms, a run would take twice as long.
 _TURN_US = 50_000
 _WEAK_LOSS = 0.3  # The weakest link loses this share of the longest frames.
-_REPEATER_SHARE = 0.3  # This share of the houses has a second access point.
+_REPEATER_SHARE = 0.3  # The share of houses with a second access point.
 _MISSED_PROBES = 0.3
 _ADDRESS_MAX_MS = 10_000
 _NEVER_MS = 10**9

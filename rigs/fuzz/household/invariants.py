@@ -60,7 +60,7 @@ class _Generation(Checks):
         super().__init__(world, world.nodes[1].config)
         self._invariants = invariants
         self.generation = generation
-        # This holds (node id, boot number) for each boot in this generation.
+        # (node id, boot number) for each boot in this generation.
         self.boots: set[tuple[int, int]] = set()
         self.counts = world.checks.counts
         for node in world.nodes.values():

@@ -47,7 +47,7 @@ _REJECTED = re.compile(
 _SILENT_MS = 1000
 _MISTAKE_SHARE = 0.3  # the probability that a careless owner makes a possible mistake
 _UNKNOWN_NODE = 44
-# This file is put on each board before a command runs, so that data loss can be detected.
+# Put on each board before a command runs, so that data loss can be detected.
 _USER_FILE = "meter.csv"
 _DELETES_FILES = "all other files"
 # A board can have a secret that the cluster file does not expect: after a pulled cable, or after it
@@ -81,14 +81,14 @@ class Owner:
         self._old_file = folder / "old.toml"
         self._note = note
         house.first_file.save(self.file)
-        # `_file_versions` lists every version of the cluster file so far.
+        # Every version of the cluster file so far.
         self._file_versions = [Path(self.file).read_bytes()]
         self._flashed_from_copy: set[Board] = set()
         self._backup = folder / "backup.json"
         self._app_version = 0
         self._bad_apps: set[int] = set()
-        # `_settings` is the number that identifies the cluster file's settings, or None while they
-        # still need a push.
+        # The number that identifies the cluster file's settings, or None while they still need a
+        # push.
         self._settings: int | None = 0
 
     def command(self, text: str, function: Callable[[], object]) -> bool:

@@ -34,7 +34,7 @@ SHORT_TIMERS: dict[object, dict] = {
 }
 _STAND_IN_MS = 40_000  # With the short timers, a dead voter is replaced within this time.
 _STEP_S = 6  # The number of steps in a run is its `seconds` divided by this.
-_FAULT_SHARE = 0.4  # This share of the steps is a fault, and the rest are the owner's actions.
+_FAULT_SHARE = 0.4  # The share of steps that are faults. The owner does the rest.
 
 
 def _choose_steps(random: Random, seconds: float, words: list[str]) -> dict[int, str]:

@@ -30,28 +30,28 @@ flash = None
 # Each partition is (type, subtype, address, size in bytes, label).
 partitions = []
 rtc = None
-# This dict has the key "offset_us" once the RTC has been set. A reset clears the dict, although a
-# real chip would keep its time.
+# Has the key "offset_us" once the RTC has been set. A reset clears the dict, although a real chip
+# would keep its time.
 rtc_time = {}
 supervisor = None
-# `router` is an open file that holds the router's channel. It is empty until the channel changes.
+# An open file that holds the router's channel. Empty until the channel changes.
 router = None
 link = None
-# This many bytes are in use before the firmware starts.
+# The bytes in use before the firmware starts.
 heap_of_fakes = 0
 # The heap is larger here than on a chip. These objects fill the extra space.
 ballast = None
 # The frames in the transmit queue hold this many bytes of ESP-IDF's memory.
 in_frames = 0
 ticks_us = utime.ticks_us
-# This maps the number of each running timer to its activation, its callback and its machine.Timer.
+# Maps the number of each running timer to its activation, its callback and its machine.Timer.
 _timers = {}
-# This counts the starts of all timers.
+# Counts the starts of all timers.
 _starts = 0
-# This holds any additional I2C devices by their address.
+# Any additional I2C devices by their address.
 i2c = {}
-# This maps each pin to (output level, level of the pull resistor). The output level is None if the
-# chip does not drive the pin.
+# Maps each pin to (output level, level of the pull resistor). The output level is None if the chip
+# does not drive the pin.
 pads = {}
 # The wake sources are ignored: only the timer ends a virtual board's deep sleep.
 wake_sources = {}
@@ -121,8 +121,8 @@ def start_timer(
     """Have the supervisor schedule `callback(timer)` whenever the timer `number` expires."""
     global _starts
     _starts += 1
-    # `activation` combines the timer's number and the count of starts in one integer, so it is
-    # different for each start.
+    # Combines the timer's number and the count of starts in one integer, so it is different for
+    # each start.
     activation = _starts * _TIMERS + number
     _timers[number] = activation, callback, timer
     # The supervisor schedules the function by its address, with one small integer as the argument.

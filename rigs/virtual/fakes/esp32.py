@@ -188,7 +188,7 @@ class NVS:
         return self._storage.numbers[self._full_name(key)]
 
     def erase_key(self, key: str) -> None:
-        # This raises NVS_NOT_FOUND if there is no such key.
+        # Raises NVS_NOT_FOUND if there is no such key.
         self.get_i32(key)
         self._storage.erase(self._full_name(key))
 

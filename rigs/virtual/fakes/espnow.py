@@ -67,7 +67,7 @@ _MEMORY_CACHE_MS = const(100)
 _LEAK_AFTER = _chip.settings.get("leak_after", 0)
 _TORN_EVERY = _chip.settings.get("torn_every", 700)
 _WAKE = bytes((airlink.WAKE,))
-# These are request codes for a stream's `ioctl` (py/stream.h).
+# Request codes for a stream's `ioctl` (py/stream.h).
 _POLL = const(3)
 _GET_FILENO = const(10)
 # The fields in the second word of a dict (py/obj.h).
@@ -151,7 +151,7 @@ class _ESPNow(io.IOBase):
 
     def __init__(self) -> None:
         self.peers_table = _PeersTable()
-        # This holds the received bytes. It is None while ESP-NOW is inactive.
+        # The received bytes. None while ESP-NOW is inactive.
         self._buffer = None
         self._buffer_bytes = 0
         self._reserved = None
@@ -164,7 +164,7 @@ class _ESPNow(io.IOBase):
         self._arrived = 0
         self._partial_frame = None  # the remainder of a partially written frame
         self._sizes = deque((), _QUEUE_MAX)  # bytes held by each queued frame
-        # This many bytes were free at `_measured_at_ms`.
+        # The bytes that were free at `_measured_at_ms`.
         self._memory = 0
         self._measured_at_ms = None
         self._broadcasts = 0

@@ -17,7 +17,7 @@ _AI_NUMERICHOST = 4
 _EAI_NONAME = -200
 _EAI_FAIL = -202
 _NAME_SERVERS = (("127.0.0.1", 53), ("224.0.0.251", 5353))
-# These are request codes for a stream's `ioctl` (py/stream.h).
+# Request codes for a stream's `ioctl` (py/stream.h).
 _POLL = 3
 _CLOSE = 4
 _GET_FILENO = 10

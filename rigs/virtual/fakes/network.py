@@ -41,7 +41,7 @@ class _Driver:
             in_range=_access_points,
             on_tune=lambda channel: self.publish(),
         )
-        # This is the transmit rate, which espnow.py sets.
+        # The transmit rate, which espnow.py sets.
         self.rate = 0
 
     @property

@@ -7,10 +7,10 @@ import os
 import random
 import sys
 
-# This environment variable names the file that holds the seed. Each child process appends a byte
-# to that file, and so gets a seed of its own.
+# The environment variable that names the file with the seed. Each child process appends a byte to
+# that file, and so gets a seed of its own.
 SEED_FILE = "RAFTNOW_TEST_SEED_FILE"
-# These modules draw random bytes only on behalf of their callers.
+# Modules that draw random bytes only on behalf of their callers.
 _WRAPPER_MODULES = (__name__, "random", "secrets", "uuid")
 
 _seed = b""

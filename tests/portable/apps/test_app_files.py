@@ -245,7 +245,7 @@ def test_an_empty_block_of_the_reserve_is_filled_again():
     with AppFolder("apps"):
         # Each sum is the number of 4 KB blocks that were written.
         assert sum(FILES.keep_reserve()) == FILES.reserve_kb() // 4
-        open("raftnow-reserve/3", "wb").close()  # This empties one block's file.
+        open("raftnow-reserve/3", "wb").close()  # Empties one block's file.
         assert sum(FILES.keep_reserve()) == 1
         assert not sum(FILES.keep_reserve())
 

@@ -16,7 +16,7 @@ COMPLETE_MARK_AT = 28
 CLOSED_MARK_AT = 29
 RECORDS_AT = 32
 
-# `write_terms` writes records of this many bytes.
+# The size of the records that `write_terms` writes, in bytes.
 RECORD_SIZE = 21
 IOCTL_ERASE = 6
 EIO = 5

@@ -312,7 +312,7 @@ def test_idle_learner_can_be_promoted_at_any_moment_while_a_voter_is_dead():
         testbed[other_voter].off()
         testbed.run(1000 + delay_ms)
 
-        # This call raises if the leader refuses the promotion.
+        # Raises if the leader refuses the promotion.
         testbed.at_leader(change_role, 4, VOTER)
 
 

@@ -20,8 +20,8 @@ from tests.portable.testbed import Testbed
 
 LATE_MS = 300
 CLIENT_LATE_MS = 2000
-# `ELECTED_MS` is the time allowed for an election: the longest election timeout, one heartbeat
-# interval for the pre-vote, and another for the vote.
+# The time allowed for an election: the longest election timeout, one heartbeat interval for the
+# pre-vote, and another for the vote.
 ELECTED_MS = 450
 BEAT_MS = 50
 OWN_EPOCH = 7  # the current epoch of node 1
@@ -321,7 +321,7 @@ def test_choice_of_the_echo_to_drop_does_not_depend_on_dict_order():
 
 def test_replayed_hellos_evict_no_verified_peer():
     pair = Pair()
-    # This Hello verifies the peer.
+    # Verifies the peer.
     pair.peers.drop_reason(pair.hello(sent_ms=100, echoed_ms=100), now_ms=100)
 
     # The Hellos of 100 clients are replayed almost ten seconds late.

@@ -240,7 +240,7 @@ def pass_ms(network, ms, node_id=5):
 
 def test_requested_acks_are_sent_in_consecutive_slots():
     """Nodes 2 and 5 are asked to ack. Which of them goes first depends on the frame's `seq`."""
-    # `turns` is {node id: the number of slots that the node waits}.
+    # {node id: the number of slots that the node waits}.
     for seq, turns in ((4, {5: 0, 2: 1}), (1, {2: 0, 5: 1})):
         for node_id, turn in turns.items():
             network = Network(5, scheduled_acks=True)

@@ -37,7 +37,7 @@ def test_frame_without_entries_allocates_only_for_cryptography_and_one_tuple():
 
     for kind in _KINDS:
         message.type = kind
-        # These are the largest integers that a board stores without allocating.
+        # The largest integers that a board stores without allocating.
         message.term = (1 << 30) - 1
         message.index = (1 << 30) - 1
         length = sender.encode(message, buf)

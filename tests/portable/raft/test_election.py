@@ -45,7 +45,7 @@ def test_a_follower_campaigns_when_its_timeout_has_passed():
     assert [network[i].role for i in (1, 2, 3)] == [FOLLOWER] * 3
     assert not network.frames
 
-    # This brings node 1 to 300 ms, the longest election timeout.
+    # Brings node 1 to 300 ms, the longest election timeout.
     network.tick(151, only=[1])
     assert network[1].role == PRE_CANDIDATE
     assert network[1].term == 0

@@ -133,7 +133,7 @@ def with_full_follower(**settings):
             APPEND, src=3, term=2, prev_index=index, prev_term=2 if index else 0, entries=[entry]
         )
         message.commit_index = 0
-        # This mask asks node 2 for an ack.
+        # Asks node 2 for an ack.
         message.ack_mask = 0b010
         assert raft.step(message, network.now_ms)
 

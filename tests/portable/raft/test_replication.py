@@ -84,7 +84,7 @@ def test_an_entry_of_an_older_term_is_not_committed_by_counting():
     raft.saved()
     for peer in (2, 3, 4):
         raft.followers[identity_of(peer)].match_index = 2
-    raft.commit_index = 1  # This was its value before the crash.
+    raft.commit_index = 1  # Its value before the crash.
     advance_commit(raft)
     assert raft.log.term_at(2) == 1
     assert raft.commit_index == 1
@@ -172,7 +172,7 @@ def test_ack_reports_the_match_index_not_the_last_log_index():
     assert network[1].followers[identity_of(2)].match_index == network[1].log.last_index == 1
 
     heartbeat = make_message(APPEND, src=1, term=1, prev_index=1, prev_term=1, commit_index=1)
-    # This mask asks node 2 for an ack.
+    # Asks node 2 for an ack.
     heartbeat.ack_mask = 0b010
     on_append(follower, heartbeat)
     assert drain(follower, "flags", "index") == [(SUCCESS | LEASE_GRANTED, 1)]

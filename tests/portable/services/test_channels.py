@@ -17,7 +17,7 @@ class ChannelNode:
     def __init__(self):
         self.now = 0
         self.channel = 1
-        # `router_channel` is the channel of the router to which the app is connected, if any.
+        # The channel of the router to which the app is connected, if any.
         self.router_channel = None
         self.saved_channels = []
         self.seq = 0

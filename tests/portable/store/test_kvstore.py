@@ -297,7 +297,7 @@ def test_the_longest_command_fits_into_every_frame():
     # The expected string and the new string share `space` bytes. The rest of the command takes 2
     # bytes for its operations, 1 for the key "k", and 4 for lengths.
     space = COMMAND_MAX - 2 - 1 - 4
-    expected = "e" * (space - 60)  # This leaves exactly 60 bytes for the new string.
+    expected = "e" * (space - 60)  # Leaves exactly 60 bytes for the new string.
     assert len(cas_command("k", expected, "v" * 60)) == COMMAND_MAX
     raises(ValueError, cas_command, "k", expected, "v" * 61)
 

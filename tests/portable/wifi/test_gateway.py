@@ -358,8 +358,8 @@ def test_status_tells_an_absent_router_from_a_wrong_password_and_a_missing_addre
 def test_answer_of_an_mqtt_3_broker_is_recognised():
     testbed = GatewayTestbed()
 
-    # This is a CONNACK (0x20) with code 1, "unacceptable protocol version". Unlike in MQTT 5, no
-    # properties follow the code.
+    # A CONNACK (0x20) with code 1, "unacceptable protocol version". Unlike in MQTT 5, no properties
+    # follow the code.
     testbed.broker.connection.send_packet(0x20, b"\0\1")
     testbed.until(
         lambda: testbed.status().state == REJECTED and testbed.status().detail in NO_MQTT_5

@@ -494,7 +494,7 @@ def test_gateway_clears_a_flood_of_stale_topics_gradually_and_still_serves_write
 
     # Force a failover. The new gateway will receive the retained topics when it subscribes.
     testbed.kill(testbed.gateway_id())
-    # This call returns only once the write has been committed and published.
+    # Returns only once the write has been committed and published.
     testbed.write_by_mqtt(1, "7", ms=30_000)
     testbed.run(3000)
 

@@ -8,9 +8,9 @@ from raftnow.tools.sim.board.circuit import Circuit
 from raftnow.tools.sim.board.fake_chip import FakeChip, Modules, Surroundings
 
 ADDRESS = 0x3C
-# These commands switch on the charge pump and the display, and set the upright orientation.
+# Switches on the charge pump and the display, and sets the upright orientation.
 ON = b"\x8d\x14\xaf\xa1\xc8"
-# This data lights the pixels (0, 0) and (1, 1).
+# Lights the pixels (0, 0) and (1, 1).
 CORNER = b"\x40\x01\x02"
 
 

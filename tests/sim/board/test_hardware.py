@@ -163,7 +163,7 @@ def test_only_a_change_of_level_interrupts(simulate):
 
 def test_time_pulse_us_measures_an_echo(output):
     def attach(board):
-        sent_us = -(10**9)  # This is so long ago that no echo is pending.
+        sent_us = -(10**9)  # So long ago that no echo is pending.
 
         def echo():
             """Return the echo's level. It rises 400 µs after pin 5 was high, and lasts 5800 µs."""
@@ -187,7 +187,7 @@ def test_time_pulse_us_measures_an_echo(output):
     length, too_long, missing = map(int, output(app, attach))
 
     assert length == pytest.approx(5800, rel=0.01)
-    # These are the error codes of MicroPython.
+    # The error codes of MicroPython.
     assert too_long == -1
     assert missing == -2
 
@@ -285,7 +285,7 @@ def test_every_supported_chip_is_simulated():
     ],
 )
 def test_call_fails_only_on_a_chip_that_lacks_the_feature(output, call, has_it, lacks_it, error):
-    output(call, on_chip(has_it))  # This must not raise.
+    output(call, on_chip(has_it))  # Must not raise.
     with pytest.raises(SimulationFailure, match=error):
         output(call, on_chip(lacks_it))
 

@@ -126,7 +126,7 @@ def test_one_push_outlasts_nodes_that_block_in_turn(delays, wait_s, tmp_path, mo
     with DemoCluster(3) as cluster:
         cluster.world.own_app = {"app": source.encode()}
         cluster.sleep(wait_s)
-        # This asserts that the command succeeds.
+        # Asserts that the command succeeds.
         output_of("app", "push", tmp_path / "idle.py", on=cluster)
 
 

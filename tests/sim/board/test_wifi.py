@@ -269,7 +269,7 @@ def test_app_that_has_disconnected_does_not_notice_that_its_node_still_searches(
     with Simulation(write(tmp_path, {"app.py": CONFIGURES}), nodes=1) as sim:
         sim.router_off()
         sim.run(16)
-    # These are the values of STAT_NO_AP_FOUND and STAT_CONNECTING.
+    # The values of STAT_NO_AP_FOUND and STAT_CONNECTING.
     assert sim.nodes[0].output == ["201", "1001"]
 
 

@@ -22,7 +22,7 @@ from rigs.fuzz import campaign
 from rigs.wifi import GATEWAY_SETTINGS, Wifi, keep_own_lock
 from tests.portable.gateway_testbed import SERVER_UNAVAILABLE
 
-# `NO_ROUTER` is the channel number that switches the router off.
+# The channel number that switches the router off.
 NO_ROUTER = 0
 
 

@@ -59,7 +59,7 @@ def test_a_lock_that_is_lost_although_only_a_minority_has_failed_is_caught():
     world, node, bystander = world_checking_retention()
 
     world.crash(bystander)
-    # This cuts the holder off in a way that the checks do not count as a fault.
+    # Cuts the holder off in a way that the checks do not count as a fault.
     node.radio.tune(6)
 
     with pytest.raises(Violation, match=f"lock retention: node {node.id} loses"):

@@ -72,7 +72,7 @@ class HardwareActions(Actions):
     def repair(self, node: SimulatedNode) -> None:
         """Undo the faults of the flash and of the receive buffer of `node`."""
         faults = node.flash_faults
-        faults.cut_at_sync = 0  # This cancels a pending `crash_in_write`.
+        faults.cut_at_sync = 0  # Cancels a pending `crash_in_write`.
         faults.stall = 0.0
         faults.write_us = min(faults.write_us, _HEALED_WRITE_US)
         node.radio.rxbuf_limit = RXBUF_BYTES

@@ -59,9 +59,9 @@ class AppNode(SimulatedNode):
         self.random_range = 0.0, 1.0
         # The next `halt` reports this reset cause to the chip.
         self._reset_cause = PWRON_RESET
-        # `_restart_at_us` is the time at which the node starts again by itself.
+        # When the node starts again by itself.
         self._restart_at_us: int | None = None
-        # This is the total time awake, not counting the current boot. `awake_us` counts that too.
+        # The total time awake, not counting the current boot. `awake_us` counts that too.
         self._awake_us = 0
         self._is_awake = False
         self._is_polled = False

@@ -113,22 +113,20 @@ class SimulatedPlatform:
         self._random = Random(f"{world.seed}/app {node.id}")
         self._runner: Runner | None = None
         self._is_boot = True
-        # This was the node's built-in app when the runner was created.
+        # The node's built-in app when the runner was created.
         self._builtin_app: dict[str, bytes] = {}
         self._sources: dict[str, bytes] = {}
         # If the app may sleep, each of its time slices runs in a thread, which can be paused.
         self._can_pause = False
-        # This thread runs the current time slice. It outlasts a step only if a task is in
-        # time.sleep.
+        # Runs the current time slice. It outlasts a step only if a task is in time.sleep.
         self._app_thread: PausableCall | None = None
-        # These pin and timer handlers are scheduled, and have not run yet.
+        # The pin and timer handlers that are scheduled, and have not run yet.
         self._handlers: dict[Callable, asyncio.TimerHandle] = {}
-        # This was the result of `_node_state` when the app's tasks last ran.
+        # The result of `_node_state` when the app's tasks last ran.
         self._seen_node_state: tuple = ()
         self._idle_until_us = 0
         self._has_warned_of_stack = False  # Each run of an app gets one warning.
-        # These buttons can wake the node, so they remain after the app has ended. The keys are
-        # their pin numbers.
+        # The buttons that can wake the node, by pin number. They remain after the app has ended.
         self._wake_buttons: dict[int, dict] = {}
         # open() sets these two for each run of an app.
         self._loop: Loop

@@ -56,7 +56,7 @@ class Circuit:
         self.outputs: dict[int, dict] = {}
         self.rtc = BytesIO(bytes(RTC_BYTES))
         self.rtc_time: dict[str, int] = {}
-        # This maps each watched pin to (its last level, the function to call at an edge).
+        # Maps each watched pin to (its last level, the function to call at an edge).
         self._watchers: dict[int, tuple[int, Callable[[int], object]]] = {}
 
     # Pins

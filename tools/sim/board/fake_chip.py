@@ -44,7 +44,7 @@ _LINE_US = 10  # A real chip executes about 100 lines per ms.
 # In each step, the app can run for `_FREE_US` without delaying the node, because that time fits
 # between two steps.
 _FREE_US = 10_000
-# These packages of raftnow are installed on a board.
+# The packages of raftnow that are installed on a board.
 BOARD_PACKAGES = ("raftnow.raft.", "raftnow.firmware.")
 _CHECKPOINT = "__checkpoint__"  # the name of FakeChip.checkpoint in an app
 
@@ -128,11 +128,11 @@ class FakeChip:
         }
         # The contents of machine.mem32.
         self.words: dict = {}
-        # This maps each pin to its peripheral, such as a lamp or a button.
+        # Maps each pin to its peripheral, such as a lamp or a button.
         self.parts: dict[int, dict] = {}
-        # `held_us` is how long the current step has blocked the node.
+        # How long the current step has blocked the node.
         self.held_us = 0
-        # This counts the Blocked exceptions raised during the current step.
+        # Counts the Blocked exceptions raised during the current step.
         self.times_blocked = 0
         self.is_in_handler = False  # True while a pin or timer handler runs
         self.is_sleeping_in_handler = False
@@ -140,17 +140,17 @@ class FakeChip:
         # still runs.
         self.halted: BaseException | None = None
         self._app_files: set[str] = set()
-        # `_began_ms` is the time at which the step began, on the firmware's clock.
+        # When the step began, on the firmware's clock.
         self._began_ms = 0
-        # `busy_us` is how long the step would have taken so far on a real chip.
+        # How long the step would have taken so far on a real chip.
         self.busy_us = 0
-        # This is the app's call stack at the last check, as `frames` returned it.
+        # The app's call stack at the last check, as `frames` returned it.
         self.busy_at: list[tuple[str, int]] = []
-        # This is the value of `busy_us` at the start of the time slice.
+        # The value of `busy_us` at the start of the time slice.
         self._slice_began_us = 0
-        # This maps the number of each running timer to its handler.
+        # Maps the number of each running timer to its handler.
         self._timers: dict[int, Callable] = {}
-        # This many pin handlers are waiting to run.
+        # How many pin handlers are waiting to run.
         self._pending_handlers = 0
 
     def tell(self, message: dict) -> None:
@@ -528,7 +528,7 @@ class Modules:
         level: int = 0,
     ) -> ModuleType:
         """Implement `__import__` for the app."""
-        if level:  # This is a relative import, with `level` leading dots.
+        if level:  # A relative import, with `level` leading dots.
             caller = sys._getframe(1)  # noqa: SLF001  documented, despite its name
             package = (globals or caller.f_globals).get("__package__")
             name = importlib.util.resolve_name("." * level + name, package)

@@ -45,8 +45,8 @@ _ERRORS = {
     120: "EALREADY",
     128: "ENOTCONN",
 }
-# This is the `errno` module of an ESP32. Its error numbers differ from the host's, which matters
-# because apps often compare with literal numbers.
+# The `errno` module of an ESP32. Its error numbers differ from the host's, which matters because
+# apps often compare with literal numbers.
 errno = SimpleNamespace(errorcode=_ERRORS, **{name: number for number, name in _ERRORS.items()})
 
 
@@ -212,8 +212,8 @@ class File:
         self._mode = mode
         self._save = save
         self._data = io.BytesIO(b"" if "w" in mode else files.contents.get(name, b""))
-        # This counts the bytes written since the last flush. Truncating the file counts as one
-        # byte, so that the next flush saves even an empty file.
+        # Counts the bytes written since the last flush. Truncating the file counts as one byte, so
+        # that the next flush saves even an empty file.
         self._unflushed_bytes = 1 if "w" in mode else 0
         self.seek = self._data.seek
         self.tell = self._data.tell

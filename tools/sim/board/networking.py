@@ -18,9 +18,9 @@ from raftnow.firmware.wifi.dns import DNS_TRIES, TRY_MS
 from raftnow.tools.sim.board.filesystem import errno, os_error
 from raftnow.tools.sim.medium.memory_router import MemoryRouter
 
-# This is practically infinite: such a wait ends only when the node stops its app.
+# Practically infinite: such a wait ends only when the node stops its app.
 _FOREVER_US = 1 << 40
-# This is the total time for a DNS lookup and an NTP request.
+# The total time for a DNS lookup and an NTP request.
 _ROUND_TRIPS_MS = 50
 # When an app on a board waits for the network, this many nested calls lie between the app's code
 # and time.sleep_ms. They count towards the stack depth.
@@ -200,7 +200,7 @@ class Networking:
         if not self.is_connected():
             raise os_error(errno.EHOSTUNREACH if is_ip_address(host) else _NO_SUCH_HOST)
         if self.is_silent(host):
-            self.connect(host, timeout_s, _LIBRARY_CALLS)  # This waits, and then raises.
+            self.connect(host, timeout_s, _LIBRARY_CALLS)  # Waits, and then raises.
         self.sleep_ms(_ROUND_TRIPS_MS, IN_SOCKET, _LIBRARY_CALLS)
 
     def _getaddrinfo(self, host: str | bytes, port: int, *others: object) -> list[tuple]:
@@ -316,7 +316,7 @@ class WLAN:
         return settings[names[0]] if names else None
 
     def isconnected(self) -> bool:
-        # This is called only for the board's own access point, which never has a client.
+        # Called only for the board's own access point, which never has a client.
         return False
 
     def status(self, name: str = "") -> Any:

@@ -47,7 +47,7 @@ def _call_names(source: bytes) -> dict[tuple[int | None, int | None], str]:
                     if isinstance(call, ast.Call):
                         names[call.end_lineno, call.end_col_offset] = _variable_name(target)
         elif isinstance(node, ast.Call) and isinstance(node.func, ast.Attribute):
-            if node.func.attr.islower():  # This is a method, not a class like `machine.Pin`.
+            if node.func.attr.islower():  # A method, not a class like `machine.Pin`.
                 names[node.end_lineno, node.end_col_offset] = _variable_name(node.func.value)
     return names
 

@@ -30,7 +30,7 @@ UNAME = collections.namedtuple("uname", "sysname nodename release version machin
 )
 _FREE_HEAP = 100_000
 _LOG_LEVELS = ("NONE", "ERROR", "WARNING", "INFO", "DEBUG", "VERBOSE")
-# These modules behave the same in CPython as on a board.
+# The modules that behave the same in CPython as on a board.
 _SAME_AS_CPYTHON = ("array", "binascii", "cmath", "hashlib", "heapq", "io", "json", "math", "re")
 _ASYNCIO_SAME_AS_CPYTHON = (
     "CancelledError",
@@ -45,9 +45,9 @@ _ASYNCIO_SAME_AS_CPYTHON = (
 _SLEEP_MAX_MS = (1 << 29) - 1  # half the period of the ticks
 # MicroPython cannot slice these types with a step.
 _WITHOUT_STEPS = (str, bytes, bytearray, memoryview, tuple, array.array)
-# These formats of `struct` have 64 bits on a host, so they are replaced with 32-bit formats.
+# Replaces the formats of `struct` that have 64 bits on a host with 32-bit formats.
 _32_BITS = str.maketrans("lLP", "iII")
-# `Checks` inserts calls into an app's code. These are the names of the called functions.
+# The names of the functions whose calls `Checks` inserts into an app's code.
 _ATTRIBUTE = "__attribute__"
 _SLICE = "__slice__"
 _ASYNC_FOR = "__async_for__"
@@ -103,7 +103,7 @@ def stand_in(module: str, name: str) -> type | None:
         ImportError, AttributeError: `subset` says that boards lack it too.
     """
     module = subset.module_named(module) or module
-    if name in ("*", "__getattr__"):  # These are not ordinary members of a module.
+    if name in ("*", "__getattr__"):  # Not ordinary members of a module.
         return None
     why = why_absent(module, name)
     if not why:

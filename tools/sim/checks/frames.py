@@ -55,21 +55,20 @@ class FrameChecks(Observer[SimulatedNode]):
         self._world = world
         self._checks = checks
         self._drift_ppm = drift_ppm
-        # This maps each frame to its send time and the set of receivers that have accepted it. A
+        # Maps each frame to its send time and the set of receivers that have accepted it. A
         # receiver is a pair (node, boot).
         self._sent_at = {}
-        # This maps a node's id to the last frame that the node has accepted and not yet relayed.
+        # Maps a node's id to the last frame that the node has accepted and not yet relayed.
         self._accepted = {}
-        # This maps (node id, boot) to the time of the last relay request, on that node's clock.
+        # Maps (node id, boot) to the time of the last relay request, on that node's clock.
         self._relay_requested_ms = {}
-        # This is the sum of all clock jumps. The jumps can make a frame look that much newer.
+        # The sum of all clock jumps. The jumps can make a frame look that much newer.
         self._jumped_us = 0
-        # `_seq_lead_us` is the furthest that any frame's `seq` has been ahead of its sender's
-        # clock.
+        # The furthest that any frame's `seq` has been ahead of its sender's clock.
         self._seq_lead_us = 0
         self._second = 0  # the second of simulated time to which the next two counts belong
         self._reads = 0  # the number of reads since the first frame of this second
-        # This counts the identical frames of the current second, by sender, type and contents.
+        # Counts the identical frames of the current second, by sender, type and contents.
         self._repeat_counts = Counter()
 
     def clock_jumped(self, ms: float) -> None:

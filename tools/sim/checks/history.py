@@ -22,7 +22,7 @@ class History:
         self.environment = environment
         self.proposals: list[Proposal] = []
         self.readings: list[SimulatedRead] = []
-        # This is the index of the newest entry that any client knows to be committed.
+        # The index of the newest entry that any client knows to be committed.
         self._known_index = 0
 
     def begin_read(self, node: SimulatedNode, level: int) -> Callable[[int], None]:

@@ -103,7 +103,7 @@ class _SeenNode(Seen):
     base_index: int = 0
     # Each item is (the node's time in ms, its applied index then), for the last _RESTART_LOSS_MS.
     recent: deque = field(default_factory=deque)
-    # `restart_index` is the applied index that a restart must preserve.
+    # The applied index that a restart must preserve.
     restart_index: int = 0
 
 
@@ -113,12 +113,12 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
     def __init__(self, world: Environment, config: Config) -> None:
         super().__init__()
         self.world = world
-        # This maps (term, the voter's identity) to the identity of the candidate that got the vote.
+        # Maps (term, the voter's identity) to the identity of the candidate that got the vote.
         self.votes = {}
         self._nodes: list[SimulatedNode] = []
         # If a leadership transfer made a node campaign, this maps the term to that node's id.
         self._transfer_targets = {}
-        # These results are checked after the current event.
+        # The results to check after the current event.
         self._unchecked_answers: list[Proposal] = []
         self.token = 0  # the highest fencing token so far
         # After a clock jump, the clocks count as wrong until this time. See `clock_jumped`.
@@ -126,11 +126,11 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
         # A command is added to this list at the moment when it first takes effect.
         self.applied: list[Applied] = []
         self._seen: dict[int, _SeenNode] = {}
-        # This lists (index, command) for each command that was applied in the current step.
+        # (index, command) for each command that was applied in the current step.
         self._commands_in_step = []
-        # This lists (node, Snapshot) for each snapshot that is new in the current step.
+        # (node, Snapshot) for each snapshot that is new in the current step.
         self._fresh_snapshots = []
-        # This is the index of the entry that `self.store` is applying.
+        # The index of the entry that `self.store` is applying.
         self._index = 0
         # When a node's flash is erased, its last DurableView is kept here.
         self._erased = []
@@ -140,22 +140,22 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
         self._apply = self.store.apply
         self.store.apply = self._execute
         self._sessions = Sessions(self.store)
-        # These three lists have an item for each applied index: the digest of the store, the digest
-        # of the sessions, and the configuration.
+        # For each applied index: the digest of the store, the digest of the sessions, and the
+        # configuration.
         self._digests = [self.store.digest()]
         self._session_digests = [snapshot_digest(self._sessions.snapshot_parts())]
         self._configurations = [config.initial_configuration]
-        # This lists the commit time of each entry, in log order.
+        # The commit time of each entry, in log order.
         self._committed_us = []
-        # This holds the number of each app that the cluster has committed.
+        # The app numbers that the cluster has committed.
         self.committed_apps = {0}
         # For each log index, this maps the commands that were applied there to their result codes.
         self._executions = {}
-        # This counts how often clients have proposed each command.
+        # Counts how often clients have proposed each command.
         self.proposal_counts = Counter()
-        # This maps each command that was definitely rejected to its Proposal.
+        # Maps each command that was definitely rejected to its Proposal.
         self._rejected = {}
-        # This maps each committed command to its log index.
+        # Maps each committed command to its log index.
         self._committed_at = {}
 
     # The world's events.

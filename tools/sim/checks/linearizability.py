@@ -262,12 +262,11 @@ def _size(store: Values) -> int:
 
 def _side_effects(store: Values, command: bytes, key: str, value: Any) -> Values:
     """Return what else changes when `command` sets `key` to `value`. None deletes a key."""
-    # These bytes are the lease of an AS_EPHEMERAL command, or the timer of a WITH_TTL command.
+    # The lease of an AS_EPHEMERAL command, or the timer of a WITH_TTL command.
     header = command[1 : 1 + LEASE_SIZE]
     if key.startswith(_LEASE_PREFIXES):
-        # This is an internal key. Its first character says what it holds: a lock, an owner or a
-        # timer. Deleting an owner or a timer also deletes `key[1:]`, the ordinary key that it
-        # belongs to.
+        # An internal key. Its first character says what it holds: a lock, an owner or a timer.
+        # Deleting an owner or a timer also deletes `key[1:]`, the ordinary key that it belongs to.
         has_ended = value is None and key in store
         if has_ended and not key.startswith(_LOCK):
             leased_key = key[1:]

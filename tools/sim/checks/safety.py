@@ -35,15 +35,15 @@ class SafetyChecks:
 
     def __init__(self) -> None:
         self.leaders = {}  # term -> leader id
-        # This lists all committed entries. The first node to commit an index defines its entry.
+        # All committed entries. The first node to commit an index defines its entry.
         self.committed = []
-        # This lists the term in which each of those entries was committed.
+        # The term in which each of those entries was committed.
         self.committed_in = []
-        # This maps the (index, term) of an entry to that entry and the term of its predecessor.
+        # Maps the (index, term) of an entry to that entry and the term of its predecessor.
         self.entries = {}
-        # This counts the events of each kind.
+        # The number of events of each kind.
         self.counts = Counter()
-        # This holds the (index, term) of each configuration that has been checked.
+        # The (index, term) of each configuration that has been checked.
         self.known_changes = set()
 
     def fail(self, name: str, template: str, *facts: object) -> None:

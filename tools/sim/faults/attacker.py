@@ -50,7 +50,7 @@ class Attacker:
         """
         held_ms = self._random.randrange(5, 300)
         self._world.links.hold_back(node_id, held_ms)
-        factor = 20 ** self._random.random()  # This is 1 to 20, on a logarithmic scale.
+        factor = 20 ** self._random.random()  # 1 to 20, on a logarithmic scale.
         later_us = int(1000 * held_ms * factor)
         self._later(later_us, self._world.links.give_back, node_id)
 

@@ -156,7 +156,7 @@ def _occurrences(code: str, function: str = "") -> Iterator[tuple[str, str, ast.
 
     Without a `function`, all functions are searched.
     """
-    wanted = ast.unparse(ast.parse(code))  # This normalizes the formatting.
+    wanted = ast.unparse(ast.parse(code))  # Normalizes the formatting.
     definition = "def " + function.split(".")[-1]
     for file, text in _sources().items():
         if definition not in text:

@@ -66,11 +66,11 @@ _PROBE_US = 500_000
 # An unreachable leader may stay in its role for this long.
 _DEPOSED_US = 1_000_000
 _ELECTION_US = 600_000  # An election takes less time than this.
-# This is the longest time for which a lock holder is cut off. It can exceed the lock's TTL.
+# The longest time for which a lock holder is cut off. It can exceed the lock's TTL.
 _ISOLATION_US = 3_000_000
 _POLL_US = 2000
 _LEASE_US = 150_000  # approximate duration of a leader lease
-# `_probe_old_leader` schedules this many reads, writes and late deliveries.
+# How many reads, writes and late deliveries `_probe_old_leader` schedules.
 _PROBES = 8
 # In a burst, an app makes several writes without waiting. The number of writes is drawn from this
 # tuple.

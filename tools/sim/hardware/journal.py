@@ -96,7 +96,7 @@ class DurableView:
     def __init__(self) -> None:
         self.identity = 0
         self.writes = 0
-        # This lists (index, entry) for each entry that was written in the last step.
+        # (index, entry) for each entry that was written in the last step.
         self.fresh = []
         self.clear()
 
@@ -149,8 +149,7 @@ class WatchedJournal(Journal):
         super().__init__(storage)
         self._durable = durable
         self._on_write = on_write
-        # These changes to the DurableView are applied after the next sync. Each is (method,
-        # *arguments).
+        # The changes to apply to the DurableView after the next sync, each as (method, *arguments).
         self._unsynced_changes = []
 
     def recover(self) -> Recovered:

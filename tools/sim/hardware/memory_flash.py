@@ -38,7 +38,7 @@ SECTOR = 4096
 BURST = 64
 ERASED = b"\xff" * SECTOR
 
-# These are operations of a block device's `ioctl`.
+# Operations of a block device's `ioctl`.
 _BLOCK_COUNT = 4
 _BLOCK_SIZE = 5
 _ERASE_BLOCK = 6
@@ -159,7 +159,7 @@ def apply_operation(
     if data is None:
         image[at : at + SECTOR] = ERASED
     elif image[at : at + len(data)] == ERASED[: len(data)]:
-        # This is a fast path for the usual case, a write to erased flash.
+        # A fast path for the usual case, a write to erased flash.
         image[at : at + len(data)] = data
     else:
         # Programming can only clear bits, so the new bytes are ANDed with the old ones.

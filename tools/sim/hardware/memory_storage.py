@@ -75,7 +75,7 @@ class MemoryStorage(WearCounters):
     def append(self, record: "Buffer", sequence: int) -> None:
         if self.failing:
             raise OSError(FULL)
-        super().append(record, sequence)  # This only updates the wear counters.
+        super().append(record, sequence)  # Only updates the wear counters.
         self.pending.extend(bytes(record))
 
     def sync(self) -> None:

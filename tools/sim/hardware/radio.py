@@ -58,8 +58,8 @@ class SimulatedRadio:
         self._on_send = on_send
         self._rxbuf: deque[tuple[bytes, int]] = deque()
         self._rxbuf_bytes = 0
-        # `_power_cuts` counts the power cuts. A scheduled transmission or channel change remembers
-        # the count, and is dropped if the count has changed in the meantime.
+        # A scheduled transmission or channel change remembers this count, and is dropped if the
+        # count has changed in the meantime.
         self._power_cuts = 0
         world.air.station(mac, on=False)
 
@@ -114,7 +114,7 @@ class SimulatedRadio:
         if self.router is None:
             return False
         before = self.channel
-        self.router.wlan.advance()  # This may call `_follow_wifi`, which sets `self.channel`.
+        self.router.wlan.advance()  # May call `_follow_wifi`, which sets `self.channel`.
         return self.channel != before
 
     def has_frames(self) -> bool:
@@ -168,9 +168,9 @@ class SimulatedRadio:
         """
         if self.router is None:  # The node has no Wi-Fi.
             self.channel = channel
-            self.switch_on()  # This tells the medium of the new channel.
+            self.switch_on()  # Tells the medium of the new channel.
         elif self.router.wlan.is_idle():
-            self.router.wlan.tune(channel)  # This sets `self.channel`, through `_follow_wifi`.
+            self.router.wlan.tune(channel)  # Sets `self.channel`, through `_follow_wifi`.
         return self.channel == channel
 
     def restart_espnow(self) -> None:

@@ -51,8 +51,8 @@ class Profile(NamedTuple):
     difs_us: int  # The channel must be idle for this long before the backoff begins.
     slots: int  # the longest backoff, in slots
     blind_us: int  # A transmission is not sensed until this long after its start.
-    # `frame_us` is the shortest time between the starts of two frames from one radio. The value was
-    # measured at 54 Mbit/s.
+    # The shortest time between the starts of two frames from one radio. The value was measured at
+    # 54 Mbit/s.
     frame_us: int
 
 
@@ -70,9 +70,9 @@ class _Medium:
     """The state of one channel."""
 
     channel: int
-    # These frames are on the air. They are ordered by their start time.
+    # The frames on the air, ordered by their start time.
     active: list["Frame"] = field(default_factory=list)
-    # `busy_us` is the total time during which the channel has carried a transmission.
+    # The total time during which the channel has carried a transmission.
     busy_us: int = 0
     busy_until_us: int = 0
 
@@ -89,12 +89,12 @@ class Station:
     position: tuple[float, float] | None = None
     queue: deque["Frame"] = field(default_factory=deque)  # The head is contending or being sent.
     slots: int = 0  # remaining backoff slots
-    # This is when the channel last became idle, as this station senses it. The station's backoff
-    # begins `difs_us` later.
+    # When the channel last became idle, as this station senses it. The station's backoff begins
+    # `difs_us` later.
     idle_us: int = 0
-    # `start_us` is the time at which the first frame of the queue may be transmitted.
+    # When the first frame of the queue may be transmitted.
     start_us: int = 0
-    # `ready_us` is the time at which the radio is ready for the next frame.
+    # When the radio is ready for the next frame.
     ready_us: int = 0
     frames: int = 0  # frames sent
     airtime_us: int = 0  # total airtime of those frames
@@ -128,7 +128,7 @@ class Air(Links):
         # Optional filter: reach(frame, stations) returns the stations that the frame may reach.
         self.reach: Callable | None = None
         self._media = {}  # channel -> _Medium
-        # These stations are contending for their channel.
+        # The stations that are contending for their channel.
         self._contending = []
         self._due_us = None  # earliest start time among _contending
         self._events = []  # heap of (us, phase, serial, method, argument)
@@ -137,7 +137,7 @@ class Air(Links):
         self._jammed_until_us = 0  # All stations sense noise until this time.
         self._delay_us = (0, 0)  # shortest and longest extra delay
         self._duplicate = 0.0
-        # This caches the signal strength in dBm for each pair (sender, receiver).
+        # Caches the signal strength in dBm for each pair (sender, receiver).
         self._levels = {}
         self.use(profile)
 

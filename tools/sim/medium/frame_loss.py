@@ -21,7 +21,7 @@ class Links:
     def __init__(self, rng: Random) -> None:
         self.rng = rng
         self.lost = Counter()  # missed deliveries, by reason
-        # This maps each link (src, dst) to the time when it last lost a frame to an injected fault.
+        # Maps each link (src, dst) to the time when it last lost a frame to an injected fault.
         # Collisions do not count.
         self.faulty_us: dict[tuple[bytes, bytes], int] = {}
         self._now_us = 0

@@ -94,7 +94,7 @@ class WifiDriver:
         self.scans = 0
         self.derived_ms: float | None = None
         self._key = ""
-        # This is the (SSID, password) of the last attempt that a router answered.
+        # The (SSID, password) of the last attempt that a router answered.
         self._answered: tuple[str, str] | None = None
         # The driver has already derived the encryption key for this (SSID, password).
         self._derived: tuple[str, str] | None = None
@@ -108,7 +108,7 @@ class WifiDriver:
         # The scan has yet to visit these channels.
         self._remaining: list[int] = []
         self._answering: AccessPoint | None = None
-        # `_silent_since_ms` is when the router went missing.
+        # When the router went missing.
         self._silent_since_ms: float | None = None
 
     # The methods of `network.WLAN`.
@@ -135,7 +135,7 @@ class WifiDriver:
 
     def status(self, name: str = "") -> int:
         """Return the connection's status, or its signal strength in dBm if `name` is "rssi"."""
-        self._block_caller(0)  # This blocks only if a key must be derived.
+        self._block_caller(0)  # Blocks only if a key must be derived.
         if name != "rssi":
             return self._status
         if self._state in (_IDLE, _SCANNING):
@@ -145,7 +145,7 @@ class WifiDriver:
     def config(self, name: str = "", **values: "Any") -> "int | None":
         """Get the channel, or set parameters. Only `channel` and `reconnects` have an effect."""
         self._block_caller(CALL_MS if "channel" in values else 0)
-        if name:  # This is a query. The model answers every query with the channel.
+        if name:  # A query. The model answers every query with the channel.
             return self.channel
         if "channel" in values:
             # The channel cannot be set during a scan or a connection.

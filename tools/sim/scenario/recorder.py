@@ -17,8 +17,8 @@ from raftnow.tools.sim.world import World
 
 # The topology view shows these actions. Each value is the viewer's name for the action.
 _FAULT_NAMES = {"crash": "kill", "restart": "start", "partition": "partition", "heal": "heal"}
-# These actions are not listed as events, because the frames already show them or because they last
-# for the entire run.
+# Not listed as events, because the frames already show them or because they last for the entire
+# run.
 _UNLISTED = ("propose", "read", "client", "hear", "play", "lose", "delay", "duplicate")
 
 

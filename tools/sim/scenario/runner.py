@@ -38,7 +38,7 @@ from raftnow.tools.sim.world import World
 
 LIMIT_MS = 5000  # default timeout of `until`
 ELECTION_LIMIT_MS = 2000
-# These options configure the World itself rather than its nodes.
+# The options that configure the World itself rather than its nodes.
 _WORLD_OPTIONS = ("seed", "boot_spread_ms", "drift_ppm")
 _FLASH_SYNTAX = r"(?:term (\d+) )?(?:vote (\d+) )?log((?: \d+(?:x\d+)?)*)"
 _CHANGES = {"set": set_command, "add": add_command, "cas": cas_command}
@@ -74,7 +74,7 @@ class _Events(Observer[SimulatedNode]):
 
     def __init__(self) -> None:
         self._lines = []
-        # This holds the (role, term) that each node had after its last step.
+        # The (role, term) that each node had after its last step.
         self._before = {}
 
     def take(self) -> list[str]:
@@ -201,13 +201,13 @@ class ScenarioRunner(ScenarioOutput):
     """The nodes of one scenario, and its commands."""
 
     def __init__(self) -> None:
-        # This is the World, once it has been created. Its nodes may not have started yet.
+        # The World, once it has been created. Its nodes may not have started yet.
         self.created_world = None
         self.events = _Events()
         self._frames = []
-        # `_shown` counts the items of `_frames` that the `frames` command has already printed.
+        # Counts the items of `_frames` that the `frames` command has already printed.
         self._shown = 0
-        # This lists (SentFrame, receiver's id) for each held frame. The oldest comes first.
+        # (SentFrame, receiver's id) for each held frame. The oldest comes first.
         self._held = []
         self._rules = []
         # Each `propose` or `write` command adds (its label, the list of its Proposals).

@@ -47,7 +47,7 @@ INSTRUCTIONS_FACTOR = 0.8
 MISSES_FACTOR = 1.15
 
 SNAPSHOT_KINDS = ("pack", "save", "restore", "spool_read", "spool_write")
-# These kinds of work have separate costs for a leader and a follower.
+# The kinds of work that have separate costs for a leader and a follower.
 _BY_ROLE = ("in", "out", "core", "tick", "loop", "wake")
 _WATCH_US = 1000  # A loop that stays awake polls the radio this often.
 
@@ -285,7 +285,7 @@ def erased_partition() -> MemoryFlash:
     """Return a journal partition whose sectors are all ready for use."""
     flash = MemoryFlash(SECTORS)
     storage = RingStorage(flash)
-    storage.find()  # This scans the sectors, and sets `dirty` to how many need an erase.
+    storage.find()  # Scans the sectors, and sets `dirty` to how many need an erase.
     while storage.dirty:
         storage.background_erase()
     return flash

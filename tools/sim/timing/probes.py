@@ -29,7 +29,7 @@ LEAVE = 1  # Nested work ends, and the enclosing work continues.
 SWITCH = 2  # The innermost work ends, and other work takes its place.
 LABEL = 3  # The innermost work continues; its kind and size are only known now.
 
-# These bits of a frame's second byte hold the frame's type.
+# The bits of a frame's second byte that hold the frame's type.
 _TYPE = 0x1F
 
 # Each kind of work has two texts. The first says what the work includes, and the second gives the

@@ -25,7 +25,7 @@ _COMMITS_MAX = 61
 _LIST_READS = 2.4
 _RENAME_READS = 3.6
 _COMPACT_READS = 10
-# These operations take a fixed number of reads.
+# Operations that take a fixed number of reads.
 _OPEN_READS = 180
 _FREE_READS = 2100  # `free_kb` counts the used blocks, and lists the reserve.
 
@@ -36,7 +36,7 @@ class TimedFiles(MemoryFiles):
     def __init__(self, clock: NodeClock) -> None:
         super().__init__()
         self._clock = clock
-        # This counts the commits of each folder since its last compaction.
+        # Counts the commits of each folder since its last compaction.
         self._commits: Counter[str] = Counter()
 
     def names(self) -> list[str]:
@@ -104,7 +104,7 @@ class _TimedFile:
         self._name = name
         self._file = file
         self._needs_commit = mode != "rb"
-        # This becomes True once a write has erased a block for this open file.
+        # True once a write has erased a block for this open file.
         self._has_block = False
 
     def seek(self, *position: int) -> int:

@@ -87,17 +87,17 @@ class BenchCluster:
 
         self.mbits = MBITS[world.nodes[1].radio.rate]
         self._written = 0
-        # This maps each node id to the time at which the node last passed a frame to the radio.
+        # Maps each node id to the time at which the node last passed a frame to the radio.
         self.last_us = {}
         world.add_listener(self._on_overheard)
-        # `lengths` holds the largest frame length seen so far for each frame type.
+        # The largest frame length seen so far for each frame type.
         self.lengths = {}
         self._power_up()
 
     def _power_up(self) -> None:
         """Run until the new nodes have elected a leader, have all joined, and have equal logs."""
         world = self.world
-        # This count includes any leaders that were deposed before all voters followed them.
+        # Includes any leaders that were deposed before all voters followed them.
         self.first_leaders = self.elect()
         # All nodes were switched on at time 0, so the current time is how long the election took.
         self.first_leader_ms = world.now_ms

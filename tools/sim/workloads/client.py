@@ -108,7 +108,7 @@ class SimulatedClient:
         if is_write_in_flight:
             self.world.after(_POLL_US, self._advance)
         elif self.keeps_running:
-            self._begin_random_write()  # This also schedules the next call of `_advance`.
+            self._begin_random_write()  # Also schedules the next call of `_advance`.
 
     def _begin_random_write(self) -> None:
         if self.random.random() < self._restart_probability:

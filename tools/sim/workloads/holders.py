@@ -19,7 +19,7 @@ from raftnow.tools.sim.observer import Observer
 from raftnow.tools.sim.workloads.histories import recording_replica
 from raftnow.tools.sim.world import World
 
-# These are the names of the checked properties, as a Violation reports them.
+# The names of the checked properties, as a Violation reports them.
 MUTUAL_EXCLUSION = "mutual exclusion"
 LOCK_RETENTION = "lock retention"
 KEY = LOCK + b"pump"
@@ -72,7 +72,7 @@ class _Retention(Observer[SimulatedNode]):
         self._last_off_us: dict[int, int] = {}
         # For each node id, this is the last time that the node was seen as a leader.
         self._last_leading_us: dict[int, int] = {}
-        # These nodes have been off, and have yet to find their cluster's channel.
+        # The nodes that have been off, and have yet to find their cluster's channel.
         self._returning: set[int] = set()
         self._sample_periodically()
 
@@ -147,7 +147,7 @@ class Holder:
 
     key = KEY
     hold_mean_s = 4.0
-    # This is the chance of a write at each poll, while the app holds the lock.
+    # The chance of a write at each poll, while the app holds the lock.
     write_share = 0.03
 
     def __init__(
@@ -159,11 +159,11 @@ class Holder:
         self._ttls_ms = ttls_ms
         self._random = Random(f"{world.seed}/holder {node.id}")
         self._claim: LockClaim | None = None
-        # `_boot` is the node's boot count at the time when `_claim` was made.
+        # The node's boot count at the time when `_claim` was made.
         self._boot = 0
-        # `valid_us` is when the app last found its lease valid, on the clock `real_us`.
+        # When the app last found its lease valid, on the clock `real_us`.
         self.valid_us = 0
-        # `_leave_us` is when the app will leave the lock, on the same clock.
+        # When the app will leave the lock, on the same clock.
         self._leave_us = 0
         self._is_lost = False
         world.at(world.now_us, lambda: self._poll(repeats=True))

@@ -16,7 +16,7 @@ _SCANNED = range(0x08, 0x78)
 _I2C_BYTE_BITS = 9  # Each byte is followed by an ack bit.
 _UART_FIFO = 128  # bytes
 
-# This maps the SDA pin of a bus to the display on that bus.
+# Maps the SDA pin of a bus to the display on that bus.
 _displays = {}
 
 
@@ -44,7 +44,7 @@ class SoftI2C:
     def init(
         self, scl: Pin | int, sda: Pin | int, *, freq: int = 400000, timeout: int = 50000
     ) -> None:
-        _pin_number(scl)  # This raises ValueError if the pin does not exist.
+        _pin_number(scl)  # Raises ValueError if the pin does not exist.
         self._hz = freq
         pin = _pin_number(sda)
         self._display = _displays.setdefault(pin, SSD1306(pin))
@@ -186,7 +186,7 @@ class UART:
             raise ValueError("UART(%d) does not exist" % id)
         self._timeout_ms = 0
         self._txbuf = 256
-        # `_sent_at_us` is when the UART will finish sending its last byte.
+        # When the UART will finish sending its last byte.
         self._sent_at_us = 0
         self.init(baudrate, **options)
 

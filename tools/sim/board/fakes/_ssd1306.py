@@ -9,10 +9,10 @@ _WIDTH = 128
 _PAGES = 8  # A page has eight rows.
 _ROWS = 8 * _PAGES
 _HORIZONTAL, _VERTICAL, _BY_PAGE = range(3)
-# These are the bits of a control byte.
+# The bits of a control byte.
 _ONE_BYTE_FOLLOWS = 0x80
 _IS_DATA = 0x40
-# This table says how many argument bytes follow each command.
+# How many argument bytes follow each command.
 _ARGUMENTS = {0x21: 2, 0x22: 2, 0xA3: 2, 0x26: 6, 0x27: 6, 0x29: 5, 0x2A: 5}
 for _command in b"\x20\x81\x8d\xa8\xad\xd3\xd5\xd9\xda\xdb":
     _ARGUMENTS[_command] = 1

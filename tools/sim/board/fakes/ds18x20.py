@@ -17,7 +17,7 @@ class DS18X20:
     def __init__(self, onewire: OneWire) -> None:
         self.ow = onewire
         self._celsius = _AT_POWER_ON
-        # `_next_celsius` becomes the reading when the current conversion ends.
+        # Becomes the reading when the current conversion ends.
         self._next_celsius = _AT_POWER_ON
         self._begun_ms = None
         # The first two bytes are alarm limits. The third selects a resolution of 12 bits.
