@@ -169,7 +169,7 @@ $(VENV)/stubs.installed: requirements/stubs.txt $(VENV)/base.installed
 	@$(call PROGRESS,installing $<) $(PIP) --upgrade --target build/stubs --requirement $<
 	@touch $@
 
-# A lock file omits the packages of those that are installed before it.
+# The tests and the website's generators import raftnow's optional parts.
 $(VENV)/test.installed: $(VENV)/viewer.installed $(VENV)/flash.installed
 $(VENV)/docs.installed: $(VENV)/flash.installed
 $(VENV)/%.installed: requirements/%.txt $(VENV)/base.installed
@@ -200,13 +200,10 @@ qt: $(VENV)/viewer.installed
 		|| echo "cannot install the viewer's libraries: going on without them" >&2
 
 EXPORT := uv export --quiet --no-header --no-annotate --no-emit-project --no-default-groups
-WITHOUT = $$(sed -n 's/^\([^ ]*\)==.*/--no-emit-package \1/p' $(1:%=requirements/%.txt))
 lock: ## update requirements/ from pyproject.toml; needs uv
 	$(EXPORT) --group build --output-file requirements/base.txt
-	for extra in viewer flash; do $(EXPORT) --extra $$extra $(call WITHOUT,base) --output-file requirements/$$extra.txt; done
-	$(EXPORT) --only-group test $(call WITHOUT,base viewer flash) --output-file requirements/test.txt
-	$(EXPORT) --only-group docs $(call WITHOUT,base flash) --output-file requirements/docs.txt
-	for group in lint stubs; do $(EXPORT) --only-group $$group $(call WITHOUT,base) --output-file requirements/$$group.txt; done
+	for extra in viewer flash; do $(EXPORT) --extra $$extra --output-file requirements/$$extra.txt; done
+	for group in test docs lint stubs; do $(EXPORT) --only-group $$group --output-file requirements/$$group.txt; done
 
 clean: ## delete build/
 	rm -rf build
