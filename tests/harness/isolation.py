@@ -15,7 +15,6 @@ from collections.abc import Iterator
 
 import hypothesis
 import pytest
-from hypothesis.internal.conjecture import providers
 
 from raftnow.tools.sim.board.app_node import AppNode
 from rigs import clock
@@ -49,10 +48,7 @@ def pytest_configure():
     os.environ.pop(seeding.SEED_FILE, None)
     seeding.use_seed(_seed_of("collection"))
 
-    # Three defaults of Hypothesis would make tests unrepeatable:
-    # - It has deadlines in real time.
-    # - It retries the failures of earlier runs.
-    # - It draws examples from the constants of all imported modules, which vary with earlier tests.
+    # By default, Hypothesis has deadlines in real time, and retries the failures of earlier runs.
     hypothesis.settings.register_profile(
         "repeatable",
         hypothesis.settings.get_profile("default"),
@@ -61,10 +57,6 @@ def pytest_configure():
         suppress_health_check=[hypothesis.HealthCheck.too_slow],
     )
     hypothesis.settings.load_profile("repeatable")
-    # Hypothesis has no setting for the third default, so replace a private function. The assertion
-    # fails if that function is renamed.
-    assert providers._get_local_constants
-    providers._get_local_constants = providers.Constants
 
 
 def pytest_collection_modifyitems(config, items):

@@ -17,6 +17,7 @@ from hypothesis import given, settings, strategies
 DRAW = "print(os.urandom(8), secrets.token_hex(8), random.random(), random.Random().random())"
 
 def test_other():
+    import raftnow.tools.image.freeze  # Its constants must not become examples.
     exec(DRAW)
 
 def test_draws():
@@ -25,7 +26,7 @@ def test_draws():
     for _ in range(2):
         subprocess.run([sys.executable, "-c", "import os, random, secrets;" + DRAW])
 
-@settings(max_examples=20)
+@settings(max_examples=200)
 @given(strategies.integers())
 def test_examples(number):
     print(number, end=" ")
