@@ -1,9 +1,11 @@
 """Tests that run on both CPython and MicroPython, in folders named after those of the board code.
 
-Helpers:
-    network          Raft cores whose messages the test delivers, for testing protocol rules
-    raw_cluster      the core as a library, with random requests and faults
-    testbed          nodes with real drivers; the test controls radio, flash and time
+A cluster needs a driver, which persists, sends and applies. There is one helper for each driver:
+    network          the test itself: it delivers single frames, and fires single timers
+    raw_cluster      RawNode, used only through the library's public names
+    testbed          the firmware's driver; the test controls radio, flash and time
+
+Other helpers:
     app_nodes        a testbed that is used through the API for apps
     odd_arguments    valid and invalid arguments for that API
     gateway_testbed  a testbed with a router and an MQTT broker
