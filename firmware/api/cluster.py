@@ -16,7 +16,7 @@ from raftnow.raft.message import const
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Coroutine, Mapping
+    from collections.abc import Callable, Coroutine, Mapping
     from typing import Any
 
     from raftnow.firmware.api.backend import Backend
@@ -81,8 +81,11 @@ class Cluster(StoreApi):
     handles up to 32 writes and 8 reads at a time. A further call waits up to 3 s for its turn.
     """
 
-    def __init__(self, backend: "Backend") -> None:
+    def __init__(
+        self, backend: "Backend", sleep_ms: "Callable[[int, str], object] | None" = None
+    ) -> None:
         self._backend = backend
+        self._sleep_ms = sleep_ms
         self._replica = backend.replica
         self._raft = backend.replica.raft
         self._nodes: dict[int, Node] = {}
@@ -354,6 +357,8 @@ class Cluster(StoreApi):
             self._backend.before_call()
             # A call without a command is a linearizable read. It returns (result code, output).
             raise_unless_committed((await self._backend.call(None))[0])
+        if key is None:
+            self._backend.before_call()  # `items` is about to import a module.
         # The store may have applied more writes since the read was confirmed. Those writes were
         # committed during this call, so the read is still linearizable.
         return self._replica.state_machine

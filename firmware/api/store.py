@@ -1,24 +1,18 @@
 """The store methods of the public API, which are the same for apps and for scripts on a host."""
 
-import asyncio
-
 from raftnow.firmware.api.errors import raise_unless_committed
 from raftnow.firmware.api.watcher import Watcher
 from raftnow.firmware.store import kvstore
 from raftnow.firmware.store.encoding import encode_key, encode_prefix
 from raftnow.firmware.store.results import MISMATCH
-from raftnow.raft.message import const
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Callable, Mapping
     from typing import Any
 
+    from raftnow.firmware.api.items import Items
     from raftnow.firmware.interfaces import Key, Value
-
-# Only this many pairs are decoded in one turn of the event loop, because decoding a full store at
-# once would block the node.
-_PAIRS_PER_TURN = const(16)
 
 
 class StoreApi:
@@ -39,6 +33,8 @@ class StoreApi:
     `ttl` makes it permanent. docs/how-to/expiring-keys.md says how late a key can be deleted.
     """
 
+    _sleep_ms: "Callable[[int, str], object] | None" = None  # for Items
+
     async def get(self, key: "Key", default: "Any" = None, *, stale: bool = False) -> "Any":
         """Read a key. The result reflects every write that was committed before this call.
 
@@ -57,22 +53,28 @@ class StoreApi:
         value = (await self._read(str(key), "", stale)).get(key)
         return default if value is None else value
 
-    async def items(self, prefix: str = "", *, stale: bool = False) -> "list[tuple[str, Any]]":
+    async def items(self, prefix: str = "", *, stale: bool = False) -> "Items":
         """Atomically read all keys that begin with `prefix`. See `get` for `stale`.
 
+            for key, degrees in await cluster.items("temp/"):
+                print(key, degrees)
+
+        The result takes as much heap as these keys take in the store, because each pair is decoded
+        only when a loop reaches it. Keeping all pairs, as `list`, `dict` and `sorted` do, takes
+        several times as much. During a long loop, the node runs as it does in `time.sleep`.
+
         Returns:
-            The (key, value) pairs, sorted by key.
+            The (key, value) pairs, sorted by key. You can loop over them more than once, compare
+            them with `==`, and count them with `len`. They cannot be indexed.
 
         Raises:
             Unavailable: There is no quorum.
         """
         encode_prefix(prefix)  # Validates the prefix.
-        pairs = []
-        for pair in (await self._read(None, prefix, stale)).items(prefix):
-            pairs.append(pair)
-            if len(pairs) % _PAIRS_PER_TURN == 0:
-                await asyncio.sleep(0)
-        return pairs
+        store = await self._read(None, prefix, stale)
+        from raftnow.firmware.api.items import Items
+
+        return Items(store, prefix, self._sleep_ms)
 
     async def set(self, key: "Key", value: "Value", *, ttl: float | None = None) -> None:
         """Set `key` to `value`, and wait for the commit. The key expires after `ttl` seconds.

@@ -35,6 +35,13 @@ class Platform(Protocol):
         """Drop the event loop and the app's modules."""
         ...
 
+    def sleep_ms(self, ms: int, call: str = "time.sleep") -> None:
+        """Sleep in a task of the app, and run the node meanwhile if `run.must_serve` says so.
+
+        `call` names what the app has called, for an error message.
+        """
+        ...
+
     def free_memory(self) -> int:
         """Return the bytes that the app may still allocate; below 0 if it has taken too many."""
         ...

@@ -101,7 +101,7 @@ class Run:
     def __init__(self, replica: "Replica", platform: "Platform") -> None:
         self.platform = platform
         self.backend = Backend(replica, self._require_memory)
-        self.cluster = Cluster(self.backend)
+        self.cluster = Cluster(self.backend, platform.sleep_ms)
         self.error: BaseException | None = None
         self.violation: str | None = None
         self.interrupt: BaseException | None = None

@@ -229,7 +229,7 @@ class BoardPlatform:
             if wait_ms <= 0 or raft.applied_index != applied_index or raft.leader != leader:
                 return
 
-    def _sleep_ms(self, ms: int, call: str = "time.sleep") -> None:
+    def sleep_ms(self, ms: int, call: str = "time.sleep") -> None:
         """Replace time.sleep_ms: step the node meanwhile, if that is needed and safe.
 
         `call` names what the app has called, for an error message.
@@ -367,7 +367,7 @@ class BoardPlatform:
     def open(self, run: "Run") -> None:
         loop = asyncio.new_event_loop()
         loop.set_exception_handler(lambda loop, context: run.fail(context["exception"]))
-        app_time.sleep_ms = self._sleep_ms
+        app_time.sleep_ms = self.sleep_ms
         app_network.guarded = lambda wlan: self._runner.guard_wlan(wlan, app_time.sleep_ms)
         asyncio_internals.replace_functions(run.create_task, _reject_nested_loop)
         _patch_modules(run.power_functions(), app_time, app_network)

@@ -302,10 +302,16 @@ class KeyValueStore:
         The pairs are sorted by key. This method copies them, so later writes do not affect the
         iterator. A board then needs about 0.5 ms to decode each pair.
         """
+        records, _ = self.copy_records(prefix)
+        return decode_records(records)
+
+    def copy_records(self, prefix: str) -> tuple[bytearray, int]:
+        """Return a copy of the records whose key begins with `prefix`, and their number."""
         first = encode_prefix(prefix)
-        _, begin = self._find(first)
-        _, end = self._find(first + RESERVED)  # RESERVED sorts after every byte of UTF-8.
-        return decode_records(self.buffer[begin:end])
+        first_position, begin = self._find(first)
+        # RESERVED sorts after every byte of UTF-8.
+        end_position, end = self._find(first + RESERVED)
+        return self.buffer[begin:end], end_position - first_position
 
     def next_key(self, after: str = "", prefix: str = "") -> str | None:
         """Return the first key above `after` that begins with `prefix`, or None if there is none.

@@ -98,8 +98,8 @@ _LAST = _PREFIX + "z"
 _TICKET = _PREFIX + "ticket"
 _SUM = _PREFIX + "sum"
 _KEYS = _FIRST, _LAST, _SUM
-# `items` lets other tasks run after every few keys. The filler keys sort between _FIRST and _LAST,
-# so other tasks get to run after _FIRST is read and before _LAST is.
+# The filler keys sort between _FIRST and _LAST. If `items` read its keys one by one, other tasks
+# would get to run after _FIRST is read and before _LAST is.
 _FILLERS = {f"{_PREFIX}f{n}": n for n in range(16)}
 # Each exception stands for one result code. The apps cause no other rejection.
 _CODES = {Unavailable: codes.NO_LEADER, StoreFull: FULL, Rejected: NOT_AN_INTEGER}
@@ -273,7 +273,7 @@ class _ApiApp:
         called_us = self._world.now_us
         stale = self._random.random() < 0.4
         if key is None:
-            pairs = await self.cluster.items(_PREFIX, stale=stale)
+            pairs = list(await self.cluster.items(_PREFIX, stale=stale))
             assert pairs == sorted(dict(pairs).items()), f"items are not sorted: {pairs}"
         else:
             pairs = [(key, await self.cluster.get(key, stale=stale))]

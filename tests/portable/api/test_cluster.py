@@ -68,6 +68,23 @@ def test_cas_and_update_return_whether_their_expectations_held():
     assert nodes.do(nodes[2].items("a/")) == [("a/1", 1.5), ("a/2", 2)]
 
 
+def test_result_of_items_can_be_used_again_and_ignores_later_writes():
+    nodes = Nodes()
+    nodes.do(nodes[1].update({"a": 0, "b/1": 1, "b/2": "two", "c": 3}))
+    expected = [("b/1", 1), ("b/2", "two")]
+
+    items = nodes.do(nodes[1].items("b/"))
+    assert items == nodes.do(nodes[2].items("b/"))
+    nodes.do(nodes[1].update({"b/1": None, "b/2": 2}))
+
+    assert list(items) == expected
+    assert dict(items) == dict(expected)
+    assert len(items) == 2
+    assert str(items) == str(expected)
+    assert items != nodes.do(nodes[1].items("b/"))
+    assert not nodes.do(nodes[1].items("none/"))
+
+
 def test_rejected_writes_raise_and_change_nothing():
     nodes = Nodes(bytes_max=100)
     largest_integer = (1 << 31) - 1

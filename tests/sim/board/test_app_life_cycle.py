@@ -546,7 +546,7 @@ def test_app_that_is_being_replaced_is_polled_although_it_has_not_failed():
     """It takes several cancellations to stop an app. Polling delivers each of them on time."""
     testbed = Testbed()
     testbed.boot(1)
-    run = Run(testbed[1].driver.replica, None)
+    run = Run(testbed[1].driver.replica, Mock())
 
     assert not run.needs_polling()
 

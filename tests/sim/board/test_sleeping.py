@@ -5,6 +5,7 @@ import itertools
 import pytest
 
 from raftnow.host_ui.client.connection.link import Link
+from raftnow.testing import Simulation
 from raftnow.tools.app.packing import pack
 from raftnow.tools.sim.board import app_platform
 from rigs import lock_apps
@@ -206,3 +207,24 @@ def test_leader_whose_app_keeps_blocking_hands_over_without_bouncing(condition, 
 
     # Each change of leader begins a new term.
     assert world.nodes[leader].raft.term - term == changes
+
+
+SLOW_LOOP_OVER_ITEMS = """
+async def main(cluster):
+    for first in range(0, 100, 20):
+        await cluster.update({number: 0 for number in range(first, first + 20)})
+    for _ in await cluster.items():
+        for _ in range(100):
+            pass
+    print("done")
+"""
+
+
+def test_long_loop_over_items_does_not_block_the_node(tmp_path):
+    (tmp_path / "app.py").write_text(SLOW_LOOP_OVER_ITEMS)
+    with Simulation(tmp_path / "app.py", nodes=1) as sim:
+        output = sim.nodes[0].output
+        sim.run_until(lambda: "done" in output)
+        sim.run(0.1)
+
+    assert not [line for line in output if ADVICE in line]

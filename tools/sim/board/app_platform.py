@@ -33,8 +33,10 @@ STEP_MS = 10
 _ITERATIONS_MAX = 8  # maximum number of asyncio loop iterations per step
 _Coroutine = Coroutine | Generator[Any, None, Any]
 _OUTPUT_KINDS = ("lamp", "lights", "display")
-# An app can block in a sleep only if its source contains one of these names.
-_MAY_SLEEP = re.compile(rb"\b(u?time|network|u?socket|ntptime|u?requests|umqtt|open_connection)\b")
+# An app can block in a sleep only if its source contains one of these names, or awaits `items`.
+_MAY_SLEEP = re.compile(
+    rb"\b(u?time|network|u?socket|ntptime|u?requests|umqtt|open_connection|await \S+\.items)\b"
+)
 
 
 class Loop(asyncio.BaseEventLoop):
@@ -357,7 +359,7 @@ class SimulatedPlatform:
         finally:
             sys.settrace(host_trace)
 
-    def _sleep_ms(self, ms: int, call: str = "time.sleep", library_calls: int = 0) -> None:
+    def sleep_ms(self, ms: int, call: str = "time.sleep", library_calls: int = 0) -> None:
         """Implement time.sleep_ms as a board does.
 
         A short sleep blocks the node. During a long sleep, the app's thread pauses so that the node
@@ -522,7 +524,7 @@ class SimulatedPlatform:
             unix_offset_us=lambda: node.world.unix_offset_us,
             later=self._schedule_handler,
             run_handlers=lambda: self._run_handlers(run),
-            sleep_ms=self._sleep_ms,
+            sleep_ms=self.sleep_ms,
             on_output=self._set_output,
             channel=lambda: node.radio.channel,
             router=node.radio.router,
