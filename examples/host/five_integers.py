@@ -11,7 +11,13 @@ import sys
 import threading
 import time
 
-from raftnow.raft import COMMITTED, RawNode
+from raftnow.raft import BUSY, COMMITTED, INDETERMINATE, NO_LEADER, RawNode
+
+FAILURES = {
+    BUSY: "not done: too many requests are pending, try again",
+    NO_LEADER: "not done: is a majority running?",
+    INDETERMINATE: "perhaps done: no answer came in time",
+}
 
 
 class FiveIntegers:
@@ -40,7 +46,7 @@ def on_line(line):
 
 
 def report(code, result):
-    print(result if code == COMMITTED else "no result: is a majority running?", flush=True)
+    print(result if code == COMMITTED else FAILURES[code], flush=True)
 
 
 def listen(source, inbox):

@@ -12,6 +12,7 @@ import sys
 import pytest
 
 from raftnow import raft
+from raftnow.raft.proposals import CAPACITY
 from raftnow.tools.build import ROOT
 from raftnow.tools.sim.checks.safety import SafetyChecks, Seen
 from tests.firmware.portable_modules import PORTABLE
@@ -120,6 +121,17 @@ def free_ports(count):
         return [str(each.getsockname()[1]) for each in sockets]
 
 
+@contextlib.contextmanager
+def running_example(node_id, ports, folder):
+    command = [sys.executable, EXAMPLE, str(node_id), *ports]
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+    with subprocess.Popen(command, cwd=folder, text=True, **pipes) as process:
+        try:
+            yield process
+        finally:
+            process.kill()
+
+
 def ask(process, line):
     """Type `line` into the process, and return the line that it prints in reply."""
     print(line, file=process.stdin, flush=True)
@@ -130,15 +142,8 @@ def ask(process, line):
 def test_example_of_the_guide_keeps_a_write_when_all_its_processes_are_killed(tmp_path):
     ports = free_ports(3)
 
-    @contextlib.contextmanager
     def running(node_id):
-        command = [sys.executable, EXAMPLE, str(node_id), *ports]
-        pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
-        with subprocess.Popen(command, cwd=tmp_path, text=True, **pipes) as process:
-            try:
-                yield process
-            finally:
-                process.kill()
+        return running_example(node_id, ports, tmp_path)
 
     # On a busy host, a request may time out before the other processes have started, so the request
     # is repeated.
@@ -149,3 +154,14 @@ def test_example_of_the_guide_keeps_a_write_when_all_its_processes_are_killed(tm
     with running(2), running(3) as third:
         # An empty line reads all values.
         wait_until(lambda: ask(third, "") == "[0, 0, 42, 0, 0]", REAL_WAIT_S)
+
+
+@pytest.mark.slow
+def test_example_of_the_guide_tells_a_full_queue_from_a_missing_majority(tmp_path):
+    with running_example(1, free_ports(3), tmp_path) as alone:
+        burst = "\n".join((CAPACITY + 1) * ["2 42"])
+        replies = [ask(alone, burst)]
+        replies += [alone.stdout.readline().strip() for _ in range(CAPACITY)]
+
+    assert replies.count("not done: too many requests are pending, try again") == 1
+    assert replies.count("not done: is a majority running?") == CAPACITY
