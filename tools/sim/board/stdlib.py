@@ -52,6 +52,8 @@ _ATTRIBUTE = "__attribute__"
 _SLICE = "__slice__"
 _ASYNC_FOR = "__async_for__"
 _BUFFER = "__as_buffer__"
+_FORMAT = "__format_method__"
+_FIELD = "__format_field__"
 
 
 def why_not_simulated(path: str, fake_path: str = "") -> str:
@@ -173,6 +175,8 @@ def builtins_of_app() -> dict[str, Any]:
         _SLICE: _check_slice,
         _ASYNC_FOR: _check_async_for,
         _BUFFER: as_buffer,
+        _FORMAT: _adapt_format,
+        _FIELD: _as_field,
     }
 
 
@@ -456,13 +460,24 @@ class Checks(ast.NodeTransformer):
         return node
 
     def visit_Call(self, node: ast.Call) -> ast.AST:
-        """Insert a check of a method's keyword arguments, and let `memoryview` accept a string."""
+        """Insert a check of a method's keyword arguments.
+
+        Also let `memoryview` accept a string, and `str.format` accept bytes.
+        """
         self.generic_visit(node)
         keywords = [keyword.arg for keyword in node.keywords if keyword.arg]
         if keywords and isinstance(node.func, ast.Attribute):
             node.func.value = _wrap_in_check(_ATTRIBUTE, node.func.value, node.func.attr, *keywords)
         if isinstance(node.func, ast.Name) and node.func.id == "memoryview":
             node.args = [_wrap_in_check(_BUFFER, value) for value in node.args]
+        if isinstance(node.func, ast.Attribute) and node.func.attr == "format":
+            node.func = _wrap_in_check(_FORMAT, node.func)
+        return node
+
+    def visit_FormattedValue(self, node: ast.FormattedValue) -> ast.AST:
+        self.generic_visit(node)
+        if node.format_spec is not None:
+            node.value = _wrap_in_check(_FIELD, node.value)
         return node
 
     def visit_AsyncFor(self, node: ast.AsyncFor) -> ast.AST:
@@ -521,6 +536,29 @@ def _builtin_class_providing(value: object, name: str) -> type | None:
         if name in vars(kind):  # The app's own class defines the attribute.
             return None
     return None
+
+
+class _FormattableBytes(bytes):
+    """Bytes that count as a string in a field with a format, like `{:s}`, as on a board."""
+
+    def __format__(self, spec: str) -> str:
+        return format(self.decode(errors="replace"), spec) if spec else repr(self)
+
+
+def _as_field(value: object) -> object:
+    return _FormattableBytes(value) if type(value) is bytes else value
+
+
+def _adapt_format(method: Callable) -> Callable:
+    """Make `method` accept bytes if it is the `format` of a string. Else return it unchanged."""
+    if type(getattr(method, "__self__", None)) is not str:
+        return method
+
+    def format_fields(*values: object, **named: object) -> str:
+        named = {name: _as_field(value) for name, value in named.items()}
+        return method(*map(_as_field, values), **named)
+
+    return format_fields
 
 
 def _check_slice(value: object, step: object) -> object:
