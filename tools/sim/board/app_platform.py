@@ -329,6 +329,9 @@ class SimulatedPlatform:
         if self._chip.times_blocked:
             # Fail the run here, because the app may have caught the Blocked exception.
             run.fail(Blocked(), BLOCKED)
+        self._chip.coroutines.check()
+        if self._chip.coroutines.error is not None:
+            run.fail(self._chip.coroutines.error)
         if not self._is_in_time_sleep:
             runner.check_locks()
 
@@ -490,6 +493,9 @@ class SimulatedPlatform:
 
         def check_done(task: asyncio.Task, coroutine: _Coroutine) -> None:
             """Fail the run if `task` has raised an exception that no other task has retrieved."""
+            if task.cancelled() and self.chip is not None:
+                # A task that never started has not awaited the coroutines among its arguments.
+                self.chip.coroutines.excuse()
             # Closing avoids a warning if the task was cancelled before it started.
             coroutine.close()
             is_unread = task._log_traceback  # noqa: SLF001  asyncio tells this in no other way

@@ -30,6 +30,7 @@ from raftnow.tools.app.source import parse
 from raftnow.tools.build import ROOT
 from raftnow.tools.sim.board import framebuf, stdlib
 from raftnow.tools.sim.board.circuit import Circuit
+from raftnow.tools.sim.board.dropped_coroutines import WATCH, DroppedCoroutines, WatchCalls
 from raftnow.tools.sim.board.filesystem import FileSystem
 from raftnow.tools.sim.board.networking import WLAN, Networking
 from raftnow.tools.sim.board.part_names import name_in_caller
@@ -126,6 +127,7 @@ class FakeChip:
             "uptime_us": node.uptime_us,
             "high_pins": [pin for pin, out in circuit.outputs.items() if out.get("level") == 1],
         }
+        self.coroutines = DroppedCoroutines()
         # The contents of machine.mem32.
         self.words: dict = {}
         # Maps each pin to its peripheral, such as a lamp or a button.
@@ -206,7 +208,7 @@ class FakeChip:
 
         def run() -> None:
             self._pending_handlers -= 1
-            handler(pin)
+            self.coroutines.watch(handler(pin))
 
         if self._pending_handlers < _SCHEDULER_DEPTH:
             self._pending_handlers += 1
@@ -226,7 +228,7 @@ class FakeChip:
             if self._timers.get(timer_id) is expire:
                 if is_periodic:
                     self.node.later(period_ms, expire)
-                callback(timer)
+                self.coroutines.watch(callback(timer))
 
         self._timers[timer_id] = expire
         self.node.later(period_ms, expire)
@@ -290,11 +292,14 @@ class FakeChip:
         """Act as the `sys.settrace` function, which traces lines only in the app's own files."""
         return self._on_line if frame.f_code.co_filename in self._app_files else None
 
-    def _on_line(self, frame: FrameType, event: str, argument: object) -> Callable:
+    def _on_line(self, frame: FrameType, event: str, argument: Any) -> Callable:
         """Count the time that one line of the app takes.
 
         The first _FREE_US of a step do not delay the node. Any further time does.
         """
+        # Each `await` and each `async for` ends with one of these two exceptions.
+        if event == "exception" and argument[0] not in (StopIteration, StopAsyncIteration):
+            self.coroutines.excuse()
         if self.busy_us >= _FREE_US:
             self.held_us += _LINE_US
         self._spend(_LINE_US)
@@ -389,6 +394,7 @@ class Modules:
         # wins.
         overrides = {"__import__": self._import, "print": self._print, "open": self._files.open}
         overrides[_CHECKPOINT] = chip.checkpoint
+        overrides[WATCH] = chip.coroutines.watch
         self._builtins = stdlib.builtins_of_app() | overrides | self._user_fakes_in(subset.BUILTINS)
         self._loaded: dict[str, Any] = {"_chip": chip}
         self._load_time()
@@ -470,7 +476,7 @@ class Modules:
 
     def _schedule(self, call: Callable[[Any], object], argument: object) -> None:
         """Implement `micropython.schedule`."""
-        self._chip.node.later(0, lambda: call(argument))
+        self._chip.node.later(0, lambda: self._chip.coroutines.watch(call(argument)))
 
     def _user_fakes_in(self, name: str) -> dict[str, Any]:
         """Return {attribute: fake} for the attributes of module `name` that the user has faked."""
@@ -559,11 +565,13 @@ class Modules:
 
 @lru_cache(maxsize=64)
 def _compile_app(source: bytes, file: str) -> CodeType:
-    """Compile an app's module, with calls of `FakeChip.checkpoint` inserted.
+    """Compile an app's module, with the simulator's checks inserted.
 
-    The calls go at the start of each `except` block, `finally` block and one-line `while` body.
+    `FakeChip.checkpoint` goes at the start of each `except` block, `finally` block and one-line
+    `while` body.
     """
-    tree = stdlib.Checks().visit(parse(source, file))
+    tree = WatchCalls(file).visit(parse(source, file))
+    tree = stdlib.Checks().visit(tree)
     for node in ast.walk(tree):
         blocks = []
         if isinstance(node, ast.Try):

@@ -1,0 +1,82 @@
+"""Notices when an app drops a coroutine that it has never run: a forgotten `await`.
+
+CPython's own warning is of no use here. It goes to the whole process, whichever node has caused it,
+and it is also issued for coroutines that an exception or a cancellation has left behind.
+"""
+
+import ast
+import inspect
+import sys
+from types import CoroutineType
+from typing import NamedTuple, TypeVar
+
+# The name of `DroppedCoroutines.watch` in an app.
+WATCH = "__watch_coroutine__"
+# A coroutine that the app has dropped is referenced only by its `_Watched`, and by the argument of
+# `sys.getrefcount`.
+_OWN_REFERENCES = 2
+_Result = TypeVar("_Result")
+
+
+class _Watched(NamedTuple):
+    coroutine: CoroutineType
+    where: str
+
+
+class DroppedCoroutines:
+    """The coroutines of one run of an app that have not started yet.
+
+    Attributes:
+        error: The error for the first coroutine that was dropped, or None.
+    """
+
+    def __init__(self) -> None:
+        self.error: RuntimeError | None = None
+        self._watched: dict[int, _Watched] = {}  # by the id of the coroutine
+
+    def watch(self, result: _Result, where: str = "") -> _Result:
+        """Return the `result` of a call, and watch it if it is a coroutine.
+
+        `where` is the file and line of the call. By default, those of the function are used.
+        """
+        if isinstance(result, CoroutineType):
+            code = result.cr_code
+            where = where or f"{code.co_filename} line {code.co_firstlineno}"
+            self._watched.setdefault(id(result), _Watched(result, where))
+        return result
+
+    def check(self) -> None:
+        """Set `error` if the app has dropped a coroutine. Stop watching those that have started."""
+        for key, watched in list(self._watched.items()):
+            if inspect.getcoroutinestate(watched.coroutine) != inspect.CORO_CREATED:
+                del self._watched[key]
+            elif sys.getrefcount(watched.coroutine) == _OWN_REFERENCES:
+                watched.coroutine.close()  # This prevents CPython's warning.
+                self.error = self.error or RuntimeError(
+                    f"{watched.where}: `{watched.coroutine.__name__}(...)` never runs:"
+                    " use `await` or `asyncio.create_task`"
+                )
+
+    def excuse(self) -> None:
+        """Stop watching what the app still holds: an exception may keep it from being awaited."""
+        self.check()
+        self._watched.clear()
+
+
+class WatchCalls(ast.NodeTransformer):
+    """Passes the result of each call in the module `file` to WATCH, unless it is awaited."""
+
+    def __init__(self, file: str) -> None:
+        self._file = file
+
+    def visit_Await(self, node: ast.Await) -> ast.AST:
+        self.generic_visit(node.value)
+        return node
+
+    def visit_Call(self, node: ast.Call) -> ast.AST:
+        # Libraries find the type of a coroutine with `type(function())`.
+        if isinstance(node.func, ast.Name) and node.func.id == "type":
+            return node
+        self.generic_visit(node)
+        where = ast.Constant(f"{self._file} line {node.lineno}")
+        return ast.copy_location(ast.Call(ast.Name(WATCH, ast.Load()), [node, where], []), node)
