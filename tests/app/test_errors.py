@@ -9,7 +9,7 @@ from raftnow.tools.app import subset
 from raftnow.tools.app.packing import load
 from raftnow.tools.boards import provision
 from raftnow.tools.build import ROOT
-from tests.support.app_folder import MAIN
+from tests.support.app_folder import MAIN, write
 from tests.support.cli import run_cli
 
 CPYTHON_ONLY = "async def main(cluster):\n    print([await cluster.get(key) for key in 'ab'])\n"
@@ -126,10 +126,29 @@ def test_folder_is_bundled_as_one_app_whose_modules_import_each_other(tmp_path):
     assert app.bundle.startswith(b"house ")
     assert app == load(tmp_path), "bundling is deterministic"
 
-    # Only one module may define `main`.
-    (tmp_path / "other.py").write_text(MAIN)
-    with pytest.raises(UserError, match="more than one"):
-        load(tmp_path)
+
+@pytest.mark.parametrize("imported", ["client", "rooms"])
+def test_entry_point_is_the_main_that_the_app_does_not_import(tmp_path, imported):
+    files = {
+        "house.py": f"import {imported}\n" + MAIN,
+        "rooms.py": "import client\n",
+        "client.py": "async def main(client):\n    client.publish()\n",
+        "test_house.py": "import house\n",
+    }
+
+    assert load(write(tmp_path, files)).name == "house.py"
+
+
+@pytest.mark.parametrize("first, second", [("", ""), ("import b\n", "import a\n")])
+def test_two_possible_entry_points_are_both_named(tmp_path, first, second):
+    with pytest.raises(UserError, match=r"a\.py and b\.py .*: rename"):
+        load(write(tmp_path, {"a.py": first + MAIN, "b.py": second + MAIN}))
+
+
+def test_parameter_of_a_method_called_main_is_not_taken_for_the_cluster(app_file):
+    source = "class Pump:\n    async def main(self):\n        self.start()\n" + MAIN
+
+    assert load(app_file(source, "lamp.py")).name == "lamp.py"
 
 
 def test_module_list_includes_the_modules_of_the_official_build():

@@ -84,7 +84,7 @@ def test_simulated_nodes_reject_an_mpy_file_unless_it_has_its_source(tmp_path):
 
     # Boards accept the app.
     assert load(tmp_path).name == "main.py"
-    with pytest.raises(UserError, match=r"crc\.mpy: simulated nodes .* --no-mpy"):
+    with pytest.raises(UserError, match=r"crc\.mpy: simulated nodes .* app add"):
         Simulation(tmp_path)
 
     write(tmp_path, FILES)  # Adds crc.py beside crc.mpy.

@@ -162,7 +162,7 @@ def test_replacements_are_suggested_only_for_names_that_boards_lack():
         ("'7'.zfill(2)", 'no `str.zfill`: use `"%02d" % number`'),
         ("from machine import Pin; Pin.IRQ_LOW_LEVEL", "no `machine.Pin.IRQ_LOW_LEVEL`"),
         ("import machine; machine.CAN", "no `machine.CAN`"),
-        ("import enum", "no module enum: use constants, or make the app a folder"),
+        ("import enum", "no module enum: use constants, or put it into"),
     ],
 )
 def test_simulation_and_flash_reject_with_file_line_and_replacement(tmp_path, line, why):

@@ -9,6 +9,7 @@ import contextlib
 import io
 import os
 import re
+import shlex
 from collections.abc import Collection, Iterator
 from pathlib import Path
 from typing import NamedTuple
@@ -19,7 +20,7 @@ from raftnow.tools import build
 from raftnow.tools.app import mpy, portability, source, subset, unused
 from raftnow.tools.app.portability import Reach
 
-_LIB = "lib"
+LIB = "lib"
 _SUFFIXES = (".py", ".mpy")
 _INIT = "__init__"
 # The .mpy format of MicroPython 1.23 and later (py/persistentcode.h).
@@ -36,7 +37,6 @@ _ARCHITECTURES = {10: "xtensawin", 11: "rv32imc"}  # the processors of the ESP32
 # Conditions that are false when a board imports a module, so imports under them are ignored.
 _NEVER_TRUE = ("TYPE_CHECKING", "typing.TYPE_CHECKING", "__name__ == '__main__'")
 _FUNCTIONS = {ast.FunctionDef, ast.AsyncFunctionDef}
-_ADD_MODULE = "make the app a folder with that module in it or in its lib/, and name the folder"
 # Some modules of the image import a module of the app: `webrepl` imports the app's `webrepl_cfg`.
 _IMPORTED_BY_THE_IMAGE = {"webrepl": "webrepl_cfg"}
 
@@ -89,7 +89,7 @@ def find_with_warnings(path: Path) -> tuple[list[AppModule], list[str]]:
     app_modules, failing = _follow_imports(main, folder)
     for module in app_modules:
         if not (module.is_library or module.is_compiled):
-            source.check_api_use(module.file)
+            source.check_api_use(module.file, is_entry_point=module == main)
     warnings = _check_names(app_modules, failing)
     others = [module for module in app_modules if module != main]
     others.sort(key=lambda module: module.name)
@@ -144,7 +144,7 @@ def _why_missing(name: str, folder: Path | None) -> str | None:
     """
     package = name.partition(".")[0]
     if not _is_on_board(name):
-        advice = _ADD_MODULE
+        advice = _how_to_add(name, folder)
         if replacement := subset.replacement(name):
             advice = f"{replacement}, or {advice}"
         return f"boards have no module {name}: {advice}"
@@ -152,6 +152,18 @@ def _why_missing(name: str, folder: Path | None) -> str | None:
     if _resolve(package, folder) is not None:
         return f"the app's {package} hides that of a board: copy {name} into it too"
     return None
+
+
+def _how_to_add(name: str, folder: Path | None) -> str:
+    """Return how to give the module `name` to the app in `folder`, or to a single file."""
+    command = f"raftnow app add {name.partition('.')[0]}"
+    if folder is None:
+        return (
+            "make the app a folder, and name that. Then put the module into the folder, or fetch it"
+            f" with '{command}' there"
+        )
+    command += " --app " + shlex.quote(folder.as_posix())
+    return f"put it into the app's folder or its lib/, or fetch it with '{command}'"
 
 
 def _check_names(
@@ -261,14 +273,40 @@ def _find_mains(path: Path) -> dict[Path, ast.AsyncFunctionDef]:
     return with_parameter or mains
 
 
-def _main_module(path: Path) -> AppModule:
-    """Return the one module that has `main`. Raises UserError if a node could not start it."""
-    mains = _find_mains(path)
-    if len(mains) != 1:
-        what = "more than one" if mains else "no"
-        raise UserError(f"{path} has {what} 'async def main(cluster)'")
+def has_main(folder: Path) -> bool:
+    """Return True if a file in `folder` defines `main`. Raises UserError if that is unclear."""
+    return bool(_find_mains(folder))
 
-    file, function = mains.popitem()
+
+def _entry_point(files: list[Path], folder: Path) -> Path:
+    """Return the one of `files` that the others do not import. Each of them defines `main`.
+
+    Imports in other files do not count, because the folder may also hold the app's tests.
+    """
+    imported = set()
+    for file in files:
+        reached, _ = _follow_imports(AppModule(file.stem, file), folder)
+        imported |= {module.file for module in reached} - {file}
+
+    roots = [file for file in files if file not in imported]
+    if len(roots) != 1:
+        names = " and ".join(file.name for file in roots or files)
+        raise UserError(
+            f"{folder}: {names} each have 'async def main(cluster)': rename the function in all"
+            " but the app's entry point, or move the other files out of the folder"
+        )
+    return roots[0]
+
+
+def _main_module(path: Path) -> AppModule:
+    """Return the module whose `main` a node calls. Raises UserError if it could not start it."""
+    mains = _find_mains(path)
+    if not mains:
+        raise UserError(f"{path} has no 'async def main(cluster)'")
+
+    files = list(mains)
+    file = _entry_point(files, path) if len(files) > 1 else files[0]
+    function = mains[file]
     if not re.fullmatch(r"[\w-]+\.py", file.name):
         raise UserError(f"{file}: rename it: use letters and digits, and .py at the end")
     _reject_board_name(file.stem, file)
@@ -334,7 +372,7 @@ def _resolve(name: str, folder: Path | None) -> list[AppModule] | None:
             module += "/" + _INIT
             file = _locate(root / module)
         if file is not None:
-            modules.append(AppModule(module, file, file.is_relative_to(folder / _LIB)))
+            modules.append(AppModule(module, file, file.is_relative_to(folder / LIB)))
     return modules
 
 
@@ -350,9 +388,9 @@ def _import_root(name: str, folder: Path) -> Path | None:
 
     # If a board has the module, a copy in `lib` is ignored. The exception is a package that adds
     # modules to the board's version.
-    if _is_on_board(name) and not _extends_the_image(folder / _LIB / name):
+    if _is_on_board(name) and not _extends_the_image(folder / LIB / name):
         return None
-    return folder / _LIB
+    return folder / LIB
 
 
 def _extends_the_image(package: Path) -> bool:
@@ -504,7 +542,7 @@ def _checked_mpy(file: Path) -> bytes:
         problem = f"it was compiled for another processor than {supported}"
     else:
         return data
-    raise UserError(f"{file}: {problem}: install it again, with 'mip install --no-mpy'")
+    raise UserError(f"{file}: {problem}: get its source, with 'raftnow app add'")
 
 
 def _names_in_mpy(data: bytes) -> set[str]:

@@ -32,7 +32,7 @@ def load(path: Path, is_source: bool = False) -> PackedApp:
     """Check and bundle an app.
 
     Args:
-        path: A Python file, or a folder in which exactly one file defines `main`. The folder may
+        path: A Python file, or a folder whose entry point defines `main`. The folder may
             have packages, and libraries in `lib`.
         is_source: Bundle source code, for simulated nodes. The app must still compile for boards.
 
@@ -58,8 +58,8 @@ def sources(path: Path) -> dict[str, bytes]:
     for module in app_modules:
         if module.is_compiled:
             raise UserError(
-                f"{module.file}: simulated nodes cannot run .mpy files: install it with"
-                " 'mip install --no-mpy', or put its .py file next to it"
+                f"{module.file}: simulated nodes cannot run .mpy files: get its source with"
+                " 'raftnow app add', or put its .py file next to it"
             )
 
     sent = _files_to_send(path, app_modules)

@@ -4,6 +4,7 @@ import ast
 import codecs
 import re
 import warnings
+from collections import defaultdict
 from collections.abc import Iterator
 from inspect import iscoroutinefunction
 from pathlib import Path
@@ -11,6 +12,7 @@ from pathlib import Path
 from raftnow import Cluster
 from raftnow.host_ui.client.errors import UserError
 from raftnow.tools import build
+from raftnow.tools.app import coroutines
 
 _NAMES = [name for name in dir(Cluster) if not name.startswith("_")]
 _COROUTINES = {name for name in _NAMES if iscoroutinefunction(getattr(Cluster, name))}
@@ -23,18 +25,6 @@ _HINTS = {
     "propose": "use `await cluster.update({key: value})`",
     "on_change": "use `async for key, value in cluster.watch()`",
 }
-# A coroutine that is a direct child of one of these AST nodes can never be awaited.
-_NEVER_AWAITED = (
-    ast.Expr,
-    ast.If,
-    ast.While,
-    ast.Assert,
-    ast.FormattedValue,
-    ast.Compare,
-    ast.BinOp,
-    ast.UnaryOp,
-    ast.AugAssign,
-)
 _FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef)
 # The groups of this pattern are an f-string's prefix, its quote and its contents. The contents are
 # an atomic group, because Debian 12's Python 3.11.2 does not match the equivalent `++` here.
@@ -54,9 +44,12 @@ def read(path: Path) -> bytes:
     return data.removeprefix(codecs.BOM_UTF8) if path.suffix == ".py" else data
 
 
-def check_api_use(path: Path) -> None:
-    """Raise UserError if the module at `path` misuses the API. It points to the first mistake."""
-    for node, mistake in _mistakes(parse_file(path)):
+def check_api_use(path: Path, is_entry_point: bool) -> None:
+    """Raise UserError if the module at `path` misuses the API. It points to the first mistake.
+
+    `is_entry_point` is True for the module whose `main` the node calls.
+    """
+    for node, mistake in _mistakes(parse_file(path), is_entry_point):
         raise error_at(path, node.lineno, mistake)
 
 
@@ -122,33 +115,35 @@ def error_at(path: Path, line: int | None, what: str) -> UserError:
     return UserError(f"{where}: {what}")
 
 
-def _mistakes(tree: ast.Module) -> Iterator[tuple[ast.expr, str]]:
+def _mistakes(tree: ast.Module, is_entry_point: bool) -> Iterator[tuple[ast.expr, str]]:
     """Yield (where, what to do) for each use of the API that cannot work."""
     parents = {child: node for node in ast.walk(tree) for child in ast.iter_child_nodes(node)}
     attributes = [node for node in ast.walk(tree) if isinstance(node, ast.Attribute)]
     assigned = {node.attr for node in attributes if isinstance(node.ctx, ast.Store)}
     # The app may add its own attributes to `cluster`, so any attribute that it assigns is accepted.
     known = assigned | set(dir(Cluster))
+    clusters = _cluster_expressions(tree, parents, is_entry_point)
     yield from _misplaced_awaits(tree, parents)
 
+    api_coroutines = set()
     for node in attributes:
-        functions = _enclosing_functions(node, parents)
-        if not _is_cluster(node.value, functions) or node.attr.startswith("_"):
+        if node.value not in clusters or node.attr.startswith("_"):
             continue
 
         parent = parents[node]
         if node.attr not in known:
             hint = _HINTS.get(node.attr, "use one of " + ", ".join(_NAMES))
             yield node, f"there is no `{ast.unparse(node)}`: {hint}"
+        elif node.attr in _COROUTINES:
+            api_coroutines.add(node)
         elif isinstance(parent, ast.Call) and parent.func is node:
-            # A method call, such as `cluster.set(...)`.
-            innermost_function = functions[0]
-            if mistake := _call_mistake(parent, node.attr, innermost_function, parents):
+            if mistake := _call_mistake(parent, node.attr, parents):
                 yield node, mistake
+    yield from coroutines.mistakes(tree, parents, api_coroutines)
 
 
-def _call_mistake(call: ast.Call, method: str, function: ast.AST, parents: dict) -> str | None:
-    """Return what is wrong with a `call` of the cluster's `method` inside `function`, or None."""
+def _call_mistake(call: ast.Call, method: str, parents: dict) -> str | None:
+    """Return what is wrong with a `call` of the cluster's `method`, or None."""
     name = ast.unparse(call.func)
     use = parents[call]
     if method == "watch":
@@ -163,10 +158,6 @@ def _call_mistake(call: ast.Call, method: str, function: ast.AST, parents: dict)
         match use:
             case ast.Expr() | ast.Await() | ast.With() | ast.Attribute(attr="acquire"):
                 return f"`{name}(...)` needs `async with`"
-    elif method in _COROUTINES and _is_never_awaited(call, function, parents):
-        if isinstance(function, ast.AsyncFunctionDef):
-            return f"`{name}(...)` needs `await`"
-        return f"`{name}(...)` does nothing here: use `asyncio.create_task({name}(...))`"
     return None
 
 
@@ -198,51 +189,49 @@ def _misplaced_awaits(tree: ast.Module, parents: dict) -> Iterator[tuple[ast.exp
             yield node, f"`await` needs `async def`: {effect}"
 
 
-def _is_cluster(node: ast.expr, functions: list) -> bool:
-    """Return whether the expression `node` refers to the app's Cluster.
+def _cluster_expressions(tree: ast.Module, parents: dict, is_entry_point: bool) -> set[ast.AST]:
+    """Return the expressions that refer to the app's Cluster.
 
-    Two variables count: the first parameter of `main`, and a parameter called `cluster` in any
-    other function. A variable that is reassigned does not count.
-
-    `functions` are the functions around `node`, innermost first.
+    These are the variables of `_is_cluster`, and each attribute of `self` to which nothing but such
+    a variable is assigned.
     """
-    if not isinstance(node, ast.Name):
-        return False
+    functions = [node for node in tree.body if isinstance(node, ast.AsyncFunctionDef)]
+    main = {function.name: function for function in functions}.get("main")
+    variables: set[ast.AST] = set()
+    attributes = defaultdict(list)
+    for node in ast.walk(tree):
+        match node:
+            case ast.Name(id=name):
+                enclosing = _enclosing_functions(node, parents)
+                if _is_cluster(name, enclosing, main if is_entry_point else None):
+                    variables.add(node)
+            case ast.Attribute(value=ast.Name(id="self"), attr=name):
+                attributes[name].append(node)
 
+    clusters = set(variables)
+    for uses in attributes.values():
+        assignments = [parents[use] for use in uses if isinstance(use.ctx, ast.Store)]
+        values = {getattr(assignment, "value", None) for assignment in assignments}
+        if values and values <= variables:
+            clusters.update(uses)
+    return clusters
+
+
+def _is_cluster(variable: str, functions: list, main: ast.AST | None) -> bool:
+    """Return whether `variable` refers to the app's Cluster.
+
+    Two variables count: the first parameter of the app's `main`, and a parameter called `cluster`
+    in any other function. A variable that is reassigned does not count.
+
+    `functions` are the functions around the variable, innermost first.
+    """
     # Look the name up as Python does, from the innermost function outwards.
     for function in functions:
-        if _is_assigned(node.id, function):
-            return False
         parameters = [argument.arg for argument in function.args.args]
-        if node.id in parameters:
-            cluster_parameter = parameters[0] if function.name == "main" else "cluster"
-            return node.id == cluster_parameter
+        if variable in parameters:
+            cluster_parameter = parameters[0] if function is main else "cluster"
+            return variable == cluster_parameter and not _is_assigned(variable, function)
     return False
-
-
-def _is_never_awaited(call: ast.Call, function: ast.AST, parents: dict) -> bool:
-    """Return True if the result of `call` is only used as a plain value, and never awaited.
-
-    If the result is assigned to a local variable, every use of that variable is checked.
-    """
-    uses: list[ast.expr] = [call]
-    match parents[call]:
-        case ast.Assign(targets=[ast.Name(id=variable)]):
-            nodes = list(ast.walk(function))
-            if any(isinstance(node, ast.Global | ast.Nonlocal) for node in nodes):
-                # The variable may be shared, so another function could await it.
-                return False
-            names = [node for node in nodes if isinstance(node, ast.Name) and node.id == variable]
-            uses = [name for name in names if isinstance(name.ctx, ast.Load)]
-    return all(_is_plain_use(parents[use]) for use in uses)
-
-
-def _is_plain_use(parent: ast.AST) -> bool:
-    """Return True if the AST node `parent` uses its child as a value, and never awaits it."""
-    match parent:
-        case ast.Call(func=ast.Name(id="print" | "str" | "int") | ast.Attribute(attr="value")):
-            return True  # A method called `value` is probably `Pin.value`.
-    return isinstance(parent, _NEVER_AWAITED)
 
 
 def _is_assigned(name: str, function: ast.FunctionDef | ast.AsyncFunctionDef) -> bool:

@@ -71,6 +71,27 @@ def _as_json(status: AppStatus | None) -> dict | None:
 
 
 @commands.command()
+def add(
+    packages: Annotated[
+        list[str],
+        typer.Argument(help="A name in micropython-lib like ssd1306, or github:owner/repository."),
+    ],
+    app: Annotated[
+        Path | None, typer.Option(help="The app's folder. By default, the current folder.")
+    ] = None,
+    index: Annotated[str | None, typer.Option(help="The URL of another package index.")] = None,
+) -> None:
+    """Download libraries, such as drivers, into the app's folder `lib`.
+
+    This needs the Internet, but no board. It never overwrites a file.
+    """
+    from raftnow.tools.app import libraries
+
+    for file in libraries.add(packages, app, index):
+        echo(str(file))
+
+
+@commands.command()
 def push(
     file: Annotated[Path, typer.Argument(exists=True, help="Your app: a file or a folder.")],
     cluster: ClusterFile = "",

@@ -1,0 +1,166 @@
+"""Finds the coroutines that a module creates and certainly never runs: a forgotten `await`.
+
+A board runs such code without an error, and treats the coroutine as a true value. If a coroutine
+might be run later, it is accepted here. tools.sim.board.dropped_coroutines then watches it.
+"""
+
+import ast
+import builtins
+import re
+from collections.abc import Collection, Iterator
+
+_Parents = dict[ast.AST, ast.AST]
+_FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef)
+# `gather` is not listed, because tasks that are passed to it run without it.
+_OF_ASYNCIO = re.compile(r"u?asyncio\.(sleep|wait_for)(_ms)?")
+# A direct child of one of these AST nodes is discarded, or used as a plain value.
+_PLAIN_USES = (
+    ast.Expr,
+    ast.If,
+    ast.While,
+    ast.For,
+    ast.comprehension,
+    ast.Assert,
+    ast.FormattedValue,
+    ast.Compare,
+    ast.BinOp,
+    ast.UnaryOp,
+    ast.AugAssign,
+)
+# These functions never run a coroutine that they are given. `.value` is probably `Pin.value`.
+_TAKES_VALUES = re.compile(
+    r"print|str|int|float|bool|abs|round|len|sum|dict|list|sorted|enumerate|.*\.value"
+)
+_TIMER_OPTIONS = {"period", "freq", "mode"}
+
+
+def mistakes(
+    tree: ast.Module, parents: _Parents, api_coroutines: Collection[ast.expr]
+) -> Iterator[tuple[ast.expr, str]]:
+    """Yield (where, what to do) for each coroutine in `tree` that never runs.
+
+    `api_coroutines` has the expressions that name a coroutine function of the app's Cluster.
+    """
+    own_names = _own_coroutine_functions(tree, parents)
+    for node in ast.walk(tree):
+        if not isinstance(node, ast.Name | ast.Attribute):
+            continue
+        name = ast.unparse(node)
+        is_own = name in own_names and not _may_be_inherited(node, parents)
+        if not (is_own or _OF_ASYNCIO.fullmatch(name) or node in api_coroutines):
+            continue
+
+        call = parents[node]
+        if _is_handler(node, parents):
+            advice = f"use `lambda _: asyncio.create_task({name}(...))`"
+            yield node, f"`{name}` is an `async def`, so as a handler it does nothing: {advice}"
+        elif isinstance(call, ast.Call) and call.func is node and _is_never_run(call, parents):
+            if isinstance(_scope_of(call, parents), ast.AsyncFunctionDef):
+                yield node, f"`{name}(...)` needs `await`"
+            else:
+                advice = f"use `asyncio.create_task({name}(...))`"
+                yield node, f"`{name}(...)` does nothing here: {advice}"
+
+
+def _own_coroutine_functions(tree: ast.Module, parents: _Parents) -> set[str]:
+    """Return the names, like "blink" and "self.blink", that can only mean an `async def`."""
+    names = set()
+    other_meanings = set(dir(builtins))
+    for node in ast.walk(tree):
+        match node:
+            case ast.FunctionDef() | ast.AsyncFunctionDef() | ast.ClassDef():
+                is_method = isinstance(_scope_of(node, parents), ast.ClassDef)
+                name = f"self.{node.name}" if is_method else node.name
+                (names if _returns_coroutine(node) else other_meanings).add(name)
+            case ast.Name(id=name, ctx=ast.Store()) | ast.arg(arg=name):
+                other_meanings.add(name)
+            case ast.Attribute(attr=name, ctx=ast.Store()):
+                other_meanings.add(f"self.{name}")
+            case ast.alias():
+                other_meanings.add(node.asname or node.name)
+    return names - other_meanings
+
+
+def _may_be_inherited(function: ast.Name | ast.Attribute, parents: _Parents) -> bool:
+    """Return True for a method of `self` that the class around it does not define itself."""
+    if isinstance(function, ast.Name):
+        return False
+    scope = _scope_of(function, parents)
+    while not isinstance(scope, ast.ClassDef | ast.Module):
+        scope = _scope_of(scope, parents)
+    return function.attr not in [node.name for node in scope.body if isinstance(node, _FUNCTIONS)]
+
+
+def _returns_coroutine(definition: ast.AST) -> bool:
+    # A decorator may start the coroutine. On a board, an `async def` that yields is a generator.
+    if not isinstance(definition, ast.AsyncFunctionDef) or definition.decorator_list:
+        return False
+    return not any(isinstance(node, ast.Yield) for node in ast.walk(definition))
+
+
+def _scope_of(node: ast.AST, parents: _Parents) -> ast.AST:
+    """Return the innermost function, lambda, class or module that contains `node`."""
+    node = parents[node]
+    while not isinstance(node, (*_FUNCTIONS, ast.Lambda, ast.ClassDef, ast.Module)):
+        node = parents[node]
+    return node
+
+
+def _is_handler(function: ast.expr, parents: _Parents) -> bool:
+    """Return True if `function` is passed to a pin, a timer or `micropython.schedule`."""
+    argument = parents[function]
+    keyword = argument.arg if isinstance(argument, ast.keyword) else None
+    call = parents[argument] if isinstance(argument, ast.keyword) else argument
+    if not isinstance(call, ast.Call):
+        return False
+
+    name = ast.unparse(call.func)
+    is_first = call.args[:1] == [function]
+    if name.endswith(".irq") or name == "micropython.schedule":
+        return is_first or keyword == "handler"
+    is_timer = re.fullmatch(r"(machine\.)?Timer|.*\.init", name) is not None
+    has_timer_option = any(option.arg in _TIMER_OPTIONS for option in call.keywords)
+    return keyword == "callback" and is_timer and has_timer_option
+
+
+def _is_never_run(call: ast.Call, parents: _Parents) -> bool:
+    """Return True if the result of `call` is discarded, or used only as a plain value.
+
+    If the result is assigned to a local variable, every use of that variable is checked.
+    """
+    uses: list[ast.expr] = [call]
+    function = _scope_of(call, parents)
+    match parents[_outermost_expression(call, parents)]:
+        case ast.Assign(targets=[ast.Name(id=variable)]) if isinstance(function, _FUNCTIONS):
+            nodes = list(ast.walk(function))
+            if any(isinstance(node, ast.Global | ast.Nonlocal) for node in nodes):
+                return False  # The variable may be shared, so another function could await it.
+            names = [node for node in nodes if isinstance(node, ast.Name) and node.id == variable]
+            uses = [name for name in names if isinstance(name.ctx, ast.Load)]
+    return all(_is_plain_use(_outermost_expression(use, parents), parents) for use in uses)
+
+
+def _outermost_expression(coroutine: ast.expr, parents: _Parents) -> ast.expr:
+    """Return the largest expression that can evaluate to `coroutine`, which is a true value."""
+    match parents[coroutine]:
+        case ast.IfExp(test=test) as choice if test is not coroutine:
+            return _outermost_expression(choice, parents)
+        case ast.BoolOp(op=ast.Or()) as choice:
+            return _outermost_expression(choice, parents)
+        case ast.BoolOp(values=[*_, last]) as choice if last is coroutine:
+            return _outermost_expression(choice, parents)
+    return coroutine
+
+
+def _is_plain_use(expression: ast.expr, parents: _Parents) -> bool:
+    """Return True if nothing can run `expression`, a result of `_outermost_expression`."""
+    match parents[expression]:
+        case ast.IfExp() | ast.BoolOp():
+            return True  # Only its truth is tested.
+        case ast.Subscript(value=value):
+            return value is expression
+        case ast.Call(func=function):
+            return _TAKES_VALUES.fullmatch(ast.unparse(function)) is not None
+        case ast.Lambda(body=body) as function:
+            return body is expression and _is_handler(function, parents)
+    return isinstance(parents[expression], _PLAIN_USES)

@@ -1,0 +1,159 @@
+"""Fetches libraries into an app's `lib`, with the package manager `mip` of mpremote.
+
+Nothing is written until all files have been downloaded, and no file is ever overwritten.
+"""
+
+import contextlib
+import http.client
+import io
+import re
+import socket
+import urllib.error
+from collections.abc import Callable, Iterator, Sequence
+from pathlib import Path
+from types import SimpleNamespace
+
+from mpremote import mip
+
+from raftnow.host_ui.client.errors import UserError
+from raftnow.tools.app import modules
+
+TIMEOUT_S = 30
+# A name in the index, a repository or a file in it, or a URL. A version may follow.
+_PACKAGE = re.compile(
+    r"(?a)((?!.*\.(m?py|json)(@|$))\w[\w.-]*|[a-z]+:[\w.-]+(/[\w.-]+)+/?|https?://[^@\s]+)"
+    r"(@[\w./-]+)?"
+)
+# This pattern admits no `..`, drive or backslash, with which a package could leave `lib`.
+_PATH = re.compile(r"[\w.+ -]*\w(/[\w.+ -]*\w)*")
+
+
+class _Downloads:
+    """Takes the place of the board to which `mip` writes, and keeps the files in memory."""
+
+    def __init__(self) -> None:
+        self.files: dict[str, bytes] = {}
+
+    def fs_exists(self, folder: str) -> bool:
+        return True
+
+    def fs_hashfile(self, path: str, algorithm: str) -> bytes:
+        raise FileNotFoundError(path)
+
+    def fs_writefile(self, path: str, data: bytes, progress_callback: Callable) -> None:
+        self.files[path.removeprefix(modules.LIB + "/")] = data
+
+
+def add(packages: Sequence[str], app: Path | None, index: str | None = None) -> list[Path]:
+    """Install the source code of `packages` and their dependencies, and return their files.
+
+    Args:
+        packages: What `mip install` accepts, like "ssd1306" or "github:owner/repository".
+        app: The app's folder. With None, the current folder must have an app.
+        index: The URL of a package index, or None for that of micropython-lib.
+
+    Raises:
+        UserError: The libraries were not installed. The message says what to do.
+    """
+    lib = _folder_of(app) / modules.LIB
+    files = {}
+    for package in packages:
+        files |= {lib / path: data for path, data in _download(package, index).items()}
+
+    try:
+        missing = {file: data for file, data in files.items() if not _is_installed(file, data)}
+        for file, data in missing.items():
+            file.parent.mkdir(parents=True, exist_ok=True)
+            # A file gets its name only when it is complete, so that a second try can succeed.
+            partial = file.with_name(f".{file.name}.partial")
+            partial.write_bytes(data)
+            partial.replace(file)
+    except OSError as error:
+        raise UserError(f"cannot write to {lib}: {error.strerror}: fix that, and try again")
+    return list(files)
+
+
+def _folder_of(app: Path | None) -> Path:
+    if app is None:
+        if not modules.has_main(Path()):
+            raise UserError("the current folder has no app: name the app's folder with --app")
+        return Path()
+    if app.is_file():
+        raise UserError(
+            f"{app} is a single file: put it into a folder of its own, and name that folder, here"
+            " and in the commands that run the app"
+        )
+    if not app.is_dir():
+        raise UserError(f"there is no folder {app}: create it first, or check its spelling")
+    return app
+
+
+def _is_installed(file: Path, data: bytes) -> bool:
+    """Return True if `file` has `data`, and False if it can be created. Else raise UserError."""
+    if file.is_file() and file.read_bytes() == data:
+        return True
+    obstacles = [file] if file.exists() else [path for path in file.parents if path.is_file()]
+    if obstacles:
+        raise UserError(
+            f"{obstacles[0]} is in the way, and may have your own changes: to replace it, move or"
+            " delete it first. Nothing was added"
+        )
+    return False
+
+
+def _download(package: str, index: str | None) -> dict[str, bytes]:
+    """Return the files of `package` and its dependencies, as {path below `lib`: contents}."""
+    if not _PACKAGE.fullmatch(package):
+        raise UserError(
+            f"{package!r} is not a package: use a name like ssd1306, github:owner/repository or"
+            " github:owner/repository/driver.py"
+        )
+
+    board = _Downloads()
+    state = SimpleNamespace(transport=board, did_action=lambda: None, ensure_raw_repl=lambda: None)
+    # Source code is fetched, because simulated nodes cannot run .mpy files.
+    arguments = SimpleNamespace(
+        command=["install"], packages=[package], index=index, target=modules.LIB, mpy=False
+    )
+    try:
+        with _socket_timeout(), contextlib.redirect_stdout(io.StringIO()):
+            mip.do_mip(state, arguments)
+    except (mip.CommandError, OSError, http.client.HTTPException) as error:
+        raise UserError(f"cannot add {package}: {error}: {_advice(error)}. Nothing was added")
+    # `mip` does not validate a package's description, nor notice circular dependencies.
+    except (ValueError, LookupError, TypeError, AttributeError, RecursionError):
+        raise UserError(
+            f"cannot add {package}: the server's answer is not a valid package: check the"
+            " address, and whether your network needs a login. Nothing was added"
+        )
+
+    if not board.files:
+        raise UserError(f"{package} has no files: choose another package")
+    for path in board.files:
+        if not _PATH.fullmatch(path):
+            raise UserError(f"{package} would write outside lib/, to {path!r}: do not use it")
+    return board.files
+
+
+def _advice(error: Exception) -> str:
+    """Return what to do about a download that has failed with `error`."""
+    response = error.__context__
+    if isinstance(response, urllib.error.HTTPError):
+        response.close()
+        if response.status == http.HTTPStatus.NOT_FOUND:
+            return (
+                "check its spelling. If it is not in the index, use github:owner/repository, or"
+                " name one of its files, like github:owner/repository/driver.py"
+            )
+    return "check your connection and try again, or copy the library into the app's lib/"
+
+
+@contextlib.contextmanager
+def _socket_timeout() -> Iterator[None]:
+    """Keep `mip`, which has no timeout, from waiting for a silent server forever."""
+    previous = socket.getdefaulttimeout()
+    socket.setdefaulttimeout(TIMEOUT_S)
+    try:
+        yield
+    finally:
+        socket.setdefaulttimeout(previous)
