@@ -25,7 +25,7 @@ from raftnow.firmware.config.values import CHANNELS
 from raftnow.firmware.flash.records import WearCounters
 from raftnow.firmware.services.expiry import with_ttl
 from raftnow.firmware.services.time_of_day import check_unix_time
-from raftnow.firmware.store.kvstore import delete_command, set_command
+from raftnow.firmware.store.kvstore import BYTES_MAX, delete_command, set_command
 from raftnow.firmware.store.results import FULL, RESULT_TEXTS
 from raftnow.host_ui.client.config.cluster_config import check_names, check_size
 from raftnow.host_ui.client.config.time_of_day import encode_zone, zone_named
@@ -40,7 +40,7 @@ from raftnow.tools.sim.board.fake_chip import Blocked, Reset
 from raftnow.tools.sim.board.framebuf import text_columns
 from raftnow.tools.sim.board.hardware import Board, attach_to, load
 from raftnow.tools.sim.environment import Violation
-from raftnow.tools.sim.faults.random_faults import DRIFT_MAX_PPM, AssumedFaults
+from raftnow.tools.sim.faults.random_faults import CRYSTAL_PPM, AssumedFaults
 from raftnow.tools.sim.hardware.memory_flash import SECTOR
 from raftnow.tools.sim.observer import Observer
 from raftnow.tools.sim.timing.model import SECTORS
@@ -301,6 +301,7 @@ class Simulation:
     While time passes, these methods raise `SimulationFailure` in the following cases:
 
     - The app raises an exception, blocks its node, or does not leave a lock in time.
+    - The app drops a coroutine without running it, usually because an `await` is missing.
     - A condition that you have passed to `always` is false.
     - The nodes violate one of Raft's safety rules.
 
@@ -311,6 +312,8 @@ class Simulation:
     The constructor estimates how much heap the app's code takes on an ESP32, and prints the result.
     It issues a `UserWarning` if the app needs TLS. It also warns if the code is too large for the
     heap, even if you install the app by USB rather than by radio.
+
+    The nodes' clocks are as exact as a crystal, also during `chaos`.
 
     If the app joins a Wi-Fi network, the simulated nodes get the setting `app_wifi` automatically.
 
@@ -323,6 +326,7 @@ class Simulation:
         allow: The exceptions that the app may raise. After such an exception, the app is restarted,
             as on a board.
         timezone: The cluster's time zone, as an IANA name like `"Europe/Berlin"`.
+        bytes_max: The capacity of the store in bytes, as for `raftnow flash --bytes-max`.
         hardware: Your function `attach(board)`, or the path of a file that defines it. It is
             called with the `Board` of each node, before any app starts.
 
@@ -331,8 +335,8 @@ class Simulation:
         seed: The seed.
 
     Raises:
-        ValueError: There are no nodes or too many, a name is invalid or used twice, or the time
-            zone is unknown.
+        ValueError: There are no nodes or too many, a name is invalid or used twice, the time
+            zone is unknown, or boards cannot have a store of `bytes_max`.
         UserError: The app would not run on a real board. The message names the file and line.
     """
 
@@ -345,6 +349,7 @@ class Simulation:
         seed: int = 1,
         allow: type[BaseException] | tuple[type[BaseException], ...] = (),
         timezone: str = "UTC",
+        bytes_max: int = BYTES_MAX,
         hardware: str | PathLike[str] | Callable[[Board], object] | None = None,
     ) -> None:
         voters = _settings_of("nodes", nodes)
@@ -372,11 +377,12 @@ class Simulation:
             kind=AppNode,
             settings={
                 "zone_rules": encode_zone(timezone).hex(),
+                "bytes_max": bytes_max,
                 "app_wifi": bool(footprint.wifi_import),
             },
             own_settings=node_settings,
             observers=[self._watcher],
-            drift_ppm=DRIFT_MAX_PPM,
+            drift_ppm=CRYSTAL_PPM,
             replay="the same test",
         )
         self._zone = zone_named(timezone)

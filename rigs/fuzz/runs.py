@@ -8,7 +8,7 @@ from random import Random
 from typing import Any, Protocol
 
 from raftnow.raft.membership import NODES_MAX, VOTERS_MAX
-from raftnow.tools.sim.faults.random_faults import DRIFT_MAX_PPM, RandomFaults
+from raftnow.tools.sim.faults.random_faults import CRYSTAL_PPM, DRIFT_MAX_PPM, RandomFaults
 from raftnow.tools.sim.scenario.recorder import Transcript
 from raftnow.tools.sim.timing.model import Timing
 from raftnow.tools.sim.workloads.histories import check_linearizability
@@ -18,7 +18,6 @@ from rigs.fuzz import endurance
 
 # The first choice is a small store, which is often full. The second is a normal store.
 _CAPACITIES = {"bytes_max": 300}, {}
-_CRYSTAL_PPM = 100
 
 
 @dataclass(frozen=True)
@@ -74,8 +73,8 @@ class Plan:
         It is either the drift of a normal crystal, or the largest drift that the protocol allows.
         """
         if self.nodes > self.setup.drifting_nodes_max:
-            return _CRYSTAL_PPM
-        return Random(f"{self.seed}/drift").choice((_CRYSTAL_PPM, DRIFT_MAX_PPM))
+            return CRYSTAL_PPM
+        return Random(f"{self.seed}/drift").choice((CRYSTAL_PPM, DRIFT_MAX_PPM))
 
     def world_options(self) -> dict:
         """Return the options of World that follow from the seed."""

@@ -202,6 +202,8 @@ async def main(cluster):
     while not cluster.node.voter:
         await asyncio.sleep(0.2)
         if cluster.time() is not None:
+            # A node delays a setting that comes within 100 ms of the previous one.
+            await asyncio.sleep(0.2)
             await cluster.set_time(1800000000)
             machine.deepsleep(60000)
 """
@@ -214,7 +216,7 @@ def test_time_set_by_a_node_reaches_the_cluster_although_the_node_sleeps_at_once
         sim.set("x", 1)
         sim.run_until(lambda: sim.node("gps").get("x"))
 
-        # As soon as "gps" knows any time, it sets the time 1800000000 and goes to sleep.
+        # Once "gps" knows any time, it sets the time 1800000000 and goes to sleep.
         sim.set_time("12:00")
         sim.run_until(lambda: (sim.nodes[0].time() or 0) >= 1800000000, timeout=3)
 

@@ -6,6 +6,7 @@ import pytest
 
 from raftnow.testing import Simulation, SimulationFailure
 from raftnow.tools.sim.workloads import histories
+from tests.support.cli import output_of
 
 _HEAD = "import asyncio, random, time\nfrom machine import ADC, Pin\nasync def main(cluster):\n"
 PRINTS_RANDOM_NUMBERS = (
@@ -224,3 +225,50 @@ def test_pytest_shows_the_failing_line_of_an_app_in_a_folder(tmp_path):
         # pytest prints "???" where it cannot find the source.
         assert "???" not in report
         assert f"    {line}\n" in report
+
+
+@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.costly(fast_cases=1)
+def test_stopwatch_on_the_cluster_time_is_as_exact_as_a_crystal(app, seed):
+    path = app(
+        "await asyncio.sleep(1)",
+        "began_ms = cluster.clock_ms()",
+        "await asyncio.sleep(10)",
+        "print(cluster.clock_ms() - began_ms)",
+    )
+    with Simulation(path, seed=seed) as sim:
+        sim.run(12)
+
+    # A task may wake one step late, and a follower's time is off by the delay of a frame.
+    assert [int(node.output[0]) for node in sim.nodes] == pytest.approx(3 * [10_000], abs=15)
+
+
+FILLS_THE_STORE = (
+    "import raftnow",
+    "try:",
+    "    for key in range(200):",
+    "        await cluster.set(key, 100 * 'x')",
+    "except raftnow.StoreFull:",
+    "    print('full after', key, 'keys')",
+)
+
+
+@pytest.mark.parametrize("options, keys", [({}, 43), ({"bytes_max": 16384}, 157)])
+@pytest.mark.filterwarnings("ignore:the app makes .* log entries")
+def test_store_holds_as_much_as_bytes_max_allows(app, options, keys):
+    with Simulation(app(*FILLS_THE_STORE), nodes=1, **options) as sim:
+        sim.run_until(lambda: sim.nodes[0].output == [f"full after {keys} keys"])
+
+
+@pytest.mark.slow
+def test_demo_can_have_a_larger_store(app, simulated_time):
+    options = "--plain --port 0 --nodes 1 --seconds 4 --bytes-max 6000".split()
+
+    assert "full after 57 keys" in output_of("demo", *options, "--app", app(*FILLS_THE_STORE))
+
+
+def test_store_that_boards_cannot_have_is_rejected(app):
+    why = "must be an integer from 100 to 16384"
+    with pytest.raises(ValueError, match=why):
+        Simulation(app("pass"), bytes_max=20_000)
+    assert why in output_of("demo", "--plain", "--port", 0, "--bytes-max", 0, code=1)

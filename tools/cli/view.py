@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from raftnow.firmware.store.kvstore import BYTES_MAX
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig, check_names, check_size
 from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.text.node_names import read_node
@@ -123,6 +124,9 @@ def demo(
         int,
         typer.Option(min=0, help="The same seed elects the same leaders; 0 picks a random one."),
     ] = 0,
+    bytes_max: Annotated[
+        int, typer.Option(help="The size of the store in bytes, as for 'raftnow flash'.")
+    ] = BYTES_MAX,
     broker: Annotated[
         str, typer.Option(help="Connect to this MQTT broker: user:password@address.")
     ] = "",
@@ -194,6 +198,9 @@ def demo(
     names = voter_names + learner_names
     count = len(names)
     cut_links = [_parse_link(text, count, names) for text in cut or ()]
+    settings: dict[str, object] = {"bytes_max": bytes_max}
+    if footprint and footprint.wifi_import:
+        settings["app_wifi"] = True
     simulation = make_demo(
         nodes=len(voter_names),
         names=voter_names,
@@ -204,7 +211,7 @@ def demo(
         file=CLUSTER_FILE,
         awaits_client=viewer is not None,
         gateway=gateway,
-        settings={"app_wifi": True} if footprint and footprint.wifi_import else {},
+        settings=settings,
     )
 
     # Set up the simulated world before the nodes start.

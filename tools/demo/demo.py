@@ -16,6 +16,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
+from raftnow.firmware.config.values import ConfigError
 from raftnow.host_ui.client.config.cluster_config import BoardEntry, ClusterConfig
 from raftnow.tools.demo.collector import SimulatedCollector
 from raftnow.tools.demo.gateway import HostNetwork
@@ -61,7 +62,7 @@ class Demo:
         **settings: Passed to ClusterConfig.create.
 
     Raises:
-        DemoError: The port is in use.
+        DemoError: The port is in use, or a setting is invalid.
     """
 
     def __init__(
@@ -96,6 +97,11 @@ class Demo:
                 vote=node_id <= nodes,
             )
             self.cluster.boards.append(board)
+        try:
+            self.cluster.validate()
+        except ConfigError as error:
+            self._udp.close()
+            raise DemoError(str(error)) from None
 
         self.live = LiveCluster(self.cluster, seed, node_overrides, awaits_client=awaits_client)
         self.world = self.live.world

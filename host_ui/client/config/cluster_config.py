@@ -214,7 +214,7 @@ class ClusterConfig:
             values["secret"] = bytes.fromhex(values["secret"])
             boards = [BoardEntry(chip, **board) for chip, board in values.pop("boards", {}).items()]
             cluster = cls(**values, boards=boards, path=pathlib.Path(path))
-            cluster._validate()
+            cluster.validate()
         except entities.EntityError as error:
             line = _line_of(text, ("gateway", "entities", *error.path))
             raise ClusterError(f"{path}, line {line}: {error}")
@@ -222,7 +222,7 @@ class ClusterConfig:
             raise ClusterError(f"{path}: {cluster_schema.explain(error)}")
         return cluster
 
-    def _validate(self) -> None:
+    def validate(self) -> None:
         """Raise ConfigError unless every board would accept its config."""
         flashed = [board.id for board in self.boards if board.role == NODE]
         # `self.nodes` lists the founding nodes, even those that have since been replaced. Merging

@@ -30,6 +30,7 @@ from raftnow.tools.sim.world import World
 # Each clock drifts by at most this much, so that the rates of two clocks differ by less than the
 # default `drift_percent` of 2.
 DRIFT_MAX_PPM = 9000
+CRYSTAL_PPM = 100  # the drift of an ordinary crystal, at most
 # Each method whose name has this prefix defines a kind of fault.
 _KIND_PREFIX = "kind_"
 # A run includes each kind of fault with this probability, unless _SHARES gives a lower one.
