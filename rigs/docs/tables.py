@@ -237,6 +237,7 @@ def internals_tables() -> dict[str, str]:
         heap_row("large", "one of 15 nodes, whose tasks pause"),
         heap_row("weather", "the weather station, on an ordinary cluster's gateway"),
         heap_row("web", "two drivers and the web server microdot, with `app_wifi`"),
+        heap_row("table", "a display driver and a loop over 300 keys, in an ordinary cluster"),
     ]
     head = "case", "node", "heap", "held by the app", "lowest free memory reported"
 

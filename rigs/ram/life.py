@@ -93,6 +93,7 @@ class Case(NamedTuple):
         tasks: How many of the app's tasks write.
         also_runs: An app that runs beside APP, or None. It may import the libraries of
             rigs.libraries. Both apps are then frozen.
+        prints: Text that `also_runs` must print, without ever blocking the node; or "".
         entities: The gateway's setting of that name, as in a cluster file.
     """
 
@@ -104,6 +105,7 @@ class Case(NamedTuple):
     pause_ms: int = 0
     tasks: int = TASKS
     also_runs: pathlib.Path | None = None
+    prints: str = ""
     entities: dict | None = None
 
     @property
@@ -387,6 +389,7 @@ class _Life(Workload):
         yield lambda: self._store.get("alive") and "tasks:" in self.chip.output()
         if self._case.is_gateway:
             yield lambda: "the MQTT gateway is active" in self.chip.output()
+        yield lambda: self._case.prints in self.chip.output()
 
         yield from self._set("tasks", self._case.tasks)
         self._next_write_ms = self._world.now_ms  # The peers start to write.
@@ -395,6 +398,10 @@ class _Life(Workload):
         # The board must have answered at least one log poll with the app's output.
         yield lambda: self._has_sent_output
         raise Finished
+
+    def _check_app_is_healthy(self) -> None:
+        if "blocked" in self.chip.output() or "Error" in self.chip.output():
+            raise ProgramError(self.chip.output() + "the app has failed or blocked")
 
     def _set(self, key: str, value: Any) -> Script:
         """Set one of the keys that control the app."""
@@ -497,6 +504,8 @@ class BusyLife(_Life):
             yield from self._send_snapshot()
         yield from self._receive_snapshot()
         yield from self._follow_through_relay()
+        if self._case.prints:
+            self._check_app_is_healthy()
         # The radio's receive buffer is not counted.
         self.largest_allocation_bytes = max(self.chip.allocations - {RXBUF_BYTES})
         self.spare_kb = self._lowest_kb
@@ -568,6 +577,5 @@ class DeepSleeper(_Life):
         # The ephemeral key disappears with the old app, and returns with the new one.
         yield lambda: not self._store.get("alive")
         yield lambda: self._store.get("alive")
-        if "blocked" in self.chip.output() or "Error" in self.chip.output():
-            raise ProgramError(self.chip.output() + "the app has failed or blocked")
+        self._check_app_is_healthy()
         self.spare_stack_bytes = self.chip.spare_stack_bytes()

@@ -22,6 +22,7 @@ from rigs.ram.usb_link import LinkCosts
 from rigs.workers import workers
 
 RESULTS = pathlib.Path(__file__).with_name("results.json")  # the docs quote it
+TABLE_APP = RESULTS.with_name("table_app.py")
 _WAITING_TASKS = RESULTS.with_name("waiting_tasks.py")
 _SOCKETS = RESULTS.with_name("sockets.py")
 _STATION = ROOT / "examples" / "weather" / "station.py"
@@ -71,6 +72,7 @@ CASES = {
     # and the node would sometimes find no free block that is large enough.
     "weather": _ORDINARY(0, is_gateway=True, also_runs=_STATION),
     "web": Case(0, app_wifi=True, tasks=1, also_runs=RESULTS.with_name("web_app.py")),
+    "table": _ORDINARY(0, also_runs=TABLE_APP, prints="150000 parts in 300 bins"),
 }
 # The ways in which the gateway's app asks for too much. They are split over two runs, because each
 # failure doubles the delay before the app restarts.
