@@ -326,7 +326,7 @@ class Simulation:
         allow: The exceptions that the app may raise. After such an exception, the app is restarted,
             as on a board.
         timezone: The cluster's time zone, as an IANA name like `"Europe/Berlin"`.
-        bytes_max: The capacity of the store in bytes, as for `raftnow flash --bytes-max`.
+        bytes_max: The capacity of the store in bytes, as in `raftnow flash --bytes-max 6000`.
         hardware: Your function `attach(board)`, or the path of a file that defines it. It is
             called with the `Board` of each node, before any app starts.
 

@@ -19,6 +19,7 @@ class Platform:
     """What a Run needs of a board. Its heap is never full."""
 
     create_task = staticmethod(asyncio.create_task)
+    sleep_ms = None
 
     def free_memory(self) -> int:
         return 100_000

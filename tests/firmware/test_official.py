@@ -174,9 +174,9 @@ class Driver:
     state_machine = type("StateMachine", (), {})()
 
 class Platform:
-    _sleep_ms = None
+    sleep_ms = None
 
-BoardPlatform.open(Platform, Run(Driver, None))
+BoardPlatform.open(Platform, Run(Driver, Platform))
 """
 POWERS_DOWN = """
 for module in ("machine", "umachine"):
