@@ -42,7 +42,7 @@ SCREEN := $(DISPLAY)$(WAYLAND_DISPLAY)$(filter Darwin,$(shell uname))
 DOCS_NEEDS := $(VENV)/docs.installed build/npm/fetched
 
 .DEFAULT_GOAL := help
-.PHONY: help demo flash collector viewer setup test test-all flaky bare \
+.PHONY: help demo flash selftest collector viewer setup test test-all flaky bare \
 	lint sim fuzz shrink spec powercuts mutants \
 	soak home-assistant bench costs ram regen screenshots platforms docs lock images libraries qt clean
 
@@ -64,6 +64,9 @@ flash: $(VENV)/flash.installed ## make a cluster of the boards on USB; APP=file,
 
 viewer: qt ## show your cluster in the desktop viewer
 	@$(RAFTNOW) viewer $(ARGS)
+
+selftest: $(VENV)/flash.installed ## test your flashed boards in five minutes; MINUTES=480 for a night
+	@$(RAFTNOW) selftest $(MINUTES:%=--minutes %) $(ARGS)
 
 collector: $(VENV)/flash.installed ## flash one board as a collector, to watch without a cable; PORT=its serial port
 	@$(RAFTNOW) flash --role collector $(if $(PORT),--port "$(PORT)") $(ARGS)

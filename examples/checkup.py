@@ -1,4 +1,4 @@
-"""The app for a first test of real boards: see docs/how-to/hardware-checklist.md.
+"""The app for checking real boards by hand: see docs/how-to/hardware-checklist.md.
 
 The holder of a lock lights its LED, and counts. The holder's BOOT button makes the app hang, so the
 firmware has to switch the LED off before another board may light its own. This app writes often
@@ -6,7 +6,6 @@ enough to wear out the flash within two years, so replace it after the test.
 """
 
 import asyncio
-import time
 
 from machine import Pin
 
@@ -22,10 +21,7 @@ async def main(cluster):
         try:
             led.on()
             while button.value():
-                began = time.ticks_ms()
-                count = await cluster.add("count")
-                if count % 10 == 0:
-                    print("count", count, "took", time.ticks_diff(time.ticks_ms(), began), "ms")
+                await cluster.add("count")
                 await asyncio.sleep(0.05)
             hangs = True
             while hangs:

@@ -219,7 +219,7 @@ def soak(
     ] = False,
 ) -> None:
     """Run virtual boards with random faults, and check the clients' history."""
-    from rigs.virtual.soak.soak import run
+    from rigs.virtual.soak import run
 
     report(run(minutes, None if seed < 0 else seed, progress, nodes, calm))
 

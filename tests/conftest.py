@@ -21,6 +21,7 @@ pytest.register_assert_rewrite(
     "tests.client",
     "tests.model",
     "tests.portable",
+    "tests.selftest",
     "tests.sim",
     "tests.support",
     "tests.viewer",

@@ -38,8 +38,8 @@ _PURE_BUILTINS = {"bytes": bytes, "len": len}
 # `__qualname__` in a class. Only packages need these names; tracebacks and `type(x).__name__` work
 # without them.
 _FORGET_NAMES = "locals().clear()"
-# `raftnow measure` runs this script on a board that already has the firmware.
-_MEASURE_SCRIPT = pathlib.Path(__file__).parent / "boards" / "measure_on_board.py"
+# `raftnow selftest` runs this script on a board that already has the firmware.
+_INSPECTION_SCRIPT = pathlib.Path(__file__).parent / "selftest" / "inspection_on_board.py"
 # Some constants must stay accessible by name after inlining. A module with at least _TABLE_MIN of
 # them uses the `__getattr__` in _TABLE. Below that number, plain global variables need less heap.
 _TABLE_MIN = 4
@@ -105,7 +105,7 @@ def inlined_sources(
     sources = {path: file.read_bytes() for path, file in firmware_files(root).items()}
     # Empty this `__init__.py`. All it does is export RawNode, which boards do not have.
     sources[_LIBRARY] = b""
-    text = b"\n".join([_MEASURE_SCRIPT.read_bytes(), *scripts]).decode()
+    text = b"\n".join([_INSPECTION_SCRIPT.read_bytes(), *scripts]).decode()
     # Any word in upper case may be the name of a constant.
     mentioned = frozenset(re.findall(r"\b[A-Z][A-Z0-9_]*\b", text))
     return dict(_inlined(tuple(sources.items()), mentioned))

@@ -14,5 +14,5 @@ The boards, their air and the host's code share the simulated time of rigs/clock
     nor.py          a NOR flash chip backed by an image file
     air.py          the radio medium, which boards reach through airlink.py
     mqtt.py         a real broker, and a client of it
-    soak/, home_assistant.py   long-running tests on virtual boards
+    soak.py, home_assistant.py   long-running tests on virtual boards
 """

@@ -30,6 +30,7 @@ class VirtualCluster:
         voters: The planned number of voters, or None for the default. The other nodes join.
         groups: The names of the boards that are in range of each other, or None for all of them.
         app_files: Further files for the nodes, as {path on the board: contents or Path}.
+        real_time: Run the boards in real time, even without a gateway.
         **options: Options for the nodes' boards; see VirtualBoards.add.
 
     Raises:
@@ -48,6 +49,7 @@ class VirtualCluster:
         voters: int | None = None,
         groups: list[list[str]] | None = None,
         app_files: dict | None = None,
+        real_time: bool = False,
         **options: Any,
     ) -> None:
         directory = BUILD / name
@@ -64,7 +66,7 @@ class VirtualCluster:
         self.cluster.save(directory / "cluster.toml")
         self._mark = mark_running(directory / "cluster.toml")
 
-        self.boards = VirtualBoards(directory, seed=seed, real_time=bool(gateway))
+        self.boards = VirtualBoards(directory, seed=seed, real_time=real_time or bool(gateway))
         if gateway:
             router = {"ssid": gateway["wifi"], "key": gateway["wifi_password"], "channel": 1}
             options.setdefault("wifi", router)

@@ -49,7 +49,7 @@ def test_board_with_its_own_product_name_is_known_once_it_was_flashed(bench):
         "flash --role collector",
         "update --all",
         "logs --all",
-        "measure",
+        "selftest",
         "cluster rotate-secret",
         "cluster destroy",
         "cluster destroy --force",

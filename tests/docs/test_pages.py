@@ -24,7 +24,7 @@ DOC_PAGES = sorted(str(path.relative_to(ROOT)) for path in ROOT.glob("docs/*/*.m
 PAGES = ["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", *DOC_PAGES]
 # Commands that need USB, a display or user input, so only their arguments are checked here.
 NOT_RUN = (
-    r"demo|app push|flash|update|logs|measure|voter|lesson \w|cluster (rotate-secret|destroy)"
+    r"demo|app push|flash|update|logs|selftest|voter|lesson \w|cluster (rotate-secret|destroy)"
     r"|use-port|fault \S+[.]faults"
 )
 # Commands that read a file, and take no --cluster.

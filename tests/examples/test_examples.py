@@ -279,9 +279,8 @@ def test_checkup_shows_what_the_hardware_checklist_says():
         def lit_node():
             return next((node for node in sim.nodes if node.pin(LAMP)), None)
 
-        sim.run_until(
-            lambda: lit_node() and any(line.startswith("count ") for line in lit_node().output)
-        )
+        sim.run_until(lit_node)
+        sim.run(2)
 
         # When the lit node loses power, another takes over.
         unplugged = lit_node()

@@ -8,11 +8,12 @@ import pytest
 
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.tools import build
-from raftnow.tools.boards import measure, writer
+from raftnow.tools.boards import writer
 from raftnow.tools.image import ImageError, firmware, images, partitions
 from raftnow.tools.image.application import Application
 from raftnow.tools.image.firmware import firmware_image
 from raftnow.tools.image.freeze import Interpreter, freeze
+from raftnow.tools.selftest import inspection
 from rigs.official_images import OTHERS, OTHERS_FOLDER
 from tests.harness.marks import slow_except
 from tests.support.cli import run_cli
@@ -84,7 +85,9 @@ def check_freezing(release, modules=None):
 
 
 def test_only_the_plain_esp32_has_slow_flash():
-    speeds = {chip: measure.flash_mhz(official_image(chip).application[1]) for chip in images.KINDS}
+    speeds = {
+        chip: inspection.flash_mhz(official_image(chip).application[1]) for chip in images.KINDS
+    }
     assert speeds == dict.fromkeys(images.KINDS, 80) | {"ESP32": 40}
 
 
@@ -102,7 +105,7 @@ def test_fast_flash_in_the_cluster_file_changes_only_the_flash_clock(tmp_path, m
 
     ClusterConfig.create("garden", [1], fast_flash=True).save(path)
     new = image_to_flash("ESP32")
-    assert measure.flash_mhz(new.application[1]) == 80
+    assert inspection.flash_mhz(new.application[1]) == 80
     assert new.bootloader == old.bootloader
     assert Application(new.application[1]).segments == Application(old.application[1]).segments
     # The flash of the ESP32-C3 is fast already.

@@ -50,6 +50,12 @@ def part_values(world, kind="lamp", what="level"):
 def push(world, name, source):
     """Upload an app to the leader and activate it. The other nodes must fetch it by radio."""
     app = pack({name: source.encode()})
+    leader = upload(world, app)
+    world.admin.touch(leader, lambda _: world.nodes[leader].apps.activate(app.number))
+
+
+def upload(world, app):
+    """Give the leader a packed `app`, and return the leader's id."""
     leader = world.run_until_true(world.leader, LEADER_MS)
     assert world.run_until_true(world.nodes[leader].raft.is_current, 1000)
 
@@ -61,7 +67,7 @@ def push(world, name, source):
         chunk = make_message(APP_CHUNK, FIRST_CLIENT_ID, **fields)
         world.admin.touch(leader, lambda _, chunk=chunk: node.receive_app_chunk(chunk))
     assert world.run_until_true(lambda: apps.deployment().holds(app.number), 1000)
-    world.admin.touch(leader, lambda _: apps.activate(app.number))
+    return leader
 
 
 def app_statuses(world):

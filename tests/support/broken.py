@@ -40,11 +40,13 @@ def _nested_code(code: CodeType) -> Iterator[CodeType]:
             yield from _nested_code(constant)
 
 
-def mutated_firmware(name: str, folder: Path) -> Path:
-    """Copy the firmware to `folder` with the mutant `name` applied, and return `folder`."""
+def mutated_firmware(mutant: Mutant | str, folder: Path) -> Path:
+    """Copy the firmware to `folder` with a mutant applied, or its name. Return `folder`."""
+    if isinstance(mutant, str):
+        mutant = _find_mutant(mutant)
     for package in FOLDERS:
         shutil.copytree(ROOT / package, folder / package)
     shutil.copy(ROOT / "boot.py", folder)
-    for file, text in _find_mutant(name).texts().items():
+    for file, text in mutant.texts().items():
         (folder / file).write_text(text, "utf-8")
     return folder

@@ -14,7 +14,6 @@ The modules reach a board with esptool and mpremote.
     chip.py             reads and writes flash through the bootloader (esptool)
     serial.py           accesses files and runs code through the MicroPython REPL (mpremote)
     provision.py        installs one board's files and config
-    measure.py          benchmarks a board, by running measure_on_board.py on it
     reporter.py         shows progress and asks for confirmation
 """
 

@@ -75,6 +75,7 @@ def _describe_cluster(
     for problem in health["problems"]:
         say(f"! {problem['what']}: {problem['do']}")
     say(_next_command(cluster))
+    say(f"To test the boards in five minutes: {_command_line(cluster, 'selftest', 'selftest')}")
     if not cluster.has_collector:
         make_collector = _command_line(cluster, "collector", "flash --role collector")
         say(f"To watch without a cable, plug in one more board, and run: {make_collector}")

@@ -15,7 +15,7 @@ from raftnow.host_ui.client.operations import admin
 from raftnow.host_ui.client.protocol.requests import DONE
 from raftnow.host_ui.client.status.app_status import AppStatus, app_error_texts
 from raftnow.host_ui.client.text.printing import echo, node_label
-from raftnow.raft.message import LINEARIZABLE, STALE, VOTER
+from raftnow.raft.message import LINEARIZABLE, VOTER
 from raftnow.tools.app.budget import Footprint, Target
 from raftnow.tools.app.packing import PackedApp, load
 from raftnow.tools.cli.common import (
@@ -29,7 +29,7 @@ from raftnow.tools.cli.common import (
     node_ids,
     progress,
 )
-from raftnow.tools.cluster.push import send
+from raftnow.tools.cluster.push import read_app_statuses, send
 
 group = typer.Typer()
 commands = typer.Typer()
@@ -250,13 +250,6 @@ def _fail_as_replaced(
         fail("the nodes run a different app, and report no error for this one: try again")
     echo("\n".join(app_error_texts(errors, names)))
     fail("the new app failed on most nodes, so all nodes went back to the previous app")
-
-
-def read_app_statuses(link: Link, members: list[int]) -> dict[int, AppStatus | None]:
-    """Return {id: the node's AppStatus, or None if it does not respond}."""
-    readings = [link.client.read(node, link.now_ms(), STALE, APP_STATUS) for node in members]
-    link.run(lambda: all(reading.finished for reading in readings), ANSWER_S)
-    return {reading.node: reading.values_as(AppStatus) for reading in readings}
 
 
 def format_reports(reports: dict[int, AppStatus | None], names: dict[int, str]) -> Iterator[str]:

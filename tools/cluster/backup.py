@@ -60,12 +60,17 @@ def take(link: Link, cluster: ClusterConfig) -> dict:
     }
 
 
+def encode(backup: dict) -> bytes:
+    """Return the contents of the file for `backup`."""
+    return (json.dumps(backup, indent=1, ensure_ascii=False, default=to_json) + "\n").encode()
+
+
 def save(backup: dict, path: str | PathLike) -> None:
     """Write `backup` to a new file. Raise UserError if `path` exists or cannot be written."""
-    text = json.dumps(backup, indent=1, ensure_ascii=False, default=to_json) + "\n"
+    data = encode(backup)
     try:
         with open_private(path) as file:
-            file.write(text.encode())
+            file.write(data)
     except FileExistsError:
         raise UserError(f"the file {path} already exists: choose another name") from None
     except OSError as error:
@@ -106,11 +111,11 @@ def read(link: Link) -> tuple[int, Values]:
         LinkError: The cluster is unreachable or has no leader.
         UserError: All READS attempts failed.
     """
-    index, store = _read_store(link)
+    index, store = read_store(link)
     return index, _durable_values(store)
 
 
-def _read_store(link: Link) -> tuple[int, KeyValueStore]:
+def read_store(link: Link) -> tuple[int, KeyValueStore]:
     """Return the leader's (applied index, store). Raise UserError after READS failed attempts."""
     why = ""
     for _ in range(READS):
@@ -134,7 +139,7 @@ def plan(link: Link, cluster: ClusterConfig, wanted: Values) -> list[str]:
         LinkError: The cluster is unreachable or has no leader.
         UserError: The store could not be read, or the cluster would reject a change.
     """
-    _, present = _read_store(link)
+    _, present = read_store(link)
     ephemeral_keys = wanted.keys() & ephemeral_owners(present).keys()
     if ephemeral_keys:
         key = min(ephemeral_keys)

@@ -2,13 +2,16 @@
 
 from collections.abc import Mapping
 
+from raftnow.firmware.node.admin import APP_STATUS
 from raftnow.host_ui.client.connection.link import Link
 from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.operations.push import Push
-from raftnow.raft.message import LEARNER
+from raftnow.host_ui.client.status.app_status import AppStatus
+from raftnow.raft.message import LEARNER, STALE
 from raftnow.tools.app.packing import PackedApp
 
 PUSH_S = 120
+_ANSWER_S = 10
 
 
 def send(
@@ -33,3 +36,10 @@ def send(
     if transfer.problem:
         raise UserError("nothing has changed: " + transfer.problem)
     return transfer.holds
+
+
+def read_app_statuses(link: Link, members: list[int]) -> dict[int, AppStatus | None]:
+    """Return {id: the node's AppStatus, or None if it does not respond}."""
+    readings = [link.client.read(node, link.now_ms(), STALE, APP_STATUS) for node in members]
+    link.run(lambda: all(reading.finished for reading in readings), _ANSWER_S)
+    return {reading.node: reading.values_as(AppStatus) for reading in readings}

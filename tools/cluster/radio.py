@@ -65,26 +65,13 @@ def listen(cluster: ClusterConfig, seconds: float = LISTEN_S) -> dict:
 
     with Link.to(cluster, on_frame) as link:
         nodes = list(link.current_members())
-        # Read each node's frame counters before and after listening. The differences give the loss
-        # rates.
-        tables_before = {node: _read_neighbours(link, node) for node in nodes}
         used_us = 0  # Discard the airtime that `on_frame` has added up so far.
         since_ms = link.now_ms()
-        _keep_counting(link, nodes, seconds)
+        links, silent, distant = measure_links(link, nodes, seconds)
         airtime = used_us / 1000 / (link.now_ms() - since_ms)
-        tables_after = {node: _read_neighbours(link, node) for node in nodes}
         channel = link.client.subscription.channel
         names = sorted((node, name) for node, name in link.client.names.items() if name)
 
-    links: list[Quality] = []
-    for receiver in nodes:
-        links += _link_qualities(receiver, tables_before[receiver], tables_after[receiver], nodes)
-    silent = [node for node in nodes if tables_after[node] is None]
-    # A link has a loss rate only if the receiver has counted enough of the sender's frames.
-    heard = {sender for sender, _, _, loss in links if loss is not None}
-    # A node is distant if it has answered neither of the host's two requests, although other nodes
-    # receive its frames. Such a node works, but is out of the host's range.
-    distant = [node for node in silent if tables_before[node] is None and node in heard]
     return {
         "channel": channel,
         "airtime": round(airtime, 4),
@@ -97,6 +84,30 @@ def listen(cluster: ClusterConfig, seconds: float = LISTEN_S) -> dict:
         "silent": silent,
         "advice": list(advice(links, silent, airtime, channel, names, distant)),
     }
+
+
+def measure_links(
+    link: Link, nodes: list[int], seconds: float
+) -> tuple[list[Quality], list[int], list[int]]:
+    """Measure the links between `nodes` for `seconds`. Return (links, silent, distant).
+
+    The last two are lists of ids, as for `advice`.
+    """
+    # The differences between two readings of a node's frame counters give the loss rates.
+    tables_before = {node: _read_neighbours(link, node) for node in nodes}
+    _keep_counting(link, nodes, seconds)
+    tables_after = {node: _read_neighbours(link, node) for node in nodes}
+
+    links: list[Quality] = []
+    for receiver in nodes:
+        links += _link_qualities(receiver, tables_before[receiver], tables_after[receiver], nodes)
+    silent = [node for node in nodes if tables_after[node] is None]
+    # A link has a loss rate only if the receiver has counted enough of the sender's frames.
+    heard = {sender for sender, _, _, loss in links if loss is not None}
+    # A node is distant if it has answered neither of the host's two requests, although other nodes
+    # receive its frames. Such a node works, but is out of the host's range.
+    distant = [node for node in silent if tables_before[node] is None and node in heard]
+    return links, silent, distant
 
 
 def _keep_counting(link: Link, nodes: list[int], seconds: float) -> None:

@@ -134,6 +134,8 @@ class Link:
         ValueError: If the secret has an invalid length.
     """
 
+    tick_s = TICK_S  # `run` polls at least this often.
+
     def __init__(
         self,
         host: str,
@@ -426,7 +428,7 @@ class Link:
             silence = self.silence_reason()
             if silence:
                 raise LinkError(silence)
-            select.select([self._socket], [], [], min(TICK_S, left_s))
+            select.select([self._socket], [], [], min(self.tick_s, left_s))
 
     def passed_s(self) -> float:
         """Return the elapsed seconds, not counting while the host sleeps or a demo stands still."""

@@ -54,6 +54,31 @@ class Cable:
     def _read(self) -> None:
         self.line.take(self._serial.read(_READ_BYTES) or b"", now_ms())
 
+    def read_output(self) -> bytes:
+        """Return what the board has printed. It replaces `exchange` while no tap is open."""
+        try:
+            return self._serial.read(_READ_BYTES) or b""
+        except ports.PORT_ERRORS:
+            self.is_broken = True
+            return b""
+
+    def type(self, data: bytes) -> None:
+        """Write `data` to the board's console."""
+        try:
+            self._serial.write(data)
+        except ports.PORT_ERRORS:
+            self.is_broken = True
+
+    def end_tap(self) -> None:
+        """Tell the node to stop forwarding frames. The next `exchange` begins a new `line`."""
+        self.type(usb_tap.GOODBYE)
+        self.line = Line(now_ms())
+
+    def hold_reset(self, is_held: bool) -> None:
+        """Press or release the board's RESET by DTR and RTS. On some boards, nothing happens."""
+        with contextlib.suppress(*ports.PORT_ERRORS):  # Not every port has these lines.
+            ports.hold_reset(self._serial, self.port, is_held)
+
     def node_of(self, cluster: ClusterConfig) -> NodeState | None:
         """Return the state of the node that answers here, if it belongs to `cluster`."""
         node = self.line.node

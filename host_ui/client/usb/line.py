@@ -22,7 +22,7 @@ _TEXT_MAX = 4096  # At most this many bytes of an incomplete line are kept.
 # Detects a board at the REPL, which echoes the "#". The backspace then erases the "#" from the
 # REPL's input. The firmware ignores both bytes.
 _ECHO_PROBE = b"#\b"
-_BOOT_MESSAGE = b"rst:0x"  # The chip's ROM prints this text after a reset.
+BOOT_MESSAGE = b"rst:0x"  # The chip's ROM prints this text after a reset.
 
 
 class NodeState(NamedTuple):
@@ -127,7 +127,7 @@ class Line:
                 acknowledged = int(content[:1])
                 self._in_flight = max(0, self._in_flight - acknowledged)
                 self._take_chunk(content[1:], now_ms)
-            elif _BOOT_MESSAGE in line and now_ms - self._opened_ms < SILENT_MS:
+            elif BOOT_MESSAGE in line and now_ms - self._opened_ms < SILENT_MS:
                 self.was_reset = True  # Opening the port has restarted the board.
 
         # If the board has echoed the probe, it is at the REPL.

@@ -338,6 +338,25 @@ def _release_lines(port: serial.SerialBase) -> None:
         port.dtr = False
 
 
+def hold_reset(port: serial.SerialBase, name: str, is_held: bool) -> None:
+    """Set RTS alone, which resets most boards, or return to the lines that `open_port` has set.
+
+    DTR alone never follows RTS alone, because that would start the bootloader.
+    """
+    adapter = _adapter_at(name)
+    if is_held:
+        # With both lines off, USB-Serial-JTAG forgets any request for the bootloader.
+        port.rts = False
+        port.dtr = False
+        port.rts = True
+    elif adapter and adapter.vid == _ESPRESSIF:
+        port.dtr = True
+    else:
+        port.rts = False
+    # Windows' usbser.sys sends a change of RTS only with a write of DTR (esptool/reset.py).
+    port.dtr = port.dtr
+
+
 def close_port(transport: SerialTransport) -> None:
     """Close a port without resetting its board. The port may be gone."""
     # The type is Any because pyserial declares the members used below only in its subclasses.

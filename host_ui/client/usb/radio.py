@@ -54,12 +54,12 @@ class _Failure(NamedTuple):
     was_reset: bool = False
 
 
-class UsbRadio:
-    """A collector.interfaces.CollectorRadio that consists of the nodes on USB.
+class CableRadio:
+    """A collector.interfaces.CollectorRadio that is the radio of a node on USB.
 
     Attributes:
         cluster: The cluster file. The owner replaces it when the file changes.
-        cable: The cable in use, or None.
+        cable: The cable in use, or None. A subclass chooses it.
     """
 
     # The tap omits the senders' MAC addresses, because the serial line is slow.
@@ -72,16 +72,10 @@ class UsbRadio:
         self.channel = cluster.channel
         self.rssi = 0
         self.ticks_ms = 0
-        # Each cable's ExitStack closes the cable and releases the claim on its port.
-        self._open_cables: dict[Cable, contextlib.ExitStack] = {}
-        # Maps the name of each port to its last failure.
-        self._failures: dict[str, _Failure] = {}
-        self._rank = Rank.SILENT  # the rank of `cable`
-        self._present_ports: list[str] = []  # the cluster's ports at the last search
-        # The ports that look like boards, but are not among the cluster's ports.
-        self._unrecorded: list[str] = []
-        self._search_due_ms = 0
-        self._claims_due_ms = 0
+
+    def set_time(self, now_ms: int) -> None:
+        """Set the time at which the next frames count as received."""
+        self.ticks_ms = now_ms & _TICKS_MAX
 
     @property
     def node(self) -> NodeState | None:
@@ -103,6 +97,23 @@ class UsbRadio:
             return True
         return self.cable.line.send(bytes(frame))
 
+
+class UsbRadio(CableRadio):
+    """The radio of the best node on USB."""
+
+    def __init__(self, cluster: ClusterConfig) -> None:
+        super().__init__(cluster)
+        # Each cable's ExitStack closes the cable and releases the claim on its port.
+        self._open_cables: dict[Cable, contextlib.ExitStack] = {}
+        # Maps the name of each port to its last failure.
+        self._failures: dict[str, _Failure] = {}
+        self._rank = Rank.SILENT  # the rank of `cable`
+        self._present_ports: list[str] = []  # the cluster's ports at the last search
+        # The ports that look like boards, but are not among the cluster's ports.
+        self._unrecorded: list[str] = []
+        self._search_due_ms = 0
+        self._claims_due_ms = 0
+
     def close(self) -> None:
         """Close all ports."""
         while self._open_cables:
@@ -112,7 +123,7 @@ class UsbRadio:
 
     def step(self, now_ms: int) -> None:
         """Exchange data with the open ports, and choose among them. Call it every few ms."""
-        self.ticks_ms = now_ms & _TICKS_MAX
+        self.set_time(now_ms)
         for cable in list(self._open_cables):
             cable.exchange()
             if refusal := cable.refusal_text(self.cluster):

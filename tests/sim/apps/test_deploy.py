@@ -2,10 +2,12 @@
 
 import pytest
 
+from raftnow.firmware.node.admin import ADMIN_TEST_APP
 from raftnow.raft.core import Busy
 from raftnow.raft.message import VOTER, identity
 from raftnow.tools.app import packing
 from raftnow.tools.sim.world import World
+from tests.support.app_worlds import upload
 from tests.support.worlds import settled_world
 
 MAIN = "import rooms\nasync def main(cluster):\n    print(rooms.NAMES)\n"
@@ -171,3 +173,28 @@ def test_failure_reports_of_former_members_are_neither_kept_nor_counted():
     assert number
     assert apps.running_app == number
     assert apps._failed_nodes == []
+
+
+def test_test_app_outlasts_power_cuts_and_leaves_the_rollback_as_it_was():
+    # The checks know only the apps that the cluster has committed.
+    world, old, new = world_with_two_apps(is_checked=False)
+    test_app = packing.pack({"probe": b"async def main(cluster): pass"})
+    metadata = world.nodes[1].driver.replica.metadata()
+
+    def run_test_app(number):
+        for node in world.alive():
+            handler = node.driver.replica.operations[ADMIN_TEST_APP]
+            world.admin.touch(node.id, lambda _, handler=handler: handler(0, number))
+        assert world.run_until_true(lambda: running_apps(world) == {number or new}, 20_000)
+
+    upload(world, test_app)
+    run_test_app(test_app.number)
+    for node_id in world.nodes:
+        world.crash(node_id)
+        world.restart(node_id)
+    world.run(10_000)
+    assert running_apps(world) == {test_app.number}
+    run_test_app(0)
+
+    assert world.nodes[1].driver.replica.metadata() == metadata
+    reactivate(world, old)

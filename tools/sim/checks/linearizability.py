@@ -108,6 +108,7 @@ class Read:
         values: The keys that it found, with their values.
         level: The consistency level.
         boot: The node that responded, and which of its boots that was.
+        index: The applied index that the node has reported, or 0. The checker does not use it.
     """
 
     client: str
@@ -118,6 +119,7 @@ class Read:
     prefix: str = ""
     level: int = LINEARIZABLE
     boot: tuple = ()
+    index: int = 0
 
     def view(self, store: Values) -> Values:
         """Return the part of `store` that this read covers."""

@@ -1,6 +1,6 @@
 """The points at which a node's processor time is divided into kinds of work.
 
-`make costs` and `raftnow measure` measure the time between these points, and the simulator charges
+`make costs` and `raftnow selftest` measure the time between these points, and the simulator charges
 it there. Each instruction belongs to exactly one kind, so the total stays right when code moves.
 This file runs on MicroPython too. The wrappers have fixed arguments, so that they do not allocate.
 """

@@ -1,4 +1,4 @@
-"""The part of `raftnow measure` that runs on the board, after tools/sim/timing/probes.py.
+"""The part of inspection.py that runs on the board, after tools/sim/timing/probes.py.
 
 It persists nothing, and touches only one unused sector of the journal partition.
 """
@@ -12,6 +12,7 @@ import machine
 
 from raftnow.firmware.assemble import assemble
 from raftnow.firmware.board.espnow import BROADCAST, EspNowRadio, random_below
+from raftnow.firmware.board.hardware import set_cpu_mhz  # noqa: F401  The host calls it.
 from raftnow.firmware.board.housekeeping import GARBAGE_MAX
 from raftnow.firmware.config import Config
 from raftnow.firmware.config.values import FAST
@@ -29,7 +30,7 @@ if TYPE_CHECKING:
 
 _SAMPLES = 15  # samples per median
 _ERASE = 6  # the ioctl that erases a block
-_MARK = b"raftnow measure"
+_MARK = b"raftnow selftest"
 # The receive buffer holds all frames of one `send`, so the receiver need not keep pace.
 _RXBUF_BYTES = 16_384
 _QUEUE_MAX = 16  # frames in the transmit queue

@@ -1,1 +1,0 @@
-"""A soak test of virtual boards under random faults (docs/design/reliability.md)."""

@@ -1,0 +1,81 @@
+"""The verdicts after the faults."""
+
+from raftnow.raft.message import COMMITTED, LEASE, LINEARIZABLE, STALE, VOTER
+from raftnow.tools.selftest import history
+from raftnow.tools.selftest.harness import Harness
+from raftnow.tools.selftest.results import LEFT_OUT, MEASURED, Row, verdict
+from raftnow.tools.selftest.speed import NO_ROOM
+from raftnow.tools.selftest.takeover import PATIENCE_S
+
+RECOVERY = "the cluster recovers from each fault"
+DURABILITY = "no acknowledged write is lost"
+LINEARIZABILITY = "the history is linearizable"
+SAFETY = "the frames obey Raft's safety rules"
+STABILITY = "no board restarts without a cause"
+
+
+def settle(harness: Harness) -> None:
+    """End the clients' work, and wait until all members are back and agree. Raises LinkError."""
+    clients = harness.clients
+    clients.think_s = None
+    harness.wait(PATIENCE_S, lambda: clients.are_idle)
+
+    def are_members_back() -> bool:
+        members = harness.link.current_members()
+        voters = [list(each.values()).count(VOTER) for each in (harness.members, members)]
+        # A learner may have been promoted meanwhile.
+        return harness.members.keys() <= members.keys() and voters[0] <= voters[1]
+
+    def do_all_agree() -> bool:
+        stores = []
+        for node in harness.nodes:
+            for level in STALE, LEASE, LINEARIZABLE:
+                reading = clients.read(node, level)
+                harness.finish(reading)
+                stores.append(reading.values)
+        return stores[0] is not None and all(store == stores[0] for store in stores)
+
+    harness.insist(are_members_back, "not all nodes are members and vote as before")
+    harness.insist(do_all_agree, "the nodes do not show the same values")
+
+
+def judge(harness: Harness, stall: str, faults: int) -> list[Row]:
+    """Return a row for each guarantee, and one for the elections.
+
+    Args:
+        harness: Its clients are stopped.
+        stall: The error with which the cluster has ended the test early, or "".
+        faults: How many faults were injected.
+    """
+    harness.clients.stop()
+    observer = harness.observer
+    checker = observer.live.model.checker
+    alarms = "\n".join(checker.broken.values())
+    broken = ", ".join(checker.broken)
+    restarts = [f"node {boot.node} after {boot.frames:,} frames" for boot in observer.restarts]
+    advice = "'raftnow logs --all' may say why. Without an entry there, suspect its power supply"
+    return [
+        verdict(RECOVERY, stall, f"{faults} faults"),
+        *_judge_history(harness),
+        verdict(SAFETY, alarms, broken or f"{checker.frames:,} frames"),
+        verdict(
+            STABILITY,
+            f"{restarts[0]}: {advice}" if restarts else "",
+            ", ".join(restarts[:3]) or f"{observer.resets} restarts with a cause",
+        ),
+        Row("elections without a cause", MEASURED, str(observer.elections), "0"),
+    ]
+
+
+def _judge_history(harness: Harness) -> list[Row]:
+    seen = harness.clients.history
+    commits = sum(1 for write in seen.writes if write.code == COMMITTED)
+    if not commits:
+        why = "no write was acknowledged" if harness.may_write else NO_ROOM
+        return [Row(DURABILITY, LEFT_OUT, why), Row(LINEARIZABILITY, LEFT_OUT, why)]
+
+    operations = f"{len(seen.writes) + len(seen.reads):,} operations"
+    return [
+        verdict(DURABILITY, history.lost_write(seen), f"{commits:,} writes"),
+        verdict(LINEARIZABILITY, history.violation(history.reconstruct(seen)), operations),
+    ]

@@ -1,0 +1,169 @@
+"""What the steps of a test share: the link, the boards, the clients, and the app's tasks."""
+
+import itertools
+from collections.abc import Callable, Collection, Sequence
+from random import Random
+
+from raftnow.firmware.config import Config
+from raftnow.firmware.node.admin import MEMBERS
+from raftnow.firmware.store.kvstore import delete_command, set_command
+from raftnow.host_ui.client.config.cluster_config import ClusterConfig
+from raftnow.host_ui.client.connection.link import Link, LinkError
+from raftnow.host_ui.client.operations import admin
+from raftnow.host_ui.client.protocol.mirror import key_range
+from raftnow.host_ui.client.protocol.requests import DONE, Command, Reading
+from raftnow.raft.message import LINEARIZABLE, STALE, VOTER
+from raftnow.tools.selftest import raftnow_selftest as app
+from raftnow.tools.selftest.cables import Boards
+from raftnow.tools.selftest.clients import Clients
+from raftnow.tools.selftest.observer import Observer
+from raftnow.tools.selftest.results import ids
+from raftnow.tools.selftest.takeover import PATIENCE_S, commit
+
+_POLL_S = 0.5
+_TRANSFER_S = 10
+
+
+class Harness:
+    """A cluster whose `nodes` run the test's app. Each method may raise LinkError.
+
+    Args:
+        cluster: The cluster file.
+        links: The clients use all of them. The first one feeds the `observer`.
+        boards: The boards that can be reset.
+        observer: It begins to watch at the caller's request.
+        members: {id: role} of all members.
+        nodes: The ids of the nodes that take part.
+        seed: Determines the requests and the faults, but not their timing.
+
+    Attributes:
+        may_write: False if the store has no room for the test's keys.
+        on_step: Called every few ms while the harness waits.
+    """
+
+    def __init__(
+        self,
+        cluster: ClusterConfig,
+        links: Sequence[Link],
+        boards: Boards,
+        observer: Observer,
+        members: dict[int, int],
+        nodes: Sequence[int],
+        seed: int,
+    ) -> None:
+        self.cluster = cluster
+        self.link, *self._other_links = links
+        self.boards = boards
+        self.observer = observer
+        self.members = members
+        self.nodes = nodes
+        self.random = Random(seed)
+        self.clients = Clients(links, nodes, Random(f"{seed}/clients"))
+        self.settings = Config(cluster.node_config(nodes[0])).settings
+        self.may_write = True
+        self.on_step: Callable[[], object] = lambda: None
+        self._serials = itertools.count()
+
+    @property
+    def voters(self) -> list[int]:
+        """The voters among `nodes`."""
+        return [node for node in self.nodes if self.members[node] == VOTER]
+
+    @property
+    def resettable(self) -> list[int]:
+        return [node for node in self.nodes if node in self.boards.nodes]
+
+    @property
+    def may_lose_a_voter(self) -> bool:
+        """Whether the others have a majority if any one node fails."""
+        all_voters = list(self.members.values()).count(VOTER)
+        return 2 * (len(self.voters) - 1) > all_voters
+
+    def wait(self, seconds: float, until: Callable[[], object] = lambda: False) -> bool:
+        """Let the clients work for `seconds`. Return True as soon as `until()` is true."""
+
+        def step() -> object:
+            for link in self._other_links:
+                link.poll()
+            self.clients.step()
+            self.on_step()
+            return until()
+
+        return self.link.run(step, seconds)
+
+    def finish(self, *requests: Command | Reading) -> bool:
+        """Wait for `requests`. Return True if all have succeeded."""
+        self.wait(PATIENCE_S, lambda: all(request.finished for request in requests))
+        return all(request.state == DONE for request in requests)
+
+    def insist(self, attempt: Callable[[], object], failure: str) -> None:
+        """Repeat `attempt` until it returns true, or else raise a LinkError that says `failure`."""
+        end_s = self.link.passed_s() + PATIENCE_S
+        while not attempt():
+            if self.link.passed_s() > end_s:
+                raise LinkError(f"after {PATIENCE_S} s, {failure}")
+            self.wait(_POLL_S)
+
+    def leader(self) -> int:
+        """Wait for a leader, and return its id."""
+        self.wait(PATIENCE_S, self.link.leader)
+        return self.link.wait_leader(0)
+
+    def lead_among(self, nodes: Collection[int]) -> int | None:
+        """Return the leader once it is one of `nodes`, or None if none of them takes over."""
+        leader = self.leader()
+        voters = [node for node in self.voters if node in nodes]
+        if leader in nodes or not voters:
+            return leader if leader in nodes else None
+        target = self.random.choice(voters)
+        try:
+            admin.transfer(self.link, target, _TRANSFER_S)
+        except LinkError:
+            return None
+        return target
+
+    def recover(self) -> None:
+        """Wait until all nodes are back, and each is in contact with a majority."""
+        awaited = self.observer.awaited
+        if not self.wait(PATIENCE_S, lambda: not awaited):
+            raise LinkError(f"{PATIENCE_S} s after a reset, nothing is heard from {ids(awaited)}")
+
+        missing = set(self.nodes)
+
+        def have_all_answered() -> bool:
+            client = self.link.client
+            readings = [client.read(n, self.link.now_ms(), LINEARIZABLE, MEMBERS) for n in missing]
+            self.finish(*readings)
+            missing.difference_update(each.node for each in readings if each.state == DONE)
+            return not missing
+
+        self.insist(have_all_answered, "not all nodes are in contact with a leader")
+
+    # The tasks of the app.
+
+    def post(self, nodes: Collection[int], task: str, argument: int) -> None:
+        """Give `nodes` a task, all at about the same time."""
+        text = f"{task} {argument} {next(self._serials)}"
+        client = self.link.client
+        now_ms = self.link.now_ms()
+        # A write that times out is not repeated, or its node might do the task twice.
+        self.finish(*[client.change(None, set_command(app.key_of(n), text), now_ms) for n in nodes])
+
+    def results(self, node: int, timeout_s: float) -> list[int] | None:
+        """Wait for the results of a node's task, and free its key. Return None on a timeout."""
+        key = app.key_of(node)
+        end_s = self.link.passed_s() + timeout_s
+        results = None
+        while results is None and self.link.passed_s() < end_s:
+            reading = self.link.client.read(node, self.link.now_ms(), STALE, keys=key_range(key))
+            self.finish(reading)
+            word, *numbers = (reading.values_as(dict) or {}).get(key, app.BUSY).split()
+            if word == app.DONE:
+                results = [int(number) for number in numbers]
+            else:
+                self.wait(_POLL_S)
+        self.forget_task(node)
+        return results
+
+    def forget_task(self, node: int) -> None:
+        commit(self.link, delete_command(app.key_of(node)))

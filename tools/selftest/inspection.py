@@ -1,0 +1,193 @@
+"""Each board's chip, heap and times, beside those of the timing model. It stops the firmware."""
+
+import ast
+import pathlib
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from typing import Any
+
+from esptool.targets import CHIP_DEFS
+
+from raftnow.host_ui.client.usb.ports import Port
+from raftnow.tools.app import chips
+from raftnow.tools.boards import BoardError, provision
+from raftnow.tools.boards.serial import SerialBoard, connect
+from raftnow.tools.image import images
+from raftnow.tools.rates import airtime_us
+from raftnow.tools.selftest.results import LEFT_OUT, MEASURED, Row
+from raftnow.tools.sim.timing import model, probes
+
+CODE = pathlib.Path(__file__).with_name("inspection_on_board.py")
+# Creates the board's node as at boot, but does not run it.
+_START_NODE = """
+import esp32, gc, machine
+from raftnow.firmware.board import start
+node = start.start(None)
+machine.WDT(timeout=86400000)
+from raftnow.firmware.board.loop import unused_heap
+gc.collect()
+"""
+_MEMORY = "gc.mem_alloc(), unused_heap(), sum([r[1] for r in esp32.idf_heap_info(esp32.HEAP_DATA)])"
+# The fields of an ESP-IDF image header.
+_FLASH_SPEED_AT = 3
+_FLASH_SPEED_MASK = 0x0F
+_CHIP_ID_AT = 12
+
+_RECORD_BYTES = 64  # about one log entry in the journal
+_FRAMES = 100
+_FRAME_BYTES = 100
+# MicroPython's name of each data rate, and its Mbit/s.
+_RATES = {"1M": 1, "2M": 2, "5M": 5.5, "11M": 11, "6M": 6, "12M": 12, "24M": 24, "54M": 54}
+
+
+@dataclass
+class Inspection:
+    """What a board has shown.
+
+    Attributes:
+        rows: The figures for the final table.
+        details: Further figures for the report.
+        mhz, flash_mhz: The clocks of the processor and the flash, or else those of the model.
+    """
+
+    node: int
+    rows: list[Row] = field(default_factory=list)
+    details: list[Row] = field(default_factory=list)
+    mhz: int = model.MHZ
+    flash_mhz: int = model.FLASH_MHZ
+    chip: str = chips.ESP32
+
+    def add(self, what: str, figure: str, in_model: str = "") -> None:
+        self.rows.append(Row(f"node {self.node}: {what}", MEASURED, figure, in_model))
+
+    def attempt(self, what: str, step: "_Step", board: SerialBoard) -> None:
+        """Run `step`. If that fails, for example for lack of memory, add a row that says so."""
+        try:
+            step(board, self)
+        except (BoardError, ValueError, SyntaxError) as error:
+            why = str(error).replace(f" at {board.port}", "")
+            self.rows.append(Row(f"node {self.node}: {what}", LEFT_OUT, why))
+
+
+_Step = Callable[[SerialBoard, Inspection], None]
+
+
+def inspect(node: int, port: Port, cpu_mhz: int) -> Inspection:
+    """Measure the board of `node` at the setting `cpu_mhz`, and restart it. Raises BoardError."""
+    inspection = Inspection(node)
+    with connect(port, say=lambda text: None) as board:
+        board.run(CODE.read_text("utf-8"))
+        board.run(f"set_cpu_mhz({cpu_mhz})")  # The boot may not have got that far.
+        inspection.attempt("chip", _identify, board)
+        inspection.attempt("processor", _time_work, board)
+        inspection.attempt("flash", _time_flash, board)
+    # The benchmarks have grown the heap, so it is measured after a new boot.
+    with connect(port, say=lambda text: None) as board:
+        inspection.attempt("heap", _measure_heap, board)
+    return inspection
+
+
+def flash_mhz(header: bytes) -> int | None:
+    """Read the flash speed in MHz from an application's `header`. Return None if it is unknown."""
+    if header[0] != images.MAGIC:
+        return None
+    kind = images.BY_NUMBER.get(header[_CHIP_ID_AT])
+    if kind is None:
+        return None
+
+    code_in_header = header[_FLASH_SPEED_AT] & _FLASH_SPEED_MASK
+    esptool_name = kind.name.replace("-", "").lower()
+    # Return the first match. A C6 uses one code for both 80 and 40 MHz: it really runs at 80, and
+    # esptool lists that speed first.
+    for name, code in CHIP_DEFS[esptool_name].FLASH_FREQUENCY.items():
+        if code == code_in_header:
+            return int(name.removesuffix("m"))
+    return None
+
+
+def _identify(board: SerialBoard, inspection: Inspection) -> None:
+    identity = provision.identify(board)
+    version, mhz, header = _evaluate(board, "os.uname().version, mhz(), image_header()")
+    speed = flash_mhz(bytes(header))
+    inspection.chip = identity.model or chips.ESP32
+    inspection.mhz = mhz
+    # The model is of a plain ESP32. A newer chip's flash is faster, but its cache may be smaller.
+    inspection.flash_mhz = speed or model.FLASH_MHZ
+    name = identity.model or "unknown chip"
+    inspection.add("chip", f"{name} at {mhz} MHz, MicroPython {version.split()[0]}")
+    inspection.details += [
+        Row("board", MEASURED, identity.machine),
+        Row("MicroPython", MEASURED, version),
+        Row("flash clock", MEASURED, f"{speed or 'unknown'} MHz", f"{inspection.flash_mhz} MHz"),
+    ]
+
+
+def _time_work(board: SerialBoard, inspection: Inspection) -> None:
+    """Time each kind of work that the timing model knows."""
+    board.run(pathlib.Path(probes.__file__).read_text("utf-8"))
+    total_us = 0
+    model_total_us = 0
+    for (kind, frame_type, is_leader, size), time_us in sorted(
+        _evaluate(board, "work_us(attach)").items()
+    ):
+        if kind == "sync":
+            continue  # The measured nodes have no storage.
+        instructions, misses, _ = model.costs().counts(kind, frame_type, is_leader, size)
+        model_us = model.duration_us(instructions, misses, inspection.mhz, inspection.flash_mhz)
+        role = "leader" if is_leader else "follower"
+        label = f"{role}: " + model.cost_name(kind, frame_type, is_leader).removesuffix(f" {role}")
+        if size:
+            unit = probes.KINDS[kind][1]
+            label += f" ({unit}: {size})"
+        inspection.details.append(Row(label, MEASURED, _ms(time_us), _ms(model_us)))
+        total_us += time_us
+        model_total_us += model_us
+    inspection.add("each kind of work once", _ms(total_us), _ms(model_total_us))
+
+
+def _time_flash(board: SerialBoard, inspection: Inspection) -> None:
+    erase_us, write_us = _evaluate(board, f"flash_us({_RECORD_BYTES})")
+    in_model = f"{_ms(model.ERASE_US)}, {_ms(model.program_us(_RECORD_BYTES))}"
+    inspection.add("flash erase, write", f"{_ms(erase_us)}, {_ms(write_us)}", in_model)
+
+
+def _measure_heap(board: SerialBoard, inspection: Inspection) -> None:
+    board.run(_START_NODE)
+    used, free, for_wifi = _evaluate(board, _MEMORY)
+    figure = f"{(used + free) // 1024} KB, of which {free // 1024} KB are free"
+    inspection.add("heap without an app", figure, f"{chips.model(inspection.chip).heap_kb} KB")
+    inspection.details.append(Row("memory left for Wi-Fi", MEASURED, f"{for_wifi // 1024} KB"))
+
+
+def try_rates(sender: Port, receiver: Port) -> list[Row]:
+    """Send frames between two boards at each data rate, and restart them. Raises BoardError."""
+    rows = []
+    with (
+        connect(sender, say=lambda text: None) as sending,
+        connect(receiver, say=lambda text: None) as receiving,
+    ):
+        for board in sending, receiving:
+            board.run(CODE.read_text("utf-8"))
+            board.run("start_radio()")
+        for name, mbits in _RATES.items():
+            check = f"{_FRAMES} frames at {mbits} Mbit/s"
+            try:
+                _evaluate(receiving, "receive()")  # This empties the receive buffer.
+                took_ms = _evaluate(sending, f"send('RATE_{name}', {_FRAMES}, {_FRAME_BYTES})")
+                received, dropped, dbm = _evaluate(receiving, "receive()")
+            except (BoardError, ValueError, SyntaxError):
+                rows.append(Row(check, LEFT_OUT, "the chip does not send at this rate"))
+                continue
+            figure = f"{took_ms} ms; {received} received at {dbm} dBm, {dropped} in a full buffer"
+            in_model = f"{_FRAMES * airtime_us(_FRAME_BYTES, mbits) / 1000:.0f} ms of airtime"
+            rows.append(Row(check, MEASURED, figure, in_model))
+    return rows
+
+
+def _ms(time_us: float) -> str:
+    return f"{time_us / 1000:.2f} ms" if time_us < 10_000 else f"{time_us / 1000:.0f} ms"
+
+
+def _evaluate(board: SerialBoard, expression: str) -> Any:
+    """Return the value of `expression` on the board. Raises BoardError, ValueError, SyntaxError."""
+    return ast.literal_eval(board.run(f"print(repr(({expression})))").strip())

@@ -1,0 +1,111 @@
+"""Restarts, elections and frames, as the host overhears them."""
+
+import contextlib
+from collections.abc import Collection, Iterator
+from dataclasses import dataclass
+
+from raftnow.firmware.frame_types import ANNOUNCE, DISCOVER
+from raftnow.host_ui.client.config.cluster_config import ClusterConfig
+from raftnow.host_ui.client.connection.link import clock_ms
+from raftnow.host_ui.client.protocol.client import ReceivedFrame
+from raftnow.host_ui.model.history.timeline import Live
+from raftnow.raft.message import APPEND, FIRST_CLIENT_ID, NOBODY, Message
+from raftnow.raft.wire import EPOCH_MS
+
+_COUNTS = 256  # A node numbers its frames modulo this.
+_EPOCH_END_MS = EPOCH_MS - 600_000  # After this, a new epoch is due even without a restart.
+
+
+@dataclass
+class Boot:
+    """A node since its boot. `frames` is a lower bound, because the host may miss a long series."""
+
+    node: int
+    epoch: int
+    seq: int = -1
+    count: int = 0
+    frames: int = 0
+
+
+class Observer:
+    """The consumer of all frames of a link.
+
+    Attributes:
+        live: The last minutes of frames, which the trace checker has seen.
+        boots: The present Boot of each node.
+        awaited: The nodes that were reset on purpose, and are not back yet.
+        resets: How many of those have come back.
+        restarts: Each Boot that has ended without a cause.
+        elections: How often the leader has changed without a cause.
+        leaderless_ms: The gap in the heartbeats at each change of the leader.
+        first_failure: A recording that ends with the first alarm or restart, if there was one.
+    """
+
+    def __init__(self, cluster: ClusterConfig) -> None:
+        self.live = Live(cluster.network_name, clock_ms())
+        self.boots: dict[int, Boot] = {}
+        self.awaited: set[int] = set()
+        self.resets = 0
+        self.restarts: list[Boot] = []
+        self.elections = 0
+        self.leaderless_ms: list[int] = []
+        self.first_failure = b""
+        self._nodes: Collection[int] = ()
+        self._is_disturbed = False
+        self._term = 0
+        self._heartbeat_ms = 0
+
+    def watch(self, nodes: Collection[int]) -> None:
+        """From now on, count the restarts of `nodes`, and the elections."""
+        self._nodes = nodes
+
+    @contextlib.contextmanager
+    def disturbance(self, what: str) -> Iterator[None]:
+        """Note `what` in the recording. Elections inside the `with` block have a cause."""
+        self.live.note(clock_ms(), None, f"self-test: {what}")
+        self._is_disturbed = True
+        yield
+        self._is_disturbed = False
+
+    def on_frame(self, received: ReceivedFrame) -> None:
+        self.live.take([received])
+        message = received.message
+        # Discovery frames are numbered separately.
+        is_numbered = message and message.type not in (DISCOVER, ANNOUNCE)
+        if message and is_numbered and NOBODY < message.src < FIRST_CLIENT_ID:
+            self._follow_boot(message)
+            if message.type == APPEND and message.term >= self._term:
+                self._follow_leader(message.term, received.at_ms)
+
+        has_failed = self.restarts or self.live.model.checker.alarm_count
+        if has_failed and not self.first_failure:
+            self.first_failure = b"".join(self.live.encode_recording())
+
+    def _follow_boot(self, message: Message) -> None:
+        node = message.src
+        boot = self.boots.setdefault(node, Boot(node, message.epoch))
+        if (message.epoch, message.seq) <= (boot.epoch, boot.seq):
+            return  # a duplicate, or a late frame
+
+        if message.epoch != boot.epoch:
+            frames = 0
+            if node in self.awaited:
+                self.awaited.remove(node)
+                self.resets += 1
+            elif boot.seq >= _EPOCH_END_MS:
+                frames = boot.frames
+            elif node in self._nodes:
+                self.restarts.append(boot)
+            boot = Boot(node, message.epoch, frames=frames)
+            self.boots[node] = boot
+        boot.frames += (message.count - boot.count) % _COUNTS
+        boot.count = message.count
+        boot.seq = message.seq
+
+    def _follow_leader(self, term: int, at_ms: int) -> None:
+        if self._nodes and 0 < self._term < term:
+            self.leaderless_ms.append(at_ms - self._heartbeat_ms)
+            if not self._is_disturbed:
+                self.elections += 1
+        self._term = term
+        self._heartbeat_ms = at_ms

@@ -1,0 +1,123 @@
+"""The results of a test: as a table for the terminal, and as a report in Markdown.
+
+The report is meant for a public issue. So it is made only of figures, node ids and our own words.
+"""
+
+import platform
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field
+from statistics import quantiles
+
+import raftnow
+from raftnow.tools.selftest.results import FAILED, Row
+from raftnow.tools.selftest.speed import Latencies
+
+_HEADINGS = ("check", "result", "measured", "model")
+_BINS = 16
+_BIN_WIDTHS_MS = (1, 2, 5, 10, 20, 50, 100, 200, 500)
+_BAR = 24  # characters
+
+
+@dataclass
+class Results:
+    """All that a test has found.
+
+    Attributes:
+        setup: Sentences on the cluster and the run.
+        rows: The final table.
+        remarks: Sentences on what was left out, and advice.
+        details: {heading: rows} of further tables for the report.
+        latencies: The measured latencies and those of the model, once there are any.
+    """
+
+    setup: list[str] = field(default_factory=list)
+    rows: list[Row] = field(default_factory=list)
+    remarks: list[str] = field(default_factory=list)
+    details: dict[str, list[Row]] = field(default_factory=dict)
+    latencies: tuple[Latencies, Latencies] | None = None
+
+    @property
+    def failures(self) -> list[Row]:
+        return [row for row in self.rows if row.result == FAILED]
+
+    @property
+    def verdict(self) -> str:
+        if self.failures:
+            return "FAILED: " + "; ".join(row.check for row in self.failures)
+        return "No guarantee has failed"
+
+
+def lines(results: Results) -> Iterator[str]:
+    """Yield the text for the terminal, which includes the evidence of each failure."""
+    cells = [_HEADINGS, *map(_cells, results.rows)]
+    widths = [max(map(len, column)) for column in zip(*cells, strict=True)]
+    for row in cells:
+        yield "  ".join(map(str.ljust, row, widths)).rstrip()
+    yield ""
+    for remark in results.remarks:
+        yield f"! {remark}"
+    for row in results.failures:
+        yield f"! {row.check}: {FAILED}"
+        yield from (f"  {line}" for line in row.evidence.splitlines())
+    yield results.verdict + "."
+
+
+def markdown(results: Results) -> str:
+    """Return the report."""
+    system = f"{platform.system()} {platform.machine()}, Python {platform.python_version()}"
+    parts = [
+        "# raftnow self-test",
+        f"**{results.verdict}.**",
+        _bullets([f"raftnow {raftnow.__version__} on {system}", *results.setup]),
+        _table(results.rows),
+        "The model is a simulation of as many plain ESP32s, at the first board's clock speeds and"
+        " without frame loss. A figure that differs from it is no failure.",
+        _bullets(results.remarks),
+    ]
+    if results.latencies and any(results.latencies[0]):
+        measured, model = ([*each.leader, *each.follower] for each in results.latencies)
+        plot = "\n".join(histogram(measured, model))
+        parts += ["## Latency of writes", f"```text\n{plot}\n```"]
+    for heading, rows in results.details.items():
+        parts += [f"## {heading}", _table(rows)]
+    return "\n\n".join(filter(None, parts)) + "\n"
+
+
+def histogram(measured_ms: Sequence[float], model_ms: Sequence[float]) -> Iterator[str]:
+    """Plot two distributions side by side. Text, unlike a picture, shows wherever the file does."""
+    both = [*measured_ms, *model_ms]
+    high_ms = quantiles(both, n=20, method="inclusive")[-1]
+    fitting = (width for width in _BIN_WIDTHS_MS if width * (_BINS - 1) > high_ms)
+    width_ms = next(fitting, _BIN_WIDTHS_MS[-1])
+
+    def shares(times_ms: Sequence[float]) -> dict[int, float]:
+        counts = Counter(min(int(time_ms // width_ms), _BINS - 1) for time_ms in times_ms)
+        return {position: count / len(times_ms) for position, count in counts.items()}
+
+    columns = shares(measured_ms), shares(model_ms)
+    tallest = max(share for column in columns for share in column.values())
+    used = [position for column in columns for position in column]
+    yield f"{'ms':>11}  {f'measured, {len(measured_ms)} writes':<{_BAR + 7}}model"
+    for position in range(min(used), max(used) + 1):
+        low_ms = position * width_ms
+        label = f"{low_ms} and up" if position == _BINS - 1 else f"{low_ms} - {low_ms + width_ms}"
+        bars = [_bar(column.get(position, 0), tallest) for column in columns]
+        yield f"{label:>11}  {bars[0]:<{_BAR + 7}}{bars[1]}".rstrip()
+
+
+def _bar(share: float, tallest: float) -> str:
+    return f"{'█' * max(1, round(_BAR * share / tallest))} {share:.0%}" if share else ""
+
+
+def _cells(row: Row) -> tuple[str, ...]:
+    return row.check, row.result, row.figure, row.model
+
+
+def _table(rows: Sequence[Row]) -> str:
+    cells = [_HEADINGS, ("---",) * len(_HEADINGS), *map(_cells, rows)]
+    return "\n".join(f"| {' | '.join(row)} |" for row in cells)
+
+
+def _bullets(sentences: Sequence[str]) -> str:
+    return "\n".join(f"- {sentence}" for sentence in sentences)

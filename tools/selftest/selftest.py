@@ -1,0 +1,315 @@
+"""The steps of `raftnow selftest`, in their order (docs/how-to/selftest.md)."""
+
+import math
+import time
+from collections.abc import Collection, Sequence
+from functools import partial
+from pathlib import Path
+
+from raftnow.firmware.config import Config
+from raftnow.host_ui.client import files
+from raftnow.host_ui.client.config.cluster_config import ClusterConfig
+from raftnow.host_ui.client.connection.link import LinkError
+from raftnow.host_ui.client.errors import UserError
+from raftnow.host_ui.client.usb.ports import Port
+from raftnow.host_ui.model.history.recording import SUFFIX
+from raftnow.raft.message import VOTER
+from raftnow.tools.boards import Reporter
+from raftnow.tools.boards.writer import SAVED
+from raftnow.tools.cluster import backup, radio
+from raftnow.tools.selftest import guarantees, inspection, report, speed, takeover
+from raftnow.tools.selftest.cables import Cables, connect
+from raftnow.tools.selftest.harness import Harness
+from raftnow.tools.selftest.lock import check_lock
+from raftnow.tools.selftest.nemesis import FAULTS, Nemesis
+from raftnow.tools.selftest.observer import Observer
+from raftnow.tools.selftest.results import LEFT_OUT, MEASURED, Row, ids
+from raftnow.tools.sim.timing import model
+
+MINUTES = 5  # A longer test only watches from then on.
+REPORT = "report.md"
+PRIVATE = "private"  # the folder of all files that may contain the owner's data
+_NAME = "selftest"
+
+# The sizes of the steps in a test of at least MINUTES. A shorter test scales them down.
+_LATENCY_ROUNDS = 3
+_THROUGHPUT_S = 8
+_FAILOVERS = 7
+_LISTEN_S = 15
+_LISTEN_MIN_S = 5
+# The last random round, the final reset and a slow boot fit into this time.
+_LAST_FAULTS_S = 50
+# At about one write a second, a night wears the flash no more than an ordinary app does.
+_QUIET_THINK_S = 3
+
+
+def plan(minutes: float) -> str:
+    """Return what the user is asked to agree to."""
+    return (
+        f"The self-test takes about {minutes:g} minutes. Your app stops meanwhile, and the boards"
+        " restart several times. It touches no pin, and saves a backup of the store first. Your"
+        " keys stay as they are, except that ephemeral and expiring keys may be gone."
+    )
+
+
+def refuse_during_rotation(cluster: ClusterConfig) -> None:
+    if cluster.is_rotating_secret or cluster.waiting_boards:
+        raise UserError("a rotation of the secret is unfinished: 'raftnow cluster rotate-secret'")
+
+
+def run(
+    cluster: ClusterConfig, ports: Sequence[Port], reporter: Reporter, minutes: float, seed: int
+) -> tuple[report.Results, Path]:
+    """Test the cluster, and leave it as it was, also after an exception.
+
+    Args:
+        cluster: Its cluster file, next to which the files are saved.
+        ports: The ports at which its boards may be.
+        reporter: Shows the progress.
+        minutes: The duration. Each check runs at least once, however long that takes.
+        seed: Determines the faults and the clients' requests.
+
+    Returns:
+        The results, and the folder with the report.
+
+    Raises:
+        UserError: The test could not begin or go on, or a node is still in the test.
+    """
+    assert cluster.path is not None
+    folder = cluster.path.parent / SAVED / time.strftime("selftest-%Y-%m-%d-%H%M%S")
+    observer = Observer(cluster)
+    began_s = time.monotonic()
+    to_restore: Collection[int] = ()
+    say = partial(reporter.info, _NAME)
+
+    try:
+        with connect(cluster, ports, say, observer.on_frame) as (link, cables):
+            members, awake = takeover.participants(link, cluster)
+            _save(folder / PRIVATE, "backup.json", backup.encode(backup.take(link, cluster)))
+            say(f"the backup is in {folder / PRIVATE}; stopping your app")
+            to_restore = awake
+            nodes = takeover.begin(link, {node: members[node] for node in awake})
+
+            harness = Harness(cluster, [link], cables, observer, members, nodes, seed)
+            harness.may_write = takeover.has_room(link, cluster, nodes)
+            test = _Test(harness, cables, reporter, began_s, 60 * minutes)
+            results = test.run()
+            results.setup.append(f"{(time.monotonic() - began_s) / 60:.1f} minutes, seed {seed}")
+            _save_results(folder, results, harness)
+
+            say("starting your app again")
+            takeover.end(link, awake, must_restart=test.has_stalled)
+            return results, folder
+    except BaseException:
+        if to_restore:
+            if (folder / REPORT).exists():
+                say(f"the report is {folder / REPORT}")
+            say("ending the test. If you interrupt that too, run 'raftnow selftest --end' later")
+            end(cluster, ports, reporter, to_restore)
+        raise
+
+
+def end(
+    cluster: ClusterConfig, ports: Sequence[Port], reporter: Reporter, nodes: Collection[int] = ()
+) -> None:
+    """End a test that was interrupted, on `nodes` or else on all that stay awake.
+
+    Raises:
+        UserError: A node may still be in the test.
+    """
+    say = partial(reporter.info, _NAME)
+    try:
+        with connect(cluster, ports, say, may_wake=True) as (link, _):
+            link.wait_leader(takeover.PATIENCE_S)
+            nodes = nodes or link.current_members().keys() - set(cluster.sleepers)
+            takeover.end(link, nodes, must_restart=True)
+    except UserError as error:
+        raise UserError(
+            f"the test could not be ended everywhere ({error}): plug in all boards, and run"
+            " 'raftnow selftest --end'"
+        ) from None
+
+
+class _Test:
+    """The checks, while the nodes run the test's app. They should take `seconds` from `began_s`."""
+
+    def __init__(
+        self, harness: Harness, cables: Cables, reporter: Reporter, began_s: float, seconds: float
+    ) -> None:
+        self.has_stalled = False
+        self._harness = harness
+        self._cables = cables
+        self._reporter = reporter
+        self._began_s = began_s
+        self._seconds = seconds
+        self._scale = min(1, seconds / (60 * MINUTES))
+        self._results = report.Results()
+        self._nemesis = Nemesis(harness)
+        harness.on_step = self._show_progress
+
+    def run(self) -> report.Results:
+        harness = self._harness
+        results = self._results
+        self._describe_setup()
+        stall = ""
+        try:
+            clocks = self._inspect_boards()
+            harness.observer.watch(harness.nodes)
+            self._measure_speed(*clocks)
+            self._measure_links()
+            self._announce("hanging an app inside a lock")
+            results.rows.append(check_lock(harness))
+            self._inject_faults()
+            self._keep_watching()
+            guarantees.settle(harness)
+        except LinkError as error:
+            self.has_stalled = True
+            stall = str(error)
+
+        self._announce("checking the history")
+        results.rows += guarantees.judge(harness, stall, self._nemesis.done.total())
+        for node in harness.nodes:
+            figure = f"at least {harness.observer.boots[node].frames:,}"
+            results.rows.append(Row(f"node {node}: frames since its boot", MEASURED, figure))
+        self._reporter.progress(_NAME, 1, 1)
+        return results
+
+    def _announce(self, step: str) -> None:
+        self._reporter.info(_NAME, step)
+        self._show_progress()
+
+    def _show_progress(self) -> None:
+        total = math.ceil(self._seconds)
+        # The bar would vanish if it were full.
+        self._reporter.progress(_NAME, min(int(time.monotonic() - self._began_s), total - 1), total)
+
+    def _scaled(self, count: int) -> int:
+        return math.ceil(self._scale * count)
+
+    def _describe_setup(self) -> None:
+        harness = self._harness
+        cluster = harness.cluster
+        voters = list(harness.members.values()).count(VOTER)
+        self._results.setup += [
+            f"{len(harness.members)} nodes, of which {voters} vote,"
+            f" and {len(harness.resettable)} are on USB",
+            f"rate '{cluster.rate}', {'with' if cluster.gateway else 'without'} a gateway",
+        ]
+        remarks = self._results.remarks
+        if absent := harness.members.keys() - set(harness.nodes):
+            remarks.append(f"left out, because asleep or silent: {ids(absent)}")
+        if distant := set(harness.nodes) - set(harness.resettable):
+            remarks.append(f"not on USB, so neither measured nor reset by cable: {ids(distant)}")
+        if not harness.may_write:
+            remarks.append(f"all writes are left out, because {speed.NO_ROOM}")
+
+    def _inspect_boards(self) -> tuple[int, int]:
+        """Measure one board after the other. Return the first one's processor and flash MHz."""
+        harness = self._harness
+        results = self._results
+        cables = self._cables
+        clocks = []
+        without_line = []
+        for node in harness.resettable:
+            self._announce(f"measuring the board of node {node}")
+            if not cables.find_reset_line(node):
+                without_line.append(node)
+            config = harness.cluster.node_config(node)
+            with cables.released(node) as port:
+                found = inspection.inspect(node, port, Config(config).cpu_mhz)
+            results.rows += found.rows
+            results.details[f"Node {node}"] = found.details
+            clocks.append((found.mhz, found.flash_mhz))
+            harness.recover()
+        if without_line:
+            text = "no reset by DTR and RTS, so stopped by Ctrl-C and then reset"
+            results.remarks.append(f"{text}: {ids(without_line)}")
+
+        if len(harness.resettable) >= 2:
+            self._announce("trying each data rate")
+            one, other = harness.resettable[:2]
+            with cables.released(one) as sender, cables.released(other) as receiver:
+                heading = f"Data rates, from node {one} to node {other}"
+                results.details[heading] = inspection.try_rates(sender, receiver)
+            harness.recover()
+        return clocks[0] if clocks else (model.MHZ, model.FLASH_MHZ)
+
+    def _measure_speed(self, mhz: int, flash_mhz: int) -> None:
+        harness = self._harness
+        rows = self._results.rows
+        self._announce("simulating the same cluster")
+        size = len(harness.nodes), len(harness.voters)
+        prediction = speed.predict(*size, harness.cluster.rate, mhz, flash_mhz)
+
+        self._announce("timing writes")
+        # The host's polls would cost the nodes time.
+        harness.link.client.polls_in_background = False
+        latencies = speed.measure_latencies(harness, self._scaled(_LATENCY_ROUNDS))
+        self._results.latencies = latencies, prediction.latencies
+        rows += speed.latency_rows(harness, latencies, prediction.latencies)
+        rows.append(speed.measure_throughput(harness, self._scaled(_THROUGHPUT_S), prediction))
+        self._announce("freezing the leader")
+        rows.append(speed.measure_failover(harness, self._scaled(_FAILOVERS), prediction))
+        harness.link.client.polls_in_background = True
+
+    def _measure_links(self) -> None:
+        harness = self._harness
+        results = self._results
+        check = "radio links"
+        if len(harness.nodes) < 2:
+            results.rows.append(Row(check, LEFT_OUT, "it takes two nodes"))
+            return
+        self._announce("listening to the radio")
+        seconds = max(_LISTEN_MIN_S, self._scaled(_LISTEN_S))
+        links, silent, _ = radio.measure_links(harness.link, list(harness.nodes), seconds)
+        results.details["Radio links"] = [
+            Row(f"node {sender} to node {receiver}", MEASURED, _quality(dbm, loss))
+            for sender, receiver, dbm, loss in sorted(links)
+        ]
+        if not links:
+            results.rows.append(Row(check, LEFT_OUT, "no node has answered"))
+            return
+        weakest_dbm = min(dbm for _, _, dbm, _ in links)
+        worst_loss = max((loss for *_, loss in links if loss is not None), default=None)
+        figure = _quality(weakest_dbm, worst_loss)
+        results.rows.append(Row(f"worst of {len(links)} {check}", MEASURED, figure, "0 % lost"))
+        channel = harness.link.client.subscription.channel
+        results.remarks += [f"radio: {line}" for line in radio.advice(links, silent, 0, channel)]
+
+    def _inject_faults(self) -> None:
+        self._announce("resets, partitions and pauses, while clients read and write")
+        left_s = self._began_s + 60 * MINUTES * self._scale - time.monotonic()
+        self._nemesis.run(self._harness.link.passed_s() + left_s - _LAST_FAULTS_S)
+        done = self._nemesis.done
+        self._results.setup.append("faults: " + ", ".join(f"{done[k]} × {k}" for k in FAULTS))
+        if missing := [kind for kind in FAULTS if not done[kind]]:
+            self._results.remarks.append(f"these faults were left out: {', '.join(missing)}")
+
+    def _keep_watching(self) -> None:
+        left_s = self._began_s + self._seconds - time.monotonic()
+        if left_s > 0:
+            self._announce("watching, without any more faults")
+            if self._harness.may_write:
+                self._harness.clients.think_s = _QUIET_THINK_S
+            self._harness.wait(left_s)
+
+
+def _quality(dbm: int, loss: float | None) -> str:
+    return f"{dbm} dBm, " + ("too few frames" if loss is None else f"{100 * loss:.0f} % lost")
+
+
+def _save_results(folder: Path, results: report.Results, harness: Harness) -> None:
+    _save(folder, REPORT, report.markdown(results).encode())
+    if results.failures:
+        observer = harness.observer
+        recording = observer.first_failure or b"".join(observer.live.encode_recording())
+        _save(folder / PRIVATE, "recording" + SUFFIX, recording)
+        _save(folder / PRIVATE, "history.txt", str(harness.clients.history).encode())
+        _save(folder / PRIVATE, "output.txt", "\n".join(report.lines(results)).encode())
+
+
+def _save(folder: Path, name: str, data: bytes) -> None:
+    try:
+        files.save(folder, name, data)
+    except OSError as error:
+        raise UserError(f"cannot write {folder / name}: {error.strerror}") from None

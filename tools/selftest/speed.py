@@ -1,0 +1,137 @@
+"""Latency, throughput and failover, beside those of the timing model for the same cluster."""
+
+import functools
+from statistics import median
+from typing import NamedTuple
+
+from raftnow.host_ui.client.operations.faults import PAUSE_MAX_MS, Fault, FaultInjector
+from raftnow.tools.selftest.harness import Harness
+from raftnow.tools.selftest.raftnow_selftest import WRITERS
+from raftnow.tools.selftest.results import LEFT_OUT, MEASURED, Row
+from raftnow.tools.sim.workloads.bench_cluster import BenchCluster
+
+NO_ROOM = "the store has no room for the test's keys"
+TOO_FEW_VOTERS = "it takes three voters"
+_NO_ANSWER = "the test's app has not answered"
+_WRITES = 20  # for one task, because its results must fit into a value
+_WRITE_S = 0.2  # with its pause
+_ANSWER_S = 30
+_MODEL_WRITES = 40
+_MODEL_S = 2
+_MODEL_DEATHS = 7
+_THROUGHPUT = "throughput"
+_FAILOVER = "new leader after a failure, median"
+
+
+class Latencies(NamedTuple):
+    """The ms from an app's call of `set` until it returns."""
+
+    leader: list[float]
+    follower: list[float]
+
+
+class Prediction(NamedTuple):
+    """The figures of a simulated cluster that loses no frames."""
+
+    latencies: Latencies
+    writes_per_s: float
+    failover_ms: float | None
+
+
+@functools.cache
+def predict(nodes: int, voters: int, rate: str, mhz: int, flash_mhz: int) -> Prediction:
+    """Simulate what the following functions measure, as `make bench` does but more briefly."""
+    cluster = BenchCluster(nodes, mhz=mhz, voters=voters, flash_mhz=flash_mhz, rate=rate)
+    world = cluster.world
+    cluster.warm_up()
+    latencies = Latencies([], [])
+    for node in cluster.proposers(_MODEL_WRITES):
+        times_ms = latencies.leader if node == world.leader() else latencies.follower
+        times_ms.append(cluster.write(node).took_ms or 0)
+        world.run(100 + world.random.randrange(100))
+
+    deaths = [cluster.replace_leader() for _ in range(_MODEL_DEATHS if voters >= 3 else 0)]
+    failover_ms = median(death.until_leader_ms for death in deaths) if deaths else None
+    cluster.warm_up()
+    commits = cluster.keep_writing(list(world.nodes), WRITERS, _MODEL_S)
+    return Prediction(latencies, sum(commits) / _MODEL_S, failover_ms)
+
+
+def measure_latencies(harness: Harness, rounds: int) -> Latencies:
+    """In each round, let the leader write, and then one of the followers."""
+    latencies = Latencies([], [])
+    for number in range(rounds if harness.may_write else 0):
+        leader = harness.leader()
+        followers = [node for node in harness.nodes if node != leader]
+        if leader in harness.nodes:
+            latencies.leader.extend(_time_writes(harness, leader, leader))
+        if followers:
+            follower = followers[number % len(followers)]
+            latencies.follower.extend(_time_writes(harness, follower, leader))
+    return latencies
+
+
+def _time_writes(harness: Harness, node: int, leader: int) -> list[int]:
+    harness.boards.avoid({node, leader})  # The link costs its node time.
+    harness.post([node], "latency", _WRITES)
+    harness.wait(_WRITES * _WRITE_S)
+    return harness.results(node, _ANSWER_S) or []
+
+
+def latency_rows(harness: Harness, measured: Latencies, model: Latencies) -> list[Row]:
+    rows = []
+    for who, times_ms, model_ms in zip(("the leader", "a follower"), measured, model, strict=True):
+        check = f"write at {who}, median"
+        if times_ms:
+            figure = f"{median(times_ms):.0f} ms (worst of {len(times_ms)}: {max(times_ms)} ms)"
+            rows.append(Row(check, MEASURED, figure, f"{median(model_ms):.0f} ms"))
+        elif not model_ms:
+            rows.append(Row(check, LEFT_OUT, "it takes two nodes"))
+        else:
+            rows.append(Row(check, LEFT_OUT, _NO_ANSWER if harness.may_write else NO_ROOM))
+    return rows
+
+
+def measure_throughput(harness: Harness, seconds: int, model: Prediction) -> Row:
+    """Let all nodes write without a pause."""
+    if not harness.may_write:
+        return Row(_THROUGHPUT, LEFT_OUT, NO_ROOM)
+    harness.boards.avoid({harness.leader()})
+    harness.post(harness.nodes, "throughput", seconds)
+    harness.wait(seconds)
+    results = [harness.results(node, _ANSWER_S) for node in harness.nodes]
+    if None in results:
+        return Row(_THROUGHPUT, LEFT_OUT, _NO_ANSWER)
+    rate = sum(sum(commits or ()) for commits in results) / seconds
+    return Row(_THROUGHPUT, MEASURED, f"{rate:.0f} writes/s", f"{model.writes_per_s:.0f} writes/s")
+
+
+def measure_failover(harness: Harness, times: int, model: Prediction) -> Row:
+    """Freeze the leader, and time the gap in the heartbeats. To the others, it has died."""
+    if not harness.may_lose_a_voter:
+        return Row(_FAILOVER, LEFT_OUT, TOO_FEW_VOTERS)
+    observer = harness.observer
+    pause_ms = min(harness.settings.quorum_ms, PAUSE_MAX_MS)
+    gaps_ms = []
+    for _ in range(2 * times):  # Some attempts fail if the radio loses many frames.
+        if len(gaps_ms) == times:
+            break
+        with observer.disturbance("the leader freezes"):
+            leader = harness.leader()
+            if not harness.boards.avoid({leader}):
+                # The only cable leads to the leader, so the host would not hear the election.
+                leader = harness.lead_among(set(harness.nodes) - {leader})
+            if leader is None:
+                continue
+            harness.wait(harness.random.uniform(0.3, 0.6))
+            known = len(observer.leaderless_ms)
+            fault = Fault("pause", ((leader,),), pause_ms)
+            harness.finish(*FaultInjector(harness.link.client).do(fault, harness.link.now_ms()))
+            harness.wait(pause_ms / 1000)
+            gaps_ms += observer.leaderless_ms[known : known + 1]
+            harness.recover()
+
+    if not gaps_ms:
+        return Row(_FAILOVER, LEFT_OUT, "the leader could not be frozen")
+    figure = f"{median(gaps_ms):.0f} ms (worst of {len(gaps_ms)}: {max(gaps_ms)} ms)"
+    return Row(_FAILOVER, MEASURED, figure, f"{model.failover_ms:.0f} ms")

@@ -1,0 +1,147 @@
+"""Replacing the owner's app with the test's, and putting it back.
+
+A node stays with the test's app until it is told otherwise, even through a power cut. `end` needs
+no knowledge of the test, so it works after any interruption.
+"""
+
+from collections.abc import Collection
+from pathlib import Path
+
+from raftnow.firmware.config import Config
+from raftnow.firmware.node.admin import ADMIN_TEST_APP
+from raftnow.firmware.store.encoding import TEST_PREFIX, VALUE_MAX_BYTES
+from raftnow.firmware.store.kvstore import delete_command, set_command
+from raftnow.host_ui.client.config.cluster_config import ClusterConfig
+from raftnow.host_ui.client.connection.link import Link, LinkError
+from raftnow.host_ui.client.errors import UserError
+from raftnow.host_ui.client.operations import admin
+from raftnow.host_ui.client.protocol.requests import DONE
+from raftnow.host_ui.client.status.app_status import TEST_APP, AppStatus
+from raftnow.raft.message import COMMITTED
+from raftnow.tools.app import packing
+from raftnow.tools.cluster import backup, settings
+from raftnow.tools.cluster.push import read_app_statuses, send
+from raftnow.tools.selftest import clients, raftnow_selftest
+from raftnow.tools.selftest.results import ids
+
+PATIENCE_S = 60  # for anything that a working cluster does within seconds
+_ANSWER_S = 5
+_PAUSE_S = 0.3
+_SHORT_BYTES = 32  # enough for a task, and for each answer but the latencies
+_CALLS = 3  # A node that has answered none of this many requests is left out.
+
+
+def participants(link: Link, cluster: ClusterConfig) -> tuple[dict[int, int], list[int]]:
+    """Return {id: role} of all members, and the ids of those that are awake and answer.
+
+    Raises:
+        UserError: The cluster has no leader, or must not be tested now.
+    """
+    members = link.current_members()
+    if link.is_simulated:
+        raise UserError("the self-test is for real boards: name their file with --cluster")
+
+    silent = set(members) - set(cluster.sleepers)
+    statuses: dict[int, AppStatus] = {}
+    for _ in range(_CALLS):
+        answers = read_app_statuses(link, sorted(silent))
+        statuses |= {node: status for node, status in answers.items() if status}
+        silent -= statuses.keys()
+
+    # The test's resets would count against a trial, and could roll it back.
+    if any(status.is_on_trial for status in statuses.values()):
+        raise UserError("the app that was pushed last is still on trial: try again in two minutes")
+    for report in settings.read_reports(link, statuses, _ANSWER_S).values():
+        if report.turn or report.trial > 0:
+            raise UserError("the settings that were pushed last are on trial: try again later")
+    return members, sorted(statuses)
+
+
+def begin(link: Link, members: dict[int, int]) -> list[int]:
+    """Let `members`, {id: role}, run the test's app. Return those that do. Raises UserError."""
+    app = packing.load(Path(raftnow_selftest.__file__))
+    nodes = sorted(send(link, app, members, "the test's app"))
+    late = _switch(link, nodes, app.number)
+    if late:
+        raise UserError(f"the test's app has not started on {ids(late)}: see 'raftnow status'")
+    _delete_keys(link)  # An earlier test may have left some.
+    return nodes
+
+
+def has_room(link: Link, cluster: ClusterConfig, nodes: Collection[int]) -> bool:
+    """Return True if the store can take all keys that the test has at one time."""
+    # All nodes have the same limits on the store, so the config of node 1 will do.
+    store = Config(cluster.node_config(1)).new_state_machine()
+    _, present = backup.read_store(link)
+    store.restore([present.snapshot()])
+
+    values: dict = dict.fromkeys((*clients.REGISTERS, clients.COUNTER), 1 << 20)
+    values[raftnow_selftest.SCRATCH] = 1 << 20
+    values |= {raftnow_selftest.key_of(node): "x" * _SHORT_BYTES for node in nodes}
+    # Only one node at a time has a long answer.
+    values[raftnow_selftest.key_of(min(nodes))] = "x" * VALUE_MAX_BYTES
+    return all(store.apply(set_command(*pair)) == COMMITTED for pair in values.items())
+
+
+def end(link: Link, nodes: Collection[int], must_restart: bool) -> None:
+    """Delete the test's keys, and give `nodes` their app back.
+
+    With `must_restart`, each node that is in a test restarts first. That returns the heap that the
+    faults and the lock have taken.
+
+    Raises:
+        UserError: The cluster has no leader, or one of the nodes does not answer.
+    """
+    link.wait_leader(PATIENCE_S)
+    if must_restart:
+        for node, status in read_app_statuses(link, sorted(nodes)).items():
+            if status and status.name == TEST_APP:
+                admin.restart(link, node, PATIENCE_S)
+
+    _delete_keys(link)  # The owner's app is not to see them.
+    late = _switch(link, nodes, 0)
+    _delete_keys(link)  # A write may have been under way.
+    if late:
+        raise UserError(f"no answer from {ids(late)}")
+
+
+def commit(link: Link, command: bytes) -> None:
+    """Repeat an idempotent `command` until it is committed. Raises LinkError."""
+    end_s = link.passed_s() + PATIENCE_S
+    while True:
+        link.wait_leader(PATIENCE_S)
+        result = link.wait_result(link.client.change(None, command, link.now_ms()), PATIENCE_S)
+        if result.state == DONE:
+            return
+        if link.passed_s() > end_s:
+            raise LinkError(f"no write was committed for {PATIENCE_S} s: {result.text}")
+        link.run(lambda: False, _PAUSE_S)
+
+
+def _delete_keys(link: Link) -> None:
+    _, values = backup.read(link)
+    for key in values:
+        if key.startswith(TEST_PREFIX):
+            commit(link, delete_command(key))
+
+
+def _switch(link: Link, nodes: Collection[int], number: int) -> list[int]:
+    """Let `nodes` run the test app `number`, or with 0 their own. Return those that do not."""
+    client = link.client
+    untold = set(nodes)
+    late = set(nodes)
+    end_s = link.passed_s() + PATIENCE_S
+    while late and link.passed_s() < end_s:
+        requests = {
+            n: client.admin_request(n, ADMIN_TEST_APP, number, link.now_ms()) for n in untold
+        }
+        for node, request in requests.items():
+            if link.wait_result(request, PATIENCE_S).state == DONE:
+                untold.remove(node)
+
+        link.run(lambda: False, _PAUSE_S)
+        for node, status in read_app_statuses(link, sorted(late - untold)).items():
+            # The name changes only when the previous app has ended.
+            if status and (status.name == TEST_APP) == bool(number):
+                late.remove(node)
+    return sorted(late)
