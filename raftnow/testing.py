@@ -433,6 +433,7 @@ class Simulation:
             rate = app_entries / self.now
             effect = WEARS_OUT % "each board"
             text = f"the app makes {rate:.0f} log entries per second; {effect}: {WEARS_OUT_ADVICE}"
+            text += ". If it writes so much only at its start, simulate for longer"
             warnings.warn(text, stacklevel=3)
 
     # State

@@ -243,6 +243,8 @@ class AppManager:
 
     def _on_test_app(self, sender: int, number: int) -> None:
         """Run app `number` instead of the cluster's app, also after a restart. 0 ends that."""
+        if number == self._numbers.get(nvs.TEST_APP):
+            return
         self._numbers.set(nvs.TEST_APP, number)
         # A test restarts the node and hangs its app on purpose, which is nothing to report.
         self._numbers.set(nvs.RESTARTS, 0)

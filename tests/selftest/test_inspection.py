@@ -37,7 +37,7 @@ def test_each_time_is_measured_unless_its_step_fails(monkeypatch):
 
 def test_frames_are_counted_at_each_data_rate():
     with VirtualCluster("rates", nodes=2) as demo:
-        rows = inspection.try_rates(port_of(demo, 1), port_of(demo, 2))
+        rows = inspection.try_rates(port_of(demo, 1), port_of(demo, 2), txpower=20)
 
     took_ms = [int(row.figure.split()[0]) for row in rows]
     received = [int(row.figure.split()[2]) for row in rows]

@@ -18,7 +18,7 @@ from raftnow.host_ui.model.history.timeline import load_history
 from raftnow.tools import build
 from raftnow.tools.cli.usb import GUARANTEE_FAILED
 from raftnow.tools.cluster import backup
-from raftnow.tools.selftest import guarantees, lock, selftest
+from raftnow.tools.selftest import guarantees, harness, lock, selftest, takeover
 from raftnow.tools.selftest.results import FAILED, LEFT_OUT, MEASURED, PASSED
 from raftnow.tools.sim.faults.mutants import read_catalogue
 from rigs.virtual.cluster import VirtualCluster
@@ -106,8 +106,12 @@ def test_long_test_restarts_no_board_at_the_end_and_counts_frames(owner, monkeyp
     totals = []
     at_step(owner, monkeypatch, "checking", 0, lambda: totals.extend(sent[b.mac] for b in boards))
 
-    owner.selftest(minutes=3)
+    air = owner.bench.boards.air
+    at_step(owner, monkeypatch, "watching", 1, partial(air.call, "jam", 8))
 
+    output = owner.selftest(minutes=2.2)
+
+    assert re.search(r"node \d was not heard for [7-9] s", output)
     assert [board.boots for board in boards] == boots
     figures = [owner.row(f"node {node}: frames since its boot")[1] for node in (1, 2, 3)]
     counts = [int(figure.split()[-1].replace(",", "")) for figure in figures]
@@ -178,6 +182,39 @@ def test_board_that_loses_power_fails_the_test_with_its_frames(owner, monkeypatc
     assert re.match(r"node 2 after \d+ frames", owner.row(guarantees.STABILITY)[1])
 
 
+def test_board_that_never_returns_fails_the_test_and_the_others_get_their_app(owner, monkeypatch):
+    owner.set_up(THREE)
+    dead = owner.bench.usb["board2"].virtual
+    at_step(owner, monkeypatch, "resets", 0, lambda: setattr(dead, "start", lambda *_: None))
+    # The checks wait for less time, because waiting is all that they would do.
+    for module in takeover, harness:
+        monkeypatch.setattr(module, "PATIENCE_S", 15)
+
+    output = owner.selftest(code=GUARANTEE_FAILED)
+
+    assert "node 2 not back" in owner.row(guarantees.RECOVERY)[1]
+    assert "raftnow selftest --end" in output
+    assert owner.run("app").count("flashed.py") == 2
+
+
+def test_node_without_a_vote_keeps_its_app_and_may_vanish(owner, monkeypatch):
+    owner.set_up([UsbBoard])
+    sleeper = owner.bench.add(JtagC3)
+    owner.run("flash", "--no-vote", "--app", owner.folder / "flashed", names=["board2"])
+    at_step(owner, monkeypatch, "measuring", 0, sleeper.unplug)
+
+    assert "may sleep: node 2" in owner.selftest()
+
+
+def test_ending_no_test_hides_no_error_of_the_app(owner, app_file):
+    owner.set_up([UsbBoard])
+    owner.run("app", "push", app_file("async def main(cluster): raise SystemExit"), code=1)
+
+    owner.run("selftest", "--end")
+
+    assert "has ended" in owner.run("status", code=DEGRADED)
+
+
 def test_single_board_with_a_full_store_does_what_it_can_and_reveals_nothing(owner):
     owner.set_up([JtagC3], "--name", "cellar")
     with Link.to(owner.cluster) as link:
@@ -209,6 +246,7 @@ def test_boards_without_a_cable_take_part_by_radio(owner):
 
     assert "neither measured nor reset by cable: nodes 2, 3" in output
     assert owner.row(lock.GUARANTEE)[:2] == (LEFT_OUT, "it takes two boards on USB")
+    assert "these faults were left out: reset of all" in output
     assert owner.row("new leader")[0] == MEASURED
     assert owner.row(guarantees.LINEARIZABILITY)[0] == PASSED
     owner.assert_as_before(before)
@@ -225,6 +263,7 @@ def test_ctrl_c_leaves_the_cluster_as_it_was(owner, step, monkeypatch):
     output = owner.selftest(code=INTERRUPTED)
 
     assert "ending the test" in output
+    assert "The test was not completed" in owner.report
     owner.assert_as_before(before)
 
 

@@ -159,8 +159,8 @@ def _how_to_add(name: str, folder: Path | None) -> str:
     command = f"raftnow app add {name.partition('.')[0]}"
     if folder is None:
         return (
-            "make the app a folder, and name that. Then put the module into the folder, or fetch it"
-            f" with '{command}' there"
+            "a single file is sent alone, so make the app a folder, and name that. If the folder"
+            f" lacks the module, put it in, or fetch it with '{command}' there"
         )
     command += " --app " + shlex.quote(folder.as_posix())
     return f"put it into the app's folder or its lib/, or fetch it with '{command}'"

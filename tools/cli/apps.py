@@ -79,7 +79,10 @@ def add(
     app: Annotated[
         Path | None, typer.Option(help="The app's folder. By default, the current folder.")
     ] = None,
-    index: Annotated[str | None, typer.Option(help="The URL of another package index.")] = None,
+    index: Annotated[
+        str | None,
+        typer.Option(help="The URL or the folder of another index, in the format of mip."),
+    ] = None,
 ) -> None:
     """Download libraries, such as drivers, into the app's folder `lib`.
 

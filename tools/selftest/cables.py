@@ -157,6 +157,12 @@ class Cables(CableRadio):
         for board in self._boards.values():
             board.close()
 
+    def keep_only(self, nodes: Collection[int]) -> None:
+        """Close the ports of all other nodes, such as those that may fall asleep."""
+        if self._boards.keys() & set(nodes):  # Otherwise the link needs them.
+            for node in self._boards.keys() - set(nodes):
+                self._boards.pop(node).close()
+
     def step(self) -> None:
         """Exchange data with all ports. Raises BoardError if a cable has been pulled."""
         self.set_time(now_ms())

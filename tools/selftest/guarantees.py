@@ -3,7 +3,7 @@
 from raftnow.raft.message import COMMITTED, LEASE, LINEARIZABLE, STALE, VOTER
 from raftnow.tools.selftest import history
 from raftnow.tools.selftest.harness import Harness
-from raftnow.tools.selftest.results import LEFT_OUT, MEASURED, Row, verdict
+from raftnow.tools.selftest.results import LEFT_OUT, MEASURED, Row, ids, verdict
 from raftnow.tools.selftest.speed import NO_ROOM
 from raftnow.tools.selftest.takeover import PATIENCE_S
 
@@ -40,7 +40,7 @@ def settle(harness: Harness) -> None:
 
 
 def judge(harness: Harness, stall: str, faults: int) -> list[Row]:
-    """Return a row for each guarantee, and one for the elections.
+    """Return a row for each guarantee, and for the elections and silences.
 
     Args:
         harness: Its clients are stopped.
@@ -54,8 +54,14 @@ def judge(harness: Harness, stall: str, faults: int) -> list[Row]:
     broken = ", ".join(checker.broken)
     restarts = [f"node {boot.node} after {boot.frames:,} frames" for boot in observer.restarts]
     advice = "'raftnow logs --all' may say why. Without an entry there, suspect its power supply"
+    recovery = f"faults: {faults}"
+    if stall:
+        recovery = f"stuck after: {observer.disturbed_by or 'no fault'}"
+        recovery += f"; {ids(observer.awaited)} not back" if observer.awaited else ""
+    silent_ms, silent_node = observer.silence
+    silence = f"{silent_ms / 1000:.1f} s" + (f", node {silent_node}" if silent_node else "")
     return [
-        verdict(RECOVERY, stall, f"{faults} faults"),
+        verdict(RECOVERY, stall, recovery),
         *_judge_history(harness),
         verdict(SAFETY, alarms, broken or f"{checker.frames:,} frames"),
         verdict(
@@ -64,6 +70,7 @@ def judge(harness: Harness, stall: str, faults: int) -> list[Row]:
             ", ".join(restarts[:3]) or f"{observer.resets} restarts with a cause",
         ),
         Row("elections without a cause", MEASURED, str(observer.elections), "0"),
+        Row("longest silence without a cause", MEASURED, silence),
     ]
 
 

@@ -1,5 +1,6 @@
 """What the steps of a test share: the link, the boards, the clients, and the app's tasks."""
 
+import contextlib
 import itertools
 from collections.abc import Callable, Collection, Sequence
 from random import Random
@@ -99,7 +100,10 @@ class Harness:
     def insist(self, attempt: Callable[[], object], failure: str) -> None:
         """Repeat `attempt` until it returns true, or else raise a LinkError that says `failure`."""
         end_s = self.link.passed_s() + PATIENCE_S
-        while not attempt():
+        while True:
+            with contextlib.suppress(LinkError):
+                if attempt():
+                    return
             if self.link.passed_s() > end_s:
                 raise LinkError(f"after {PATIENCE_S} s, {failure}")
             self.wait(_POLL_S)
@@ -107,7 +111,7 @@ class Harness:
     def leader(self) -> int:
         """Wait for a leader, and return its id."""
         self.wait(PATIENCE_S, self.link.leader)
-        return self.link.wait_leader(0)
+        return self.link.wait_leader(_TRANSFER_S)
 
     def lead_among(self, nodes: Collection[int]) -> int | None:
         """Return the leader once it is one of `nodes`, or None if none of them takes over."""

@@ -2,8 +2,8 @@
 
 The linearizability checker needs the order in which the writes were applied. A real board does not
 report that order, so it is reconstructed here: each result has a log index, and a value that a
-client has seen reveals the indeterminate write that has caused it. The checker does not trust the
-reconstruction, so an error in it could raise a false alarm, but could not hide a violation.
+client has seen reveals the indeterminate write that has caused it. The checker does not trust that
+order, so a wrong one cannot hide a violation. Two kinds of rejected write are not checked.
 """
 
 from collections import defaultdict

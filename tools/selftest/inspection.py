@@ -69,15 +69,16 @@ class Inspection:
             self.rows.append(Row(f"node {self.node}: {what}", LEFT_OUT, why))
 
 
-_Step = Callable[[SerialBoard, Inspection], None]
+_Step = Callable[[SerialBoard, Inspection], object]
 
 
 def inspect(node: int, port: Port, cpu_mhz: int) -> Inspection:
     """Measure the board of `node` at the setting `cpu_mhz`, and restart it. Raises BoardError."""
     inspection = Inspection(node)
     with connect(port, say=lambda text: None) as board:
-        board.run(CODE.read_text("utf-8"))
-        board.run(f"set_cpu_mhz({cpu_mhz})")  # The boot may not have got that far.
+        # The boot may have been interrupted before it has set the clock.
+        code = CODE.read_text("utf-8") + f"set_cpu_mhz({cpu_mhz})"
+        inspection.attempt("measuring code", lambda *_: board.run(code), board)
         inspection.attempt("chip", _identify, board)
         inspection.attempt("processor", _time_work, board)
         inspection.attempt("flash", _time_flash, board)
@@ -159,8 +160,8 @@ def _measure_heap(board: SerialBoard, inspection: Inspection) -> None:
     inspection.details.append(Row("memory left for Wi-Fi", MEASURED, f"{for_wifi // 1024} KB"))
 
 
-def try_rates(sender: Port, receiver: Port) -> list[Row]:
-    """Send frames between two boards at each data rate, and restart them. Raises BoardError."""
+def try_rates(sender: Port, receiver: Port, txpower: int) -> list[Row]:
+    """Send frames at `txpower` dBm and each data rate. Restart both boards. Raises BoardError."""
     rows = []
     with (
         connect(sender, say=lambda text: None) as sending,
@@ -168,7 +169,7 @@ def try_rates(sender: Port, receiver: Port) -> list[Row]:
     ):
         for board in sending, receiving:
             board.run(CODE.read_text("utf-8"))
-            board.run("start_radio()")
+            board.run(f"start_radio({txpower})")
         for name, mbits in _RATES.items():
             check = f"{_FRAMES} frames at {mbits} Mbit/s"
             try:
@@ -176,7 +177,7 @@ def try_rates(sender: Port, receiver: Port) -> list[Row]:
                 took_ms = _evaluate(sending, f"send('RATE_{name}', {_FRAMES}, {_FRAME_BYTES})")
                 received, dropped, dbm = _evaluate(receiving, "receive()")
             except (BoardError, ValueError, SyntaxError):
-                rows.append(Row(check, LEFT_OUT, "the chip does not send at this rate"))
+                rows.append(Row(check, LEFT_OUT, "sending has failed"))
                 continue
             figure = f"{took_ms} ms; {received} received at {dbm} dBm, {dropped} in a full buffer"
             in_model = f"{_FRAMES * airtime_us(_FRAME_BYTES, mbits) / 1000:.0f} ms of airtime"

@@ -275,10 +275,10 @@ def flash_us(size: int) -> "tuple[int, int]":
     return erase_us, write_us
 
 
-def start_radio() -> None:
-    """Start the radio on channel 1, for `send` and `receive`."""
+def start_radio(txpower: int) -> None:
+    """Start the radio on channel 1 with `txpower` dBm, for `send` and `receive`."""
     global radio, dropped
-    radio = EspNowRadio(1, _RXBUF_BYTES)
+    radio = EspNowRadio(1, _RXBUF_BYTES, txpower)
     dropped = 0
 
 

@@ -15,7 +15,6 @@ from raftnow.host_ui.client.operations.faults import (
 from raftnow.host_ui.client.protocol.requests import DONE, Command
 from raftnow.tools.selftest.clients import BUSY_THINK_S
 from raftnow.tools.selftest.harness import Harness
-from raftnow.tools.selftest.takeover import PATIENCE_S
 
 RESET_SOME = "reset"
 RESET_LEADER = "reset of the leader"
@@ -27,6 +26,7 @@ _AMOUNTS = {"mute": 50, "deafen": 50, "partition": 100, "cut": 100, "time-out": 
 _IN_FLIGHT_S = 0.06  # A write takes about this long.
 _HELD_S = (0.1, 2)  # how long a board stays in reset
 _APART_S = 0.8  # at most, between two faults of a round
+_RESTART_S = 20
 _REST_S = (0.5, 2)
 
 
@@ -62,9 +62,20 @@ class Nemesis:
         self.round([RESET_ALL])
         with harness.observer.disturbance("restart by radio"):
             for node in set(harness.nodes) - set(harness.resettable):
-                harness.observer.awaited.add(node)
-                admin.restart(harness.link, node, PATIENCE_S)
+                self._restart_by_radio(node)
             harness.recover()
+
+    def _restart_by_radio(self, node: int) -> None:
+        harness = self._harness
+        awaited = harness.observer.awaited
+        awaited.add(node)
+
+        def restart() -> bool:
+            if node in awaited:
+                admin.restart(harness.link, node, _RESTART_S)
+            return True
+
+        harness.insist(restart, f"node {node} has not restarted")
 
     def round(self, kinds: Sequence[str]) -> None:
         """Inject the faults of `kinds` in the middle of writes, and wait for the recovery."""
@@ -119,7 +130,8 @@ class Nemesis:
                 harness.wait(self._random.uniform(0, _IN_FLIGHT_S))
             harness.observer.awaited |= nodes
             harness.boards.stop(sorted(nodes))
-            self.done[kind] += 1
+            spares_a_voter = kind == RESET_ALL and not set(harness.voters) <= nodes | stopped
+            self.done[RESET_SOME if spares_a_voter else kind] += 1
         return nodes
 
     def _inject(self, kind: str) -> list[Command]:

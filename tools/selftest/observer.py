@@ -25,6 +25,7 @@ class Boot:
     seq: int = -1
     count: int = 0
     frames: int = 0
+    heard_ms: int = 0
 
 
 class Observer:
@@ -37,6 +38,8 @@ class Observer:
         resets: How many of those have come back.
         restarts: Each Boot that has ended without a cause.
         elections: How often the leader has changed without a cause.
+        silence: (ms, node id) of the longest time that a node was not heard without a cause.
+        disturbed_by: The fault that is under way, or "".
         leaderless_ms: The gap in the heartbeats at each change of the leader.
         first_failure: A recording that ends with the first alarm or restart, if there was one.
     """
@@ -51,21 +54,25 @@ class Observer:
         self.leaderless_ms: list[int] = []
         self.first_failure = b""
         self._nodes: Collection[int] = ()
-        self._is_disturbed = False
+        self.silence = 0, 0
+        self.disturbed_by = ""
+        self._calm_since_ms = 0
         self._term = 0
         self._heartbeat_ms = 0
 
     def watch(self, nodes: Collection[int]) -> None:
         """From now on, count the restarts of `nodes`, and the elections."""
         self._nodes = nodes
+        self._calm_since_ms = clock_ms()
 
     @contextlib.contextmanager
     def disturbance(self, what: str) -> Iterator[None]:
         """Note `what` in the recording. Elections inside the `with` block have a cause."""
         self.live.note(clock_ms(), None, f"self-test: {what}")
-        self._is_disturbed = True
+        self.disturbed_by = what
         yield
-        self._is_disturbed = False
+        self.disturbed_by = ""
+        self._calm_since_ms = clock_ms()
 
     def on_frame(self, received: ReceivedFrame) -> None:
         self.live.take([received])
@@ -74,6 +81,7 @@ class Observer:
         is_numbered = message and message.type not in (DISCOVER, ANNOUNCE)
         if message and is_numbered and NOBODY < message.src < FIRST_CLIENT_ID:
             self._follow_boot(message)
+            self._follow_silence(self.boots[message.src], received.at_ms)
             if message.type == APPEND and message.term >= self._term:
                 self._follow_leader(message.term, received.at_ms)
 
@@ -92,20 +100,28 @@ class Observer:
             if node in self.awaited:
                 self.awaited.remove(node)
                 self.resets += 1
+                if message.epoch > boot.epoch + 1:  # It has needed more than one boot.
+                    self.restarts.append(Boot(node, boot.epoch + 1))
             elif boot.seq >= _EPOCH_END_MS:
                 frames = boot.frames
             elif node in self._nodes:
                 self.restarts.append(boot)
-            boot = Boot(node, message.epoch, frames=frames)
+            boot = Boot(node, message.epoch, frames=frames, heard_ms=boot.heard_ms)
             self.boots[node] = boot
         boot.frames += (message.count - boot.count) % _COUNTS
         boot.count = message.count
         boot.seq = message.seq
 
+    def _follow_silence(self, boot: Boot, at_ms: int) -> None:
+        if boot.node in self._nodes and not self.disturbed_by:
+            silent_ms = at_ms - max(boot.heard_ms, self._calm_since_ms)
+            self.silence = max(self.silence, (silent_ms, boot.node))
+        boot.heard_ms = at_ms
+
     def _follow_leader(self, term: int, at_ms: int) -> None:
         if self._nodes and 0 < self._term < term:
             self.leaderless_ms.append(at_ms - self._heartbeat_ms)
-            if not self._is_disturbed:
+            if not self.disturbed_by:
                 self.elections += 1
         self._term = term
         self._heartbeat_ms = at_ms

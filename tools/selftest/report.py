@@ -28,6 +28,7 @@ class Results:
         rows: The final table.
         remarks: Sentences on what was left out, and advice.
         details: {heading: rows} of further tables for the report.
+        interruption: What has ended the test early or kept it from cleaning up, if anything.
         latencies: The measured latencies and those of the model, once there are any.
     """
 
@@ -35,6 +36,7 @@ class Results:
     rows: list[Row] = field(default_factory=list)
     remarks: list[str] = field(default_factory=list)
     details: dict[str, list[Row]] = field(default_factory=dict)
+    interruption: BaseException | None = None
     latencies: tuple[Latencies, Latencies] | None = None
 
     @property
@@ -45,6 +47,8 @@ class Results:
     def verdict(self) -> str:
         if self.failures:
             return "FAILED: " + "; ".join(row.check for row in self.failures)
+        if self.interruption:
+            return "The test was not completed. Until then, no guarantee had failed"
         return "No guarantee has failed"
 
 

@@ -14,7 +14,7 @@ from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.usb.ports import Port
 from raftnow.host_ui.model.history.recording import SUFFIX
 from raftnow.raft.message import VOTER
-from raftnow.tools.boards import Reporter
+from raftnow.tools.boards import BoardError, Reporter
 from raftnow.tools.boards.writer import SAVED
 from raftnow.tools.cluster import backup, radio
 from raftnow.tools.selftest import guarantees, inspection, report, speed, takeover
@@ -30,6 +30,7 @@ MINUTES = 5  # A longer test only watches from then on.
 REPORT = "report.md"
 PRIVATE = "private"  # the folder of all files that may contain the owner's data
 _NAME = "selftest"
+_NOT_ENDED = "a node may still be in the test: plug in all boards, and run 'raftnow selftest --end'"
 
 # The sizes of the steps in a test of at least MINUTES. A shorter test scales them down.
 _LATENCY_ROUNDS = 3
@@ -37,6 +38,7 @@ _THROUGHPUT_S = 8
 _FAILOVERS = 7
 _LISTEN_S = 15
 _LISTEN_MIN_S = 5
+_SILENCE_HIGH_MS = 5000
 # The last random round, the final reset and a slow boot fit into this time.
 _LAST_FAULTS_S = 50
 # At about one write a second, a night wears the flash no more than an ordinary app does.
@@ -46,9 +48,10 @@ _QUIET_THINK_S = 3
 def plan(minutes: float) -> str:
     """Return what the user is asked to agree to."""
     return (
-        f"The self-test takes about {minutes:g} minutes. Your app stops meanwhile, and the boards"
+        f"The self-test takes about {minutes:g} min. Your app stops meanwhile, and the boards"
         " restart several times. It touches no pin, and saves a backup of the store first. Your"
-        " keys stay as they are, except that ephemeral and expiring keys may be gone."
+        " keys stay as they are, except that ephemeral and expiring keys may be gone. A node"
+        " without a vote is left alone, and keeps running your app."
     )
 
 
@@ -70,10 +73,11 @@ def run(
         seed: Determines the faults and the clients' requests.
 
     Returns:
-        The results, and the folder with the report.
+        The results, and the folder with the report. Once the checks have begun, a UserError or a
+        KeyboardInterrupt becomes the `interruption` of the results.
 
     Raises:
-        UserError: The test could not begin or go on, or a node is still in the test.
+        UserError: The test could not begin.
     """
     assert cluster.path is not None
     folder = cluster.path.parent / SAVED / time.strftime("selftest-%Y-%m-%d-%H%M%S")
@@ -82,9 +86,11 @@ def run(
     to_restore: Collection[int] = ()
     say = partial(reporter.info, _NAME)
 
+    results = report.Results()
     try:
         with connect(cluster, ports, say, observer.on_frame) as (link, cables):
             members, awake = takeover.participants(link, cluster)
+            cables.keep_only(awake)
             _save(folder / PRIVATE, "backup.json", backup.encode(backup.take(link, cluster)))
             say(f"the backup is in {folder / PRIVATE}; stopping your app")
             to_restore = awake
@@ -92,21 +98,26 @@ def run(
 
             harness = Harness(cluster, [link], cables, observer, members, nodes, seed)
             harness.may_write = takeover.has_room(link, cluster, nodes)
-            test = _Test(harness, cables, reporter, began_s, 60 * minutes)
-            results = test.run()
+            is_complete = _Test(harness, cables, reporter, results, began_s, 60 * minutes).run()
             results.setup.append(f"{(time.monotonic() - began_s) / 60:.1f} minutes, seed {seed}")
             _save_results(folder, results, harness)
-
-            say("starting your app again")
-            takeover.end(link, awake, must_restart=test.has_stalled)
-            return results, folder
-    except BaseException:
+            if is_complete:
+                say("starting your app again")
+                takeover.end(link, awake, must_restart=False)
+                to_restore = ()
+    except (UserError, KeyboardInterrupt) as error:
+        if not (folder / REPORT).exists():
+            raise
+        say(str(error) or "interrupted")  # Only the ending has failed, which is tried again below.
+    finally:
         if to_restore:
-            if (folder / REPORT).exists():
-                say(f"the report is {folder / REPORT}")
             say("ending the test. If you interrupt that too, run 'raftnow selftest --end' later")
-            end(cluster, ports, reporter, to_restore)
-        raise
+            try:
+                end(cluster, ports, reporter, to_restore)
+            except UserError as error:
+                say(str(error))
+                results.interruption = results.interruption or UserError(_NOT_ENDED)
+    return results, folder
 
 
 def end(
@@ -124,55 +135,71 @@ def end(
             nodes = nodes or link.current_members().keys() - set(cluster.sleepers)
             takeover.end(link, nodes, must_restart=True)
     except UserError as error:
-        raise UserError(
-            f"the test could not be ended everywhere ({error}): plug in all boards, and run"
-            " 'raftnow selftest --end'"
-        ) from None
+        raise UserError(f"{_NOT_ENDED} ({error})") from None
 
 
 class _Test:
     """The checks, while the nodes run the test's app. They should take `seconds` from `began_s`."""
 
     def __init__(
-        self, harness: Harness, cables: Cables, reporter: Reporter, began_s: float, seconds: float
+        self,
+        harness: Harness,
+        cables: Cables,
+        reporter: Reporter,
+        results: report.Results,
+        began_s: float,
+        seconds: float,
     ) -> None:
-        self.has_stalled = False
         self._harness = harness
         self._cables = cables
         self._reporter = reporter
         self._began_s = began_s
         self._seconds = seconds
         self._scale = min(1, seconds / (60 * MINUTES))
-        self._results = report.Results()
+        self._results = results
         self._nemesis = Nemesis(harness)
         harness.on_step = self._show_progress
 
-    def run(self) -> report.Results:
+    def run(self) -> bool:
+        """Fill in the results. Return True if the test has reached its end."""
         harness = self._harness
         results = self._results
         self._describe_setup()
         stall = ""
         try:
-            clocks = self._inspect_boards()
+            prediction = self._predict(*self._inspect_boards())
             harness.observer.watch(harness.nodes)
-            self._measure_speed(*clocks)
+            self._measure_speed(prediction)
             self._measure_links()
             self._announce("hanging an app inside a lock")
             results.rows.append(check_lock(harness))
             self._inject_faults()
             self._keep_watching()
             guarantees.settle(harness)
-        except LinkError as error:
-            self.has_stalled = True
-            stall = str(error)
+        except (UserError, KeyboardInterrupt) as error:
+            # The cluster is to blame only if this host can still reach its collector.
+            if isinstance(error, LinkError) and not harness.link.silence_reason():
+                stall = str(error)
+            else:
+                results.interruption = error
 
         self._announce("checking the history")
-        results.rows += guarantees.judge(harness, stall, self._nemesis.done.total())
+        done = self._nemesis.done
+        results.setup.append("faults: " + ", ".join(f"{done[kind]} × {kind}" for kind in FAULTS))
+        if missing := [kind for kind in FAULTS if not done[kind]]:
+            results.remarks.append(f"these faults were left out: {', '.join(missing)}")
+        results.rows += guarantees.judge(harness, stall, done.total())
+        silent_ms, node = harness.observer.silence
+        if silent_ms > _SILENCE_HIGH_MS:
+            results.remarks.append(
+                f"node {node} was not heard for {silent_ms // 1000} s: did its radio stall, was"
+                " the channel jammed, or did this computer sleep?"
+            )
         for node in harness.nodes:
             figure = f"at least {harness.observer.boots[node].frames:,}"
             results.rows.append(Row(f"node {node}: frames since its boot", MEASURED, figure))
         self._reporter.progress(_NAME, 1, 1)
-        return results
+        return not (stall or results.interruption)
 
     def _announce(self, step: str) -> None:
         self._reporter.info(_NAME, step)
@@ -197,7 +224,7 @@ class _Test:
         ]
         remarks = self._results.remarks
         if absent := harness.members.keys() - set(harness.nodes):
-            remarks.append(f"left out, because asleep or silent: {ids(absent)}")
+            remarks.append(f"left out, because they are silent or may sleep: {ids(absent)}")
         if distant := set(harness.nodes) - set(harness.resettable):
             remarks.append(f"not on USB, so neither measured nor reset by cable: {ids(distant)}")
         if not harness.may_write:
@@ -228,19 +255,27 @@ class _Test:
         if len(harness.resettable) >= 2:
             self._announce("trying each data rate")
             one, other = harness.resettable[:2]
-            with cables.released(one) as sender, cables.released(other) as receiver:
-                heading = f"Data rates, from node {one} to node {other}"
-                results.details[heading] = inspection.try_rates(sender, receiver)
+            txpower = Config(harness.cluster.node_config(one)).txpower
+            try:
+                with cables.released(one) as sender, cables.released(other) as receiver:
+                    rows = inspection.try_rates(sender, receiver, txpower)
+                results.details[f"Data rates, from node {one} to node {other}"] = rows
+            except BoardError:
+                results.remarks.append("the data rates are left out, because a board has failed")
             harness.recover()
         return clocks[0] if clocks else (model.MHZ, model.FLASH_MHZ)
 
-    def _measure_speed(self, mhz: int, flash_mhz: int) -> None:
+    def _predict(self, mhz: int, flash_mhz: int) -> speed.Prediction:
         harness = self._harness
-        rows = self._results.rows
         self._announce("simulating the same cluster")
         size = len(harness.nodes), len(harness.voters)
         prediction = speed.predict(*size, harness.cluster.rate, mhz, flash_mhz)
+        harness.recover()  # The link has ended meanwhile, because nobody has served it.
+        return prediction
 
+    def _measure_speed(self, prediction: speed.Prediction) -> None:
+        harness = self._harness
+        rows = self._results.rows
         self._announce("timing writes")
         # The host's polls would cost the nodes time.
         harness.link.client.polls_in_background = False
@@ -280,10 +315,6 @@ class _Test:
         self._announce("resets, partitions and pauses, while clients read and write")
         left_s = self._began_s + 60 * MINUTES * self._scale - time.monotonic()
         self._nemesis.run(self._harness.link.passed_s() + left_s - _LAST_FAULTS_S)
-        done = self._nemesis.done
-        self._results.setup.append("faults: " + ", ".join(f"{done[k]} × {k}" for k in FAULTS))
-        if missing := [kind for kind in FAULTS if not done[kind]]:
-            self._results.remarks.append(f"these faults were left out: {', '.join(missing)}")
 
     def _keep_watching(self) -> None:
         left_s = self._began_s + self._seconds - time.monotonic()

@@ -4,6 +4,7 @@ A node stays with the test's app until it is told otherwise, even through a powe
 no knowledge of the test, so it works after any interruption.
 """
 
+import contextlib
 from collections.abc import Collection
 from pathlib import Path
 
@@ -92,17 +93,19 @@ def end(link: Link, nodes: Collection[int], must_restart: bool) -> None:
     Raises:
         UserError: The cluster has no leader, or one of the nodes does not answer.
     """
-    link.wait_leader(PATIENCE_S)
-    if must_restart:
-        for node, status in read_app_statuses(link, sorted(nodes)).items():
-            if status and status.name == TEST_APP:
+    # Whatever fails here, the nodes must still be told to end the test.
+    with contextlib.suppress(UserError):
+        link.wait_leader(PATIENCE_S)
+        _delete_keys(link)  # The owner's app is not to see them.
+    for node, status in read_app_statuses(link, sorted(nodes) if must_restart else []).items():
+        if status and status.name == TEST_APP:
+            with contextlib.suppress(LinkError):
                 admin.restart(link, node, PATIENCE_S)
 
-    _delete_keys(link)  # The owner's app is not to see them.
     late = _switch(link, nodes, 0)
     _delete_keys(link)  # A write may have been under way.
     if late:
-        raise UserError(f"no answer from {ids(late)}")
+        raise UserError(f"{ids(late)} may still run the test's app")
 
 
 def commit(link: Link, command: bytes) -> None:

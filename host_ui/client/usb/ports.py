@@ -343,13 +343,12 @@ def hold_reset(port: serial.SerialBase, name: str, is_held: bool) -> None:
 
     DTR alone never follows RTS alone, because that would start the bootloader.
     """
-    adapter = _adapter_at(name)
     if is_held:
         # With both lines off, USB-Serial-JTAG forgets any request for the bootloader.
         port.rts = False
         port.dtr = False
         port.rts = True
-    elif adapter and adapter.vid == _ESPRESSIF:
+    elif (adapter := _adapter_at(name)) and adapter.vid == _ESPRESSIF:
         port.dtr = True
     else:
         port.rts = False
