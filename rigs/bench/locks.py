@@ -105,7 +105,8 @@ def lock_retention(
 
     First, no node fails for the given number of `minutes`, and `lost_idle` counts the locks lost in
     that time. Then the leader repeatedly loses power while another node holds the lock. `deaths` is
-    the number of these power cuts, and `lost_in_deaths` counts the locks lost during them.
+    the number of these power cuts, and `lost_in_deaths` counts the locks lost during them. With
+    heavy frame loss, an election can take long enough for that, so this count need not be 0.
     """
     rows = []
     for loss in losses:

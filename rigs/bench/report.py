@@ -63,7 +63,6 @@ _MUST_BE_ZERO = (
     "lost",
     "locks_lost",
     "lost_idle",
-    "lost_in_deaths",
     "no_quorum",
 )
 

@@ -76,7 +76,6 @@ def inspect(node: int, port: Port, cpu_mhz: int) -> Inspection:
     """Measure the board of `node` at the setting `cpu_mhz`, and restart it. Raises BoardError."""
     inspection = Inspection(node)
     with connect(port, say=lambda text: None) as board:
-        # The boot may have been interrupted before it has set the clock.
         code = CODE.read_text("utf-8") + f"set_cpu_mhz({cpu_mhz})"
         inspection.attempt("measuring code", lambda *_: board.run(code), board)
         inspection.attempt("chip", _identify, board)

@@ -131,7 +131,6 @@ def end(
     say = partial(reporter.info, _NAME)
     try:
         with connect(cluster, ports, say, may_wake=True) as (link, _):
-            link.wait_leader(takeover.PATIENCE_S)
             nodes = nodes or link.current_members().keys() - set(cluster.sleepers)
             takeover.end(link, nodes, must_restart=True)
     except UserError as error:
@@ -241,6 +240,7 @@ class _Test:
             self._announce(f"measuring the board of node {node}")
             if not cables.find_reset_line(node):
                 without_line.append(node)
+            harness.recover()  # A board is stopped more reliably once it has booted.
             config = harness.cluster.node_config(node)
             with cables.released(node) as port:
                 found = inspection.inspect(node, port, Config(config).cpu_mhz)
