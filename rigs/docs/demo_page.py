@@ -42,6 +42,7 @@ BOARD_PACKAGES = (
     "tools/sim",
     "tools/demo",
     "tools/app/__init__.py",
+    "tools/app/coroutines.py",
     "tools/app/source.py",
     "tools/app/subset.py",
     "tools/app/subset.txt",
