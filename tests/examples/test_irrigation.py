@@ -1,6 +1,7 @@
 """examples/irrigation.py, and the time of day in a `Simulation`."""
 
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -127,21 +128,25 @@ def test_leader_death_at_six_skips_irrigation_only_if_the_leader_had_claimed_the
 
 @pytest.mark.costly
 def test_irrigation_happens_although_the_result_of_its_claim_was_lost(app):
-    with Simulation(app, nodes=5) as sim:
-        sim.set_time("05:59:58")
-        sim.run_until(lambda: sim.get("watered"))
+    for seed in range(20):
+        with Simulation(app, nodes=5, seed=seed) as sim:
+            sim.set_time("05:59:58")
+            sim.run_until(lambda: sim.get("watered"))
 
-        # The claim, "DATE NODE", is committed. The winner is cut off before it learns that.
-        winner = sim.node(sim.get("watered").split()[1])
-        assert winner.get("watered") is None
+            # The claim, "DATE NODE", is committed. With about half of the seeds, the winner has not
+            # learned that yet, and can be cut off first.
+            winner = sim.node(sim.get("watered").split()[1])
+            if winner.get("watered"):
+                continue
+            sim.partition([winner])
+            sim.run(5)
+            assert waterings(sim) == []
 
-        sim.partition([winner])
-        sim.run(5)
-        assert waterings(sim) == []
-
-        sim.heal()
-        sim.run_until(lambda: winner.pin(VALVE))
-        assert waterings(sim) == ["2026-01-01"]
+            sim.heal()
+            sim.run_until(partial(winner.pin, VALVE))
+            assert waterings(sim) == ["2026-01-01"]
+            return
+    pytest.fail("the winner always learned of its claim at once")
 
 
 @pytest.mark.costly
