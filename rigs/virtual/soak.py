@@ -154,7 +154,7 @@ def _stress(harness: Harness, faults: nemesis.Nemesis | None, seconds: float) ->
         guarantees.settle(harness)
     except LinkError as error:
         stall = str(error)
-    return rows + guarantees.judge(harness, stall, faults.done.total() if faults else 0)
+    return rows + guarantees.check_all(harness, stall, faults.done.total() if faults else 0)
 
 
 def _read_applied(log: Path) -> list[Applied]:

@@ -11,7 +11,7 @@ from collections.abc import Collection, Iterator
 
 _Parents = dict[ast.AST, ast.AST]
 _FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef)
-# `gather` is not listed, because tasks that are passed to it run without it.
+# Without `gather`: the tasks that are passed to it run even if it is not awaited.
 _OF_ASYNCIO = re.compile(r"u?asyncio\.(sleep|wait_for)(_ms)?")
 # A direct child of one of these AST nodes is discarded, or used as a plain value.
 _PLAIN_USES = (

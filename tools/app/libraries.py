@@ -24,7 +24,7 @@ _PACKAGE = re.compile(
     r"(?a)((?!.*\.(m?py|json)(@|$))\w[\w.-]*|[a-z]+:[\w.-]+(/[\w.-]+)+/?|https?://[^@\s]+)"
     r"(@[\w./-]+)?"
 )
-# This pattern admits no `..`, drive or backslash, with which a package could leave `lib`.
+# Admits no `..`, drive or backslash, with which a package could leave `lib`.
 _PATH = re.compile(r"[\w.+ -]*\w(/[\w.+ -]*\w)*")
 
 

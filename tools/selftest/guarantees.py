@@ -22,9 +22,9 @@ def settle(harness: Harness) -> None:
 
     def are_members_back() -> bool:
         members = harness.link.current_members()
-        voters = [list(each.values()).count(VOTER) for each in (harness.members, members)]
+        voters = list(members.values()).count(VOTER)
         # A learner may have been promoted meanwhile.
-        return harness.members.keys() <= members.keys() and voters[0] <= voters[1]
+        return harness.members.keys() <= members.keys() and harness.voter_count <= voters
 
     def do_all_agree() -> bool:
         stores = []
@@ -39,7 +39,7 @@ def settle(harness: Harness) -> None:
     harness.insist(do_all_agree, "the nodes do not show the same values")
 
 
-def judge(harness: Harness, stall: str, faults: int) -> list[Row]:
+def check_all(harness: Harness, stall: str, faults: int) -> list[Row]:
     """Return a row for each guarantee, and for the elections and silences.
 
     Args:
@@ -62,7 +62,7 @@ def judge(harness: Harness, stall: str, faults: int) -> list[Row]:
     silence = f"{silent_ms / 1000:.1f} s" + (f", node {silent_node}" if silent_node else "")
     return [
         verdict(RECOVERY, stall, recovery),
-        *_judge_history(harness),
+        *_check_history(harness),
         verdict(SAFETY, alarms, broken or f"{checker.frames:,} frames"),
         verdict(
             STABILITY,
@@ -74,7 +74,7 @@ def judge(harness: Harness, stall: str, faults: int) -> list[Row]:
     ]
 
 
-def _judge_history(harness: Harness) -> list[Row]:
+def _check_history(harness: Harness) -> list[Row]:
     seen = harness.clients.history
     commits = sum(1 for write in seen.writes if write.code == COMMITTED)
     if not commits:

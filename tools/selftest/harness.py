@@ -71,14 +71,18 @@ class Harness:
         return [node for node in self.nodes if self.members[node] == VOTER]
 
     @property
+    def voter_count(self) -> int:
+        """The number of voters among all `members`."""
+        return list(self.members.values()).count(VOTER)
+
+    @property
     def resettable(self) -> list[int]:
         return [node for node in self.nodes if node in self.boards.nodes]
 
     @property
     def may_lose_a_voter(self) -> bool:
         """Whether the others have a majority if any one node fails."""
-        all_voters = list(self.members.values()).count(VOTER)
-        return 2 * (len(self.voters) - 1) > all_voters
+        return 2 * (len(self.voters) - 1) > self.voter_count
 
     def wait(self, seconds: float, until: Callable[[], object] = lambda: False) -> bool:
         """Let the clients work for `seconds`. Return True as soon as `until()` is true."""

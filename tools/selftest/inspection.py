@@ -172,7 +172,7 @@ def try_rates(sender: Port, receiver: Port, txpower: int) -> list[Row]:
         for name, mbits in _RATES.items():
             check = f"{_FRAMES} frames at {mbits} Mbit/s"
             try:
-                _evaluate(receiving, "receive()")  # This empties the receive buffer.
+                _evaluate(receiving, "receive()")  # Empties the receive buffer.
                 took_ms = _evaluate(sending, f"send('RATE_{name}', {_FRAMES}, {_FRAME_BYTES})")
                 received, dropped, dbm = _evaluate(receiving, "receive()")
             except (BoardError, ValueError, SyntaxError):

@@ -13,7 +13,6 @@ from raftnow.host_ui.client.connection.link import LinkError
 from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.usb.ports import Port
 from raftnow.host_ui.model.history.recording import SUFFIX
-from raftnow.raft.message import VOTER
 from raftnow.tools.boards import BoardError, Reporter
 from raftnow.tools.boards.writer import SAVED
 from raftnow.tools.cluster import backup, radio
@@ -187,7 +186,7 @@ class _Test:
         results.setup.append("faults: " + ", ".join(f"{done[kind]} × {kind}" for kind in FAULTS))
         if missing := [kind for kind in FAULTS if not done[kind]]:
             results.remarks.append(f"these faults were left out: {', '.join(missing)}")
-        results.rows += guarantees.judge(harness, stall, done.total())
+        results.rows += guarantees.check_all(harness, stall, done.total())
         silent_ms, node = harness.observer.silence
         if silent_ms > _SILENCE_HIGH_MS:
             results.remarks.append(
@@ -215,9 +214,8 @@ class _Test:
     def _describe_setup(self) -> None:
         harness = self._harness
         cluster = harness.cluster
-        voters = list(harness.members.values()).count(VOTER)
         self._results.setup += [
-            f"{len(harness.members)} nodes, of which {voters} vote,"
+            f"{len(harness.members)} nodes, of which {harness.voter_count} vote,"
             f" and {len(harness.resettable)} are on USB",
             f"rate '{cluster.rate}', {'with' if cluster.gateway else 'without'} a gateway",
         ]
