@@ -1,6 +1,6 @@
 ------------------------------ MODULE Bounded ------------------------------
 (* The behaviours of Raftnow.tla within bounds, for TLC.  Restarts, losses  *)
-(* and duplicates are unbounded.  rigs/spec/searches.py has the constants.  *)
+(* and duplicates are unbounded.  tests/rigs/spec/searches.py has the constants.  *)
 EXTENDS Raftnow
 
 CONSTANTS MaxTerm,

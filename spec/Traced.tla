@@ -1,5 +1,5 @@
 ------------------------------- MODULE Traced -------------------------------
-(* Trace validation.  Each event that rigs/spec/trace.py has recorded must  *)
+(* Trace validation.  Each event that tests/rigs/spec/trace.py has recorded must  *)
 (* be a step of Raftnow.tla, and end in the state that the code was in.     *)
 (* A trace is followed up to the first event for which that is not so.      *)
 EXTENDS Raftnow, TLC

@@ -8,31 +8,22 @@ from unittest.mock import Mock
 
 import pytest
 
-from rigs import interpreter
-from tests.harness import marks, needs
+# By default, pytest shows the values in a failed assertion only in test files, not in helpers.
+pytest.register_assert_rewrite("tests.firmware", "tests.host_ui", "tests.support", "tests.tools")
+
+from tests.rigs import interpreter  # noqa: E402
+from tests.support.harness import marks, needs  # noqa: E402
 
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     # Shells start background jobs with SIGINT ignored. Child processes would inherit that, so tests
     # could not interrupt them.
     signal.signal(signal.SIGINT, signal.default_int_handler)
 
-# By default, pytest shows the values in a failed assertion only in test files, not in helpers.
-pytest.register_assert_rewrite(
-    "tests.client",
-    "tests.model",
-    "tests.portable",
-    "tests.selftest",
-    "tests.sim",
-    "tests.support",
-    "tests.viewer",
-    "tests.virtual",
-)
-
 pytest_plugins = [
-    "pytester",
-    "tests.harness.computer",
-    "tests.harness.foreign_device",
-    "tests.harness.isolation",
+    "tests.support.harness.computer",
+    "tests.support.harness.costly",
+    "tests.support.harness.foreign_device",
+    "tests.support.harness.isolation",
 ]
 # Without Qt, pytest-qt would abort the whole run.
 if not needs.missing("qt"):
@@ -95,14 +86,14 @@ def pytest_make_collect_report(collector):
 def short_waits(request, monkeypatch):
     """Let a fast test fail quickly."""
     if marks.runs_like_a_fast_test(request.node):
-        monkeypatch.setattr("tests.harness.waiting.CONDITION_S", 5)
+        monkeypatch.setattr("tests.support.harness.waiting.CONDITION_S", 5)
 
 
 @pytest.fixture
 def simulated_time():
-    """Run the test, and each Demo that it starts, in simulated time (rigs/clock.py)."""
+    """Run the test, and each Demo that it starts, in simulated time (tests/rigs/clock.py)."""
     # The import is local, so that other tests do not load the demo.
-    from rigs.demo_clock import demos_in_simulated_time
+    from tests.rigs.demo_clock import demos_in_simulated_time
 
     with demos_in_simulated_time():
         yield
@@ -111,7 +102,7 @@ def simulated_time():
 @pytest.fixture
 def worker_thread(monkeypatch):
     """Run a campaign in one thread. Unlike worker processes, it sees what the test has patched."""
-    monkeypatch.setattr("rigs.workers.ProcessPoolExecutor", lambda **_: ThreadPoolExecutor(1))
+    monkeypatch.setattr("tests.rigs.workers.ProcessPoolExecutor", lambda **_: ThreadPoolExecutor(1))
 
 
 @pytest.fixture
@@ -124,7 +115,7 @@ def no_name_server(monkeypatch):
 @pytest.fixture
 def broker(tmp_path):
     # The import is local, so that other tests do not load the virtual boards.
-    from rigs.virtual.mqtt import Mosquitto
+    from tests.rigs.virtual.mqtt import Mosquitto
 
     broker = Mosquitto(tmp_path)
     yield broker

@@ -1,4 +1,4 @@
-"""The example apps, tested as users test theirs. tests/virtual runs them on MicroPython."""
+"""The example apps, tested as users test theirs. Virtual boards run them on MicroPython."""
 
 from pathlib import Path
 

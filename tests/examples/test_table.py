@@ -5,8 +5,8 @@ import shutil
 import pytest
 
 from raftnow.testing import Simulation
-from rigs import libraries
-from rigs.ram.measure import TABLE_APP
+from tests.rigs import libraries
+from tests.rigs.ram.measure import TABLE_APP
 from tests.support.cli import output_of
 
 pytestmark = pytest.mark.needs("libraries")

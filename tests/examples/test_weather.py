@@ -12,8 +12,8 @@ from raftnow.tools.build import ROOT
 from raftnow.tools.sim.board.app_node import AppNode
 from raftnow.tools.sim.board.hardware import attach
 from raftnow.tools.sim.world import CLUSTER, World
-from rigs import libraries
-from rigs.wifi import GATEWAY_SETTINGS, Wifi
+from tests.rigs import libraries
+from tests.rigs.wifi import GATEWAY_SETTINGS, Wifi
 from tests.support.cli import run_cli
 
 HARDWARE = ROOT / "examples" / "host" / "weather_hardware.py"

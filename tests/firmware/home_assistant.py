@@ -10,7 +10,7 @@ import json
 import tempfile
 
 from raftnow.host_ui.client.config import entities
-from tests.portable.gateway_home import Home
+from tests.support.portable.gateway_home import Home
 
 VALUES = {"a b": 3, "lamp": True, "goal": 21.5, "raw": b"\1", "ü/+#": "hello"}
 

@@ -9,7 +9,7 @@ from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.tools import build
 from raftnow.tools.boards import provision
 from raftnow.tools.image import firmware
-from rigs.chip.interpreter import STUB_HARDWARE, OfficialInterpreter, with_firmware
+from tests.rigs.chip.interpreter import STUB_HARDWARE, OfficialInterpreter, with_firmware
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("images")]
 

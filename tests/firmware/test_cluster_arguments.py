@@ -7,8 +7,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from raftnow import Cluster
-from tests.portable.app_nodes import Nodes
-from tests.portable.odd_arguments import (
+from tests.support.portable.app_nodes import Nodes
+from tests.support.portable.odd_arguments import (
     ODD_VALUES,
     PUBLIC_NAMES,
     VALID_ARGUMENTS,

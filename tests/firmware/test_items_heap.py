@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from rigs.chip.interpreter import OfficialInterpreter, with_firmware
+from tests.rigs.chip.interpreter import OfficialInterpreter, with_firmware
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("images")]
 

@@ -5,18 +5,19 @@ import subprocess
 import pytest
 
 from raftnow.tools.build import ROOT, inlined_sources, modules
-from rigs.interpreter import chosen_path, micropython
-from tests.firmware.portable_modules import MODULES, PORTABLE
-from tests.harness.marks import slow_except
+from tests.rigs.interpreter import chosen_path, micropython
+from tests.rigs.portable import FILES, MODULES
+from tests.support.harness.marks import slow_except
 
 pytestmark = pytest.mark.needs("micropython")
 
 # `make test` runs every module on CPython, but only these on MicroPython: most tests of the core,
 # and a few others.
-FAST = {name for name in MODULES if name.startswith(("raft.", "board.", "config."))}
+FAST = {name for name in MODULES if name.split(".")[-2] in ("raft", "board", "config")}
 FAST -= {"raft.test_snapshot", "raft.test_membership", "raft.test_raw_node", "raft.test_proposals"}
 FAST -= {"raft.test_invalid_frames"}
-FAST |= {"services.test_restarts", "flash.test_journal", "store.test_text"}
+FAST |= {"firmware.services.test_restarts", "firmware.flash.test_journal"}
+FAST |= {"firmware.store.test_text"}
 
 
 @pytest.fixture(scope="module")
@@ -24,16 +25,15 @@ def build_folder(tmp_path_factory):
     """A folder with the tests, and with the board code after its constants have been inlined."""
     folder = tmp_path_factory.mktemp("built")
     # The portable tests import from all of these folders.
-    paths = [*PORTABLE.rglob("*.py"), *ROOT.glob("host_ui/client/*/*.py")]
-    paths += [*ROOT.glob("tools/sim/*/*.py"), *ROOT.glob("rigs/*.py")]
+    paths = [*FILES, *ROOT.glob("host_ui/client/*/*.py")]
+    paths += [*ROOT.glob("tools/sim/*/*.py"), *ROOT.glob("tests/rigs/*.py")]
     scripts = [path.read_bytes() for path in paths]
 
     for name, source in inlined_sources(scripts=scripts).items():
         path = folder / name.removeprefix("/")
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_bytes(source)
-    for name in ("tests", "rigs"):
-        (folder / name).symlink_to(ROOT / name)
+    (folder / "tests").symlink_to(ROOT / "tests")
     # The tests need host_ui to decode a node's counters.
     for name in ("tools", "host_ui"):
         (folder / "raftnow" / name).symlink_to(ROOT / name)
@@ -43,7 +43,7 @@ def build_folder(tmp_path_factory):
 def run_portable(folder, *names):
     # The default of 2 MB is too small for tests with whole flash chips in memory.
     heap = ("-X", "heapsize=16M")
-    command = micropython(*heap, "tests/portable/run.py", *names)
+    command = micropython(*heap, "tests/support/portable/run.py", *names)
     return subprocess.run(command, cwd=folder, capture_output=True, text=True)
 
 
@@ -56,19 +56,19 @@ def test_on_micropython(module, build_folder):
     process = run_portable(folder, module)
 
     assert process.returncode == 0, process.stdout + process.stderr
-    assert f"{MODULES[module]} passed, 0 failed" in process.stdout
+    assert f"{len(MODULES[module])} passed, 0 failed" in process.stdout
 
 
 @pytest.mark.costly
 def test_source_also_runs_as_it_is_written():
     """A custom firmware freezes the source without inlining its constants (manifest.py)."""
-    process = run_portable(ROOT, "api.test_cluster")
+    process = run_portable(ROOT, "firmware.api.test_cluster")
     assert process.returncode == 0, process.stdout + process.stderr
 
 
 def test_module_without_any_test_counts_as_a_failure():
-    # tests/portable/network.py has only helpers.
-    process = run_portable(ROOT, "network")
+    # tests/support/portable/network.py has only helpers.
+    process = run_portable(ROOT, "support.portable.network")
     assert process.returncode == 1
     assert "0 passed, 0 failed" in process.stdout
 

@@ -5,7 +5,7 @@ import pytest
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.host_ui.client.protocol.requests import DONE
 from raftnow.host_ui.model.state.model import SILENT_MS
-from rigs.ram.usb_link import WatchedLife
+from tests.rigs.ram.usb_link import WatchedLife
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("images", "compiler")]
 

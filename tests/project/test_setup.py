@@ -13,7 +13,7 @@ from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
 from raftnow.tools.build import ROOT
-from rigs import interpreter
+from tests.rigs import interpreter
 
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())
 DECLARED = PROJECT["project"]["optional-dependencies"] | PROJECT["dependency-groups"]
@@ -23,10 +23,10 @@ IMPORTS = {
     "demo": "raftnow.tools.demo.demo",
     "flash": "raftnow.tools.boards.flash",
     "viewer": "raftnow.host_ui.viewer.app",
-    "fuzz": "rigs.fuzz.campaign",
-    "mutants": "rigs.mutants.campaign",
-    "bench": "rigs.bench.report",
-    "ram": "rigs.ram.measure",
+    "fuzz": "tests.rigs.fuzz.campaign",
+    "mutants": "tests.rigs.mutants.campaign",
+    "bench": "tests.rigs.bench.report",
+    "ram": "tests.rigs.ram.measure",
 }
 # A script that takes module names as arguments. It blocks all but the first, and then imports the
 # first.

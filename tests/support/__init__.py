@@ -1,0 +1,1 @@
+"""Apps, clusters and random data that the tests in several folders use."""

@@ -11,7 +11,7 @@ import pytest
 
 from raftnow.tools.build import FOLDERS, ROOT
 from raftnow.tools.sim.faults.mutants import Mutant
-from rigs.mutants.campaign import catalogue
+from tests.rigs.mutants.campaign import catalogue
 
 
 def _find_mutant(name: str) -> Mutant:

@@ -12,12 +12,12 @@ from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.host_ui.client.connection.link import Link
 from raftnow.host_ui.client.protocol.requests import DONE
 from raftnow.tools.build import modules
-from rigs.ports import free_udp_port
-from rigs.virtual.boards import VirtualBoards
-from tests.boards.flash_bench import parallel_map
-from tests.harness.foreign_device import STICK
-from tests.harness.waiting import WAIT_S
+from tests.rigs.ports import free_udp_port
+from tests.rigs.virtual.boards import VirtualBoards
 from tests.support.cli import output_of
+from tests.support.harness.foreign_device import STICK
+from tests.support.harness.waiting import WAIT_S
+from tests.tools.boards.flash_bench import parallel_map
 
 
 class Desk:

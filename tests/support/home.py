@@ -10,8 +10,8 @@ from unittest.mock import patch
 
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.tools.boards import adoption, ports, reporter, serial
-from rigs.fuzz.household.host import Host
-from rigs.fuzz.household.house import Board, House, HouseNode
+from tests.rigs.fuzz.household.host import Host
+from tests.rigs.fuzz.household.house import Board, House, HouseNode
 from tests.support.cli import output_of
 
 NAMES = "hall", "attic", "cellar", "shed"

@@ -4,7 +4,7 @@ import json
 
 from typer.testing import CliRunner
 
-from rigs import __main__ as rigs
+from tests.rigs import __main__ as rigs
 
 
 def run_rig(*words, code=0):

@@ -1,0 +1,52 @@
+"""One cluster on real MicroPython: write, lose the leader, cut all power, read everything back."""
+
+import pytest
+
+from raftnow.host_ui.client.connection.link import Link
+from raftnow.host_ui.client.protocol.requests import DONE
+from tests.rigs.virtual.cluster import VirtualCluster
+from tests.support.harness.waiting import WAIT_S
+
+pytestmark = pytest.mark.needs("virtual boards")
+
+# Each write has its own key, so that a lost write is noticed.
+WRITES = 40
+
+
+def test_acknowledged_writes_survive_failover_and_a_power_cut():
+    with VirtualCluster("smoke", nodes=3) as running:
+        nodes = running.cluster.nodes
+        with Link.to(running.cluster) as link:
+            write(link, range(WRITES // 2))
+            leader = link.wait_leader(WAIT_S)
+
+            # Kill the leader halfway through the writes.
+            running.kill(leader)
+            link.wait_leader(WAIT_S, other_than=leader)
+            write(link, range(WRITES // 2, WRITES))
+            running.start(leader)
+
+            assert [count_lost_writes(link, node) for node in nodes] == [0] * len(nodes)
+
+        # Cut the power of all nodes, so that the writes survive only in flash.
+        for node in nodes:
+            running.kill(node)
+        with Link.to(running.cluster) as link:
+            for node in nodes:
+                running.start(node)
+
+            assert [count_lost_writes(link, node) for node in nodes] == [0] * len(nodes)
+
+
+def write(link: Link, keys: range) -> None:
+    for key in keys:
+        assert link.set(None, key, 1000 + key, WAIT_S).state == DONE
+
+
+def count_lost_writes(link: Link, node: int) -> int:
+    """Return how many writes a linearizable read through `node` lacks."""
+    link.wait_leader(WAIT_S)
+    reading = link.read(node, WAIT_S)
+    assert reading.values is not None, reading.reason
+    lost = [key for key in range(WRITES) if reading.values.get(str(key)) != 1000 + key]
+    return len(lost)

@@ -1,0 +1,87 @@
+"""Marks: which frames are drawn, with which captions, and which of them travel together."""
+
+import pytest
+
+from raftnow.firmware.store.kvstore import set_command
+from raftnow.host_ui.model.history import marks
+from raftnow.host_ui.model.presentation.pacing import Pacing
+from raftnow.raft.wire.message import (
+    ACK,
+    COMMAND,
+    COMMITTED,
+    FIRST_CLIENT_ID,
+    GRANTED,
+    NOOP,
+    RESULT,
+    SUCCESS,
+    VOTE,
+    VOTE_REQUEST,
+)
+from tests.host_ui.model.frame_source import FrameSource
+
+LAMP_ON = [(1, COMMAND, set_command("lamp", True))]
+
+
+@pytest.fixture
+def source():
+    return FrameSource()
+
+
+def drawn(source):
+    return list(source.live.marks.after(0))
+
+
+def notable(source):
+    return [(mark.src, mark.caption) for mark in drawn(source) if mark.is_notable]
+
+
+def test_broadcast_ack_is_drawn_to_the_leader(source):
+    source.append(1)
+    source.says(2, ACK)
+    # The leader of term 2 is unknown.
+    source.says(3, ACK, term=2)
+
+    assert [mark.dst for mark in drawn(source)] == [None, 1, None]
+
+
+def test_replayed_frame_is_not_drawn(source):
+    source.append(1, term=2)
+    source.append(1, term=2)
+    source.says(1, VOTE_REQUEST, term=2, seq=1)
+
+    assert [mark.kind for mark in drawn(source)] == [marks.HEARTBEAT] * 2
+
+
+def test_only_frames_that_change_something_are_notable(source):
+    source.append(1)
+    source.append(1, entries=LAMP_ON)
+    for node in 2, 2, 3:
+        source.says(node, ACK, flags=SUCCESS, index=1)
+    source.append(1, prev=1, prev_term=1, commit=1)
+    source.says(4, ACK, flags=SUCCESS, index=1)
+
+    assert notable(source) == [(1, "#1 lamp = true"), (2, "has #1"), (3, "has #1")]
+
+
+def test_votes_travel_together_and_one_after_the_other(source):
+    source.says(2, VOTE_REQUEST, term=2)
+    for node in 3, 4:
+        source.says(node, VOTE, term=2, dst=2, flags=GRANTED)
+    source.append(2, term=2, entries=[(2, NOOP, b"")])
+    source.says(5, VOTE, term=2, dst=2, flags=GRANTED)
+    pacing = Pacing(source.live)
+
+    request, first, second, entry, late = drawn(source)
+    hops = [pacing.begin_hop(mark, 6000) for mark in (request, first, entry)]
+
+    assert [hop.marks for hop in hops] == [[request], [first, second], [entry]]
+    assert [progress for _, progress in hops[1].progress(0)] == [0, -0.5]
+    assert not late.is_notable
+
+
+def test_ack_is_notable_even_if_its_sender_has_already_told_a_client_of_the_commit(source):
+    source.append(1, entries=LAMP_ON)
+    source.says(2, RESULT, dst=FIRST_CLIENT_ID, code=COMMITTED, index=1)
+    source.says(2, ACK, flags=SUCCESS, index=1)
+
+    assert notable(source)[-2:] == [(2, "#1 is committed"), (2, "has #1")]

@@ -1,0 +1,279 @@
+"""The trace checker: for each invariant, frames that violate it and frames that nearly do."""
+
+import pytest
+
+from raftnow.firmware.auth import FrameSealer, cluster_hash
+from raftnow.firmware.frame_types import POLL, STATUS, new_codec
+from raftnow.firmware.store.kvstore import set_command
+from raftnow.host_ui.client.protocol.client import ReceivedFrame
+from raftnow.host_ui.model.history.timeline import Live
+from raftnow.host_ui.model.state import trace_checker
+from raftnow.host_ui.model.state.alarms import PROPERTIES
+from raftnow.host_ui.model.state.trace_checker import TraceChecker
+from raftnow.raft.wire.message import (
+    CATCH_UP,
+    COMMAND,
+    COMMITTED,
+    FOLLOWER,
+    GRANTED,
+    LEADER,
+    LINEARIZABLE,
+    PRE_VOTE,
+    RESULT,
+    VOTE,
+    VOTE_REQUEST,
+)
+from raftnow.tools.sim.checks import invariants
+from raftnow.tools.sim.observer import Observer
+from tests.rigs.fuzz.profiles import plan_run
+from tests.rigs.fuzz.runs import FaultRun
+from tests.support.cli import run_cli
+from tests.support.frame_sequence import CLIENT_ID, FrameSequence, append_frame, digest_ack
+from tests.support.random_recording import CLUSTER
+
+
+def votes(src, term, candidate, **fields):
+    """Describe, for a FrameSequence, the frame in which `src` grants its vote to `candidate`."""
+    defaults = {"dst": candidate, "dst_incarnation": 1, "flags": GRANTED}
+    return src, VOTE, term, {**defaults, **fields}
+
+
+def status(src, term, index=0, **fields):
+    """Describe, for a FrameSequence, the STATUS of a follower that has applied `index`."""
+    defaults = {"dst": CLIENT_ID, "applied_index": index, "digest": index, "commit_index": index}
+    return src, STATUS, term, {**defaults, "role": FOLLOWER, **fields}
+
+
+CONFIRM = (1, RESULT, 3, {"dst": CLIENT_ID, "code": COMMITTED, "index": 5, "entry_term": 3})
+READ = (CLIENT_ID, POLL, 0, {"dst": 2, "request": 7, "level": LINEARIZABLE})
+SET = (3, COMMAND, b"set it to 1")
+OTHER = (3, COMMAND, b"set it to 2")
+
+# Each case is (invariant, violating frames, similar frames that violate nothing). Only the last of
+# the violating frames causes the alarm. The arguments of `append_frame` are the sender, term,
+# previous index, previous term, entries and commit index.
+CASES = {
+    "two leaders": (
+        trace_checker.ELECTION,
+        [append_frame(1, 3), append_frame(2, 3)],
+        [append_frame(1, 3), append_frame(2, 4), append_frame(1, 3)],
+    ),
+    "a leader, according to its STATUS": (
+        trace_checker.ELECTION,
+        [append_frame(1, 3), status(2, 3, role=LEADER)],
+        [append_frame(1, 3), status(2, 3, role=FOLLOWER)],
+    ),
+    "two votes": (
+        trace_checker.VOTES,
+        [votes(3, 3, 1), votes(3, 3, 2)],
+        [
+            votes(3, 3, 1),
+            votes(3, 3, 1),
+            votes(3, 3, 2, flags=GRANTED | PRE_VOTE),
+            votes(3, 3, 2, flags=0),
+            votes(3, 4, 2),
+            # After its flash was erased, a node with the same id is a different node.
+            votes(3, 4, 1, incarnation=2),
+        ],
+    ),
+    "a candidate also votes for another node": (
+        trace_checker.VOTES,
+        [(3, VOTE_REQUEST, 3, {}), votes(3, 3, 1)],
+        [(3, VOTE_REQUEST, 3, {"flags": PRE_VOTE}), votes(3, 3, 1)],
+    ),
+    "two votes, with a restart between them": (
+        trace_checker.VOTES,
+        [votes(3, 3, 1), votes(3, 3, 2, boot=2)],
+        [votes(3, 3, 1), votes(3, 4, 2, boot=2)],
+    ),
+    "a forgotten vote": (
+        trace_checker.VOTES,
+        [votes(3, 3, 1), status(3, 3, vote=0, boot=2)],
+        [votes(3, 3, 1, seq=9), status(3, 3, vote=0, seq=8), status(3, 3, vote=1, boot=2)],
+    ),
+    "a leader replaces its entry": (
+        trace_checker.APPEND_ONLY,
+        [append_frame(1, 3, 0, 0, [2]), append_frame(1, 3, 1, 3)],
+        [append_frame(1, 3, 0, 0, [2]), append_frame(1, 3, 1, 2), append_frame(2, 4, 0, 0, [4])],
+    ),
+    "two entries of one term": (
+        trace_checker.MATCHING,
+        [
+            append_frame(1, 3, 4, 2, [SET]),
+            (2, CATCH_UP, 4, {"prev_index": 4, "prev_term": 2, "entries": [OTHER]}),
+        ],
+        [
+            append_frame(1, 3, 4, 2, [SET]),
+            (2, CATCH_UP, 4, {"prev_index": 5, "prev_term": 3, "entries": [OTHER]}),
+        ],
+    ),
+    "the same entry after two different ones": (
+        trace_checker.MATCHING,
+        [
+            append_frame(1, 3, 4, 2, [SET]),
+            (2, CATCH_UP, 4, {"prev_index": 4, "prev_term": 1, "entries": [SET]}),
+        ],
+        [
+            append_frame(1, 3, 4, 2, [SET]),
+            (2, CATCH_UP, 4, {"prev_index": 4, "prev_term": 2, "entries": [SET]}),
+        ],
+    ),
+    "an old entry is committed by counting copies": (
+        trace_checker.COMMIT_RULE,
+        [append_frame(1, 4, 0, 0, [2, 3, 4], 1), append_frame(1, 4, 3, 4, commit=2)],
+        [append_frame(1, 4, 0, 0, [2, 3, 4], 2), append_frame(1, 4, 3, 4, commit=3)],
+    ),
+    "a leader lacks a committed entry": (
+        trace_checker.COMPLETENESS,
+        [append_frame(1, 3, 0, 0, [3, 3], 2), append_frame(2, 4, 0, 0, [3, 4])],
+        [append_frame(1, 3, 0, 0, [3, 3], 1), append_frame(2, 4, 0, 0, [3, 4])],
+    ),
+    "an old leader commits a replaced entry": (
+        trace_checker.STATE_MACHINE_SAFETY,
+        [
+            append_frame(1, 2, 0, 0, [2, 2]),
+            append_frame(2, 3, 0, 0, [2, 3], 2),
+            append_frame(1, 2, 2, 2, commit=2),
+        ],
+        [
+            append_frame(1, 2, 0, 0, [2, 2]),
+            append_frame(2, 3, 0, 0, [2, 3], 2),
+            append_frame(1, 2, 2, 2, commit=1),
+        ],
+    ),
+    "two stores": (
+        trace_checker.STATE_MACHINE_SAFETY,
+        [digest_ack(1, 3, 8, 5), digest_ack(2, 3, 8, 6)],
+        [digest_ack(1, 3, 8, 5), digest_ack(2, 3, 9, 6), digest_ack(2, 3, 9, 6)],
+    ),
+    "a term decreases": (
+        trace_checker.MONOTONICITY,
+        [digest_ack(1, 3, 0, 0), digest_ack(1, 2, 0, 0, boot=2)],
+        [
+            digest_ack(1, 3, 0, 0, seq=9),
+            digest_ack(1, 2, 0, 0, seq=8),
+            digest_ack(1, 1, 0, 0, incarnation=2),
+        ],
+    ),
+    "an old read": (
+        trace_checker.READS,
+        [CONFIRM, READ, status(2, 3, 4, request=7)],
+        [READ, CONFIRM, READ, status(2, 3, 4, request=7), status(3, 3, 4, request=8)],
+    ),
+    "a confirmed entry is replaced": (
+        trace_checker.DURABILITY,
+        [append_frame(2, 4, 4, 3, [4], 5), CONFIRM],
+        [append_frame(2, 4, 4, 3, [3, 4], 6), CONFIRM],
+    ),
+}
+
+
+def check_frames(received):
+    """Check the frames with a new checker. Return (checker, one list of alarms per frame)."""
+    checker = TraceChecker()
+    return checker, [list(checker.take(frame)) for frame in received]
+
+
+@pytest.mark.parametrize("case", CASES)
+def test_violation_raises_an_alarm_immediately(case):
+    name, breaking, _ = CASES[case]
+
+    checker, alarms = check_frames(FrameSequence(breaking).received)
+
+    assert not any(alarms[:-1])
+    assert [alarm.property for alarm in alarms[-1]] == [name]
+    alarm = alarms[-1][0]
+    # The alarm cites two different statements.
+    assert alarm.one.text != alarm.other.text or alarm.one.node != alarm.other.node
+    # The alarm has the time of the last frame. The clock starts at 1000 ms, and advances by 10 ms
+    # for each frame.
+    assert alarm.at_ms == 1000 + 10 * len(breaking)
+    assert alarm.at_ms > alarm.one.source.at_ms
+    assert checker.broken == {name: alarm.text}
+
+
+@pytest.mark.parametrize("case", CASES)
+def test_near_violation_raises_no_alarm(case):
+    _, _, nearly_breaking = CASES[case]
+
+    _, alarms = check_frames(FrameSequence(nearly_breaking).received)
+
+    assert not any(alarms)
+
+
+def test_there_is_a_case_for_each_invariant():
+    assert {name for name, _, _ in CASES.values()} == set(PROPERTIES)
+
+
+def test_simulator_uses_the_same_invariant_names():
+    """The simulator does not need the commit rule: it sees on which nodes an entry is durable."""
+    for name in set(PROPERTIES) - {trace_checker.COMMIT_RULE}:
+        assert f"\n    {name}  " in invariants.__doc__, name
+
+
+def test_replayed_frames_raise_no_alarm():
+    """Node 1 leads term 3 and node 2 leads term 4. Then all their frames arrive again."""
+    case = FrameSequence(
+        [append_frame(1, 3, 0, 0, [3], 1), votes(3, 4, 2), append_frame(2, 4, 1, 3, [4], 1)]
+    )
+
+    _, alarms = check_frames(case.received * 2)
+
+    assert not any(alarms)
+
+
+@pytest.mark.parametrize(
+    "seed, timing, until_ms", [(125, "instant", 3000), (126, "timed", 5000), (7, "timed", 4000)]
+)
+@pytest.mark.costly(fast_cases=1)
+def test_faults_alone_cause_no_alarm(seed, timing, until_ms):
+    """Check all frames of a simulator run with losses, replays, restarts and membership changes.
+
+    In run 126, a client once received a wrong term for the entry that opened its session.
+    """
+    world = FaultRun(plan_run(seed, only=timing)).world
+    config = next(iter(world.nodes.values())).config
+    codec = new_codec(cluster_hash(config.cluster), FrameSealer(config.secret), 0, 0)
+    checker = TraceChecker()
+
+    class Sniffer(Observer):
+        def transmitted(self, node_id, frame):
+            checker.take(ReceivedFrame.decode(codec, world.now_us // 1000, frame))
+
+    world.observers.append(Sniffer())
+    world.run_until(until_ms)
+
+    assert checker.frames > 100
+    assert not checker.alarms
+
+
+@pytest.mark.parametrize("case", ("two leaders", "an old read"))
+def test_a_recording_is_checked_when_it_is_opened(case, tmp_path):
+    """`raftnow check` exits with 1 if the recording violates an invariant, and else with 0."""
+    name, breaking, near = CASES[case]
+    for frames, code in ((breaking, 1), (near, 0)):
+        path = tmp_path / (f"{code}.raftlog")
+        live = Live(CLUSTER, 1000)
+        live.take(FrameSequence(frames).received)
+        live.record(path).close()
+        result = run_cli("check", path)
+        assert result.exit_code == code, result.output
+        is_shown_violated = f"✘ {name}: node " in result.stdout
+        is_shown_intact = f"✔ {name} " in result.stdout
+        assert is_shown_violated != is_shown_intact, "exactly one verdict is shown"
+
+
+def test_entries_that_contradict_each_other_are_shown_as_text():
+    """The text names the keys, and the raw bytes show any other difference."""
+    one, other = (set_command("lamp", value) for value in ("on", "off"))
+    # Nodes 1 and 2 send different commands as entry 1 of term 3.
+    case = [
+        append_frame(1, 3, 0, 0, [(3, COMMAND, one)]),
+        append_frame(2, 3, 0, 0, [(3, COMMAND, other)]),
+    ]
+
+    _, alarms = check_frames(FrameSequence(case).received)
+
+    alarm = next(alarm for alarm in alarms[-1] if alarm.property == trace_checker.MATCHING)
+    assert 'set "lamp" to "on" (' in alarm.one.text
+    assert 'to "off" (' in alarm.other.text

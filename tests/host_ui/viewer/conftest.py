@@ -1,0 +1,112 @@
+"""Fixtures for the viewer's tests, which need Qt but no display, and run in simulated time."""
+
+import contextlib
+import functools
+import time
+from unittest import mock
+
+import pytest
+
+from raftnow.host_ui.client.connection.link import Link
+from raftnow.host_ui.client.operations.simulation_control import SimulationControl
+from raftnow.tools.sim.scenario.scenario import run_scenario
+from tests.support.harness import needs
+from tests.support.harness.waiting import wait_until
+
+FRAME_S = 0.05
+
+
+def pytest_pycollect_makemodule():
+    needs.skip_without("qt")
+
+
+def pytest_itemcollected(item):
+    item.add_marker(pytest.mark.needs("qt"))
+
+
+@pytest.fixture(scope="session")
+def qapp_args():
+    return ["raftnow", "-style", "Fusion"]
+
+
+@pytest.fixture
+def qtbot(qtbot, simulated_time, monkeypatch):
+    """Return pytest-qt's fixture, patched to advance simulated time and redraw while it waits."""
+    from PyQt6.QtCore import QEvent, QTimer
+    from PyQt6.QtWidgets import QApplication
+
+    running = []
+
+    class SteppedTimer(QTimer):
+        """A timer that fires at each `step`, instead of in real time."""
+
+        def start(self, interval_ms: int) -> None:
+            running.append(self)
+
+        def stop(self) -> None:
+            running[:] = [timer for timer in running if timer is not self]
+
+    def step() -> None:
+        """Let one frame of simulated time pass, fire the timers, and process Qt's events."""
+        time.sleep(FRAME_S)
+        for timer in list(running):
+            timer.timeout.emit()
+        QApplication.processEvents()
+        QApplication.sendPostedEvents(None, QEvent.Type.DeferredDelete)
+
+    def wait(ms: int) -> None:
+        """Let about `ms` pass, and at least one frame."""
+        frames = round(ms / 1000 / FRAME_S)
+        for _ in range(max(1, frames)):
+            step()
+
+    monkeypatch.setattr("raftnow.host_ui.viewer.window.QTimer", SteppedTimer)
+    qtbot.wait = wait
+    qtbot.waitUntil = functools.partial(wait_until, step=step)
+    return qtbot
+
+
+@pytest.fixture
+def simulated(monkeypatch):
+    """Make a window treat its cluster as simulated, and return the mock of its controls."""
+    # Since Python 3.12, a mock matches a protocol only if its methods exist before their first use.
+    controls = mock.create_autospec(SimulationControl, instance=True, state=None)
+    monkeypatch.setattr(
+        "raftnow.host_ui.viewer.source.feed.SimulationControl", lambda link: controls
+    )
+    return controls
+
+
+@pytest.fixture
+def open_window(qapp, qtbot, tmp_path):
+    """Yield a function that opens a focused window, for a Demo or else for a `replay`."""
+    from raftnow.host_ui.viewer.widgets import theme
+    from raftnow.host_ui.viewer.window import Window
+
+    def open_focused(demo=None, look=theme.DARK, **options):
+        link = links.enter_context(Link.to(demo.cluster)) if demo else None
+        options |= {"run_scenario": run_scenario, "recordings": tmp_path / "recordings"}
+        window = Window(link, "raftnow", look, **options)
+        qtbot.addWidget(window)
+        window.show()
+        window.activateWindow()
+        qapp.processEvents()
+        return window
+
+    with contextlib.ExitStack() as links:
+        yield open_focused
+
+
+@pytest.fixture
+def window(open_window, cluster, qtbot):
+    """Return the window of `cluster` in real time, once it shows the five values of each node."""
+    window = open_window(cluster)
+    window.commands.by_name["real time"].trigger()
+
+    def is_last_cell_filled():
+        cell = window.panels.store.item(4, 4)
+        return cell is not None and cell.text() == "0"
+
+    qtbot.waitUntil(lambda: window.model.leader() == 1 and window.isActiveWindow())
+    qtbot.waitUntil(is_last_cell_filled)
+    return window

@@ -1,0 +1,116 @@
+"""Deploying an app by dropping its file on the window."""
+
+import pytest
+from PyQt6.QtCore import QMimeData, QPointF, Qt, QUrl
+from PyQt6.QtGui import QDropEvent
+from PyQt6.QtWidgets import QToolTip
+
+from raftnow.host_ui.model.history.watch import Watch
+from raftnow.host_ui.viewer.source.app_drop import AppDrop
+from raftnow.tools.cli.view import load
+from raftnow.tools.demo.demo import Demo
+from tests.host_ui.viewer.user import message_boxes, node_fact
+from tests.support.demo_cluster import DemoCluster
+
+STEP_S = 0.05
+
+
+def drop(window, path):
+    data = QMimeData()
+    data.setUrls([QUrl.fromLocalFile(str(path))])
+    copy = Qt.DropAction.CopyAction
+    left = Qt.MouseButton.LeftButton
+    no_modifier = Qt.KeyboardModifier(0)
+    window.dropEvent(QDropEvent(QPointF(9, 9), copy, data, left, no_modifier))
+
+
+@pytest.mark.slow
+def test_dropped_app_runs_until_an_example_is_chosen(open_window, qtbot, tmp_path):
+    app = tmp_path / "count.py"
+    with Demo(3, file=tmp_path / "cluster.toml") as running:
+        window = open_window(running, load=load, offers_examples=True)
+        qtbot.waitUntil(lambda: len(window.model.nodes) == 3 and bool(window.model.leader()))
+        assert not window.panels.form.value.acceptDrops(), "it would paste the path"
+
+        # An app with a syntax error is reported, and does not run.
+        app.write_text("x = = 1\n")
+        drop(window, app)
+        assert "count.py, line 1: SyntaxError" in message_boxes(window)[0]
+        qtbot.waitUntil(lambda: node_fact(window, 1, "app") == "–")
+
+        # DATA makes the transfer long enough to be seen. Each of the three nodes then adds 1.
+        lines = "async def main(cluster):\n    await cluster.add(0, 1)\n"
+        app.write_text(f"DATA = {bytes(6000)!r}\n" + lines)
+        drop(window, app)
+        qtbot.waitUntil(lambda: "next:" in node_fact(window, 1, "app"))
+        node = window.model.nodes[1]
+        qtbot.waitUntil(lambda: node.store is not None and node.store.values.get("0") == 3)
+        qtbot.waitUntil(lambda: node_fact(window, 1, "app") == "count.py")
+
+        qtbot.mouseMove(window.topology, window.topology.boxes[1].center().toPoint())
+        qtbot.waitUntil(lambda: "node 1 runs count.py" in QToolTip.text())
+        texts = [event.text for event in window.model.events]
+        assert "sending count.py to 3 nodes" in texts
+
+        # While the dropped app runs, no example in the menu has a check mark. Choosing an example
+        # replaces the app.
+        choices = window.demo.choices
+        qtbot.waitUntil(lambda: not any(action.isChecked() for action in choices.values()))
+
+        choices["pump"].trigger()
+        qtbot.waitUntil(lambda: "pump" in window.model.lock_holders())
+
+
+@pytest.mark.parametrize("is_dropped_first", [False, True])
+def test_dropping_an_app_reports_a_missing_leader(is_dropped_first):
+    """The quorum is lost either after the drop (`is_dropped_first`) or before it."""
+    with DemoCluster(nodes=3) as cluster, Watch(cluster.cluster) as watching:
+        link = watching.link
+        texts = []
+        # The fake loader returns an app's name, bundle and number.
+        app_drop = AppDrop(link, lambda *_: ("a.py", b"a 1\n#", 7), texts.append)
+
+        def run(seconds):
+            for _ in range(round(seconds / STEP_S)):
+                watching.poll()
+                app_drop.tick(link.now_ms())
+                cluster.sleep(STEP_S)
+
+        run(seconds=1)
+        if is_dropped_first:
+            app_drop.take("a.py", watching.live.model)
+        cluster.kill(1, 2)
+        run(seconds=6)
+
+        if is_dropped_first:
+            assert "not deployed" in texts[-1]
+        else:
+            with pytest.raises(ValueError, match="no leader"):
+                app_drop.take("a.py", watching.live.model)
+
+
+@pytest.mark.costly
+def test_dropped_app_is_deployed_although_the_learners_fall_asleep(tmp_path):
+    app = tmp_path / "a.py"
+    app.write_text("async def main(cluster):\n    pass\n")
+    with (
+        DemoCluster(nodes=1, learners=["shed", "cellar"]) as cluster,
+        Watch(cluster.cluster) as watching,
+    ):
+        texts = []
+        app_drop = AppDrop(watching.link, load, texts.append)
+
+        def run(seconds):
+            for _ in range(round(seconds / STEP_S)):
+                watching.poll()
+                app_drop.tick(watching.link.now_ms())
+                cluster.sleep(STEP_S)
+
+        run(seconds=5)
+
+        # Both learners go silent just after the transfer begins, as they would in deep sleep.
+        app_drop.take(str(app), watching.live.model)
+        cluster.kill(2, 3)
+        run(seconds=20)
+
+        assert texts == ["sending a.py to 3 nodes", "starting a.py on all nodes"]

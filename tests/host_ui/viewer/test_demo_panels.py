@@ -1,0 +1,174 @@
+"""The demo's first screen, its examples, and the output of its apps."""
+
+from itertools import pairwise
+
+import pytest
+from PyQt6.QtCore import Qt
+from PyQt6.QtWidgets import QLineEdit, QMenuBar, QPushButton, QToolButton
+
+from raftnow.host_ui.model.presentation.examples import ABOUT, EXAMPLES, FIRST, NO_APP
+from raftnow.host_ui.model.state.node_state import APP_ERROR
+from raftnow.tools.demo.demo import Demo
+from tests.host_ui.viewer.user import (
+    LEFT,
+    click,
+    click_switch,
+    click_wall,
+    column,
+    cut_off,
+    drawn_texts,
+    event_words,
+    log_texts,
+    node_fact,
+    wait_until_calm,
+)
+from tests.support.demo_cluster import DemoCluster
+
+
+@pytest.fixture
+def window(open_window, qtbot, tmp_path):
+    """Return the window of a demo whose nodes had a leader before it opened."""
+    demo = Demo(file=tmp_path / "cluster.toml", awaits_client=True)
+    demo.live.run_example(FIRST)
+    demo.world.run(1000)
+    with demo:
+        window = open_window(demo, offers_examples=True)
+        window.resize(1366, 768)
+        qtbot.waitUntil(lambda: log_texts(window) == [["lamp = true"]] * 5)
+        yield window
+
+
+def test_first_screen_has_few_controls_and_its_hint_works(window, qtbot):
+    wait_until_calm(window, qtbot)
+    qtbot.wait(200)
+    controls = window.findChildren((QPushButton, QToolButton, QLineEdit, QMenuBar))
+    texts = sorted(control.text() for control in controls if control.isVisible())
+    assert texts == ["Details", "Examples ▾", "Lessons ▾", "slows down for each write", "❚❚"]
+    assert ABOUT in window.demo.label.text()
+    assert EXAMPLES[FIRST].hint in window.demo.label.text()
+    assert not any("session" in event.text for event in window.panels.events.model.rows)
+
+    # Follow the hint: press a node's button, then switch the leader off and on.
+    click(window, qtbot, 2, "button", 0)
+    qtbot.waitUntil(lambda: log_texts(window) == [["lamp = true", "lamp = false"]] * 5)
+    assert not window.demo.isVisible(), "the hint has been obeyed"
+
+    leader = window.model.leader()
+    click_switch(window, qtbot, leader)
+    qtbot.waitUntil(lambda: "4 of 5 nodes are up · 1 may fail" in window.header.label.text())
+
+    click_switch(window, qtbot, leader)
+    qtbot.waitUntil(lambda: "has restarted" in window.panels.output.toPlainText())
+    # A restart neither opens the Output panel nor adds a labelled entry to the Log panel.
+    assert not window.panels.output.isVisible()
+    assert len(log_texts(window)[0]) == 2
+
+
+@pytest.mark.costly
+def test_a_student_needs_three_clicks_at_most(window, qtbot):
+    """The student writes a value, makes and heals a partition, and views the terms."""
+    # The student chooses "Five integers" from the menu "Examples".
+    window.demo.choices[NO_APP].trigger()
+    qtbot.waitUntil(lambda: column(window, 2) == dict.fromkeys("01234", "0"))
+
+    assert not [words for words in event_words(window) if "lamp" in words]
+    assert not [text for row in log_texts(window) for text in row if "lamp" in text]
+
+    # Row 1 shows key 1, and column 2 shows node 3.
+    window.panels.store.cellClicked.emit(1, 2)
+    qtbot.keyClicks(window.focusWidget(), "34")
+    qtbot.keyClick(window.focusWidget(), Qt.Key.Key_Return)
+    qtbot.waitUntil(lambda: all(row[-1:] == ["[1] = 34"] for row in log_texts(window)))
+    assert window.panels.form.command.node == 3
+
+    cut_off(window, qtbot, window.model.leader())
+    qtbot.waitUntil(lambda: "its side has 4 of 5 nodes" in window.header.label.text())
+
+    click_wall(window, qtbot)
+    qtbot.waitUntil(lambda: "5 of 5 nodes are up" in window.header.label.text())
+
+    qtbot.mouseClick(window.header.buttons["Details"], LEFT)
+    qtbot.waitUntil(lambda: node_fact(window, 1, "term") == str(window.model.term))
+
+    # Choosing another example resets the form.
+    window.demo.choices[FIRST].trigger()
+    assert window.panels.form.result.text().startswith("Any node")
+    assert not window.panels.form.value.text()
+
+
+@pytest.mark.costly
+def test_write_makes_one_event_and_escape_leaves_the_form(window, qtbot):
+    # A click on a cell of the store opens the form for a write.
+    window.panels.store.cellClicked.emit(0, 0)
+    qtbot.keyClicks(window.focusWidget(), "false\r")
+    qtbot.waitUntil(lambda: window.panels.form.command.finished)
+
+    wait_until_calm(window, qtbot)
+    write_events = [event for event in window.panels.events.model.rows if "false" in event.text]
+    assert len(write_events) == 1
+
+    qtbot.keyClick(window.focusWidget(), Qt.Key.Key_Escape)
+    assert window.focusWidget() is window.topology
+    qtbot.waitUntil(lambda: not window.panels.form.isVisible())
+
+
+@pytest.mark.costly
+@pytest.mark.needs("font")
+def test_titles_of_a_partition_stay_on_their_sides_in_a_small_window(window, qtbot):
+    window.resize(800, 550)
+    window.faults.inject("partition 1 2 / 3 4 5")
+    qtbot.waitUntil(lambda: window.topology.scene.titles)
+
+    edges = 0, *window.topology.walls, window.topology.width()
+    margin = 4
+    # The title of each side says whether that side has a majority.
+    titles = [label for label in drawn_texts(window.topology) if "majority" in label.text]
+    for (side_left, side_right), title in zip(pairwise(edges), titles, strict=True):
+        assert side_left + margin < title.left < title.left + title.width < side_right - margin
+
+
+@pytest.mark.costly
+def test_example_replaces_the_users_app_and_its_output(open_window, qtbot, tmp_path):
+    app = {"app": b"async def main(c):\n  print('mine')"}
+    with Demo(3, app=app, file=tmp_path / "cluster.toml") as demo:
+        window = open_window(demo, offers_examples=True)
+        qtbot.waitUntil(
+            lambda: "mine" in window.panels.output.toPlainText() and window.model.leader()
+        )
+        assert window.panels.output.isVisible()
+        assert window.panels.events.isVisible()
+
+        window.demo.choices[NO_APP].trigger()
+        qtbot.waitUntil(lambda: window.demo.choices[NO_APP].isChecked())
+
+        # Give any late output of the old app time to arrive.
+        qtbot.wait(1500)
+        assert not window.panels.output.toPlainText()
+        assert not window.panels.output.isVisible()
+        # No event mentions the admin request "run that app on all nodes".
+        assert not any("that app" in event.text for event in window.model.events)
+
+
+@pytest.mark.costly
+def test_output_and_app_errors_of_real_boards_are_shown(open_window, qtbot):
+    with DemoCluster(2, names=["fan", "shed"]) as cluster:
+        window = open_window(cluster)
+        # The app prints 1 on node 1, "fan", and divides by zero on node 2, "shed".
+        cluster.world.own_app = {"app": b"async def main(c):\n  print(1 // (2 - c.node.id))"}
+        qtbot.waitUntil(lambda: "fan: 1" in window.panels.output.toPlainText())
+        qtbot.waitUntil(
+            lambda: 'shed:   File "app.py", line 2' in window.panels.output.toPlainText()
+        )
+        qtbot.waitUntil(lambda: "shed: app.py line 2: Zero" in window.error_banner.label.text())
+
+        assert [label.text for label in drawn_texts(window.topology)].count(APP_ERROR) == 1
+
+
+@pytest.mark.costly
+def test_nodes_are_unknown_once_the_demo_has_ended(open_window, qtbot, tmp_path):
+    with Demo(3, file=tmp_path / "cluster.toml") as demo:
+        window = open_window(demo)
+        qtbot.waitUntil(lambda: "3 of 3 nodes are up" in window.header.label.text())
+
+    qtbot.waitUntil(lambda: "No connection" in window.header.label.text())
+    assert {node.word for node in window.topology.scene.nodes.values()} == {"unknown"}

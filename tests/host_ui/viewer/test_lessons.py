@@ -1,0 +1,222 @@
+"""Lessons: each pauses at its steps, where the viewer shows what the text says."""
+
+import pytest
+from PyQt6.QtCore import Qt
+
+from raftnow.host_ui.model.history.export import frames_csv
+from raftnow.host_ui.model.history.timeline import load_history
+from raftnow.host_ui.model.presentation.lessons import LESSONS
+from raftnow.host_ui.model.presentation.log_table import COMMITTED, STORED
+from raftnow.host_ui.viewer.controls.header import BACK
+from raftnow.host_ui.viewer.window import TEXT_MS
+from raftnow.raft.wire.message import LEADER
+from raftnow.tools.sim.scenario.scenario import Scenario, path_of, run_scenario
+from tests.host_ui.viewer.user import column
+from tests.support.lesson_claims import Entry, Node, Picture, disagreements
+
+
+def open_lesson(name, open_window):
+    """Open a window that plays the lesson `name` without slow motion."""
+    window = open_window(replay=run_scenario(name), lesson=name)
+    window.resize(1366, 720)
+    window.player.lesson_speed = 50
+    return window
+
+
+def wait_for_step(window, qtbot):
+    """Wait until the lesson has paused, and the panels show that moment."""
+    qtbot.waitUntil(lambda: not window.player.playing)
+    qtbot.wait(3 * TEXT_MS)
+
+
+def picture(window):
+    """Return the window's Picture, and assert that every visible table fits without scrolling."""
+    logs = window.panels.logs
+    store = window.panels.store
+    nodes = {}
+    assert window.side.verticalScrollBar().maximum() == 0
+    if store.isVisible():
+        assert store.horizontalScrollBar().maximum() == store.verticalScrollBar().maximum() == 0
+
+    for node_id, card in window.topology.scene.nodes.items():
+        cells = filter(None, logs.table.rows[node_id]) if logs.isVisible() else ()
+        log = [Entry(cell.term, cell.is_committed, cell.tip) for cell in cells]
+        nodes[node_id] = Node.from_card(card.lines, log)
+
+    stores = {}
+    for position in range(store.columnCount()):
+        for key, text in column(window, position).items():
+            stores.setdefault(key, []).append(text)
+
+    marks = [placed.flight.mark for placed in window.topology.marks_in_flight()]
+    in_flight = {(mark.kind, mark.src, mark.dst) for mark in marks}
+    return Picture(nodes, in_flight, window.topology.scene.groups, stores)
+
+
+@pytest.mark.parametrize("name", LESSONS)
+@pytest.mark.costly(fast_cases=1)
+@pytest.mark.needs("font")
+def test_viewer_shows_what_each_step_says(name, open_window, qtbot):
+    scenario = Scenario(path_of(name))
+    window = open_lesson(name, open_window)
+    assert scenario.title == LESSONS[name]
+    assert scenario.question.endswith("?")
+
+    banner = window.lesson
+    heights = set()
+    texts = []
+    _, yes, _, resume, next_lesson = banner.buttons.values()
+    # At each step, compare the text with the picture, then click the focused button to go on.
+    for number in range(1, len(banner.lesson.steps) + 1):
+        wait_for_step(window, qtbot)
+        title, _, text = banner.label.text().partition("<br>")
+        texts.append(text)
+        assert f"step {number} of {len(banner.lesson.steps)}" in title
+        assert disagreements(text, picture(window)) == [], text
+        assert yes.isVisible() == (text == scenario.question)
+
+        heights.add(window.topology.height())
+        if not banner.lesson.is_over:
+            assert window.focusWidget() in (yes, resume)
+            assert not next_lesson.isVisible()
+            window.focusWidget().click()
+
+    # The loop has answered the question with Yes.
+    verdict = "✓ Right." if scenario.answer == "Yes" else "✗ Not quite."
+    assert f"<b>{verdict}</b> The answer is {scenario.answer.lower()}. {scenario.moral}" in texts
+    assert window.model.alarms == 0
+    assert len(heights) == 1, "the picture keeps its size from step to step"
+    assert not resume.isVisible()
+    assert next_lesson.isVisible() == (name != list(LESSONS)[-1])
+    # The lesson on a split vote needs no logs, so it hides the Log panel.
+    assert window.panels.logs.isVisible() == (name != "split_vote")
+
+
+def test_text_is_shown_only_at_its_step_and_the_question_cannot_be_skipped(open_window, qtbot):
+    window = open_lesson("split_vote", open_window)
+    lesson = window.lesson.lesson
+    player = window.player
+    # The first step's text is gone as soon as the player is 1 ms past that step.
+    first_text = lesson.text
+    player.go(player.at_ms + 1)
+    assert lesson.text != first_text
+    assert not lesson.asks
+
+    # The player stops at an unanswered question, even if the user jumps to the end or resumes.
+    player.go_live()
+    wait_for_step(window, qtbot)
+    assert lesson.asks
+    assert window.model.leader() is None
+
+    player.toggle()
+    wait_for_step(window, qtbot)
+    assert lesson.asks
+
+
+@pytest.mark.costly
+def test_back_shows_each_earlier_step_as_it_was_and_asks_again(open_window, qtbot):
+    window = open_lesson("leader_dies", open_window)
+    back = window.lesson.buttons["&Back"]
+
+    def current_step():
+        wait_for_step(window, qtbot)
+        return window.lesson.label.text(), window.lesson.lesson.asks, picture(window)
+
+    # Click through the whole lesson, and record what each step shows.
+    steps = [current_step()]
+    while not window.lesson.lesson.is_over:
+        window.focusWidget().click()
+        steps.append(current_step())
+    for step in reversed(steps[:-1]):
+        back.click()
+        assert current_step() == step
+    assert not back.isEnabled()
+
+    # From a moment between the first two steps, Back also leads to the first step.
+    window.player.go(window.player.at_ms + 5)
+    wait_for_step(window, qtbot)
+    back.click()
+    assert current_step() == steps[0]
+
+
+def test_saved_lesson_keeps_the_state_of_its_nodes(tmp_path):
+    history = run_scenario("missed_change")
+    path = tmp_path / "lesson.raftlog"
+    path.write_bytes(b"".join(history.encode_recording()))
+
+    assert load_history(str(path)).model.nodes == history.model.nodes
+    assert history.model.nodes[1].is_off
+    assert b"".join(frames_csv(history)), "a lesson can also be exported"
+
+
+@pytest.mark.costly
+def test_lessons_play_in_the_main_window_and_lead_back_to_the_cluster(window, cluster, qtbot):
+    window.lessons.actions()[0].trigger()
+    assert window.windowTitle() == "One write: set 1 to 34"
+
+    # Skip ahead to the lesson's question.
+    window.player.go_live()
+    qtbot.waitUntil(lambda: window.focusWidget() is window.lesson.buttons["&Yes"])
+
+    # Tab moves the focus from Yes to No, and Space clicks.
+    for key in (Qt.Key.Key_Tab, Qt.Key.Key_Space):
+        qtbot.keyClick(window.focusWidget(), key)
+    assert window.lesson.lesson.guessed == "No"
+    assert window.player.playing
+
+    window.lesson.buttons["Ne&xt lesson"].click()
+    assert window.windowTitle() == LESSONS["leader_dies"]
+
+    # The window has followed the live cluster in the meantime.
+    cluster.kill(1)
+    qtbot.wait(3000)
+    window.header.buttons[BACK].click()
+    assert (window.windowTitle(), window.lesson) == ("raftnow", None)
+    assert "Node 2 leads" in window.header.label.text()
+
+
+@pytest.mark.costly
+def test_each_step_highlights_what_it_names(open_window, qtbot):
+    window = open_lesson("one_write", open_window)
+    logs = window.panels.logs
+    highlights = []
+    for _ in window.lesson.lesson.steps:
+        wait_for_step(window, qtbot)
+        highlights.append((set(window.topology.highlighted), set(logs.highlighted)))
+        if "result is in flight" in window.lesson.label.text():
+            states = [row[-1].state for row in logs.table.rows.values()]
+        if not window.lesson.lesson.is_over:
+            window.focusWidget().click()
+
+    nothing = set()
+    assert highlights == [
+        ({1}, nothing),
+        ({1}, nothing),
+        ({1}, {4}),
+        (nothing, {4}),
+        ({1}, {4}),
+        (nothing, nothing),
+    ]
+    # The followers do not know of the commit until the leader tells them.
+    assert states == [COMMITTED] + [STORED] * 4
+
+
+def test_lesson_timeline_shows_successive_leaders(open_window):
+    window = open_lesson("minority_heals", open_window)
+    lanes = window.panels.timeline
+    nodes = window.history.model.nodes
+    segments = [segment for node in nodes for segment in lanes.segments(node)]
+
+    terms_with_a_leader = {term for _, _, role, term in segments if role == LEADER}
+    assert len(terms_with_a_leader) > 1
+
+
+def test_custom_scenario_plays_without_a_question(tmp_path, open_window, qtbot):
+    path = tmp_path / "mine.txt"
+    lines = ["# Mine", "", "nodes 3", "elect 2", "check", "----"]
+    path.write_text("\n".join(lines) + "\n")
+    window = open_lesson(str(path), open_window)
+    qtbot.waitUntil(lambda: window.model.leader() == 2)
+
+    assert window.windowTitle() == "Mine"
+    assert not window.lesson.buttons["&Yes"].isVisible()

@@ -1,0 +1,340 @@
+"""The panels beside the nodes, and the user preferences."""
+
+from itertools import count
+from types import SimpleNamespace
+
+import pytest
+from PyQt6.QtCore import QPointF, QSettings, QSize, Qt
+from PyQt6.QtGui import QFontDatabase
+from PyQt6.QtWidgets import QApplication, QLabel, QPushButton, QToolButton
+
+from raftnow.host_ui.client.protocol.client import ReceivedFrame
+from raftnow.host_ui.model.history.recording import RecordingWriter
+from raftnow.host_ui.model.history.timeline import Live, load_history
+from raftnow.host_ui.model.presentation import style
+from raftnow.host_ui.model.presentation.store_table import UNKNOWN
+from raftnow.host_ui.model.state.model import Model
+from raftnow.host_ui.model.state.node_state import NodeState
+from raftnow.host_ui.viewer.panels import events, tables
+from raftnow.host_ui.viewer.widgets import theme
+from raftnow.host_ui.viewer.widgets.preferences import Preferences
+from tests.host_ui.viewer.user import fill, log_texts, node_fact, submit
+from tests.support.random_recording import CLUSTER, RandomRecording
+
+LEFT = Qt.MouseButton.LeftButton
+DEFAULT_PANELS = {"store", "logs", "events"}
+
+
+@pytest.fixture
+def load_preferences(tmp_path):
+    """Return a function that loads the preferences, always from the same file."""
+    path = str(tmp_path / "viewer.ini")
+    yield lambda: Preferences(QSettings(path, QSettings.Format.IniFormat))
+    QApplication.setFont(QFontDatabase.systemFont(QFontDatabase.SystemFont.GeneralFont))
+
+
+def open_panels(window):
+    sections = window.panels.sections.values()
+    return {name for one in sections for name, panel in one.panels.items() if panel.isVisible()}
+
+
+def test_the_window_remembers_its_settings(open_window, qtbot, cluster, load_preferences):
+    window = open_window(cluster, preferences=load_preferences())
+    qtbot.waitUntil(lambda: window.model.leader() == 1)
+    assert open_panels(window) == DEFAULT_PANELS
+
+    window.time_bar.speed.click()
+    for name in ("theme", "bigger", "details"):
+        window.commands.by_name[name].trigger()
+    window.close()
+    # A new window starts with all the changes made above.
+    reopened = open_window(cluster, look=None, preferences=load_preferences())
+    assert reopened.time_bar.speed.text() == "real time"
+    assert theme.look == theme.LIGHT
+    assert reopened.appearance.percent == 110
+    assert reopened.header.buttons["Details"].isChecked()
+
+
+def test_corrupt_preferences_are_ignored(open_window, cluster, load_preferences):
+    preferences = load_preferences()
+    with open(preferences._settings.fileName(), "wb") as file:
+        file.write(b"[General]\nlayout=\x00\xff[[[\ngeometry={{\nletters=x")
+    window = open_window(cluster, preferences=load_preferences())
+
+    assert open_panels(window) == DEFAULT_PANELS
+    assert window.appearance.percent == 100
+
+
+@pytest.mark.costly
+@pytest.mark.needs("font")
+def test_click_on_a_log_entry_shows_its_frame(window, qtbot):
+    submit(window, qtbot, "set", 2, 34)
+    window.commands.by_name["details"].trigger()
+    logs = window.panels.logs
+    qtbot.waitUntil(lambda: log_texts(window)[4][-1:] == ["[2] = 34"])
+    # The write is entry 5. Find the cell of the last node.
+    points = [QPointF(x, y) for y in range(0, logs.height(), 4) for x in range(0, logs.width(), 8)]
+    point = next(one for one in reversed(points) if (logs.cell_at(one) or [0])[0] == 5)
+    assert "set key 2 to 34\ncommitted" in logs.cell_at(point)[1].tip
+
+    qtbot.mouseClick(logs, LEFT, pos=point.toPoint())
+    message = window.panels.frames.received.message
+    assert [term for term, *_ in message.entries] == [1]
+    assert message.prev_index == 4
+
+    fields = window.panels.frames.fields.toPlainText().split("\n")
+    assert fields[fields.index("entry 5") + 1] == "set key 2 to 34"
+
+
+def test_frame_search_after_a_click_is_time_limited(qtbot, monkeypatch):
+    history = Live(CLUSTER, 0)
+    read_numbers = []
+    now_s = count(0, 0.001)
+    history.take(
+        frame for frame in RandomRecording(3).items(900) if isinstance(frame, ReceivedFrame)
+    )
+    read_item = history.item
+
+    def record_and_read(number):
+        read_numbers.append(number)
+        return read_item(number)
+
+    monkeypatch.setattr(history, "item", record_and_read)
+    # Each look at the clock advances it by 1 ms.
+    monkeypatch.setattr(events, "time", SimpleNamespace(perf_counter=lambda: next(now_s)))
+    panel = events.Frames(history)
+    qtbot.addWidget(panel)
+    # No frame matches, so an unlimited search would read all 800 items, backwards.
+    panel.show_only("src:99", 800)
+
+    assert read_numbers[0] == 800
+    assert 100 < len(read_numbers) < 300
+
+
+def test_invalid_filter_shows_an_error_and_valid_filter_applies(window, qtbot):
+    window.commands.by_name["details"].trigger()
+    for name, panel in (("events", window.panels.events), ("frames", window.panels.frames.list)):
+        window.panels.show(name)
+        panel.line.setText("colour:red")
+        assert "no field" in panel.error_label.text()
+        assert panel.error_label.isVisible()
+        panel.line.clear()
+        assert panel.error_label.isHidden()
+
+    window.panels.show("events")
+    window.panels.events.line.setText("node:3")
+    rows = window.panels.events.model
+    qtbot.waitUntil(lambda: {event.node for event in rows.rows} == {3})
+
+
+def test_flash_lifetime_is_unknown_until_a_node_has_an_estimate():
+    """A node that has just started reports 0 years, however fast it wears its flash."""
+    node = NodeState(node_id=1, last_seen_ms=0, wear={"years": 0})
+
+    rows = {line.head: line.cells for line in tables.nodes_table(Model(nodes={1: node}))}
+
+    assert [cell.text for cell in rows["flash, years"]] == [UNKNOWN]
+
+
+@pytest.mark.costly
+def test_node_health_is_shown_and_recorded(window, qtbot, cluster, tmp_path):
+    cluster.nodes[3].storage.years = lambda uptime_s: 1
+    qtbot.waitUntil(lambda: node_fact(window, 3, "flash, years") == "1")
+    qtbot.waitUntil(lambda: node_fact(window, 3, "app") not in (None, "·"))
+    assert int(node_fact(window, 3, "signal, dBm")) < 0
+    assert node_fact(window, 3, "lost, %") == "0"
+    assert node_fact(window, 3, "free heap, KB") == "·", "a simulated node cannot tell"
+
+    # Make the node report 9,000 free bytes now, and 2,100 at the lowest.
+    cluster.nodes[3].driver.transport._status._free_heap = lambda: (9000, 2100)
+    qtbot.waitUntil(lambda: node_fact(window, 3, "lowest, KB") == "⚠ 2")
+    assert node_fact(window, 3, "free heap, KB") == "8"
+
+    RecordingWriter(tmp_path / "one.raftlog", window.history.encode_recording()).close()
+    assert load_history(tmp_path / "one.raftlog").model.nodes[3].wear["years"] == 1
+
+
+@pytest.mark.costly
+def test_a_click_on_a_mark_shows_its_frame(window, qtbot):
+    topology = window.topology
+    window.commands.by_name["real time"].trigger()
+    fill(window, 1, 2, 34)
+    window.panels.form.submit()
+    qtbot.waitUntil(lambda: any(one.flight.progress > 0.4 for one in topology.marks_in_flight()))
+    (placed, *_) = topology.marks_in_flight()
+    assert not topology.mark_at(placed.box.center()), "a moving mark is not clickable"
+
+    window.player.toggle()
+    qtbot.wait(100)
+    qtbot.mouseClick(topology, LEFT, pos=placed.box.center().toPoint())
+
+    mark = placed.flight.mark
+    received = window.panels.frames.received
+    assert (received.message.src, received.message.seq) == (mark.src, mark.seq)
+    assert len(received.frame) == mark.size
+
+
+def test_mouse_and_keyboard_select_nodes_and_keys(window, qtbot):
+    qtbot.mouseClick(window.topology, LEFT, pos=window.topology.boxes[1].center().toPoint())
+    assert window.topology.selected == 1
+    assert "Node 1 is selected" in window.topology.accessibleDescription()
+
+    # The rows are the keys "0" to "4", and the columns 0 to 4 are the nodes 1 to 5.
+    window.panels.store.cellClicked.emit(4, 2)
+    assert (window.topology.selected, window.panels.form.key.text()) == (3, "4")
+
+    window.panels.store.setFocus()
+    window.panels.store.setCurrentCell(1, 0)
+    qtbot.keyClick(window.panels.store, Qt.Key.Key_Right)
+    qtbot.keyClick(window.panels.store, Qt.Key.Key_Return)
+    assert (window.topology.selected, window.panels.form.key.text()) == (2, "1")
+    assert window.player.live
+    assert window.panels.form.node.text() == "2"
+
+
+def test_screen_readers_get_the_text_of_each_label(window):
+    """An accessible name would replace the label's text for screen readers."""
+    named_labels = [label.text() for label in window.findChildren(QLabel) if label.accessibleName()]
+    assert named_labels == []
+
+
+@pytest.mark.parametrize("look", [theme.DARK, theme.LIGHT])
+def test_text_has_enough_contrast(look):
+    """WCAG 2 requires a contrast ratio of 4.5 to 1 for text."""
+    backgrounds = [look.window, look.panel, look.field, look.differs, look.fresh]
+    backgrounds += [getattr(look, style.term_colour(term)) for term in range(style.TERM_COLOURS)]
+    pairs = [(look.text, background) for background in backgrounds]
+    pairs += [(look.dim, background) for background in (look.window, look.panel, look.field)]
+    for meaning in look.lead, look.campaign, look.good, look.bad, look.flight:
+        pairs += [(meaning, look.panel), (meaning, look.board), (look.on_bright, meaning)]
+    for text, background in pairs:
+        light, dark = sorted((luminance(text), luminance(background)), reverse=True)
+        wcag_contrast_ratio = (light + 0.05) / (dark + 0.05)
+        assert wcag_contrast_ratio >= 4.5, (text, background)
+
+
+def luminance(colour):
+    """Return the relative luminance of a colour like "#rrggbb", as WCAG 2 defines it."""
+    parts = [int(colour[at : at + 2], 16) / 255 for at in (1, 3, 5)]
+    # Undo the gamma curve of sRGB.
+    red, green, blue = (p / 12.92 if p <= 0.03928 else ((p + 0.055) / 1.055) ** 2.4 for p in parts)
+    return 0.2126 * red + 0.7152 * green + 0.0722 * blue
+
+
+def assert_nothing_is_cut_off(window):
+    """Assert that all labels and buttons fit. Only lists and the Nodes panel may scroll."""
+    assert (window.width(), window.height()) == (1366, 768), "the window must not have grown"
+    tolerance_px = 2
+    for widget in window.findChildren((QLabel, QPushButton, QToolButton)):
+        if widget.isVisible():
+            needed = widget.sizeHint()
+            if isinstance(widget, QLabel) and widget.wordWrap():
+                needed = QSize(widget.width(), widget.heightForWidth(widget.width()))
+            shown = widget.visibleRegion().boundingRect()
+            assert shown.width() >= needed.width() - tolerance_px, (widget.text(), shown, needed)
+            assert shown.height() >= needed.height() - tolerance_px, (widget.text(), shown, needed)
+
+    assert window.panels.store.verticalScrollBar().maximum() == 0
+    for table in (window.panels.store, window.panels.nodes):
+        if table.isVisible():
+            assert table.rowCount()
+            assert table.horizontalScrollBar().maximum() == 0
+
+    assert window.panels.events.view.minimumHeight() >= window.panels.events.view.sizeHintForRow(0)
+    if window.panels.frames.isVisible():
+        view = window.panels.frames.list.view
+        assert view.sizeHintForColumn(0) <= view.width()
+
+
+def settle(window, qtbot):
+    """Wait until the texts have been refreshed, and the panels have been resized for them."""
+    # Wait for three refreshes. Each one moves `_text_due_ms` forward.
+    for _ in range(3):
+        due_ms = window._text_due_ms
+        qtbot.waitUntil(lambda due_ms=due_ms: window._text_due_ms > due_ms)
+
+
+@pytest.mark.slow
+@pytest.mark.needs("font")
+def test_nothing_is_cut_off_on_a_small_laptop(open_window, cluster, qtbot):
+    window = open_window(cluster)
+    window.resize(1366, 768)
+    qtbot.waitUntil(lambda: window.model.leader() == 1 and len(window.model.keys()) == 5)
+    qtbot.waitUntil(lambda: len(window.model.nodes) == 5)
+
+    submit(window, qtbot, "set", 2, 34)
+    window.commands.by_name["details"].trigger()
+    for panel in ("nodes", "timeline", "plot", "frames"):
+        window.panels.show(panel)
+        settle(window, qtbot)
+        assert_nothing_is_cut_off(window)
+
+
+@pytest.mark.needs("font")
+def test_a_new_window_fits_on_the_screen_with_its_title_bar(window):
+    space = window.screen().availableSize()
+
+    typical_title_bar_px = 40
+    assert window.height() + typical_title_bar_px <= space.height()
+    assert window.width() < space.width()
+
+
+def test_tab_opens_its_panel_in_place_of_the_others_until_details_is_off(window):
+    sections = window.panels.sections
+    window.header.buttons["Details"].click()
+    sections["logs"].tabs["nodes"].click()
+    sections["events"].tabs["plot"].click()
+    assert open_panels(window) == {"store", "nodes", "plot"}
+
+    window.header.buttons["Details"].click()
+    assert open_panels(window) == DEFAULT_PANELS
+
+
+def test_plot_shows_the_values_of_the_clicked_key_over_a_time_axis(window, qtbot):
+    window.panels.show("plot")
+    curve = window.panels.plot.curve
+    # Set key 3 to 7, and then key 2 to 34 and to -5. The plot shows only the key that was clicked
+    # last. Each step of its curve is (start, end, value).
+    for row, value in ((3, 7), (2, 34), (2, -5)):
+        window.panels.store.cellClicked.emit(row, 0)
+        submit(window, qtbot, "set", row, value)
+        qtbot.waitUntil(lambda value=value: curve.steps()[-1][2] == value)
+    assert [value for _, _, value in curve.steps()] == [0, 34, -5]
+    assert window.panels.plot.choice.currentText() == "2"
+    qtbot.waitUntil(lambda: bool(curve.ticks()))
+
+    # A tick's label is the time at its position, rounded to a second.
+    x, text = curve.ticks()[0]
+    tick_wall_ms = curve.ms_at(x) + window.history.wall_ms
+    rounding_ms = 500
+    assert events.clock_time(tick_wall_ms + rounding_ms).startswith(text)
+
+    # Wait until the last step is 12 pixels wide, and then sample a pixel near its middle.
+    start_ms, _, _ = curve.steps()[-1]
+    qtbot.waitUntil(lambda: curve.x_of(start_ms) < curve.x_of(window.player.at_ms) - 12)
+
+    lowest_value_y = int(curve.bottom_px() - curve.fontMetrics().height() / 2)
+    colour = curve.grab().toImage().pixelColor(round(curve.x_of(start_ms)) + 5, lowest_value_y)
+    assert colour.lightness() > 120, "the lowest value is drawn at the bottom"
+
+
+@pytest.mark.slow
+def test_theme_toggles_and_follows_the_system_unless_overridden(
+    open_window, cluster, load_preferences, monkeypatch
+):
+    def set_system_scheme(scheme):
+        hints = SimpleNamespace(colorScheme=lambda: scheme)
+        monkeypatch.setattr(theme, "QGuiApplication", SimpleNamespace(styleHints=lambda: hints))
+
+    set_system_scheme(Qt.ColorScheme.Light)
+    window = open_window(cluster, look=None, preferences=load_preferences())
+    seen = [theme.look.name]
+    for _ in range(2):
+        window.commands.by_name["theme"].trigger()
+        seen.append(theme.look.name)
+    assert seen == ["light", "dark", "light"]
+
+    # Toggling twice returned to the system's theme, so the window follows the system again.
+    set_system_scheme(Qt.ColorScheme.Dark)
+    window.appearance.follow_system()
+    assert theme.look == theme.DARK, "the theme of the system is not saved as a choice"

@@ -1,0 +1,119 @@
+"""`raftnow flash`, and then the viewer: on virtual boards, by USB and through a collector."""
+
+import pytest
+from PyQt6.QtCore import Qt
+from PyQt6.QtWidgets import QMessageBox
+
+from raftnow.host_ui.model.state.report import UDP, USB
+from raftnow.host_ui.viewer.panels.empty_store import ADD
+from tests.host_ui.viewer.user import click_wall, cut_off, injected_faults
+from tests.support.desk import desk_with
+
+pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
+
+
+@pytest.fixture
+def desk(tmp_path, qtbot):
+    with desk_with(3, tmp_path) as desk:
+        desk.run("flash", "--all", "--yes")
+        yield desk
+
+
+def row_of(window, key):
+    """Return the value of `key` on each node, as text. The keys 0 to 4 are also the row numbers."""
+    cells = [window.panels.store.item(key, column) for column in range(3)]
+    return [cell.text() if cell else None for cell in cells]
+
+
+@pytest.mark.parametrize("via", [USB, UDP])
+def test_user_writes_through_node_2_and_sees_the_next_leader(desk, open_window, qtbot, via):
+    if via == UDP:
+        # Flash a fourth board as the collector, and unplug all boards so that only UDP is left.
+        desk.add()
+        desk.edit(host="127.0.0.1")
+        desk.run("flash", "--role", "collector", "--yes")
+        desk.unplug(1, 2, 3, 4, keeps_power=True)
+    window = open_window(desk)
+    qtbot.waitUntil(lambda: window.panels.offer.isVisible())
+
+    # The store is empty, so the viewer offers to add five integers.
+    window.panels.offer.buttons[ADD].click()
+    qtbot.waitUntil(lambda: row_of(window, 4) == ["0"] * 3)
+
+    window.panels.store.chosen.emit(1, 1)  # the cell of key 1 at node 2
+    window.panels.form.value.setText("34")
+    qtbot.keyClick(window.panels.form.value, Qt.Key.Key_Return)
+    qtbot.waitUntil(lambda: row_of(window, 1) == ["34"] * 3)
+
+    leader = window.model.leader()
+    desk.boards.kill(str(leader))
+    qtbot.waitUntil(lambda: window.model.leader() not in (None, leader))
+
+    # Give a false warning time to appear.
+    qtbot.wait(3000)
+
+    assert (window.topology.scene.way.way, window.topology.scene.way.is_up) == (via, True)
+    assert not window.panels.offer.isVisible()
+    assert not window.error_banner.isVisible()
+    assert not window.model.alarms
+
+    # Without a link, nobody knows how the nodes are.
+    if via == UDP:
+        desk.boards.kill("4")
+    else:
+        desk.unplug(1, 2, 3, keeps_power=True)
+    qtbot.waitUntil(lambda: window.topology.scene.headline == "No connection")
+    assert [node.word for node in window.topology.scene.nodes.values()] == ["unknown"] * 3
+    qtbot.waitUntil(window.error_banner.isVisible)
+    assert via == UDP or "No answer from the collector" not in window.error_banner.label.text()
+
+
+def test_viewer_without_a_link_says_what_to_do_and_recovers(desk, open_window, qtbot):
+    desk.unplug(1, 2, 3, keeps_power=True)
+    window = open_window(desk)
+
+    qtbot.waitUntil(lambda: "plug a node into the socket" in window.error_banner.label.text())
+
+    desk.plug(2)
+    qtbot.waitUntil(lambda: window.topology.scene.way.node == 2 and window.model.leader())
+
+    assert not window.error_banner.isVisible()
+
+
+def test_fault_is_injected_only_after_consent(desk, open_window, qtbot, monkeypatch):
+    answers = [QMessageBox.StandardButton.No, QMessageBox.StandardButton.Yes]
+    monkeypatch.setattr(QMessageBox, "question", lambda *_: answers.pop(0))
+    window = open_window(desk)
+    qtbot.waitUntil(lambda: window.model.leader() and len(window.model.nodes) == 3)
+
+    follower = window.model.leader() % 3 + 1
+    window.navigation.select(follower)
+    boots = desk.boards.boots(str(follower))
+
+    window.faults.inject(f"deafen {follower}")
+    window.faults.inject(f"mute {follower} 1%")
+
+    qtbot.waitUntil(lambda: injected_faults(window) == [f"mute {follower} 1%"])
+
+    # The viewer does not ask again. On a real board, the action "power" restarts the node.
+    window.commands.by_name["power"].trigger()
+    qtbot.waitUntil(lambda: desk.boards.boots(str(follower)) == boots + 1)
+
+
+def test_dragged_line_partitions_real_boards_and_a_click_heals_them(
+    desk, open_window, qtbot, monkeypatch
+):
+    monkeypatch.setattr(QMessageBox, "question", lambda *_: QMessageBox.StandardButton.Yes)
+    window = open_window(desk)
+    qtbot.waitUntil(lambda: window.model.leader() and len(window.model.nodes) == 3)
+    leader = window.model.leader()
+
+    cut_off(window, qtbot, leader)
+    qtbot.waitUntil(lambda: [leader] in window.topology.scene.groups)
+    qtbot.waitUntil(lambda: window.model.leader() not in (None, leader))
+
+    assert len(injected_faults(window)) == 1
+
+    click_wall(window, qtbot)
+    qtbot.waitUntil(lambda: not window.topology.scene.groups)
+    qtbot.waitUntil(lambda: window.model.nodes[leader].leader == window.model.leader())

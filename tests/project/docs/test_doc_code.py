@@ -1,0 +1,110 @@
+"""The code in the documentation runs: apps, their tests, host scripts and the test vector."""
+
+import hashlib
+import hmac
+import re
+import runpy
+import shutil
+
+import pytest
+from cryptography.hazmat.primitives import cmac, padding
+from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
+
+from raftnow.host_ui.client.config.cluster_config import ClusterConfig
+from raftnow.testing import Simulation
+from raftnow.tools.build import ROOT
+from tests.project.docs.documents import python_files
+from tests.rigs.docs import tables
+from tests.rigs.docs.site import DOCUMENTS
+from tests.support.demo_cluster import DemoCluster
+
+# The code on this page needs a third-party driver, so test_real_project.py tests it.
+TESTED_ELSEWHERE = "a-real-project.md"
+PAGES = [page for page in DOCUMENTS if python_files(page) and page.name != TESTED_ELSEWHERE]
+# If an app in the docs has no test, it must write to one of these keys.
+EXPECTED_KEYS = "lamp", "visitors", "presses", "online/node1"
+
+
+@pytest.mark.parametrize("page", PAGES, ids=lambda page: page.stem)
+@pytest.mark.costly(fast_cases=3)
+def test_every_python_block_runs(page, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    files = python_files(page)
+    # Write all blocks to files before any of them runs, because a block may use another.
+    for name, source in files.items():
+        (tmp_path / name).parent.mkdir(exist_ok=True)
+        (tmp_path / name).write_text(source)
+
+    # Run each block as a test, as a host script or as an app.
+    test_sources = "".join(source for name, source in files.items() if name.startswith("test_"))
+    for name, source in files.items():
+        # An app is one file or a folder. If a test runs the app, the test's source contains the
+        # app's name in quotes.
+        app_name = name.split("/")[0]
+        is_run_by_a_test = f'"{app_name}"' in test_sources
+        if name.startswith("test_"):
+            run_tests_in(name)
+        elif "raftnow.connect(" in source:
+            run_host_script(name)
+        elif not is_run_by_a_test:
+            run_untested_app(name)
+
+
+def run_tests_in(file):
+    defined = runpy.run_path(file)
+    tests = [value for key, value in defined.items() if key.startswith("test_")]
+    assert tests
+    for test in tests:
+        test()
+
+
+def run_host_script(file):
+    with DemoCluster(nodes=3) as demo:
+        shutil.copy(demo.cluster.path or "", "cluster.toml")
+        runpy.run_path(file)
+
+
+def run_untested_app(file):
+    """Simulate the app `file`, press its button, and wait until it sets one of EXPECTED_KEYS."""
+    with Simulation(file, nodes=1) as sim:
+        sim.run_until(lambda: sim.leader)
+        sim.nodes[0].press(0)
+        sim.run_until(lambda: any(sim.get(key) for key in EXPECTED_KEYS), timeout=2)
+
+
+def test_example_cluster_file_is_valid(tmp_path):
+    page = (ROOT / "docs" / "reference" / "cluster-toml.md").read_text()
+    first_toml_block = page.split("```toml\n")[1].split("```")[0]
+    (tmp_path / "cluster.toml").write_text(first_toml_block)
+
+    assert ClusterConfig.load(tmp_path / "cluster.toml").node_config(1)["name"] == "shed"
+
+
+def test_test_vector_follows_from_the_documented_steps():
+    """Seal a frame as wire-protocol.md describes, using none of raftnow's own code."""
+    block = tables.WIRE_PROTOCOL.read_text().split("network name    garden\n")[1].split("```")[0]
+    # Each entry has a name in 16 columns, and hex data that may continue on indented lines.
+    vector = {
+        name.strip(): bytes.fromhex(data)
+        for name, data in re.findall(r"^(\w.{15})(.*\n(?: .*\n)*)", block, re.M)
+    }
+    aes_keys = hmac.digest(vector["secret"], b"secrecy", "sha256")
+    mac_key = hmac.digest(vector["secret"], b"tag", "sha256")[:16]
+    assert vector["IV key"] + vector["encryption key"] == aes_keys
+    assert vector["MAC key"] == mac_key
+
+    plaintext = vector["plaintext"]
+    # Bytes 2 and 3 of the header are the hash of the network name.
+    assert plaintext[2:4] == hashlib.sha256(b"garden").digest()[:2]
+
+    # Without its padding, the frame ends with a command that sets "lamp".
+    unpadder = padding.PKCS7(128).unpadder()
+    assert (unpadder.update(plaintext) + unpadder.finalize()).endswith(b"\x01\x04lamp\xfb")
+
+    # The first 16 bytes stay readable and give the IV. The tag is the first 8 bytes of a CMAC.
+    iv = Cipher(algorithms.AES(aes_keys[:16]), modes.ECB()).encryptor().update(plaintext[:16])
+    encryptor = Cipher(algorithms.AES(aes_keys[16:]), modes.CBC(iv)).encryptor()
+    sealed = plaintext[:16] + encryptor.update(plaintext[16:])
+    tag = cmac.CMAC(algorithms.AES(mac_key))
+    tag.update(sealed)
+    assert vector["frame"] == sealed + tag.finalize()[:8]

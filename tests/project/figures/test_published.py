@@ -1,0 +1,64 @@
+"""The published figures for memory and speed still describe the code.
+
+Each test repeats a part of a measurement. All of them are deterministic.
+"""
+
+import json
+
+import pytest
+
+from raftnow.tools.sim.timing.model import costs
+from tests.rigs.bench import chip
+from tests.rigs.costs.store_times import store_times
+from tests.rigs.costs.workload import Everyday
+from tests.rigs.docs.tables import BENCHMARKS
+from tests.rigs.ram import measure
+
+pytestmark = pytest.mark.slow
+
+HEAP = json.loads(measure.RESULTS.read_text())
+HEAP_SLACK_BYTES = 256
+# The fraction by which a time may differ from the published time. Merely moving code affects its
+# speed, because other functions then share a line of the emulated flash cache.
+TIME_SLACK = 0.05
+# The CPU load gets more slack. In five builds that differed only in the order of their modules,
+# it varied by over 5 %.
+LOAD_SLACK = 0.08
+
+
+@pytest.mark.needs("images", "compiler")
+def test_heap_in_use_is_as_published():
+    measured = measure.idle_memory(lambda text: None) | measure.task_memory()
+
+    published = {name: HEAP["basics"][name] for name in measured}
+    assert measured == pytest.approx(published, abs=HEAP_SLACK_BYTES), "run 'make ram'"
+
+
+@pytest.mark.needs("images", "compiler")
+def test_store_operations_take_as_long_as_published():
+    measured = {name + "_ms": time_ms for name, time_ms in store_times().items()}
+
+    published = {name: HEAP["basics"][name] for name in measured}
+    assert measured == pytest.approx(published, rel=TIME_SLACK, abs=0.3), "run 'make ram'"
+
+
+@pytest.mark.needs("images", "compiler")
+def test_idle_load_of_the_emulated_chip_is_that_of_the_cost_table():
+    table = costs().observed
+    measured = Everyday(table["mhz"], lambda text: None).observed
+
+    published = {name: table[name] for name in measured}
+    assert measured == pytest.approx(published, rel=LOAD_SLACK), "run 'make costs'"
+
+
+def test_write_latency_is_as_published():
+    # Read the row for five nodes from the page's latency table, as {column: value}.
+    section = BENCHMARKS.read_text("utf-8").split("### latency\n")[1].split("###")[0]
+    table = [line for line in section.split("\n") if line.startswith("|")]
+    head, _separator, *rows = (line.strip("| ").split(" | ") for line in table)
+    five_nodes = next(row for row in rows if row[0] == "5")
+    published = dict(zip(head, map(float, five_nodes), strict=True))
+
+    (measured,) = chip.latency(nodes=(5,))
+    for name in "leader_median", "follower_median", "leader_idle", "follower_idle":
+        assert measured[name] == pytest.approx(published[name], rel=0.03), "run 'make bench'"

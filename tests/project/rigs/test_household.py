@@ -1,0 +1,189 @@
+"""The checks of a household's run. `make mutants` covers checks that need a firmware bug."""
+
+from dataclasses import replace
+
+import pytest
+
+from raftnow.firmware.wifi import entities, station
+from raftnow.host_ui.client.config.cluster_config import ClusterConfig
+from raftnow.host_ui.client.status import gateway_status
+from raftnow.tools.boards import BoardError, flash, provision, recovery
+from raftnow.tools.cli import store
+from raftnow.tools.cluster import status
+from raftnow.tools.sim.workloads.liveness import settle
+from raftnow.tools.sim.world import World
+from tests.rigs.fuzz import campaign
+from tests.rigs.fuzz.household import healthy, run
+from tests.rigs.fuzz.household.house import Board
+from tests.rigs.fuzz.shrink import shrink
+
+
+def play_household(only, seed=1, seconds=5):
+    """Play a household run that is limited to the names in `only`, and return its result."""
+    return campaign.run(seed, nodes=1, seconds=seconds, only=only, profile="household")
+
+
+@pytest.mark.slow
+def test_run_is_reproducible():
+    first = play_household("locks,add,rotate,push_app", seconds=15)
+    again = play_household("locks,add,rotate,push_app", seconds=15)
+
+    assert first["ok"]
+    assert (first["hash"], first["diary"]) == (again["hash"], again["diary"])
+
+
+@pytest.mark.slow
+def test_rejected_command_with_an_effect_is_detected_and_shrunk(monkeypatch):
+    def write_and_deny(*_):
+        """Act as a faulty command, which changes a board and then claims that it did not."""
+        flash.SerialBoard(flash.Port(Board(2).mac)).write(provision.CONFIG, b"{}")
+        raise BoardError("nothing was changed")
+
+    monkeypatch.setattr(store, "backup", write_and_deny)
+    monkeypatch.setattr(run, "FAULTS", ["router"])
+    monkeypatch.setattr(run, "ACTIONS", ["back_up"])
+
+    # Find a seed that triggers the bug.
+    for seed in range(20):
+        result = play_household(only="", seed=seed, seconds=15)
+        if not result["ok"]:
+            break
+    assert result["violation"]["property"] == "rejected command"
+
+    shrunk = shrink(seed, nodes=1, seconds=15, profile="household")
+    house, command, failure, _, replay = shrunk.splitlines()
+    assert house.endswith("features: none")
+    assert "raftnow backup" in command
+
+    # The last line says how to replay the shrunk run.
+    _, _, only = replay.partition("ONLY=")
+    assert play_household(only, seed, seconds=15)["diary"] == [house, command, failure]
+
+
+@pytest.mark.slow
+def test_command_that_deletes_files_unasked_is_detected(monkeypatch):
+    monkeypatch.setattr(flash.Flasher, "confirm_deletion", lambda *_: None)
+    # Flashing now deletes files without asking, which the run must report.
+    assert play_household("spare,lock_out")["violation"]["property"] == "data loss"
+
+
+def first_violation_in_slow_rotations():
+    results = (
+        campaign.run(seed, nodes=3, seconds=5, only="rotate_slowly", profile="household")
+        for seed in range(1, 100)
+    )
+    return next(result["violation"] for result in results if not result["ok"])
+
+
+@pytest.mark.slow
+def test_recovery_beside_nodes_with_the_old_secret_is_detected(monkeypatch):
+    examine = recovery.examine
+    # Without any boards in the file, none is waiting.
+    monkeypatch.setattr(recovery, "examine", lambda cluster: examine(replace(cluster, boards=[])))
+
+    assert first_violation_in_slow_rotations()["property"] == "one cluster"
+
+
+@pytest.mark.slow
+def test_removed_board_with_the_new_secret_is_detected(monkeypatch):
+    monkeypatch.setattr(ClusterConfig, "is_secret_leaked", False)
+
+    assert first_violation_in_slow_rotations()["property"] == "new secret"
+
+
+@pytest.mark.slow
+def test_status_that_omits_a_waiting_board_is_detected(monkeypatch):
+    monkeypatch.setattr(status, "_rotation_problems", lambda facts: ())
+
+    assert first_violation_in_slow_rotations()["property"] == "waiting boards"
+
+
+def first_violation(features):
+    results = (play_household(features, seed) for seed in range(1, 20))
+    return next(result["violation"] for result in results if not result["ok"])
+
+
+@pytest.mark.slow
+def test_node_that_never_tries_other_channels_is_detected(monkeypatch):
+    # With this limit, a node never stops probing its home channel.
+    monkeypatch.setitem(run.SHORT_TIMERS, station, {"_HOME_PROBES": 1 << 29})
+
+    assert "a change from the broker" in first_violation("gateway,router")["facts"]
+
+
+@pytest.mark.slow
+def test_status_that_promises_too_many_failures_is_detected(monkeypatch):
+    monkeypatch.setattr(status, "pairs_out_of_range", lambda *_: [])
+    results = (campaign.run(seed, 3, 5, only="row", profile="household") for seed in range(1, 30))
+
+    violation = next(result["violation"] for result in results if not result["ok"])
+    assert violation["property"] == "healthy"
+    assert "committed write" in violation["facts"]
+
+
+@pytest.mark.real_time
+def test_campaign_fails_if_an_action_never_succeeds(worker_thread, monkeypatch):
+    # Every run returns this made-up result, in which each action but "recover" succeeded once.
+    actions = dict.fromkeys(run.ACTIONS, 1) | {"recover": 0}
+    result = {"ok": True, "expired": [], "profile": "household", "nodes": 3, "actions": actions}
+    result |= dict.fromkeys(["seconds", *campaign._SUMS], 1)
+    monkeypatch.setattr(campaign, "run", lambda seed, **options: result)
+
+    report = campaign.fuzz(200, profile="household")
+
+    assert not report["ok"]
+    assert report["rare"] == ["recover"]
+    assert report["actions"]["add"] == 200  # once in each of the 200 runs
+
+
+def test_final_write_is_repeated_if_its_node_restarts():
+    """Regression: the rig raised a false alarm if an app reset its node after the faults ended."""
+    world = World(1, nodes=3)
+    propose = world.propose
+
+    def propose_and_restart(node_id, command):
+        # Remove this wrapper, so that only the first write causes a restart.
+        world.propose = propose
+        proposal = propose(node_id, command)
+        world.reset(node_id)
+        return proposal
+
+    world.propose = propose_and_restart
+
+    # Raises unless its final write succeeds.
+    settle(world)
+
+    assert world.propose == propose, "the restart must have happened"
+
+
+@pytest.mark.slow
+def test_status_that_hides_wrong_access_rules_is_detected(monkeypatch):
+    monkeypatch.setattr(gateway_status, "describe", lambda *_: None)
+
+    violation = play_household("gateway,access_rules")["violation"]
+
+    assert "access rules" in violation["facts"]
+
+
+@pytest.mark.slow
+def test_node_that_stays_with_a_useless_access_point_is_detected(monkeypatch):
+    monkeypatch.setitem(run.SHORT_TIMERS, station, {"_PATIENCE_MS": 1 << 29})
+
+    assert "a change from the broker" in first_violation("gateway,useless_access_point")["facts"]
+
+
+@pytest.mark.slow
+def test_healthy_cluster_that_gets_no_commands_is_detected(monkeypatch):
+    check_all = healthy.check_all
+
+    def deny_commands_and_check(house, *others):
+        house.wifi.broker.readable = ()
+        check_all(house, *others)
+
+    monkeypatch.setattr(healthy, "check_all", deny_commands_and_check)
+    monkeypatch.setattr(entities, "_PROBE_MS", 1 << 29)  # The gateway never probes again.
+
+    violation = play_household("gateway")["violation"]
+
+    assert violation["property"] == "healthy"
+    assert "the broker's command" in violation["facts"]

@@ -1,0 +1,181 @@
+"""Run benchmarks, print their tables, and save the results as JSON files."""
+
+import inspect
+import json
+import os
+import pathlib
+from collections.abc import Callable, Sequence
+
+from rich.console import Console
+from rich.table import Table
+
+from raftnow.host_ui.client.errors import UserError
+from raftnow.tools.cli.common import has_screen
+from raftnow.tools.sim.timing.model import FLASH_MHZ
+from tests.rigs.bench import (
+    benchmarks,
+    catching_up,
+    chip,
+    housekeeping,
+    locks,
+    neighbours,
+    plots,
+    relay,
+    router,
+    sleeping,
+)
+from tests.rigs.docs import markup, tables
+
+# To add a benchmark, list its function here. `bench` passes it the options that it accepts.
+BENCHMARKS: dict[str, Callable[..., list[dict]]] = {
+    function.__name__: function
+    for function in (
+        chip.latency,
+        chip.throughput,
+        chip.flash_speed,
+        chip.full_store,
+        chip.power_up,
+        benchmarks.airtime,
+        benchmarks.failover,
+        benchmarks.hand_over,
+        benchmarks.jam,
+        catching_up.mass_return,
+        catching_up.loaded_catch_up,
+        relay.relaying,
+        neighbours.shared_channel,
+        locks.lock_failover,
+        locks.lock_retention,
+        router.router_outage,
+        router.router_lock_failover,
+        housekeeping.router_off,
+        housekeeping.file_writes,
+        housekeeping.wake_up,
+        sleeping.sleeping_apps,
+    )
+}
+FOLDER = pathlib.Path("build/bench")
+HOME_ASSISTANT = tables.README.parent / "docs" / "how-to" / "home-assistant.md"
+# The columns that count failures. They must be 0, because the docs say that no benchmark has a
+# failure.
+_MUST_BE_ZERO = (
+    "elections",
+    "failed",
+    "lost",
+    "locks_lost",
+    "lost_idle",
+    "no_quorum",
+)
+
+
+def viewer_cost(minutes: float = 10) -> list[dict]:
+    """The CPU time of the viewer with five nodes: for painting one frame, and in all."""
+    if not has_screen():
+        os.environ["QT_QPA_PLATFORM"] = "offscreen"
+    from tests.rigs.bench.viewer_cost import measure
+
+    return measure(minutes)
+
+
+def write_documents(
+    folder: pathlib.Path = FOLDER,
+    document: pathlib.Path = tables.BENCHMARKS,
+    readme: pathlib.Path = tables.README,
+    guide: pathlib.Path = HOME_ASSISTANT,
+) -> None:
+    """Write the latest results, if there are any, into `document`, its plots, `readme` and `guide`.
+
+    Raises:
+        UserError: Only some benchmarks have results. A page must not mix old and new figures.
+    """
+    paths = {name: folder / (name + ".json") for name in BENCHMARKS}
+    missing = [name for name, path in paths.items() if not path.exists()]
+    if len(missing) == len(paths):
+        return
+    if missing:
+        names = " ".join(missing)
+        raise UserError(f"{document.name} was not updated: first run 'make bench NAME=\"{names}\"'")
+    rows = {name: json.loads(path.read_text()) for name, path in paths.items()}
+
+    sections = []
+    for name, function in BENCHMARKS.items():
+        sections.append(f"### {name}\n\n{inspect.getdoc(function)}\n")
+        if name in plots.PLOTS:
+            plot = plots.PLOTS[name]
+            image = f"plots/{name}.svg"
+            (document.parent / "plots").mkdir(exist_ok=True)
+            (document.parent / image).write_text(plots.draw(plot, rows[name]), encoding="utf-8")
+            sections.append(f"![{plot.title}: a plot of the table below]({image})\n")
+        sections.append(_markdown_table(rows[name]))
+
+    results = {"results": "\n".join(sections)}
+    figures = {"figures": _key_figures(rows)}
+    document.write_text(markup.with_parts(document, document.read_text(), results))
+    readme.write_text(markup.with_parts(readme, readme.read_text(), figures))
+    clusters = {"clusters": neighbours.summary(rows["shared_channel"])}
+    guide.write_text(markup.with_parts(guide, guide.read_text(), clusters))
+
+
+def _key_figures(rows: dict[str, list[dict]]) -> str:
+    """Return the README's table, from the `rows` of all benchmarks.
+
+    All its numbers come from the benchmark `flash_speed`, which has a row for each flash clock.
+    """
+    speeds = rows["flash_speed"]
+    figures = (
+        ("Write at a follower, median", "latency", "follower_median", "ms"),
+        ("Peak throughput", "throughput", "committed", "writes/s"),
+        ("New leader at 5 % frame loss, median", "failover", "failover", "ms"),
+    )
+    lines = []
+    for text, linked_benchmark, column, unit in figures:
+        link = f"[{text}](docs/reference/benchmarks.md#{linked_benchmark})"
+        lines.append([link, *(f"{speed[column]:.0f} {unit}" for speed in speeds)])
+    heads = [
+        "ESP32" if speed["flash_mhz"] == FLASH_MHZ else "with `fast_flash`" for speed in speeds
+    ]
+    return markup.table(["Five nodes", *heads], lines)
+
+
+def _markdown_table(rows: list[dict]) -> str:
+    return markup.table(rows[0].keys(), [row.values() for row in rows])
+
+
+def bench(names: Sequence[str] = (), folder: pathlib.Path = FOLDER, **options: float) -> dict:
+    """Run the benchmarks with these `names`, or all, and save their rows in `folder`/NAME.json.
+
+    Each benchmark gets those `options` that it has a parameter for, such as `minutes`.
+
+    Returns:
+        A dict with the keys "ok" and "not_zero". "not_zero" lists the columns that must be zero and
+        are not, such as "throughput: elections".
+
+    Raises:
+        UserError: There is no benchmark of such a name.
+    """
+    available = BENCHMARKS | {"viewer_cost": viewer_cost}
+    unknown = sorted(set(names) - set(available))
+    if unknown:
+        choices = ", ".join(available)
+        raise UserError(f"there is no benchmark '{unknown[0]}': choose from {choices}")
+
+    console = Console(stderr=True)
+    failures = []
+    folder.mkdir(parents=True, exist_ok=True)
+    for name in names or BENCHMARKS:
+        parameters = inspect.signature(available[name]).parameters
+        arguments = {key: value for key, value in options.items() if key in parameters}
+        rows = available[name](**arguments)
+        (folder / (name + ".json")).write_text(json.dumps(rows, indent=1))
+        console.print(f"[bold]{name}[/]: {inspect.getdoc(available[name])}")
+        console.print(_terminal_table(rows))
+
+        columns = [column for column in _MUST_BE_ZERO if any(row.get(column) for row in rows)]
+        failures += [f"{name}: {column}" for column in columns]
+    return {"ok": not failures, "not_zero": failures}
+
+
+def _terminal_table(rows: list[dict]) -> Table:
+    table = Table(*rows[0].keys())
+    for row in rows:
+        table.add_row(*map(str, row.values()))
+    return table

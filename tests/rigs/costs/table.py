@@ -1,0 +1,65 @@
+"""Condense the measurements of a chip into the simulator's cost table."""
+
+import json
+from collections import defaultdict
+from collections.abc import Callable
+from statistics import fmean
+
+from raftnow.tools.sim.timing import model, probes
+from tests.rigs.costs.staleness import python_calls
+from tests.rigs.costs.workload import Everyday, LocksAndRelaying, Snapshots
+
+
+def generate(mhz: int = model.MHZ, on_progress: Callable[[str], object] = print) -> dict:
+    """Measure the firmware on a chip at `mhz`, and write the cost table.
+
+    Returns:
+        The JSON report: overall figures of the emulated node, such as its idle load, and the
+        policies that it followed.
+
+        If a kind of work never occurred, the table is not written. Then `ok` is False, and
+        `missing` names that work. To fix this, adapt tools.sim.timing.probes to the firmware.
+    """
+    workload = Everyday(mhz, on_progress)
+    samples = workload.chip.samples
+    # Most samples come from the workload `Everyday`. The other two add some only for snapshots, for
+    # relaying, and for any kind of work that has none yet.
+    for name, new_samples in Snapshots(mhz, on_progress).chip.samples.items():
+        if name in model.SNAPSHOT_KINDS or name not in samples:
+            samples[name] += new_samples
+    for name, new_samples in LocksAndRelaying(mhz, on_progress).chip.samples.items():
+        if name == "relay" or name not in samples:
+            samples[name] += new_samples
+
+    missing = sorted(set(probes.KINDS) - {name.split()[0] for name in samples})
+    if missing:
+        return {"ok": False, "missing": missing}
+    observed = {"mhz": mhz, **workload.observed, "python_calls": python_calls()}
+    head = {"policy": workload.policy, "observed": observed}
+    model.COSTS.write_text(_as_json(head, samples))
+    return {"ok": True, **observed, **workload.policy}
+
+
+def _as_json(head: dict[str, dict], samples: dict[str, list[tuple]]) -> str:
+    """Format the cost table with one line for each kind of work, so that its diffs are readable."""
+    head_lines = [f" {json.dumps(name)}: {json.dumps(part)}," for name, part in head.items()]
+    work_lines = [
+        f"  {json.dumps(name)}: {json.dumps(_means_by_size(samples[name]))}"
+        for name in sorted(samples)
+    ]
+    lines = ["{", *head_lines, ' "work": {', ",\n".join(work_lines), " }", "}"]
+    return "\n".join(lines) + "\n"
+
+
+def _means_by_size(samples: list[tuple]) -> list[list[int]]:
+    """Group the samples by size (0, 1, 2-3, 4-7, ...), and return the mean sample of each group."""
+    groups = defaultdict(list)
+    for sample in samples:
+        size, *_ = sample
+        groups[size.bit_length()].append(sample)
+
+    points = []
+    for bits in sorted(groups):
+        columns = zip(*groups[bits], strict=True)
+        points.append([max(0, round(fmean(column))) for column in columns])
+    return points

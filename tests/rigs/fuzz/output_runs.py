@@ -1,0 +1,145 @@
+"""The fuzz runs in which careful and careless apps (lock_apps.py) switch an output inside a lock.
+
+The faults are those that an app must tolerate. Meanwhile, apps are replaced, and nodes restart and
+crash, most often the holder. With an even seed, some apps call silent servers inside the lock.
+Only the pins are checked:
+
+    one output   No two nodes have their output on at the same time. Nor does an app find its output
+                 on when it starts: a board can take longer to boot than a lease lasts.
+"""
+
+from contextlib import AbstractContextManager, nullcontext
+from random import Random
+from typing import Any
+
+from raftnow.tools.app.packing import pack
+from raftnow.tools.sim.board.app_node import AppNode
+from raftnow.tools.sim.faults.random_faults import AssumedFaults, RandomFaults, isolate
+from raftnow.tools.sim.observer import Observer
+from raftnow.tools.sim.workloads.holders import TTLS_MS
+from raftnow.tools.sim.workloads.liveness import demand, settle
+from raftnow.tools.sim.world import World
+from tests.rigs import lock_apps
+
+ONE_OUTPUT = "one output"
+
+_APP_S = 6  # the mean time between two pushes
+_TROUBLE_S = 3  # the mean time between two faults of the holder
+_CUT_OFF_MS = 3000
+_STARTS_MS = 1500  # how long it usually takes after a push until some node holds the lock
+_CALM_APPS = 3
+# The apps that stay inside their `async with` after the lock is lost, until the firmware ends them
+# by force. That is the hard case, so they are drawn more often.
+_STAYING = (
+    "bare except",
+    "bare except in a child",
+    "slow finally",
+    "blocking finally",
+    "sleeping finally",
+    "sleeps in a bare except",
+    "another task sleeps",
+)
+
+
+class OutputRun(Observer[AppNode]):
+    """Apps that compete for one lock, and the last phase of their run. It takes World's options."""
+
+    expired = ()  # No long timer of the firmware expires in this short phase.
+
+    def __init__(self, seed: int, **options: Any) -> None:
+        self._random = Random(f"{seed}/outputs")
+        # Each of these groups of apps is drawn equally often.
+        self._app_groups = [_STAYING, list(lock_apps.BODIES)]
+        # Runs with an even seed also have apps that use the network.
+        if seed % 2 == 0:
+            options["settings"] = (options.get("settings") or {}) | {"app_wifi": True}
+            self._app_groups.append(list(lock_apps.CALLERS))
+        self.world = World(seed, kind=AppNode, observers=[self], **options)
+        self.world.network.has_internet = False
+        self.world.network.silent_servers.add(lock_apps.SILENT_SERVER)
+        self.world.own_app = {"app": self._random_app()}
+
+    def nodes_with_output_on(self) -> list[int]:
+        """Return the nodes whose output is on, whether or not their firmware runs."""
+        return [
+            node.id for node in self.world.nodes.values() if node.output_level(lock_apps.OUTPUT)
+        ]
+
+    def output_changed(self, node: AppNode) -> None:
+        """Check that at most one output is on. If exactly one is, count a lock acquisition."""
+        node_ids = self.nodes_with_output_on()
+        if len(node_ids) == 1:
+            self.world.checks.counts["locks"] += 1
+        elif len(node_ids) > 1:
+            self.world.after(0, self._raise_violation, f"the outputs of nodes {node_ids} are on")
+
+    def printed(self, node: AppNode, text: str) -> None:
+        if text == lock_apps.LEFT_ON:
+            self.world.after(0, self._raise_violation, f"the output of node {node.id} was left on")
+
+    def _raise_violation(self, facts: str) -> None:
+        """Raise the violation. This runs as an event of its own, where no app can catch it."""
+        raise self.world.violation(ONE_OUTPUT, facts)
+
+    def disturb_for(self, seconds: float) -> None:
+        """Over the next `seconds`, push random apps and inject faults at the lock's holder."""
+        for action, mean_s in ((self._push_random_app, _APP_S), (self._trouble_holder, _TROUBLE_S)):
+            for _ in range(int(seconds / mean_s)):
+                self.world.after(int(1e6 * self._random.uniform(0, seconds)), action)
+
+    def play(self) -> None:
+        """Disturb a few more holders. Then push the app "careful", which must switch an output on.
+
+        There are no other faults now, so the next holder enters as early as the lock allows. Raises
+        Violation.
+        """
+        for _ in range(_CALM_APPS):
+            self._push_random_app()
+            self.world.run(_STARTS_MS)
+            self._trouble_holder()
+            self.world.run(_CUT_OFF_MS)
+        demand(
+            self.world, lambda: len(self.world.alive()) == len(self.world.nodes), "every node is up"
+        )
+        # The appended comment makes this a new app, even if the nodes already run "careful".
+        self._push(lock_apps.source("careful").encode() + b"# the last\n")
+        self.world.run(_CUT_OFF_MS)
+        demand(self.world, self.nodes_with_output_on, "an output that is on")
+        settle(self.world)
+
+    def _random_app(self) -> bytes:
+        group = self._random.choice(self._app_groups)
+        name = self._random.choice(group)
+        return lock_apps.source(name, self._random.choice(TTLS_MS) / 1000).encode()
+
+    def _push(self, source: bytes) -> None:
+        self.world.admin.push(pack({"app": source}).bundle)
+
+    def _push_random_app(self) -> None:
+        self._push(self._random_app())
+
+    def _trouble_holder(self) -> None:
+        """Inject a fault at the node whose output is on.
+
+        The node is isolated, or reset, or both. A reset is either an orderly restart or a crash.
+        """
+        for holder in self.nodes_with_output_on():
+            fault = self._random.choice(("isolation", "isolation", "restart", "crash"))
+            should_reset = fault in ("restart", "crash")
+            # Half of the resets come with an isolation.
+            if fault == "isolation" or self._random.random() < 0.5:
+                isolate(self.world, holder)
+                self.world.after(1000 * _CUT_OFF_MS, self.world.links.heal)
+            if should_reset and self.world.nodes[holder].alive:
+                self.world.nodes[holder].reset("at random", is_crash=fault == "crash")
+
+
+def new_faults(world: World, seconds: float, only: str) -> RandomFaults:
+    """Schedule the faults that a lock tolerates, unless `only` asks for others."""
+    return RandomFaults(world, seconds, only) if only else AssumedFaults(world, seconds, 0)
+
+
+def last_phase(world: World, faults_s: float) -> AbstractContextManager[OutputRun]:
+    """Schedule the disturbances of the apps for `faults_s`, and return the run's last phase."""
+    world.find(OutputRun).disturb_for(faults_s)
+    return nullcontext(world.find(OutputRun))

@@ -1,0 +1,114 @@
+"""An emulated board with the memory of a plain ESP32, which runs one node among simulated peers."""
+
+import functools
+import pathlib
+from collections.abc import Callable
+
+from raftnow.tools.sim.node import SimulatedNode
+from raftnow.tools.sim.timing.model import MHZ
+from tests.rigs.chip.interpreter import STUB_HARDWARE, OfficialInterpreter, with_firmware
+from tests.rigs.chip.measured import MeasuredChip
+
+# Observed on a completely emulated ESP32 with the official image.
+FIRST_AREA_BYTES = 56_000  # the first area of MicroPython's heap
+# ESP-IDF has this much memory left once Wi-Fi has started.
+IDF_BYTES = 98_304
+
+# Must match on_board.py.
+_FAKES_BYTES = 10_240
+# The garbage collector's tables need 3 bits for every 128 bits of heap.
+_TABLES = 131 / 128
+# Must match linked_hardware.py.
+_IDF_FREE_AT = 0x20000010
+_HAS_RADIO_AT = 0x20000014
+_GROW = """\
+from stub_hardware import put_modules
+put_modules(b"", None, None, None, idf_bytes=%d)
+from raftnow.firmware.board import hardware
+hardware.grow_heap(%r)
+"""
+
+
+@functools.cache
+def second_area_bytes(uses_router: bool) -> int:
+    """Return the size of the area that the firmware adds to an ESP32's heap."""
+    sources = {STUB_HARDWARE.name: STUB_HARDWARE.read_bytes()}
+    sources["grow.py"] = (_GROW % (IDF_BYTES, uses_router)).encode()
+    taken: list[int] = []
+    with OfficialInterpreter(with_firmware(sources), FIRST_AREA_BYTES) as chip:
+        chip.offer_memory(lambda: IDF_BYTES - sum(taken), taken.append)
+        chip.run("grow")
+    (size,) = taken
+    return size
+
+
+class EmulatedBoard(MeasuredChip):
+    """A board that takes the place of `node`.
+
+    Args:
+        uses_router: Whether the node's settings allow it to use a router.
+        frozen: {path: .mpy data} of an app's frozen modules.
+        node, on_time, on_send: As for MeasuredChip.
+
+    Attributes:
+        heap_bytes: The size of the two areas that its heap is meant to have.
+        overflows: How often the heap has taken a further area, which leaves Wi-Fi nothing.
+        collections: (free bytes, bytes of the largest free block) after each garbage collection.
+        allocations: The sizes that were allocated, in bytes.
+    """
+
+    scripts = (
+        *MeasuredChip.scripts,
+        pathlib.Path(__file__).with_name("linked_hardware.py"),
+        pathlib.Path(__file__).with_name("on_board.py"),
+    )
+
+    def __init__(
+        self,
+        node: SimulatedNode,
+        uses_router: bool,
+        frozen: dict[str, bytes],
+        on_time: Callable[[int], object],
+        on_send: Callable[[bytes], object],
+    ) -> None:
+        self._frozen = frozen
+        # The fake hardware modules take heap. Enlarge the heap's first area by that amount, so that
+        # the firmware has as much left as on a board.
+        first_bytes = FIRST_AREA_BYTES + round(_FAKES_BYTES * _TABLES)
+        super().__init__(node, MHZ, first_bytes, on_time, on_send)
+        self._second_bytes = second_area_bytes(uses_router)
+        self._lent_bytes = 0
+        self.overflows = 0
+        self.heap_bytes = FIRST_AREA_BYTES + self._second_bytes
+        self.collections: list[tuple[int, int]] = []
+        self.allocations: set[int] = set()
+        self.watch_allocations(self.allocations.add)
+        # Tell the chip how much memory ESP-IDF has free. The heap has borrowed none yet.
+        self._on_lent(0)
+        self.offer_memory(self._largest_block, self._on_lent)
+        self.watch_heap(lambda *sizes: self.collections.append(sizes))
+
+    def _application(self) -> bytes:
+        if not self._frozen:
+            return super()._application()
+        return with_firmware(self.sources(), self._frozen)
+
+    def _largest_block(self) -> int:
+        """Return the largest block that ESP-IDF can give to MicroPython's heap now."""
+        has_second_area = self._lent_bytes != 0
+        if has_second_area:
+            return IDF_BYTES - self._lent_bytes
+        # Before the radio has started, the firmware cannot yet choose the second area's size.
+        if not self._read_flag(_HAS_RADIO_AT):
+            return 0
+        # Limit the second area to its size on a real board. Otherwise MicroPython would make it at
+        # least as large as the first area, which `__init__` has enlarged.
+        return self._second_bytes
+
+    def _on_lent(self, size: int) -> None:
+        """Note that the heap has taken `size` bytes from ESP-IDF, or returned them if negative."""
+        self._lent_bytes += size
+        # It is an overflow if the heap has to grow beyond its second area.
+        if size > 0 and self._lent_bytes > self._second_bytes:
+            self.overflows += 1
+        self.put(_IDF_FREE_AT, (IDF_BYTES - self._lent_bytes).to_bytes(4, "little"))

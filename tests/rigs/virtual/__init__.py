@@ -1,0 +1,18 @@
+"""Virtual boards for tests.
+
+Each is a process that runs the unmodified firmware on MicroPython, with its flash in a file.
+The boards, their air and the host's code share the simulated time of tests/rigs/clock.py.
+
+    cluster.py      a complete cluster with a collector, for tests and the soak test
+    boards.py       a set of named boards
+    process.py      the supervisor of one board's process
+    run_board.py    starts that process's MicroPython, with board_clock.py as its clock
+    port.py         a board's serial port
+    startup.py      a board's boot sequence, which runs before the MicroPython REPL
+    fakes/          replacements for the ESP32's built-in modules
+    image.py        creates and edits flash images, by running installer.py in MicroPython
+    nor.py          a NOR flash chip backed by an image file
+    air.py          the radio medium, which boards reach through airlink.py
+    mqtt.py         a real broker, and a client of it
+    soak.py, home_assistant.py   long-running tests on virtual boards
+"""

@@ -1,0 +1,105 @@
+"""Serial devices that are not the cluster's boards. See also the harness's foreign_device.py."""
+
+import time
+
+import pytest
+
+from raftnow.host_ui.client.config.cluster_config import ClusterConfig
+from tests.rigs.virtual.boards import VirtualBoards
+from tests.support.harness.foreign_device import STICK
+from tests.tools.boards.flash_bench import Bench
+from tests.tools.boards.usb_boards import NeedsBootButton, UsbBoard, WithoutAutoReset
+
+pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards", "images")]
+
+
+class Esp8266(UsbBoard):
+    chip = "esp8266"
+
+
+@pytest.fixture
+def bench(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    with VirtualBoards(tmp_path / "boards") as boards, Bench(boards) as bench:
+        yield bench
+
+
+def test_device_that_names_another_product_is_left_out(bench):
+    bench.add()
+
+    output = bench.run("flash", "--yes")
+
+    assert f"{STICK.device}: left out, because it is a '{STICK.product}'" in output
+    assert "The leader is node 1" in output
+
+
+def test_board_with_its_own_product_name_is_known_once_it_was_flashed(bench):
+    bench.add().device.info.product = "TinyPICO"
+    assert "name it with --port" in bench.run("flash", "--yes", code=1)
+
+    bench.run("flash", names=["board1"])
+
+    assert "The leader is node 1" in bench.run("flash")
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        "flash --all",
+        "flash --role collector",
+        "update --all",
+        "logs --all",
+        "selftest",
+        "cluster rotate-secret",
+        "cluster destroy",
+        "cluster destroy --force",
+    ],
+)
+def test_unknown_port_is_not_opened_before_the_user_agrees(bench, command):
+    ClusterConfig.create("garden", [1], host="").save()
+    printer = bench.add_printer()
+
+    output = bench.run(*command.split(), code=1)
+
+    assert not printer.line_changes
+    assert printer.port in output
+    assert "pass --yes" in output
+
+
+def test_flash_gives_up_on_a_stranger_in_seconds_and_ends_with_a_summary(bench):
+    bench.add()
+    printer = bench.add_printer()
+
+    output = bench.run("flash", "--all", "--yes", code=1)
+
+    assert printer.line_changes[-1] - printer.line_changes[0] < 20
+    assert not bench.requests
+    assert f"Not flashed: {printer.port}" in output
+    assert "The leader is node 1" in output
+
+
+def test_flash_ends_with_a_summary_although_a_chip_is_unsupported(bench):
+    bench.add()
+    bench.add(Esp8266)
+
+    output = bench.run("flash", "--all", "--yes", code=1)
+
+    assert f"Not flashed: {bench.port('board2')}" in output
+    assert "The leader is node 1" in output
+
+
+def test_flash_waits_for_the_buttons_of_a_board_that_has_shown_itself(bench):
+    bench.add(NeedsBootButton, used=b"factory")
+
+    assert "The leader is node 1" in bench.run("flash", "--yes")
+    assert bench.requests
+
+
+def test_flash_waits_for_the_buttons_of_a_silent_board_only_if_it_is_named(bench):
+    bench.add(WithoutAutoReset, used=b"factory")
+    began_s = time.monotonic()
+
+    assert f"--port {bench.port('board1')}" in bench.run("flash", "--yes", code=1)
+    assert time.monotonic() - began_s < 20
+
+    assert "The leader is node 1" in bench.run("flash", "--yes", names=["board1"])

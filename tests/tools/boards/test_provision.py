@@ -1,0 +1,84 @@
+"""Provisioning of a board whose cable may be pulled at any moment."""
+
+import hashlib
+import json
+import subprocess
+
+import pytest
+
+from raftnow.host_ui.client.errors import UserError
+from raftnow.tools.boards import BoardError
+from raftnow.tools.boards.provision import CONFIG, compiled_app, provision
+from tests.rigs.interpreter import micropython
+
+START_FILES = {"/boot.py": b"begin()", "/main.py": b"start()"}
+UNLIMITED = -1
+
+
+class FakeBoard:
+    """A fake SerialBoard with the files `content`, which is unplugged after `steps` changes."""
+
+    port = "cable"
+
+    def __init__(self, content, steps=UNLIMITED):
+        self.content = content
+        self.steps = steps
+
+    def files(self):
+        return {path: hashlib.sha256(data).hexdigest() for path, data in self.content.items()}
+
+    def write(self, path, data):
+        self._step()
+        self.content[path] = data
+
+    def delete(self, path):
+        self._step()
+        del self.content[path]
+
+    def _step(self):
+        """Use up one of the remaining steps. If none is left, fail as with a pulled cable."""
+        if self.steps == 0:
+            raise BoardError("pulled")
+        self.steps -= 1  # UNLIMITED is negative, so it never counts down to 0.
+
+
+def test_config_is_written_only_after_all_other_files(app_file):
+    files = START_FILES | compiled_app(app_file("async def main(cluster):\n    assert cluster\n"))
+
+    # Pull the cable one step later each time, until provisioning succeeds.
+    for steps in range(10):
+        board = FakeBoard({"/app.py": b"older", "/notes.txt": b"mine"}, steps)
+        try:
+            provision(board, files, {"id": 1})
+            break
+        except BoardError:
+            if CONFIG in board.content:
+                assert board.content.keys() >= files.keys()
+    # The steps write two start files, the app and the config, and delete the old app.py.
+    assert steps == 5
+    assert board.content.keys() == {*files, CONFIG, "/notes.txt"}
+
+    board.steps = UNLIMITED
+    files_sent = provision(board, files, {"id": 2})
+    assert files_sent == 1, "only the config has changed"
+    assert json.loads(board.content[CONFIG]) == {"id": 2}
+
+
+@pytest.mark.needs("virtual boards")
+@pytest.mark.real_time
+def test_micropython_reads_an_emoji_in_the_config_unchanged():
+    board = FakeBoard({})
+    provision(board, {}, {"ssid": "Café 🏠"})
+
+    code = f"import json; print(json.loads({board.content[CONFIG]!r})['ssid'])"
+    assert subprocess.check_output(micropython("-c", code)).strip() == "Café 🏠".encode()
+
+
+def test_missing_or_oversized_app_is_rejected(tmp_path):
+    path = tmp_path / "lamp.py"
+    with pytest.raises(UserError, match="cannot read .*lamp.py: No such file"):
+        compiled_app(path)
+
+    path.write_text(f"async def main(cluster):\n    return {'long' * 14000!r}\n")
+    with pytest.raises(UserError, match="KB when compiled, and boards accept 52 KB"):
+        compiled_app(path)

@@ -1,0 +1,761 @@
+"""Commands that manage a cluster: status, radio, backup, restore, recover."""
+
+import json
+import time
+from functools import partial
+from types import SimpleNamespace
+from unittest.mock import Mock
+
+import pytest
+
+from raftnow.collector import protocol
+from raftnow.firmware.flash import nvs
+from raftnow.firmware.node.admin import MEMBERS
+from raftnow.firmware.store.kvstore import KeyValueStore, set_command
+from raftnow.firmware.wifi import station
+from raftnow.host_ui.client.config.cluster_config import BoardEntry, ClusterConfig
+from raftnow.host_ui.client.connection.link import Link, LinkError
+from raftnow.host_ui.client.errors import UserError
+from raftnow.host_ui.model.state.model import Model
+from raftnow.host_ui.model.state.node_state import NodeState
+from raftnow.raft.wire.configuration import NODES_MAX, Configuration
+from raftnow.raft.wire.message import (
+    APPEND,
+    COMMITTED,
+    FOLLOWER,
+    LEADER,
+    LEARNER,
+    NOBODY,
+    REMOVED,
+    VOTER,
+)
+from raftnow.tools.boards import BoardError, recovery, update
+from raftnow.tools.cluster import backup, radio, status
+from tests.rigs.virtual.cluster import VirtualCluster
+from tests.support.cli import output_of, run_cli
+from tests.support.demo_cluster import DemoCluster
+from tests.support.harness.waiting import WAIT_S
+from tests.support.portable.network import store_with
+
+VALUES = {"2": 34.0, "lamp": True, "visitors": -3, "ä": "ö", "raw": b"\xff", "t": 21.1}
+
+
+def test_restore_rewrites_an_equal_value_of_another_type():
+    assert [text for text, _ in backup.changes({"k": 1}, {"k": True})] == ['"k": 1 → true']
+
+
+def test_restore_into_a_full_store_deletes_old_keys_first():
+    """There is no space for both the old and the new values."""
+    store = store_with({2: "x" * 20, "lamp": 1, "old": "x" * 10}, KeyValueStore(60))
+
+    for text, command in backup.changes(dict(store.items()), VALUES):
+        assert store.apply(command) == COMMITTED, text
+    assert dict(store.items()) == VALUES
+    assert backup.changes(VALUES, VALUES) == []
+
+
+@pytest.fixture
+def demo():
+    with DemoCluster(3) as running:
+        yield running
+
+
+def save_backup(demo, path, values):
+    """Put `values` into the store, save a backup at `path`, and return `path`."""
+    with demo.link() as link:
+        backup.restore(link, values, lambda: None)
+        backup.save(backup.take(link, demo.cluster), path)
+    return path
+
+
+def test_backup_is_read_back_is_private_and_is_never_overwritten(demo, tmp_path):
+    path = save_backup(demo, tmp_path / "x", VALUES)
+
+    # Unlike ==, `repr` tells 1, 1.0 and True apart.
+    assert repr(sorted(backup.load(path).items())) == repr(sorted(VALUES.items()))
+    assert path.stat().st_mode & 0o777 == 0o600
+    with pytest.raises(UserError, match="already exists: choose another name"):
+        save_backup(demo, path, VALUES)
+
+
+def test_damaged_backup_is_rejected(demo, tmp_path):
+    path = save_backup(demo, tmp_path / "x", {"0": 1, "1": 2, "2": 3})
+    whole = path.read_text()
+    # The file is cut short, has the wrong structure, or holds an invalid key or value. In the
+    # text, " 3" is the value of the last key.
+    for broken in (
+        whole[: len(whole) // 2],
+        "[]",
+        whole.replace(" 3", f" {1 << 40}"),
+        whole.replace(" 3", " NaN"),
+        whole.replace(" 3", " null"),
+        whole.replace(" 3", ' {"bytes": "x"}'),
+        whole.replace("values", "other"),
+        '{"values": [1, 2]}',
+        '{"values": {"": 1}}',
+    ):
+        path.write_text(broken)
+        with pytest.raises(UserError, match="is not a backup, or is damaged"):
+            backup.load(path)
+    with pytest.raises(UserError, match="cannot read"):
+        backup.load(tmp_path / "none")
+
+    # A file with a valid edit still loads, even if Notepad has added a byte order mark.
+    path.write_text(whole.replace(" 3", " 4"), "utf-8-sig")
+    assert backup.load(path) == {"0": 1, "1": 2, "2": 4}
+
+
+def test_interrupted_restore_resumes(demo):
+    # The store starts with the keys "0" to "4", and must end with the keys "2" to "11".
+    wanted = dict.fromkeys(map(str, range(2, 12)), 1)
+    progress = Mock()
+
+    def go_down_after_five():
+        progress()
+        demo.network.is_down = progress.call_count == 5
+
+    # The network fails after five of the changes.
+    with demo.link() as link, pytest.raises(LinkError):
+        backup.restore(link, wanted, go_down_after_five)
+    assert progress.call_count == 5
+    assert demo.world.stores()[1] != wanted
+
+    # The second restore makes only the changes that are still missing.
+    demo.network.is_down = False
+    with demo.link() as link:
+        backup.restore(link, wanted, progress)
+    assert demo.world.stores()[1] == wanted
+    assert progress.call_count == 2 + 10, "two keys are deleted, and ten are set"
+
+
+@pytest.mark.parametrize("is_last_round_undone", [False, True])
+def test_restore_checks_the_store_after_its_last_round(demo, is_last_round_undone):
+    """`restore` retries for several rounds while another client keeps undoing its write.
+
+    `restore` must report success even if its write survives only in the last round.
+    """
+    undos_left = backup.ROUNDS if is_last_round_undone else backup.ROUNDS - 1
+
+    def undo():
+        nonlocal undos_left
+        if undos_left:
+            undos_left -= 1
+            link.set(None, "contested", 0, WAIT_S)
+
+    with demo.link() as link:
+        _, present = backup.read(link)
+        wanted = present | {"contested": 1}
+
+        if is_last_round_undone:
+            with pytest.raises(UserError, match="another client is writing"):
+                backup.restore(link, wanted, undo)
+        else:
+            backup.restore(link, wanted, undo)
+            assert demo.world.stores()[1] == wanted
+
+
+# --- status ---
+
+COUNTS = {"lost_datagrams": 0, "wrong_secret_frames": 0, "is_rotating_secret": False}
+ROLES = {1: VOTER, 2: VOTER, 3: VOTER, 4: LEARNER, 5: REMOVED}
+
+
+def status_of(leader=1, members=ROLES, counts=COUNTS, **nodes):
+    """Return the status of a healthy cluster, with per-node overrides such as node2={...}."""
+    seen_ms = 4000
+    now_ms = 5000
+    model = Model()
+    model.term = 7
+    model.commit_index = 100
+    for node in ROLES:
+        role = LEADER if node == leader else FOLLOWER
+        healthy = {
+            "applied_index": 100,
+            "commit_index": 100,
+            "frames": 50,
+            "free_kb": 20,
+            "lowest_free_kb": 12,
+            "role": role,
+            "uptime_s": 500,
+            "leader_rssi": -50,
+            "silent": ROLES[node] == REMOVED,
+        }
+        overrides = nodes.get(f"node{node}", {})
+        model.nodes[node] = NodeState(node, seen_ms, **(healthy | overrides))
+    return status.build_summary(model, leader, members, counts, now_ms)
+
+
+def test_status_shows_the_memory_of_apps_and_warns_before_it_runs_out():
+    text = "\n".join(status.lines(status_of(node2={"lowest_free_kb": 2})))
+
+    assert "20 KB   12 KB" in text
+    assert "! node 2 is low on memory: at times, only 2 KB were free for its app: use" in text
+
+
+def test_status_does_not_advise_to_give_a_stolen_board_the_new_secret():
+    (problem,) = status_of(counts=COUNTS | {"wrong_secret_frames": 9})["problems"]
+    assert "If it was stolen, leave it locked out" in problem["do"]
+
+
+def test_a_healthy_cluster_has_no_problems():
+    summary = status_of()
+
+    assert summary["state"] == status.HEALTHY
+    assert summary["problems"] == []
+    assert (summary["voters"], summary["voters_reachable"], summary["may_fail"]) == (3, 3, 1)
+    assert [node["id"] for node in summary["nodes"]] == [1, 2, 3, 4], "5 was removed, and is gone"
+    text = "\n".join(status.lines(summary))
+    assert "node 1 leads, term 7, 3 of 3 voters reachable, 1 more may fail" in text
+
+
+@pytest.mark.parametrize(
+    "overrides,what",
+    [
+        ({"applied_index": 10}, "node 2 is 90 entries behind"),
+        ({"leader_rssi": -91}, "node 2 has a weak signal from the leader (-91 dBm)"),
+        ({"missed": 50}, "50 % of the frames of node 2"),
+        ({"app_error": "app.py line 6: NameError: x"}, "node 2: app.py line 6: NameError: x"),
+    ],
+)
+def test_problems_of_a_node_are_reported(overrides, what):
+    summary = status_of(node2=overrides)
+
+    assert summary["state"] == status.DEGRADED
+    (problem,) = summary["problems"]
+    assert problem["what"].startswith(what)
+    assert json.loads(json.dumps(summary)) == summary
+    assert what in "\n".join(status.lines(summary))
+
+
+def test_an_error_of_an_app_is_reported_once_for_all_nodes():
+    def problems_with(**nodes):
+        return [problem["what"] for problem in status_of(**nodes)["problems"]]
+
+    name_error = {"app_error": "app.py line 6: NameError"}
+    key_error = {"app_error": "app.py line 6: KeyError"}
+
+    same = problems_with(node1=name_error, node2=name_error, node3=name_error, node4=name_error)
+    mixed = problems_with(node1=name_error, node3=name_error, node4=key_error)
+
+    assert same == ["all nodes: app.py line 6: NameError"]
+    assert mixed == ["nodes 1, 3: app.py line 6: NameError", "node 4: app.py line 6: KeyError"]
+
+
+def test_frames_dropped_by_the_usb_link_are_shown_but_not_blamed_on_a_node():
+    summary = status_of(counts=COUNTS | {"dropped_frames": 60}, node2={"missed": 60})
+
+    assert summary["state"] == status.HEALTHY
+    assert "the USB link dropped 60 overheard frames" in "\n".join(status.lines(summary))
+
+
+def test_node_that_restarts_often_is_named(demo):
+    # Node 2 reaches the threshold, and node 3 stays just below it.
+    demo.world.nodes[2].identity.numbers.set(nvs.RESTARTS, status.RESTARTS_HIGH)
+    demo.world.nodes[3].identity.numbers.set(nvs.RESTARTS, status.RESTARTS_HIGH - 1)
+
+    (problem,) = status.collect(demo.cluster)["problems"]
+
+    assert problem["what"].startswith("node 2 restarts often: 5 times in a row")
+    assert "switching it off yourself counts too" in problem["do"]
+    assert "cable or supply, or a lower txpower" in problem["do"]
+
+
+def test_a_flash_that_wears_out_is_reported():
+    # "years" is the flash's estimated lifetime, or 0 if the node has no estimate.
+    good = {"years": 0, "bad": 0, "sectors": 64}
+    wear = {"node2": {"wear": good | {"years": 1}}, "node3": {"wear": good | {"bad": 2}}}
+    problems = status_of(**wear)["problems"]
+
+    assert [problem["what"] for problem in problems] == [
+        "at this rate, the flash of node 2 wears out in two years or less",
+        "2 of 64 flash sectors of node 3 are bad",
+    ]
+
+
+@pytest.mark.parametrize(
+    "overrides,what",
+    [
+        ({"silent": True}, "node 2, a voter, is silent"),
+        ({"leader": NOBODY}, "node 2 follows no leader: its frames do not reach the others"),
+    ],
+)
+def test_unavailable_voter_leaves_no_fault_tolerance(overrides, what):
+    summary = status_of(node2=overrides)
+
+    descriptions = [problem["what"] for problem in summary["problems"]]
+    assert descriptions[0] == what
+    assert "one more failure loses the quorum" in descriptions[1]
+    assert summary["state"] == status.DEGRADED
+    assert summary["may_fail"] == 0
+
+
+def test_status_lists_switched_off_simulated_nodes_when_no_node_answers():
+    summary = status.build_summary(Model(), None, {}, COUNTS | {"switched_off": [1, 2]}, 0)
+
+    lines = list(status.lines(summary))
+    assert "! node 2 is switched off: 'raftnow fault start 2' switches it on" in lines
+
+
+def test_status_explains_how_to_start_a_switched_off_simulated_node():
+    summary = status_of(counts=COUNTS | {"switched_off": [2]}, node2={"silent": True})
+    assert summary["problems"][0] == {
+        "what": "node 2 is switched off",
+        "do": "'raftnow fault start 2' switches it on",
+    }
+
+
+def test_a_voter_that_follows_an_old_leader_does_not_count():
+    text = "\n".join(status.lines(status_of(node2={"leader": 3})))
+
+    assert "3 of 3 voters reachable but only 2 follow it, 0 more may fail" in text
+    # The advice is to move the node, not to switch it on.
+    assert "into its range" in text
+    assert "switch" not in text
+
+
+def test_cluster_without_a_quorum_is_down():
+    summary = status_of(leader=None, node2={"silent": True}, node3={"silent": True})
+
+    assert summary["state"] == status.DOWN
+    problem = summary["problems"][0]
+    assert "1 of 3 voters are reachable, 2 are needed" in problem["what"]
+    assert "cluster recover" in problem["do"]
+
+
+def test_leader_that_has_lost_its_followers_is_not_reported_as_leader(demo):
+    # The last follower dies 0.3 s later, while the status is being collected.
+    demo.world.at(demo.world.now_us + 300_000, demo.kill, 2)
+    demo.kill(3)
+
+    summary = status.collect(demo.cluster)
+
+    assert (summary["state"], summary["leader"]) == (status.DOWN, None)
+    assert "1 of 3 voters are reachable, 2 are needed" in summary["problems"][0]["what"]
+
+
+def test_a_recording_is_not_mistaken_for_nodes(demo, monkeypatch):
+    """Replayed frames authenticate, but only a live node can answer a request."""
+    monkeypatch.setattr(status, "READ_S", 0.3)
+    monkeypatch.setattr(status, "PART_S", 0.2)
+    # Record the frames of a live cluster, and then kill all its nodes.
+    sent = []
+    demo.network.on_sent = sent.append
+    assert status.collect(demo.cluster)["voters_reachable"] == 3
+
+    with demo.link() as link:
+        link.run(lambda: False, 2)  # Listen for 2 s, so that more frames are recorded.
+    recording = [datagram for datagram in sent if protocol.kind_of(datagram) == protocol.FRAMES]
+    demo.kill(*demo.nodes)
+    demo.sleep(1)
+
+    def play(datagrams):
+        """Replay one of `datagrams` every 10 ms while a client is subscribed."""
+        if demo.subscribed and datagrams:
+            demo.inject(datagrams.pop(0))
+        demo.world.at(demo.world.now_us + 10_000, play, datagrams)
+
+    # The replay must not make the dead cluster look alive.
+    unplayed = list(recording)
+    play(unplayed)
+    summary = status.collect(demo.cluster, 0.5)
+    assert len(unplayed) < len(recording) - 10, "frames were replayed meanwhile"
+    assert summary["state"] == status.DOWN
+    assert summary["leader"] is None
+    assert summary["nodes"] == []
+    assert summary["problems"][0]["what"] == "no node answers"
+
+
+def test_a_cluster_that_does_not_report_its_members_is_degraded():
+    summary = status_of(members={})
+
+    assert summary["state"] == status.DEGRADED
+    assert "did not report the membership" in summary["problems"][0]["what"]
+
+
+# --- radio ---
+
+
+def test_radio_report_gives_advice():
+    # A link is (sender, receiver, RSSI, loss).
+    links = [(1, 2, -50, 0.0), (2, 1, -88, 0.4), (3, 1, -60, None)]
+    silent_nodes = [4]
+    airtime = 0.3
+    channel = 6
+    about_silence, about_loss, about_airtime = radio.advice(links, silent_nodes, airtime, channel)
+    assert about_silence.startswith("node 4 does")
+    assert about_loss.startswith("node 1 miss")
+    assert about_airtime.startswith("the cluster")
+
+    # If frames are lost although the signal is strong, the likely cause is interference.
+    interference_advice = list(radio.advice([(1, 2, -50, 0.3)], [], 0.1, channel))
+    assert len(interference_advice) == 1
+    assert "move to channel 1 or 11" in interference_advice[0]
+
+    # The printed report shows the links, the advice and the radio rate that would work.
+    report = {
+        "channel": 6,
+        "airtime": 0.1,
+        "nodes": [1, 2],
+        "links": links,
+        "advice": interference_advice,
+        "rate": "fast",
+        "allows": radio.allowed_rate(links),
+    }
+    shown = "\n".join(radio.lines(report))
+    assert "-88 dBm 40%" in shown
+    assert interference_advice[0] in shown
+    assert "works here is 'far'; cluster.toml sets 'fast'" in shown
+
+
+def test_radio_report_names_the_fastest_usable_rate():
+    for weakest_rssi, rate in ((-60, "fast"), (-83, "fast"), (-84, "far"), (-89, "farthest")):
+        # A link is (sender, receiver, RSSI, loss).
+        assert radio.allowed_rate([(1, 2, -50, 0.0), (2, 1, weakest_rssi, 0.0)]) == rate
+
+
+# --- on virtual boards ---
+
+
+def write_and_read(demo):
+    """Check that `set`, `add`, `delete`, `get` and `watch` work on `demo`."""
+    for words, output in (
+        (("set", "lamp", "on"), "committed as entry"),
+        (("set", "lamp", "off", "--if", "on"), "committed as entry"),
+        (("set", "2", "20"), "committed as entry"),
+        (("set", "2", "22.0"), "committed as entry"),
+        (("add", "2", "-26"), "committed as entry"),
+        (("set", "2", "warm"), "value “warm” must be a number, like the current value (-4)"),
+        (("set", "k" * 33, "1"), "must have 1 to 32 bytes"),
+        (("delete", "x"), "committed as entry"),
+    ):
+        exit_code = 0 if "committed" in output else 1
+        assert output in output_of(*words, on=demo, code=exit_code)
+
+    read = json.loads(run_cli("get", "2", "--node", "2", "--json", on=demo).stdout)
+    assert read == -4
+    watched = run_cli("watch", "--seconds", "2", on=demo)
+    assert "node" in watched.stdout, watched
+    assert not watched.stderr, watched
+
+
+@pytest.mark.slow
+@pytest.mark.needs("virtual boards")
+def test_backup_of_one_cluster_is_restored_on_another(tmp_path):
+    """The same virtual boards also test `status`, `update`, `logs` and `radio`."""
+    saved = tmp_path / "saved.json"
+    # Fill the first cluster with values, and back them up.
+    with VirtualCluster("operations", 3) as demo:
+        with Link.to(demo.cluster) as link:
+            link.wait_leader(WAIT_S)
+            write_and_read(demo)
+            backup.restore(link, VALUES, lambda: None)
+            output_of("backup", saved, on=demo)
+
+            assert backup.read(link)[1] == VALUES
+        assert json.loads(output_of("status", "--json", on=demo))["voters_reachable"] == 3
+
+        # Try `update` and `logs` over the serial port of node 2.
+        port = demo.boards.directory / "node2" / "port"
+        done = run_cli("update", "--port", port, on=demo)
+        assert done.exit_code == 0, done.stderr
+        assert "node 2 is back" in done.stderr, done.stderr
+
+        done = run_cli("logs", "--port", port, on=demo)
+        assert done.exit_code == 0, done.stderr
+        assert "never crashed" in done.stdout, done.stderr
+
+    with VirtualCluster("operations", 3) as demo:
+        with Link.to(demo.cluster) as link:
+            link.wait_leader(WAIT_S)
+            # This second cluster is new. Restoring the backup on it needs confirmation.
+            assert "pass --yes" in output_of("restore", saved, on=demo, code=1)
+
+            # Restore twice. The second run finds nothing to change.
+            for output in ("has the values of the backup", "has these values already"):
+                done = run_cli("restore", saved, "--yes", on=demo)
+                assert done.exit_code == 0, done.stderr
+                assert output in done.stderr, done.stderr
+            assert backup.read(link)[1] == VALUES
+        assert json.loads(output_of("status", "--json", on=demo))["voters_reachable"] == 3
+
+        # `radio` must find that half of the frames from node 2 to node 3 are lost.
+        demo.boards.air.call("set_loss", 0.5, *map(demo.boards.mac, ("node2", "node3")))
+        report = json.loads(run_cli("radio", "--seconds", "5", "--json", on=demo).stdout)
+    losses = {(sender, to): loss for sender, to, _, loss in report["links"]}
+    assert losses[2, 3] > 0.2, report
+    assert losses[3, 2] < 0.1, report
+    assert 0 < report["airtime"] < 0.2
+    assert "interference on channel 1" in report["advice"][0]
+    assert report["rate"] == report["allows"] == "fast"
+
+
+def test_recovery_listens_for_longer_than_a_node_stays_at_its_router():
+    cycle_ms = station._ADDRESS_MS + station._ALONE_JOINED_MS + station._ALONE_MS
+
+    assert 1000 * recovery.WIFI_LISTEN_S > cycle_ms
+
+
+def test_recovery_requires_the_node_with_the_most_up_to_date_log(tmp_path):
+    cluster = ClusterConfig("garden", b"k" * 32, [1, 2, 3])
+    # Node 2 is the only survivor of three voters. The other numbers in `logs` and `seed` do not
+    # matter here.
+    survivors = recovery.Survivors(logs={2: (7, 12)}, seed=(2, 1, 99), voters=[1, 2, 3])
+    assert survivors.missing == [1, 3]
+
+    # The wrong board is connected: first node 1, then node 2 of another cluster.
+    for config in ({"id": 1, "cluster": "garden"}, {"id": 2, "cluster": "house"}):
+        board = Mock(**{"read.return_value": json.dumps(config).encode()})
+        with pytest.raises(BoardError, match="connect node 2"):
+            recovery.recover(cluster, tmp_path / "file", survivors, board)
+    assert not (tmp_path / "file").exists(), "no generation was used up"
+
+
+@pytest.mark.slow
+@pytest.mark.needs("virtual boards")
+def test_cluster_recovers_from_the_loss_of_its_majority():
+    """Three of five nodes fail, the other two recover the cluster, and the three rejoin."""
+    with VirtualCluster("recovery", 5) as demo:
+        path = demo.boards.directory / "cluster.toml"
+        # Recovery is refused while the cluster is healthy.
+        with Link.to(demo.cluster) as link:
+            link.wait_leader(WAIT_S)
+            with pytest.raises(BoardError, match="nothing to recover"):
+                recovery.examine(demo.cluster)
+            backup.restore(link, VALUES, lambda: None)
+
+        # The majority fails.
+        for node in (1, 2, 3):
+            demo.boards.kill(demo.board(node))
+        time.sleep(1.5)
+        survivors = recovery.examine(demo.cluster)
+        assert survivors.missing == [1, 2, 3]
+        # Every recovery has five warnings. A diverged store would add another.
+        assert len(list(recovery.warnings(survivors, {}))) == 5
+
+        # Recovery starts a new generation of the cluster from one survivor, the seed node.
+        seed_node = survivors.seed_id
+        port = demo.boards.port(demo.board(seed_node))
+        done = run_cli("cluster", "recover", "--yes", "--port", port, on=demo)
+        assert done.exit_code == 0, done.stderr
+        assert "leads generation 2" in done.stderr, done.stderr
+
+        # Write a new value, and restart the failed nodes, which must catch up. A second link keeps
+        # the old configuration, to overhear what the old generation sends.
+        cluster = ClusterConfig.load(path)
+        overheard = []
+        old_generation = Link.to(demo.cluster, overheard.append)
+        with old_generation, Link.to(cluster) as link:
+            assert link.wait_leader(WAIT_S) == seed_node
+            backup.restore(link, VALUES | {"2": 6}, lambda: None)
+            for node in (1, 2, 3):
+                demo.boards.start(demo.board(node))
+
+            def all_joined():
+                old_generation.poll()
+                stores = {node: values for node, (_, values) in link.stores().items()}
+                return all(stores.get(node) == VALUES | {"2": 6} for node in range(1, 6))
+
+            assert link.run(all_joined, WAIT_S), link.stores()
+            assert link.leader() == seed_node
+            members = link.read(seed_node, WAIT_S, part=MEMBERS).values
+        # The seed node is the only voter. The others have rejoined as learners with a new
+        # incarnation.
+        listed = {node: (incarnation, role) for node, incarnation, role, _ in members}
+        assert listed == dict.fromkeys(range(1, 6), (2, LEARNER)) | {seed_node: (1, VOTER)}
+
+        types = {
+            frame.message.type
+            for frame in overheard
+            if frame.message is not None and not frame.ours
+        }
+        assert APPEND not in types, "the old generation must not have a leader"
+
+
+@pytest.mark.parametrize(
+    ("is_wiped", "setting", "difference"),
+    [
+        (True, "bytes_max=6000", "bytes_max = 6000 instead of 4500"),
+        (False, "drift_percent=0", "drift_percent = 0 instead of 2"),
+    ],
+)
+@pytest.mark.costly
+def test_status_says_why_the_others_refuse_a_node(demo, is_wiped, setting, difference):
+    if is_wiped:
+        demo.world.wipe(3)
+    demo.world.configure(3, [setting])
+    demo.world.restart(3)
+
+    summary = status.collect(demo.cluster)
+
+    assert summary["state"] == status.DEGRADED
+    assert summary["may_fail"] == 0
+    problem = summary["problems"][0]
+    assert problem["what"] == f"the others refuse node 3, because it has {difference}"
+
+
+@pytest.mark.slow
+def test_status_says_why_a_21st_node_cannot_join():
+    with DemoCluster(NODES_MAX) as demo:
+        demo.world.join(NODES_MAX + 1)
+        demo.sleep(1)
+        [problem] = status.collect(demo.cluster)["problems"]
+
+    assert problem["what"] == "node 21 cannot join, because the cluster has 20 nodes already"
+    assert "'raftnow cluster remove'" in problem["do"]
+
+
+@pytest.mark.costly
+def test_status_says_why_a_new_board_cannot_take_the_id_of_a_dead_one(demo):
+    # With empty flash and another chip id, node 3 looks like a new board.
+    demo.world.wipe(3)
+    demo.nodes[3].identity.chip += 1
+    demo.world.restart(3)
+    demo.sleep(2)
+
+    summary = status.collect(demo.cluster)
+
+    assert summary["problems"][0]["what"] == "node 3 cannot join, because another board has its id"
+    assert "'raftnow cluster remove 3'" in summary["problems"][0]["do"]
+    assert summary["may_fail"] == 0
+
+
+def test_cluster_file_of_twenty_founders_accepts_a_replacement(tmp_path):
+    """Node 21 has replaced node 1, which is still listed among the founders."""
+    boards = [BoardEntry(f"{node:012x}", "node", node) for node in range(2, NODES_MAX + 2)]
+    ClusterConfig.create("big", range(1, NODES_MAX + 1), boards=boards).save(tmp_path / "file")
+
+    assert len(ClusterConfig.load(tmp_path / "file").boards) == NODES_MAX
+
+
+def test_status_says_that_the_capacity_in_the_cluster_file_is_not_in_effect(demo):
+    demo.cluster.settings["bytes_max"] = 6000
+    [problem] = status.collect(demo.cluster)["problems"]
+
+    assert "the store was created with 4500" in problem["what"]
+
+
+def test_status_names_a_diverged_node_and_the_command_that_repairs_it():
+    with DemoCluster(3, names=["hall", "shed"]) as demo:
+        # Change the store of node 2, "shed", without going through the log.
+        store = demo.nodes[2].running.state_machine
+        store.apply(set_command("damage", True))
+        demo.sleep(3)
+        [problem] = status.collect(demo.cluster)["problems"]
+        assert "the store of shed differs" in problem["what"]
+        assert "'raftnow cluster repair 2'" in problem["do"]
+        assert store.get("damage")
+
+        # The command refuses to repair a healthy node.
+        wrong = run_cli("cluster", "repair", "hall", "--yes", on=demo)
+        assert "shed does, so nothing was changed" in str(wrong.exception)
+
+        done = run_cli("cluster", "repair", "shed", "--yes", on=demo)
+        assert done.stdout == "shed is repaired\n"
+        assert demo.world.stores()[2] == demo.world.stores()[1]
+        assert status.collect(demo.cluster)["problems"] == []
+
+
+@pytest.mark.costly
+def test_reads_and_recovery_prefer_a_healthy_copy_to_a_diverged_one():
+    with DemoCluster(5) as demo:
+        demo.nodes[2].running.state_machine.apply(set_command("damage", True))
+        demo.sleep(3)
+        demo.kill(1, 4, 5)
+        demo.sleep(2)
+        assert "damage" not in json.loads(run_cli("get", "--stale", "--json", on=demo).stdout)
+        # Nodes 2 and 3 survive. `seed[0]` is the id of the node whose copy a recovery would use.
+        assert recovery.examine(demo.cluster).seed[0] == 3
+
+        # If only the diverged copy is left, recovery uses it, with a warning.
+        demo.kill(3)
+        survivors = recovery.examine(demo.cluster)
+
+    assert survivors.seed[0] == 2
+    assert "has diverged" in " ".join(recovery.warnings(survivors, {}))
+
+
+def test_repair_does_not_discard_a_healthy_copy_while_the_leader_has_diverged():
+    with DemoCluster(1, learners=["hall", "shed"]) as demo:
+        demo.nodes[1].running.state_machine.apply(set_command("damage", True))
+        demo.sleep(3)
+
+        done = run_cli("cluster", "repair", "shed", "--yes", on=demo)
+
+        assert "the leader's store has diverged" in str(done.exception)
+        shed = demo.nodes[3]
+        assert not shed.running.replica.is_diverged
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("founders", [[1], [7, 8, 9]])
+def test_commands_use_the_current_members_and_not_the_initial_voters(founders):
+    with DemoCluster(3, learners=["asleep"]) as demo:
+        # The cluster file lists `founders` as the initial voters, but nodes 1 to 3 vote now.
+        demo.cluster.nodes = founders
+        demo.cluster.save(demo.cluster.path)
+        # The commands succeed although a learner is silent.
+        demo.kill(4)
+        for words in ("transfer 3", "logs", "app", "set x 1", "radio --seconds 1"):
+            assert run_cli(*words.split(), on=demo).exit_code == 0, words
+        assert all(node["uptime_s"] for node in status.collect(demo.cluster)["nodes"][:3])
+
+        # In contrast, a silent voter is reported.
+        demo.kill(2)
+        demo.sleep(1)
+        assert "node 2 does not answer" in run_cli("logs", on=demo).stderr
+
+
+@pytest.mark.costly
+def test_learners_are_found_after_the_loss_of_all_voters():
+    """Without a leader, learners send nothing unless they are asked."""
+    with DemoCluster(1, learners=["shed", "cellar"]) as demo:
+        time.sleep(5)
+        demo.kill(1)
+        time.sleep(5)
+
+        assert recovery.examine(demo.cluster).logs.keys() == {2, 3}
+
+
+def test_rolling_update_goes_on_if_no_other_node_can_lead(demo):
+    """This happens in a row of nodes, where only the middle node has all others in range."""
+
+    def reject(target):
+        raise ValueError("it has too few voters in range")
+
+    def install(node):
+        demo.world.reset(node)
+        return node
+
+    with demo.link() as link:
+        # Node 1 leads, and refuses every transfer of its leadership.
+        demo.nodes[1].raft.transfer = reject
+        boards = [SimpleNamespace(node=n, install=partial(install, n)) for n in demo.nodes]
+        update.update_one_by_one(link, boards, lambda text: None)
+
+        assert [node.boots for node in demo.nodes.values()] == [2, 2, 2]
+
+
+@pytest.mark.parametrize("listed", [[(3, 1, VOTER, 99)], []], ids=["its predecessor", "nobody"])
+@pytest.mark.costly
+def test_recovery_uses_the_present_identity_of_a_node_that_is_still_catching_up(demo, listed):
+    """The node's log may list another chip under its id.
+
+    Regression: recovery took the identity from the log, so the only survivor discarded its data.
+    """
+    time.sleep(2)
+    # `listed` is what an earlier configuration says about node 3: (id, incarnation, role, chip).
+    earlier = Configuration([*demo.nodes[3].raft.configuration.members[:2], *listed])
+
+    # Node 3 is wiped and rejoins. Then it becomes the only survivor.
+    demo.world.wipe(3)
+    demo.revive(3)
+    time.sleep(10)
+    demo.kill(1, 2)
+    time.sleep(2)
+    # Pretend that it has caught up only as far as the earlier configuration.
+    demo.nodes[3].raft.configuration = earlier
+
+    node, incarnation, chip = recovery.examine(demo.cluster).seed
+    assert node == 3
+    assert incarnation == 2, "the node was wiped once"
+    assert chip == demo.nodes[3].identity.chip

@@ -1,0 +1,234 @@
+"""The demo, as other commands use it."""
+
+import time
+
+import pytest
+
+from raftnow.host_ui.client.connection.link import Link
+from raftnow.host_ui.client.operations.simulation_control import SimulationControl
+from raftnow.host_ui.model.history.watch import Watch
+from raftnow.host_ui.web_ui.presenter import Presenter
+from raftnow.tools.build import ROOT
+from raftnow.tools.demo.browser_demo import run_scenario
+from raftnow.tools.demo.demo import Demo
+from raftnow.tools.demo.running_demo import DemoError, is_running
+from raftnow.tools.sim.board.hardware import attach
+from tests.support.cli import output_of, run_cli
+from tests.support.harness.waiting import WAIT_S, wait_until
+
+pytestmark = pytest.mark.usefixtures("simulated_time")
+
+
+@pytest.fixture
+def demo(tmp_path):
+    app = {"app": b"from machine import Pin\nasync def main(c):\n  Pin(2, Pin.OUT).on()"}
+    with Demo(3, app=app, file=tmp_path / "cluster.toml") as running:
+        yield running
+
+
+def test_action_is_not_lost_because_another_client_has_just_left(demo):
+    with Link.to(demo.cluster) as link:
+        link.wait_leader(WAIT_S)
+        with Link.to(demo.cluster) as other:
+            other.wait_leader(WAIT_S)
+        SimulationControl(link).kill(2)
+        link.run(lambda: False, 0.2)  # Give the action 0.2 s to arrive.
+
+        assert not demo.world.nodes[2].has_power
+
+
+@pytest.mark.parametrize(
+    ("option", "command"),
+    [
+        ("--example=lamp", "set lamp false"),
+        ("--example=pump", "status"),
+        (f"--app={ROOT / 'examples' / 'pump.py'}", "status"),
+    ],
+)
+def test_demo_suggests_a_command_that_suits_its_app(option, command, monkeypatch):
+    monkeypatch.setattr("raftnow.tools.cli.view.show", lambda *_, **__: None)
+    # Without a `raftnow` on the PATH, the suggestion must use `python -m raftnow`.
+    monkeypatch.setenv("PATH", "")
+    monkeypatch.setattr("sys.argv", ["raftnow/__main__.py"])
+
+    command = "-m raftnow " + command
+    assert f" {command}\n" in output_of("demo", "--plain", "--port=0", "--nodes=1", option)
+
+
+def test_second_demo_needs_another_port_and_gets_its_own_cluster_file(demo):
+    assert is_running(demo.cluster.path)
+    with Demo(3, file=demo.cluster.path) as second:
+        assert second.cluster.path.name == f"cluster-{second.cluster.port}.toml"
+        assert is_running(second.cluster.path)
+    assert is_running(demo.cluster.path)
+    with pytest.raises(DemoError, match=f"port {demo.cluster.port} is in use"):
+        Demo(3, port=demo.cluster.port, file=demo.cluster.path.with_name("other.toml"))
+
+    demo.__exit__()  # Stop the first demo.
+    assert not is_running(demo.cluster.path)
+
+
+def test_cli_controls_power_even_if_all_nodes_are_off(demo):
+    with Link.to(demo.cluster) as link:
+        simulated = SimulationControl(link)
+        first = link.wait_leader(WAIT_S)
+        assert "power" in output_of("fault", "kill", "leader", on=demo)
+        assert link.run(lambda: not simulated.state.power[first], WAIT_S)
+        assert link.wait_leader(WAIT_S, other_than=first) != first
+
+        # Switch the other two nodes off as well. The command line can still start a node.
+        for node in {1, 2, 3} - {first}:
+            output_of("fault", "kill", str(node), on=demo)
+        assert "powered on" in output_of("fault", "start", str(first), on=demo)
+        assert link.run(lambda: simulated.state.power[first], WAIT_S)
+        assert "already on" in output_of("fault", "start", str(first), on=demo)
+        assert "there is no node 9" in output_of("fault", "kill", "9", on=demo, code=1)
+
+
+def test_cli_does_not_claim_a_power_cut_if_its_request_was_lost(demo, monkeypatch):
+    wait_until(lambda: demo.world.nodes[1].alive)
+    monkeypatch.setattr("raftnow.tools.cli.faults.WAIT_S", 0.5)
+    # The command finds a simulation to control, but its requests go nowhere.
+    monkeypatch.setattr(SimulationControl, "__bool__", lambda _: True)
+    monkeypatch.setattr(SimulationControl, "_act", lambda *words: None)
+
+    assert "may or may not" in output_of("fault", "kill", "1", on=demo, code=1)
+
+
+def test_heal_also_ends_a_partition_of_the_simulated_radio(demo):
+    with Watch(demo.cluster) as watching:
+        model = watching.live.model
+
+        def poll():
+            time.sleep(0.02)
+            watching.poll()
+
+        def wait_for_followers(nodes):
+            wait_until(lambda: model.followers() == nodes, step=poll)
+
+        # `followers()` includes the leader.
+        wait_for_followers([1, 2, 3])
+        SimulationControl(watching.link).part([[1], [2, 3]])
+        wait_for_followers([2, 3])
+
+        output_of("fault", "heal", on=demo)
+        wait_for_followers([1, 2, 3])
+
+
+def test_fan_of_the_tutorial_has_no_sliders(tmp_path):
+    with Demo(3, names=["east", "west", "fan"], file=tmp_path / "cluster.toml") as demo:
+        attach(ROOT / "examples" / "host" / "weather_hardware.py", demo.world.nodes.values())
+        sliders_per_node = [len(node.circuit.controls) for node in demo.world.nodes.values()]
+        assert sliders_per_node == [2, 2, 0]
+
+
+def test_page_reports_a_rejected_fault(demo):
+    with Watch(demo.cluster) as watching:
+        link = watching.link
+        presenter = Presenter(link, watching.live, run_scenario)
+        link.wait_leader(WAIT_S)
+        presenter.execute("fault", "transfer 9")
+
+        def refresh():
+            time.sleep(0.02)
+            watching.poll()
+            notices.extend(presenter.view_state()["notices"])
+
+        notices = []
+        wait_until(lambda: notices, step=refresh)
+        assert [severity for severity, _ in notices] == ["bad"]
+
+
+@pytest.mark.parametrize(("alive_count", "prefix"), [(3, "all nodes"), (2, "nodes 1, 2")])
+def test_identical_output_is_merged(demo, alive_count, prefix):
+    """A line that several nodes print is shown once, with a `prefix` that names them all."""
+    wait_until(lambda: len(demo.world.alive()) == 3)
+    for node in demo.world.alive()[alive_count:]:
+        # The node dies before the host has received a frame from it.
+        node.kill()
+    with Watch(demo.cluster, with_output=True) as watching:
+
+        def poll():
+            time.sleep(0.01)
+            watching.poll()
+
+        watching.poll()
+        wait_until(lambda: len(watching.link.client.nodes) == alive_count, step=poll)
+
+        # Every live node prints the same five lines: a greeting, and four lines about a NameError.
+        demo.world.own_app = {"app": b"print('hello')\nx = nix"}
+        wait_until(lambda: watching.live.output.count >= 5, step=poll)
+        shown = [event.text for event in watching.live.model.events if event.kind == "note"]
+
+    assert [line.partition(f"{prefix}: ")[2] for line in shown[:5]] == [
+        "hello",
+        "Traceback (most recent call last):",
+        '  File "app.py", line 2',
+        "NameError: name 'nix' is not defined",
+        "app.py line 2: NameError: name 'nix' is not defined",
+    ]
+
+
+def test_simulation_controls_require_the_secret(demo):
+    with Link.to(demo.cluster) as link:
+        link.wait_leader(WAIT_S)
+        boots = [node.boots for node in demo.world.nodes.values()]
+    with Link("127.0.0.1", demo.cluster.port, "demo", bytes(32)) as intruder:
+        simulated = SimulationControl(intruder)
+        intruder.run(lambda: intruder.client.subscription.denied, WAIT_S)
+        simulated.kill(1)
+
+        assert intruder.client.subscription.state is None
+
+    # The intruder's request had no effect: every node is on, and none has restarted.
+    with Link.to(demo.cluster) as link:
+        assert link.run(lambda: link.client.subscription.state, WAIT_S)
+        assert all(link.client.subscription.state.power.values())
+    assert [node.boots for node in demo.world.nodes.values()] == boots
+
+
+@pytest.mark.slow
+def test_app_is_deployed_by_radio_and_a_faulty_one_is_rolled_back(demo, tmp_path):
+    lamp = tmp_path / "lamp.py"
+    bad = tmp_path / "bad.py"
+    lamp.write_text("from machine import Pin\nasync def main(c):\n  Pin(4, Pin.OUT).on()\n")
+    bad.write_text("async def main(cluster):\n  nix\n")
+    assert "node 3  lamp.py" in output_of("app", "push", str(lamp), on=demo)
+
+    lit = [{"kind": "lamp", "pin": 4, "name": "", "level": 1}]
+    assert [node.parts() for node in demo.world.nodes.values()] == [lit] * 3
+
+    # The faulty app fails, so the nodes go back to lamp.py.
+    assert "bad.py line 2: NameError" in output_of("app", "push", bad, on=demo, code=1)
+    assert "node 3  lamp.py" in output_of("app", on=demo)
+
+
+@pytest.mark.slow
+def test_partition_with_a_dead_node_reports_each_node(demo):
+    with Link.to(demo.cluster) as link:
+        simulated = SimulationControl(link)
+        assert link.run(lambda: simulated and len(link.client.nodes) == 3, WAIT_S)
+
+        simulated.kill(3)
+        assert link.run(lambda: not simulated.state.power[3], WAIT_S)
+
+    output = output_of("fault", "partition", "1", "/", "2", "3", on=demo, code=1)
+    assert output.splitlines() == [
+        "node 1: done",
+        "node 2: done",
+        "node 3: no answer within 5 s, so the fault is not in effect on this node",
+    ]
+
+
+@pytest.mark.slow
+def test_a_push_over_a_faulty_app_prints_the_error_of_the_new_one(demo, tmp_path):
+    demo.world.own_app = {"old": b"async def main(cluster):\n  old_name\n"}
+    new = tmp_path / "new.py"
+    new.write_text("async def main(cluster):\n  new_name\n")
+
+    done = run_cli("app", "push", new, on=demo)
+
+    assert done.exit_code == 1
+    assert "went back" in done.output
+    assert "new.py line 2: NameError" in done.output
+    assert "old_name" not in done.output

@@ -1,0 +1,118 @@
+"""The owner of some boards on the USB bench, who runs `raftnow selftest` on a cluster in use."""
+
+import contextlib
+import json
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+from raftnow.host_ui.client.config.cluster_config import ClusterConfig
+from raftnow.host_ui.client.connection.link import Link
+from raftnow.host_ui.client.protocol.requests import DONE
+from raftnow.tools.cluster import backup
+from raftnow.tools.cluster.push import read_app_statuses
+from raftnow.tools.selftest import selftest
+from tests.rigs.virtual.boards import VirtualBoards
+from tests.support.harness.waiting import WAIT_S
+from tests.tools.boards.flash_bench import Bench
+from tests.tools.boards.usb_boards import WithoutAutoReset
+
+PIN = 4
+APP = f"""
+import asyncio, machine
+async def main(cluster):
+    pin = machine.Pin({PIN}, machine.Pin.OUT, value=1)
+    print("%s sees", [key for key, _ in await cluster.items(stale=True)], open("note.txt").read())
+    try:
+        async for key, _ in cluster.watch():
+            print("the owner's app sees", key)
+    finally:
+        pin.off()
+"""
+VALUES = {"door code": 271828, "motto": "quite private", "lamp": True}
+TRIAL_S = 65
+# Writes take time, so that a reset can interrupt them, and so that a test makes fewer of them.
+FLASH = {"program_us": 2000, "erase_us": 20_000}
+
+
+class Owner:
+    """A person with a cluster file, and a `bench`."""
+
+    def __init__(self, bench: Bench, folder: Path) -> None:
+        self.bench = bench
+        self.folder = folder
+        self.file = folder / "cluster.toml"
+
+    @property
+    def cluster(self) -> ClusterConfig:
+        return ClusterConfig.load(self.file)
+
+    def run(self, *words, **options) -> str:
+        return self.bench.run(*words, "--cluster", self.file, **options)
+
+    def app(self, name: str) -> Path:
+        """Write an app with a data file, and return its folder."""
+        folder = self.folder / name
+        folder.mkdir()
+        (folder / f"{name}.py").write_text(APP % name)
+        (folder / "note.txt").write_text(f"the note of {name}")
+        return folder
+
+    def set_up(self, kinds, *words) -> None:
+        """Flash a board of each of `kinds` with the app "flashed", and store VALUES."""
+        for kind in kinds:
+            self.bench.add(kind, **FLASH)
+        names = list(self.bench.usb) if WithoutAutoReset in kinds else ()
+        self.run("flash", "--all", "--yes", "--app", self.app("flashed"), *words, names=names)
+        with Link.to(self.cluster) as link:
+            for key, value in VALUES.items():
+                assert link.set(None, key, value, WAIT_S).state == DONE
+
+    def push(self, *names: str) -> None:
+        """Push one app after the other, and wait until the last one's trial is over."""
+        for name in names:
+            self.run("app", "push", self.app(name))
+        time.sleep(TRIAL_S)
+
+    def selftest(self, minutes: float = 1, **options) -> str:
+        seed = self.bench.random.randrange(1_000_000)
+        return self.run("selftest", "--yes", "--minutes", minutes, "--seed", seed, **options)
+
+    def state(self) -> dict:
+        """Return all that a self-test must leave as it is."""
+        with Link.to(self.cluster) as link:
+            members = link.members()
+            statuses = read_app_statuses(link, list(members))
+            _, values = backup.read(link)
+        apps = {node: (app.name, app.running_app, app.before) for node, app in statuses.items()}
+        return {"members": members, "apps": apps, "values": values}
+
+    def assert_as_before(self, before: dict) -> None:
+        assert self.state() == before
+        assert json.loads(self.run("status", "--json"))["state"] == "healthy"
+        for name in self.bench.usb:
+            console = self.bench.boards.log(name).read_text(errors="replace")
+            seen = [line for line in console.splitlines() if " sees " in line]
+            assert not [line for line in seen if "raftnow-test" in line]
+            assert self.bench.boards.level(name, PIN) == 1, "the app runs, and has found its file"
+
+    @property
+    def saved(self) -> Path:
+        """The folder of the last self-test."""
+        return max(self.folder.glob("saved/selftest-*"))
+
+    @property
+    def report(self) -> str:
+        return (self.saved / selftest.REPORT).read_text()
+
+    def row(self, check: str) -> tuple[str, ...]:
+        """Return (result, measured, model) from the first row of the report that has `check`."""
+        line = next(line for line in self.report.splitlines() if line[:1] == "|" and check in line)
+        _, _, *cells, _ = line.split("|")
+        return tuple(cell.strip() for cell in cells)
+
+
+@contextlib.contextmanager
+def owner_in(folder: Path) -> Iterator[Owner]:
+    with VirtualBoards(folder / "boards") as boards, Bench(boards) as bench:
+        yield Owner(bench, folder)

@@ -1,0 +1,65 @@
+"""The measurements on a stopped board."""
+
+import pytest
+
+from raftnow.host_ui.client.connection.link import Link
+from raftnow.host_ui.client.usb.ports import Port
+from raftnow.tools.boards.serial import BoardError, SerialBoard
+from raftnow.tools.rates import airtime_us
+from raftnow.tools.selftest import inspection
+from raftnow.tools.selftest.results import LEFT_OUT, MEASURED
+from tests.rigs.virtual.cluster import VirtualCluster
+from tests.support.harness.waiting import WAIT_S
+
+pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
+
+
+def port_of(demo, node):
+    return Port(demo.boards.port(demo.board(node)))
+
+
+def test_each_time_is_measured_unless_its_step_fails(monkeypatch):
+    monkeypatch.setattr(inspection, "_MEMORY", "1 // 0")
+    with VirtualCluster("inspection", nodes=1, erase_us=20_000) as demo:
+        found = inspection.inspect(1, port_of(demo, 1), cpu_mhz=240)
+
+    chip, work, flash, heap = found.rows
+    assert "at 240 MHz, MicroPython v1." in chip.figure
+    assert work.result == MEASURED
+    assert flash.figure.startswith("20 ms, ")
+    assert heap.result == LEFT_OUT
+    assert heap.figure.startswith("the board: ZeroDivisionError")
+    labels = [row.check for row in found.details if row.model.endswith(" ms")]
+    assert len(set(labels)) == len(labels)
+    for work in "leader: step", "leader: in Ack", "follower: out Ack", "follower: collect":
+        assert any(label.startswith(work) for label in labels)
+
+
+def test_frames_are_counted_at_each_data_rate():
+    with VirtualCluster("rates", nodes=2) as demo:
+        rows = inspection.try_rates(port_of(demo, 1), port_of(demo, 2), txpower=20)
+
+    took_ms = [int(row.figure.split()[0]) for row in rows]
+    received = [int(row.figure.split()[2]) for row in rows]
+    assert took_ms[0] >= 100 * airtime_us(100, rate=1) // 1000
+    assert min(received) > 90
+
+
+def test_power_cut_during_a_measurement_preserves_the_journal():
+    with VirtualCluster("cut", nodes=1) as demo, Link.to(demo.cluster) as link:
+        command = link.set(link.wait_leader(WAIT_S), key=2, value=34, timeout_s=WAIT_S)
+        assert command.state == "committed"
+        name = demo.board(1)
+        with SerialBoard(demo.boards.port(name)) as board:
+            board.run(inspection.CODE.read_text())
+            # The measurement fails before its final erase, as it would in a power cut.
+            board.run("ring_storage.RingStorage.erase_sector = None")
+
+            with pytest.raises(BoardError, match="TypeError"):
+                board.run("flash_us(256)")
+        assert link.read(link.wait_leader(WAIT_S), WAIT_S).values["2"] == 34
+
+        with SerialBoard(demo.boards.port(name)) as board:
+            board.run(inspection.CODE.read_text())
+            # A later measurement works, and prints its tuple of times.
+            assert "(" in board.run("print(flash_us(256))")
