@@ -4,8 +4,8 @@ This is the only module that users import. An app is a file with `async def main
 every node runs: see `Cluster`. A script on a host uses the same store through `connect()`.
 
 In a clone, the subpackages are symbolic links to the top-level folders of the same names. In the
-wheel and on a board they are ordinary folders. This file also runs on every board and in the
-browser, so it must not import anything that only a host has.
+wheel and on a board they are ordinary folders. This file also runs on every board, so it
+must not import anything that only a host has.
 """
 
 __version__ = "0.1.0"

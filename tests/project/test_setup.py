@@ -108,13 +108,12 @@ def make(*arguments: str) -> str:
 
 
 @pytest.mark.needs("make")
-def test_make_lists_the_targets_for_users_first():
-    heading, *rows = make().split("\n\n")[0].splitlines()
-    targets = {row.split()[0] for row in rows}
+def test_make_lists_the_targets_for_users_and_make_more_lists_the_campaigns():
+    def listed(*target):
+        return {row.split()[0] for row in make(*target).splitlines()}
 
-    assert heading == "Use raftnow"
-    assert {"demo", "flash", "viewer"} <= targets
-    assert "fuzz" not in targets
+    assert {"demo", "flash", "viewer", "test", "more"} <= listed()
+    assert "fuzz" in listed("more") - listed()
 
 
 @pytest.mark.parametrize(

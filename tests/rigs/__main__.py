@@ -172,10 +172,10 @@ def bench(
         float, typer.Option(min=0.1, help="Simulated minutes of each long run.")
     ] = 10,
 ) -> None:
-    """Measure latency, load, airtime and recovery in the simulator.
+    """Measure latency, load and failover in the simulator.
 
     Each benchmark prints a table, and writes build/bench/NAME.json. The command fails after a
-    needless election, a lost lock or a lost write.
+    needless election or a lost lock.
     """
     from tests.rigs.bench import report as benchmarks
 
@@ -244,17 +244,14 @@ def home_assistant(
 
 @group.command()
 def regen() -> None:
-    """Update the generated parts of docs/, the scenarios' output, subset.txt and palette.css."""
-    from raftnow.host_ui.model.presentation import style
+    """Update the generated parts of docs/, the scenarios' output and subset.txt."""
     from raftnow.tools.app import subset
-    from raftnow.tools.build import ROOT
     from raftnow.tools.sim.scenario import scenario
     from tests.rigs import scenarios, subset_table
     from tests.rigs.bench import report
     from tests.rigs.docs import tables
 
     subset.TABLE.write_text(subset_table.text())
-    (ROOT / "host_ui" / "web_ui" / "palette.css").write_text(style.css())
     for path in tables.DOCUMENTS:
         path.write_text(tables.regenerate(path, path.read_text()))
 
@@ -276,12 +273,11 @@ def screenshots() -> None:
     """Run the demo to renew the screenshots in docs/ and the tour's transcript in the README."""
     if not has_screen():
         os.environ["QT_QPA_PLATFORM"] = "offscreen"
-    from tests.rigs.docs import browsing, film, screenshots, transcript
+    from tests.rigs.docs import film, screenshots, transcript
 
     transcript.take()
     screenshots.take(screenshots.FOLDER)
     film.shoot(screenshots.FOLDER / film.NAME)
-    browsing.take(screenshots.FOLDER)
 
 
 if __name__ == "__main__":

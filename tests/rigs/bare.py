@@ -33,10 +33,10 @@ LIBRARIES = {
     "libxcb-xkb1": "libxcb-xkb.so.1",
     "libbrotli1": "libbrotlidec.so.1",
 }
-# What each computer lacks, and the marks of the tests to run on it. None has `cc` or a usable
-# browser, whose tests take minutes.
+# What each computer lacks, and the marks of the tests to run on it. None has `cc`, whose tests
+# take minutes.
 COMPUTERS = {
-    "container": ({"libxcb-icccm4", "cc", "chromium", "google-chrome", "git"}, "system"),
+    "container": ({"libxcb-icccm4", "cc", "git"}, "system"),
     "server": ({FONTS, "cc", "make", "mosquitto", "xauth"}, "system"),
     # All fast tests run here, in case one uses Qt without saying so.
     "empty": ({*LIBRARIES, FONTS, ALL_PROGRAMS}, "system or not slow"),
@@ -63,7 +63,6 @@ def environment_without(hidden: Collection[str], folder: Path) -> dict[str, str]
         folder: An empty folder, which must outlive the process.
     """
     environment = dict(os.environ)
-    environment.pop("CHROMIUM", None)
 
     # The dynamic loader finds these empty files first, and rejects them.
     for package in LIBRARIES.keys() & hidden:

@@ -9,5 +9,4 @@ reporter.py      reports the nodes' true state to viewers
 collector.py     bridges the nodes to hosts, and forwards controls: buttons and power
 gateway.py       simulated Wi-Fi and settings for the MQTT gateway
 bugs.py          a demo with one deliberately buggy node, for teaching
-browser_demo.py  the demo in a browser; browser_aes.py is its AES backend
 """

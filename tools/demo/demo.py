@@ -1,10 +1,7 @@
 """Runs a cluster of simulated nodes in a thread, behind a UDP port.
 
-    with Demo(nodes=5) as demo, Link.to(demo.cluster) as link:
-        link.wait_leader(10)
-
-The thread, the socket and the cluster file are kept here, so that the simulation itself also runs
-in a browser.
+with Demo(nodes=5) as demo, Link.to(demo.cluster) as link:
+    link.wait_leader(10)
 """
 
 import contextlib

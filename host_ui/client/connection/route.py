@@ -107,7 +107,7 @@ class Route:
             silent_ms = now_ms - max(heard_ms, listening_ms)
             needs_usb = silent_ms >= _USB_AFTER_MS or not self.may_have_collector
             if needs_usb and self._cluster:  # `_cluster` is None unless a node's USB port is known.
-                # A browser has neither threads nor serial ports, and cannot import this module.
+                # Imported late, so that a client with a collector loads no serial port's code.
                 from raftnow.host_ui.client.usb.server import UsbServer
 
                 self._server = UsbServer(self._cluster)

@@ -1,4 +1,4 @@
-"""The examples that the demo offers, in the viewer, on the web page and on the command line."""
+"""The examples that the demo offers, in the viewer and on the command line."""
 
 from collections.abc import Mapping
 from typing import NamedTuple

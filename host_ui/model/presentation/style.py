@@ -1,4 +1,4 @@
-"""The colours and subtitles of the viewer and the demo page.
+"""The colours and subtitles of the viewer.
 
 Each bright colour has one meaning: gold leads, violet campaigns, green is committed or healthy, red
 is a fault, and light blue is in flight. Terms and controls have muted colours. Colour is never the
@@ -69,18 +69,3 @@ SUBTITLES = {  # {panel: its subtitle}
     "logs": "coloured by term",
     "output": "what the apps print",
 }
-
-
-def _css_variables(colours: dict[str, str]) -> str:
-    return " ".join(f"--{name.replace('_', '-')}: {colour};" for name, colour in colours.items())
-
-
-def css() -> str:
-    """Return THEMES as the text of host_ui/web_ui/palette.css."""
-    dark = _css_variables(THEMES["dark"])
-    light = _css_variables(THEMES["light"])
-    return (
-        "/* Made from host_ui/model/presentation/style.py by `make regen`. */\n"
-        f":root {{ color-scheme: dark; {dark} }}\n"
-        f"@media (prefers-color-scheme: light) {{ :root {{ color-scheme: light; {light} }} }}\n"
-    )

@@ -9,7 +9,6 @@ from raftnow.raft.wire.framing import TYPE_AT
 from raftnow.raft.wire.message import COMMITTED
 from raftnow.tools.sim.workloads.bench_cluster import BenchCluster
 from raftnow.tools.sim.workloads.holders import Holder
-from tests.rigs.bench import catching_up
 from tests.support.worlds import settled_world
 
 
@@ -57,22 +56,6 @@ def test_busy_readers_cause_no_lost_lock_and_no_failed_write(nodes, on_leader, o
     assert holder.token
     assert not world.checks.counts["locks lost"]
     assert set().union(*results) == {COMMITTED}
-
-
-@pytest.mark.slow
-def test_ten_returning_nodes_cost_a_healthy_voter_no_write():
-    (row,) = catching_up.mass_return(repeats=1)
-
-    assert row["failed"] == 0
-    assert row["write_p99"] < 600
-    assert row["seconds"] < 4
-
-
-@pytest.mark.costly
-def test_follower_catches_up_under_the_highest_load():
-    (row,) = catching_up.loaded_catch_up(repeats=1, tasks=16)
-    assert row["failed"] == 0
-    assert row["seconds"] < 15
 
 
 def overload_cluster() -> tuple[BenchCluster, int]:

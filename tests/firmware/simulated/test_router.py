@@ -6,6 +6,7 @@ import pytest
 
 from raftnow.firmware.node.metadata import CHANNEL, GATEWAY
 from raftnow.firmware.services.channels import Channels
+from raftnow.firmware.services.leases import CHECK_MS
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.firmware.wifi.station import Station
 from raftnow.tools.sim.board.app_node import AppNode
@@ -17,9 +18,9 @@ from raftnow.tools.sim.workloads.histories import check_linearizability
 from raftnow.tools.sim.workloads.holders import Keeper, require_lock_retention
 from raftnow.tools.sim.workloads.liveness import settle
 from raftnow.tools.sim.world import CLUSTER, World
-from tests.rigs.bench.router import LAYOUTS, Home, router_lock_failover, router_outage
+from tests.rigs.bench.router import LAYOUTS, NOTICED_MS, TTL_MS, Home, router_outage
 from tests.rigs.fuzz import campaign
-from tests.rigs.wifi import GATEWAY_SETTINGS, Wifi, keep_own_lock
+from tests.rigs.wifi import GATEWAY_SETTINGS, ROUTER_OFF, Wifi, keep_own_lock
 from tests.support.portable.gateway_testbed import SERVER_UNAVAILABLE
 
 # The channel number that switches the router off.
@@ -77,12 +78,48 @@ def test_outage_costs_nothing_and_a_gateway_is_soon_back_on_any_channel(layout):
     assert row["other_channel_s"] < 30
 
 
+def fail_over(home: Home) -> float:
+    """Let a follower take the lock and die. Return the ms until another node holds the lock."""
+    world = home.world
+    leader_and_relays = {home.leader(), *world.relays().values()}
+    victim = next(node for node in world.alive() if node.id not in leader_and_relays)
+    holder = Keeper(world, victim, (TTL_MS,))
+    home.wait(lambda: holder.token)  # A Keeper has a token while it holds the lock.
+    others = [node for node in world.alive() if node is not victim]
+    standby = Keeper(world, world.random.choice(others), (TTL_MS,))
+    world.run(world.random.uniform(200, 1000))
+
+    began_ms = world.now_ms
+    others_have_quorum = len(others) > 1
+    if others_have_quorum:
+        world.crash(victim.id)
+    else:
+        # In the layout "two of three", a crash would stop the cluster. So the holder only stops
+        # renewing its lock: its `tick` is replaced with one that renews nothing.
+        victim.leases.tick = lambda now_ms: now_ms + CHECK_MS
+    home.wait(lambda: standby.token)
+    took_ms = world.now_ms - began_ms
+
+    # Stop both apps and reset the victim, to prepare for the next measurement.
+    holder.keeps_running = False
+    standby.keeps_running = False
+    world.reset(victim.id)
+    world.run(3000)
+    return took_ms
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("layout", LAYOUTS)
 def test_lock_fails_over_almost_as_fast_as_without_wifi(layout):
-    (row,) = router_lock_failover(deaths=3, layouts=[layout], seed=random.randrange(1000))
-    # Compare the slowest failovers, in ms: with the router off, and in a cluster without Wi-Fi.
-    assert row["router_off_max"] < row["no_wifi_max"] + 500
+    seed = random.randrange(1000)
+
+    def slowest_failover_ms(**settings):
+        home = Home(layout, seed=seed, **settings)
+        home.wifi.set_router(ROUTER_OFF)
+        home.world.run(NOTICED_MS)
+        return max(fail_over(home) for _ in range(3))
+
+    assert slowest_failover_ms(**GATEWAY_SETTINGS) < slowest_failover_ms() + 500
 
 
 @pytest.mark.slow

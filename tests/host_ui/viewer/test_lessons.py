@@ -3,7 +3,6 @@
 import pytest
 from PyQt6.QtCore import Qt
 
-from raftnow.host_ui.model.history.export import frames_csv
 from raftnow.host_ui.model.history.timeline import load_history
 from raftnow.host_ui.model.presentation.lessons import LESSONS
 from raftnow.host_ui.model.presentation.log_table import COMMITTED, STORED
@@ -146,7 +145,6 @@ def test_saved_lesson_keeps_the_state_of_its_nodes(tmp_path):
 
     assert load_history(str(path)).model.nodes == history.model.nodes
     assert history.model.nodes[1].is_off
-    assert b"".join(frames_csv(history)), "a lesson can also be exported"
 
 
 @pytest.mark.costly

@@ -19,8 +19,17 @@ from tests.host_ui.viewer.user import (
     fill,
     wait_until_calm,
 )
-from tests.rigs.bench.viewer_cost import COUNTER
 from tests.support.demo_cluster import DemoCluster
+
+# An app in which node 1 writes at a period, in seconds.
+COUNTER = b"""
+import asyncio
+async def main(cluster):
+    while cluster.node.id == 1:
+        asyncio.create_task(cluster.add("count", 1))
+        await asyncio.sleep(%g)
+    await asyncio.sleep(1e6)
+"""
 
 
 @pytest.fixture

@@ -7,6 +7,7 @@ import re
 import subprocess
 import tomllib
 import urllib.parse
+from pathlib import Path
 
 import pytest
 
@@ -16,7 +17,7 @@ from raftnow.host_ui.client.config import cluster_schema
 from raftnow.host_ui.client.config.cluster_config import BoardEntry, ClusterConfig
 from raftnow.raft.wire import framing
 from raftnow.tools.build import ROOT
-from tests.rigs.docs import architecture, site, tables
+from tests.rigs.docs import architecture, tables
 from tests.rigs.docs.site import DOCUMENTS
 
 ARCHITECTURE = architecture.DOCUMENT.read_text()
@@ -54,7 +55,10 @@ def test_every_rule_names_a_function_and_a_test_that_exist(function, test):
 
 
 def test_every_documented_make_target_exists():
-    targets = set(re.findall(r"^([a-z-]+):", (ROOT / "Makefile").read_text(), re.M))
+    makefiles = [
+        ROOT / name for name in ("Makefile", "requirements/setup.mk", "tests/campaigns.mk")
+    ]
+    targets = set(re.findall(r"^([a-z-]+):", "".join(map(Path.read_text, makefiles)), re.M))
     for document in DOCUMENTS:
         documented = set(re.findall(r"`make ([a-z-]+)", document.read_text()))
         assert documented <= targets, (document.name, documented - targets)
@@ -186,8 +190,9 @@ def test_no_file_names_a_machine_or_a_package_host():
 @pytest.mark.slow
 @pytest.mark.needs("make", "website")
 def test_site_builds_with_working_links_and_no_external_resources():
-    # An empty DOCS_NEEDS keeps `make` from installing anything.
-    done = subprocess.run(["make", "docs", "DOCS_NEEDS="], cwd=ROOT, capture_output=True, text=True)
+    # --old-file keeps `make` from installing anything.
+    command = ["make", "--old-file=build/venv/docs.installed", "docs"]
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True)
     assert done.returncode == 0, done.stdout + done.stderr
 
     pages = list((ROOT / "build" / "site").rglob("*.html"))
@@ -232,13 +237,6 @@ def test_navigation_lists_every_page():
     pages = [path.relative_to(ROOT).as_posix() for path in (ROOT / "docs").glob("*/*.md")]
 
     assert [page for page in pages if f'"{page}"' not in navigation] == []
-
-
-def test_readme_links_to_the_pages_that_only_the_website_has(tmp_path):
-    site.collect(tmp_path)
-
-    index = (tmp_path / "index.md").read_text()
-    assert "](try/index.html)" in index
 
 
 def test_every_setting_has_a_description_for_the_reference():

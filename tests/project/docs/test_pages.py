@@ -28,7 +28,7 @@ NOT_RUN = (
     r"|use-port|fault \S+[.]faults"
 )
 # Commands that read a file, and take no --cluster.
-CLUSTERLESS = {"replay", "check", "export", "play", "lesson"}
+CLUSTERLESS = {"replay", "check", "play", "lesson"}
 
 parser_of = functools.cache(typer.main.get_command)
 

@@ -14,7 +14,7 @@ from tests.rigs.costs.workload import Everyday
 from tests.rigs.docs.tables import BENCHMARKS
 from tests.rigs.ram import measure
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.nightly]
 
 HEAP = json.loads(measure.RESULTS.read_text())
 HEAP_SLACK_BYTES = 256

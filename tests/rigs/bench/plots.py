@@ -40,9 +40,6 @@ PLOTS = {
     "throughput": Plot(
         "Throughput", "tasks", "writing tasks per node", "writes per second", {"committed": ""}
     ),
-    "airtime": Plot(
-        "Airtime per write", "loss", _LOSS, "µs", {"us_per_write": "{} nodes"}, split="nodes"
-    ),
     "failover": Plot(
         "Failover after the leader loses power",
         "loss",

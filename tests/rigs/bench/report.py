@@ -2,7 +2,6 @@
 
 import inspect
 import json
-import os
 import pathlib
 from collections.abc import Callable, Sequence
 
@@ -10,13 +9,9 @@ from rich.console import Console
 from rich.table import Table
 
 from raftnow.host_ui.client.errors import UserError
-from raftnow.tools.cli.common import has_screen
 from raftnow.tools.sim.timing.model import FLASH_MHZ
 from tests.rigs.bench import (
-    benchmarks,
-    catching_up,
     chip,
-    housekeeping,
     locks,
     neighbours,
     plots,
@@ -33,23 +28,12 @@ BENCHMARKS: dict[str, Callable[..., list[dict]]] = {
         chip.latency,
         chip.throughput,
         chip.flash_speed,
-        chip.full_store,
-        chip.power_up,
-        benchmarks.airtime,
-        benchmarks.failover,
-        benchmarks.hand_over,
-        benchmarks.jam,
-        catching_up.mass_return,
-        catching_up.loaded_catch_up,
+        chip.failover,
         relay.relaying,
         neighbours.shared_channel,
         locks.lock_failover,
         locks.lock_retention,
         router.router_outage,
-        router.router_lock_failover,
-        housekeeping.router_off,
-        housekeeping.file_writes,
-        housekeeping.wake_up,
         sleeping.sleeping_apps,
     )
 }
@@ -59,21 +43,10 @@ HOME_ASSISTANT = tables.README.parent / "docs" / "how-to" / "home-assistant.md"
 # failure.
 _MUST_BE_ZERO = (
     "elections",
-    "failed",
-    "lost",
     "locks_lost",
     "lost_idle",
     "no_quorum",
 )
-
-
-def viewer_cost(minutes: float = 10) -> list[dict]:
-    """The CPU time of the viewer with five nodes: for painting one frame, and in all."""
-    if not has_screen():
-        os.environ["QT_QPA_PLATFORM"] = "offscreen"
-    from tests.rigs.bench.viewer_cost import measure
-
-    return measure(minutes)
 
 
 def write_documents(
@@ -152,21 +125,20 @@ def bench(names: Sequence[str] = (), folder: pathlib.Path = FOLDER, **options: f
     Raises:
         UserError: There is no benchmark of such a name.
     """
-    available = BENCHMARKS | {"viewer_cost": viewer_cost}
-    unknown = sorted(set(names) - set(available))
+    unknown = sorted(set(names) - set(BENCHMARKS))
     if unknown:
-        choices = ", ".join(available)
+        choices = ", ".join(BENCHMARKS)
         raise UserError(f"there is no benchmark '{unknown[0]}': choose from {choices}")
 
     console = Console(stderr=True)
     failures = []
     folder.mkdir(parents=True, exist_ok=True)
     for name in names or BENCHMARKS:
-        parameters = inspect.signature(available[name]).parameters
+        parameters = inspect.signature(BENCHMARKS[name]).parameters
         arguments = {key: value for key, value in options.items() if key in parameters}
-        rows = available[name](**arguments)
+        rows = BENCHMARKS[name](**arguments)
         (folder / (name + ".json")).write_text(json.dumps(rows, indent=1))
-        console.print(f"[bold]{name}[/]: {inspect.getdoc(available[name])}")
+        console.print(f"[bold]{name}[/]: {inspect.getdoc(BENCHMARKS[name])}")
         console.print(_terminal_table(rows))
 
         columns = [column for column in _MUST_BE_ZERO if any(row.get(column) for row in rows)]

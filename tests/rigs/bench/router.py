@@ -1,25 +1,22 @@
-"""The benchmarks of a cluster whose Wi-Fi router fails and returns."""
+"""The benchmark of a cluster whose Wi-Fi router fails and returns."""
 
 import contextlib
 import io
 from collections.abc import Sequence
-from statistics import median
 from typing import Any
 
 from raftnow.firmware.api.lock import default_ttl_ms
-from raftnow.firmware.services.leases import CHECK_MS
 from raftnow.raft.settings import Settings
 from raftnow.tools.sim.medium.wifi_driver import LOSS_MS
 from raftnow.tools.sim.node import SimulatedNode
 from raftnow.tools.sim.observer import Observer
 from raftnow.tools.sim.workloads.bench_cluster import BenchCluster
-from raftnow.tools.sim.workloads.holders import Keeper
 from tests.rigs.wifi import GATEWAY_SETTINGS, ROUTER_OFF, Wifi, keep_own_lock
 
 LAYOUTS = ("three", "two of three", "three in a row", "nine")
-_TTL_MS = default_ttl_ms(Settings())
-# Within `_NOTICED_MS`, all nodes notice that the router is off and start searching for it.
-_NOTICED_MS = LOSS_MS + 4000
+TTL_MS = default_ttl_ms(Settings())
+# Within `NOTICED_MS`, all nodes notice that the router is off and start searching for it.
+NOTICED_MS = LOSS_MS + 4000
 _SETTLE_MS = 6000
 
 
@@ -83,7 +80,7 @@ def _measure_outage(layout: str, minutes: float, seed: int) -> dict:
     """Return the row of the benchmark `router_outage` for one layout."""
     home = Home(layout, seed=seed, **GATEWAY_SETTINGS)
     world = home.world
-    holders = [keep_own_lock(world, node.id, _TTL_MS) for node in world.alive()]
+    holders = [keep_own_lock(world, node.id, TTL_MS) for node in world.alive()]
     # Wait until a gateway is active, and every running node holds its lock.
     home.wait(lambda: home.wifi.has_gateway() and all(holder.token for holder in holders))
 
@@ -109,63 +106,6 @@ def _measure_outage(layout: str, minutes: float, seed: int) -> dict:
     times_s = []
     for channel in 6, 11, 13:
         home.wifi.set_router(ROUTER_OFF)
-        world.run(_NOTICED_MS)
+        world.run(NOTICED_MS)
         times_s.append(home.measure_gateway_return_s(channel))
     return row | {"other_channel_s": max(times_s)}
-
-
-def router_lock_failover(
-    deaths: int = 12, layouts: Sequence[str] = LAYOUTS, seed: int = 1
-) -> list[dict]:
-    """The time in ms from the death of a lock's holder until another node holds the lock.
-
-    The `no_wifi` columns are for a cluster without Wi-Fi. In the `router_off` columns, all nodes
-    search for a router that is off.
-
-    The holder is a follower that relays for no other node. In the layout "two of three", one node
-    is already off, and a second death would stop the cluster. In that layout, the holder therefore
-    keeps running, and only stops renewing its lock.
-    """
-    rows = []
-    with contextlib.redirect_stdout(io.StringIO()):
-        for layout in layouts:
-            row: dict = {"layout": layout, "deaths": deaths}
-            for name, settings in ("no_wifi", {}), ("router_off", GATEWAY_SETTINGS):
-                home = Home(layout, seed=seed, **settings)
-                home.wifi.set_router(ROUTER_OFF)
-                home.world.run(_NOTICED_MS)
-                times_ms = [_fail_over(home) for _ in range(deaths)]
-                row[name + "_median"] = round(median(times_ms))
-                row[name + "_max"] = round(max(times_ms))
-            rows.append(row)
-    return rows
-
-
-def _fail_over(home: Home) -> float:
-    """Let a follower take the lock and die. Return the ms until another node holds the lock."""
-    world = home.world
-    leader_and_relays = {home.leader(), *world.relays().values()}
-    victim = next(node for node in world.alive() if node.id not in leader_and_relays)
-    holder = Keeper(world, victim, (_TTL_MS,))
-    home.wait(lambda: holder.token)  # A Keeper has a token while it holds the lock.
-    others = [node for node in world.alive() if node is not victim]
-    standby = Keeper(world, world.random.choice(others), (_TTL_MS,))
-    world.run(world.random.uniform(200, 1000))
-
-    began_ms = world.now_ms
-    others_have_quorum = len(others) > 1
-    if others_have_quorum:
-        world.crash(victim.id)
-    else:
-        # In the layout "two of three", a crash would stop the cluster. So the holder only stops
-        # renewing its lock: its `tick` is replaced with one that renews nothing.
-        victim.leases.tick = lambda now_ms: now_ms + CHECK_MS
-    home.wait(lambda: standby.token)
-    took_ms = world.now_ms - began_ms
-
-    # Stop both apps and reset the victim, to prepare for the next measurement.
-    holder.keeps_running = False
-    standby.keeps_running = False
-    world.reset(victim.id)
-    world.run(_SETTLE_MS / 2)
-    return took_ms

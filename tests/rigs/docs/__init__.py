@@ -6,6 +6,5 @@ commands.py, settings.py               the reference of the commands, and of clu
 api.py                                 the reference of the app, host and testing APIs
 wire_format.py                         the reference of the wire protocol
 site.py                                collects the pages of the website
-screenshots.py, film.py, browsing.py   screenshots of the viewer and the demo page
-demo_page.py                           the page that runs the demo in the browser
+screenshots.py, film.py                the viewer's screenshots, and the README's animation
 """

@@ -14,11 +14,9 @@ from raftnow.tools.build import ROOT
 
 # A user may keep other Markdown files in the clone's top folder.
 _TOP_LEVEL = ("ARCHITECTURE.md", "CHANGELOG.md", "CONTRIBUTING.md", "README.md", "SECURITY.md")
+_TOP_LEVEL += ("tests/README.md",)
 DOCUMENTS = [*(ROOT / name for name in _TOP_LEVEL), *sorted((ROOT / "docs").rglob("*.md"))]
-# The demo page exists only on the website. In the repository, links to the demo lead to a section
-# that describes it. On the website, they are redirected to the page.
-WEBSITE_ONLY = {"docs/how-to/install.md#the-demo-in-a-browser": "try/index.html"}
-_MOVED = WEBSITE_ONLY | {"README.md": "index.md"}
+_MOVED = {"README.md": "index.md"}
 _COPIED = (".md", ".png", ".gif", ".svg")
 # Matches the target of a Markdown link, unless it is a URL or an anchor on the same page.
 _LINK = re.compile(r"(?<=\]\()(?!\w+://|#)[^)\s]+")
@@ -32,7 +30,9 @@ def collect(folder: Path) -> None:
     for document in DOCUMENTS:
         name = document.relative_to(ROOT).as_posix()
         text = _relink_all(document.read_text(), name, folder)
-        (folder / _MOVED.get(name, name)).write_text(text)
+        page = folder / _MOVED.get(name, name)
+        page.parent.mkdir(exist_ok=True)
+        page.write_text(text)
 
 
 def _relink_all(text: str, document: str, folder: Path) -> str:
@@ -45,8 +45,6 @@ def _relink(link: str, document: str, folder: Path) -> str:
     base = Path(document).parent
     target = Path(os.path.normpath(base / link)).as_posix()
     name, mark, anchor = target.partition("#")
-    if target in WEBSITE_ONLY:
-        return os.path.relpath(WEBSITE_ONLY[target], base)
     if not name.endswith(_COPIED):
         # The target is a source file, so create a Markdown page that shows its code.
         language = "python" if name.endswith(".py") else "text"

@@ -60,7 +60,7 @@ class VirtualBoards:
             directory: The folder for the boards' files.
             seed: The random seed of the radio medium.
             real_time: Run the boards in the background, at the pace of real time, for a peer that
-                has a clock of its own, such as a broker or a browser.
+                has a clock of its own, such as a broker.
 
         Raises:
             VirtualBoardError: MicroPython is missing, or the host does not run Linux.

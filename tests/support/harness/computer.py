@@ -23,8 +23,7 @@ from tests.support.harness import needs
 
 # All other environment variables are removed. These say where things are, or how to run the tests.
 _INHERITED = re.compile(
-    "PATH|LD_LIBRARY_PATH|XDG_DATA_DIRS|TMPDIR|CHROMIUM"
-    f"|PYTEST_.*|PYTHONHASHSEED|{interpreter.VARIABLE}"
+    f"PATH|LD_LIBRARY_PATH|XDG_DATA_DIRS|TMPDIR|PYTEST_.*|PYTHONHASHSEED|{interpreter.VARIABLE}"
 )
 _FIXED = {
     "TZ": "UTC",

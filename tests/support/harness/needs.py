@@ -16,7 +16,6 @@ import pytest
 
 from raftnow.tools.build import ROOT
 from tests.rigs import libraries, official_images
-from tests.rigs.docs import browsing, demo_page
 from tests.rigs.interpreter import InterpreterMissing, library, micropython
 
 _INSTALL_QT = "install the packages in host_ui/viewer/debian-packages.txt"
@@ -108,19 +107,9 @@ def _check_git() -> str | None:
     return _check(listed, "a git repository that belongs to you: get raftnow with 'git clone'")
 
 
-def _check_browser() -> str | None:
-    browser = browsing.CHROMIUM
-    return (
-        _check_package("playwright")
-        or _check(browser and _succeeds(browser, "--version"), "a browser: install chromium")
-        or missing("font")
-    )
-
-
 # Each check returns an installation hint, or None if the dependency is available.
 PROGRAMS = {
     "broker": lambda: _check_program("mosquitto"),
-    "browser": _check_browser,
     "compiler": _check_compiler,
     "coreutils": lambda: _check_program("cp", "coreutils"),
     "git": _check_git,
@@ -140,8 +129,7 @@ _CHECKS = SYSTEM | {
         not official_images.missing_images(), "MicroPython's images: make images"
     ),
     "libraries": lambda: _check(libraries.are_fetched(), "MicroPython libraries: make libraries"),
-    "type checker": lambda: _check((ROOT / "build" / "stubs").exists(), "the linters: make lint"),
-    "website": lambda: _check(demo_page.are_fetched(), "the website's packages: make docs"),
+    "website": lambda: _check_package("zensical"),
 }
 
 

@@ -295,7 +295,6 @@ def test_control_characters_in_untrusted_text_are_escaped(garden, tmp_path, monk
         "play wrong.txt",
         "restore backup.json",
         "replay --plain one.raftlog",
-        "export one.raftlog",
         "status --cluster other.toml",
         "app",
     ):

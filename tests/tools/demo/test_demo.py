@@ -7,9 +7,7 @@ import pytest
 from raftnow.host_ui.client.connection.link import Link
 from raftnow.host_ui.client.operations.simulation_control import SimulationControl
 from raftnow.host_ui.model.history.watch import Watch
-from raftnow.host_ui.web_ui.presenter import Presenter
 from raftnow.tools.build import ROOT
-from raftnow.tools.demo.browser_demo import run_scenario
 from raftnow.tools.demo.demo import Demo
 from raftnow.tools.demo.running_demo import DemoError, is_running
 from raftnow.tools.sim.board.hardware import attach
@@ -120,23 +118,6 @@ def test_fan_of_the_tutorial_has_no_sliders(tmp_path):
         attach(ROOT / "examples" / "host" / "weather_hardware.py", demo.world.nodes.values())
         sliders_per_node = [len(node.circuit.controls) for node in demo.world.nodes.values()]
         assert sliders_per_node == [2, 2, 0]
-
-
-def test_page_reports_a_rejected_fault(demo):
-    with Watch(demo.cluster) as watching:
-        link = watching.link
-        presenter = Presenter(link, watching.live, run_scenario)
-        link.wait_leader(WAIT_S)
-        presenter.execute("fault", "transfer 9")
-
-        def refresh():
-            time.sleep(0.02)
-            watching.poll()
-            notices.extend(presenter.view_state()["notices"])
-
-        notices = []
-        wait_until(lambda: notices, step=refresh)
-        assert [severity for severity, _ in notices] == ["bad"]
 
 
 @pytest.mark.parametrize(("alive_count", "prefix"), [(3, "all nodes"), (2, "nodes 1, 2")])

@@ -1,16 +1,45 @@
-"""The demo after its process was suspended: a laptop's sleep, or a frozen browser tab."""
+"""The demo after its process was suspended, as by a laptop's sleep, and on a slow computer."""
 
-import json
 from types import SimpleNamespace
 
 import pytest
 
+from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.host_ui.client.connection import link
 from raftnow.host_ui.client.protocol.simulated import SimulationClock, SimulationState
-from raftnow.host_ui.web_ui import presenter
-from raftnow.tools.demo import browser_demo
+from raftnow.host_ui.model.history.timeline import Live
+from raftnow.tools.demo.collector import SimulatedCollector
+from raftnow.tools.demo.live import LiveCluster
+from tests.rigs.pipe import pipe
 
 STEP_MS = 10
+
+
+class WatchedDemo:
+    """The demo and a viewer's model of it, on two clocks that the test advances."""
+
+    def __init__(self, monkeypatch):
+        self.client_ms = 1000
+        self.monotonic_ms = 1000
+        monkeypatch.setattr(link, "clock_ms", lambda: self.client_ms)
+        config = ClusterConfig.create("demo", range(1, 6))
+        self.nodes = LiveCluster(config, seed=7, awaits_client=True)
+        collector_end, host_end = pipe()
+        self._collector = SimulatedCollector(config, self.nodes, collector_end)
+        name = config.network_name
+        self.link = link.Link("here", 0, name, config.secret, config=config, udp=host_end)
+        self.live = Live(name, self.link.now_ms())
+
+    def step(self, step_ms):
+        self.client_ms += step_ms
+        self.monotonic_ms += step_ms
+        self.nodes.advance(self.monotonic_ms / 1000)
+        self._collector.advance(self.monotonic_ms / 1000)
+        self.live.follow(self.link, self.link.now_ms())
+
+    def run(self, duration_ms):
+        for _ in range(duration_ms // STEP_MS):
+            self.step(STEP_MS)
 
 
 @pytest.mark.parametrize("suspended_ms", [4_000, 3_600_000])
@@ -18,56 +47,38 @@ STEP_MS = 10
 @pytest.mark.costly
 def test_demo_resumes_after_a_suspension(monkeypatch, suspended_ms, monotonic_stops):
     """On Linux, time.monotonic() stops while the computer sleeps. The client's clock runs on."""
-    clock = SimpleNamespace(client_ms=1000, monotonic_ms=1000)
-    monkeypatch.setattr(link, "clock_ms", lambda: clock.client_ms)
-    monotonic = SimpleNamespace(monotonic=lambda: clock.monotonic_ms / 1000)
-    monkeypatch.setattr(browser_demo, "time", monotonic)
-    demo = browser_demo.BrowserDemo()
+    demo = WatchedDemo(monkeypatch)
+    demo.run(2000)
 
-    def run(duration_ms):
-        for _ in range(duration_ms // STEP_MS):
-            clock.client_ms += STEP_MS
-            clock.monotonic_ms += STEP_MS
-            demo.step()
-
-    run(2000)
     # The computer sleeps: time passes, but the demo takes no step.
-    clock.client_ms += suspended_ms
+    demo.client_ms += suspended_ms
     if not monotonic_stops:
-        clock.monotonic_ms += suspended_ms
-    run(1500)
-    before_ms = demo._link.now_ms()
-    first_leader = demo._link.leader()
+        demo.monotonic_ms += suspended_ms
+    demo.run(1500)
+    before_ms = demo.link.now_ms()
+    first_leader = demo.link.leader()
     assert first_leader is not None
 
     # After waking, the demo runs at normal speed, replaces a killed leader and commits a write.
-    demo.execute(json.dumps(["fault", f"kill {first_leader}"]))
-    command = demo._link.client.set(None, "lamp", 1, before_ms)
-    run(2000)
-    assert demo._link.now_ms() - before_ms == pytest.approx(2000, abs=200)
+    demo.nodes.kill(first_leader)
+    command = demo.link.client.set(None, "lamp", 1, before_ms)
+    demo.run(2000)
+    assert demo.link.now_ms() - before_ms == pytest.approx(2000, abs=200)
     assert command.state == "committed"
-    assert demo._link.leader() not in (first_leader, None)
+    assert demo.link.leader() not in (first_leader, None)
 
 
 @pytest.mark.parametrize("step_ms", [700, 1600, 2600])
 @pytest.mark.costly(fast_cases=1)
-def test_slow_device_shows_no_error_and_sees_the_first_write(monkeypatch, step_ms):
-    clock = SimpleNamespace(ms=1000)
-    monkeypatch.setattr(link, "clock_ms", lambda: clock.ms)
-    monkeypatch.setattr(presenter, "clock_ms", lambda: clock.ms)
-    monkeypatch.setattr(browser_demo, "time", SimpleNamespace(monotonic=lambda: clock.ms / 1000))
-    demo = browser_demo.BrowserDemo()
-    state = {}
+def test_slow_computer_sees_the_first_write(monkeypatch, step_ms):
+    demo = WatchedDemo(monkeypatch)
 
-    demo.execute(json.dumps(["run", "lamp", ""]))
-    while demo.world.now_ms < 3000:
-        # `step_ms` is how long the slow device takes for each step of the demo.
-        clock.ms += step_ms
-        state = json.loads(demo.step())
-        assert state["title"] != "No connection"
+    demo.nodes.run_example("lamp")
+    while demo.nodes.world.now_ms < 3000:
+        demo.step(step_ms)
 
-    # The first write appears once in the log of each node.
-    assert str(state["logs"]).count("'text': 'lamp = true'") == browser_demo.NODES
+    assert demo.live.model.keys() == ["lamp"]
+    assert demo.link.leader() is not None
 
 
 def test_clock_does_not_jump_after_a_script_has_paused():

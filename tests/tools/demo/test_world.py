@@ -148,26 +148,6 @@ def test_each_example_starts_in_place_of_the_first_one(name):
         assert ("0" in store) == (name == NO_APP)
 
 
-def test_editing_the_running_example_keeps_the_store():
-    live = live_cluster()
-    world = live.world
-    # Run three edited versions of the example in turn. The first gets the example's initial store,
-    # the second adds a key, and the third must still find that key.
-    live.run_example(FIRST, {"app": b"async def main(c):\n  return"})
-    assert world.run_until_true(lambda: "lamp" in world.stores().get(1, ()), LEADER_MS)
-
-    live.run_example(FIRST, {"app": b"async def main(c):\n  await c.set('kept', 1)"})
-    assert world.run_until_true(lambda: "kept" in world.stores()[1], LEADER_MS)
-
-    live.run_example(FIRST, {"app": b"async def main(c):\n  pass"})
-    world.run(300)
-    assert "kept" in world.stores()[1]
-
-    # In contrast, choosing the unedited example resets the store.
-    live.run_example(FIRST)
-    assert world.run_until_true(lambda: world.stores()[1] == {"lamp": True}, LEADER_MS)
-
-
 NAMES_ITS_PARTS = b"""
 import machine
 from machine import ADC, Pin

@@ -21,7 +21,7 @@ from raftnow.firmware.apps.run import BLOCKED, SLOW_MS, Run, must_serve
 from raftnow.firmware.apps.runner import IDLE_APP_MS, Runner
 from raftnow.host_ui.client.status.app_status import split_app
 from raftnow.tools.sim.board import stack, stdlib
-from raftnow.tools.sim.board.app_thread import HAS_THREADS, PausableCall
+from raftnow.tools.sim.board.app_thread import PausableCall
 from raftnow.tools.sim.board.circuit import Circuit
 from raftnow.tools.sim.board.fake_chip import Blocked, FakeChip, Modules, Reset, Surroundings
 from raftnow.tools.sim.node import SimulatedNode
@@ -79,7 +79,7 @@ class Loop(asyncio.BaseEventLoop):
     def step(self) -> None:
         """Run what is due, but stop once STEP_MS have passed, so that the node gets its turn."""
         began_s = self.time()
-        # In a browser, another loop is already running. Hide it during this step.
+        # A user's async test has a loop of its own. Hide it during this step.
         outer = asyncio._get_running_loop()  # noqa: SLF001  no public call nests loops
         asyncio._set_running_loop(None)  # noqa: SLF001  no public call nests loops
         try:
@@ -294,7 +294,7 @@ class SimulatedPlatform:
         if runner is not None:
             # `running_app` is the number of the deployed app. It is 0 for the built-in app.
             if builtin_app != self._builtin_app and not self._node.apps.running_app:
-                runner.retire()  # The built-in app was edited in the browser.
+                runner.retire()  # The built-in app has been replaced.
             if runner.run or not runner.is_replaced():
                 return runner  # Its app has not stopped yet, or is still the current one.
 
@@ -518,7 +518,7 @@ class SimulatedPlatform:
         node = self._node
         circuit = self._circuit
         self._loop = self._new_loop(run)
-        self._can_pause = HAS_THREADS and any(map(_MAY_SLEEP.search, self._sources.values()))
+        self._can_pause = any(map(_MAY_SLEEP.search, self._sources.values()))
         self._handlers = {}
         self._has_warned_of_stack = False
         surroundings = Surroundings(

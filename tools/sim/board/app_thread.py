@@ -4,10 +4,7 @@ The call has a thread, but never runs at the same time as its caller, so runs st
 """
 
 import _thread
-import sys
 from collections.abc import Callable
-
-HAS_THREADS = sys.platform != "emscripten"  # Python in a browser has no threads.
 
 
 class PausableCall:

@@ -145,15 +145,6 @@ def test_finally_block_may_sleep_after_machine_reset():
     pumps.await_next_holder()
 
 
-def test_without_threads_a_sleep_blocks_the_node(monkeypatch):
-    monkeypatch.setattr(app_platform, "HAS_THREADS", False)
-    world, output = world_running("import time\nasync def main(cluster):\n    time.sleep_ms(750)")
-
-    world.run(100)
-
-    assert texts(output) == ["app.py line 3 blocked this node for 750 ms: " + ADVICE]
-
-
 @pytest.mark.costly
 def test_app_may_block_for_seconds_while_the_cluster_goes_on():
     source = blocking_app(pause_s=3, block_ms=5000, condition="cluster.node.id == 1")

@@ -1,0 +1,56 @@
+# Installs what the Makefile's targets need into build/. A stamp file is written only after its step
+# has succeeded, so it is safe to interrupt.
+
+.PHONY: images libraries qt
+
+# Most installed modules are never imported, so each is compiled only at its first use.
+PIP := $(BIN)/python -m pip install --quiet --disable-pip-version-check --no-deps --no-compile
+
+# Container images often set this. Each process that a test starts would compile everything again.
+unexport PYTHONDONTWRITEBYTECODE
+
+# `$(call PROGRESS,text) command` prints the text, and then a dot for each second of the command.
+PROGRESS = printf '%s ' "$(1)" >&2; \
+	(while kill -0 $$$$ 2>/dev/null; do printf . >&2; sleep 1; done) & trap "kill $$!; echo >&2" EXIT;
+
+# A venv contains absolute paths, so it is created again when the clone has been moved.
+CREATED := $(VENV)/created-$(firstword $(shell pwd -P | cksum))
+$(CREATED):
+	@$(PYTHON) -c 'import sys; sys.version_info < (3, 11) and sys.exit("raftnow needs Python 3.11 or later")'
+	@$(call PROGRESS,first run: creating $(VENV)) $(PYTHON) -m venv --clear $(VENV)
+	@touch $@
+
+$(VENV)/base.installed: $(CREATED) requirements/base.txt pyproject.toml
+	@$(call PROGRESS,installing requirements/base.txt) $(PIP) --requirement requirements/base.txt
+	@$(call PROGRESS,installing raftnow) $(PIP) --no-build-isolation --editable .
+	@echo "to type 'raftnow' without its path: source $(BIN)/activate" >&2
+	@touch $@
+
+# In the venv, MicroPython's stubs would hide `time` and `os` when the host's code is checked.
+$(VENV)/stubs.installed: requirements/stubs.txt $(VENV)/base.installed
+	@$(call PROGRESS,installing $<) $(PIP) --upgrade --target build/stubs --requirement $<
+	@touch $@
+
+# The tests and the website's generators import raftnow's optional parts.
+$(VENV)/test.installed: $(VENV)/viewer.installed $(VENV)/flash.installed
+$(VENV)/docs.installed: $(VENV)/flash.installed
+$(VENV)/%.installed: requirements/%.txt $(VENV)/base.installed
+	@$(call PROGRESS,installing $<) $(PIP) --no-build-isolation --requirement $<
+	@touch $@
+
+# If one of these downloads fails, the tests that need it are skipped.
+libraries: $(VENV)/base.installed
+	@$(BIN)/python -m tests.rigs.libraries
+
+images: $(VENV)/base.installed
+	@$(BIN)/python -m tests.rigs.official_images
+
+# As root on Debian, install those of Qt's system libraries that are missing. For other users, or if
+# that fails, the viewer says what to install. A package that Debian has renamed provides its old name.
+qt: $(VENV)/viewer.installed
+	@[ "$$(id -u)" = 0 ] && command -v apt-get >/dev/null || exit 0; \
+	missing=$$(dpkg-query --show --showformat '$${db:Status-Status} $${Package} $${Provides}\n' \
+		| grep '^installed ' | tr ', ' '\n\n' | grep -vxF -f - host_ui/viewer/debian-packages.txt); \
+	[ -z "$$missing" ] \
+		|| (set -x; apt-get update -qq && apt-get install -qq --no-install-recommends --no-upgrade $$missing) \
+		|| echo "cannot install the viewer's libraries: going on without them" >&2
