@@ -10,6 +10,7 @@ from raftnow.firmware.config.collector import ACCESS_POINT, ACCESS_POINT_CHANNEL
 from raftnow.firmware.node.admin import ADMIN_MOVE
 from raftnow.host_ui.client.config.cluster_config import COLLECTOR, BoardEntry, ClusterConfig
 from raftnow.host_ui.client.operations import admin
+from raftnow.host_ui.client.operations.saved_time import keeping_the_time
 from raftnow.host_ui.client.text.admin_names import ADMIN_TEXTS
 from raftnow.host_ui.client.text.printing import echo
 from raftnow.tools.boards.reporter import ConsoleReporter
@@ -76,7 +77,7 @@ def restart(node: Node, cluster: ClusterFile = "") -> None:
 
     The node's app is stopped first. 'raftnow app restart' restarts only the app.
     """
-    with connect(cluster) as link:
+    with keeping_the_time(cluster, progress), connect(cluster) as link:
         (node_id,) = node_ids(link, [node])
         admin.restart(link, node_id, RESTART_TIMEOUT_S)
     echo(f"{link.client.label(node_id)} has restarted")
@@ -174,7 +175,7 @@ def recover(
         " without them?"
     )
 
-    with serial.SerialBoard(chosen_port) as board:
+    with keeping_the_time(cluster, progress), serial.SerialBoard(chosen_port) as board:
         recovered = recovery.recover(config, cluster, survivors, board)
     progress(f"node {survivors.seed_id} leads generation {recovered.generation} of the cluster")
 
@@ -212,7 +213,7 @@ def rotate_secret(
         question = f"{board.label} is not plugged in. Is it gone, and should this lock it out?"
         return reporter.ask(question)
 
-    with reporter:
+    with keeping_the_time(cluster, progress), reporter:
         rotation.run_rotation(cluster, chosen_ports, reporter, is_stolen if stolen else None)
 
 

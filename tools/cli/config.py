@@ -4,6 +4,7 @@ import typer
 
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.host_ui.client.connection.link import Link
+from raftnow.host_ui.client.operations.saved_time import keeping_the_time
 from raftnow.host_ui.client.status import gateway_status
 from raftnow.host_ui.client.text.printing import echo
 from raftnow.tools.app.budget import WARNING
@@ -31,7 +32,7 @@ def push(yes: Yes = False, cluster: ClusterFile = "") -> None:
     The exit code is 3 if the settings were applied, but the MQTT gateway fails.
     """
     config = ClusterConfig.load(cluster)
-    with Link.to(config) as link:
+    with keeping_the_time(cluster, progress), Link.to(config) as link:
         plan = settings.plan(link, config)
         if plan.usb_changes:
             _print_changes(config, plan, plan.usb_changes)

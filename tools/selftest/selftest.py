@@ -11,6 +11,7 @@ from raftnow.host_ui.client import files
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.host_ui.client.connection.link import LinkError
 from raftnow.host_ui.client.errors import UserError
+from raftnow.host_ui.client.operations.saved_time import SavedTime
 from raftnow.host_ui.client.usb.ports import Port
 from raftnow.host_ui.model.history.recording import SUFFIX
 from raftnow.tools.boards import BoardError, Reporter
@@ -83,6 +84,7 @@ def run(
     observer = Observer(cluster)
     began_s = time.monotonic()
     to_restore: Collection[int] = ()
+    saved_time = None
     say = partial(reporter.info, _NAME)
 
     results = report.Results()
@@ -90,6 +92,7 @@ def run(
         with connect(cluster, ports, say, observer.on_frame) as (link, cables):
             members, awake = takeover.participants(link, cluster)
             cables.keep_only(awake)
+            saved_time = SavedTime(link)
             _save(folder / PRIVATE, "backup.json", backup.encode(backup.take(link, cluster)))
             say(f"the backup is in {folder / PRIVATE}; stopping your app")
             to_restore = awake
@@ -102,7 +105,7 @@ def run(
             _save_results(folder, results, harness)
             if is_complete:
                 say("starting your app again")
-                takeover.end(link, awake, must_restart=False)
+                takeover.end(link, awake, must_restart=False, saved_time=saved_time)
                 to_restore = ()
     except (UserError, KeyboardInterrupt) as error:
         if not (folder / REPORT).exists():
@@ -112,7 +115,7 @@ def run(
         if to_restore:
             say("ending the test. If you interrupt that too, run 'raftnow selftest --end' later")
             try:
-                end(cluster, ports, reporter, to_restore)
+                end(cluster, ports, reporter, to_restore, saved_time)
             except UserError as error:
                 say(str(error))
                 results.interruption = results.interruption or UserError(_NOT_ENDED)
@@ -120,7 +123,11 @@ def run(
 
 
 def end(
-    cluster: ClusterConfig, ports: Sequence[Port], reporter: Reporter, nodes: Collection[int] = ()
+    cluster: ClusterConfig,
+    ports: Sequence[Port],
+    reporter: Reporter,
+    nodes: Collection[int] = (),
+    saved_time: SavedTime | None = None,
 ) -> None:
     """End a test that was interrupted, on `nodes` or else on all that stay awake.
 
@@ -131,7 +138,7 @@ def end(
     try:
         with connect(cluster, ports, say, may_wake=True) as (link, _):
             nodes = nodes or link.current_members().keys() - set(cluster.sleepers)
-            takeover.end(link, nodes, must_restart=True)
+            takeover.end(link, nodes, must_restart=True, saved_time=saved_time)
     except UserError as error:
         raise UserError(f"{_NOT_ENDED} ({error})") from None
 

@@ -1,0 +1,90 @@
+"""Carrying the time of day over a command that may restart all nodes, which keep it only in RAM."""
+
+import contextlib
+from collections.abc import Callable, Iterator
+from os import PathLike
+from pathlib import Path
+
+from raftnow.firmware.node.admin import TIME
+from raftnow.host_ui.client.config.cluster_config import NODE, ClusterConfig
+from raftnow.host_ui.client.config.time_of_day import NodeTime
+from raftnow.host_ui.client.connection.link import Link, LinkError
+from raftnow.host_ui.client.errors import UserError
+from raftnow.host_ui.client.operations import admin
+from raftnow.host_ui.client.protocol.requests import DONE
+from raftnow.raft.wire.message import STALE
+
+NOT_KEPT = "the time of day may be lost: if your app needs it, run 'raftnow time set' afterwards"
+_ANSWER_S = 3
+_BOOT_S = 15  # A node that has to search all channels finds its cluster within this time.
+
+
+class SavedTime:
+    """The time of day that the cluster behind `link` has now. It runs on with this host's clock.
+
+    Raises:
+        LinkError: No node answers.
+    """
+
+    def __init__(self, link: Link) -> None:
+        unix_s = _ask_nodes(link)
+        # None if the cluster does not know the time.
+        self.offset_s = None if unix_s is None else unix_s - link.now_ms() / 1000
+
+    def restore(self, link: Link) -> None:
+        """Give the cluster its time back, if no node has one any more. Raises LinkError."""
+        if self.offset_s is None:
+            return
+        try:
+            link.wait_node(_BOOT_S)
+            if _ask_nodes(link) is None:
+                admin.set_time(link, _BOOT_S, self.offset_s + link.now_ms() / 1000)
+        except LinkError as error:
+            raise LinkError(f"{NOT_KEPT} ({error})") from None
+
+
+@contextlib.contextmanager
+def keeping_the_time(path: str | PathLike, say: Callable[[str], object]) -> Iterator[None]:
+    """Leave the cluster with its time of day however the `with` block ends, or else `say` so.
+
+    The cluster file at `path` need not exist, and the block may change it.
+    """
+    saved = None
+    cluster = ClusterConfig.load(path) if Path(path).exists() else None
+    if cluster and _may_run(cluster):
+        try:
+            with Link.to(cluster) as link:
+                saved = SavedTime(link)
+        except LinkError:
+            say(f"no node answers, so {NOT_KEPT}")
+    try:
+        yield
+    finally:
+        if saved and saved.offset_s is not None:
+            try:
+                with Link.to(ClusterConfig.load(path)) as link:
+                    saved.restore(link)
+            except UserError:
+                say(NOT_KEPT)
+
+
+def _may_run(cluster: ClusterConfig) -> bool:
+    """Return False if the file shows that no node has been flashed yet."""
+    return bool(cluster.nodes) or any(b.role == NODE and b.is_ready for b in cluster.boards)
+
+
+def _ask_nodes(link: Link) -> float | None:
+    """Return the Unix time of any node, or None if none knows it. Raises LinkError."""
+    link.wait_connected()
+    # One answer is not enough: a node that has just booted lacks the time for a few seconds.
+    nodes = sorted(link.listed_nodes | link.client.nodes.keys())
+    readings = [link.client.read(node, link.now_ms(), STALE, TIME) for node in nodes]
+
+    def first_time() -> NodeTime | None:
+        return next(filter(None, (reading.values_as(NodeTime) for reading in readings)), None)
+
+    link.run(lambda: first_time() or all(reading.finished for reading in readings), _ANSWER_S)
+    if not any(reading.state == DONE for reading in readings):
+        raise LinkError("no node answers")
+    found = first_time()
+    return found.unix_s if found else None
