@@ -18,7 +18,7 @@ _TEMPLATE = """\
 # This file has the cluster's secret, so keep it private, and back it up.
 # After an edit, run 'raftnow config push'. It says which changes need 'raftnow flash' instead.
 
-# Boards belong together by this name. With another name, they are another cluster.
+# Boards hear each other only if they have the same name. After a change, flash all of them.
 name = ""
 
 # The radio's data rate: "fast", or for more range "far" or "farthest".

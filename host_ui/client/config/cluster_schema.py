@@ -50,6 +50,7 @@ TOP = Section(
 STATE = Section(
     "under [state]",
     {
+        "cluster_id": (int, "A random number that identifies the cluster, and never changes."),
         "secret": (str, "The cluster secret: 16 to 64 bytes, as hexadecimal digits."),
         "nodes": (list, "The ids of the nodes that formed the cluster."),
         "generation": (int, "Incremented by each `raftnow cluster recover`."),
@@ -59,7 +60,7 @@ STATE = Section(
         "created_with": (dict, "The settings with which the cluster was created."),
         "boards": (dict, "One table for each board."),
     },
-    required=("secret", "nodes"),
+    required=("secret", "nodes", "cluster_id"),
 )
 SETTINGS = Section(
     "under [settings]",

@@ -100,6 +100,29 @@ def test_node_is_lost_if_its_journal_is_foreign_empty_or_damaged():
     assert node.identity.joined is True, "flashing MicroPython erases NVS, so this is saved again"
 
 
+def test_node_never_uses_the_journal_of_another_cluster():
+    """The journal has the node's own id and chip, a higher term, and a later generation."""
+    lab = bootstrapped_testbed(cluster_id=2)
+    lab.write(99)
+    journal = lab[1].driver.persistence.journal
+    journal.generation = 3
+    journal.identity(1, 1, chip_of(1))
+    journal.hard_state(term=50, vote=1)
+    journal.sync()
+    house = bootstrapped_testbed(cluster_id=1)
+    node = house[1]
+
+    node.storage = MemoryStorage(lab[1].storage.image)
+    node.boot()
+
+    assert node.state == LOST
+    assert "another cluster" in node.driver.persistence.lost
+    house.run(5000)
+    assert node.values == {"0": 7}
+    node.boot()
+    assert node.state == JOINED, "the new journal has the id of the node's cluster"
+
+
 def test_a_node_that_lost_its_flash_gets_the_next_incarnation():
     """The node joins as a learner with an empty journal, and never under a used identity."""
     testbed = bootstrapped_testbed()

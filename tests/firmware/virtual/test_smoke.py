@@ -1,9 +1,12 @@
 """One cluster on real MicroPython: write, lose the leader, cut all power, read everything back."""
 
+import time
+
 import pytest
 
 from raftnow.host_ui.client.connection.link import Link
 from raftnow.host_ui.client.protocol.requests import DONE
+from raftnow.tools.cluster import status
 from tests.rigs.virtual.cluster import VirtualCluster
 from tests.support.harness.waiting import WAIT_S
 
@@ -50,3 +53,15 @@ def count_lost_writes(link: Link, node: int) -> int:
     assert reading.values is not None, reading.reason
     lost = [key for key in range(WRITES) if reading.values.get(str(key)) != 1000 + key]
     return len(lost)
+
+
+@pytest.mark.slow
+def test_first_report_of_the_free_heap_counts_what_the_node_itself_takes():
+    def free_kb():
+        return status.collect(running.cluster)["nodes"][0]["free_kb"]
+
+    with VirtualCluster("test-first-heap", nodes=1) as running:
+        first_kb = free_kb()
+        time.sleep(90)  # The node measures again after a few hundred frames.
+
+        assert abs(first_kb - free_kb()) <= 5

@@ -10,6 +10,7 @@ from raftnow.host_ui.client.config.cluster_config import BoardEntry, ClusterConf
 
 STATE = f"""\
 [state]
+cluster_id = 1
 secret = "{"00" * 32}"
 nodes = [1, 2]
 boards.aa = {{role = "node", id = 1, is_ready = true}}

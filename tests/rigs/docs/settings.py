@@ -59,7 +59,7 @@ def _table(section: schema.Section, checks: _Checks, defaults: dict[str, object]
             values = _TYPE_NAMES[kind]
 
         default = defaults.get(name, "")
-        if default is not None and default != "":
+        if default not in (None, "") and name not in section.required:
             meaning += f" Default: `{json.dumps(default)}`."
         if name in section.required:
             meaning += " Required."

@@ -454,9 +454,9 @@ def running_testbed(**settings):
     return Testbed(step_ms=1, **settings).start_all(ms=800)
 
 
-def bootstrapped_testbed(n=3, chips=True):
+def bootstrapped_testbed(n=3, chips=True, **settings):
     """Return a Testbed of `n` nodes that bootstrapped together and have set key 0 to 7."""
-    testbed = Testbed(n, chips, **QUICK).start_all(ms=1500)
+    testbed = Testbed(n, chips, **(QUICK | settings)).start_all(ms=1500)
     testbed.write(7)
     assert all(node.state == JOINED for node in testbed.nodes.values())
     return testbed

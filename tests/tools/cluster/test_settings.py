@@ -187,7 +187,7 @@ def test_failure_of_one_node_is_reported(garden):
 def test_push_that_fails_after_its_trial_names_the_node_and_can_be_withdrawn(garden, monkeypatch):
     """Node 3 is off while the others try the settings. On its return, it rejects the settings."""
     world = garden.world
-    merged = settings_files._merged
+    merged = settings_files.merged
 
     def merged_with_invalid_txpower(flashed, files, number):
         values = merged(flashed, files, number)
@@ -196,7 +196,7 @@ def test_push_that_fails_after_its_trial_names_the_node_and_can_be_withdrawn(gar
             return values | {"txpower": 99}
         return values
 
-    monkeypatch.setattr(settings_files, "_merged", merged_with_invalid_txpower)
+    monkeypatch.setattr(settings_files, "merged", merged_with_invalid_txpower)
     # When the user confirms the push, node 3 is switched off for 25 s.
     monkeypatch.setattr(ConsoleReporter, "confirm", lambda *_: world.nodes[3].kill(25))
     garden.edit(lambda cluster: setattr(cluster.boards[2], "led", 4))
