@@ -9,7 +9,8 @@ must not import anything that only a host has.
 """
 
 __version__ = "0.1.0"
-__all__ = [
+# A tuple stays in a board's flash, whereas a list would take 64 bytes of heap.
+__all__ = (
     "Cluster",
     "Error",
     "Indeterminate",
@@ -19,7 +20,7 @@ __all__ = [
     "Rejected",
     "StoreFull",
     "Unavailable",
-]
+)
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

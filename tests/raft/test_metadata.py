@@ -4,7 +4,7 @@ from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.core import Busy
 from raftnow.raft.settings import Settings
 from raftnow.raft.state.sessions import metadata_entry
-from raftnow.raft.state.snapshots import Snapshot
+from raftnow.raft.state.snapshot_data import Snapshot
 from raftnow.raft.wire.message import COUNTER_LIMIT
 from tests.support.portable.network import raises, with_leader
 

@@ -5,6 +5,7 @@ from raftnow.raft.core import Busy, NotLeader
 from raftnow.raft.membership import change, may_change
 from raftnow.raft.replication import advance_commit, on_append
 from raftnow.raft.settings import Settings
+from raftnow.raft.wire.framing import ENTRY_MAX
 from raftnow.raft.wire.message import (
     ACK,
     APPEND,
@@ -49,6 +50,16 @@ def test_write_is_applied_on_all_nodes():
 def test_only_the_leader_appends():
     network = with_leader()
     raises(NotLeader, network[2].propose, set_command(0, 1))
+
+
+def test_entry_that_no_frame_can_carry_is_rejected_and_the_largest_is_replicated():
+    network = with_leader()
+    raises(ValueError, network[1].propose, bytes(ENTRY_MAX + 1))
+
+    index = network[1].propose(bytes(ENTRY_MAX))
+    network.run(LONG_MS)
+
+    assert network[2].commit_index == index
 
 
 def test_leader_counts_itself_only_once_entry_is_durable():

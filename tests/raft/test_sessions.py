@@ -12,7 +12,7 @@ from raftnow.raft.state.sessions import (
     metadata_entry,
     metadata_fence,
 )
-from raftnow.raft.state.snapshots import Snapshot
+from raftnow.raft.state.snapshot_data import Snapshot
 from raftnow.raft.wire.message import (
     BAD_COMMAND,
     COMMITTED,

@@ -6,7 +6,7 @@ from raftnow.raft.replication import on_append
 from raftnow.raft.settings import Settings
 from raftnow.raft.snapshot import BURST
 from raftnow.raft.state.sessions import SESSIONS_MAX, WINDOW, client_name, commands_entry
-from raftnow.raft.state.snapshots import Snapshot, snapshot_digest
+from raftnow.raft.state.snapshot_data import Snapshot, snapshot_digest
 from raftnow.raft.wire.framing import DST_AT, HEADER_SIZE, SNAPSHOT_DATA_MAX, TAG_SIZE, TYPE_AT
 from raftnow.raft.wire.message import (
     APPEND,

@@ -3,7 +3,7 @@
 from raftnow.firmware.flash.journal import Journal
 from raftnow.firmware.flash.records import JournalDamaged
 from raftnow.raft.state.log import Log
-from raftnow.raft.state.snapshots import Snapshot
+from raftnow.raft.state.snapshot_data import Snapshot
 from raftnow.raft.wire.framing import COMMAND_MAX
 from raftnow.raft.wire.message import COMMAND, NOOP
 from raftnow.tools.sim.hardware.memory_storage import MemoryStorage

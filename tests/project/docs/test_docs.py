@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-import raftnow
+import raftnow.raft
 from raftnow.collector import protocol
 from raftnow.host_ui.client.config import cluster_schema
 from raftnow.host_ui.client.config.cluster_config import BoardEntry, ClusterConfig
@@ -113,7 +113,7 @@ def test_architecture_names_paths_that_exist():
 def test_architecture_names_functions_that_exist():
     """In the heart and the invariants, a name must be in the first file that its line links to."""
     checked = []
-    for line in ARCHITECTURE.split("## Three unusual choices")[0].splitlines():
+    for line in ARCHITECTURE.split("## The heart")[1].split("## Three unusual")[0].splitlines():
         paths = re.findall(r"\[`(.+?)`\]", line)
         for name in re.findall(r"`([\w.]+)`", line):
             source = (ROOT / paths[0]).read_text()
@@ -160,6 +160,14 @@ def test_links_in_documents_work():
         assert path.exists(), (source, path)
         if anchor:
             assert anchor in anchors(path), (source, path, anchor)
+
+
+def test_the_index_of_the_core_names_functions_that_exist():
+    _, _, index = raftnow.raft.__doc__.partition("Figure 2 of the paper:")
+    names = re.findall(r"(?:  |, )([a-z_]+(?:\.\w+)+)(?=,|$)", index, re.M)
+
+    assert len(names) > 30
+    assert all(callable(pkgutil.resolve_name("raftnow.raft." + name)) for name in names)
 
 
 def test_the_path_of_a_write_names_functions_that_exist():
@@ -213,7 +221,7 @@ def test_api_reference_has_every_public_name_of_an_app():
     described = headings + list_items
     members = [name for name in dir(raftnow.Cluster) if not name.startswith("_")]
 
-    assert set(raftnow.__all__ + members) - set(described) == set()
+    assert set([*raftnow.__all__, *members]) - set(described) == set()
 
 
 def broken_links(pages):

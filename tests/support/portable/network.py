@@ -15,7 +15,7 @@ from raftnow.raft.membership import change, change_role
 from raftnow.raft.proposals import Proposals
 from raftnow.raft.reads import ReadQueue
 from raftnow.raft.settings import Settings
-from raftnow.raft.state.snapshots import Snapshot
+from raftnow.raft.state.snapshot_data import Snapshot
 from raftnow.raft.wire.configuration import Configuration
 from raftnow.raft.wire.framing import FRAME_MAX, TYPE_AT
 from raftnow.raft.wire.message import (

@@ -225,7 +225,7 @@ class Outgoing:
         # Have `Raft.send_chunks` send one chunk, unless a burst is already waiting.
         self.waiting = max(1, self.waiting)
 
-    def on_ack(self, offset: int, burst: int, now_ms: int) -> bool:
+    def note_ack(self, offset: int, burst: int, now_ms: int) -> bool:
         """Handle the receiver's request for the chunk at `offset`: schedule up to `burst` chunks.
 
         Return True if the receiver has the entire snapshot.
