@@ -10,6 +10,8 @@ flaky.py             runs the fast tests with other seeds, and in other orders
 bare.py              runs the tests with system libraries, programs and fonts hidden
 powercuts.py         cuts the power at every flash operation
 scenarios.py         finds all scenario files
+portable.py          finds the tests that run on MicroPython too
+pipe.py              an in-memory connection between a client and a collector
 chip/                an emulated chip that runs the official MicroPython image
 costs/               measures the simulator's cost table on that chip
 bench/, ram/         measure time and airtime in the simulator, and memory on the official image

@@ -1,8 +1,11 @@
 """The command line of the test rigs: `python -m tests.rigs --help`."""
 
+import contextlib
 import json
 import os
+import signal
 import time
+from pathlib import Path
 from typing import Annotated, NoReturn
 
 import typer
@@ -209,6 +212,22 @@ def ram(
 
 
 @group.command()
+def boards(
+    nodes: Annotated[int, typer.Option(min=1, max=20, help="The number of nodes.")] = 3,
+    app: Annotated[Path | None, typer.Option(exists=True, help="An app of one file.")] = None,
+) -> None:
+    """Run virtual boards and their collector in real time, until Ctrl-C."""
+    from tests.rigs.virtual.cluster import VirtualCluster
+
+    with VirtualCluster("by-hand", nodes, app=app, real_time=True) as running:
+        echo(f"raftnow status --cluster {running.cluster.path}")
+        for node in running.cluster.nodes:
+            echo(f"node {node}: {running.boards.port(running.board(node))}")
+        with contextlib.suppress(KeyboardInterrupt):
+            signal.pause()
+
+
+@group.command()
 def soak(
     minutes: Annotated[float, typer.Option(min=0.05, help="Minutes with faults.")] = 2,
     seed: Annotated[
@@ -235,7 +254,7 @@ def home_assistant(
 ) -> None:
     """Test virtual boards with a real Home Assistant.
 
-    CONTRIBUTING.md says how to install what this test needs.
+    docs/how-to/change-raftnow.md says how to install what this test needs.
     """
     from tests.rigs.virtual import home_assistant as home_assistant_rig
 

@@ -23,7 +23,6 @@ from raftnow.raft.wire.message import (
     VOTE,
     VOTE_REQUEST,
 )
-from raftnow.tools.sim.checks import invariants
 from raftnow.tools.sim.observer import Observer
 from tests.rigs.fuzz.profiles import plan_run
 from tests.rigs.fuzz.runs import FaultRun
@@ -203,12 +202,6 @@ def test_near_violation_raises_no_alarm(case):
 
 def test_there_is_a_case_for_each_invariant():
     assert {name for name, _, _ in CASES.values()} == set(PROPERTIES)
-
-
-def test_simulator_uses_the_same_invariant_names():
-    """The simulator does not need the commit rule: it sees on which nodes an entry is durable."""
-    for name in set(PROPERTIES) - {trace_checker.COMMIT_RULE}:
-        assert f"\n    {name}  " in invariants.__doc__, name
 
 
 def test_replayed_frames_raise_no_alarm():

@@ -36,19 +36,7 @@ APP_ENVIRONMENT = _DOCS / "reference" / "app-environment.md"
 def readme_parts() -> dict[str, str]:
     """Return {name: Markdown} for the generated parts of README.md."""
     app = (ROOT / "examples" / "lamp.py").read_text()
-    esp32 = chips.MODELS[chips.ESP32].app_kb()
-    gateway = chips.MODELS[chips.ESP32].app_kb(may_be_gateway=True)
-    s3 = chips.MODELS["ESP32-S3"].app_kb()
-    sizes = (
-        "**Memory is tight.** In a small cluster, an app gets"
-        f" [{esp32.ordinary} KB on an ESP32](docs/reference/app-environment.md#size)"
-        f" and an estimated {s3.ordinary} KB on an ESP32-S3.\n"
-        "In a busy cluster with a full store, the app gets only"
-        f" {esp32.worst} KB on an ESP32 and {s3.worst} KB on an S3.\n"
-        f"An ESP32 that also runs the MQTT gateway leaves its app {gateway.ordinary} KB,"
-        f" or {gateway.worst} KB in the busy cluster.\n"
-        f"The store holds {BYTES_MAX:,} bytes, and a cluster has at most {NODES_MAX} nodes.\n"
-    )
+    sizes = f"The store holds {BYTES_MAX:,} bytes, and a cluster has at most {NODES_MAX} nodes.\n"
     return {"lamp": f"```python\n{app}```\n", "sizes": sizes}
 
 
@@ -87,15 +75,10 @@ def first_boards_tables() -> dict[str, str]:
         picture = "".join("#" if is_on else "." for is_on in steps)
         rows.append((state, f"`{picture}`"))
 
-    memory = [
-        (name, _heap_cell(model.app_kb()), _heap_cell(model.app_kb(may_be_gateway=True)))
-        for name, model in _usable_chips().items()
-    ]
     offsets = [(kind.name, f"`0x{kind.offset:x}`") for kind in images.KINDS.values()]
     return {
         "patterns": table(("the board", "its LED, for two seconds"), rows),
         "addresses": table(("chip", "address"), offsets),
-        "memory": table(("chip", "heap for your app", "beside the MQTT gateway"), memory),
     }
 
 
@@ -216,10 +199,7 @@ def internals_tables() -> dict[str, str]:
     def heap_row(case: str, text: str) -> tuple:
         """Return the heap table's row for the measurement `case`, which `text` describes."""
         figures = results[case]
-        if figures["app_bytes"]:
-            held = f"{figures['app_bytes'] // 1024} KB"
-        else:
-            held = "only its code and data"
+        held = "its whole budget" if figures["app_bytes"] else "only its code and data"
         heap = f"{figures['heap_bytes'] / 1000:.0f} KB"
         block = f"{figures['largest_block_bytes'] / 1024:.1f} KB"
         allocation = f"{figures['largest_allocation_bytes']} bytes"
@@ -264,8 +244,8 @@ def home_assistant_parts() -> dict[str, str]:
     sizes = _ram_results()["entities"]
     size_list = ", ".join(f"`{name}` ({size} bytes)" for name, size in sizes.items())
     costs = (
-        f"On an ESP32 that runs the gateway, an app gets {chips.GATEWAY_APP_KB}.\n"
-        f"These figures assume five entries under `entities`: {size_list}.\n"
+        "An app has [less heap](../reference/app-environment.md#size) beside the gateway.\n"
+        f"Those figures assume five entries under `entities`: {size_list}.\n"
         "Each further entry takes a similar amount of heap from the app.\n"
     )
 

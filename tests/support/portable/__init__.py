@@ -1,4 +1,4 @@
-"""Tests that run on both CPython and MicroPython, in folders named after those of the board code.
+"""Helpers for the portable tests, which run on both CPython and MicroPython. run.py runs them.
 
 A cluster needs a driver, which persists, sends and applies. There is one helper for each driver:
     network          the test itself: it delivers single frames, and fires single timers

@@ -1,6 +1,6 @@
-# Every night, try random seeds that no run has had. ci.yml has only fixed seeds, so that it gives the
-# same answer for the same code. CONTRIBUTING.md says what to do with a seed that fails.
-name: new seeds
+# Every night, run what .ci/run leaves out, and try random seeds that no run has had.
+# docs/how-to/change-raftnow.md says what to do with a seed that fails.
+name: nightly
 on:
   schedule:
     - cron: "17 3 * * *"
@@ -20,13 +20,14 @@ jobs:
           - powercuts SEEDS=600
           - soak MINUTES=10
           - flaky RUNS=3
+          - nightly ARGS=--no-skips
+          - bare
           - spec ARGS="simulations traces"
     steps:
       - uses: actions/checkout@v4
       - uses: actions/setup-python@v5
         with:
           python-version: "3.13"
-      - if: startsWith(matrix.target, 'flaky')
-        run: sudo apt-get update && xargs sudo apt-get install --yes <host_ui/viewer/debian-packages.txt
+      - run: sudo apt-get update && xargs sudo apt-get install --yes mosquitto xvfb <host_ui/viewer/debian-packages.txt
       # A campaign counts up from its first seed, so each night gets a range of 10,000.
       - run: make ${{ matrix.target }} SEED=${{ github.run_number }}0000
