@@ -3,7 +3,7 @@
 Start with selftest.py, which has the steps in their order. From the bottom up:
 
     raftnow_selftest.py   the app that the nodes run meanwhile
-    results.py            the rows of the final table
+    results.py            verdicts and figures
     cables.py             the boards on USB: their resets, their output, and the link through them
     observer.py           restarts, elections and frames, as the host overhears them
     clients.py            concurrent clients, which record a history
@@ -12,8 +12,9 @@ Start with selftest.py, which has the steps in their order. From the bottom up:
     harness.py            what the following steps share
     inspection.py         each board's chip, heap and times, through inspection_on_board.py
     speed.py              latency, throughput and failover, beside those of the model
+    duplicates.py         the check of repeated writes
     lock.py               the check of a hung lock holder
     nemesis.py            the faults
     guarantees.py         the verdicts after the faults
-    report.py             the table, and the report in Markdown
+    report.py             the last screen, and the report in Markdown
 """

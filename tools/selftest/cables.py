@@ -31,6 +31,7 @@ _PULSE_S = 0.1
 _BOOT_MESSAGE_S = 0.5
 _OUTPUT_BYTES = 4096
 _CTRL_C = b"\x03"
+_LEAVE_RAW_REPL = _CTRL_C + b"\r\x02"  # The Ctrl-C ends code that is being received or run.
 
 
 class Boards(Protocol):
@@ -137,15 +138,20 @@ class Cables(CableRadio):
             if not may_wake:
                 board.open_now()  # Only a test leaves ports that are worth waiting for.
             node = self._identify(board)
+            if node is None and may_wake and not board.open().refusal_text(self.cluster):
+                # An interrupted measurement leaves the raw REPL, which does not echo the probe.
+                board.open().type(_LEAVE_RAW_REPL)
+                board.open().end_tap()
+                node = self._identify(board)
             if node is None and may_wake and board.open().line.notice == Notice.AT_REPL:
                 board.restart_by_console()
                 node = self._identify(board)
             if node is None:
                 opened = board.open()
                 raise BoardError(opened.refusal_text(self.cluster) or opened.silence_text())
+            board.open().end_tap()
+            self._boards[node] = board
             on_failure.pop_all()
-        board.open().end_tap()
-        self._boards[node] = board
 
     def _identify(self, board: _Board) -> int | None:
         # The second wait is for a board that is booting.
@@ -154,8 +160,9 @@ class Cables(CableRadio):
     def close(self) -> None:
         """Close all ports. That releases their reset lines."""
         self.cable = None
-        for board in self._boards.values():
-            board.close()
+        with contextlib.ExitStack() as stack:  # Ctrl-C at one port must leave no other open.
+            for board in self._boards.values():
+                stack.callback(board.close)
 
     def keep_only(self, nodes: Collection[int]) -> None:
         """Close the ports of all other nodes, such as those that may fall asleep."""

@@ -14,7 +14,7 @@ from raftnow.tools.boards import BoardError, provision
 from raftnow.tools.boards.serial import SerialBoard, connect
 from raftnow.tools.image import images
 from raftnow.tools.rates import airtime_us
-from raftnow.tools.selftest.results import LEFT_OUT, MEASURED, Row
+from raftnow.tools.selftest.results import Row, left_out
 from raftnow.tools.sim.timing import model, probes
 
 CODE = pathlib.Path(__file__).with_name("inspection_on_board.py")
@@ -45,20 +45,16 @@ class Inspection:
     """What a board has shown.
 
     Attributes:
-        rows: The figures for the final table.
-        details: Further figures for the report.
+        rows: The main figures.
+        details: Further figures.
         mhz, flash_mhz: The clocks of the processor and the flash, or else those of the model.
     """
 
-    node: int
     rows: list[Row] = field(default_factory=list)
     details: list[Row] = field(default_factory=list)
     mhz: int = model.MHZ
     flash_mhz: int = model.FLASH_MHZ
     chip: str = chips.ESP32
-
-    def add(self, what: str, figure: str, in_model: str = "") -> None:
-        self.rows.append(Row(f"node {self.node}: {what}", MEASURED, figure, in_model))
 
     def attempt(self, what: str, step: "_Step", board: SerialBoard) -> None:
         """Run `step`. If that fails, for example for lack of memory, add a row that says so."""
@@ -66,15 +62,15 @@ class Inspection:
             step(board, self)
         except (BoardError, ValueError, SyntaxError) as error:
             why = str(error).replace(f" at {board.port}", "")
-            self.rows.append(Row(f"node {self.node}: {what}", LEFT_OUT, why))
+            self.rows.append(left_out(what, why))
 
 
 _Step = Callable[[SerialBoard, Inspection], object]
 
 
-def inspect(node: int, port: Port, cpu_mhz: int) -> Inspection:
-    """Measure the board of `node` at the setting `cpu_mhz`, and restart it. Raises BoardError."""
-    inspection = Inspection(node)
+def inspect(port: Port, cpu_mhz: int) -> Inspection:
+    """Measure the board at `port` with the setting `cpu_mhz`, and restart it. Raises BoardError."""
+    inspection = Inspection()
     with connect(port, say=lambda text: None) as board:
         code = CODE.read_text("utf-8") + f"set_cpu_mhz({cpu_mhz})"
         inspection.attempt("measuring code", lambda *_: board.run(code), board)
@@ -114,11 +110,11 @@ def _identify(board: SerialBoard, inspection: Inspection) -> None:
     # The model is of a plain ESP32. A newer chip's flash is faster, but its cache may be smaller.
     inspection.flash_mhz = speed or model.FLASH_MHZ
     name = identity.model or "unknown chip"
-    inspection.add("chip", f"{name} at {mhz} MHz, MicroPython {version.split()[0]}")
+    inspection.rows.append(Row("chip", f"{name} at {mhz} MHz, MicroPython {version.split()[0]}"))
     inspection.details += [
-        Row("board", MEASURED, identity.machine),
-        Row("MicroPython", MEASURED, version),
-        Row("flash clock", MEASURED, f"{speed or 'unknown'} MHz", f"{inspection.flash_mhz} MHz"),
+        Row("board", identity.machine),
+        Row("MicroPython", version),
+        Row("flash clock", f"{speed or 'unknown'} MHz", f"{inspection.flash_mhz} MHz"),
     ]
 
 
@@ -139,24 +135,27 @@ def _time_work(board: SerialBoard, inspection: Inspection) -> None:
         if size:
             unit = probes.KINDS[kind][1]
             label += f" ({unit}: {size})"
-        inspection.details.append(Row(label, MEASURED, _ms(time_us), _ms(model_us)))
+        inspection.details.append(Row(label, _ms(time_us), _ms(model_us)))
         total_us += time_us
         model_total_us += model_us
-    inspection.add("each kind of work once", _ms(total_us), _ms(model_total_us))
+    inspection.rows.append(Row("each kind of work once", _ms(total_us), _ms(model_total_us)))
 
 
 def _time_flash(board: SerialBoard, inspection: Inspection) -> None:
     erase_us, write_us = _evaluate(board, f"flash_us({_RECORD_BYTES})")
     in_model = f"{_ms(model.ERASE_US)}, {_ms(model.program_us(_RECORD_BYTES))}"
-    inspection.add("flash erase, write", f"{_ms(erase_us)}, {_ms(write_us)}", in_model)
+    inspection.rows.append(Row("flash erase, write", f"{_ms(erase_us)}, {_ms(write_us)}", in_model))
 
 
 def _measure_heap(board: SerialBoard, inspection: Inspection) -> None:
     board.run(_START_NODE)
     used, free, for_wifi = _evaluate(board, _MEMORY)
-    figure = f"{(used + free) // 1024} KB, of which {free // 1024} KB are free"
-    inspection.add("heap without an app", figure, f"{chips.model(inspection.chip).heap_kb} KB")
-    inspection.details.append(Row("memory left for Wi-Fi", MEASURED, f"{for_wifi // 1024} KB"))
+    # The model's `heap_kb` is in units of 1,000 bytes.
+    figure = f"{(used + free) / 1000:.0f} KB, of which {free / 1000:.0f} KB are free"
+    inspection.rows.append(
+        Row("heap without an app", figure, f"{chips.model(inspection.chip).heap_kb} KB")
+    )
+    inspection.details.append(Row("memory left for Wi-Fi", f"{for_wifi / 1000:.0f} KB"))
 
 
 def try_rates(sender: Port, receiver: Port, txpower: int) -> list[Row]:
@@ -176,11 +175,11 @@ def try_rates(sender: Port, receiver: Port, txpower: int) -> list[Row]:
                 took_ms = _evaluate(sending, f"send('RATE_{name}', {_FRAMES}, {_FRAME_BYTES})")
                 received, dropped, dbm = _evaluate(receiving, "receive()")
             except (BoardError, ValueError, SyntaxError):
-                rows.append(Row(check, LEFT_OUT, "sending has failed"))
+                rows.append(left_out(check, "sending has failed"))
                 continue
             figure = f"{took_ms} ms; {received} received at {dbm} dBm, {dropped} in a full buffer"
             in_model = f"{_FRAMES * airtime_us(_FRAME_BYTES, mbits) / 1000:.0f} ms of airtime"
-            rows.append(Row(check, MEASURED, figure, in_model))
+            rows.append(Row(check, figure, in_model))
     return rows
 
 

@@ -11,26 +11,26 @@ from raftnow.host_ui.client.protocol.client import ReceivedFrame
 from raftnow.host_ui.model.history.timeline import Live
 from raftnow.tools.selftest.harness import Harness
 from raftnow.tools.selftest.raftnow_selftest import ENTERED, HANG_MS, SIGN_OF_LIFE
-from raftnow.tools.selftest.results import LEFT_OUT, Row, verdict
-from raftnow.tools.selftest.speed import NO_ROOM, TOO_FEW_VOTERS
+from raftnow.tools.selftest.results import NO_ROOM, TOO_FEW_VOTERS, Check, not_tested, verdict
 
 GUARANTEE = "a hung lock holder is ended in time"
 _ATTEMPTS = 3  # If the radio loses many frames, the holder may lose the lock before it hangs.
 _WATCH_S = 2 * HANG_MS / 1000
 
 
-def check_lock(harness: Harness) -> Row:
+def check_lock(harness: Harness) -> Check:
     """Let one node hang inside a lock, for which another node waits."""
     if not harness.may_write:
-        return Row(GUARANTEE, LEFT_OUT, NO_ROOM)
+        return not_tested(GUARANTEE, NO_ROOM)
     if not harness.may_lose_a_voter:
-        return Row(GUARANTEE, LEFT_OUT, TOO_FEW_VOTERS)
+        return not_tested(GUARANTEE, TOO_FEW_VOTERS)
     holders = harness.resettable
     holder = harness.random.choice(holders) if holders else None
     if holder is None or not harness.boards.avoid({holder}):
-        return Row(GUARANTEE, LEFT_OUT, "it takes two boards on USB")
+        return not_tested(GUARANTEE, "it takes two boards on USB")
     successor = harness.random.choice([node for node in harness.nodes if node != holder])
 
+    harness.announce("hanging an app inside a lock")
     for _ in range(_ATTEMPTS):
         with harness.observer.disturbance(f"node {holder} hangs inside a lock"):
             spare_ms = _spare_ms(harness, holder, successor)
@@ -41,7 +41,7 @@ def check_lock(harness: Harness) -> Row:
             return verdict(GUARANTEE, "", f"{spare_ms} ms before the next one entered")
         figure = f"it ran on for {-spare_ms} ms"
         return verdict(GUARANTEE, f"node {successor} entered after node {holder}: {figure}", figure)
-    return Row(GUARANTEE, LEFT_OUT, "the nodes did not get the lock in turn")
+    return not_tested(GUARANTEE, "the nodes did not get the lock in turn")
 
 
 def _spare_ms(harness: Harness, holder: int, successor: int) -> int | None:

@@ -54,9 +54,12 @@ class Nemesis:
         harness = self._harness
         if harness.may_write:
             harness.clients.think_s = BUSY_THINK_S
+        began_s = harness.link.passed_s()
         for kind in self._kinds:
             self.round([kind])
-        while harness.link.passed_s() < end_s:
+        # Leave time for the round that begins last, and for the final restart.
+        round_s = (harness.link.passed_s() - began_s) / len(self._kinds)
+        while harness.link.passed_s() < end_s - 2 * round_s:
             self.round(self._random.sample(self._kinds, self._random.randint(1, 3)))
 
         self.round([RESET_ALL])
@@ -80,6 +83,7 @@ class Nemesis:
     def round(self, kinds: Sequence[str]) -> None:
         """Inject the faults of `kinds` in the middle of writes, and wait for the recovery."""
         harness = self._harness
+        harness.finish(*harness.renew())
         with harness.observer.disturbance(", ".join(kinds)):
             if RESET_LEADER in kinds:
                 harness.lead_among(harness.resettable)
@@ -161,8 +165,13 @@ class Nemesis:
 
     def _outlast(self, requests: dict[str, list[Command]]) -> None:
         """Wait until the faults have expired, and count those that a node has accepted."""
+        harness = self._harness
+        expiry_ms = 0
         for kind, commands in requests.items():
-            self._harness.finish(*commands)
+            harness.finish(*commands)
             if any(command.state == DONE for command in commands):
                 self.done[kind] += 1
-        self._harness.wait(self._lasts_s)
+            for command in commands:
+                begun_ms = command.started_ms + command.elapsed_ms
+                expiry_ms = max(expiry_ms, begun_ms + 1000 * self._lasts_s)
+        harness.wait((expiry_ms - harness.link.now_ms()) / 1000)

@@ -1,4 +1,4 @@
-"""The results of a test: as a table for the terminal, and as a report in Markdown.
+"""The results of a test: as text for the terminal, and as a report in Markdown.
 
 The report is meant for a public issue. So it is made only of figures, node ids and our own words.
 """
@@ -10,10 +10,11 @@ from dataclasses import dataclass, field
 from statistics import quantiles
 
 import raftnow
-from raftnow.tools.selftest.results import FAILED, Row
+from raftnow.tools.selftest.results import FAILED, NOT_TESTED, PASSED, Check, Row
 from raftnow.tools.selftest.speed import Latencies
 
-_HEADINGS = ("check", "result", "measured", "model")
+_HEADINGS = Row("figure", "measured", "model")
+_MARKS = {PASSED: "✓", FAILED: "✗", NOT_TESTED: "-"}
 _BINS = 16
 _BIN_WIDTHS_MS = (1, 2, 5, 10, 20, 50, 100, 200, 500)
 _BAR = 24  # characters
@@ -25,7 +26,8 @@ class Results:
 
     Attributes:
         setup: Sentences on the cluster and the run.
-        rows: The final table.
+        checks: The verdict on each guarantee.
+        rows: The main figures.
         remarks: Sentences on what was left out, and advice.
         details: {heading: rows} of further tables for the report.
         interruption: What has ended the test early or kept it from cleaning up, if anything.
@@ -33,6 +35,7 @@ class Results:
     """
 
     setup: list[str] = field(default_factory=list)
+    checks: list[Check] = field(default_factory=list)
     rows: list[Row] = field(default_factory=list)
     remarks: list[str] = field(default_factory=list)
     details: dict[str, list[Row]] = field(default_factory=dict)
@@ -40,31 +43,35 @@ class Results:
     latencies: tuple[Latencies, Latencies] | None = None
 
     @property
-    def failures(self) -> list[Row]:
-        return [row for row in self.rows if row.result == FAILED]
+    def failures(self) -> list[Check]:
+        return [check for check in self.checks if check.result == FAILED]
 
     @property
     def verdict(self) -> str:
+        count = len(self.checks)
+        passed = sum(1 for check in self.checks if check.result == PASSED)
         if self.failures:
-            return "FAILED: " + "; ".join(row.check for row in self.failures)
+            failed = "; ".join(check.guarantee for check in self.failures)
+            return f"{len(self.failures)} of {count} checks FAILED: {failed}."
         if self.interruption:
-            return "The test was not completed. Until then, no guarantee had failed"
-        return "No guarantee has failed"
+            return "The test was not completed. Until then, no check had failed."
+        if passed < count:
+            return f"{passed} of {count} checks passed. None failed, but the rest were not tested."
+        return f"All {count} checks passed."
 
 
 def lines(results: Results) -> Iterator[str]:
     """Yield the text for the terminal, which includes the evidence of each failure."""
-    cells = [_HEADINGS, *map(_cells, results.rows)]
-    widths = [max(map(len, column)) for column in zip(*cells, strict=True)]
-    for row in cells:
-        yield "  ".join(map(str.ljust, row, widths)).rstrip()
+    for check in results.failures:
+        yield from ("", f"Evidence against '{check.guarantee}':")
+        yield from (f"  {line}" for line in check.evidence.splitlines())
     yield ""
-    for remark in results.remarks:
-        yield f"! {remark}"
-    for row in results.failures:
-        yield f"! {row.check}: {FAILED}"
-        yield from (f"  {line}" for line in row.evidence.splitlines())
-    yield results.verdict + "."
+    yield from _columns([_cells(check) for check in results.checks])
+    if results.rows:
+        yield from ("", *_columns([_HEADINGS, *results.rows]))
+    if results.remarks:
+        yield from ("", *(f"! {remark}" for remark in results.remarks))
+    yield from ("", results.verdict)
 
 
 def markdown(results: Results) -> str:
@@ -72,20 +79,19 @@ def markdown(results: Results) -> str:
     system = f"{platform.system()} {platform.machine()}, Python {platform.python_version()}"
     parts = [
         "# raftnow self-test",
-        f"**{results.verdict}.**",
-        _bullets([f"raftnow {raftnow.__version__} on {system}", *results.setup]),
-        _table(results.rows),
+        f"**{results.verdict}**",
+        _table(("check", "seen"), [_cells(check) for check in results.checks]),
+        _table(_HEADINGS, results.rows),
         "The model is a simulation of as many plain ESP32s, at the first board's clock speeds and"
         " without frame loss. A figure that differs from it is no failure.",
-        _bullets(results.remarks),
+        _bullets([*results.remarks, f"raftnow {raftnow.__version__} on {system}", *results.setup]),
     ]
     if results.latencies and any(results.latencies[0]):
         measured, model = ([*each.leader, *each.follower] for each in results.latencies)
         plot = "\n".join(histogram(measured, model))
-        parts += ["## Latency of writes", f"```text\n{plot}\n```"]
-    for heading, rows in results.details.items():
-        parts += [f"## {heading}", _table(rows)]
-    return "\n\n".join(filter(None, parts)) + "\n"
+        parts.append(_folded("Latency of writes", f"```text\n{plot}\n```"))
+    parts += [_folded(title, _table(_HEADINGS, rows)) for title, rows in results.details.items()]
+    return "\n\n".join(parts) + "\n"
 
 
 def histogram(measured_ms: Sequence[float], model_ms: Sequence[float]) -> Iterator[str]:
@@ -114,13 +120,23 @@ def _bar(share: float, tallest: float) -> str:
     return f"{'█' * max(1, round(_BAR * share / tallest))} {share:.0%}" if share else ""
 
 
-def _cells(row: Row) -> tuple[str, ...]:
-    return row.check, row.result, row.figure, row.model
+def _cells(check: Check) -> tuple[str, str]:
+    figure = check.figure if check.result == PASSED else f"{check.result}: {check.figure}"
+    return f"{_MARKS[check.result]} {check.guarantee}", figure
 
 
-def _table(rows: Sequence[Row]) -> str:
-    cells = [_HEADINGS, ("---",) * len(_HEADINGS), *map(_cells, rows)]
+def _columns(rows: Sequence[Sequence[str]]) -> list[str]:
+    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
+    return ["  ".join(map(str.ljust, row, widths)).rstrip() for row in rows]
+
+
+def _table(headings: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
+    cells = [headings, ("---",) * len(headings), *rows]
     return "\n".join(f"| {' | '.join(row)} |" for row in cells)
+
+
+def _folded(title: str, body: str) -> str:
+    return f"<details><summary>{title}</summary>\n\n{body}\n\n</details>"
 
 
 def _bullets(sentences: Sequence[str]) -> str:

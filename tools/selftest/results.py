@@ -1,4 +1,4 @@
-"""The rows of the final table."""
+"""The results of single steps: verdicts on guarantees, and figures."""
 
 from collections.abc import Iterable
 from typing import NamedTuple
@@ -7,31 +7,48 @@ from raftnow.host_ui.client.text.node_names import node_names
 
 PASSED = "passed"
 FAILED = "FAILED"
-MEASURED = "measured"
-LEFT_OUT = "left out"
+NOT_TESTED = "not tested"
+NO_ROOM = "the store has no room for the test's keys"
+TOO_FEW_VOTERS = "it takes three voters"
 
 
-class Row(NamedTuple):
-    """A guarantee or a figure.
+class Check(NamedTuple):
+    """The verdict on a guarantee.
 
     Attributes:
-        result: PASSED or FAILED for a guarantee, MEASURED for a figure, or LEFT_OUT.
-        figure: What was measured, or why the check was left out.
-        model: The same figure in the timing model.
+        result: PASSED, FAILED or NOT_TESTED.
+        figure: What the check has seen, or why it was not tested.
         evidence: The details of a failure. They may show the owner's data, so unlike the other
             fields they stay out of the report.
     """
 
-    check: str
+    guarantee: str
     result: str
-    figure: str = ""
-    model: str = ""
+    figure: str
     evidence: str = ""
 
 
-def verdict(guarantee: str, evidence: str, figure: str) -> Row:
-    """Return the row of a `guarantee`, which has failed if there is `evidence` against it."""
-    return Row(guarantee, FAILED if evidence else PASSED, figure, evidence=evidence)
+class Row(NamedTuple):
+    """A figure, as measured and in the timing model."""
+
+    name: str
+    figure: str
+    model: str = ""
+
+
+def verdict(guarantee: str, evidence: str, figure: str, lacks: str = "") -> Check:
+    """Return a failure if there is `evidence`, and a pass unless the test `lacks` something."""
+    if evidence:
+        return Check(guarantee, FAILED, figure, evidence)
+    return not_tested(guarantee, lacks) if lacks else Check(guarantee, PASSED, figure)
+
+
+def not_tested(guarantee: str, why: str) -> Check:
+    return Check(guarantee, NOT_TESTED, why)
+
+
+def left_out(name: str, why: str) -> Row:
+    return Row(name, f"left out: {why}")
 
 
 def ids(nodes: Iterable[int]) -> str:

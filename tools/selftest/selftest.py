@@ -17,19 +17,19 @@ from raftnow.host_ui.model.history.recording import SUFFIX
 from raftnow.tools.boards import BoardError, Reporter
 from raftnow.tools.boards.writer import SAVED
 from raftnow.tools.cluster import backup, radio
-from raftnow.tools.selftest import guarantees, inspection, report, speed, takeover
+from raftnow.tools.selftest import duplicates, guarantees, inspection, lock, report, speed, takeover
 from raftnow.tools.selftest.cables import Cables, connect
 from raftnow.tools.selftest.harness import Harness
-from raftnow.tools.selftest.lock import check_lock
 from raftnow.tools.selftest.nemesis import FAULTS, Nemesis
 from raftnow.tools.selftest.observer import Observer
-from raftnow.tools.selftest.results import LEFT_OUT, MEASURED, Row, ids
+from raftnow.tools.selftest.results import NO_ROOM, Row, ids, left_out, not_tested
 from raftnow.tools.sim.timing import model
 
 MINUTES = 5  # A longer test only watches from then on.
 REPORT = "report.md"
 PRIVATE = "private"  # the folder of all files that may contain the owner's data
 _NAME = "selftest"
+_TOO_EARLY = "the test has ended early"
 _NOT_ENDED = "a node may still be in the test: plug in all boards, and run 'raftnow selftest --end'"
 
 # The sizes of the steps in a test of at least MINUTES. A shorter test scales them down.
@@ -39,8 +39,6 @@ _FAILOVERS = 7
 _LISTEN_S = 15
 _LISTEN_MIN_S = 5
 _SILENCE_HIGH_MS = 5000
-# The last random round, the final reset and a slow boot fit into this time.
-_LAST_FAULTS_S = 50
 # At about one write a second, a night wears the flash no more than an ordinary app does.
 _QUIET_THINK_S = 3
 
@@ -49,7 +47,8 @@ def plan(minutes: float) -> str:
     """Return what the user is asked to agree to."""
     return (
         f"The self-test takes about {minutes:g} min. Your app stops meanwhile, and the boards"
-        " restart several times. It touches no pin, and saves a backup of the store first. Your"
+        " restart several times. Their pins will float, and outputs that latch, like some relays,"
+        " stay on: make sure that this is safe. The test saves a backup of the store first. Your"
         " keys stay as they are, except that ephemeral and expiring keys may be gone. A node"
         " without a vote is left alone, and keeps running your app."
     )
@@ -96,9 +95,10 @@ def run(
             _save(folder / PRIVATE, "backup.json", backup.encode(backup.take(link, cluster)))
             say(f"the backup is in {folder / PRIVATE}; stopping your app")
             to_restore = awake
-            nodes = takeover.begin(link, {node: members[node] for node in awake})
+            nodes = takeover.begin(link, {node: members[node] for node in awake}, saved_time)
 
             harness = Harness(cluster, [link], cables, observer, members, nodes, seed)
+            harness.saved_time = saved_time
             harness.may_write = takeover.has_room(link, cluster, nodes)
             is_complete = _Test(harness, cables, reporter, results, began_s, 60 * minutes).run()
             results.setup.append(f"{(time.monotonic() - began_s) / 60:.1f} minutes, seed {seed}")
@@ -164,6 +164,7 @@ class _Test:
         self._results = results
         self._nemesis = Nemesis(harness)
         harness.on_step = self._show_progress
+        harness.announce = self._announce
 
     def run(self) -> bool:
         """Fill in the results. Return True if the test has reached its end."""
@@ -171,18 +172,24 @@ class _Test:
         results = self._results
         self._describe_setup()
         stall = ""
+        once = not_tested(duplicates.GUARANTEE, _TOO_EARLY)
+        hung = not_tested(lock.GUARANTEE, _TOO_EARLY)
         try:
             prediction = self._predict(*self._inspect_boards())
             harness.observer.watch(harness.nodes)
+            # The host's polls would cost the nodes time.
+            harness.link.client.polls_in_background = False
             self._measure_speed(prediction)
             self._measure_links()
-            self._announce("hanging an app inside a lock")
-            results.rows.append(check_lock(harness))
+            harness.link.client.polls_in_background = True
+            once = duplicates.check_duplicates(harness)
+            hung = lock.check_lock(harness)
             self._inject_faults()
             self._keep_watching()
             guarantees.settle(harness)
         except (UserError, KeyboardInterrupt) as error:
-            # The cluster is to blame only if this host can still reach its collector.
+            # The cluster is to blame only if this host was awake, and can reach its collector.
+            error = harness.end_of_test() or error
             if isinstance(error, LinkError) and not harness.link.silence_reason():
                 stall = str(error)
             else:
@@ -193,18 +200,27 @@ class _Test:
         results.setup.append("faults: " + ", ".join(f"{done[kind]} × {kind}" for kind in FAULTS))
         if missing := [kind for kind in FAULTS if not done[kind]]:
             results.remarks.append(f"these faults were left out: {', '.join(missing)}")
-        results.rows += guarantees.check_all(harness, stall, done.total())
-        silent_ms, node = harness.observer.silence
+        results.checks = [*guarantees.check_all(harness, stall, done.total()), once, hung]
+        self._describe_calm()
+        self._reporter.progress(_NAME, 1, 1)
+        return not (stall or results.interruption)
+
+    def _describe_calm(self) -> None:
+        observer = self._harness.observer
+        silent_ms, node = observer.silence
         if silent_ms > _SILENCE_HIGH_MS:
-            results.remarks.append(
+            self._results.remarks.append(
                 f"node {node} was not heard for {silent_ms // 1000} s: did its radio stall, was"
                 " the channel jammed, or did this computer sleep?"
             )
-        for node in harness.nodes:
-            figure = f"at least {harness.observer.boots[node].frames:,}"
-            results.rows.append(Row(f"node {node}: frames since its boot", MEASURED, figure))
-        self._reporter.progress(_NAME, 1, 1)
-        return not (stall or results.interruption)
+        rows = [
+            Row("elections without a cause", str(observer.elections), "0"),
+            Row("longest silence without a cause", f"{silent_ms / 1000:.1f} s"),
+        ]
+        for node in self._harness.nodes:
+            figure = f"at least {observer.boots[node].frames:,}"
+            rows.append(Row(f"node {node}: frames since its boot", figure))
+        self._results.details["Elections, silences and frames"] = rows
 
     def _announce(self, step: str) -> None:
         self._reporter.info(_NAME, step)
@@ -232,7 +248,7 @@ class _Test:
         if distant := set(harness.nodes) - set(harness.resettable):
             remarks.append(f"not on USB, so neither measured nor reset by cable: {ids(distant)}")
         if not harness.may_write:
-            remarks.append(f"all writes are left out, because {speed.NO_ROOM}")
+            remarks.append(f"all writes are left out, because {NO_ROOM}")
 
     def _inspect_boards(self) -> tuple[int, int]:
         """Measure one board after the other. Return the first one's processor and flash MHz."""
@@ -248,9 +264,8 @@ class _Test:
             harness.recover()  # A board is stopped more reliably once it has booted.
             config = harness.cluster.node_config(node)
             with cables.released(node) as port:
-                found = inspection.inspect(node, port, Config(config).cpu_mhz)
-            results.rows += found.rows
-            results.details[f"Node {node}"] = found.details
+                found = inspection.inspect(port, Config(config).cpu_mhz)
+            results.details[f"Node {node}: {found.chip}"] = found.rows + found.details
             clocks.append((found.mhz, found.flash_mhz))
             harness.recover()
         if without_line:
@@ -281,49 +296,44 @@ class _Test:
     def _measure_speed(self, prediction: speed.Prediction) -> None:
         harness = self._harness
         rows = self._results.rows
-        self._announce("timing writes")
-        # The host's polls would cost the nodes time.
-        harness.link.client.polls_in_background = False
         latencies = speed.measure_latencies(harness, self._scaled(_LATENCY_ROUNDS))
         self._results.latencies = latencies, prediction.latencies
         rows += speed.latency_rows(harness, latencies, prediction.latencies)
         rows.append(speed.measure_throughput(harness, self._scaled(_THROUGHPUT_S), prediction))
-        self._announce("freezing the leader")
         rows.append(speed.measure_failover(harness, self._scaled(_FAILOVERS), prediction))
-        harness.link.client.polls_in_background = True
 
     def _measure_links(self) -> None:
         harness = self._harness
         results = self._results
         check = "radio links"
         if len(harness.nodes) < 2:
-            results.rows.append(Row(check, LEFT_OUT, "it takes two nodes"))
+            results.rows.append(left_out(check, "it takes two nodes"))
             return
         self._announce("listening to the radio")
         seconds = max(_LISTEN_MIN_S, self._scaled(_LISTEN_S))
         links, silent, _ = radio.measure_links(harness.link, list(harness.nodes), seconds)
         results.details["Radio links"] = [
-            Row(f"node {sender} to node {receiver}", MEASURED, _quality(dbm, loss))
+            Row(f"node {sender} to node {receiver}", _quality(dbm, loss))
             for sender, receiver, dbm, loss in sorted(links)
         ]
         if not links:
-            results.rows.append(Row(check, LEFT_OUT, "no node has answered"))
+            results.rows.append(left_out(check, "no node has answered"))
             return
         weakest_dbm = min(dbm for _, _, dbm, _ in links)
         worst_loss = max((loss for *_, loss in links if loss is not None), default=None)
         figure = _quality(weakest_dbm, worst_loss)
-        results.rows.append(Row(f"worst of {len(links)} {check}", MEASURED, figure, "0 % lost"))
+        results.rows.append(Row(f"worst of {len(links)} {check}", figure, "0 % lost"))
         channel = harness.link.client.subscription.channel
         results.remarks += [f"radio: {line}" for line in radio.advice(links, silent, 0, channel)]
 
     def _inject_faults(self) -> None:
-        self._announce("resets, partitions and pauses, while clients read and write")
+        self._announce("injecting faults")
         left_s = self._began_s + 60 * MINUTES * self._scale - time.monotonic()
-        self._nemesis.run(self._harness.link.passed_s() + left_s - _LAST_FAULTS_S)
+        self._nemesis.run(self._harness.link.passed_s() + left_s)
 
     def _keep_watching(self) -> None:
         left_s = self._began_s + self._seconds - time.monotonic()
-        if left_s > 0:
+        if self._seconds > 60 * MINUTES and left_s > 0:
             self._announce("watching, without any more faults")
             if self._harness.may_write:
                 self._harness.clients.think_s = _QUIET_THINK_S

@@ -7,11 +7,9 @@ from typing import NamedTuple
 from raftnow.host_ui.client.operations.faults import PAUSE_MAX_MS, Fault, FaultInjector
 from raftnow.tools.selftest.harness import Harness
 from raftnow.tools.selftest.raftnow_selftest import WRITERS
-from raftnow.tools.selftest.results import LEFT_OUT, MEASURED, Row
+from raftnow.tools.selftest.results import NO_ROOM, TOO_FEW_VOTERS, Row, left_out
 from raftnow.tools.sim.workloads.bench_cluster import BenchCluster
 
-NO_ROOM = "the store has no room for the test's keys"
-TOO_FEW_VOTERS = "it takes three voters"
 _NO_ANSWER = "the test's app has not answered"
 _WRITES = 20  # for one task, because its results must fit into a value
 _WRITE_S = 0.2  # with its pause
@@ -60,7 +58,10 @@ def predict(nodes: int, voters: int, rate: str, mhz: int, flash_mhz: int) -> Pre
 def measure_latencies(harness: Harness, rounds: int) -> Latencies:
     """In each round, let the leader write, and then one of the followers."""
     latencies = Latencies([], [])
-    for number in range(rounds if harness.may_write else 0):
+    if not harness.may_write:
+        return latencies
+    harness.announce("timing writes")
+    for number in range(rounds):
         leader = harness.leader()
         followers = [node for node in harness.nodes if node != leader]
         if leader in harness.nodes:
@@ -84,32 +85,33 @@ def latency_rows(harness: Harness, measured: Latencies, model: Latencies) -> lis
         check = f"write at {who}, median"
         if times_ms:
             figure = f"{median(times_ms):.0f} ms (worst of {len(times_ms)}: {max(times_ms)} ms)"
-            rows.append(Row(check, MEASURED, figure, f"{median(model_ms):.0f} ms"))
+            rows.append(Row(check, figure, f"{median(model_ms):.0f} ms"))
         elif not model_ms:
-            rows.append(Row(check, LEFT_OUT, "it takes two nodes"))
+            rows.append(left_out(check, "it takes two nodes"))
         else:
-            rows.append(Row(check, LEFT_OUT, _NO_ANSWER if harness.may_write else NO_ROOM))
+            rows.append(left_out(check, _NO_ANSWER if harness.may_write else NO_ROOM))
     return rows
 
 
 def measure_throughput(harness: Harness, seconds: int, model: Prediction) -> Row:
     """Let all nodes write without a pause."""
     if not harness.may_write:
-        return Row(_THROUGHPUT, LEFT_OUT, NO_ROOM)
+        return left_out(_THROUGHPUT, NO_ROOM)
     harness.boards.avoid({harness.leader()})
     harness.post(harness.nodes, "throughput", seconds)
     harness.wait(seconds)
     results = [harness.results(node, _ANSWER_S) for node in harness.nodes]
     if None in results:
-        return Row(_THROUGHPUT, LEFT_OUT, _NO_ANSWER)
+        return left_out(_THROUGHPUT, _NO_ANSWER)
     rate = sum(sum(commits or ()) for commits in results) / seconds
-    return Row(_THROUGHPUT, MEASURED, f"{rate:.0f} writes/s", f"{model.writes_per_s:.0f} writes/s")
+    return Row(_THROUGHPUT, f"{rate:.0f} writes/s", f"{model.writes_per_s:.0f} writes/s")
 
 
 def measure_failover(harness: Harness, times: int, model: Prediction) -> Row:
     """Freeze the leader, and time the gap in the heartbeats. To the others, it has died."""
     if not harness.may_lose_a_voter:
-        return Row(_FAILOVER, LEFT_OUT, TOO_FEW_VOTERS)
+        return left_out(_FAILOVER, TOO_FEW_VOTERS)
+    harness.announce("freezing the leader")
     observer = harness.observer
     pause_ms = min(harness.settings.quorum_ms, PAUSE_MAX_MS)
     gaps_ms = []
@@ -132,6 +134,6 @@ def measure_failover(harness: Harness, times: int, model: Prediction) -> Row:
             harness.recover()
 
     if not gaps_ms:
-        return Row(_FAILOVER, LEFT_OUT, "the leader could not be frozen")
+        return left_out(_FAILOVER, "the leader could not be frozen")
     figure = f"{median(gaps_ms):.0f} ms (worst of {len(gaps_ms)}: {max(gaps_ms)} ms)"
-    return Row(_FAILOVER, MEASURED, figure, f"{model.failover_ms:.0f} ms")
+    return Row(_FAILOVER, figure, f"{model.failover_ms:.0f} ms")

@@ -47,7 +47,7 @@ ADMIN_ARGUMENTS = {
     admin.ADMIN_RELIEVE: "0",
     admin.ADMIN_SET_TIME: "seconds since 2025-01-01 00:00 UTC, when this frame is sent",
     admin.ADMIN_WIFI_FOUND: "1 if that node has an address, else 0",
-    admin.ADMIN_TEST_APP: "app number, or 0 to return to the cluster's app",
+    admin.ADMIN_TEST_APP: "app number; 0 to return to the cluster's app; 1 to prolong a test",
 }
 
 PART_TEXTS = {

@@ -129,14 +129,14 @@ class Cable:
 
         A node on native USB would block if it went on writing to a port that nobody reads.
         """
-        with contextlib.suppress(*ports.PORT_ERRORS):
+        with contextlib.ExitStack() as stack, contextlib.suppress(*ports.PORT_ERRORS):
+            stack.callback(ports.close_port, self._transport)  # also after Ctrl-C
             self._serial.write(usb_tap.GOODBYE)
             end_ms = now_ms() + _GOODBYE_MS
             # `line.node` becomes None when the node reports that it has stopped.
             while self.line.node and now_ms() < end_ms:
                 time.sleep(STEP_S)
                 self._read()
-        ports.close_port(self._transport)
 
 
 @contextlib.contextmanager

@@ -2,7 +2,7 @@
 
 import pytest
 
-from raftnow.firmware.node.admin import ADMIN_TEST_APP
+from raftnow.firmware.node.admin import ADMIN_TEST_APP, RENEW_TEST, TEST_MS
 from raftnow.raft.core import Busy
 from raftnow.raft.wire.message import VOTER, identity
 from raftnow.tools.app import packing
@@ -198,3 +198,26 @@ def test_test_app_outlasts_power_cuts_and_leaves_the_rollback_as_it_was():
 
     assert world.nodes[1].driver.replica.metadata() == metadata
     reactivate(world, old)
+
+
+def test_node_leaves_a_test_that_is_not_renewed_and_a_renewal_begins_none():
+    world = World(3, 1, is_checked=False)
+    assert world.run_until_true(world.leader, 5000)
+    test_app = packing.pack({"probe": b"async def main(cluster): pass"})
+    upload(world, test_app)
+    handler = world.nodes[1].driver.replica.operations[ADMIN_TEST_APP]
+
+    def request_and_wait(number, for_ms):
+        world.admin.touch(1, lambda _: handler(0, number))
+        world.run(6000)
+        world.hardware.skip(for_ms)
+        world.run(6000)
+
+    request_and_wait(test_app.number, TEST_MS - 20_000)
+    request_and_wait(RENEW_TEST, TEST_MS - 20_000)
+    assert running_apps(world) == {test_app.number}
+
+    request_and_wait(RENEW_TEST, TEST_MS)
+    assert running_apps(world) == {0}
+    with pytest.raises(ValueError):
+        handler(0, RENEW_TEST)

@@ -8,10 +8,12 @@ from pathlib import Path
 
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.host_ui.client.connection.link import Link
+from raftnow.host_ui.client.operations import admin
 from raftnow.host_ui.client.protocol.requests import DONE
 from raftnow.tools.cluster import backup
 from raftnow.tools.cluster.push import read_app_statuses
 from raftnow.tools.selftest import selftest
+from raftnow.tools.selftest.results import FAILED, NOT_TESTED, PASSED
 from tests.rigs.virtual.boards import VirtualBoards
 from tests.support.harness.waiting import WAIT_S
 from tests.tools.boards.flash_bench import Bench
@@ -31,6 +33,7 @@ async def main(cluster):
 """
 VALUES = {"door code": 271828, "motto": "quite private", "lamp": True}
 TRIAL_S = 65
+AHEAD_S = 7200  # The cluster's time of day differs from the host's.
 # Writes take time, so that a reset can interrupt them, and so that a test makes fewer of them.
 FLASH = {"program_us": 2000, "erase_us": 20_000}
 
@@ -59,7 +62,7 @@ class Owner:
         return folder
 
     def set_up(self, kinds, *words) -> None:
-        """Flash a board of each of `kinds` with the app "flashed", and store VALUES."""
+        """Flash a board of each of `kinds` with the app "flashed". Set VALUES and the time."""
         for kind in kinds:
             self.bench.add(kind, **FLASH)
         names = list(self.bench.usb) if WithoutAutoReset in kinds else ()
@@ -67,6 +70,7 @@ class Owner:
         with Link.to(self.cluster) as link:
             for key, value in VALUES.items():
                 assert link.set(None, key, value, WAIT_S).state == DONE
+            admin.set_time(link, WAIT_S, time.time() + AHEAD_S)
 
     def push(self, *names: str) -> None:
         """Push one app after the other, and wait until the last one's trial is over."""
@@ -89,7 +93,10 @@ class Owner:
 
     def assert_as_before(self, before: dict) -> None:
         assert self.state() == before
-        assert json.loads(self.run("status", "--json"))["state"] == "healthy"
+        status = json.loads(self.run("status", "--json"))
+        assert status["state"] == "healthy"
+        # Each time that the time is set, it is rounded to seconds.
+        assert abs(status["time"].get("ahead_s", 0) - AHEAD_S) < 15, status["time"]
         for name in self.bench.usb:
             console = self.bench.boards.log(name).read_text(errors="replace")
             seen = [line for line in console.splitlines() if " sees " in line]
@@ -105,11 +112,17 @@ class Owner:
     def report(self) -> str:
         return (self.saved / selftest.REPORT).read_text()
 
-    def row(self, check: str) -> tuple[str, ...]:
-        """Return (result, measured, model) from the first row of the report that has `check`."""
-        line = next(line for line in self.report.splitlines() if line[:1] == "|" and check in line)
-        _, _, *cells, _ = line.split("|")
-        return tuple(cell.strip() for cell in cells)
+    def row(self, name: str) -> str:
+        """Return what was seen or measured, from the first row of the report that has `name`."""
+        return self._cells(name)[1]
+
+    def result(self, guarantee: str) -> str:
+        mark = self._cells(guarantee)[0][0]
+        return {"✓": PASSED, "✗": FAILED, "-": NOT_TESTED}[mark]
+
+    def _cells(self, name: str) -> list[str]:
+        line = next(line for line in self.report.splitlines() if line[:1] == "|" and name in line)
+        return [cell.strip() for cell in line.split("|")[1:]]
 
 
 @contextlib.contextmanager

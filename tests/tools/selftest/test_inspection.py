@@ -1,13 +1,15 @@
 """The measurements on a stopped board."""
 
+from types import SimpleNamespace
+
 import pytest
 
 from raftnow.host_ui.client.connection.link import Link
 from raftnow.host_ui.client.usb.ports import Port
+from raftnow.tools.app import chips
 from raftnow.tools.boards.serial import BoardError, SerialBoard
 from raftnow.tools.rates import airtime_us
 from raftnow.tools.selftest import inspection
-from raftnow.tools.selftest.results import LEFT_OUT, MEASURED
 from tests.rigs.virtual.cluster import VirtualCluster
 from tests.support.harness.waiting import WAIT_S
 
@@ -21,18 +23,28 @@ def port_of(demo, node):
 def test_each_time_is_measured_unless_its_step_fails(monkeypatch):
     monkeypatch.setattr(inspection, "_MEMORY", "1 // 0")
     with VirtualCluster("inspection", nodes=1, erase_us=20_000) as demo:
-        found = inspection.inspect(1, port_of(demo, 1), cpu_mhz=240)
+        found = inspection.inspect(port_of(demo, 1), cpu_mhz=240)
 
     chip, work, flash, heap = found.rows
     assert "at 240 MHz, MicroPython v1." in chip.figure
-    assert work.result == MEASURED
+    assert work.figure.endswith(" ms")
     assert flash.figure.startswith("20 ms, ")
-    assert heap.result == LEFT_OUT
-    assert heap.figure.startswith("the board: ZeroDivisionError")
-    labels = [row.check for row in found.details if row.model.endswith(" ms")]
+    assert heap.figure.startswith("left out: the board: ZeroDivisionError")
+    labels = [row.name for row in found.details if row.model.endswith(" ms")]
     assert len(set(labels)) == len(labels)
     for work in "leader: step", "leader: in Ack", "follower: out Ack", "follower: collect":
         assert any(label.startswith(work) for label in labels)
+
+
+def test_heap_is_in_the_unit_of_the_model():
+    heap_bytes = 1000 * chips.MODELS[chips.ESP32].heap_kb
+    board = SimpleNamespace(run=lambda code: repr((heap_bytes - 50_000, 50_000, 0)))
+    found = inspection.Inspection()
+
+    inspection._measure_heap(board, found)
+
+    (heap,) = found.rows
+    assert heap.figure == f"{heap.model}, of which 50 KB are free"
 
 
 def test_frames_are_counted_at_each_data_rate():

@@ -11,15 +11,31 @@ from pathlib import Path
 
 import pytest
 
+from raftnow.firmware.node.admin import TEST_MS
 from raftnow.firmware.store.encoding import VALUE_MAX_BYTES
-from raftnow.host_ui.client.connection.link import Link
+from raftnow.host_ui.client.connection.link import Link, clock_ms
+from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.protocol.requests import DONE
+from raftnow.host_ui.client.status.app_status import TEST_APP
 from raftnow.host_ui.model.history.timeline import load_history
 from raftnow.tools import build
+from raftnow.tools.boards.serial import SerialBoard
 from raftnow.tools.cli.usb import GUARANTEE_FAILED
 from raftnow.tools.cluster import backup
-from raftnow.tools.selftest import guarantees, harness, lock, selftest, takeover
-from raftnow.tools.selftest.results import FAILED, LEFT_OUT, MEASURED, PASSED
+from raftnow.tools.cluster.push import read_app_statuses
+from raftnow.tools.selftest import (
+    duplicates,
+    guarantees,
+    harness,
+    inspection,
+    lock,
+    nemesis,
+    selftest,
+    speed,
+    takeover,
+)
+from raftnow.tools.selftest.observer import Observer
+from raftnow.tools.selftest.results import FAILED, NOT_TESTED, PASSED, Row
 from raftnow.tools.sim.faults.mutants import read_catalogue
 from tests.rigs.virtual.cluster import VirtualCluster
 from tests.support.broken import mutated_firmware
@@ -28,19 +44,22 @@ from tests.support.harness.waiting import WAIT_S
 from tests.tools.boards import flash_bench
 from tests.tools.boards.usb_boards import (
     KINDS,
+    Esp32Cam,
     JtagC3,
+    JtagC6,
     NativeS2,
     NativeS3,
     UsbBoard,
     WithoutAutoReset,
 )
-from tests.tools.selftest.owner import FLASH, VALUES, owner_in
+from tests.tools.selftest.owner import FLASH, PIN, VALUES, owner_in
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards", "images")]
 
 BUGS = read_catalogue(Path(__file__).with_name("bugs.txt"))
 GUARANTEES = (
     lock.GUARANTEE,
+    duplicates.GUARANTEE,
     guarantees.RECOVERY,
     guarantees.DURABILITY,
     guarantees.LINEARIZABILITY,
@@ -49,6 +68,12 @@ GUARANTEES = (
 )
 INTERRUPTED = 130
 THREE = [UsbBoard] * 3
+# {the kinds of three boards: the nodes that have no reset line}. Together they are all KINDS.
+DESKS = {
+    (UsbBoard, Esp32Cam, JtagC3): "",
+    (WithoutAutoReset, JtagC6, UsbBoard): "node 1",
+    (NativeS3, NativeS2, NativeS3): "nodes 1, 2, 3",
+}
 
 
 @pytest.fixture
@@ -58,7 +83,32 @@ def owner(tmp_path):
 
 
 def results(owner):
-    return {check: owner.row(check)[0] for check in GUARANTEES}
+    return {check: owner.result(check) for check in GUARANTEES}
+
+
+@pytest.fixture
+def skip(monkeypatch):
+    """Return a function that leaves out the named steps, which take most of a test's CPU time."""
+    steps = {
+        "boards": [
+            (inspection, "inspect", lambda *_: inspection.Inspection()),
+            (inspection, "try_rates", lambda *_: []),
+        ],
+        "speed": [
+            (selftest._Test, "_predict", lambda *_: None),
+            (selftest._Test, "_measure_speed", lambda *_: None),
+        ],
+        "throughput": [(speed, "measure_throughput", lambda *_: Row("throughput", ""))],
+        "faults": [(selftest._Test, "_inject_faults", lambda *_: None)],
+        "most requests": [(nemesis, "BUSY_THINK_S", 2)],
+    }
+
+    def skip(*names):
+        for name in names:
+            for patch in steps[name]:
+                monkeypatch.setattr(*patch)
+
+    return skip
 
 
 def at_step(owner, monkeypatch, step, after_s, call):
@@ -84,10 +134,13 @@ def raise_at_next_use(owner, error):
     owner.bench.bus.on_use = raise_once
 
 
-@pytest.mark.parametrize("kind", KINDS)
-def test_healthy_boards_pass_and_are_left_as_they_were(owner, kind):
+@pytest.mark.parametrize("kinds", DESKS, ids=lambda kinds: kinds[0].__name__)
+def test_healthy_boards_pass_and_are_left_as_they_were(owner, kinds, skip):
     """The seed chooses the faults, and whether the owner's app is flashed or pushed."""
-    owner.set_up([kind] * 3)
+    assert set().union(*DESKS) == set(KINDS)
+    if kinds[0] is not UsbBoard:
+        skip("throughput", "most requests")
+    owner.set_up(kinds)
     if owner.bench.random.random() < 0.5:
         owner.push("older", "pushed")
     before = owner.state()
@@ -95,13 +148,20 @@ def test_healthy_boards_pass_and_are_left_as_they_were(owner, kind):
     output = owner.selftest()
 
     assert set(results(owner).values()) == {PASSED}, output
-    assert f"| {LEFT_OUT} |" not in owner.report
-    has_reset_line = kind not in (WithoutAutoReset, NativeS2, NativeS3)
-    assert ("stopped by Ctrl-C" not in output) == has_reset_line
+    assert "pins will float" in output
+    assert output.count("\n✓ ") == 7
+    assert "\nAll 7 checks passed.\n" in output
+    assert "flash erase" not in output + owner.report.partition("<details>")[0]
+    assert "left out" not in owner.report
+    assert owner.row("radio links").endswith(" 0 % lost")
+    assert "".join(re.findall(r"stopped by Ctrl-C and then reset: (.*)", output)) == DESKS[kinds]
     owner.assert_as_before(before)
 
 
-def test_long_test_restarts_no_board_at_the_end_and_counts_frames(owner, monkeypatch):
+def test_long_test_injects_faults_for_its_minutes_and_then_only_counts_frames(
+    owner, monkeypatch, skip
+):
+    skip("boards", "speed", "most requests")
     monkeypatch.setattr(selftest, "MINUTES", 1.5)
     owner.set_up(THREE)
     owner.push("older", "pushed")
@@ -115,12 +175,16 @@ def test_long_test_restarts_no_board_at_the_end_and_counts_frames(owner, monkeyp
 
     air = owner.bench.boards.air
     at_step(owner, monkeypatch, "watching", 1, partial(air.call, "jam", 8))
+    times_s = [time.monotonic()]
+    at_step(owner, monkeypatch, "watching", 0, lambda: times_s.append(time.monotonic()))
 
     output = owner.selftest(minutes=2.2)
 
+    began_s, watching_s = times_s
+    assert watching_s - began_s > 75
     assert re.search(r"node \d was not heard for [7-9] s", output)
     assert [board.boots for board in boards] == boots
-    figures = [owner.row(f"node {node}: frames since its boot")[1] for node in (1, 2, 3)]
+    figures = [owner.row(f"node {node}: frames since its boot") for node in (1, 2, 3)]
     counts = [int(figure.split()[-1].replace(",", "")) for figure in figures]
     # The node that lends its radio also sends the host's frames, which are not counted.
     lending, *others = sorted(count / total for count, total in zip(counts, totals, strict=True))
@@ -151,21 +215,27 @@ def count_frames_since_boot(owner, monkeypatch):
 
 
 @pytest.mark.parametrize("bug", BUGS, ids=lambda bug: bug.name)
-def test_broken_firmware_fails_with_the_name_of_the_guarantee(owner, bug, tmp_path, monkeypatch):
+def test_broken_firmware_fails_with_the_name_of_the_guarantee(
+    owner, bug, tmp_path, monkeypatch, skip
+):
+    (guarantee,) = bug.killers
+    skip("boards", "speed")
+    if guarantee in (lock.GUARANTEE, duplicates.GUARANTEE):
+        skip("faults")
     modules = build.modules(mutated_firmware(bug, tmp_path / "broken"))
     monkeypatch.setattr(flash_bench, "firmware", lambda version: modules)
     owner.set_up(THREE)
 
     output = owner.selftest(code=GUARANTEE_FAILED)
 
-    (guarantee,) = bug.killers
     assert results(owner)[guarantee] == FAILED, output
-    assert guarantee in output.partition("\nFAILED: ")[2]
+    assert guarantee in output.partition(" of 7 checks FAILED: ")[2]
     assert "keep it private" in output
     assert load_history(owner.saved / selftest.PRIVATE / "recording.raftlog").count > 100
 
 
-def test_lossy_radio_passes_and_is_pointed_at(owner):
+def test_lossy_radio_passes_and_is_pointed_at(owner, skip):
+    skip("boards")
     owner.set_up(THREE)
     before = owner.state()
     owner.bench.boards.air.call("set_loss", 0.3)
@@ -174,37 +244,43 @@ def test_lossy_radio_passes_and_is_pointed_at(owner):
 
     assert set(results(owner).values()) == {PASSED}, output
     assert "radio: strong frames are lost" in output
-    assert 20 < int(re.search(r"(\d+) % lost", owner.row("radio links")[1])[1]) < 50
+    assert 20 < int(re.search(r"(\d+) % lost", owner.row("radio links"))[1]) < 50
     owner.bench.boards.air.call("set_loss", 0)
     owner.assert_as_before(before)
 
 
-def test_board_that_loses_power_fails_the_test_with_its_frames(owner, monkeypatch):
+def test_board_that_loses_power_fails_the_test_with_its_frames(owner, monkeypatch, skip):
+    skip("boards", "speed", "faults")
     owner.set_up(THREE)
     at_step(owner, monkeypatch, "listening", 1, owner.bench.usb["board2"].press_reset)
 
     output = owner.selftest(code=GUARANTEE_FAILED)
 
-    assert output.count(FAILED) == 3, "in the table, above the evidence, and in the verdict"
-    assert re.match(r"node 2 after \d+ frames", owner.row(guarantees.STABILITY)[1])
+    assert f"1 of 7 checks FAILED: {guarantees.STABILITY}." in output
+    assert re.match(r"FAILED: node 2 after \d+ frames", owner.row(guarantees.STABILITY))
+    assert owner.row(guarantees.RECOVERY) == "not tested: no fault was injected"
 
 
-def test_board_that_never_returns_fails_the_test_and_the_others_get_their_app(owner, monkeypatch):
+def test_board_that_never_returns_fails_the_test_and_the_others_get_their_app(
+    owner, monkeypatch, skip
+):
+    skip("boards", "speed", "most requests")
     owner.set_up(THREE)
     dead = owner.bench.usb["board2"].virtual
-    at_step(owner, monkeypatch, "resets", 0, lambda: setattr(dead, "start", lambda *_: None))
+    at_step(owner, monkeypatch, "injecting", 0, lambda: setattr(dead, "start", lambda *_: None))
     # The checks wait for less time, because waiting is all that they would do.
     for module in takeover, harness:
         monkeypatch.setattr(module, "PATIENCE_S", 15)
 
     output = owner.selftest(code=GUARANTEE_FAILED)
 
-    assert "node 2 not back" in owner.row(guarantees.RECOVERY)[1]
+    assert "node 2 not back" in owner.row(guarantees.RECOVERY)
     assert "raftnow selftest --end" in output
     assert owner.run("app").count("flashed.py") == 2
 
 
-def test_node_without_a_vote_keeps_its_app_and_may_vanish(owner, monkeypatch):
+def test_node_without_a_vote_keeps_its_app_and_may_vanish(owner, monkeypatch, skip):
+    skip("boards", "throughput", "most requests")
     owner.set_up([UsbBoard])
     sleeper = owner.bench.add(JtagC3)
     owner.run("flash", "--no-vote", "--app", owner.folder / "flashed", names=["board2"])
@@ -234,9 +310,12 @@ def test_single_board_with_a_full_store_does_what_it_can_and_reveals_nothing(own
     output = owner.selftest()
 
     assert "all writes are left out" in output
-    assert owner.row(guarantees.DURABILITY)[0] == LEFT_OUT
-    assert owner.row("node 1: flash erase")[0] == MEASURED
-    assert owner.row(guarantees.STABILITY)[0] == PASSED
+    for step in "timing writes", "freezing", "repeating", "hanging":
+        assert step not in output
+    assert "3 of 7 checks passed" in output
+    assert owner.result(guarantees.DURABILITY) == NOT_TESTED
+    assert owner.row("flash erase").startswith("20 ms")
+    assert owner.result(guarantees.STABILITY) == PASSED
     owner.assert_as_before(before)
     cluster = owner.cluster
     private = cluster.secret.hex(), cluster.password, cluster.name + " ", "cellar", "flashed"
@@ -245,22 +324,46 @@ def test_single_board_with_a_full_store_does_what_it_can_and_reveals_nothing(own
     assert backup.load(owner.saved / selftest.PRIVATE / "backup.json") == before["values"]
 
 
-def test_boards_without_a_cable_take_part_by_radio(owner):
+def test_boards_without_a_cable_take_part_by_radio(owner, skip):
+    skip("boards", "throughput", "most requests")
     owner.set_up(THREE)
     before = owner.state()
 
     output = owner.selftest(names=["board1"])
 
     assert "neither measured nor reset by cable: nodes 2, 3" in output
-    assert owner.row(lock.GUARANTEE)[:2] == (LEFT_OUT, "it takes two boards on USB")
+    assert owner.row(lock.GUARANTEE) == "not tested: it takes two boards on USB"
     assert "these faults were left out: reset of all" in output
-    assert owner.row("new leader")[0] == MEASURED
-    assert owner.row(guarantees.LINEARIZABILITY)[0] == PASSED
+    assert " ms" in owner.row("new leader")
+    assert owner.result(guarantees.LINEARIZABILITY) == PASSED
     owner.assert_as_before(before)
 
 
-@pytest.mark.parametrize("step", ["measuring", "timing", "hanging", "resets"])
-def test_ctrl_c_leaves_the_cluster_as_it_was(owner, step, monkeypatch):
+def test_ctrl_c_at_any_early_moment_leaves_the_board_as_it_was(owner, monkeypatch):
+    """The moments cover the opening of the port, the takeover and the board's measurement."""
+    random = owner.bench.random
+    owner.set_up([random.choice(KINDS)])
+    before = owner.state()
+    resync = SerialBoard._resync
+
+    def interrupt_in_the_raw_repl(board):
+        monkeypatch.setattr(SerialBoard, "_resync", resync)
+        raise KeyboardInterrupt
+
+    monkeypatch.setattr(SerialBoard, "_resync", interrupt_in_the_raw_repl)
+    owner.selftest(code=INTERRUPTED)
+    owner.assert_as_before(before)
+
+    for second in range(8):
+        interrupt = partial(raise_at_next_use, owner, KeyboardInterrupt)
+        owner.bench.bus.after(second + random.random(), interrupt)
+        owner.selftest(code=INTERRUPTED)
+        owner.assert_as_before(before)
+
+
+@pytest.mark.parametrize("step", ["timing", "hanging", "injecting"])
+def test_ctrl_c_leaves_the_cluster_as_it_was(owner, step, monkeypatch, skip):
+    skip("boards", "throughput" if step == "timing" else "speed", "most requests")
     random = owner.bench.random
     owner.set_up(random.choices(KINDS, k=3))
     before = owner.state()
@@ -274,12 +377,13 @@ def test_ctrl_c_leaves_the_cluster_as_it_was(owner, step, monkeypatch):
     owner.assert_as_before(before)
 
 
-def test_status_says_how_to_end_the_test_after_a_pulled_cable(owner, monkeypatch):
+def test_status_says_how_to_end_the_test_after_a_pulled_cable(owner, monkeypatch, skip):
+    skip("boards", "speed", "most requests")
     owner.set_up(THREE)
     owner.push("older", "pushed")
     before = owner.state()
     pulled = owner.bench.usb["board3"]
-    at_step(owner, monkeypatch, "resets", owner.bench.random.uniform(0, 10), pulled.unplug)
+    at_step(owner, monkeypatch, "injecting", owner.bench.random.uniform(0, 10), pulled.unplug)
 
     assert "raftnow selftest --end" in owner.selftest(code=1)
     pulled.plug_in()
@@ -290,6 +394,42 @@ def test_status_says_how_to_end_the_test_after_a_pulled_cable(owner, monkeypatch
     assert "raftnow selftest --end" in status
     owner.run("selftest", "--end")
     owner.assert_as_before(before)
+
+
+def test_host_that_has_slept_for_ten_minutes_stops_and_blames_no_node(owner, monkeypatch, skip):
+    skip("boards", "speed")
+    owner.set_up([UsbBoard])
+    slept_ms = []
+    monkeypatch.setattr(f"{Link.__module__}.clock_ms", lambda: clock_ms() + sum(slept_ms))
+    at_step(owner, monkeypatch, "repeating", 0, partial(slept_ms.append, TEST_MS))
+
+    output = owner.selftest(code=1)
+
+    assert "this computer has slept" in output
+    assert owner.row(guarantees.RECOVERY) == "not tested: no fault was injected"
+
+
+def test_takeover_releases_the_pins_and_is_renewed_until_somebody_ends_it(owner, app_file):
+    owner.bench.add(UsbBoard)
+    heater = f"from machine import Pin\nasync def main(cluster): Pin({PIN}, Pin.OUT, value=1)\n"
+    owner.run("flash", "--all", "--yes", "--app", app_file(heater))
+    level = partial(owner.bench.boards.level, "board1", PIN)
+    assert level() == 1
+
+    with Link.to(owner.cluster) as link:
+        members = link.current_members()
+        nodes = takeover.begin(link, members)
+        assert level() == 0
+
+        observer = Observer(owner.cluster)
+        test = harness.Harness(owner.cluster, [link], None, observer, members, nodes, seed=1)
+        test.wait(70)
+        assert read_app_statuses(link, nodes)[1].since_s < 20
+
+        takeover.end(link, nodes, must_restart=False)
+        with pytest.raises(UserError, match="had ended on node 1"):
+            nemesis.Nemesis(test).round(["pause"])
+        assert read_app_statuses(link, nodes)[1].name != TEST_APP
 
 
 def test_nothing_is_changed_without_consent_or_during_a_trial_or_a_rotation(owner):
@@ -317,4 +457,4 @@ def test_command_passes_as_a_process_of_its_own_in_real_time(tmp_path):
         done = subprocess.run(command, capture_output=True, text=True, cwd=tmp_path)
 
     assert done.returncode == 0, done.stdout + done.stderr
-    assert re.search(f"{guarantees.LINEARIZABILITY} +{PASSED}", done.stdout)
+    assert f"✓ {guarantees.LINEARIZABILITY}" in done.stdout

@@ -193,7 +193,11 @@ class SimulatedPlatform:
         else:
             self._seen_node_state = self._node_state(builtin_app)
         self._idle_until_us = self._node.clock.began_us + 1000 * IDLE_APP_MS
-        runner = self._current_runner(builtin_app)
+        try:
+            runner = self._current_runner(builtin_app)
+        except Reset:  # Between two apps, that is no failure of either.
+            self._sleep(0)
+            return
         if runner is None:
             return
         if runner.run is None:
@@ -629,8 +633,10 @@ class SimulatedPlatform:
         return Modules(chip, self.print_line).load("machine").RTC().memory(*data)
 
     def force_restart(self, why: str) -> None:
-        self._chip.halted = Reset(why)
-        raise self._chip.halted
+        reset = Reset(why)
+        if self.chip is not None:
+            self.chip.halted = reset
+        raise reset
 
     def reset(self) -> None:
         self._node.reset("after machine.reset()")
