@@ -11,7 +11,7 @@ from raftnow.host_ui.client import files
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.host_ui.client.connection.link import LinkError
 from raftnow.host_ui.client.errors import UserError
-from raftnow.host_ui.client.operations.saved_time import SavedTime
+from raftnow.host_ui.client.operations.saved_time import NOT_KEPT, SavedTime
 from raftnow.host_ui.client.usb.ports import Port
 from raftnow.host_ui.model.history.recording import SUFFIX
 from raftnow.tools.boards import BoardError, Reporter
@@ -118,6 +118,8 @@ def run(
                 end(cluster, ports, reporter, to_restore, saved_time)
             except UserError as error:
                 say(str(error))
+                if saved_time and saved_time.offset_s is not None:
+                    say(NOT_KEPT)
                 results.interruption = results.interruption or UserError(_NOT_ENDED)
     return results, folder
 

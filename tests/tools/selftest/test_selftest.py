@@ -420,6 +420,7 @@ def test_takeover_releases_the_pins_and_is_renewed_until_somebody_ends_it(owner,
         members = link.current_members()
         nodes = takeover.begin(link, members)
         assert level() == 0
+        assert "self-test is running" in owner.run("app", "push", app_file(heater), code=1)
 
         observer = Observer(owner.cluster)
         test = harness.Harness(owner.cluster, [link], None, observer, members, nodes, seed=1)
