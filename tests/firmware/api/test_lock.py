@@ -57,6 +57,26 @@ def test_entering_in_another_task_is_refused():
     assert raises(RuntimeError, nodes.do, main())
 
 
+def test_holder_that_takes_its_own_lock_again_gets_an_error_and_keeps_the_lock():
+    nodes = Nodes()
+
+    async def enter():
+        async with nodes[1].lock("pump"):
+            pass
+
+    async def main(call):
+        async with nodes[1].lock("pump") as lock:
+            try:
+                await call()
+                raise AssertionError("entered twice")
+            except RuntimeError as error:
+                assert "already holds the lock 'pump'" in str(error)
+            await nodes[1].update({"runs": 1}, lock=lock)
+
+    nodes.do(main(enter), ms=1000)
+    nodes.do(main(lambda: asyncio.create_task(enter())), ms=1000)
+
+
 def test_cancellation_from_outside_stays_a_cancellation_and_frees_the_lock():
     nodes = Nodes()
 
