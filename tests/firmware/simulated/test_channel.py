@@ -13,7 +13,9 @@ from raftnow.host_ui.client.status.counters import decode_neighbours as decode
 from raftnow.raft.wire.framing import SRC_AT
 from raftnow.raft.wire.message import COMMITTED, Message
 from raftnow.tools.sim.environment import OUTSIDER
-from raftnow.tools.sim.world import CLUSTER, SECRET_HEX
+from raftnow.tools.sim.medium.wifi_driver import AccessPoint
+from raftnow.tools.sim.world import CLUSTER, SECRET_HEX, World
+from tests.rigs.wifi import GATEWAY_SETTINGS, Wifi
 from tests.support.listening import record_frames, record_times_us
 from tests.support.worlds import settled_world, write
 
@@ -180,6 +182,39 @@ def test_a_router_moves_the_collector_and_the_nodes_follow():
 
     assert statistics.median_high(times_ms) < 7000, times_ms
     assert max(times_ms) < 12000, times_ms
+
+
+def world_with_collector_on_channel_11():
+    """Return (world, wifi, collector). The gateway has joined a router on channel 1."""
+    wifi = Wifi()
+    world = World(1, 3, observers=[wifi], settings=GATEWAY_SETTINGS)
+    assert world.run_until_true(wifi.has_gateway, 5000)
+    return world, wifi, FakeCollector(world, channel=11)
+
+
+@pytest.mark.costly
+def test_collector_gives_way_to_the_router_of_the_nodes_until_its_own_channel_changes():
+    world, wifi, collector = world_with_collector_on_channel_11()
+    wait_for_channel(world, 11, limit_ms=20_000)
+    wait_for_channel(world, 1, limit_ms=40_000)
+    assert world.run_until_true(wifi.has_gateway, 10_000)
+
+    assert not world.run_until_true(lambda: not wifi.has_gateway(), 60_000)
+
+    wifi.broker.repeaters.append(AccessPoint(6))
+    collector.move(6)
+    wait_for_channel(world, 6, limit_ms=30_000)
+
+
+@pytest.mark.costly
+def test_collector_decides_the_channel_if_the_nodes_reach_its_access_point_too():
+    world, wifi, _ = world_with_collector_on_channel_11()
+    wifi.broker.repeaters.append(AccessPoint(11))
+
+    wait_for_channel(world, 11, limit_ms=20_000)
+
+    assert world.run_until_true(wifi.has_gateway, 10_000)
+    assert not world.run_until_true(lambda: not wifi.has_gateway(), 20_000)
 
 
 @pytest.mark.costly
