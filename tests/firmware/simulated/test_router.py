@@ -73,7 +73,8 @@ def test_outage_costs_nothing_and_a_gateway_is_soon_back_on_any_channel(layout):
     assert row["locks_lost"] == 0
     assert row["no_quorum"] == 0
     assert row["elections"] == 0
-    assert row["log_entries"] == 1, "the only entry dismisses the gateway"
+    assert row["transfers"] <= 1
+    assert row["log_entries"] == 1 + row["transfers"], "the first entry dismisses the gateway"
     assert row["same_channel_s"] < 10
     assert row["other_channel_s"] < 30
 
@@ -211,6 +212,27 @@ def test_leader_hands_over_and_searches_if_only_it_is_in_range_of_the_router():
 
     assert world.run_until_true(wifi.has_gateway, 100_000)
     assert len(world.checks.leaders) == 2
+
+
+@pytest.mark.costly
+def test_router_on_another_channel_is_found_if_only_the_leader_is_in_its_range():
+    world, wifi = world_with_gateway()
+    wifi.broker.out_of_range = set(world.nodes) - {world.leader()}
+
+    wifi.set_router(6)
+
+    assert world.run_until_true(wifi.has_gateway, 110_000)
+
+
+@pytest.mark.costly
+def test_router_that_returns_on_its_channel_during_a_sweep_is_found_at_once():
+    world, wifi = world_with_gateway()
+    wifi.set_router(NO_ROUTER)
+    world.run(LOSS_MS + 62_000)
+
+    wifi.set_router(1)
+
+    assert world.run_until_true(wifi.has_gateway, 5000)
 
 
 @pytest.mark.costly

@@ -63,9 +63,12 @@ def router_outage(
 
     - `layout` gives the number of nodes. In "two of three", one node is off. In "three in a row",
       one node reaches the leader only through a relay node.
-    - `no_quorum` counts how often `has_quorum` is false after a step of a node's main loop.
-    - `log_entries` counts the entries written during the outage. It should be 1, because the leader
-      writes one entry to dismiss the active gateway.
+    - `no_quorum` counts how often `has_quorum` is false after a step of a node's main loop, and
+      `elections` counts the new leaders. Both cover the first minute.
+    - `transfers` counts the new leaders after that. A leader then makes way now and then, to search
+      for the router itself.
+    - `log_entries` counts the entries written during the outage. There should be one that dismisses
+      the active gateway, and one for each new leader.
 
     The last two columns give the seconds from the router's return until a gateway is active again.
     For `same_channel_s`, the router returns on its old channel. For `other_channel_s`, it returns
@@ -91,13 +94,17 @@ def _measure_outage(layout: str, minutes: float, seed: int) -> dict:
     world.observers.append(watch)
 
     home.wifi.set_router(ROUTER_OFF)
-    world.run(60_000 * minutes)
+    world.run(60_000 * min(1, minutes))
+    no_quorum = watch.losses
+    elections = len(world.checks.leaders) - leaders_before
+    world.run(60_000 * max(0, minutes - 1))
     row = {
         "layout": layout,
         "minutes": minutes,
         "locks_lost": world.checks.counts["locks lost"],
-        "no_quorum": watch.losses,
-        "elections": len(world.checks.leaders) - leaders_before,
+        "no_quorum": no_quorum,
+        "elections": elections,
+        "transfers": len(world.checks.leaders) - leaders_before - elections,
         "log_entries": log.last_index - last_index,
     }
 
