@@ -24,6 +24,7 @@ def load(module: str) -> None:
 
     For each built-in module like `os`, MicroPython would first search the app's folders. That
     blocks the node, and a file in them could shadow the module. So only frozen code is searched.
+    A module that imports only the likes of `struct` needs no such care: see tools.build.
     """
     path = sys.path
     try:

@@ -38,6 +38,9 @@ _PURE_BUILTINS = {"bytes": bytes, "len": len}
 # `__qualname__` in a class. Only packages need these names; tracebacks and `type(x).__name__` work
 # without them.
 _FORGET_NAMES = "locals().clear()"
+# For a built-in module like `struct`, MicroPython first searches the app's folders. That blocks the
+# node, and could find a file of the app. For `ustruct`, it does not search.
+_BUILT_IN = rb"(array|binascii|errno|hashlib|io|json|struct)"
 # `raftnow selftest` runs this script on a board that already has the firmware.
 _INSPECTION_SCRIPT = pathlib.Path(__file__).parent / "selftest" / "inspection_on_board.py"
 # Some constants must stay accessible by name after inlining. A module with at least _TABLE_MIN of
@@ -91,8 +94,8 @@ def inlined_sources(
     module. So a constant loses its name here, unless some code looks it up at run time. If a module
     keeps many constants, its `__getattr__` serves them from a tuple, which stays in flash.
 
-    The docstring of each class and plain module is replaced by the code in _FORGET_NAMES. Line
-    numbers do not change.
+    The docstring of each class and plain module is replaced by the code in _FORGET_NAMES, and the
+    modules in _BUILT_IN are imported by their other names. Line numbers do not change.
 
     Args:
         root: The source tree.
@@ -160,7 +163,9 @@ def _inlined(sources: tuple[tuple[str, bytes], ...], mentioned: frozenset[str]) 
 
     inlined = dict(sources)
     for path, tree in trees.items():
-        inlined[path] = _inline(path, inlined[path], tree, constants(path), kept)
+        source = _inline(path, inlined[path], tree, constants(path), kept)
+        source = re.sub(rb"(?m)^( *)from %s import" % _BUILT_IN, rb"\1from u\2 import", source)
+        inlined[path] = re.sub(rb"(?m)^( *)import %s$" % _BUILT_IN, rb"\1import u\2 as \2", source)
     return inlined
 
 
