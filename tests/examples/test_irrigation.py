@@ -207,8 +207,9 @@ async def main(cluster):
     while not cluster.node.voter:
         await asyncio.sleep(0.2)
         if cluster.time() is not None:
-            # A node delays a setting that comes within 100 ms of the previous one.
-            await asyncio.sleep(0.2)
+            # A node does not send a setting at once if it has only just sent another.
+            await cluster.set_time(1790000000)
+            await asyncio.sleep(0.02)
             await cluster.set_time(1800000000)
             machine.deepsleep(60000)
 """
