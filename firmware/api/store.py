@@ -33,7 +33,7 @@ class StoreApi:
     `ttl` makes it permanent. docs/how-to/expiring-keys.md says how late a key can be deleted.
     """
 
-    _sleep_ms: "Callable[[int, str], object] | None" = None  # for Items
+    _sleep_ms: "Callable[[int], object] | None" = None  # for Items
 
     async def get(self, key: "Key", default: "Any" = None, *, stale: bool = False) -> "Any":
         """Read a key. The result reflects every write that was committed before this call.

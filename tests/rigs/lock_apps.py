@@ -40,6 +40,10 @@ async with lock:
     finally:
 %s"""
 _SLEEPS = "while True: time.sleep(5)"
+_READS_VALVES = """\
+await cluster.update({"valve/%d" % number: 0 for number in range(8)})
+valves = await cluster.items("valve/")
+"""
 _CHILD_SLEEPS = f"async def work():\n    {_SLEEPS}\nchild = asyncio.create_task(work())\n"
 
 
@@ -71,6 +75,18 @@ BODIES = {
     ),
     "sleeps": _code_inside_lock(_SLEEPS, "time.sleep(0.1)\npump.off()"),
     "sleeps briefly": _code_inside_lock("while True: time.sleep_ms(5)"),
+    "sleeps for 50 ms": _code_inside_lock("while True: time.sleep_ms(50)"),
+    "sleeps briefly in finally": _code_inside_lock(
+        "await asyncio.sleep(0.1)", "for valve in range(1000): time.sleep_ms(2)\npump.off()"
+    ),
+    "loops over items in finally": _READS_VALVES
+    + _code_inside_lock(
+        "await asyncio.sleep(0.1)",
+        "for _ in range(100):\n    for valve in valves: time.sleep_us(2500)\npump.off()",
+    ),
+    "takes its lock again": _code_inside_lock(
+        "await asyncio.sleep(2)\nasync with cluster.lock('pump'): pass"
+    ),
     "sleeps in a bare except": _code_inside_lock(_code_that_retries("time.sleep(1)")),
     "sleeps in a child": _code_inside_lock(
         _CHILD_SLEEPS + "await child", "await asyncio.sleep(0.1)\npump.off()"

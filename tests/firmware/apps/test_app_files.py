@@ -8,6 +8,7 @@ from raftnow.firmware.apps import app_files
 from raftnow.firmware.apps.app_download import Download
 from raftnow.firmware.apps.app_unpack import unpack
 from raftnow.firmware.apps.deploy import SPARE_KB
+from raftnow.firmware.board import files as board_files
 from raftnow.firmware.board.files import Files
 from raftnow.firmware.frame_types import APP_CHUNK_MAX
 from raftnow.tools.sim.hardware.memory_flash import FlashPowerCut, MemoryFlash
@@ -239,6 +240,20 @@ def test_download_succeeds_while_the_running_app_fills_the_flash():
         app_files.remove(FILES, number_of(bundle))
         list(FILES.keep_reserve())
         assert FILES.reserve_kb() == full_reserve_kb
+
+
+def test_free_flash_is_the_reserve_if_littlefs_counts_negative_free_blocks():
+    class FullLittlefs:
+        listdir = staticmethod(os.listdir)
+        statvfs = staticmethod(lambda path: (_BLOCK, _BLOCK, 512, -6))
+
+    with AppFolder("apps"):
+        list(FILES.keep_reserve())
+        board_files.os = FullLittlefs
+        try:
+            assert FILES.free_kb() == FILES.reserve_kb()
+        finally:
+            board_files.os = os
 
 
 def test_an_empty_block_of_the_reserve_is_filled_again():

@@ -148,6 +148,34 @@ async def main(cluster):
         running.boards.wait_for("node1", "found ['app.py', 'boot.py', 'config.json', 'main.py']")
 
 
+def test_flash_for_the_next_app_is_reserved_before_an_app_can_fill_it():
+    source = """
+import os
+async def main(cluster):
+    print("FOUND", len(os.listdir("raftnow-reserve")), "BLOCKS")
+"""
+    with ClusterWithApp(source) as running:
+        running.wait_for(1, "FOUND 16 BLOCKS")
+        assert "restarts" not in running.console(1)
+
+
+def test_firmware_imports_nothing_from_the_folders_of_its_app():
+    source = """
+for name in "array", "binascii", "errno", "hashlib", "io", "json", "struct":
+    with open(name + ".py", "w") as file:
+        file.write("print('SEARCHED', __name__)")
+async def main(cluster):
+    try:
+        await cluster.set("key", 1, ttl=5)
+        async with cluster.lock("pump"):
+            pass
+    finally:
+        print("ENDS")
+"""
+    with ClusterWithApp(source) as running:
+        assert "SEARCHED" not in running.wait_for(1, "ENDS")
+
+
 def test_app_that_fills_nvs_and_crashes_the_board_is_disabled():
     source = """
 import esp32, machine

@@ -128,7 +128,10 @@ def test_lock_body_that_blocks_for_too_long_is_ended_by_force(body):
         assert not pumps.active_boards()
 
 
-@pytest.mark.parametrize("body", ["bare except", "busy when cancelled", "sleeps in a bare except"])
+@pytest.mark.parametrize(
+    "body",
+    ["bare except", "busy when cancelled", "sleeps in a bare except", "sleeps briefly in finally"],
+)
 @pytest.mark.busy_loop
 def test_body_that_stays_in_a_lost_lock_is_ended_by_force(body):
     with Pumps(lock_apps.source(body), nodes=3) as pumps:

@@ -14,7 +14,6 @@ from raftnow.host_ui.client.protocol.client import Client
 from raftnow.tools.app.packing import PackedApp
 from raftnow.tools.cli import apps
 from raftnow.tools.cluster.push import send
-from raftnow.tools.sim.timing.model import ERASE_US
 from tests.rigs.clock import call_later
 from tests.rigs.virtual.cluster import COLLECTOR, VirtualCluster
 from tests.support.app_folder import write
@@ -91,12 +90,6 @@ def site(tmp_path):
         yield site
 
 
-@pytest.fixture
-def site_with_slow_flash(tmp_path):
-    with PushSite(tmp_path, erase_us=ERASE_US) as site:
-        yield site
-
-
 def test_pushed_app_runs_and_is_rolled_back_if_it_fails(site):
     output = site.push(GOOD_APP)
     # The output has one such line for each node that runs the app.
@@ -139,9 +132,7 @@ def test_pushed_app_runs_and_is_rolled_back_if_it_fails(site):
     assert "which takes precedence: 'raftnow app push" in output, output
 
 
-def test_an_app_that_fills_the_flash_and_nvs_can_be_replaced(site_with_slow_flash):
-    """A node reserves flash while its first app runs. An instant flash would fill up first."""
-    site = site_with_slow_flash
+def test_an_app_that_fills_the_flash_and_nvs_can_be_replaced(site):
     run_cli("app", "push", write(site.folder / "fills", {"example.py": FILLS}), on=site)
     wait_until(lambda: all("FULL" in console for console in site.consoles()), 2 * WAIT_S)
     assert all("NVS_NOT_ENOUGH_SPACE" in console for console in site.consoles())

@@ -69,7 +69,7 @@ async def main(cluster):
         assert running.boards.boots("node1") == 1
 
 
-@pytest.mark.parametrize("body", ["sleeps", "another task sleeps"])
+@pytest.mark.parametrize("body", ["sleeps", "sleeps for 50 ms", "another task sleeps"])
 def test_holder_that_is_cut_off_in_a_sleep_leaves_well_before_the_next_enters(body):
     # Remove the pause from the app's clean-up, so that its pump stops as soon as it leaves.
     source = lock_apps.source(body).replace("time.sleep(0.1)", "pass")

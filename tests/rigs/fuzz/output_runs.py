@@ -36,6 +36,8 @@ _STAYING = (
     "slow finally",
     "blocking finally",
     "sleeping finally",
+    "sleeps briefly in finally",
+    "loops over items in finally",
     "sleeps in a bare except",
     "another task sleeps",
 )

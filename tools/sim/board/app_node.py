@@ -3,6 +3,7 @@
 from collections.abc import Mapping
 from typing import Self
 
+from raftnow.firmware.apps.lock_guard import WATCH_MS
 from raftnow.firmware.apps.settings_files import give_up
 from raftnow.tools.sim.board.app_platform import STEP_MS, SimulatedPlatform
 from raftnow.tools.sim.board.circuit import Circuit
@@ -110,6 +111,15 @@ class AppNode(SimulatedNode):
         replica = self.running.replica
         has_work = self.has_input() or replica.jobs or replica.is_dirty
         return not has_work and self.platform.is_idle(self.world.own_app, self.world.now_us)
+
+    def sleep_ms(self, ms: int) -> None:
+        """Pause the node. Unlike a stall of the whole chip, this lets the guard's timer run."""
+        super().sleep_ms(ms)
+        for after_ms in range(WATCH_MS, ms, WATCH_MS):
+            self.world.after(1000 * after_ms, self._watch_locks)
+
+    def _watch_locks(self) -> None:
+        self.platform.watch_locks(self.clock.local_ms(self.world.now_us))
 
     # Pins
 

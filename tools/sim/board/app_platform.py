@@ -257,6 +257,12 @@ class SimulatedPlatform:
                     node.clock.begin_work(slice_end_us + 1000 * STEP_MS)
             runner.confirm_stopped()
 
+    def watch_locks(self, now_ms: int) -> None:
+        """Check the app's locks as a board's timer does while the node itself is blocked."""
+        if self._runner is not None:
+            with self._restarting_by_force():
+                self._runner.watch_locks(now_ms)
+
     @contextlib.contextmanager
     def _restarting_by_force(self) -> Iterator[None]:
         """Catch the Reset that ends an app by force, report it, and reboot the node."""
@@ -388,7 +394,7 @@ class SimulatedPlatform:
             # Pause for one step at a time, until less than a step of the sleep remains.
             while True:
                 remaining_ms = (end_us - chip.ticks_us()) // 1000
-                runner.check_sleep(chip.now_ms() + remaining_ms, call)
+                runner.check_sleep(chip.now_ms() + remaining_ms, ms, call)
                 thread.pause()
                 if chip.halted is not None:
                     raise chip.halted

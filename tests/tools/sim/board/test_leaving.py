@@ -69,9 +69,7 @@ def test_holder_that_is_removed_returns_as_a_learner_and_stays_the_only_one():
     assert not pumps.overlaps
 
 
-@pytest.mark.parametrize(
-    "body", ["careful", "short finally", "sleeps", "sleeps briefly", "sleeps in a child"]
-)
+@pytest.mark.parametrize("body", ["careful", "short finally", "sleeps", "sleeps in a child"])
 @pytest.mark.costly(fast_cases=2)
 def test_body_that_leaves_in_time_causes_no_restart(body):
     pumps = Pumps(lock_apps.source(body))
@@ -89,6 +87,7 @@ def test_body_that_leaves_in_time_causes_no_restart(body):
         ("bare except", "asyncio.sleep(1)"),
         ("slow finally", "asyncio.sleep(3)"),
         ("sleeping finally", "time.sleep(3)"),
+        ("sleeps briefly", "time.sleep_ms(5)"),
         ("sleeps in a bare except", "time.sleep(1)"),
         ("blocking finally", lock_apps.BLOCK),
         ("busy when cancelled", "while True: pass"),
@@ -103,6 +102,46 @@ def test_body_that_keeps_running_without_its_lock_is_reported_with_its_line(body
 
     line = lock_apps.line_of(statement, body)
     assert pumps.report().startswith(f"app.py line {line} {_LATE}")
+
+
+@pytest.mark.parametrize("sleep_ms", [2, 49])
+@pytest.mark.parametrize("ending", ["lock is lost", "app is replaced"])
+@pytest.mark.costly(fast_cases=1)
+def test_brief_sleeps_in_a_finally_block_are_not_cut_short(ending, sleep_ms):
+    # The block is running when the end comes, and needs about 0.1 s more.
+    cleanup = f"""
+            while not (lock._state.is_lost(cluster._replica.now_ms()) or is_replaced(cluster)):
+                time.sleep_ms(2)
+            for valve in range({100 // sleep_ms}):
+                time.sleep_ms({sleep_ms})
+            pump.off()
+def is_replaced(cluster):
+    from raftnow.firmware.apps.trial_and_rollback import AppManager
+    return cluster._replica.find(AppManager).running_app
+"""
+    source = lock_apps.source("careful").replace("await forever()", "pass")
+    pumps = Pumps(source.removesuffix("pump.off()\n") + cleanup)
+
+    if ending == "lock is lost":
+        pumps.cut_off_holder()
+    else:
+        push(pumps.world, "idle", IDLE)
+
+    assert pumps.world.run_until_true(lambda: pumps.first not in pumps.active_nodes(), 3000)
+    assert boots(pumps.world) == [1, 1, 1]
+    assert "restarts by force" not in pumps.lines
+
+
+@pytest.mark.parametrize("pause_ms", [300, 10_000])
+def test_guard_watches_a_holder_that_a_fault_pauses(pause_ms):
+    pumps = Pumps(lock_apps.source("careful"))
+
+    pumps.world.nodes[pumps.first].sleep_ms(pause_ms)
+    pumps.world.run(4000)
+
+    assert not pumps.overlaps
+    assert len(pumps.active_nodes()) == 1
+    assert ("restarts by force" in pumps.lines) == (pause_ms > 2000)
 
 
 @pytest.mark.parametrize("ending", ENDINGS)

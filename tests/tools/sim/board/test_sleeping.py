@@ -41,7 +41,7 @@ def test_sleeping_apps_cause_no_election_and_keep_their_locks(sleep_ms):
 
 
 @pytest.mark.costly(fast_cases=1)
-@pytest.mark.parametrize("body", ["sleeps", "sleeps briefly", "another task sleeps"])
+@pytest.mark.parametrize("body", ["sleeps", "sleeps for 50 ms", "another task sleeps"])
 def test_holder_that_is_cut_off_in_a_sleep_leaves_well_before_the_next_enters(body):
     # The body "sleeps" also sleeps for 0.1 s before it switches its output off. Remove that sleep.
     pumps = Pumps(lock_apps.source(body).replace("time.sleep(0.1)", "pass"))

@@ -7,6 +7,7 @@ import pytest
 from raftnow.firmware.services.leases import owner_of
 from raftnow.raft.wire.message import id_of
 from tests.rigs.lock_apps import OUTPUT
+from tests.support.app_worlds import app_statuses
 from tests.tools.sim.board.pumps import Pumps
 
 # Node 1 enters first, and then the nodes take turns. On each standby in `stuck`, a task keeps the
@@ -80,3 +81,18 @@ def test_standby_that_wakes_around_its_deadline_is_never_a_second_holder(seed):
 
     assert not pumps.overlaps
     assert not pumps.lines
+
+
+@pytest.mark.costly
+def test_standby_is_reported_once_it_has_stood_still_for_a_minute():
+    pumps = pumps_with([2], stuck_s=1000)
+
+    pumps.world.run(55_000)
+    assert [status.error for status in app_statuses(pumps.world)] == ["", "", ""]
+
+    for _ in range(2):  # The report outlasts the minute after which a warning expires.
+        pumps.world.run(35_000)
+        first, second, third = app_statuses(pumps.world)
+        assert "waits for the lock 'pump', but has stood still in time.sleep" in second.error
+        assert first.error == third.error == ""
+        pumps.world.run(5000)
