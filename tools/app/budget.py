@@ -92,7 +92,6 @@ class Footprint:
             self._suspicions.append(
                 f"a single file is sent without {missed}: make the app a folder, and name that"
             )
-        self._suspicions += hazards.warnings(app_modules)
 
         # Find where the app uses TLS, if it does: by an import, a URL or an argument.
         self._tls_use = (
@@ -100,6 +99,7 @@ class Footprint:
             or _first_https(app_modules)
             or modules.first_call(app_modules, r".*\bssl=True\b.*")
         )
+        self._suspicions += hazards.warnings(app_modules, self._tls_use)
         # Importing `network` counts as using Wi-Fi only if the app also calls a `connect` method,
         # or opens an access point.
         connects = modules.first_call(app_modules, r".*\.connect\(.*|.*WLAN\(.*(AP_IF|IF_AP)\)")

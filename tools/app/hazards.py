@@ -2,6 +2,7 @@
 
 import ast
 from collections.abc import Iterator
+from pathlib import Path
 
 from raftnow.firmware.api.lock import LEAVE_MS
 from raftnow.tools.app import modules
@@ -14,6 +15,8 @@ _CHANGES_START_FILE = (
 _CALLS = {
     r"([\w.]*\.)?WDT\(.*": "the chip has one watchdog, which the node feeds too. It does not"
     " guard this app, and a short timeout can restart the node: remove the WDT",
+    r".*\.gap_scan\((?!None\)).*": "a Bluetooth scan shares the radio with the cluster, and a"
+    " continuous one can leave the node deaf: scan briefly, with a window far below the interval",
     _CHANGES_START_FILE: "main.py and boot.py start the node, which needs USB if they change:"
     " update the app with 'raftnow app push'",
 }
@@ -21,10 +24,16 @@ _NO_TIMER_RUNS = (
     f"can wait for over {LEAVE_MS} ms where nothing interrupts it, so an output may stay on after"
     " its lock is lost: keep each wait shorter"
 )
+_TLS_IN_LOCK = (
+    "a TLS handshake computes where nothing interrupts it, so an output may stay on after its lock"
+    " is lost: connect while the app holds no lock"
+)
 
 
-def warnings(app_modules: list[modules.AppModule]) -> Iterator[str]:
-    """Yield the warnings about `app_modules`, with their files and lines."""
+def warnings(
+    app_modules: list[modules.AppModule], tls_use: tuple[Path, int] | None
+) -> Iterator[str]:
+    """Yield the warnings about `app_modules`. `tls_use` is a (file, line) that uses TLS, if any."""
     for pattern, text in _CALLS.items():
         if where := modules.first_call(app_modules, pattern):
             file, line = where
@@ -32,6 +41,9 @@ def warnings(app_modules: list[modules.AppModule]) -> Iterator[str]:
 
     # A call that blocks in C code delays timer handlers, which matters only if the app uses a lock.
     if modules.first_call(app_modules, r".*\.lock\(.+"):
+        if tls_use:
+            file, line = tls_use
+            yield f"{file}, line {line}: {_TLS_IN_LOCK}"
         for module, node in modules.nodes_of(app_modules):
             if isinstance(node, ast.Call) and _may_wait_in_c(node):
                 name = ast.unparse(node.func)

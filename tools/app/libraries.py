@@ -4,6 +4,7 @@ Nothing is written until all files have been downloaded, and no file is ever ove
 """
 
 import contextlib
+import hashlib
 import http.client
 import io
 import re
@@ -16,7 +17,7 @@ from types import SimpleNamespace
 from mpremote import mip
 
 from raftnow.host_ui.client.errors import UserError
-from raftnow.tools.app import modules
+from raftnow.tools.app import modules, subset
 
 TIMEOUT_S = 30
 # A name in the index, a repository or a file in it, or a URL. A version may follow.
@@ -26,22 +27,36 @@ _PACKAGE = re.compile(
 )
 # Admits no `..`, drive or backslash, with which a package could leave `lib`.
 _PATH = re.compile(r"[\w.+ -]*\w(/[\w.+ -]*\w)*")
+_CHECK_NETWORK = "check the address, and whether your network needs a login. Nothing was added"
 
 
 class _Downloads:
-    """Takes the place of the board to which `mip` writes, and keeps the files in memory."""
+    """Takes the place of the board to which `mip` writes, and keeps the files in memory.
+
+    `mip` checks a hash only to skip a file that the board has already. So a second installation
+    verifies the first: a file with a hash that is written again does not match that hash.
+    """
 
     def __init__(self) -> None:
         self.files: dict[str, bytes] = {}
+        self.hashed: set[str] = set()  # the files for which the index lists a hash
+        self.mismatched: list[str] = []
 
     def fs_exists(self, folder: str) -> bool:
         return True
 
     def fs_hashfile(self, path: str, algorithm: str) -> bytes:
-        raise FileNotFoundError(path)
+        path = path.removeprefix(modules.LIB + "/")
+        self.hashed.add(path)
+        if path not in self.files:
+            raise FileNotFoundError(path)
+        return hashlib.new(algorithm, self.files[path]).digest()
 
     def fs_writefile(self, path: str, data: bytes, progress_callback: Callable) -> None:
-        self.files[path.removeprefix(modules.LIB + "/")] = data
+        path = path.removeprefix(modules.LIB + "/")
+        if path in self.hashed and path in self.files:
+            self.mismatched.append(path)
+        self.files[path] = data
 
 
 def add(packages: Sequence[str], app: Path | None, index: str | None = None) -> list[Path]:
@@ -118,21 +133,39 @@ def _download(package: str, index: str | None) -> dict[str, bytes]:
     try:
         with _socket_timeout(), contextlib.redirect_stdout(io.StringIO()):
             mip.do_mip(state, arguments)
+            if board.hashed:
+                mip.do_mip(state, arguments)
     except (mip.CommandError, OSError, http.client.HTTPException) as error:
         raise UserError(f"cannot add {package}: {error}: {_advice(error)}. Nothing was added")
     # `mip` does not validate a package's description, nor notice circular dependencies.
     except (ValueError, LookupError, TypeError, AttributeError, RecursionError):
         raise UserError(
-            f"cannot add {package}: the server's answer is not a valid package: check the"
-            " address, and whether your network needs a login. Nothing was added"
+            f"cannot add {package}: the server's answer is not a valid package: {_CHECK_NETWORK}"
         )
 
     if not board.files:
         raise UserError(f"{package} has no files: choose another package")
-    for path in board.files:
+    for path, data in board.files.items():
         if not _PATH.fullmatch(path):
             raise UserError(f"{package} would write outside lib/, to {path!r}: do not use it")
+        if problem := _problem_of(path, data, path in board.mismatched):
+            raise UserError(f"cannot add {package}: {problem}")
     return board.files
+
+
+def _problem_of(path: str, data: bytes, has_wrong_hash: bool) -> str | None:
+    """Return why the downloaded file `path` must not be installed, and what to do. Or None."""
+    if has_wrong_hash:
+        return f"{path} is not the file that the index lists: {_CHECK_NETWORK}"
+    if path.endswith(".py") and data.lstrip().startswith(b"<"):
+        return f"{path} is a web page: {_CHECK_NETWORK}"
+    name = re.split(r"[/.]", path)[0]
+    if subset.is_extensible(name):
+        return (
+            f"with {path}, it extends the built-in module {name}, which an app shares with its"
+            " node: copy the code that you need into a module with another name. Nothing was added"
+        )
+    return None
 
 
 def _advice(error: Exception) -> str:

@@ -93,6 +93,13 @@ def find_with_warnings(path: Path) -> tuple[list[AppModule], list[str]]:
     warnings = _check_names(app_modules, failing)
     others = [module for module in app_modules if module != main]
     others.sort(key=lambda module: module.name)
+    for file, function in _find_mains(path).items():
+        # A `main` with another parameter is not meant as an entry point.
+        if file != main.file and [each.arg for each in function.args.args] == ["cluster"]:
+            warnings.append(
+                f"the nodes call the `main` of {main.file.name}, and not that of {file.name}, which"
+                " it imports: rename one of the two functions"
+            )
     return [main, *others], warnings
 
 
@@ -144,7 +151,10 @@ def _why_missing(name: str, folder: Path | None) -> str | None:
     """
     package = name.partition(".")[0]
     if not _is_on_board(name):
-        advice = _how_to_add(name, folder)
+        if subset.is_extensible(package):
+            advice = f"do without it, as an app cannot extend the built-in module {package}"
+        else:
+            advice = _how_to_add(name, folder)
         if replacement := subset.replacement(name):
             advice = f"{replacement}, or {advice}"
         return f"boards have no module {name}: {advice}"

@@ -88,7 +88,9 @@ def parse_file(path: Path) -> ast.Module:
 
 
 def parse(source: bytes, file: str = "<unknown>") -> ast.Module:
-    """Do what `ast.parse` does, but accept `f'{d['a']}'` on Python 3.11 too, as MicroPython does.
+    """Do what `ast.parse` does, but accept two things more, as MicroPython does.
+
+    They are `f'{d['a']}'` on Python 3.11, and `array("H", 0 for _ in range(9))`.
 
     Raises:
         SyntaxError, ValueError: As for `ast.parse`.
@@ -99,6 +101,8 @@ def parse(source: bytes, file: str = "<unknown>") -> ast.Module:
         try:
             return ast.parse(b"".join(lines), file)
         except SyntaxError as error:
+            if _parenthesize_generator(lines, error):
+                continue
             # Rewrite the f-strings of the failing line, and parse again. If the same line fails
             # twice, it has a real syntax error.
             row = (error.lineno or 0) - 1
@@ -107,6 +111,21 @@ def parse(source: bytes, file: str = "<unknown>") -> ast.Module:
             requoted.add(row)
             # Turn f'...' into f'''...''', so that the f-string may contain its own quote.
             lines[row] = _F_STRING.sub(rb"\1\2\2\2\3\2\2\2", lines[row])
+
+
+def _parenthesize_generator(lines: list[bytes], error: SyntaxError) -> bool:
+    """If `error` is about a generator expression, add its parentheses and return True."""
+    if error.msg != "Generator expression must be parenthesized":
+        return False
+    edits = (error.end_lineno, error.end_offset, b")"), (error.lineno, error.offset, b"(")
+    # Lines and offsets count from 1.
+    places = [((line or 1) - 1, (offset or 1) - 1, text) for line, offset, text in edits]
+    # Some versions of Python count an offset in bytes, and others in characters.
+    if not all(lines[row][:column].isascii() for row, column, _ in places):
+        return False
+    for row, column, text in places:
+        lines[row] = lines[row][:column] + text + lines[row][column:]
+    return True
 
 
 def error_at(path: Path, line: int | None, what: str) -> UserError:

@@ -145,6 +145,14 @@ def module_named(name: str) -> str | None:
     return name if name in _table()[MODULE] else None
 
 
+def is_extensible(name: str) -> bool:
+    """Return True if stock MicroPython prefers a file in /lib to its own module `name`.
+
+    Such a built-in module has a second name, like `utime`, by which the file can import it.
+    """
+    return module_named("u" + name) == name and name not in ("asyncio", "requests", "sys")
+
+
 def names_in(owner: str) -> dict[str, bool]:
     """Return the names in the module or class `owner`, or {} if they are unknown.
 

@@ -21,6 +21,7 @@ pytestmark = pytest.mark.real_time
 
 DRIVER = "import bus\n"
 BUS = "ADDRESS = 60\n"
+FONT = "WIDTH = 8\n"
 APP = {"clock/clock.py": "import ssd1306\n" + MAIN}
 
 
@@ -44,6 +45,13 @@ SITE = {
     "package/py/empty/latest.json": "{}",
     "package/py/portal/latest.json": "<html>Log in to use this network</html>",
     "package/py/list/latest.json": "[]",
+    "package/py/swapped/latest.json": package({"swapped.py": FONT}),
+    f"file/{digest(FONT)[:2]}/{digest(FONT)}": "Log in to use this network",
+    "package/py/time/latest.json": package({"time.py": BUS}),
+    "package/py/os-path/latest.json": package({"os/path.py": BUS}),
+    "package/py/logger/latest.json": package({"logger.py": BUS}, ["os-path"]),
+    "package/py/requests/latest.json": package({"requests/__init__.py": BUS}),
+    "github/maker/oled/HEAD/portal.py": "\n<html>Log in to use this network</html>",
     "github/maker/oled/HEAD/package.json": json.dumps(
         {"urls": [["oled/font.py", "github:maker/oled/src/font.py"]]}
     ),
@@ -128,6 +136,7 @@ def test_app_is_the_current_folder_by_default_and_adding_again_changes_nothing(i
     "name, path, text",
     [
         ("bus@1.0", "bus.py", BUS),
+        ("requests", "requests/__init__.py", BUS),  # Stock MicroPython prefers its own copy too.
         ("github:maker/oled", "oled/font.py", BUS),
         ("github:maker/oled/src/font.py", "font.py", BUS),
         ("github:maker/oled/src/font.py@v2", "font.py", DRIVER),
@@ -149,6 +158,11 @@ def test_versions_repositories_and_single_files_can_be_added(index, name, path, 
         ("empty", "has no files"),
         ("portal", "not a valid package"),
         ("list", "not a valid package"),
+        ("swapped", "swapped.py is not the file that the index lists"),
+        ("github:maker/oled/portal.py", "portal.py is a web page"),
+        ("time", "it extends the built-in module time"),
+        ("os-path", "it extends the built-in module os"),
+        ("logger", "it extends the built-in module os"),
         pytest.param("circle", "not a valid package", marks=pytest.mark.costly),
         *[
             (name, "is not a package: use a name like")
@@ -202,3 +216,11 @@ def test_file_of_the_user_is_never_overwritten(index, own_file):
 def test_single_file_that_lacks_a_module_is_told_to_become_a_folder():
     with pytest.raises(UserError, match="make the app a folder.*raftnow app add ssd1306"):
         modules.find(Path("clock/clock.py"))
+
+
+def test_missing_part_of_a_built_in_module_is_not_to_be_fetched():
+    write(Path(), {"clock/clock.py": "import os.path\n" + MAIN})
+
+    with pytest.raises(UserError, match="an app cannot extend the built-in module os") as error:
+        modules.find(Path("clock"))
+    assert "app add" not in str(error.value)

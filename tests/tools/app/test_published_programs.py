@@ -5,7 +5,7 @@ import pytest
 from raftnow.host_ui.client.errors import UserError
 from raftnow.testing import Simulation, SimulationFailure
 from raftnow.tools.app import modules
-from raftnow.tools.app.budget import WARNING, Footprint
+from raftnow.tools.app.budget import WARNING, Footprint, Target
 from tests.support.app_folder import write
 
 LOCKED = "async with cluster.lock('pump'): "
@@ -29,6 +29,8 @@ def warnings_of(folder):
         ("import urequests; urequests.own()", {"urequests.py": "def own(): print(1)"}),
         ("from umqtt import simple2", {"lib/umqtt/simple2.py": "print(1)"}),
         ("d = {'a': 1}; machine.Pin(2, 3).on(); print(f'{d['a']}' + f\"{\"\"}\")", {}),
+        ("from array import array; print(len(array('H', 0 for _ in range(1))))", {}),
+        ("import array; print(sum(array.array('B', (n) for n in (0,\n1))))", {}),
         ("import b", {"b.py": "\ufeffprint(1)"}),
         ("print(*open('a.txt').readlines())", {"a.txt": "1"}),
         ("print(sys.implementation._machine.count('Generic'))", {}),
@@ -73,6 +75,7 @@ def outer():
         (LOCKED + "machine.UART(1, timeout=5000)", "an output may stay on"),
         (LOCKED + "machine.time_pulse_us(echo, 1)", "an output may stay on"),
         (LOCKED + "machine.I2S(0)", "an output may stay on"),
+        ("ble.gap_scan(0, 30000, 30000)", "a Bluetooth scan"),
     ],
 )
 def test_hazard_gets_a_warning_with_its_line(tmp_path, line, why):
@@ -80,6 +83,22 @@ def test_hazard_gets_a_warning_with_its_line(tmp_path, line, why):
 
     assert "a.py, line 3" in warning
     assert why in warning
+
+
+def test_tls_beside_a_lock_gets_a_warning_even_on_a_chip_with_the_memory(tmp_path):
+    footprint = Footprint(write_app(tmp_path, LOCKED + "MQTTClient('a', 'b', ssl=True)"))
+
+    _estimate, warning = footprint.describe(Target(model="ESP32-S3"))
+
+    assert "a.py, line 3: a TLS handshake" in warning
+
+
+def test_second_main_that_imports_the_first_is_named_as_the_entry_point(tmp_path):
+    files = {"b.py": "import a\nasync def main(cluster):\n    pass\n"}
+
+    [warning] = warnings_of(write_app(tmp_path, "pass", files))
+
+    assert "the nodes call the `main` of b.py, and not that of a.py" in warning
 
 
 def test_settings_of_webrepl_are_sent(tmp_path):
