@@ -13,13 +13,16 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
+from raftnow.firmware.apps.restart_policy import OUTAGES
 from raftnow.firmware.config.values import ConfigError
 from raftnow.host_ui.client.config.cluster_config import BoardEntry, ClusterConfig
 from raftnow.tools.demo.collector import SimulatedCollector
 from raftnow.tools.demo.gateway import HostNetwork
 from raftnow.tools.demo.live import LiveCluster
 from raftnow.tools.demo.running_demo import CLUSTER_FILE, HOST, DemoError, is_running, mark_running
+from raftnow.tools.sim.board.app_node import AppNode
 from raftnow.tools.sim.node import mac_of
+from raftnow.tools.sim.observer import Observer
 
 STEP_S = 0.005
 
@@ -40,6 +43,17 @@ def bind_socket(port: int) -> socket.socket:
         ) from None
     udp.setblocking(False)
     return udp
+
+
+class AppFailures(Observer[AppNode]):
+    """Notes the nodes whose app has failed. An outage of the cluster does not count."""
+
+    def __init__(self) -> None:
+        self.node_ids: set[int] = set()
+
+    def app_failed(self, node: AppNode, error: BaseException) -> None:
+        if not isinstance(error, OUTAGES):
+            self.node_ids.add(node.id)
 
 
 class Demo:

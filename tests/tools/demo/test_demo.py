@@ -53,6 +53,20 @@ def test_demo_suggests_a_command_that_suits_its_app(option, command, monkeypatch
     assert f" {command}\n" in output_of("demo", "--plain", "--port=0", "--nodes=1", option)
 
 
+@pytest.mark.parametrize(
+    "statement, code", [("1 / 0", 1), ("raise raftnow.Unavailable('no quorum')", 0), ("pass", 0)]
+)
+def test_demo_without_a_window_fails_if_its_app_has_crashed(app_file, monkeypatch, statement, code):
+    monkeypatch.setattr(Demo, "__enter__", lambda demo: demo.world.run(1000))
+    monkeypatch.setattr(Demo, "__exit__", lambda demo, *_: demo.close())
+    monkeypatch.setattr("raftnow.tools.cli.view.show", lambda *_, **__: None)
+    app = app_file(f"import raftnow\nasync def main(cluster):\n    {statement}\n")
+
+    output = output_of("demo", "--plain", "--port=0", "--nodes=1", f"--app={app}", code=code)
+
+    assert ("the app has failed" in output) == bool(code)
+
+
 def test_second_demo_needs_another_port_and_gets_its_own_cluster_file(demo):
     assert is_running(demo.cluster.path)
     with Demo(3, file=demo.cluster.path) as second:
