@@ -2,6 +2,7 @@
 
 from dataclasses import dataclass
 
+from raftnow.firmware.store.encoding import record_sizes
 from raftnow.host_ui.client.text import store_text
 from raftnow.host_ui.client.text.store_text import Key, Value
 
@@ -16,6 +17,9 @@ class Store:
     ephemeral_owners: dict[Key, int]  # key: node id
     # Maps a key to its TTL, formatted as text.
     ttls: dict[Key, str]
+    # What counts towards the store's capacity, including its leases and timers.
+    size_bytes: int
+    key_count: int
 
     @classmethod
     def read(cls, index: int, snapshot: bytes) -> "Store":
@@ -27,4 +31,6 @@ class Store:
             lock_holders=store_text.lock_holders(store),
             ephemeral_owners=store_text.ephemeral_owners(store),
             ttls=store_text.expiring_keys(store),
+            size_bytes=len(snapshot),
+            key_count=len(record_sizes([snapshot], len(snapshot)) or ()),
         )

@@ -17,16 +17,12 @@ from raftnow.host_ui.client.config.cluster_config import BoardEntry, ClusterConf
 from raftnow.host_ui.client.connection.link import Link, LinkError
 from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.model.state.model import Model
-from raftnow.host_ui.model.state.node_state import NodeState
 from raftnow.raft.wire.configuration import NODES_MAX, Configuration
 from raftnow.raft.wire.message import (
     APPEND,
     COMMITTED,
-    FOLLOWER,
-    LEADER,
     LEARNER,
     NOBODY,
-    REMOVED,
     VOTER,
 )
 from raftnow.tools.boards import BoardError, recovery, update
@@ -36,6 +32,7 @@ from tests.support.cli import output_of, run_cli
 from tests.support.demo_cluster import DemoCluster
 from tests.support.harness.waiting import WAIT_S
 from tests.support.portable.network import store_with
+from tests.support.status_reports import COUNTS, status_of
 
 VALUES = {"2": 34.0, "lamp": True, "visitors": -3, "ä": "ö", "raw": b"\xff", "t": 21.1}
 
@@ -155,34 +152,6 @@ def test_restore_checks_the_store_after_its_last_round(demo, is_last_round_undon
 
 
 # --- status ---
-
-COUNTS = {"lost_datagrams": 0, "wrong_secret_frames": 0, "is_rotating_secret": False}
-ROLES = {1: VOTER, 2: VOTER, 3: VOTER, 4: LEARNER, 5: REMOVED}
-
-
-def status_of(leader=1, members=ROLES, counts=COUNTS, **nodes):
-    """Return the status of a healthy cluster, with per-node overrides such as node2={...}."""
-    seen_ms = 4000
-    now_ms = 5000
-    model = Model()
-    model.term = 7
-    model.commit_index = 100
-    for node in ROLES:
-        role = LEADER if node == leader else FOLLOWER
-        healthy = {
-            "applied_index": 100,
-            "commit_index": 100,
-            "frames": 50,
-            "free_kb": 20,
-            "lowest_free_kb": 12,
-            "role": role,
-            "uptime_s": 500,
-            "leader_rssi": -50,
-            "silent": ROLES[node] == REMOVED,
-        }
-        overrides = nodes.get(f"node{node}", {})
-        model.nodes[node] = NodeState(node, seen_ms, **(healthy | overrides))
-    return status.build_summary(model, leader, members, counts, now_ms)
 
 
 def test_status_shows_the_memory_of_apps_and_warns_before_it_runs_out():

@@ -1,0 +1,39 @@
+"""Reports of `raftnow status`, made from given observations instead of a running cluster."""
+
+from raftnow.host_ui.model.state.model import Model
+from raftnow.host_ui.model.state.node_state import NodeState
+from raftnow.raft.wire.message import FOLLOWER, LEADER, LEARNER, REMOVED, VOTER
+from raftnow.tools.cluster import status
+
+COUNTS = {"lost_datagrams": 0, "wrong_secret_frames": 0, "is_rotating_secret": False}
+ROLES = {1: VOTER, 2: VOTER, 3: VOTER, 4: LEARNER, 5: REMOVED}
+
+
+def status_of(leader=1, members=ROLES, counts=COUNTS, restarts=None, change=None, **nodes):
+    """Return the status of a healthy cluster, with per-node overrides such as node2={...}.
+
+    `change(model)` may alter anything else that the host has observed.
+    """
+    seen_ms = 4000
+    now_ms = 5000
+    model = Model()
+    model.term = 7
+    model.commit_index = 100
+    for node in ROLES:
+        role = LEADER if node == leader else FOLLOWER
+        healthy = {
+            "applied_index": 100,
+            "commit_index": 100,
+            "frames": 50,
+            "free_kb": 20,
+            "lowest_free_kb": 12,
+            "role": role,
+            "uptime_s": 500,
+            "leader_rssi": -50,
+            "silent": ROLES[node] == REMOVED,
+        }
+        overrides = nodes.get(f"node{node}", {})
+        model.nodes[node] = NodeState(node, seen_ms, **(healthy | overrides))
+    if change:
+        change(model)
+    return status.build_summary(model, leader, members, counts, now_ms, restarts=restarts)

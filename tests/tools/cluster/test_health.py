@@ -1,0 +1,160 @@
+"""Each check in docs/reference/health.md can, on its own, keep a cluster from being healthy."""
+
+import re
+
+import pytest
+
+from raftnow.firmware.store.kvstore import set_command
+from raftnow.host_ui.model.state.events import Event
+from raftnow.host_ui.model.state.stores import Store
+from raftnow.raft.wire.message import COMMITTED, LEARNER, NOBODY, VOTER
+from raftnow.tools.build import ROOT
+from raftnow.tools.cluster import status
+from tests.support.demo_cluster import DemoCluster
+from tests.support.status_reports import COUNTS, status_of
+
+SETTINGS = {"bytes_max": 4500}
+WEAR = {"years": 0, "bad": 0, "sectors": 64}
+PROBLEM = {"what": "something is wrong", "do": "mend it"}
+
+
+def facts(**more):
+    return {"counts": COUNTS | more}
+
+
+def store_of(size_bytes, key_count):
+    """Return the arguments for a leader whose store holds that much."""
+    store = Store(100, {}, {}, {}, {}, size_bytes, key_count)
+    return {"node1": {"store": store, "settings": SETTINGS}}
+
+
+def raise_alarm(model):
+    model.alarms += 1
+    model.events.append(Event(0, "alarm", None, "two leaders"))
+
+
+# For each check: the arguments of `status_of` that fail it, and a part of the problem's text.
+# Node 4 is a learner, so its failures do not endanger the quorum too.
+CHECKS = {
+    "leader": ({"leader": None}, "no leader"),
+    "membership": ({"members": {}}, "did not report the membership"),
+    "second voter": ({"members": {1: VOTER, 2: LEARNER}}, "only node 1 can vote"),
+    "spare voter": ({"node2": {"leader": 3}}, "one more failure loses the quorum"),
+    "free space": (store_of(4276, 100), "the store is full, or nearly"),
+    "equal stores": (facts(diverged=[4]), "the store of node 4 differs"),
+    "invariants": ({"change": raise_alarm}, "two leaders"),
+    "gateway": (facts(gateway=PROBLEM), PROBLEM["what"]),
+    "gateway report": (facts(is_gateway_unknown=True), "whether the gateway works"),
+    "power": (facts(switched_off=[4]), "node 4 is switched off"),
+    "reachable": ({"node4": {"silent": True}}, "node 4, a learner, is silent"),
+    "in range": (facts(distant=[4]), "out of this host's range"),
+    "following": ({"node4": {"leader": NOBODY}}, "node 4 follows no leader"),
+    "up to date": ({"node4": {"applied_index": 83}}, "node 4 is 17 entries behind"),
+    "signal": ({"node4": {"leader_rssi": -86}}, "weak signal from the leader (-86 dBm)"),
+    "frame loss": ({"node4": {"missed": 14}}, "21 % of the frames of node 4"),
+    "restarts": ({"restarts": {4: 5}}, "node 4 restarts often"),
+    "memory": ({"node4": {"lowest_free_kb": 2}}, "node 4 is low on memory"),
+    "flash wear": ({"node4": {"wear": WEAR | {"years": 2}}}, "wears out"),
+    "flash sectors": ({"node4": {"wear": WEAR | {"bad": 1}}}, "1 of 64 flash sectors"),
+    "app error": ({"node4": {"app_error": "app.py has ended"}}, "node 4: app.py has ended"),
+    "app everywhere": ({"node1": {"app": "a.py"}, "node4": {"app": ""}}, "node 4: no app"),
+    "boards": (facts(flashed=[6]), "node 6 is in the cluster file, but is silent"),
+    "joining": (facts(waiting=[{"id": 6} | PROBLEM]), "node 6 " + PROBLEM["what"]),
+    "names": ({"node1": {"name": "hall"}, "node4": {"name": "hall"}}, "the same name"),
+    "shared settings": (
+        {"node1": {"settings": SETTINGS}, "node4": {"settings": {"bytes_max": 1}}},
+        "the others refuse node 4",
+    ),
+    "capacity": (facts(bytes_max=1) | {"node1": {"settings": SETTINGS}}, "created with 4500"),
+    "settings": (facts(differences=[PROBLEM]), PROBLEM["what"]),
+    "secret": (facts(wrong_secret_frames=1), "fail authentication"),
+    "rotation": (facts(is_rotating_secret=True), "rotation of the secret is unfinished"),
+    "new secret": (facts(waiting_for_secret={"nodes": []} | PROBLEM), PROBLEM["what"]),
+}
+STUCK_STANDBY = b"""
+import asyncio, time
+async def stand_by(cluster):
+    async with cluster.lock("pump"):
+        await asyncio.sleep(1000)
+async def main(cluster):
+    await asyncio.sleep(cluster.node.id)
+    asyncio.create_task(stand_by(cluster))
+    await asyncio.sleep(0.1)
+    if cluster.node.id == 2:
+        time.sleep(1000)
+"""
+
+
+def test_every_documented_check_has_a_test():
+    page = (ROOT / "docs/reference/health.md").read_text()
+
+    documented = set(re.findall(r"(?m)^\| ([a-z ]+) \|", page)) - {"check"}
+
+    assert documented == {*CHECKS, "standby"}
+
+
+@pytest.mark.parametrize("check", CHECKS)
+def test_one_failed_check_is_the_only_problem(check):
+    arguments, text = CHECKS[check]
+
+    report = status_of(**arguments)
+
+    assert report["state"] == (status.DOWN if check == "leader" else status.DEGRADED)
+    [problem] = report["problems"]
+    assert text in problem["what"]
+
+
+@pytest.mark.parametrize(
+    "arguments",
+    [
+        store_of(4275, 475),
+        {"node4": {"applied_index": 84, "leader_rssi": -85, "missed": 12, "lowest_free_kb": 3}},
+        {"node4": {"wear": WEAR | {"years": 3}}, "restarts": {4: 4}},
+        {"node1": {"app": ""}, "node4": {"app": ""}},
+        {"node1": {"app": "a.py"}, "node4": {"app": "", "silent": True}} | facts(may_sleep=[4]),
+    ],
+)
+def test_cluster_just_within_the_limits_is_healthy(arguments):
+    assert status_of(**arguments)["state"] == status.HEALTHY
+
+
+@pytest.mark.parametrize("value", ["x" * 100, True], ids=["bytes", "keys"])
+@pytest.mark.costly(fast_cases=1)
+def test_store_that_rejects_new_keys_is_reported(value):
+    with DemoCluster(1, bytes_max=1000) as demo:
+        key = 10
+        while demo.world.run_until_true(written(demo, key, value), 1000) == COMMITTED:
+            key += 1
+
+        [problem] = status.collect(demo.cluster)["problems"]
+
+    assert problem["what"].startswith("the store is full, or nearly")
+
+
+def written(demo, key, value):
+    """Begin a write, and return a function that gives its result code, once there is one."""
+    write = demo.world.propose(1, set_command(key, value))
+    return lambda: write.code
+
+
+def test_node_without_the_app_of_the_others_is_reported():
+    with DemoCluster(3) as demo:
+        for node_id in 1, 2:
+            demo.nodes[node_id].give_app_a_turn = lambda: None
+            demo.nodes[node_id].apps.started("pump")
+
+        [problem] = status.collect(demo.cluster)["problems"]
+
+    assert problem["what"] == "node 3: no app, although other nodes run pump.py"
+    assert "raftnow app push" in problem["do"]
+
+
+@pytest.mark.costly
+def test_standby_that_has_stood_still_for_a_minute_is_reported():
+    with DemoCluster(2) as demo:
+        demo.world.own_app = {"app": STUCK_STANDBY}
+        demo.sleep(65)
+
+        [problem] = status.collect(demo.cluster)["problems"]
+
+    assert problem["what"].startswith("node 2: app.py waits for the lock 'pump', but has stood")
