@@ -175,6 +175,9 @@ class MemoryFiles:
         """Return no steps to run, because this file system keeps no reserve of space."""
         return ()
 
+    def reserve_kb(self) -> int:
+        return 0
+
     def release_reserve(self) -> None:
         """Report that the file system is full, because it has no reserve to release."""
         raise OSError(FULL)
