@@ -84,15 +84,16 @@ def test_standby_that_wakes_around_its_deadline_is_never_a_second_holder(seed):
 
 
 @pytest.mark.costly
-def test_standby_is_reported_once_it_has_stood_still_for_a_minute():
-    pumps = pumps_with([2], stuck_s=1000)
+def test_standby_is_reported_from_a_minute_of_standstill_until_it_runs_again():
+    pumps = pumps_with([2], stuck_s=130)
 
-    pumps.world.run(55_000)
-    assert [status.error for status in app_statuses(pumps.world)] == ["", "", ""]
+    def errors_at(seconds: int) -> list[str]:
+        pumps.world.run(1000 * seconds - pumps.world.now_ms)
+        return [status.error for status in app_statuses(pumps.world)]
 
-    for _ in range(2):  # The report outlasts the minute after which a warning expires.
-        pumps.world.run(35_000)
-        first, second, third = app_statuses(pumps.world)
-        assert "waits for the lock 'pump', but has stood still in time.sleep" in second.error
-        assert first.error == third.error == ""
-        pumps.world.run(5000)
+    assert errors_at(55) == ["", "", ""]
+    for seconds in 65, 125:  # The report outlasts the minute after which a warning expires.
+        first, second, third = errors_at(seconds)
+        assert "waits for the lock 'pump', but has stood still in time.sleep" in second
+        assert first == third == ""
+    assert errors_at(135) == ["", "", ""]
