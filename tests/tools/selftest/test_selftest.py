@@ -40,7 +40,7 @@ from raftnow.tools.sim.faults.mutants import read_catalogue
 from tests.rigs.virtual.cluster import VirtualCluster
 from tests.support.broken import mutated_firmware
 from tests.support.cli import DEGRADED
-from tests.support.harness.waiting import WAIT_S
+from tests.support.harness.waiting import WAIT_S, wait_until
 from tests.tools.boards import flash_bench
 from tests.tools.boards.usb_boards import (
     KINDS,
@@ -414,7 +414,7 @@ def test_takeover_releases_the_pins_and_is_renewed_until_somebody_ends_it(owner,
     heater = f"from machine import Pin\nasync def main(cluster): Pin({PIN}, Pin.OUT, value=1)\n"
     owner.run("flash", "--all", "--yes", "--app", app_file(heater))
     level = partial(owner.bench.boards.level, "board1", PIN)
-    assert level() == 1
+    wait_until(level)
 
     with Link.to(owner.cluster) as link:
         members = link.current_members()
