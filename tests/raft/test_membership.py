@@ -60,7 +60,7 @@ def test_first_log_entry_is_the_initial_configuration():
     for node_id in network.node_ids:
         network[node_id].configuration = Configuration([(m, 1, VOTER, 0) for m in network.node_ids])
     # Node 1 has not seen the chip of node 2, so it records 0 for it.
-    network[1].leadership.chips.update({1: 11, 3: 33})
+    network[1].chips.update({1: 11, 3: 33})
 
     network.elect(1)
     term, kind, data = network.entries(3)[0]

@@ -12,6 +12,7 @@ from raftnow.raft.wire.message import (
     COMMAND,
     EVERYONE,
     FORWARD,
+    SNAPSHOT,
     VOTE,
     WITH_ENTRIES,
     Message,
@@ -308,3 +309,13 @@ def test_frames_are_numbered():
 def test_clusters_have_different_hashes():
     assert cluster_hash("demo") != cluster_hash("garden")
     assert 0 <= cluster_hash("demo") < 65536
+
+
+def test_written_out_sizes_follow_from_the_fields():
+    for kind, data_max in (
+        (APPEND, framing.APPEND_DATA_MAX),
+        (SNAPSHOT, framing.SNAPSHOT_DATA_MAX),
+        (frame_types.STATUS, frame_types.STATUS_DATA_MAX),
+        (frame_types.APP_CHUNK, frame_types.APP_CHUNK_MAX),
+    ):
+        assert data_max == framing.BODY_MAX - framing.size_of(frame_types.FIELDS[kind]), kind
