@@ -17,6 +17,7 @@ jobs:
       matrix:
         target:
           - fuzz RUNS=2000
+          - fuzz RUNS=300 PROFILE=workshop
           - powercuts SEEDS=600
           - soak MINUTES=10
           - flaky RUNS=3

@@ -9,7 +9,7 @@ from types import SimpleNamespace
 from unittest.mock import patch
 
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
-from raftnow.tools.boards import adoption, ports, reporter, serial
+from raftnow.tools.boards import ports, reporter
 from tests.rigs.fuzz.household.host import Host
 from tests.rigs.fuzz.household.house import Board, House, HouseNode
 from tests.support.cli import output_of
@@ -93,8 +93,6 @@ class Home(House):
         with (
             self._host.in_simulation(),
             patch.object(ports, "choose", lambda *_, **__: plugged),
-            patch.object(serial, "SerialBoard", lambda port: self._host.usb(port.name)),
-            patch.object(adoption, "SerialBoard", lambda port: self._host.usb(port.name)),
             terminal(),
         ):
             return output_of(

@@ -14,6 +14,7 @@ The modules reach a board with esptool and mpremote.
     chip.py             reads and writes flash through the bootloader (esptool)
     serial.py           accesses files and runs code through the MicroPython REPL (mpremote)
     provision.py        installs one board's files and config
+    wiping.py           lists all that raftnow keeps on a board, and erases it
     reporter.py         shows progress and asks for confirmation
 """
 

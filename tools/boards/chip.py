@@ -55,6 +55,9 @@ _NO_STUB = (
     "on a Mac, a board with a CH9102 needs WCH's driver: install it from"
     " github.com/WCHSoftGroup/ch34xser_macos. Otherwise use another cable. Then run this again"
 )
+_USE_SUPPORTED = f"use one with {', '.join(images.KINDS)}"
+# With these words, esptool rejects an image that does not suit the chip's revision.
+_FORCE_HINT = ". Use --force"
 
 _Result = TypeVar("_Result")
 
@@ -71,7 +74,7 @@ class Chip:
         flash_bytes: The size of the flash.
 
     Raises:
-        BoardError: No chip responds, or the chip is unsupported.
+        BoardError: No chip responds, or the chip is unsupported or locked.
     """
 
     def __init__(self, port: Port, say: Callable[[str], object] = lambda text: None) -> None:
@@ -89,7 +92,7 @@ class Chip:
             size = self._call_with_retry(esptool.detect_flash_size)
             self.flash_bytes = flash_size_bytes(size) or 0
             if self.flash_bytes < partitions.MIN_FLASH_BYTES:
-                self._reject(f"{size} of flash, and 4MB are needed")
+                self._reject(f"{size or 'an unknown size'} of flash, and 4MB are needed")
             # All went well, so keep the port open.
             on_failure.pop_all()
 
@@ -151,6 +154,9 @@ class Chip:
         self._esp = self._enter_bootloader()
         if self._esp.CHIP_NAME not in images.KINDS:
             self._reject(f"an {self._esp.CHIP_NAME}, which raftnow does not support")
+        if feature := _security_feature(self._esp):
+            what = f"{feature} enabled for good, and our image could stop it from ever booting"
+            self._reject(what, advice="nothing was written. Use another board")
         self.kind = images.KINDS[self._esp.CHIP_NAME]
         self._port.check_board(self.mac())
         self._esp = esptool.run_stub(self._esp)
@@ -186,10 +192,9 @@ class Chip:
             self._slow_down()
             return action(self._esp)
 
-    def _reject(self, what: str) -> NoReturn:
-        raise BoardError(
-            f"the board at {self.port} has {what}: use one with {', '.join(images.KINDS)}"
-        )
+    def _reject(self, what: str, advice: str = _USE_SUPPORTED) -> NoReturn:
+        self.__exit__()  # The board's own firmware starts again.
+        raise BoardError(f"the board at {self.port} has {what}: {advice}")
 
     def __enter__(self) -> Self:
         return self
@@ -276,9 +281,12 @@ class Chip:
         Args:
             image: The image.
             keep_data: If false, also wipe the data partitions and write the partition table.
-            progress: Called with (chunks written, total chunks) after each chunk.
+            progress: Called with (steps done, total steps) after each step.
         """
-        parts = [image.bootloader, image.application]
+        # esptool checks all parts of a step before it writes any. The bootloader's header names the
+        # chip revisions that the image supports, so the bootloader belongs in the first step.
+        first_step = [image.bootloader]
+        parts = [image.application]
         if not keep_data:
             blanks = [
                 (partition.address, b"\xff" * min(partition.size, _BLANKED_BYTES))
@@ -287,24 +295,24 @@ class Chip:
             ]
             # The table comes last. Until then, a mark in its place shows that the write is
             # unfinished.
-            parts = [(TABLE_ADDRESS, _IN_PROGRESS_MARK), *blanks, *parts, image.table]
+            # The padding lets the mark compress. Otherwise esptool stops compressing for this step.
+            first_step.insert(0, (TABLE_ADDRESS, _IN_PROGRESS_MARK.ljust(_SECTOR, b"\xff")))
+            parts = [*blanks, *parts, image.table]
 
-        chunks = [
-            (address + at, data[at : at + _CHUNK])
+        steps = [first_step] + [
+            [(address + at, data[at : at + _CHUNK])]
             for address, data in parts
             for at in range(0, len(data), _CHUNK)
         ]
-        for done, (address, data) in enumerate(chunks, 1):
-            self._write(address, data)
-            progress(done, len(chunks))
+        for done, step in enumerate(steps, 1):
+            self._write(*step)
+            progress(done, len(steps))
 
-    def _write(self, address: int, data: bytes) -> None:
+    def _write(self, *parts: tuple[int, bytes]) -> None:
+        """Write `parts`, each (address, data), in that order."""
         # esptool puts `flash_size` in the bootloader's header. It does not affect other writes.
-        # `force` skips esptool's compatibility checks, which we have already made.
-        options = {"flash_size": "detect", "force": True, "compress": True}
-        self._call_with_retry(
-            lambda esp: esptool.write_flash(esp, [(address, data)], skip_flashed=True, **options)
-        )
+        options = {"flash_size": "detect", "compress": True, "skip_flashed": True}
+        self._call_with_retry(lambda esp: esptool.write_flash(esp, list(parts), **options))
 
     @contextlib.contextmanager
     def _translate_errors(self) -> Iterator[None]:
@@ -313,10 +321,26 @@ class Chip:
             yield
         except esptool.FatalError as error:
             first_line = str(error).strip().splitlines()[0]
+            first_line, is_unsuitable, _ = first_line.partition(_FORCE_HINT)
             advice = _NO_STUB if "write to target RAM" in first_line else "run this again"
+            if is_unsuitable:
+                advice = "nothing was written. Use another board, or another image with --image"
             raise BoardError(f"the board at {self.port}: {first_line}; {advice}") from None
         except _CONNECTION_ERRORS:
             raise BoardError(gone_text(self.port)) from None
+
+
+def _security_feature(esp: Any) -> str:
+    """Return the name of an eFuse setting with which the chip boots only its owner's images, or "".
+
+    esptool refuses to erase such a chip, but refuses only some writes to it. Our image is neither
+    signed nor encrypted, so every write would do harm.
+    """
+    if esp.secure_download_mode:  # In this mode, the eFuses cannot be read.
+        return "secure download mode"
+    if esp.get_secure_boot_enabled():
+        return "secure boot"
+    return "flash encryption" if esp.get_flash_encryption_enabled() else ""
 
 
 def _refuse_to_reopen() -> NoReturn:

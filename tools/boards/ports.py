@@ -5,6 +5,7 @@ file names only after it has listed that port, and the user has agreed.
 """
 
 import pathlib
+import platform
 from collections.abc import Callable, Sequence
 from os import PathLike
 
@@ -38,18 +39,23 @@ def choose(
     if named:
         chosen = [Port.named(name) for name in named]
     else:
-        chosen = _require_boards(discover(path, reporter), want_all, suggests_all)
+        chosen = _require_boards(path, discover(path, reporter), want_all, suggests_all)
     if pick:
         chosen = [pick(chosen)]
     confirm_unknown(chosen, reporter)
     return chosen
 
 
-def _require_boards(found: list[Port], want_all: bool, suggests_all: bool) -> list[Port]:
+def _require_boards(
+    path: str | PathLike, found: list[Port], want_all: bool, suggests_all: bool
+) -> list[Port]:
     if not found:
+        advice = "plug one in with a USB cable that carries data, as many only charge"
+        if "microsoft" in platform.release().lower():
+            advice = "WSL 2 sees a USB device only after you attach it with usbipd on Windows"
         raise BoardError(
-            "no board found: plug one in with a USB cable that carries data, as many only charge."
-            " If that does not help, see 'If no board is found' in docs/tutorial/first-boards.md"
+            f"no board found: {advice}. If that does not help, see 'If no board is found' in"
+            f" docs/tutorial/first-boards.md\n{left_out_text(path)}".rstrip()
         )
     if len(found) > 1 and not want_all:
         advice = "select one with --port"
@@ -62,23 +68,31 @@ def _require_boards(found: list[Port], want_all: bool, suggests_all: bool) -> li
 
 def discover(path: str | PathLike, reporter: Reporter) -> list[Port]:
     """Return the ports that may have boards. Mark those that the cluster file at `path` lacks."""
+    found, left_out = _sort_ports(path)
+    for port in left_out:
+        reporter.info(port.name, f"left out, because it is a {port.product!r}")
+    return found
+
+
+def left_out_text(path: str | PathLike) -> str:
+    """Return a sentence that names the devices which `discover` leaves out, or "" for none."""
+    _, left_out = _sort_ports(path)
+    names = ", ".join(f"{port.product!r} at {port.name}" for port in left_out)
+    return f"Left out: {names}. If that is an ESP32 board, name it with --port." if names else ""
+
+
+def _sort_ports(path: str | PathLike) -> tuple[list[Port], list[Port]]:
+    """Return (the ports that may have boards, the ports of devices that are known not to be)."""
     boards = ClusterConfig.load(path).boards if pathlib.Path(path).exists() else []
     recorded = ports.locate([board.usb for board in boards])
     # On native USB, the serial number is the MAC address.
     addresses = {board.chip for board in boards}
 
-    found = []
-    for port in ports.find(with_other_products=True):
+    present = ports.find(with_other_products=True)
+    for port in present:
         port.is_unknown = port.name not in recorded and port.serial_number not in addresses
-        if port.is_unknown and port.is_other_product:
-            reporter.info(
-                port.name,
-                f"left out, because it is a {port.product!r}. If that is an ESP32 board, name it"
-                " with --port",
-            )
-        else:
-            found.append(port)
-    return found
+    left_out = [port for port in present if port.is_unknown and port.is_other_product]
+    return [port for port in present if port not in left_out], left_out
 
 
 def confirm_unknown(chosen: Sequence[Port], reporter: Reporter) -> None:

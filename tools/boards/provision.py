@@ -6,7 +6,6 @@ to run, and tells the next `raftnow flash` what to freeze into the new image.
 """
 
 import contextlib
-import hashlib
 import io
 import json
 import re
@@ -15,12 +14,12 @@ from types import SimpleNamespace
 from typing import Any, NamedTuple
 
 from raftnow.firmware.apps import app_files, settings_files
+from raftnow.firmware.board import crashes
 from raftnow.firmware.flash import nvs
 from raftnow.firmware.flash.records import APP_FOLDER
 from raftnow.host_ui.client.config.node_settings import json_for_board
 from raftnow.host_ui.client.status.app_status import read_modules
 from raftnow.host_ui.client.usb.ports import Port
-from raftnow.tools import build
 from raftnow.tools.app import chips, packing
 from raftnow.tools.boards import BoardError
 from raftnow.tools.boards.serial import SerialBoard
@@ -28,9 +27,10 @@ from raftnow.tools.image import images, partitions
 
 CONFIG = "/" + settings_files.FLASHED
 APP_SOURCE = "/app.py"
-_APP = "/" + app_files.FLASHED
-_PUSHED = "/" + APP_FOLDER
-_LOGS = ("/raftnow-boot.log", "/raftnow-logs/crash.old", "/raftnow-logs/crash.log")
+APP = "/" + app_files.FLASHED
+PUSHED = "/" + APP_FOLDER
+BOOT_LOG = "/raftnow-boot.log"
+_LOGS = (BOOT_LOG, "/" + crashes.OLD_LOG, "/" + crashes.LOG)
 _UP = ", up"  # A board prints this once the firmware is running.
 _UP_S = 10
 _DIGEST_BYTES = 32
@@ -66,6 +66,7 @@ print(json.dumps([
     any(region[0] > 1000000 for region in esp32.idf_heap_info(esp32.HEAP_DATA)),
     frozen,
     number({nvs.APP!r}),
+    number({nvs.SETTINGS!r}),
 ]))
 """
 # A script that prints the 32 bytes at (block, offset) of the running application.
@@ -75,40 +76,6 @@ end = bytearray(32)
 esp32.Partition(esp32.Partition.RUNNING).readblocks(%d, end, %d)
 print(binascii.hexlify(end).decode())
 """
-# Deletes top-level files and folders. To choose which, replace %s with a test of the path, such as
-# "== '/app.py'".
-_DELETE = """
-import os
-def delete(folder, is_chosen):
-    for name in os.listdir(folder or "/"):
-        path = folder + "/" + name
-        if is_chosen(path):
-            if os.stat(path)[0] & 0x4000:
-                delete(path, bool)
-            os.remove(path)
-delete("", lambda path: path %s)
-"""
-# A script that erases the used blocks of the journal. Ioctl 4 counts blocks, and 6 erases a block.
-_ERASE_JOURNAL = """
-import esp32
-block = bytearray(4096)
-for p in esp32.Partition.find(esp32.Partition.TYPE_DATA, label="raft"):
-    for n in range(p.ioctl(4, 0)):
-        p.readblocks(n, block)
-        if block != b"\\xff" * 4096:
-            p.ioctl(6, n)
-"""
-_ERASE_INTEGERS = """
-import esp32
-nvs = esp32.NVS("raftnow")
-for name in %r:
-    try:
-        nvs.erase_key(name)
-    except OSError:
-        pass
-nvs.commit()
-"""
-_PUSHED_KEYS = nvs.APP, nvs.GOOD_APP, nvs.SETTINGS, nvs.PREVIOUS_SETTINGS, nvs.TRIAL
 
 Files = dict[str, bytes]  # {path on the board: data}
 
@@ -130,6 +97,8 @@ class BoardIdentity(NamedTuple):
     frozen: str = ""
     # If the board runs a pushed app, `pushed_app` is that app's number.
     pushed_app: int = 0
+    # The number of the pushed settings that have passed their trial on this board, or 0.
+    pushed_settings: int = 0
 
     @property
     def kind(self) -> images.Kind | None:
@@ -172,9 +141,17 @@ def config_of(board: SerialBoard) -> dict:
     return _read_json_object(board, CONFIG) if CONFIG in board.files() else {}
 
 
+def config_in_effect(board: SerialBoard, identity: BoardIdentity) -> dict:
+    """Like `config_of`, but overridden by the pushed settings with which the board runs."""
+    path = "/" + settings_files.SETTINGS_FILE % identity.pushed_settings
+    pushed = _read_json_object(board, path) if path in board.files() else {}
+    files = _files_of(json_for_board(pushed))
+    return settings_files.merged(config_of(board), files, identity.pushed_settings)
+
+
 def pushed_revision(board: SerialBoard) -> int:
     """Return the highest revision of the settings that were pushed to a board, or 0."""
-    paths = [path for path in board.files() if re.fullmatch(_PUSHED + r"/\d+\.json", path)]
+    paths = [path for path in board.files() if re.fullmatch(PUSHED + r"/\d+\.json", path)]
     return max((_read_json_object(board, path).get("revision", 0) for path in paths), default=0)
 
 
@@ -187,42 +164,6 @@ def _read_json_object(board: SerialBoard, path: str) -> dict:
     return values if isinstance(values, dict) else {}
 
 
-def forget(board: SerialBoard) -> None:
-    """Wipe a board's cluster state: config, apps, pushed settings, journal and "joined" flag."""
-    # Delete the config first, so that the firmware does not start on a half-wiped board.
-    board.run(_deletion_script(path_test=f"== {CONFIG!r}"))
-    delete_apps = _deletion_script(path_test=f"in {[_APP, _PUSHED]!r}")
-    board.run(delete_apps + _ERASE_JOURNAL)
-    erase_integers(board, "joined", nvs.DIVERGED, *_PUSHED_KEYS)
-
-
-def wipe(board: SerialBoard) -> None:
-    """Like `forget`, but also delete the apps' own files and the logs. Only the firmware stays."""
-    # The config goes last, so that a run after an interruption knows whose files these are.
-    kept = [*build.start_files(), CONFIG]
-    board.run(_deletion_script(path_test=f"not in {kept!r}"))
-    forget(board)
-
-
-def delete_files(board: SerialBoard) -> None:
-    """Delete all files except the config, so that an app leaves no code or settings behind."""
-    board.run(_deletion_script(path_test=f"!= {CONFIG!r}"))
-    erase_integers(board, *_PUSHED_KEYS)
-
-
-def _deletion_script(path_test: str) -> str:
-    """Return board code that deletes the files and folders in "/" whose paths pass `path_test`.
-
-    `path_test` is a comparison without its left side, such as "== '/config.json'".
-    """
-    return _DELETE % path_test
-
-
-def erase_integers(board: SerialBoard, *names: str) -> None:
-    """Erase persistent integers of the firmware (firmware.flash.nvs)."""
-    board.run(_ERASE_INTEGERS % (names,))
-
-
 def compiled_app(path: Path) -> Files:
     """Compile the app in the file or folder `path`. A board has too little memory to compile.
 
@@ -232,32 +173,34 @@ def compiled_app(path: Path) -> Files:
     Raises:
         BoardError: The app is too large, or has an error. The message names the line.
     """
-    return {_APP: app_files.file_data(packing.load(path).bundle)}
+    return {APP: app_files.file_data(packing.load(path).bundle)}
 
 
 def app_on(board: SerialBoard) -> Files:
     """Return a board's flashed app as {path on the board: data}, or {} if there is none."""
-    has_app = board.run(f"import os; print({app_files.FLASHED!r} in os.listdir('/'))")
-    return {_APP: board.read(_APP)} if has_app.strip() == "True" else {}
+    return {APP: board.read(APP)} if APP in board.files() else {}
 
 
 def pushed_modules(board: SerialBoard, number: int) -> dict[str, bytes]:
     """Return {module path: .mpy data} of the pushed app `number`, or {} if it is missing."""
-    path = f"{_PUSHED}/{number}"
+    path = f"{PUSHED}/{number}"
     if path not in board.files():
         return {}
-    return modules_of({_APP: board.read(path)})
+    return modules_of({APP: board.read(path)})
 
 
 def modules_of(app: Files) -> dict[str, bytes]:
     """Return {module path: .mpy data} of a `compiled_app`, or {} if it is empty or damaged."""
-    # The firmware's loader reads the app from this stand-in for a board's file system.
-    files: Any = SimpleNamespace(open=lambda name, mode: io.BytesIO(app.get(_APP, b"")))
     try:
         # The number 0 selects the flashed app.
-        return read_modules(app_files.load(files, 0))
+        return read_modules(app_files.load(_files_of(app.get(APP, b"")), 0))
     except app_files.READ_ERRORS:
         return {}
+
+
+def _files_of(data: bytes) -> Any:
+    """Return a stand-in for a board's file system, in which the firmware finds only `data`."""
+    return SimpleNamespace(open=lambda name, mode: io.BytesIO(data))
 
 
 def logs(port: Port) -> dict[str, str]:
@@ -286,13 +229,13 @@ def provision(board: SerialBoard, files: Files, config: dict) -> int:
 
     The config is written last, because the firmware does not start without one.
     """
-    digests_on_board = board.files()
+    present = board.files()
     sent = 0
     for path, data in (files | {CONFIG: json_for_board(config)}).items():
-        if digests_on_board.get(path) != hashlib.sha256(data).hexdigest():
+        if path not in present or not board.holds(path, data):
             board.write(path, data)
             sent += 1
-    if _APP in files and APP_SOURCE in digests_on_board:
+    if APP in files and APP_SOURCE in present:
         # A leftover source file would run instead of the new app.
         board.delete(APP_SOURCE)
     return sent

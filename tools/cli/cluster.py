@@ -152,6 +152,13 @@ def set_channel(
 @members.command()
 def recover(
     port: Ports = None,
+    ignore_others: Annotated[
+        bool,
+        typer.Option(
+            "--ignore-others",
+            help="Recover although nodes are heard that have another secret, such as stolen ones.",
+        ),
+    ] = False,
     cluster: ClusterFile = "",
     yes: Yes = False,
 ) -> None:
@@ -165,7 +172,7 @@ def recover(
 
     config = ClusterConfig.load(cluster)
     progress(f"waiting up to {recovery.listen_s(config)} s for the remaining nodes")
-    survivors = recovery.examine(config)
+    survivors = recovery.examine(config, ignore_others)
     for text in recovery.warnings(survivors, config.names):
         progress(text)
 
@@ -195,13 +202,14 @@ def rotate_secret(
     """Replace the cluster secret, by USB.
 
     The secret is the key with which the boards encrypt their radio traffic.
-    This command gives a new one to the boards that are on USB now. Connect the
-    others later, and run the command again. Writes and locks may pause until a
-    majority of the voters have the new secret.
+    This command gives a new one to the boards that are on USB now, and changes
+    nothing else. Connect the others later, and run the command again. Writes
+    and locks may pause until a majority of the voters have the new secret.
 
     With --stolen, the command asks which of the unplugged boards to lock out.
     Once you confirm, it deletes the apps and other files from the boards that
-    you keep. For a board that has merely died, use 'raftnow cluster remove'.
+    you keep, and installs the settings of the cluster file. For a board that
+    has merely died, use 'raftnow cluster remove'.
     """
     rotation = import_extra("raftnow.tools.boards.secret_rotation")
     from raftnow.tools.boards import ports

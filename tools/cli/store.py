@@ -15,6 +15,7 @@ import raftnow
 from raftnow.firmware.store.text import format_text
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.host_ui.client.connection.connection import Connection
+from raftnow.host_ui.client.connection.link import LinkError
 from raftnow.host_ui.client.text.printing import echo, printable
 from raftnow.host_ui.client.text.store_text import (
     key_text,
@@ -251,6 +252,9 @@ def print_changes(cluster: str, key: str | None, seconds: float, as_json: bool) 
 def backup(
     file: Annotated[str, typer.Argument(help="The name of the new file.")],
     cluster: ClusterFile = "",
+    stale: Annotated[
+        bool, typer.Option("--stale", help="Save the newest copy in range. This needs no leader.")
+    ] = False,
 ) -> None:
     """Save all keys and values to a text file.
 
@@ -259,8 +263,13 @@ def backup(
     """
     config = ClusterConfig.load(cluster)
     with connect(cluster) as link:
-        contents = backups.take(link, config)
+        try:
+            contents = backups.take(link, config, stale)
+        except LinkError as error:
+            fail(error if stale or not link.client.nodes else f"{error}. Or try --stale")
     backups.save(contents, file)
+    if stale:
+        progress(f"warning: writes after entry {contents['applied_index']} may be missing")
     progress(f"{len(contents['values'])} values saved in {file}")
 
 

@@ -12,7 +12,7 @@ from raftnow.host_ui.client.connection.link import Link, LinkError
 from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.operations import admin
 from raftnow.host_ui.client.protocol.requests import DONE
-from raftnow.raft.wire.message import STALE
+from raftnow.raft.wire.message import REMOVED, STALE
 
 NOT_KEPT = "the time of day may be lost: if your app needs it, run 'raftnow time set' afterwards"
 _ANSWER_S = 3
@@ -77,8 +77,19 @@ def _ask_nodes(link: Link) -> float | None:
     """Return the Unix time of any node, or None if none knows it. Raises LinkError."""
     link.wait_connected()
     # One answer is not enough: a node that has just booted lacks the time for a few seconds.
-    nodes = sorted(link.listed_nodes | link.client.nodes.keys())
-    readings = [link.client.read(node, link.now_ms(), STALE, TIME) for node in nodes]
+    asked = link.listed_nodes | link.client.nodes.keys()
+    unix_s = _ask(link, asked)
+    if unix_s is None:
+        # The cluster file may be an old copy, which lacks the only node that knows the time.
+        members = {node for node, role in link.known_members().items() if role != REMOVED}
+        with contextlib.suppress(LinkError):
+            return _ask(link, members - asked)
+    return unix_s
+
+
+def _ask(link: Link, nodes: set[int]) -> float | None:
+    """Like `_ask_nodes`, for these `nodes`."""
+    readings = [link.client.read(node, link.now_ms(), STALE, TIME) for node in sorted(nodes)]
 
     def first_time() -> NodeTime | None:
         return next(filter(None, (reading.values_as(NodeTime) for reading in readings)), None)

@@ -45,9 +45,13 @@ _MAKERS = {
     0x0403: "FTDI",
     0x067B: "Prolific",
 }
-# The product names of USB-to-serial chips and of native USB contain one of these words. The maker
-# of a Zigbee stick, for example, replaces the name with that of its own product.
-_CHIP_PRODUCT = re.compile(r"uart|\bser|_ser|rs232|jtag|\besp|cp210|ch34|ch910|ft23", re.IGNORECASE)
+# A maker may replace the name of the USB-to-serial chip with that of its own product. Makers of
+# boards do so too, so only these words show that a device is something else.
+_OTHER_PRODUCT = re.compile(
+    r"zigbee|z-?wave|skyconnect|\bzbt-|\bzwa-|hubz|conbee|sonoff|slzb|enocean|rfxtrx|p1 converter"
+    r"|printer|engraver|\bgps\b|ve direct",
+    re.IGNORECASE,
+)
 # On a Mac, a driver from the adapter's maker adds a second port with one of these prefixes. The
 # port from Apple's own driver remains, but may not work.
 _MAKERS_PORTS = ("/dev/cu.wchusbserial", "/dev/cu.SLAB_USBtoUART")
@@ -94,7 +98,7 @@ class Port:
     @property
     def is_other_product(self) -> bool:
         """Whether its product name says that it is something other than an ESP32 board."""
-        return bool(self.product) and not _CHIP_PRODUCT.search(self.product)
+        return bool(_OTHER_PRODUCT.search(self.product))
 
     @classmethod
     def named(cls, name: str) -> "Port":

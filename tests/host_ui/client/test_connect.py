@@ -229,7 +229,7 @@ async def test_watcher_never_goes_back_when_it_fails_over_to_a_node_that_is_behi
 
 def test_connect_says_what_to_do_if_there_is_no_cluster(demo, tmp_path):
     # Both attempts fail while they connect, so they need no script.
-    with pytest.raises(raftnow.Unavailable, match="run 'raftnow demo' or 'raftnow flash'"):
+    with pytest.raises(raftnow.Unavailable, match="with --cluster.* run 'raftnow demo'"):
         run(None, cluster_file=tmp_path / "cluster.toml")
     demo.kill(*demo.nodes)
     with pytest.raises(raftnow.Unavailable, match="no node answers: switch the nodes on"):

@@ -78,8 +78,12 @@ def first_violation_in_slow_rotations():
 @pytest.mark.slow
 def test_recovery_beside_nodes_with_the_old_secret_is_detected(monkeypatch):
     examine = recovery.examine
-    # Without any boards in the file, none is waiting.
-    monkeypatch.setattr(recovery, "examine", lambda cluster: examine(replace(cluster, boards=[])))
+
+    def examine_carelessly(cluster):
+        """Without any boards in the file, none is waiting."""
+        return examine(replace(cluster, boards=[]), ignores_others=True)
+
+    monkeypatch.setattr(recovery, "examine", examine_carelessly)
 
     assert first_violation_in_slow_rotations()["property"] == "one cluster"
 

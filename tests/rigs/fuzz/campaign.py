@@ -107,7 +107,7 @@ def _play(
         "virtual_seconds": round(world.now_us / 1e6, 3),
         "seconds": round(time.perf_counter() - began_s, 3),
         "events": world.events,
-        **{kind: world.checks.counts[kind] for kind in KINDS},
+        **{kind: world.checks.counts[kind] if world.is_checked else 0 for kind in KINDS},
         "operations": len(world.history.proposals) + len(world.history.readings),
         "hash": world.hash(),
     }

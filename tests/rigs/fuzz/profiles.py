@@ -1,4 +1,4 @@
-"""The five kinds of fuzz runs, and how a seed chooses one and its traits."""
+"""The kinds of fuzz runs, and how a seed chooses one and its traits."""
 
 from collections.abc import Callable
 from dataclasses import dataclass, replace
@@ -66,6 +66,12 @@ def _new_household(plan: Plan) -> Run:
     from tests.rigs.fuzz.household.run import HouseholdRun
 
     return HouseholdRun(plan)
+
+
+def _new_workshop(plan: Plan) -> Run:
+    from tests.rigs.fuzz.household.careless import WorkshopRun  # It loads esptool too.
+
+    return WorkshopRun(plan)
 
 
 _TIMINGS = [Trait("instant", 1), Trait("timed", 1, mhz=MHZ)]
@@ -144,6 +150,12 @@ PROFILES = {
         "A random mix of features, and an owner who follows the guides, at times carelessly",
         Setup(sizes=(3, 1, 3, 2, 3, 5, 3, 4, 3)),  # Voters only.
         new_run=_new_household,
+    ),
+    "workshop": Profile(
+        0,  # It tests the commands, not the protocol, and so runs only if it is named.
+        "A careless owner flashes, destroys and recovers two clusters, also with an old file",
+        Setup(sizes=(3, 1, 3, 2)),
+        new_run=_new_workshop,
     ),
 }
 

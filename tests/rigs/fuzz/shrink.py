@@ -162,8 +162,8 @@ def shrink(
     """
     deadline_s = time.monotonic() + limit_s
     plan = plan_run(seed, nodes, seconds, profile=profile)
-    if plan.profile == "household":
-        return _shrink_household(seed, nodes, seconds, deadline_s, on_progress)
+    if plan.profile in ("household", "workshop"):
+        return _shrink_household(plan, deadline_s, on_progress)
 
     scenario = _transcribe(plan)
     on_progress(f"{len(scenario.actions)} actions: {scenario.violation}")
@@ -179,20 +179,18 @@ def shrink(
     return scenario.text(seed)
 
 
-def _shrink_household(
-    seed: int, nodes: int, seconds: float, deadline_s: float, on_progress: Progress
-) -> str:
+def _shrink_household(plan: Plan, deadline_s: float, on_progress: Progress) -> str:
     """Remove steps and features from a failing household run, for as long as it still fails.
 
     Return the diary of the smallest run, and the command that repeats that run.
     """
 
     def play(only: str = "") -> dict:
-        return campaign.run(seed, nodes, seconds, only=only, profile="household")
+        return campaign.run(plan.seed, plan.nodes, plan.seconds, only=only, profile=plan.profile)
 
     result = play()
     if result["ok"]:
-        raise _no_violation(seed)
+        raise _no_violation(plan.seed)
     violated = result["violation"]["property"]
 
     # `kept` lists the features and steps. Try to drop them one at a time. Whenever the run still

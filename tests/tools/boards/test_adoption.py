@@ -30,7 +30,9 @@ def flash(desk, answers, code=0):
 
 def files_on(desk, board):
     with SerialBoard(desk.port(board)) as serial_board:
-        return serial_board.files()
+        return {
+            path: serial_board.read(path) for path in serial_board.files() if "reserve" not in path
+        }
 
 
 def test_adopted_cluster_keeps_its_store_its_members_and_its_pushed_settings(desk):

@@ -31,11 +31,23 @@ def test_device_that_names_another_product_is_left_out(bench):
 
     assert f"{STICK.device}: left out, because it is a '{STICK.product}'" in output
     assert "The leader is node 1" in output
+    assert STICK.product in output.splitlines()[-1]
 
 
-def test_board_with_its_own_product_name_is_known_once_it_was_flashed(bench):
-    bench.add().device.info.product = "TinyPICO"
-    assert "name it with --port" in bench.run("flash", "--yes", code=1)
+def test_board_with_its_own_product_name_is_asked_about(bench):
+    bench.add().device.info.product = "M5stack"
+
+    output = bench.run("flash", code=1)
+
+    assert "an unknown device (M5stack)" in output
+    assert "Is each of these an ESP32 board" in output
+
+
+def test_board_that_looks_like_another_product_is_known_once_it_was_flashed(bench):
+    bench.add().device.info.product = "Zigbee DevKit"
+    last_line = bench.run("flash", "--yes", code=1).splitlines()[-1]
+    assert "'Zigbee DevKit'" in last_line
+    assert "name it with --port" in last_line
 
     bench.run("flash", names=["board1"])
 

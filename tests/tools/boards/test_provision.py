@@ -1,6 +1,5 @@
 """Provisioning of a board whose cable may be pulled at any moment."""
 
-import hashlib
 import json
 import subprocess
 
@@ -25,7 +24,10 @@ class FakeBoard:
         self.steps = steps
 
     def files(self):
-        return {path: hashlib.sha256(data).hexdigest() for path, data in self.content.items()}
+        return list(self.content)
+
+    def holds(self, path, data):
+        return self.content[path] == data
 
     def write(self, path, data):
         self._step()

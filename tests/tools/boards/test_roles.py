@@ -112,7 +112,8 @@ def test_silent_node_is_not_taken_for_a_spare_board(desk):
 
 
 def test_node_becomes_the_collector_after_a_warning_and_then_a_node_again(desk, monkeypatch):
-    assert "Which board should become the collector?" in make_collector(desk, "--yes", code=1)
+    output = make_collector(desk, "--yes", code=1)
+    assert "one node's USB cable is enough. Which board should become the collector?" in output
     # The user chooses the third board, but without --yes cannot confirm the warning.
     monkeypatch.setattr(ConsoleReporter, "choose", lambda _, question, ports: [*ports][2])
     assert "the cluster survives no failure" in make_collector(desk, code=1)

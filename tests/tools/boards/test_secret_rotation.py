@@ -9,6 +9,7 @@ import pytest
 from raftnow.firmware.node.admin import APP_STATUS
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.host_ui.client.connection.link import Link, LinkError
+from raftnow.tools.boards.provision import CONFIG
 from raftnow.tools.boards.reporter import ConsoleReporter
 from raftnow.tools.boards.serial import SerialBoard
 from tests.rigs.clock import Thread
@@ -60,7 +61,15 @@ def rotate_secret(demo, *ports, is_stolen=False, code=0):
     return output_of("cluster", "rotate-secret", *words, on=demo, code=code)
 
 
-def test_secret_is_rotated_board_by_board():
+def test_secret_is_rotated_board_by_board(monkeypatch):
+    hashed = set()
+    holds = SerialBoard.holds
+
+    def note_and_hash(board, path, data):
+        hashed.add(path)
+        return holds(board, path, data)
+
+    monkeypatch.setattr(SerialBoard, "holds", note_and_hash)
     with VirtualCluster("rotated", 3) as demo:
         boards = demo.boards
         file = demo.boards.directory / "cluster.toml"
@@ -86,6 +95,8 @@ def test_secret_is_rotated_board_by_board():
         with Link(old.host, old.port, old.network_name, old.secret) as link:
             with pytest.raises(LinkError, match="wrong secret"):
                 link.wait_leader(timeout_s=10)
+
+        assert hashed == {CONFIG, CONFIG + ".new"}, "a node is stopped while its files are hashed"
 
         # The new secret survives a power cut of all nodes.
         for node in (1, 2, 3):

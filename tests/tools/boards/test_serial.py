@@ -1,6 +1,5 @@
 """The serial port of a virtual board, used by the real mpremote and by tools.boards.serial."""
 
-import hashlib
 import os
 import pty
 import select
@@ -60,9 +59,9 @@ def test_files_can_be_written_listed_read_and_deleted(boards):
     with SerialBoard(boards.port("board")) as board:
         board.run("import os; os.mkdir('/a')")
         board.write("/a/data", data)
-        files = board.files()
-        assert files["/a/data"] == hashlib.sha256(data).hexdigest()
-        assert files["/boot.py"] == hashlib.sha256(Path("boot.py").read_bytes()).hexdigest()
+        assert {"/a/data", "/boot.py"} <= set(board.files())
+        assert board.holds("/boot.py", Path("boot.py").read_bytes())
+        assert not board.holds("/a/data", data[1:])
         assert board.read("/a/data") == data
 
         board.delete("/a/data")

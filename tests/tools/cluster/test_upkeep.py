@@ -1,10 +1,12 @@
 """Boards die, are stolen and are replaced, and their owner makes mistakes."""
 
 import json
+import shutil
 
 import pytest
 
 from raftnow.firmware.apps.settings_files import FLASHED
+from raftnow.firmware.flash import nvs
 from raftnow.firmware.store.kvstore import set_command
 from tests.support.cli import DEGRADED
 from tests.support.home import Home
@@ -63,7 +65,7 @@ def test_rotation_first_says_that_writes_and_locks_may_pause(home):
 
 def test_status_names_the_boards_that_wait_for_the_new_secret(home):
     hall, attic, _, _ = home.boards
-    home.run("cluster rotate-secret", usb=[hall], code=1)
+    home.run("cluster rotate-secret", answers="y", usb=[hall], code=1)
     # The collector has the old secret too, so the host cannot reach any node.
     assert "waiting for the new secret: attic, cellar, shed, coll" in home.run("status", code=1)
 
@@ -276,7 +278,7 @@ def test_destroy_leaves_only_the_firmware_on_a_board(home):
     hall = home.boards[0]
     hall.files.put("main.py", b"# starts the firmware")
     home.lose(1)
-    hall.node = None  # The rig cannot erase the journal of a node.
+    hall.node = None  # A Home does not let a command erase the journal of a node.
     home.boards.append(hall)
 
     home.run("cluster destroy --yes", usb=[hall], code=1)
@@ -358,3 +360,143 @@ def test_adoption_recovers_the_gateway_and_lists_what_a_silent_node_knows(tmp_pa
     assert home.cluster.gateway == old.gateway
     assert home.cluster.names == {1: "hall", 2: "attic", 3: "cellar"}
     assert "not recovered: the name and own settings of node 4" in output
+
+
+def edit_settings(home, **settings):
+    cluster = home.cluster
+    cluster.settings |= settings
+    cluster.save(home.file)
+
+
+@pytest.mark.parametrize("command", ["cluster rotate-secret", "update --all"])
+def test_command_keeps_the_pushed_settings_and_installs_no_others(home, command):
+    edit_settings(home, ephemeral_s=7)
+    home.run("config push --yes")
+    edit_settings(home, ephemeral_s=9)
+
+    home.run(command)
+
+    home.world.run(3000)
+    assert [node.config.ephemeral_s for node in home.nodes()] == [7] * 4
+    edit_settings(home, ephemeral_s=7)
+    home.run("status", code=0)
+
+
+def test_node_that_has_missed_a_push_does_not_fail_on_it_after_a_rotation(home):
+    """The bundle of that push is sealed with the old secret."""
+    shed = home.world.nodes[4]
+    home.lose(4)
+    edit_settings(home, ephemeral_s=7)
+    home.run("config push --yes")
+    home.boards.append(shed.board)
+
+    output = home.run("cluster rotate-secret", usb=[shed.board, *home.boards, home.collector])
+
+    home.world.run(10_000)
+    assert "shed has the new secret. Its settings differ" in output
+    assert shed.identity.numbers.get(nvs.TRIAL) == 0
+    home.run("config push --yes")
+    assert shed.config.ephemeral_s == 7
+
+
+def test_rotation_asks_first_unless_a_majority_is_plugged_in(home):
+    hall, attic, _, shed = home.boards
+    before = home.cluster
+
+    # The shed has no vote.
+    output = home.run("cluster rotate-secret", answers="n", usb=[hall, shed], code=1)
+
+    assert "Only 1 of 3 voters are plugged in" in output
+    assert home.cluster == before
+    assert "Continue?" not in home.run("cluster rotate-secret", usb=[hall, attic], code=1)
+
+
+def test_recovery_with_an_old_copy_is_refused_while_a_majority_has_another_secret(home, tmp_path):
+    hall, attic, cellar, _ = home.boards
+    shutil.copy(home.file, tmp_path / "old.toml")
+    home.run("cluster rotate-secret", usb=[hall, attic], code=1)
+    home.world.run(3000)
+    shutil.copy(tmp_path / "old.toml", home.file)
+
+    output = home.run("cluster recover --yes", usb=[cellar], code=1)
+
+    assert "running with another secret" in output
+    assert home.cluster.generation == 1
+    assert "leads generation 2" in home.run("cluster recover --yes --ignore-others", usb=[cellar])
+
+
+def test_recovery_with_an_old_copy_is_refused_after_a_later_recovery(home, tmp_path):
+    """Both recoveries would begin generation 2, with different logs."""
+    cellar = home.world.nodes[3]
+    shutil.copy(home.file, tmp_path / "old.toml")
+    home.lose(2, 3, 4)
+    home.run("cluster recover --yes")
+    shutil.copy(tmp_path / "old.toml", home.file)
+    home.world.links.partition([[3]])
+    home.bring_back(cellar)
+
+    output = home.run("cluster recover --yes", usb=[cellar.board], code=1)
+
+    assert "after a later recovery" in output
+
+
+def test_flash_after_an_interrupted_recovery_keeps_the_data(home):
+    home.lose(2, 3, 4)
+    # The recovery has changed the file, and then the cable was pulled.
+    cluster = home.cluster
+    cluster.generation = 2
+    cluster.save(home.file)
+
+    home.run("flash", usb=home.boards)
+
+    assert "leads generation 3" in home.run("cluster recover --yes")
+
+
+def test_flash_keeps_the_journal_of_a_node_that_the_file_lists_as_unfinished(home):
+    """The first run was interrupted just after it had written the config. The node has voted."""
+    cluster = home.cluster
+    cluster.boards[1].is_ready = False
+    cluster.save(home.file)
+    identity = home.nodes()[0].raft.identity
+
+    home.run("flash", usb=home.boards[:1])
+
+    assert home.nodes()[0].raft.identity == identity
+
+
+def test_renamed_cluster_keeps_its_store(home):
+    home.world.propose(1, set_command("key", 1))
+    home.world.run(500)
+    cluster = home.cluster
+    cluster.name = "garden"
+    cluster.save(home.file)
+
+    home.run("flash --yes")
+
+    assert [node.config.cluster for node in home.nodes()] == ["garden"] * 4
+    assert list(home.world.stores().values()) == [{"key": 1}] * 4
+
+
+def test_stale_backup_has_the_newest_copy_and_needs_no_leader(home, tmp_path):
+    hall = home.world.nodes[1]
+    home.lose(1)
+    home.world.propose(home.world.leader(), set_command("key", 1))
+    home.world.run(4000)
+    home.lose(2, 3)
+    home.world.links.partition([[1]])
+    home.bring_back(hall)
+    path = tmp_path / "backup.json"
+    assert "try --stale" in home.run(f"backup '{path}'", code=1)
+
+    output = home.run(f"backup --stale '{path}'")
+
+    assert "may be missing" in output
+    assert json.loads(path.read_text())["values"] == {"key": 1}
+
+
+def test_status_asks_for_a_third_board_if_one_of_two_nodes_votes(home):
+    home.lose(2, 3)
+    home.run("cluster recover --yes", usb=home.boards[:1])
+    home.world.run(5000)
+
+    assert "flash a third board" in home.run("status", code=DEGRADED)

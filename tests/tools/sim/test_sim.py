@@ -101,7 +101,7 @@ def test_each_block_of_seeds_has_the_shares_of_the_profiles():
     size = sum(shares.values())
     arbitrary_block = range(7 * size, 8 * size)
 
-    assert Counter(map(profile_of, arbitrary_block)) == shares
+    assert Counter(map(profile_of, arbitrary_block)) == Counter(shares)
 
 
 def test_seeds_combine_each_timing_with_each_last_phase():

@@ -10,4 +10,9 @@ invariants.py  what must hold throughout
 ending.py      what must hold in the end
 healthy.py     what must work if `raftnow status` says "healthy"
 run.py         chooses the steps, and plays them
+
+The profile "workshop" uses the same boards and host. Its owner has two clusters, and no guide.
+
+workshop.py    boards that move between clusters, and what must hold for them
+careless.py    the owner's commands, in any order
 """

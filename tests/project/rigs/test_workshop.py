@@ -1,0 +1,58 @@
+"""A careless owner does no harm, and the workshop's checks find commands that would do some."""
+
+import random
+from functools import partial
+
+import pytest
+
+from raftnow.firmware.flash import nvs
+from raftnow.host_ui.client.config.cluster_config import ClusterConfig
+from raftnow.host_ui.client.operations.saved_time import SavedTime
+from raftnow.tools.boards import secret_rotation, wiping
+from tests.rigs.fuzz import campaign
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.mark.parametrize("nodes", [1, 2, 3])
+def test_careless_owner_does_no_harm(nodes):
+    result = campaign.run(random.randrange(1_000_000), nodes, profile="workshop")
+
+    assert result["ok"], "\n".join([*result["diary"], str(result["violation"])])
+
+
+def first_violation(actions, nodes=1):
+    """Play short runs that have only these `actions`, until one fails."""
+    results = (campaign.run(seed, nodes, 9, only=actions, profile="workshop") for seed in range(60))
+    return next(result["violation"] for result in results if not result["ok"])
+
+
+def test_board_that_brings_the_journal_of_another_cluster_is_detected(monkeypatch):
+    # All clusters have the same id, and no check but that of the keys notices.
+    monkeypatch.setattr(ClusterConfig, "create", partial(ClusterConfig.create, cluster_id=1))
+    monkeypatch.setattr("tests.rigs.fuzz.household.workshop.aspects_of", lambda _: {})
+
+    assert first_violation("lend")["property"] in ("foreign key", "lost write")
+
+
+def test_flag_that_survives_a_destroy_is_detected(monkeypatch):
+    apps = wiping.KEPT["apps"]
+    integers = tuple(name for name in apps.integers if name != nvs.TEST_APP)
+    monkeypatch.setitem(wiping.KEPT, "apps", apps._replace(integers=integers))
+
+    assert nvs.TEST_APP in first_violation("begin_test,destroy")["facts"]
+
+
+def test_lost_time_of_day_is_detected(monkeypatch):
+    monkeypatch.setattr(SavedTime, "restore", lambda *_: None)
+
+    assert "time of day" in first_violation("end_test")["facts"]
+
+
+def test_rotation_that_installs_the_settings_of_the_file_is_detected(monkeypatch):
+    def config_from_file(cluster, config):
+        return cluster.node_config(config["id"])
+
+    monkeypatch.setattr(secret_rotation, "_with_secret_of", config_from_file)
+
+    assert "changes the settings" in first_violation("edit_settings,rotate")["facts"]

@@ -1,0 +1,442 @@
+"""The owner of a workshop, who runs the real commands in any order and with any boards plugged in.
+
+There are two cluster files, and an old copy of either. The owner agrees to most questions without
+thinking, and sometimes pulls a cable. workshop.py lists what must hold all the same.
+"""
+
+import contextlib
+import io
+import math
+import shutil
+import tempfile
+from collections import Counter
+from collections.abc import Callable, Collection
+from functools import partial
+from pathlib import Path
+from random import Random
+from unittest.mock import patch
+
+from raftnow.firmware.flash import nvs
+from raftnow.host_ui.client.config.cluster_config import ClusterConfig
+from raftnow.host_ui.client.operations.saved_time import NOT_KEPT
+from raftnow.tools.boards.reporter import ConsoleReporter
+from raftnow.tools.cli import apps, cluster, config, usb
+from raftnow.tools.cli.common import connect
+from raftnow.tools.selftest import takeover
+from raftnow.tools.sim.board.app_node import BOOT_MS
+from raftnow.tools.sim.workloads.liveness import demand
+from tests.rigs.fuzz.household import workshop
+from tests.rigs.fuzz.household.house import Board
+from tests.rigs.fuzz.household.run import SHORT_TIMERS
+from tests.rigs.fuzz.household.workshop import Workshop, WorkshopHost, cluster_of, config_of
+from tests.rigs.fuzz.runs import Plan
+
+# How often the owner chooses each action.
+_WEIGHTS = {
+    "flash": 4,
+    "lend": 2,
+    "update": 1,
+    "rotate": 2,
+    "lock_out": 1,
+    "recover": 2,
+    "destroy": 2,
+    "adopt": 1,
+    "begin_test": 1,
+    "end_test": 1,
+    "copy_file": 2,
+    "edit_settings": 2,
+    "push_settings": 1,
+    "push_app": 1,
+    "switch_off": 1,
+}
+_STEP_S = 3  # The number of steps in a run is its `seconds` divided by this.
+_YES_SHARE = 0.85
+_PULLED_SHARE = 0.2  # A cable is pulled in this share of the commands.
+_CABLE_CHECKS_MAX = 8
+_SETTLE_MS = BOOT_MS + 800  # After a command, the boards get this long to boot and elect.
+_PUSH_APP = "app push"
+_APP = "async def main(cluster):\n    return {}\n"
+# Words of the questions and warnings, and what a yes permits for the boards that they concern.
+_LEAVES = "its copy of that store"
+_LOSES_DATA = "would lose its data"
+_ADOPTS = "Adopt it?"
+_DESTROYS = "Delete cluster"
+_DELETES_FILES = "deletes the apps, the pushed settings and all other files"
+_RECOVERS = "permanently lost"
+_AFTER_THEFT = {workshop.FLASHED_APP, workshop.PUSHED_APP, workshop.SETTINGS, workshop.FILES}
+
+
+class CarelessOwner:
+    """The owner of `shop`, whose files are in `folder`. It calls `note(text)` for each command.
+
+    Each `do_` method is an action, and returns whether it has succeeded.
+
+    Attributes:
+        random: The source of the present action's choices.
+    """
+
+    def __init__(self, shop: Workshop, folder: Path, note: Callable[[str], object]) -> None:
+        self.random = Random(0)
+        self.host = WorkshopHost(shop)
+        self._shop = shop
+        self._world = shop.world
+        self._note = note
+        self._house = folder / "house.toml"
+        self._lab = folder / "lab.toml"
+        self._copy = folder / "old.toml"
+        self._app = folder / "app.py"
+        self._accepted: list[str] = []
+        self._may_adopt = True
+        shop.first_file.save(self._house)
+        shutil.copy(self._house, self._copy)
+
+    # Choices
+
+    def _some_file(self) -> Path:
+        """Choose a cluster file, which need not exist."""
+        existing = [path for path in (self._house, self._lab, self._copy) if path.exists()]
+        return self.random.choice([self._house, *existing])
+
+    def _some_boards(self, file: Path) -> list[Board]:
+        """Choose the boards to plug in: often those that `file` lists, and otherwise any."""
+        boards = self._shop.boards
+        listed = {entry.chip for entry in ClusterConfig.load(file).boards} if file.exists() else ()
+        if listed and self.random.random() < 0.5:
+            return [board for board in boards if board.mac in listed] or boards
+        return self.random.sample(boards, self.random.randint(1, len(boards)))
+
+    def _new_app(self) -> Path:
+        self._app.write_text(_APP.format(self.random.randrange(1000)))
+        return self._app
+
+    def _answer(self, question: str) -> bool:
+        is_unwanted = _ADOPTS in question and not self._may_adopt
+        is_yes = self.random.random() < _YES_SHARE and not is_unwanted
+        self._note(f"  {'yes' if is_yes else 'no'} to: {question}")
+        if is_yes:
+            self._accepted.append(question)
+        return is_yes
+
+    def _has_agreed(self, *phrases: str) -> bool:
+        """Return True if the owner has accepted a question with all these `phrases`."""
+        return any(all(phrase in text for phrase in phrases) for text in self._accepted)
+
+    # Commands, and their checks
+
+    def _run(
+        self,
+        words: str,
+        command: Callable[..., object],
+        file: Path,
+        plugged: list[Board] | None = None,
+        announced: Collection[str] = (),
+    ) -> bool:
+        """Run `command`, check that it does nothing "unannounced", and return whether it succeeds.
+
+        Args:
+            words: The command line, for the diary.
+            command: Takes the options `cluster` and, if boards are `plugged` in, `port`.
+            announced: The aspects of those boards that the command is meant to change.
+        """
+        shop = self._shop
+        options: dict = {"cluster": str(file)}
+        if plugged:
+            options["port"] = [board.mac for board in plugged]
+            self._switch_on(plugged)
+            if self.random.random() < _PULLED_SHARE:
+                self.host.cable_lasts = self.random.randint(1, _CABLE_CHECKS_MAX)
+        listed = ClusterConfig.load(file) if file.exists() else None
+        name = listed.name if listed else ""
+        clusters = {board: cluster_of(board) for board in shop.boards}
+        agreed_before = {each: shop.agreed_state(each) for each in sorted({*clusters.values()})}
+        knew_the_time = shop.knowing_the_time(name)
+        for board in shop.boards:
+            board.files.put(workshop.SAVED, b"")
+
+        self._note(f"raftnow {words} --cluster {file.name} {' '.join(options.get('port', ()))}")
+        self._accepted = []
+        self.host.changed.clear()
+        answers = dict.fromkeys(("decide", "ask"), lambda _, question: self._answer(question))
+        with patch.multiple(ConsoleReporter, **answers):
+            error = self.host.run(partial(command, **options))
+        self.host.cable_lasts = 0
+        if error:
+            self._note("  fails: " + error)
+        self._world.run(_SETTLE_MS)
+
+        for board, old_cluster in clusters.items():
+            permitted = self._permitted(board, old_cluster, name) | set(announced)
+            if changed := self.host.changed[board.mac] - permitted:
+                self._fail(f"changes the {' and '.join(sorted(changed))} of board {board.mac}")
+        if any(map(self._has_agreed, (_LEAVES, _LOSES_DATA, _DESTROYS))):
+            shop.excuse_lost_copies()
+
+        undoes_a_theft = self._has_agreed(_DELETES_FILES) or (listed and listed.is_compromised)
+        for each, before in agreed_before.items():
+            if each != name or not (undoes_a_theft or self._has_agreed(_RECOVERS)):
+                self._check_agreed_state(each, before, may_change_app=words == _PUSH_APP)
+        has_stayed = any(cluster_of(board) == name for board in knew_the_time)
+        if has_stayed and not (shop.knowing_the_time(name) or self._has_agreed(_DESTROYS)):
+            if NOT_KEPT not in self.host.printed + error:
+                self._fail(f"makes {name} forget the time of day")
+        return not error
+
+    def _permitted(self, board: Board, old_cluster: str, file_cluster: str) -> frozenset[str]:
+        """Return the aspects of `board` that the owner's answers let the command change."""
+        is_destroyed = self._has_agreed(_DESTROYS) and old_cluster in ("", file_cluster)
+        if is_destroyed or self._has_agreed(board.mac, _LEAVES):
+            return workshop.EVERYTHING
+
+        permitted = set()
+        if not old_cluster or self._has_agreed(board.mac, _LOSES_DATA):
+            permitted |= workshop.EVERYTHING - {workshop.FILES}
+        if old_cluster in ("", file_cluster):
+            if self._has_agreed(_DELETES_FILES):
+                permitted |= _AFTER_THEFT
+            if self._has_agreed(_RECOVERS):
+                permitted.add(workshop.IDENTITY)
+        return frozenset(permitted)
+
+    def _check_agreed_state(
+        self, name: str, before: tuple[set[int], int] | None, may_change_app: bool
+    ) -> None:
+        """Check that the cluster `name` has kept its members and its app. Nodes may have joined."""
+        after = self._shop.agreed_state(name)
+        if before is None or after is None:
+            return
+        (members_before, app_before), (members, app) = before, after
+        if not members >= members_before:
+            self._fail(f"removes the nodes {sorted(members_before - members)} from {name}")
+        if app != app_before and not may_change_app:
+            self._fail(f"changes the app of {name}")
+
+    def _fail(self, what: str) -> None:
+        raise self._world.violation("unannounced", "the last command " + what)
+
+    def _switch_on(self, boards: list[Board]) -> None:
+        off = [board for board in boards if board.node and board.node.is_halted]
+        for board in off:
+            if board.node and config_of(board):
+                board.node.is_halted = False
+                board.node.start()
+        if off:
+            self._world.run(_SETTLE_MS)
+
+    # Actions
+
+    def _flash(self, file: Path, plugged: list[Board]) -> bool:
+        app = self._new_app() if self.random.random() < 0.2 else None
+        announced = [workshop.SETTINGS, workshop.FLASHED_APP] if app else [workshop.SETTINGS]
+        words = "flash --app" if app else "flash"
+        return self._run(words, partial(usb.flash, app=app), file, plugged, announced)
+
+    def do_flash(self) -> bool:
+        file = self._some_file()
+        return self._flash(file, self._some_boards(file))
+
+    def do_lend(self) -> bool:
+        """Use a board for an experiment, and often flash it back at once."""
+        board = self.random.choice(self._shop.boards)
+        self._may_adopt = False
+        is_lent = self._flash(self._lab, [board])
+        self._may_adopt = True
+        self._shop.write_and_check()
+        return self._flash(self._house, [board]) if self.random.random() < 0.5 else is_lent
+
+    def do_adopt(self) -> bool:
+        """Lose a cluster file, and flash some boards. Return True if that adopts their cluster."""
+        file = self._some_file()
+        plugged = self._some_boards(file)
+        file.unlink(missing_ok=True)
+        return self._flash(file, plugged) and self._has_agreed(_ADOPTS)
+
+    def _run_by_usb(self, words: str, command: Callable[..., object]) -> bool:
+        file = self._some_file()
+        return self._run(words, command, file, self._some_boards(file))
+
+    def do_update(self) -> bool:
+        return self._run_by_usb("update", usb.update)
+
+    def do_rotate(self) -> bool:
+        return self._run_by_usb("cluster rotate-secret", cluster.rotate_secret)
+
+    def do_lock_out(self) -> bool:
+        command = partial(cluster.rotate_secret, stolen=True)
+        return self._run_by_usb("cluster rotate-secret --stolen", command)
+
+    def do_recover(self) -> bool:
+        """Often switch off some nodes, and recover. Then erase those, as the command demands."""
+        shop = self._shop
+        file = self._some_file()
+        if not file.exists():
+            return False
+        listed = ClusterConfig.load(file)
+        boards = [node.board for node in shop.running(listed.name)]
+        if not boards:
+            return False
+        # A board that has the file's secret is the most promising.
+        seed = max(boards, key=lambda board: (board.has_secret_of(listed), self.random.random()))
+        if self.random.random() < 0.6:
+            self._switch_off([board for board in boards if board is not seed])
+        leader = shop.leader_of(listed.name)
+
+        is_recovered = self._run("cluster recover", cluster.recover, file, [seed])
+        if self._has_agreed(_RECOVERS):
+            if leader and leader.board is not seed:
+                facts = f"'recover' is accepted while board {leader.board.mac} leads a majority"
+                raise self._world.violation("lost write", facts)
+            self._erase_missing_boards(listed)
+        return is_recovered
+
+    def _erase_missing_boards(self, listed: ClusterConfig) -> None:
+        for board in self._shop.boards:
+            if board.node and cluster_of(board) == listed.name:
+                if board.node.is_halted or not board.has_secret_of(listed):
+                    self._note(f"board {board.mac} is erased")
+                    board.node.stop()
+                    board.erase()
+        self._shop.excuse_lost_copies()
+
+    def do_destroy(self) -> bool:
+        """Destroy a cluster, or a part of it. Check "destroyed board"."""
+        file = self._some_file()
+        if not file.exists():
+            return False
+        plugged = self._some_boards(file)
+        name = ClusterConfig.load(file).name
+        members = [board for board in plugged if cluster_of(board) == name]
+
+        is_destroyed = self._run("cluster destroy", cluster.destroy, file, plugged)
+        for board in members:
+            is_cable_pulled = f"{board.mac}: the cable is pulled" in self.host.printed
+            if self._has_agreed(_DESTROYS) and not is_cable_pulled:
+                if leftovers := workshop.leftovers_on(board):
+                    facts = f"board {board.mac} still has {leftovers}"
+                    raise self._world.violation("destroyed board", facts)
+        return is_destroyed
+
+    def do_begin_test(self) -> bool:
+        """Begin a self-test, and close the terminal."""
+
+        def begin(cluster: str) -> None:
+            with connect(cluster) as link:
+                members, awake = takeover.participants(link, ClusterConfig.load(cluster))
+                takeover.begin(link, {node: members[node] for node in awake})
+
+        return self._run("selftest", begin, self._some_file())
+
+    def do_end_test(self) -> bool:
+        """End a self-test, often one that has just begun. Every member must have its app back."""
+
+        def end(cluster: str) -> None:
+            with connect(cluster) as link:
+                takeover.end(link, link.current_members(), must_restart=True)
+
+        if self.random.random() < 0.5:
+            self.do_begin_test()
+        file = self._some_file()
+        if not self._run("selftest --end", end, file):
+            return False
+        listed = ClusterConfig.load(file)
+        for node in self._shop.running(listed.name):
+            is_member = node.running.replica.is_current() and node.board.has_secret_of(listed)
+            if is_member and node.identity.numbers.get(nvs.TEST_APP):
+                self._fail(f"leaves board {node.board.mac} in the test")
+        return True
+
+    def do_copy_file(self) -> bool:
+        file = self.random.choice((self._house, self._house, self._lab))
+        if file.exists():
+            self._note(f"{file.name} is copied")
+            shutil.copy(file, self._copy)
+        return file.exists()
+
+    def _edit_settings(self, file: Path) -> bool:
+        if file.exists():
+            edited = ClusterConfig.load(file)
+            edited.settings["ephemeral_s"] = self.random.randrange(4, 1000)
+            edited.save(file)
+            self._note(f"{file.name} is edited")
+        return file.exists()
+
+    def do_edit_settings(self) -> bool:
+        return self._edit_settings(self._some_file())
+
+    def do_push_settings(self) -> bool:
+        file = self._some_file()
+        return self._edit_settings(file) and self._run("config push", config.push, file)
+
+    def do_push_app(self) -> bool:
+        return self._run(_PUSH_APP, partial(apps.push, self._new_app()), self._some_file())
+
+    def _switch_off(self, boards: list[Board]) -> None:
+        for board in boards:
+            if board.node:
+                self._note(f"board {board.mac} is switched off")
+                board.node.stop()
+        self._world.run(_SETTLE_MS)
+
+    def do_switch_off(self) -> bool:
+        """Switch off a board, until it is next plugged in."""
+        self._switch_off([self.random.choice(self._shop.boards)])
+        return True
+
+
+class WorkshopRun:
+    """The Run of a workshop.
+
+    In its `plan`, `nodes` is the size of the first cluster, and `seconds` determines the number of
+    steps. `only` has the actions from which the steps are drawn, or the numbers of steps to keep.
+
+    Raises:
+        ValueError: `only` has an unknown word.
+    """
+
+    def __init__(self, plan: Plan) -> None:
+        words = plan.only.split(",") if plan.only else []
+        if not all(word.isdigit() or word in _WEIGHTS for word in words):
+            raise ValueError("unknown step; choose from: " + ",".join(_WEIGHTS))
+        names = [name for name in _WEIGHTS if name in words] or list(_WEIGHTS)
+        weights = [_WEIGHTS[name] for name in names]
+        count = math.ceil(plan.seconds / _STEP_S)
+        drawn = Random(f"{plan.seed}/workshop").choices(names, weights, k=count)
+        kept = [int(word) for word in words if word.isdigit()] or range(1, count + 1)
+        self._steps = {number: name for number, name in enumerate(drawn, 1) if number in kept}
+
+        self.kinds: list[str] = []
+        self._succeeded = Counter(dict.fromkeys(names, 0))
+        self._diary: list[str] = []
+        self._shop = Workshop(plan.seed, plan.nodes, replay=plan.replay)
+        self.world = self._shop.world
+
+    def report(self) -> dict:
+        return {
+            "expired": [],
+            "actions": self._succeeded,
+            "steps": self._steps,
+            "diary": self._diary,
+        }
+
+    def _note(self, text: str) -> None:
+        self._diary.append(f"{self.world.now_ms / 1000:6.1f} s  {text}")
+
+    def play(self) -> None:
+        """Play the steps. Raises Violation."""
+        world = self.world
+        with contextlib.ExitStack() as stack:
+            # Discard what the firmware prints.
+            stack.enter_context(contextlib.redirect_stdout(io.StringIO()))
+            for module, timers in SHORT_TIMERS.items():
+                stack.enter_context(patch.multiple(module, **timers))
+            folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+            owner = CarelessOwner(self._shop, folder, self._note)
+
+            demand(world, world.leader, "a first leader", limit_ms=30_000)
+            world.admin.set_time(round(owner.host.unix_s()))
+            self._shop.write_and_check()
+            for number, name in self._steps.items():
+                # Each step has its own random stream, so that other steps can be left out.
+                owner.random = Random(f"{world.seed}/step {number}")
+                if getattr(owner, "do_" + name)():
+                    self._succeeded[name] += 1
+                self._shop.write_and_check()

@@ -1,0 +1,136 @@
+"""A command that refuses a board, or gets a no for an answer, leaves its flash as it was."""
+
+import copy
+import json
+
+import esptool
+import pytest
+from esp32_mock_bootloader import server
+from esptool.targets import ESP32C3ROM, ESP32ROM
+
+from raftnow.firmware.apps.settings_files import FLASHED
+from raftnow.tools.image import images
+from tests.rigs.fuzz.household.host import Usb
+from tests.rigs.virtual.boards import VirtualBoards
+from tests.support.home import Home
+from tests.tools.boards import flash_bench
+from tests.tools.boards.flash_bench import Bench
+from tests.tools.boards.usb_boards import Mode, UsbBoard
+
+VENDOR = b"the bootloader of the board's vendor " * 20
+ENCRYPTED = {ESP32ROM.EFUSE_SPI_BOOT_CRYPT_CNT_REG: ESP32ROM.EFUSE_SPI_BOOT_CRYPT_CNT_MASK}
+SIGNED = {ESP32ROM.EFUSE_RD_ABS_DONE_REG: ESP32ROM.EFUSE_RD_ABS_DONE_0_MASK}
+SIGNED_C3 = {ESP32C3ROM.EFUSE_SECURE_BOOT_EN_REG: ESP32C3ROM.EFUSE_SECURE_BOOT_EN_MASK}
+ENCRYPTED_C3 = {ESP32C3ROM.EFUSE_SPI_BOOT_CRYPT_CNT_REG: ESP32C3ROM.EFUSE_SPI_BOOT_CRYPT_CNT_MASK}
+# The offset of the lowest chip revision in an image's header.
+MIN_REVISION_AT = 15
+FOREIGN = {"cluster": "lab", "cluster_id": 2}
+
+
+@pytest.mark.slow
+@pytest.mark.needs("virtual boards", "images")
+class TestInTheBootloader:
+    @pytest.fixture
+    def refusal(self, tmp_path, monkeypatch):
+        """Provide a function that fails to flash a used board, and returns the command's output."""
+        monkeypatch.chdir(tmp_path)
+
+        def refusal(*options, chip="esp32"):
+            board = bench.add(type("Board", (UsbBoard,), {"chip": chip}), used=VENDOR)
+            before = bytes(board.flash.data)
+
+            output = bench.run("flash", *options, names=["board1"], code=1)
+
+            assert board.flash.data == before
+            assert board.mode != Mode.BOOTLOADER
+            return output
+
+        with VirtualBoards(tmp_path / "boards") as boards, Bench(boards) as bench:
+            yield refusal
+
+    @pytest.mark.parametrize(
+        ("chip", "efuses", "why"),
+        [
+            ("esp32", SIGNED, "secure boot"),
+            # This is the development mode, in which esptool would write.
+            ("esp32", ENCRYPTED, "flash encryption"),
+            ("esp32c3", SIGNED_C3, "secure boot"),
+            ("esp32c3", ENCRYPTED_C3, "flash encryption"),
+        ],
+    )
+    def test_locked_chip(self, refusal, monkeypatch, chip, efuses, why):
+        read = server._read_reg_value_for_chip
+        monkeypatch.setattr(
+            server, "_read_reg_value_for_chip", lambda at, chip: read(at, chip) | efuses.get(at, 0)
+        )
+
+        assert f"has {why} enabled" in refusal("--yes", chip=chip)
+
+    def test_chip_that_is_too_old_for_the_image(self, refusal, tmp_path):
+        image = bytearray(flash_bench.small_image(images.KINDS["ESP32"]))
+        image[MIN_REVISION_AT : MIN_REVISION_AT + 2] = (399).to_bytes(2, "little")
+        (tmp_path / "new.bin").write_bytes(image)
+
+        output = refusal("--yes", "--image", "new.bin")
+
+        assert "requires chip revision" in output
+        assert "--force" not in output
+
+    def test_image_for_another_chip(self, refusal, tmp_path):
+        (tmp_path / "c3.bin").write_bytes(flash_bench.small_image(images.KINDS["ESP32-C3"]))
+
+        assert "is for the ESP32-C3" in refusal("--yes", "--image", "c3.bin")
+
+    def test_small_flash(self, refusal, monkeypatch):
+        monkeypatch.setattr(esptool, "detect_flash_size", lambda esp: "2MB")
+
+        assert "4MB are needed" in refusal("--yes")
+
+    def test_used_board_without_a_yes(self, refusal):
+        assert "Erase all of its data?" in refusal()
+
+
+def flash_of(board):
+    numbers = vars(board.identity.numbers)
+    return copy.deepcopy((board.files.contents, numbers, board.node.storage.image))
+
+
+@pytest.mark.costly(fast_cases=1)
+@pytest.mark.parametrize(
+    ("command", "answers", "config", "why"),
+    [
+        ("flash", "n", FOREIGN, "belongs to another cluster"),
+        ("flash", "n", {"cluster_id": 2}, "belongs to another cluster"),
+        ("flash", "n", {"id": 9}, "would lose its data"),
+        ("flash", "n", {"cluster": "garden"}, "by the name garden"),
+        ("flash", "n", {"generation": 2}, "a later recovery"),
+        ("flash", "n", {"secret": "00" * 32}, "another secret"),
+        ("flash", "n", {"revision": 5}, "newer settings"),
+        ("flash --role collector", "n", {}, "Should it leave"),
+        ("update --yes", "", FOREIGN, "belongs to another cluster"),
+        ("cluster rotate-secret --yes", "", FOREIGN, "belongs to another cluster"),
+        ("cluster rotate-secret --yes --stolen", "", FOREIGN, "belongs to another cluster"),
+        ("cluster rotate-secret", "n", {"secret": "00" * 32}, "another secret"),
+        ("cluster rotate-secret", "n", {}, "voters are plugged in"),
+        ("cluster rotate-secret --stolen", "nnnnn", {}, "all other files"),
+        ("cluster recover --yes", "", {}, "nothing to recover"),
+        ("cluster destroy", "n", {}, "Delete cluster"),
+        ("cluster destroy --yes", "", FOREIGN, "is not in this cluster"),
+    ],
+)
+def test_refusal_at_the_repl(tmp_path, monkeypatch, command, answers, config, why):
+    """The board's config differs by `config` from what the cluster file says."""
+    home = Home(tmp_path)
+    shed = home.boards[3]
+    home.lose(4)
+    home.boards.append(shed)
+    # The board stays off, because its own firmware would write to the flash.
+    monkeypatch.setattr(Usb, "restart", lambda _: None)
+    flashed = json.loads(shed.files.contents[FLASHED])
+    shed.files.put(FLASHED, json.dumps(flashed | config).encode())
+    before = flash_of(shed)
+
+    output = home.run(command, answers, usb=[shed], code=1)
+
+    assert why in output
+    assert flash_of(shed) == before

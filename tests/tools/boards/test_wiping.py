@@ -1,0 +1,82 @@
+"""Boards that leave a cluster."""
+
+import time
+from functools import partial
+
+import pytest
+
+from raftnow.firmware.flash import nvs
+from raftnow.firmware.store.kvstore import set_command
+from raftnow.host_ui.client.config.cluster_config import ClusterConfig
+from raftnow.tools.boards import wiping
+from raftnow.tools.boards.reporter import ConsoleReporter
+from raftnow.tools.boards.serial import SerialBoard
+from raftnow.tools.cli import usb
+from tests.rigs.fuzz.household.workshop import Workshop, WorkshopHost
+from tests.support.desk import desk_with
+
+NAMES = {value for name, value in vars(nvs).items() if name.isupper()}
+SET_ALL = f"""
+import esp32, machine
+machine.RTC().memory(b"a note")
+nvs = esp32.NVS("raftnow")
+for name in {sorted(NAMES)!r}:
+    nvs.set_i32(name, 5)
+nvs.commit()
+"""
+# Only the fake NVS of a virtual board can list its contents.
+PRINT_ALL = """
+import esp32, machine, os
+journal = esp32.Partition.find(esp32.Partition.TYPE_DATA, label="raft")[0]
+block = bytearray(4096)
+used = [n for n in range(journal.ioctl(4, 0)) if journal.readblocks(n, block) or min(block) < 255]
+print(sorted(os.listdir("/")), used, machine.RTC().memory(), esp32.NVS("raftnow")._storage.numbers)
+"""
+
+
+def test_table_has_every_integer_that_the_firmware_names():
+    assert NAMES <= {name for part in wiping.KEPT.values() for name in part.integers}
+
+
+@pytest.mark.slow
+@pytest.mark.needs("virtual boards")
+def test_wipe_leaves_nothing_but_the_firmware(tmp_path):
+    with desk_with(1, tmp_path) as desk:
+        desk.run("flash", "--all", "--yes")
+        desk.run("cluster", "set-channel", 6)
+        time.sleep(3)
+
+        with SerialBoard(desk.port(1)) as board:
+            board.run(SET_ALL)
+            wiping.wipe(board)
+
+            assert board.run(PRINT_ALL).strip() == "['boot.py', 'main.py'] [] b'' {}"
+
+
+def test_board_that_was_lent_to_an_experiment_does_not_bring_its_store_back(tmp_path, monkeypatch):
+    """In both clusters, the board is node 1."""
+    questions = []
+    monkeypatch.setattr(ConsoleReporter, "confirm", lambda _, question: questions.append(question))
+    shop = Workshop(seed=1, voters=3)
+    host = WorkshopHost(shop)
+    world = shop.world
+    house, lab = tmp_path / "house.toml", tmp_path / "lab.toml"
+    shop.first_file.save(house)
+    ClusterConfig.create("lab", [], host="").save(lab)
+    lent = world.nodes[1]
+
+    def flash_and_set(file, key):
+        assert not host.run(partial(usb.flash, port=[lent.board.mac], cluster=str(file)))
+        world.run(2000)
+        world.propose(lent.id, set_command(key, 1))
+        world.run(500)
+
+    world.run(2000)
+    flash_and_set(lab, "experiment")
+    for _ in range(3):  # Each restart raises the experiment's term.
+        lent.reset()
+        world.run(2000)
+    flash_and_set(house, "door")
+
+    assert "belongs to another cluster, lab. Should it forget that" in questions[-1]
+    assert list(world.stores().values()) == [{"door": 1}] * 3
