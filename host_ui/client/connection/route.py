@@ -142,6 +142,7 @@ class Route:
             network = f"the network {self._cluster.ssid!r}" if self._cluster else "its network"
             texts.append(
                 f"no collector of this cluster answers at port {self._port}:"
-                f" does it have power, and is this host in {network}?"
+                f" does it have power, and is this host in {network}? If a VPN or a firewall hides"
+                " it, set `host` in the cluster file to its IP address"
             )
         return ". And ".join(texts)

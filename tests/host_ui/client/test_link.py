@@ -5,12 +5,13 @@ import time
 from itertools import pairwise
 from types import SimpleNamespace
 
+import ifaddr
 import pytest
 
 from raftnow.firmware.node.admin import ADMIN_REMOVE
 from raftnow.firmware.store.kvstore import add_command, cas_command
 from raftnow.host_ui.client.connection import link as link_module
-from raftnow.host_ui.client.connection.link import Link, LinkError
+from raftnow.host_ui.client.connection.link import Link, LinkError, _subnet_broadcasts
 from raftnow.host_ui.client.operations import admin
 from raftnow.host_ui.client.protocol import requests
 from raftnow.host_ui.client.protocol.client import ReceivedFrame
@@ -226,3 +227,26 @@ def test_queued_frames_are_backdated_to_their_reception_time(cluster, link):
     gaps = [later - earlier for earlier, later in pairwise(times)]
     assert times[-1] - times[0] > 300
     assert max(gaps) < 300
+
+
+def test_collector_is_searched_for_on_every_interface(monkeypatch, simulated_time):
+    """With a VPN, a datagram to 255.255.255.255 leaves only by the VPN's interface."""
+    addresses = [
+        ifaddr.IP("10.8.0.2", 32, "tun0"),
+        ifaddr.IP("192.168.1.20", 24, "wlan0"),
+        ifaddr.IP(("fe80::1", 0, 2), 64, "wlan0"),
+    ]
+    asked = set()
+
+    class RecordingSocket(socket.socket):
+        def sendto(self, data, address):
+            asked.add(address[0])
+
+    monkeypatch.setattr(ifaddr, "get_adapters", lambda: [SimpleNamespace(ips=addresses)])
+    monkeypatch.setattr(link_module, "_subnet_broadcasts", _subnet_broadcasts)
+    monkeypatch.setattr(socket, "socket", RecordingSocket)
+
+    with Link("", 9, "test", bytes(16)) as link, pytest.raises(LinkError, match="set `host`"):
+        link.wait_leader(WAIT_S)
+
+    assert asked == {*link_module.NEAR, "192.168.1.255"}

@@ -101,6 +101,7 @@ class Bench(contextlib.ExitStack):
         patch.setattr("raftnow.tools.image.firmware.freeze", small_freeze.freeze)
         patch.setattr("raftnow.tools.boards.flash.parallel_map", parallel_map)
         patch.setattr("raftnow.host_ui.client.connection.link.NEAR", ("127.0.0.1",))
+        patch.setattr("raftnow.host_ui.client.connection.link._subnet_broadcasts", list)
         patch.setattr(ImageWriter, "firmware", lambda _: firmware(self._versions[-1]))
         # All mock bootloaders have the same MAC address, so report the virtual board's address
         # instead.
