@@ -55,6 +55,10 @@ def keeping_the_time(path: str | PathLike, say: Callable[[str], object]) -> Iter
         try:
             with Link.to(cluster) as link:
                 saved = SavedTime(link)
+            # A silent node may run with another secret, and be the only one that knows the time.
+            silent = cluster.node_ids - link.client.nodes.keys() - set(cluster.sleepers)
+            if silent and saved.offset_s is None:
+                say(f"not every node answers, so {NOT_KEPT}")
         except LinkError:
             say(f"no node answers, so {NOT_KEPT}")
     try:

@@ -500,3 +500,9 @@ def test_status_asks_for_a_third_board_if_one_of_two_nodes_votes(home):
     home.world.run(5000)
 
     assert "flash a third board" in home.run("status", code=DEGRADED)
+
+
+def test_command_warns_if_only_silent_nodes_may_know_the_time(home):
+    home.run("cluster rotate-secret --yes", usb=[home.boards[0], home.collector], code=1)
+
+    assert "the time of day may be lost" in home.run("flash", usb=home.boards[1:])
