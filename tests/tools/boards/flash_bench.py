@@ -12,6 +12,7 @@ from collections.abc import Sequence
 from random import Random
 
 import pytest
+from esptool.targets import ESP32C3ROM
 
 from raftnow.host_ui.client.errors import UserError
 from raftnow.tools import build
@@ -103,6 +104,8 @@ class Bench(contextlib.ExitStack):
         patch.setattr("raftnow.host_ui.client.connection.link.NEAR", ("127.0.0.1",))
         patch.setattr("raftnow.host_ui.client.connection.link._subnet_broadcasts", list)
         patch.setattr(ImageWriter, "firmware", lambda _: firmware(self._versions[-1]))
+        # The mock is of revision 0.0, and MicroPython needs a C3 of at least revision 0.3.
+        patch.setattr(ESP32C3ROM, "get_minor_chip_version", lambda _: 4)
         # All mock bootloaders have the same MAC address, so report the virtual board's address
         # instead.
         patch.setattr(Chip, "mac", lambda chip: chip._esp._port.device.board.virtual.mac.hex())
