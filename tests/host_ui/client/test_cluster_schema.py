@@ -48,6 +48,7 @@ VALID = {
     },
     "boards": {"0123456789ab": {"name": "shed", "vote": True}},
     "state": {
+        "cluster_id": 1,
         "secret": SECRET,
         "secret_given_to": ["0123456789ab"],
         "nodes": [1, 2, 3],

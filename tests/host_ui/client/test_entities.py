@@ -212,10 +212,11 @@ def test_key_that_contains_a_node_name_belongs_to_the_device_of_that_node():
 )
 def test_mistake_is_reported_with_its_line(tmp_path, toml, advice):
     secret = "5e" * 32
-    # `toml` begins at line 8, after an array that spans two lines and an empty line.
+    # `toml` begins at line 9, after an array that spans two lines and an empty line.
     text = f"""\
 name = "a"
 state.secret = "{secret}"
+state.cluster_id = 1
 state.nodes = [
 1]
 [gateway.entities]
@@ -226,7 +227,7 @@ lamp.component = "light"
 [settings]"""
     (tmp_path / "a").write_text(text)
 
-    with pytest.raises(ClusterError, match=", line 8: ") as error:
+    with pytest.raises(ClusterError, match=", line 9: ") as error:
         ClusterConfig.load(tmp_path / "a")
     assert advice in str(error.value)
 

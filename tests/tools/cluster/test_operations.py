@@ -26,6 +26,7 @@ from raftnow.raft.wire.message import (
     VOTER,
 )
 from raftnow.tools.boards import BoardError, recovery, update
+from raftnow.tools.boards.provision import CONFIG
 from raftnow.tools.cluster import backup, radio, status
 from tests.rigs.virtual.cluster import VirtualCluster
 from tests.support.cli import output_of, run_cli
@@ -472,8 +473,9 @@ def test_recovery_requires_the_node_with_the_most_up_to_date_log(tmp_path):
     assert survivors.missing == [1, 3]
 
     # The wrong board is connected: first node 1, then node 2 of another cluster.
-    for config in ({"id": 1, "cluster": "garden"}, {"id": 2, "cluster": "house"}):
+    for config in ({"id": 1, "cluster_id": 0}, {"id": 2, "cluster_id": 7}):
         board = Mock(**{"read.return_value": json.dumps(config).encode()})
+        board.files.return_value = [CONFIG]
         with pytest.raises(BoardError, match="connect node 2"):
             recovery.recover(cluster, tmp_path / "file", survivors, board)
     assert not (tmp_path / "file").exists(), "no generation was used up"

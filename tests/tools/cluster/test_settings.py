@@ -317,6 +317,7 @@ def test_every_setting_of_a_node_can_be_pushed_or_needs_usb():
         "role",
         "id",
         "cluster",
+        "cluster_id",
         "secret",
         "generation",
         "voters",

@@ -432,7 +432,7 @@ def test_recovery_with_an_old_copy_is_refused_after_a_later_recovery(home, tmp_p
     home.lose(2, 3, 4)
     home.run("cluster recover --yes")
     shutil.copy(tmp_path / "old.toml", home.file)
-    home.world.links.partition([[3]])
+    home.world.air.cut(home.world.nodes[1].mac, cellar.mac)  # Otherwise the cellar would rejoin.
     home.bring_back(cellar)
 
     output = home.run("cluster recover --yes", usb=[cellar.board], code=1)
@@ -483,7 +483,6 @@ def test_stale_backup_has_the_newest_copy_and_needs_no_leader(home, tmp_path):
     home.world.propose(home.world.leader(), set_command("key", 1))
     home.world.run(4000)
     home.lose(2, 3)
-    home.world.links.partition([[1]])
     home.bring_back(hall)
     path = tmp_path / "backup.json"
     assert "try --stale" in home.run(f"backup '{path}'", code=1)
