@@ -11,7 +11,8 @@ from PyQt6.QtWidgets import QApplication
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.host_ui.client.connection.link import Link
 from raftnow.host_ui.model.history.recording import Recording
-from raftnow.host_ui.model.history.timeline import History, Replay
+from raftnow.host_ui.model.history.timeline import Replay
+from raftnow.host_ui.model.presentation.scenario_player import ScenarioRun
 from raftnow.host_ui.viewer.widgets.preferences import Preferences
 from raftnow.host_ui.viewer.widgets.qt import application, not_null
 from raftnow.host_ui.viewer.window import Window
@@ -47,9 +48,9 @@ def replay(path: str, **options: Any) -> int:
     return _show(None, os.path.basename(path), replay=Replay(Recording(path)), **options)
 
 
-def teach(name: str, run_scenario: Callable[[str], History]) -> int:
+def teach(name: str, run_scenario: Callable[[str], ScenarioRun]) -> int:
     """Show the lesson `name`, and return the exit code. See `Window` for `run_scenario`."""
-    return _show(None, name, replay=run_scenario(name), run_scenario=run_scenario, lesson=name)
+    return _show(None, name, run_scenario=run_scenario, lesson=name)
 
 
 def _show(link: Link | None, title: str, seconds: float = 0, **options: Any) -> int:

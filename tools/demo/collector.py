@@ -3,7 +3,7 @@
 import json
 import math
 import os
-from typing import Any, Protocol
+import socket
 
 from raftnow.collector.bridge import Collector, Subscriber
 from raftnow.firmware.auth import cluster_hash
@@ -22,13 +22,6 @@ from raftnow.tools.demo.live import LiveCluster
 _ACTIONS = ("kill", "start", "set_input", "part", "heal", "run_example")
 
 
-class Datagrams(Protocol):
-    """A non-blocking UDP socket, or something like it."""
-
-    def recvfrom(self, size: int, /) -> tuple[bytes, Any]: ...
-    def sendto(self, datagram: bytes, address: Any, /) -> object: ...
-
-
 class SimulatedCollector(Collector):
     """A collector for simulated nodes.
 
@@ -40,7 +33,7 @@ class SimulatedCollector(Collector):
 
     signed = (*Collector.signed, ACT)
 
-    def __init__(self, cluster: ClusterConfig, live: LiveCluster, udp: Datagrams) -> None:
+    def __init__(self, cluster: ClusterConfig, live: LiveCluster, udp: socket.socket) -> None:
         names = [cluster_hash(cluster.network_name)]
         super().__init__(live.radio, udp, cluster.discovery_key, names, os.urandom)
         self._live = live

@@ -114,9 +114,11 @@ class NodeActions:
 
     def _inject(self, fault: Fault, now_ms: int) -> list[Command]:
         commands = self._injector.do(fault, now_ms)
-        # The simulator itself reports a change of power.
-        if fault.kind not in POWER:
+        if fault.kind in (*LASTING, "heal"):
             self._pending_faults[fault] = commands
+        elif fault.kind not in POWER:  # The simulator itself reports a change of power.
+            # The effect may arrive before the answer does, so the request is what is noted.
+            self._note(str(fault), now_ms)
         return commands
 
     def tick(self, now_ms: int) -> None:
@@ -150,6 +152,8 @@ class NodeActions:
 
     def _overhear(self, received: ReceivedFrame) -> None:
         """Add a note when the FAULT frames of another host partition the nodes, or heal them."""
+        # The frames that follow may already be effects of this host's own faults.
+        self._note_begun_faults(received.at_ms)
         message = received.message
         # A node on USB also hears this client's own frames.
         if message is None or message.type != FAULT or message.src == self._injector.client.id:

@@ -30,8 +30,10 @@ class Roles:
         """Record the roles in `model` after it has processed `item`. Call this for each item."""
         for event in model.events_after(self._event_count):
             if event.kind == SILENT and event.node is not None:
-                # The silence began SILENT_MS before it was detected.
-                self._record_role(event.node, event.at_ms - SILENT_MS, self.SILENT, None)
+                # The silence began before it was detected. The node may be back already.
+                node = model.nodes[event.node]
+                since_ms = node.last_seen_ms if node.silent else event.at_ms - SILENT_MS
+                self._record_role(event.node, since_ms, self.SILENT, None)
         self._event_count = model.event_count
 
         if isinstance(item, Report):

@@ -27,6 +27,11 @@ class Example(NamedTuple):
 
 EXAMPLES = {
     "lamp": Example("Lamps", "Press any node's button, then switch a node off.", {"lamp": True}),
+    NO_APP: Example(
+        "Five integers",
+        "No app, only an array of five integers. Set one of them through any node.",
+        dict.fromkeys("01234", 0),
+    ),
     "pump": Example(
         "Pump", "The holder of a lock runs the pump. Switch it off: another takes over."
     ),
@@ -42,9 +47,4 @@ EXAMPLES = {
     "counter": Example("Display", "Press any button: all displays count up."),
     "rainbow": Example("Rainbow", "A light runs across all nodes, timed by the cluster clock."),
     "blink": Example("Blink", "All nodes blink in step, even when the leader changes."),
-    NO_APP: Example(
-        "Five integers",
-        "No app, only an array of five integers. Set one of them through any node.",
-        dict.fromkeys("01234", 0),
-    ),
 }

@@ -6,14 +6,16 @@ from typing import NamedTuple
 from raftnow.firmware.store.text import format_text
 from raftnow.host_ui.client.text.printing import printable
 from raftnow.host_ui.client.text.store_text import Key, key_text, shorten, value_text
+from raftnow.host_ui.model.presentation.scenario_player import FLIGHT_MS
 from raftnow.host_ui.model.presentation.scene import GONE, Scene, SceneNode
 from raftnow.host_ui.model.state.entry_labels import key_label
 from raftnow.host_ui.model.state.model import Model
 from raftnow.host_ui.model.state.node_state import NodeState
 from raftnow.host_ui.model.state.stores import Store
 
-# A changed value is highlighted for this long.
+# A changed value is highlighted for this long. A scenario plays in slow motion all the time.
 FRESH_MS = 1500
+_SCENARIO_FRESH_MS = 2 * FLIGHT_MS
 SPREADS_MS = 200
 # Above this many nodes, the columns get narrow and show symbols instead of words.
 WIDE_COLUMNS_MAX = 6
@@ -24,7 +26,7 @@ LETTERS_MAX = 9  # Longer strings are truncated. The tooltip shows them in full.
 
 
 class Cell(NamedTuple):
-    """A table cell. `colour` and `ground` are names of colours in style.THEMES."""
+    """A table cell. `colour` and `ground` are names of the theme's colours."""
 
     text: str
     tip: str = ""
@@ -146,7 +148,8 @@ def _value_cell(model: Model, node: NodeState, key: Key, newest: Store, now_ms: 
         text = shorten(text, LETTERS_MAX if has_wide_columns(model) else LETTERS_MAX // 2)
 
     # The background highlights a value that has just changed, or that is out of date.
-    is_fresh = key in node.changed_ms and now_ms - node.changed_ms[key] < FRESH_MS
+    fresh_ms = _SCENARIO_FRESH_MS if model.is_scenario else FRESH_MS
+    is_fresh = key in node.changed_ms and now_ms - node.changed_ms[key] < fresh_ms
     ground = "fresh" if is_fresh else "field"
     if model.differs(node.node_id, key, newest) and not _is_spreading(model, key, now_ms):
         text = f"{text} (old)"

@@ -6,6 +6,8 @@ from dataclasses import dataclass
 ROLE = "role"
 ELECTION = "election"
 COMMIT = "commit"
+REFUSAL = "refusal"  # The store has refused a committed entry.
+ROLLBACK = "rollback"
 REBOOT = "reboot"
 SILENT = "silent"
 BACK = "back"

@@ -12,6 +12,7 @@ class Store:
     """A node's store after entry `index`. Nodes and checkpoints share it, so it never changes."""
 
     index: int
+    snapshot: bytes
     values: dict[Key, Value]
     lock_holders: dict[str, int]  # lock: node id
     ephemeral_owners: dict[Key, int]  # key: node id
@@ -27,6 +28,7 @@ class Store:
         store = store_text.store_of(snapshot)
         return cls(
             index,
+            snapshot,
             values=store_text.contents(store),
             lock_holders=store_text.lock_holders(store),
             ephemeral_owners=store_text.ephemeral_owners(store),

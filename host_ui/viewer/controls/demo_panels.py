@@ -22,6 +22,7 @@ class DemoBanner(Banner):
     def __init__(self, feed: Feed, topology: TopologyView) -> None:
         super().__init__("guide")
         self._feed = feed
+        feed.opens_session = True  # The user's first write then shows only that write.
         self._simulated = simulated = feed.simulated
         for signal in (topology.touched, topology.switched, topology.divided):
             signal.connect(self.note_obeyed)

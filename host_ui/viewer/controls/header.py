@@ -1,8 +1,8 @@
 """The top of the window: the headline, and a few buttons."""
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 
-from PyQt6.QtCore import QPointF, QRectF, QSize
+from PyQt6.QtCore import QPointF, QRectF, QSize, Qt
 from PyQt6.QtGui import QAction, QPainter
 from PyQt6.QtWidgets import QFrame, QHBoxLayout, QMenu, QPushButton
 
@@ -11,6 +11,7 @@ from raftnow.host_ui.viewer.widgets import theme
 from raftnow.host_ui.viewer.widgets.drawing import Canvas, draw_circle, draw_text, text_width
 
 BACK = "Back to the cluster"
+FREE_PLAY_BUTTON = "Free play"
 
 
 class Headline(Canvas):
@@ -47,22 +48,19 @@ class Headline(Canvas):
 
 
 class Header(QFrame):
-    """The headline, a button for each of `menus` that is not empty, and one for `details`.
-
-    If `leave` is given, a further button calls it to return to the live cluster.
-    """
+    """The headline, and buttons: `buttons`, one for each menu with items, and one for `details`."""
 
     def __init__(
-        self, menus: Iterable[QMenu], details: QAction, leave: Callable[[], None] | None
+        self, buttons: Mapping[str, Callable[[], None]], menus: Iterable[QMenu], details: QAction
     ) -> None:
         super().__init__()
         self.setObjectName("head")
         self.label = Headline()
 
         self.buttons: dict[str, QPushButton] = {}
-        if leave is not None:
-            self.buttons[BACK] = QPushButton(BACK)
-            self.buttons[BACK].clicked.connect(lambda: leave())
+        for text, handler in buttons.items():
+            self.buttons[text] = QPushButton(text)
+            self.buttons[text].clicked.connect(lambda _, handler=handler: handler())
         for menu in menus:
             if not menu.isEmpty():
                 button = QPushButton(f"{menu.title()} ▾")
@@ -81,4 +79,6 @@ class Header(QFrame):
         row.setSpacing(theme.GAP)
         row.addWidget(self.label, 1)
         for button in self.buttons.values():
+            # A click must not take the focus, or the key Space would repeat it.
+            button.setFocusPolicy(Qt.FocusPolicy.TabFocus)
             row.addWidget(button)

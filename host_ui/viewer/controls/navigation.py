@@ -3,7 +3,6 @@
 from collections.abc import Callable
 
 from raftnow.host_ui.model.history.marks import Mark
-from raftnow.host_ui.model.presentation.examples import NO_APP
 from raftnow.host_ui.model.presentation.player import Player
 from raftnow.host_ui.model.presentation.scene import GONE, UNKNOWN, SceneNode
 from raftnow.host_ui.model.state.events import Event
@@ -16,14 +15,14 @@ from raftnow.host_ui.viewer.widgets.keys import VIEW, Row
 
 
 class Navigation:
-    """Connects the topology view and the panels, and opens and closes the form.
+    """Connects the topology view and the panels, and fills the form.
 
     Args:
         player: Plays the cluster's history.
         topology: The view in which a node is selected.
         panels: The panels.
         actions: The window's actions, with "details". The keys that navigate are added to them.
-        demo: The demo's banner, or None. Only the demo hides the form until it is needed.
+        demo: The demo's banner, or None.
         show_error: Displays an error message.
     """
 
@@ -40,9 +39,7 @@ class Navigation:
         self._topology = topology
         self._panels = panels
         self._details = actions.by_name["details"]
-        self._demo = demo
         self._show_error = show_error
-        self._is_form_wanted = False
 
         write = Row("write", VIEW, "&Change the store", "W", self._open_form)
         actions.add([write], is_enabled=panels.form is not None)
@@ -68,29 +65,22 @@ class Navigation:
             self._topology.select(node)
 
     def refresh_form(self) -> None:
-        """Show or hide the form, and update it."""
+        """Update the form, which cannot write in the past."""
         form = self._panels.form
         if form is not None:
-            # While the demo runs an app, the form appears only on request.
-            is_permanent = self._demo is None or self._demo.example == NO_APP
-            form.setVisible(is_permanent or self._is_form_wanted)
             form.setEnabled(self._player.live)
             form.refresh()
 
     def leave_form(self) -> None:
         """Take the focus from the form, so that single-key shortcuts work again."""
-        self._is_form_wanted = False
         self._topology.setFocus()
 
     def _open_form(self) -> None:
-        """Open the form, and give it the focus."""
+        """Give the form the focus."""
         form = self._panels.form
         if not self._player.live:
             self._show_error(IN_THE_PAST)
         elif form is not None:
-            self._is_form_wanted = True
-            # Show the form at once, because the user may type before the next refresh.
-            self.refresh_form()
             field = form.value if form.key.text() else form.key
             field.setFocus()
 
@@ -136,3 +126,4 @@ class Navigation:
     def _on_event_click(self, event: Event) -> None:
         self._player.hold_at(event.at_ms)
         self.select(event.node)
+        self._topology.setFocus()  # The list would take the arrow keys.

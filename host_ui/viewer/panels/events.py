@@ -22,11 +22,9 @@ from PyQt6.QtWidgets import (
 from raftnow.host_ui.client.protocol.client import ReceivedFrame
 from raftnow.host_ui.model.history import frames
 from raftnow.host_ui.model.history.filter import Filter, FilterError
-from raftnow.host_ui.model.history.output import clock_time
-from raftnow.host_ui.model.history.timeline import History
+from raftnow.host_ui.model.presentation.player import Player
 from raftnow.host_ui.model.presentation.scene import capitalized
-from raftnow.host_ui.model.presentation.style import EVENT_COLOURS
-from raftnow.host_ui.model.state.events import FIELDS, Event
+from raftnow.host_ui.model.state.events import BACK, COMMIT, ELECTION, FIELDS, NOTE, ROLE, Event
 from raftnow.host_ui.model.state.model import Model
 from raftnow.host_ui.viewer.widgets import theme
 from raftnow.host_ui.viewer.widgets.drawing import draw_circle, draw_text, elided, text_width
@@ -39,6 +37,8 @@ AT_ONCE_S = 0.2
 _Found = tuple[int, ReceivedFrame]
 NO_PARENT = QModelIndex()
 EVENTS_MAX = 200
+# Any other kind of event is bad news.
+_COLOURS = {BACK: "good", COMMIT: "good", NOTE: "dim", ELECTION: "campaign", ROLE: "lead"}
 
 
 class _Rows(QAbstractListModel):
@@ -77,7 +77,7 @@ class FilteredList(QWidget):
         example: An example filter, for the placeholder text.
         names: The field names that a filter may use.
         text: Returns the text of a row.
-        colour: Returns the colour of a row, as a name in style.THEMES.
+        colour: Returns the colour of a row, by its name in the theme.
     """
 
     chosen = pyqtSignal(object)
@@ -166,13 +166,13 @@ class FilteredList(QWidget):
 
 
 class Events(FilteredList):
-    """The Events panel. `wall_ms` is the offset from model time to Unix time, in ms.
+    """The Events panel, with the times of `player`.
 
     A row has an event's words, and its tooltip has the full text with indexes and terms.
     """
 
-    def __init__(self, wall_ms: float) -> None:
-        self._wall_ms = wall_ms
+    def __init__(self, player: Player) -> None:
+        self._player = player
         self._has_details = False
         self._shown: tuple = ()
         super().__init__(
@@ -180,13 +180,13 @@ class Events(FilteredList):
             "type:election node:4",
             FIELDS,
             text=lambda event: event.text,
-            colour=lambda event: EVENT_COLOURS[event.kind],
+            colour=lambda event: _COLOURS.get(event.kind, "bad"),
         )
         self.view.setItemDelegate(_EventPainter(self))
 
     def texts_of(self, event: Event) -> tuple[str, str]:
         """Return the time and the words in the row of `event`."""
-        at = clock_time(event.at_ms + self._wall_ms, with_ms=self._has_details)
+        at = self._player.time_text(event.at_ms, with_ms=self._has_details)
         return at, capitalized(event.text if self._has_details else event.words)
 
     def show_details(self, on: bool) -> None:
@@ -198,7 +198,7 @@ class Events(FilteredList):
 
     def refresh(self, model: Model) -> None:
         """Show the newest events of `model`. Those of an earlier example are only in Details."""
-        shown = model.event_count, model.example_ms, self.filter
+        shown = self._player.history, model.event_count, model.example_ms, self.filter
         if shown == self._shown:
             return
         self._shown = shown
@@ -234,7 +234,7 @@ class _EventPainter(QStyledItemDelegate):
         draw_text(painter, box, at, "dim", px - 1)
         box.adjust(text_width(at, px - 1) + 2 * px, 0, 0, 0)
         dot = QPointF(box.left() - px, box.center().y())
-        draw_circle(painter, dot, 0.28 * px, EVENT_COLOURS[event.kind])
+        draw_circle(painter, dot, 0.28 * px, _COLOURS.get(event.kind, "bad"))
         draw_text(painter, box, elided(words, box.width(), px), "text", px)
         painter.restore()
 
@@ -242,14 +242,13 @@ class _EventPainter(QStyledItemDelegate):
 class Frames(QSplitter):
     """The Frames panel: the frames up to the displayed time, and the selected frame's fields."""
 
-    def __init__(self, history: History) -> None:
+    def __init__(self, player: Player) -> None:
         super().__init__(Qt.Orientation.Vertical)
-        self._history = history
-        wall_ms = history.wall_ms
+        self._player = player
 
         def text(record: _Found) -> str:
             _, received = record
-            return f"{clock_time(received.at_ms + wall_ms)}  {frames.format_frame(received)}"
+            return f"{player.time_text(received.at_ms, True)}  {frames.format_frame(received)}"
 
         def colour(record: _Found) -> str:
             _, received = record
@@ -260,7 +259,7 @@ class Frames(QSplitter):
         example = "type:vote node:4 term>3"
         self.list = FilteredList("frames", example, frames.NAMES, text, colour)
         not_null(self.list.view.selectionModel()).currentChanged.connect(self._show_fields)
-        self._search = frames.Search(history, self.list.filter)
+        self._search = frames.Search(player.history, self.list.filter)
 
         self.fields = QTextEdit()
         self.fields.setReadOnly(True)
@@ -278,8 +277,9 @@ class Frames(QSplitter):
 
         The search stops after `seconds`, and resumes in the next call.
         """
-        if self._search.filter is not self.list.filter:  # The filter has been edited.
-            self._search = frames.Search(self._history, self.list.filter)
+        history = self._player.history  # In free play, a fork replaces it.
+        if self._search.filter is not self.list.filter or self._search.history is not history:
+            self._search = frames.Search(history, self.list.filter)
         deadline_s = time.perf_counter() + seconds
         self._search.go(number, lambda: time.perf_counter() < deadline_s)
         oldest_first = self._search.found[::-1]

@@ -18,9 +18,8 @@ from PyQt6.QtWidgets import (
 from raftnow.host_ui.client.connection.link import Link
 from raftnow.host_ui.client.protocol import requests
 from raftnow.host_ui.client.text.node_names import read_node
-from raftnow.host_ui.client.text.store_text import Key, read_key
+from raftnow.host_ui.client.text.store_text import Key, read_key, read_values
 from raftnow.host_ui.model.presentation.player import Player
-from raftnow.host_ui.model.presentation.typed_write import write
 from raftnow.host_ui.viewer.widgets import theme
 from raftnow.host_ui.viewer.widgets.qt import not_null
 from raftnow.host_ui.viewer.widgets.theme import look
@@ -72,7 +71,7 @@ class Form(QWidget):
         tip = 'Such as 34, 21.5, true, hex:01ff, a string, or "0123". A key keeps its type.'
         self.value = self._make_field("value", "value", tip)
         tip = "The node that forwards the write to the leader. Leave it empty for any node."
-        self.node = self._make_field("node", "any node", tip)
+        self.node = self._make_field("node", "any", tip)
 
         self.button = QPushButton("Write")
         self.button.setObjectName("main")
@@ -195,8 +194,12 @@ class Form(QWidget):
             operands.append(_required_text(self.value, "value"))
 
         operation = "cas" if what == CAS else what
-        self.command = write(self._link, self._model, operation, key, *operands, node=node)
-        self._link.flush()
+        newest = self._model.newest_store()
+        present = newest.values.get(key) if newest else None
+        link = self._link
+        values = read_values(operation, present, *operands, needs_string=link.needs_string(key))
+        self.command = link.client.ask(operation, node, key, values, link.now_ms())
+        link.flush()
         self._player.expect_write()
         self.sent.emit()
 

@@ -1,6 +1,7 @@
 """The Log panel: each node's newest entries, a line at the commit index, and a count of copies."""
 
-from collections.abc import Collection, Iterator
+import math
+from collections.abc import Collection
 from typing import NamedTuple
 
 from PyQt6.QtCore import QPointF, QRectF, QSize, pyqtSignal
@@ -32,23 +33,29 @@ from raftnow.host_ui.viewer.widgets.drawing import (
 )
 
 ENTRIES_MAX = 12
+WIDE_MIN = 2  # So many of the newest entries always show what they write.
+TWO_LINES_EMS = 2.15  # A lower row has one line of text.
 GAP = 4
 NAME_LETTERS_MAX = 12
 
 
 class _Column(NamedTuple):
-    """A column and its cells. `index` is None for the one with all earlier entries."""
+    """A column and its cells. `index` is None for the one with all earlier entries.
+
+    A narrow column shows only the terms of its entries.
+    """
 
     index: int | None
-    left: float
-    width: float
     cells: list[LogCell | None]
+    width: float
+    is_narrow: bool = False
+    left: float = 0
 
 
 class LogView(Canvas):
     """Shows as many entries as fit. Emits `chosen(index)` when the user clicks one.
 
-    In a lesson, `shows` is `Lesson.shows`, and the cells grow to fill the panel.
+    `shows` has the topics of a scenario. A lesson shows all its entries, which fill the panel.
 
     Attributes:
         table: What is shown.
@@ -57,9 +64,10 @@ class LogView(Canvas):
 
     chosen = pyqtSignal(int)
 
-    def __init__(self, shows: Collection[str] = ()) -> None:
+    def __init__(self, shows: Collection[str] = (), is_lesson: bool = False) -> None:
         super().__init__()
         self._shows = shows
+        self._is_lesson = is_lesson
         self.table = log_table(Model(), 0)
         self.highlighted: frozenset[int] = frozenset()
         self._heads: list[tuple[str, str]] = []  # the name and colour of each row
@@ -73,9 +81,13 @@ class LogView(Canvas):
         rows_before = len(self._heads)
         self._heads = [(node.title, head_colour(node)) for node in scene.nodes.values()]
         self.table = log_table(model, ENTRIES_MAX, self._shows)
-        # A lesson shows all its entries, however narrow they get.
-        while not self._shows and len(self.table.indexes) > 1 and self._overflow() > 0:
-            self.table = log_table(model, self._fitting_count(), self._shows)
+        while not self._is_lesson and len(self.table.indexes) > 1:
+            columns = self._fitted()
+            overflow = self._total(columns) - self._room
+            if overflow <= 0:
+                break
+            too_many = math.ceil(overflow / columns[1].width)
+            self.table = log_table(model, max(1, len(self.table.indexes) - too_many), self._shows)
 
         shown = self.table, self._heads, self.highlighted, theme.look.name
         if shown != self._shown:
@@ -89,8 +101,7 @@ class LogView(Canvas):
     @property
     def _px(self) -> float:
         """The size of the font."""
-        own_px = self.fontInfo().pixelSize()
-        return max(own_px, min(self._row_height / 3.4, 1.5 * own_px)) if self._shows else own_px
+        return self.fontInfo().pixelSize() * (1.15 if self._is_lesson else 1)
 
     @property
     def _margin(self) -> float:
@@ -100,57 +111,69 @@ class LogView(Canvas):
     @property
     def _row_height(self) -> float:
         height = (self.height() - 2 * self._margin) / max(1, len(self._heads))
-        return min(height, (6.5 if self._shows else 2.4) * self.fontInfo().pixelSize())
+        return min(height, (5 if self._is_lesson else 2.7) * self.fontInfo().pixelSize())
 
     def _height_for(self, row_ems: float) -> int:
         return round(2 * self._margin + len(self._heads) * row_ems * self.fontInfo().pixelSize())
 
     def sizeHint(self) -> QSize:
-        return QSize(300, self._height_for(2.4 if len(self._heads) <= 6 else 1.8))
+        return QSize(300, self._height_for(2.7 if len(self._heads) <= 6 else 1.8))
 
     def minimumSizeHint(self) -> QSize:
-        return QSize(200, self._height_for(2.5 if self._shows else 1.35))
+        return QSize(200, self._height_for(2.6 if self._is_lesson else 1.35))
 
     @property
     def _left(self) -> float:
         widths = [text_width(name[:NAME_LETTERS_MAX], self._px) for name, _ in self._heads]
         return theme.MARGIN + max(widths, default=0) + 10
 
-    def _wanted_widths(self) -> Iterator[tuple[int | None, float, list[LogCell | None]]]:
-        """Yield (index, width, cells) of each column."""
+    @property
+    def _room(self) -> float:
+        return self.width() - self._left - theme.MARGIN
+
+    @staticmethod
+    def _total(columns: list[_Column]) -> float:
+        return sum(column.width for column in columns)
+
+    def _lines_of(self, cell: LogCell, is_narrow: bool) -> tuple[str, str]:
+        """Return the two lines of text in `cell`. The second one may be empty."""
+        if is_narrow:
+            return f"T{cell.term}", ""
+        if cell.note and self._row_height < TWO_LINES_EMS * self._px:
+            return f"T{cell.term} {cell.text}", ""
+        return cell.text, cell.note
+
+    def _column(self, index: int | None, cells: list[LogCell | None], is_narrow: bool) -> _Column:
+        widths = [text_width(str(index or ""), self._px)]
+        for cell in set(filter(None, cells)):
+            text, note = self._lines_of(cell, is_narrow)
+            if note and self._shows:  # A column keeps its width when the state changes.
+                note = note.replace(cell.state, COMMITTED)
+            widths += text_width(text, self._px), text_width(note, 0.8 * self._px)
+        return _Column(index, cells, max(widths) + (12 if is_narrow else 18), is_narrow)
+
+    def _fitted(self) -> list[_Column]:
+        """Return the columns, of which as many older ones are narrow as is needed to fit."""
         table = self.table
+        columns = [
+            self._column(index, [row[position] for row in table.rows.values()], False)
+            for position, index in enumerate(table.indexes)
+        ]
         if any(table.earlier.values()):
-            width = text_width(f"1 to {table.indexes.start}", self._px) + 18
-            yield None, width, list(table.earlier.values())
-        for position, index in enumerate(table.indexes):
-            cells = [row[position] for row in table.rows.values()]
-            widths = [text_width(cell.text, self._px) for cell in cells if cell]
-            if self._shows:
-                widths.append(text_width("term 1, committed", 0.7 * self._px))
-            yield index, max(text_width(str(index), self._px), *widths, 0) + 22, cells
-
-    def _overflow(self) -> float:
-        """Return by how many px the columns are too wide."""
-        total = sum(width for _, width, _ in self._wanted_widths())
-        return total - (self.width() - self._left - theme.MARGIN)
-
-    def _fitting_count(self) -> int:
-        """Return how many columns remain once enough of the oldest ones are left out."""
-        overflow = self._overflow()
-        widths = [width for index, width, _ in self._wanted_widths() if index is not None]
-        while overflow > 0 and len(widths) > 1:
-            overflow -= widths.pop(0)
-        return len(widths)
+            columns.insert(0, self._column(None, list(table.earlier.values()), False))
+        for position, (index, cells, *_) in enumerate(columns[:-WIDE_MIN]):
+            if index and index not in self.highlighted and self._total(columns) > self._room:
+                columns[position] = self._column(index, cells, is_narrow=True)
+        return columns
 
     def _columns(self) -> list[_Column]:
-        wanted = list(self._wanted_widths())
-        total = sum(width for _, width, _ in wanted)
-        scale = min(2 if self._shows else 1, (total - self._overflow()) / max(1, total))
+        fitted = self._fitted()
+        scale = min(1.6 if self._is_lesson else 1, self._room / max(1, self._total(fitted)))
         columns = []
         left = self._left
-        for index, width, cells in wanted:
-            columns.append(_Column(index, left, width * scale, cells))
-            left += width * scale
+        for column in fitted:
+            columns.append(column._replace(left=left, width=column.width * scale))
+            left += column.width * scale
         return columns
 
     def _cell_box(self, column: _Column, row: int) -> QRectF:
@@ -184,26 +207,31 @@ class LogView(Canvas):
             draw_text(painter, head, str(column.index), shade, px, CENTRE, bold=is_named)
         for row, cell in enumerate(column.cells):
             if cell:
-                self._paint_cell(painter, cell, self._cell_box(column, row), column.index is None)
+                self._paint_cell(painter, cell, self._cell_box(column, row), column)
 
-    def _paint_cell(self, painter: QPainter, cell: LogCell, box: QRectF, is_dim: bool) -> None:
+    def _paint_cell(self, painter: QPainter, cell: LogCell, box: QRectF, column: _Column) -> None:
         inner = box.adjusted(1, 1, -1, -1)
-        if cell.state == COMMITTED:
-            draw_box(painter, box, 5, cell.colour)
+        fill = theme.term_colour(cell.term) if column.index else "field"
+        if cell.is_refused:
+            draw_box(painter, inner, 5, fill, pen_of("bad", 1.6))
+        elif cell.state == COMMITTED:
+            draw_box(painter, box, 5, fill)
         elif cell.state == STORED:
-            draw_box(painter, inner, 5, "panel", pen_of(cell.colour, 2))
+            draw_box(painter, inner, 5, "panel", pen_of(fill, 2))
         else:
             shade = "bad" if cell.state == SUPERSEDED else "flight"
-            draw_box(
-                painter, inner, 5, faded(cell.colour, 0.35), pen_of(shade, 1.3, is_dashed=True)
-            )
+            draw_box(painter, inner, 5, faded(fill, 0.35), pen_of(shade, 1.3, is_dashed=True))
 
         px = self._px
         line = box.adjusted(3, 0, -3, 0)
-        if cell.note:
-            draw_text(painter, line.translated(0, 0.62 * px), cell.note, "text", 0.8 * px, CENTRE)
-            line.translate(0, -0.5 * px)
-        draw_text(painter, line, cell.text, "dim" if is_dim else "text", px, CENTRE)
+        text, note = self._lines_of(cell, column.is_narrow)
+        if note:
+            draw_text(painter, line.translated(0, 0.55 * px), note, "text", 0.8 * px, CENTRE)
+            line.translate(0, -0.48 * px)
+        draw_text(painter, line, text, "text" if column.index else "dim", px, CENTRE)
+        if cell.is_refused:
+            half = QPointF(min(text_width(text, px), line.width()) / 2, 0)
+            draw_line(painter, line.center() - half, line.center() + half, pen_of("text", 1.2))
 
     def _paint_commit_line(self, painter: QPainter, columns: list[_Column]) -> None:
         """Draw the line after the last committed entry, and count the copies of the next one."""

@@ -87,7 +87,6 @@ class PlotPanel(QWidget):
     def __init__(self, player: Player) -> None:
         super().__init__()
         self.setAttribute(Qt.WidgetAttribute.WA_StyledBackground)
-        self._points = player.history.series.points
         self._keys: list[Key] = []
         self.curve = Curve(player)
         self.choice = QComboBox()
@@ -98,6 +97,10 @@ class PlotPanel(QWidget):
         layout.setContentsMargins(theme.MARGIN, theme.GAP, 0, 0)
         layout.addWidget(self.choice, 0, Qt.AlignmentFlag.AlignTop)
         layout.addWidget(self.curve, 1)
+
+    @property
+    def _points(self) -> dict:
+        return self.curve.player.history.series.points
 
     def choose(self, key: Key) -> None:
         """Plot `key`, if it has had a numeric value."""

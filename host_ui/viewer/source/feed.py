@@ -26,6 +26,7 @@ class Feed:
         simulated: Controls simulated nodes. It is falsy for real boards.
         actions: Injects faults.
         may_inject: True once the user has agreed to inject faults on real boards.
+        opens_session: Whether to open the client's session before its first write.
         obeyed_example: The example of the demo whose hint the user has followed.
     """
 
@@ -35,6 +36,7 @@ class Feed:
         self.simulated = SimulationControl(link)
         self.actions = NodeActions(self.history, link.client, self.simulated)
         self.may_inject = False
+        self.opens_session = False
         self.obeyed_example: str | None = None
         self._status = StatusMonitor(link, self.simulated)
         self._recordings = recordings
@@ -44,6 +46,8 @@ class Feed:
     def tick(self, now_ms: int) -> None:
         """Process what the link has received."""
         history = self.history
+        if self.opens_session:
+            self.link.client.open_session(now_ms)
         history.follow(self.link, now_ms)
         history.output.follow(self.link)
         self.actions.tick(now_ms)

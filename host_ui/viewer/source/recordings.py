@@ -1,4 +1,4 @@
-"""Opening and saving recordings."""
+"""Opening and saving recordings, and saving scenarios."""
 
 import time
 from pathlib import Path
@@ -24,6 +24,16 @@ def ask_to_save(parent: QWidget, history: History) -> None:
     path, _ = QFileDialog.getSaveFileName(parent, "Save recording", "", FILTER, options=options)
     if path:
         RecordingWriter(path.removesuffix(SUFFIX) + SUFFIX, history.encode_recording()).close()
+
+
+def ask_to_save_scenario(parent: QWidget, text: str) -> None:
+    """Let the user choose a file, and save the scenario `text` in it. Raises RecordingError."""
+    path, _ = QFileDialog.getSaveFileName(parent, "Save scenario", "story.txt", "Scenario (*.txt)")
+    try:
+        if path:
+            Path(path).write_text(text, "utf-8", newline="\n")
+    except OSError as error:
+        raise RecordingError(f"cannot write {path}: {error.strerror or error}") from error
 
 
 def save_alarm(folder: Path, history: History) -> str:

@@ -157,9 +157,11 @@ def _paint_texts(painter: QPainter, node: SceneNode, size: QSizeF) -> None:
 
     first, *others = node.lines
     draw_text(painter, QRectF(_TEXT_LEFT, 41, right - _TEXT_LEFT, 16), first, node.colour, 12)
+    # Further lines go beside the parts.
+    left = max(_TEXT_LEFT, _CONTENT_LEFT + parts.size_of(node.parts).width() + 6)
     for number, line in enumerate(others):
         top = _CONTENT_TOP - 3 + number * _LINE_HEIGHT
-        draw_text(painter, QRectF(_TEXT_LEFT, top, right - _TEXT_LEFT, 16), line, "dim", 12)
+        draw_text(painter, QRectF(left, top, right - left + 4, 16), line, "dim", 12)
 
 
 def _paint_compact_texts(painter: QPainter, node: SceneNode, size: QSizeF) -> None:
@@ -188,7 +190,7 @@ def _paint_values(painter: QPainter, values: list[str], box: QRectF) -> None:
 def paint_badge(painter: QPainter, badge: Badge, size: QSizeF) -> None:
     """Paint `badge` across the card's top edge."""
     if size == COMPACT_SIZE and badge.needed:
-        badge = badge._replace(text=f"{badge.count} of {badge.needed}")
+        badge = badge._replace(text="votes")
     dots_width = badge.needed * DOT_PITCH + (4 if badge.needed else 0)
     width = dots_width + text_width(badge.text, 12) + 24
     box = centred(QPointF(size.width() / 2, -5), QSizeF(width, 24))

@@ -6,7 +6,7 @@ from typing import NamedTuple
 from PyQt6.QtCore import QPointF, QRectF, QSizeF
 from PyQt6.QtGui import QPainter, QPolygonF
 
-from raftnow.host_ui.model.history.marks import HEARTBEAT
+from raftnow.host_ui.model.history.marks import ACK, HEARTBEAT
 from raftnow.host_ui.model.presentation.scene import Flight
 from raftnow.host_ui.viewer.widgets.drawing import (
     RIGHT,
@@ -27,6 +27,9 @@ _DOT = 12
 _CAPTION_PX = 12
 _SIZE_PX = 11
 _TAIL = 60
+_NO_OFFSET = QPointF()
+_LANE = 8  # Marks keep this far to the right, so that oncoming ones pass each other.
+_SIDESTEPS = (0, 1, -1, 2, -2, 3, -3, 4, -4)  # in heights of a label
 
 
 class Placed(NamedTuple):
@@ -39,48 +42,77 @@ class Placed(NamedTuple):
     has_label: bool
 
 
-def place(flights: Iterable[Flight], boxes: dict[int, QRectF], zoom: float) -> Iterator[Placed]:
-    """Yield the flights between `boxes`. A label that would cover another one becomes a dot."""
-    labels: list[QRectF] = []
-    for flight in sorted(flights, key=lambda flight: not flight.mark.is_notable):
+def _caption_of(flight: Flight) -> str:
+    """Return the text on a flight's label, or "" if it is only a dot."""
+    mark = flight.mark
+    is_routine = mark.kind == HEARTBEAT or (mark.kind == ACK and not mark.is_notable)
+    if is_routine or flight.is_overheard:
+        return ""
+    return f"✕ {mark.caption}" if flight.is_lost else mark.caption
+
+
+def place(
+    flights: Iterable[Flight], boxes: dict[int, QRectF], zoom: float, is_paused: bool
+) -> Iterator[Placed]:
+    """Yield the flights between `boxes`. A label that would cover another one becomes a dot.
+
+    While they stand still, marks step aside instead, so that each one can be read and clicked.
+    """
+    taken: list[QRectF] = []
+    for flight in sorted(flights, key=lambda one: (not _caption_of(one), not one.mark.is_notable)):
         if flight.src not in boxes or flight.dst not in boxes:
             continue
         sender, receiver = boxes[flight.src], boxes[flight.dst]
         path = receiver.center() - sender.center()
-        start = sender.center() + path * _share_inside(sender, path)
-        end = receiver.center() - path * _share_inside(receiver, path)
-        at = start + (end - start) * flight.progress
+        right = QPointF(-path.y(), path.x()) * zoom / max(1, length_of(path))
+        lane = right * _LANE
+        start = sender.center() + lane + path * _share_inside(sender, path, lane)
+        end = receiver.center() + lane - path * _share_inside(receiver, -path, lane)
 
-        mark = flight.mark
-        width = text_width(mark.caption, _CAPTION_PX, bold=True)
-        width += text_width(f"{mark.size} B", _SIZE_PX) + 32
-        box = centred(at, QSizeF(width, _HEIGHT) * zoom)
-        has_label = mark.kind != HEARTBEAT and not any(map(box.intersects, labels))
-        if has_label:
-            labels.append(box)
-        else:
-            box = centred(at, QSizeF(_DOT, _DOT) * zoom)
-        yield Placed(flight, box, start, end, has_label)
+        dot = QSizeF(_DOT, _DOT) * zoom
+        sizes = [dot]
+        if caption := _caption_of(flight):
+            width = text_width(caption, _CAPTION_PX, bold=True)
+            width += text_width(f"{flight.mark.size} B", _SIZE_PX) + 32
+            sizes.insert(0, QSizeF(width, _HEIGHT) * zoom)
+        # A label that stands still keeps off the cards, if there is room for that.
+        inset = min(0.3, _share_inside(centred(start, sizes[0]), end - start)) if is_paused else 0
+        at = start + (end - start) * (inset + (1 - 2 * inset) * flight.progress)
+
+        steps = _SIDESTEPS if is_paused else (0,)
+        choices = [centred(at + right * _HEIGHT * step, size) for size in sizes for step in steps]
+        if is_paused:
+            cards = boxes.values()
+            choices.sort(key=lambda box: any(card.contains(box.center()) for card in cards))
+            choices.sort(key=lambda box: -round(box.width()))
+        free = (box for box in choices if not any(map(box.intersects, taken)))
+        box = next(free, centred(at, dot))
+        taken.append(box)
+        yield Placed(flight, box, start, end, has_label=box.width() > 2 * dot.width())
 
 
-def _share_inside(box: QRectF, path: QPointF) -> float:
-    """Return the share of `path` that lies within `box`, from whose centre it starts."""
-    length_in_boxes = max(abs(path.x()) / box.width(), abs(path.y()) / box.height(), 1)
-    return 0.5 / length_in_boxes
+def _share_inside(box: QRectF, path: QPointF, offset: QPointF = _NO_OFFSET) -> float:
+    """Return the share of `path` that lies within `box`. It starts `offset` from the centre."""
+    axes = (box.width(), path.x(), offset.x()), (box.height(), path.y(), offset.y())
+    shares = [size / 2 / abs(way) - start / way for size, way, start in axes if way]
+    return min([0.5, *shares])
 
 
 def paint_trails(painter: QPainter, placed: list[Placed], boxes: dict[int, QRectF]) -> None:
     """Paint what lies behind the cards: one wave for each broadcast, and a tail for each mark."""
     # {mark's number: (its flight, the distance to the farthest of its labels)}
     waves: dict[int, tuple[Flight, float]] = {}
-    for flight, box, start, end, _ in placed:
+    for flight, box, start, *_ in placed:
         at = box.center()
-        draw_line(painter, start, end, pen_of("line", 1.5))
+        if not flight.is_overheard:
+            ends = boxes[flight.src].center(), boxes[flight.dst].center()
+            draw_line(painter, *ends, pen_of("line", 1.5))
         flown = length_of(at - start)
         for share in (1, 0.66, 0.33):
             tail = (start - at) * (share * min(1, _TAIL / max(1, flown)))
             draw_line(painter, at + tail, at, pen_of(faded(flight.colour, 0.3), 3))
-        if flight.mark.dst is None and flight.mark.kind != HEARTBEAT:
+        is_broadcast = flight.mark.dst is None and flight.mark.kind != HEARTBEAT
+        if (is_broadcast or flight.is_overheard) and not flight.is_lost:
             _, farthest = waves.get(flight.mark.number, (flight, 0))
             radius = max(farthest, length_of(at - boxes[flight.src].center()))
             waves[flight.mark.number] = flight, radius
@@ -106,5 +138,7 @@ def paint_labels(painter: QPainter, placed: list[Placed], zoom: float) -> None:
         if has_label:
             inner = box.adjusted(11 * zoom, 0, -11 * zoom, 0)
             mark = flight.mark
-            draw_text(painter, inner, mark.caption, "on_bright", _CAPTION_PX * zoom, bold=True)
+            draw_text(
+                painter, inner, _caption_of(flight), "on_bright", _CAPTION_PX * zoom, bold=True
+            )
             draw_text(painter, inner, f"{mark.size} B", "on_bright", _SIZE_PX * zoom, RIGHT)

@@ -3,6 +3,7 @@
 from collections.abc import Iterator, Sequence
 from functools import lru_cache
 from itertools import combinations
+from math import dist
 from typing import NamedTuple
 
 from raftnow.host_ui.model.presentation.scene import ring
@@ -12,7 +13,7 @@ Places = tuple[tuple[float, float], ...]  # x and y of each card, from 0 to 1
 _GAP = 22
 _ROOMY_GAP = 70
 _ZOOM_MIN = 0.1  # Between many walls, the margins alone may fill an area.
-_ZOOM_MAX = 1.7
+_ZOOM_MAX = 2.5
 _RING_ZOOM_MIN = 0.8  # Below this zoom, a ring is not worth its empty corners.
 _STRETCH_MAX = 1.8  # the largest ratio of a ring's width to its height
 
@@ -28,14 +29,18 @@ class Area(NamedTuple):
 
 @lru_cache(maxsize=8)
 def arrange(
-    counts: tuple[int, ...], areas: tuple[Area, ...], card: tuple[float, float]
+    counts: tuple[int, ...], areas: tuple[Area, ...], card: tuple[float, float], boost: float
 ) -> tuple[float, list[list[tuple[float, float]]]]:
     """Place `counts[i]` cards in `areas[i]`. `card` is their (width, height) at zoom 1.
+
+    `boost` is the user's zoom. The cards follow it until they nearly touch.
 
     Returns:
         The zoom, and the centres of the cards in each area.
     """
-    choices = [_best_places(count, area, card) for count, area in zip(counts, areas, strict=True)]
+    choices = [
+        _best_places(count, area, card, boost) for count, area in zip(counts, areas, strict=True)
+    ]
     zoom = max(_ZOOM_MIN, min(its_zoom for its_zoom, _ in choices))
     width, height = card[0] * zoom, card[1] * zoom
 
@@ -51,20 +56,29 @@ def arrange(
     return zoom, centres
 
 
-def _best_places(count: int, area: Area, card: tuple[float, float]) -> tuple[float, Places]:
+def _best_places(
+    count: int, area: Area, card: tuple[float, float], boost: float
+) -> tuple[float, Places]:
     """Return (zoom, places) of the arrangement that shows `count` cards best."""
     circle = tuple(ring(count))
     if count == 2 and area.width > area.height:
         circle = ((0, 0.5), (1, 0.5))
 
     roomy_zoom = _zoom(circle, area, card, _ROOMY_GAP)
-    if roomy_zoom >= 1:
-        return min(roomy_zoom, _ZOOM_MAX), circle
-    ring_zoom = min(1, _zoom(circle, area, card, _GAP))
+    ring_zoom = _zoom(circle, area, card, _GAP)
     if ring_zoom >= _RING_ZOOM_MIN:
-        return max(roomy_zoom, _RING_ZOOM_MIN), circle
-    others = [(min(1, _zoom(places, area, card, _GAP)), places) for places in _rectangles(count)]
-    return max([(ring_zoom, circle), *others], key=lambda choice: choice[0])
+        return min(ring_zoom, boost * max(_RING_ZOOM_MIN, min(roomy_zoom, _ZOOM_MAX))), circle
+    others = [(_zoom(places, area, card, _GAP), places) for places in _rectangles(count)]
+    choices = [(min(boost, zoom), places) for zoom, places in [(ring_zoom, circle), *others]]
+    return max(choices, key=lambda choice: choice[0])
+
+
+def in_ring_order(
+    homes: Sequence[tuple[float, float]], centres: list[tuple[float, float]]
+) -> list[tuple[float, float]]:
+    """Turn `centres` so that each card gets one near its home. Both lists go clockwise."""
+    turns = [centres[at:] + centres[:at] for at in range(len(centres))]
+    return min(turns, key=lambda turn: sum(d * d for d in map(dist, homes, turn)), default=[])
 
 
 def _rectangles(count: int) -> Iterator[Places]:

@@ -3,12 +3,13 @@
 Sizes are in px before the card is magnified.
 """
 
+import re
 from collections.abc import Callable, Iterator
 from math import isqrt
 from typing import NamedTuple
 
-from PyQt6.QtCore import QPointF, QRectF, QSizeF
-from PyQt6.QtGui import QColor, QImage, QPainter
+from PyQt6.QtCore import QPointF, QRectF, QSizeF, Qt
+from PyQt6.QtGui import QColor, QImage, QPainter, QRadialGradient
 
 from raftnow.host_ui.client.text.store_text import shorten
 from raftnow.host_ui.model.presentation.scene import (
@@ -34,7 +35,9 @@ GAP = 8
 TEXT_PX = 12
 ROW_WIDTH_MAX = 230
 KEYPAD_MIN = 9  # From this many on, the user's own buttons are arranged in a square.
-LAMP_WIDTH = 26
+LAMP_WIDTH = 30
+# A lamp whose name has one of these words shines in that colour.
+LAMP_COLOURS = {"red": "#ff4438", "green": "#2fe060", "blue": "#3d8bff", "orange": "#ff9420"}
 LED_PITCH = 14
 LIGHTS_MAX = 12  # Further LEDs of a strip are not drawn.
 SLIDER_WIDTH = 70
@@ -142,6 +145,8 @@ class Parts:
         if area is None:
             return ""
         part = area.part
+        if "tip" in part:
+            return str(part["tip"])
         # The controls of the user's own hardware have negative pin numbers.
         if part["pin"] < 0:
             return "part of your own hardware\n" + ("drag it" if range_of(part) else "click it")
@@ -202,7 +207,9 @@ def _own_width(part: dict) -> float:
 
 
 def _paint_lamp(painter: QPainter, box: QRectF, part: dict) -> None:
-    _draw_lamp(painter, box.center(), 8, colour("light"), part["level"])
+    words = re.findall("[a-z]+", part.get("name", "").lower())
+    named = [QColor(LAMP_COLOURS[word]) for word in words if word in LAMP_COLOURS]
+    _draw_lamp(painter, box.center(), 11, named[0] if named else colour("light"), part["level"])
 
 
 def _paint_lights(painter: QPainter, box: QRectF, part: dict) -> None:
@@ -254,8 +261,13 @@ def _draw_lamp(
     """Draw a lamp with the brightness `level`, 0 to 1."""
     draw_circle(painter, middle, radius, "line", pen_of("edge", 1.2))
     if level > 0:
-        light.setAlphaF(0.3 * level)
-        draw_circle(painter, middle, 1.6 * radius, light)
+        glow = QRadialGradient(middle, 3 * radius)
+        for share, opacity in ((0.3, 0.75), (0.55, 0.25), (1, 0)):
+            light.setAlphaF(opacity * level)
+            glow.setColorAt(share, light)
+        painter.setPen(Qt.PenStyle.NoPen)
+        painter.setBrush(glow)
+        painter.drawEllipse(middle, 3 * radius, 3 * radius)
         light.setAlphaF(0.25 + 0.75 * level)
         draw_circle(painter, middle, radius, light, pen_of("copper", 1))
 

@@ -61,7 +61,8 @@ class Actions:
         menus = QMenuBar()
         menus.setNativeMenuBar(False)
         for menu in self.menus.values():
-            menus.addMenu(menu)
+            if not menu.isEmpty():
+                menus.addMenu(menu)
         row = QHBoxLayout(bar)
         row.setContentsMargins(theme.GAP, 4, theme.MARGIN, 4)
         row.addWidget(menus, 1, Qt.AlignmentFlag.AlignVCenter)

@@ -1,5 +1,6 @@
-"""The user's choice of theme and font size, which applies to all windows."""
+"""The user's choice of theme and zoom, which applies to all windows."""
 
+from PyQt6.QtCore import QSize
 from PyQt6.QtGui import QFontDatabase
 from PyQt6.QtWidgets import QApplication
 
@@ -11,6 +12,7 @@ FONT_PERCENT_MIN = 80
 FONT_PERCENT_MAX = 200
 FONT_PERCENT_STEP = 10
 POINTS_MIN = 10  # at 100 %
+PLAIN_SIZE = 1366, 740  # In a window that is larger than this, in px, everything grows with it.
 
 
 class Appearance:
@@ -18,6 +20,7 @@ class Appearance:
 
     def __init__(self, preferences: Preferences, look: theme.Theme | None = None) -> None:
         self._preferences = preferences
+        self._window_zoom = 1.0
         theme.apply(look or theme.resolve(preferences.get("theme", "")))
         self.scale(preferences.get("letters", 100))
 
@@ -36,14 +39,23 @@ class Appearance:
         theme.apply(theme.resolve(self._preferences.get("theme", "")))
 
     def scale(self, percent: int) -> None:
-        """Set the font size, in percent of the default."""
+        """Set the user's zoom in percent. All that is drawn follows the font's size."""
         self.percent = max(FONT_PERCENT_MIN, min(percent, FONT_PERCENT_MAX))
         self._preferences.put("letters", self.percent)
         default = QFontDatabase.systemFont(QFontDatabase.SystemFont.GeneralFont)
         font = QApplication.font()
-        font.setPointSizeF(max(default.pointSizeF(), POINTS_MIN) * self.percent / 100)
+        zoom = self._window_zoom * self.percent / 100
+        font.setPointSizeF(max(default.pointSizeF(), POINTS_MIN) * zoom)
         QApplication.setFont(font)
         theme.apply(theme.look)  # The style sheet depends on the font size.
+
+    def fit(self, window: QSize) -> None:
+        """Follow the size of the window, in steps of a tenth."""
+        width, height = PLAIN_SIZE
+        zoom = max(10, min(10 * window.width() // width, 10 * window.height() // height)) / 10
+        if zoom != self._window_zoom:
+            self._window_zoom = zoom
+            self.scale(self.percent)
 
     def enlarge_font(self) -> None:
         self.scale(self.percent + FONT_PERCENT_STEP)

@@ -44,6 +44,8 @@ class Banner(QFrame):
         self.buttons: dict[str, QPushButton] = {}
         for text, handler in (buttons or {}).items():
             button = QPushButton(text)
+            # A click must not take the focus, or the key Space would repeat it.
+            button.setFocusPolicy(Qt.FocusPolicy.TabFocus)
             self.buttons[text] = button
             button.clicked.connect(lambda _, handler=handler: handler())
             layout.addWidget(button)

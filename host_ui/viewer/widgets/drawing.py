@@ -14,10 +14,16 @@ RIGHT = Qt.AlignmentFlag.AlignRight | Qt.AlignmentFlag.AlignVCenter
 CENTRE = Qt.AlignmentFlag.AlignCenter
 _SHRINK_MAX = 0.75  # Text that does not fit shrinks to this share of its size, and is then elided.
 DOT_PITCH = 12
+_PLAIN_PX = 13  # Sizes are given for a font of this size.
 
 
 class Canvas(QWidget):
     """A widget that paints all of itself, with antialiasing."""
+
+    @property
+    def text_zoom(self) -> float:
+        """The factor for sizes in px, which follows the font's size."""
+        return self.fontInfo().pixelSize() / _PLAIN_PX
 
     def paint(self, painter: QPainter) -> None:
         """Paint the contents. Each subclass overrides this."""

@@ -31,7 +31,7 @@ class Row:
 
 
 # The help sheet rewrites Qt's key names. Each pair is (Qt's text, the text to show).
-SHOWN_KEYS = (("Left", "←"), ("Right", "→"), ("+-", "+−"), (";", " "))
+SHOWN_KEYS = (("Left", "←"), ("Right", "→"), ("Pg", "Page "), ("+-", "+−"), (";", " "))
 
 
 def _shortcut_descriptions(rows: Iterable[Row]) -> Iterator[tuple[str, str]]:

@@ -1,12 +1,14 @@
 """Message boxes that are not modal, so that the viewer keeps updating."""
 
+from collections.abc import Callable, Mapping
+
 from PyQt6.QtCore import Qt
-from PyQt6.QtWidgets import (
-    QMessageBox,
-    QWidget,
-)
+from PyQt6.QtWidgets import QMessageBox, QWidget
 
 from raftnow.host_ui.viewer.widgets import theme
+from raftnow.host_ui.viewer.widgets.qt import not_null
+
+Offers = Mapping[str, Callable[[], object]] | None
 
 
 class Messages:
@@ -15,15 +17,19 @@ class Messages:
     def __init__(self, window: QWidget) -> None:
         self._window = window
 
-    def show(self, title: str, html: str) -> None:
-        """Show a formatted message."""
+    def show(self, title: str, html: str, offers: Offers = None) -> None:
+        """Show a formatted message. `offers` is {label: handler} of further buttons."""
         box = QMessageBox(self._window)
         box.setAttribute(Qt.WidgetAttribute.WA_DeleteOnClose)
         box.setWindowTitle(title)
         box.setText(html)
+        box.setStandardButtons(QMessageBox.StandardButton.Ok)
+        for label, handler in (offers or {}).items():
+            button = not_null(box.addButton(label, QMessageBox.ButtonRole.ActionRole))
+            button.clicked.connect(lambda _, handler=handler: handler())
         box.setModal(False)
         box.show()
 
-    def show_error(self, text: str) -> None:
+    def show_error(self, text: str, offers: Offers = None) -> None:
         """Show an error message, which is plain text."""
-        self.show("raftnow", theme.plain(text))
+        self.show("raftnow", theme.plain(text), offers)

@@ -12,17 +12,26 @@ from PyQt6.QtWidgets import (
     QWidget,
 )
 
-from raftnow.host_ui.model.presentation.style import SUBTITLES
 from raftnow.host_ui.viewer.widgets import theme
 from raftnow.host_ui.viewer.widgets.qt import not_null
 
 TITLES = {"logs": "Log"}  # Any other panel's title is its name.
+SUBTITLES = {
+    "store": "each node's copy",
+    "logs": "each entry, and its term (T)",
+    "output": "what the apps print",
+}
+
+
+class _Column(QVBoxLayout):
+    def hasHeightForWidth(self) -> bool:
+        return False  # Otherwise a scroll area scrolls before any panel shrinks.
 
 
 def column(*widgets: QWidget | None) -> QWidget:
     """Stack `widgets` vertically, skipping any that is None."""
     stack = QWidget()
-    layout = QVBoxLayout(stack)
+    layout = _Column(stack)
     layout.setContentsMargins(0, 0, 0, 0)
     layout.setSpacing(0)
     for widget in widgets:

@@ -1,4 +1,9 @@
-"""The viewer's light and dark themes, in the colours of host_ui.model.presentation.style."""
+"""The viewer's light and dark themes.
+
+Each bright colour has one meaning: gold leads, violet campaigns, green is committed or healthy, red
+is a fault, and light blue is in flight. Terms and controls have muted colours. Colour is never the
+only cue: there is always a shape or a label, too.
+"""
 
 from types import SimpleNamespace
 
@@ -6,15 +11,46 @@ from PyQt6.QtCore import Qt
 from PyQt6.QtGui import QColor, QGuiApplication, QMouseEvent, QPalette
 from PyQt6.QtWidgets import QToolTip, QWidget
 
-from raftnow.host_ui.model.presentation.style import THEMES
 from raftnow.host_ui.viewer.widgets.qt import application, not_null
 
 MARGIN = 16
 GAP = 8
+# Each name maps to two colours: the first for the dark theme, the second for the light theme.
+_PAIRS = {
+    "window": ("#0f1217", "#eef1f5"),
+    "panel": ("#171b22", "#ffffff"),
+    "field": ("#222833", "#eef1f5"),
+    "line": ("#2e3643", "#d3d9e2"),
+    "text": ("#eef1f6", "#1b2027"),
+    "dim": ("#93a0b4", "#566170"),
+    # The meanings.
+    "lead": ("#ffc53d", "#8f6200"),
+    "campaign": ("#c39bff", "#7040c8"),
+    "good": ("#3ddc97", "#00734f"),
+    "bad": ("#ff7a66", "#c0301c"),
+    "flight": ("#6cc3ff", "#0a68b0"),
+    "on_bright": ("#0b1015", "#ffffff"),  # text on one of these, or on "text"
+    "crown": ("#ffc53d", "#f5b81c"),
+    # A board.
+    "board": ("#16222b", "#ffffff"),
+    "edge": ("#4a5668", "#a9b3c1"),
+    "copper": ("#7d7457", "#c2b58c"),
+    "timer": ("#aab6c8", "#6b7788"),
+    "light": ("#fff3b8", "#ffd84d"),  # the light of a lamp
+    # The backgrounds of a value that differs, and of one that has just changed.
+    "differs": ("#5c2a24", "#ffdcd5"),
+    "fresh": ("#174a39", "#c4eedb"),
+    # The backgrounds of log entries, by term.
+    "term_0": ("#5d4a5e", "#e8d8e6"),
+    "term_1": ("#38516b", "#d2deec"),
+    "term_2": ("#665140", "#ecdfcf"),
+    "term_3": ("#2f5a5c", "#cde6e5"),
+}
+_TERM_COLOURS = 4
 
 
 class Theme(SimpleNamespace):
-    """A theme: a `name`, and one #rrggbb attribute for each colour in style.THEMES."""
+    """A theme: a `name`, and one #rrggbb attribute for each colour."""
 
     def palette(self) -> QPalette:
         """Return the palette for Qt's Fusion style."""
@@ -83,8 +119,8 @@ class Theme(SimpleNamespace):
         """
 
 
-DARK = Theme(name="dark", **THEMES["dark"])
-LIGHT = Theme(name="light", **THEMES["light"])
+DARK = Theme(name="dark", **{name: dark for name, (dark, _) in _PAIRS.items()})
+LIGHT = Theme(name="light", **{name: light for name, (_, light) in _PAIRS.items()})
 # The active theme.
 look = Theme(**vars(DARK))
 
@@ -104,6 +140,11 @@ def apply(theme: Theme) -> None:
 def colour(name: str) -> QColor:
     """Return the colour `name` of the active theme."""
     return QColor(getattr(look, name))
+
+
+def term_colour(term: int) -> str:
+    """Return the name of a Raft term's colour."""
+    return f"term_{term % _TERM_COLOURS}"
 
 
 def dimmed(html: str) -> str:

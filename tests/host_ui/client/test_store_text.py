@@ -1,5 +1,7 @@
 """Formatting of commands, and parsing of the keys and values that a user types."""
 
+import json
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -10,7 +12,6 @@ from raftnow.host_ui.client.text.store_text import (
     change_text,
     command_text,
     decode_command,
-    editable_text,
     entry_text,
     key_text,
     read_key,
@@ -126,7 +127,6 @@ def test_control_characters_are_escaped():
         assert "lamp" in text or "mine" in text
 
 
-@given(st.text('"\\ a0\0') | st.integers(-9, 9) | st.booleans() | st.binary(max_size=2))
-def test_value_in_an_input_field_is_read_back_unchanged(value):
-    # Unlike ==, `repr` tells 1, 1.0 and True apart.
-    assert repr(read_values("set", value, editable_text(value))) == repr([value])
+@given(st.text('"\\ a0\0'))
+def test_string_in_quotes_is_read_unchanged(value):
+    assert read_values("set", value, json.dumps(value)) == [value]

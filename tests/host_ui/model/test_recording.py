@@ -240,7 +240,7 @@ def test_recording_does_not_change_a_run_of_the_simulator(tmp_path, monkeypatch)
     assert history.last_ms / 1000 == pytest.approx(recorded["virtual_seconds"], abs=1)
     assert history.model.alarms == 0
     assert history.model.leader() is not None
-    elected = [event for event in history.events if event.kind == "role"]
+    elected = [event for event in history.events if " leads term " in event.text]
     assert 0 < len(elected) <= recorded["elections"]
 
     def raise_violation(world):

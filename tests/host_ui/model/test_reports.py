@@ -65,7 +65,7 @@ def test_recording_has_the_boards_and_the_way_although_their_items_are_evicted(
     monkeypatch.setattr(timeline, "CHECKPOINT_EVERY", 5)
     lamp = {"kind": "lamp", "pin": 2, "level": 1}
     live = Live(CLUSTER, 0, keep_ms=1000)
-    live._take(Way(0, SIMULATED, is_up=True))
+    live.add(Way(0, SIMULATED, is_up=True))
     live.report(Hardware(0, 1, [lamp], "hall", has_power=True))
     live.report(Hardware(0, 2, [], has_power=False))
     for at_ms in range(0, 10_000, 500):

@@ -25,7 +25,7 @@ def test_roles_are_distinguishable_without_colour():
 
 
 @pytest.mark.parametrize(
-    "is_dead, title", [(False, "2 of 3 votes: a majority"), (True, "1 of 3 votes: no majority")]
+    "is_dead, title", [(False, ("2 votes, 2 needed", "good")), (True, ("1 vote, 2 needed", "bad"))]
 )
 def test_group_title_counts_live_voters(is_dead, title):
     """Three of five nodes are not a majority if only one of them is a voter."""
@@ -33,7 +33,7 @@ def test_group_title_counts_live_voters(is_dead, title):
     model.nodes[3].silent = is_dead
     model.note(0, None, FAULT_NOTE + "partition 1 4 5 / 2 3")
 
-    assert scene(model).titles == ["1 of 3 votes: no majority", title]
+    assert scene(model).titles == [("1 vote, 2 needed", "bad"), title]
 
 
 def test_headline_names_an_out_of_range_leader_if_a_majority_follows_it():

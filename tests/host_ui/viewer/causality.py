@@ -18,6 +18,22 @@ def indexes_of(mark):
     return range(int(first), int(last or first) + 1)
 
 
+def check_events(rows):
+    """Check that the Events panel lists each cause in `rows` before its effect."""
+    candidates = set()
+    leader = None
+    for words in rows:
+        node = words.split()[1]
+        if words.endswith("asks for votes"):
+            candidates.add(node)
+        elif "has a majority" in words:
+            assert node in candidates, f"node {node} wins before it asks: {rows}"
+            candidates.clear()
+            leader = node
+        elif "steps down: it has seen" in words:
+            assert candidates or leader != node, f"node {node} has seen a term early: {rows}"
+
+
 class Spectator:
     """Call `look` after each frame of `window`, whose store has the key "lamp".
 

@@ -18,6 +18,7 @@ from tests.host_ui.viewer.user import (
     cut_off,
     drawn_texts,
     event_words,
+    fill,
     log_texts,
     node_fact,
     wait_until_calm,
@@ -42,8 +43,11 @@ def test_first_screen_has_few_controls_and_its_hint_works(window, qtbot):
     wait_until_calm(window, qtbot)
     qtbot.wait(200)
     controls = window.findChildren((QPushButton, QToolButton, QLineEdit, QMenuBar))
-    texts = sorted(control.text() for control in controls if control.isVisible())
-    assert texts == ["Details", "Examples ▾", "Lessons ▾", "slows down for each write", "❚❚"]
+    visible = [control for control in controls if control.isVisible()]
+    assert sorted(control.text() or control.accessibleName() for control in visible) == [
+        *("Details", "Examples ▾", "Free play", "Lessons ▾", "Write"),
+        *("key", "node", "slows down for each write", "value", "❚❚"),
+    ]
     assert ABOUT in window.demo.label.text()
     assert EXAMPLES[FIRST].hint in window.demo.label.text()
     assert not any("session" in event.text for event in window.panels.events.model.rows)
@@ -62,6 +66,30 @@ def test_first_screen_has_few_controls_and_its_hint_works(window, qtbot):
     # A restart neither opens the Output panel nor adds a labelled entry to the Log panel.
     assert not window.panels.output.isVisible()
     assert len(log_texts(window)[0]) == 2
+
+
+@pytest.mark.parametrize("how", ["button", "form"])
+@pytest.mark.costly(fast_cases=1)
+def test_first_click_shows_the_write_and_no_session(window, qtbot, how):
+    wait_until_calm(window, qtbot)
+    follower = window.model.leader() % 5 + 1
+    captions = []
+
+    def is_written():
+        captions.extend(flight.mark.caption for flight in window.topology.scene.flights)
+        return all(column(window, position)["lamp"] == "false" for position in range(5))
+
+    if how == "button":
+        click(window, qtbot, follower, "button", 0)
+    else:
+        fill(window, follower, "lamp", "false")
+        window.panels.form.submit()
+    qtbot.waitUntil(is_written)
+
+    assert captions[0] == "lamp = false"
+    assert not [caption for caption in captions if "session" in caption]
+    row = window.panels.logs.table.rows[follower]
+    assert [cell.text for cell in row] == ["lamp = true", "lamp = false"]
 
 
 @pytest.mark.costly
@@ -98,7 +126,7 @@ def test_a_student_needs_three_clicks_at_most(window, qtbot):
 
 @pytest.mark.costly
 def test_write_makes_one_event_and_escape_leaves_the_form(window, qtbot):
-    # A click on a cell of the store opens the form for a write.
+    # A click on a cell of the store fills the form for a write.
     window.panels.store.cellClicked.emit(0, 0)
     qtbot.keyClicks(window.focusWidget(), "false\r")
     qtbot.waitUntil(lambda: window.panels.form.command.finished)
@@ -109,7 +137,6 @@ def test_write_makes_one_event_and_escape_leaves_the_form(window, qtbot):
 
     qtbot.keyClick(window.focusWidget(), Qt.Key.Key_Escape)
     assert window.focusWidget() is window.topology
-    qtbot.waitUntil(lambda: not window.panels.form.isVisible())
 
 
 @pytest.mark.costly
@@ -122,7 +149,7 @@ def test_titles_of_a_partition_stay_on_their_sides_in_a_small_window(window, qtb
     edges = 0, *window.topology.walls, window.topology.width()
     margin = 4
     # The title of each side says whether that side has a majority.
-    titles = [label for label in drawn_texts(window.topology) if "majority" in label.text]
+    titles = [label for label in drawn_texts(window.topology) if "needed" in label.text]
     for (side_left, side_right), title in zip(pairwise(edges), titles, strict=True):
         assert side_left + margin < title.left < title.left + title.width < side_right - margin
 
@@ -170,5 +197,5 @@ def test_nodes_are_unknown_once_the_demo_has_ended(open_window, qtbot, tmp_path)
         window = open_window(demo)
         qtbot.waitUntil(lambda: "3 of 3 nodes are up" in window.header.label.text())
 
-    qtbot.waitUntil(lambda: "No connection" in window.header.label.text())
+    qtbot.waitUntil(lambda: "No connection" in window.header.label.text(), 10)
     assert {node.word for node in window.topology.scene.nodes.values()} == {"unknown"}

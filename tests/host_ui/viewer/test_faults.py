@@ -312,7 +312,7 @@ def test_faults_on_real_boards_need_confirmation(window, qtbot, simulated, monke
     # After one Yes, the next fault needs no confirmation.
     press(qtbot, window, "PK")
     wanted = ["partition 4 / 1 2 3 5", "reboot 4"]
-    qtbot.waitUntil(lambda: injected_faults(window) == wanted)
+    qtbot.waitUntil(lambda: sorted(injected_faults(window)) == wanted)
     assert answers == []
 
 

@@ -26,7 +26,7 @@ STATE_READERS = {
     "menu": lambda w: QApplication.activePopupWidget() is not None,
     **dict.fromkeys(("power", "split", "heal"), injected_faults),
     "write": lambda w: w.focusWidget().accessibleName(),
-    **dict.fromkeys(("help", "press"), message_boxes),
+    **dict.fromkeys(("help", "invariants", "press"), message_boxes),
     "quit": lambda w: w.isVisible(),
 }
 

@@ -16,9 +16,9 @@ from tests.support.lesson_claims import Entry, Node, Picture, disagreements
 
 def open_lesson(name, open_window):
     """Open a window that plays the lesson `name` without slow motion."""
-    window = open_window(replay=run_scenario(name), lesson=name)
-    window.resize(1366, 720)
-    window.player.lesson_speed = 50
+    window = open_window(lesson=name)
+    window.resize(1280, 720)
+    window.player.slowdown = 1 / 50
     return window
 
 
@@ -64,7 +64,7 @@ def test_viewer_shows_what_each_step_says(name, open_window, qtbot):
     banner = window.lesson
     heights = set()
     texts = []
-    _, yes, _, resume, next_lesson = banner.buttons.values()
+    _, _, yes, _, resume, next_lesson = banner.buttons.values()
     # At each step, compare the text with the picture, then click the focused button to go on.
     for number in range(1, len(banner.lesson.steps) + 1):
         wait_for_step(window, qtbot)
@@ -139,7 +139,7 @@ def test_back_shows_each_earlier_step_as_it_was_and_asks_again(open_window, qtbo
 
 
 def test_saved_lesson_keeps_the_state_of_its_nodes(tmp_path):
-    history = run_scenario("missed_change")
+    history = run_scenario("missed_change").history
     path = tmp_path / "lesson.raftlog"
     path.write_bytes(b"".join(history.encode_recording()))
 
@@ -209,7 +209,7 @@ def test_lesson_timeline_shows_successive_leaders(open_window):
     assert len(terms_with_a_leader) > 1
 
 
-def test_custom_scenario_plays_without_a_question(tmp_path, open_window, qtbot):
+def test_scenario_without_steps_is_replayed_as_free_play(tmp_path, open_window, qtbot):
     path = tmp_path / "mine.txt"
     lines = ["# Mine", "", "nodes 3", "elect 2", "check", "----"]
     path.write_text("\n".join(lines) + "\n")
@@ -217,4 +217,4 @@ def test_custom_scenario_plays_without_a_question(tmp_path, open_window, qtbot):
     qtbot.waitUntil(lambda: window.model.leader() == 2)
 
     assert window.windowTitle() == "Mine"
-    assert not window.lesson.buttons["&Yes"].isVisible()
+    assert window.free_play.isVisible()

@@ -1,15 +1,16 @@
 """Each view shows who holds a lock, and who owns an ephemeral key."""
 
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 
 from raftnow.host_ui.client.connection.link import Link
 from raftnow.host_ui.model.history.timeline import Live
 from raftnow.host_ui.model.presentation.store_table import store_table
-from raftnow.host_ui.model.presentation.typed_write import write
 from raftnow.tools.build import ROOT
 from raftnow.tools.cluster import status
+from tests.host_ui.viewer.user import submit
 from tests.support.cli import run_cli
 from tests.support.demo_cluster import DemoCluster
 
@@ -87,7 +88,7 @@ def test_views_show_the_ttl_of_a_key(demo):
     assert "guest (ttl: 60 s)" in [row.head for row in store_table(live.model, 0)]
 
 
-def test_new_key_is_a_string_if_its_entity_needs_one(demo, tmp_path):
+def test_new_key_is_a_string_if_its_entity_needs_one(demo, open_window, qtbot, tmp_path):
     entities = {"mode/*": {"component": "select", "options": ["off", "heat"]}}
     gateway = {"wifi": "a", "broker": "10.0.0.1", "entities": entities}
     cluster = replace(demo.cluster, gateway=gateway)
@@ -97,7 +98,9 @@ def test_new_key_is_a_string_if_its_entity_needs_one(demo, tmp_path):
         # Write "off" to new keys: three times from the command line, and once as the viewer does.
         for words in ["mode/a"], ["mode/b", "--if", "nothing"], ["plain"]:
             assert run_cli("set", *words, "off", "--cluster", cluster.path).exit_code == 0
-        write(link, live.model, "set", "mode/c", "off")
+        window = open_window(SimpleNamespace(cluster=cluster))
+        qtbot.waitUntil(lambda: len(window.model.nodes) == 3)
+        submit(window, qtbot, "set", "mode/c", "off")
         assert link.run(lambda: "mode/c" in live.model.keys(), 5)
 
     values = live.model.newest_store().values

@@ -1,6 +1,7 @@
 """Everything in the window shows one moment: no effect is drawn before its cause."""
 
 import contextlib
+import re
 from random import Random
 
 import pytest
@@ -10,11 +11,12 @@ from raftnow.host_ui.model.history import marks
 from raftnow.host_ui.model.presentation.player import LOOKAHEAD_MS, Player
 from raftnow.host_ui.model.presentation.scene import CAMPAIGNS, GONE
 from raftnow.tools.demo.demo import Demo
-from tests.host_ui.viewer.causality import Spectator
+from tests.host_ui.viewer.causality import Spectator, check_events
 from tests.host_ui.viewer.user import (
     click,
     click_switch,
     column,
+    drawn_texts,
     event_words,
     fill,
     wait_until_calm,
@@ -37,11 +39,11 @@ def open_demo(open_window, qtbot, tmp_path):
     """Return a function that opens the window of a demo, which runs lamp.py or else `app`."""
 
     def open_one(seed=1, app=None):
-        demo = Demo(seed=seed, app=app, file=tmp_path / "cluster.toml")
+        demo = Demo(seed=seed, app=app, file=tmp_path / "cluster.toml", awaits_client=True)
         if app is None:
             demo.live.run_example("lamp")
         window = open_window(demos.enter_context(demo), offers_examples=True)
-        qtbot.waitUntil(window.model.keys)
+        qtbot.waitUntil(window.model.keys, 30)
         if app is None:
             wait_until_calm(window, qtbot)
         # What is drawn is checked, but painting it would only take time.
@@ -75,6 +77,7 @@ def play_at_random(demo, window, qtbot, random, loss, actions):
         else:
             click_switch(window, qtbot, window.model.leader() or random.choice(running))
         watch(window, qtbot, spectator, random.uniform(2000, 6000))
+    check_events(event_words(window))
     return spectator.seen
 
 
@@ -104,7 +107,7 @@ def test_write_and_election_show_each_cause_before_its_effect(open_demo, qtbot):
 
     write_and_fail_over(window, qtbot, spectator)
 
-    expected = {"write": 1, "crown": 1, "value": 5, "lamp": 5, "commit": 3, "entry": 11}
+    expected = {"write": 1, "crown": 1, "value": 5, "lamp": 5, "commit": 2, "entry": 7}
     assert spectator.seen == expected
 
 
@@ -136,6 +139,66 @@ def test_frames_alone_show_no_effect_before_its_cause(open_window, qtbot):
         watch(window, qtbot, spectator, 7000)
 
     assert (spectator.seen["crown"], spectator.seen["value"]) == (1, 5)
+    assert event_words(window)[-3:] == [
+        "Node 1 is silent",
+        "Node 2 asks for votes",
+        "Node 2 has a majority, and leads term 2",
+    ]
+
+
+@pytest.mark.costly
+def test_request_to_lead_is_listed_before_its_election(open_demo, qtbot):
+    _, window = open_demo()
+    window.commands.by_name["real time"].trigger()
+
+    for _ in range(3):
+        old = window.model.leader()
+        new = old % 5 + 1
+        window.topology.select(new)
+        window.faults.apply_action("lead")
+        qtbot.wait(1000)
+
+        assert [words.split(",")[0] for words in event_words(window)[-4:]] == [
+            f"Node {new}: asked to take the lead",
+            f"Node {new} asks for votes",
+            f"Node {old} steps down: it has seen the newer term {window.model.term}",
+            f"Node {new} has a majority",
+        ]
+
+
+BLINK = b"""
+import asyncio
+from machine import Pin
+async def main(cluster):
+    green, button = Pin(2, Pin.OUT), Pin(0, Pin.IN, Pin.PULL_UP)
+    await cluster.set("ready", True)
+    while button.value():
+        await asyncio.sleep(0.02)
+    await cluster.set("open", True)
+    green.on()
+    await asyncio.sleep(1.2)
+    green.off()
+    await asyncio.sleep(1e6)
+"""
+
+
+@pytest.mark.costly
+def test_output_stays_visible_for_a_second_while_the_view_catches_up(open_demo, qtbot):
+    _, window = open_demo(app={"app": BLINK})
+    wait_until_calm(window, qtbot)
+    drawn_texts(window.topology)
+    node = window.model.leader() % 5 + 1
+
+    def is_lit():
+        return any(part.get("level") for part in window.topology.scene.nodes[node].parts)
+
+    click(window, qtbot, node, "button", 0)
+    qtbot.waitUntil(is_lit)
+    lit_ms = clock_ms()
+    assert window.player.lag_ms > 3 * LOOKAHEAD_MS
+    qtbot.waitUntil(lambda: not is_lit())
+
+    assert clock_ms() - lit_ms >= 950  # A frame of this test takes 50 ms.
 
 
 def stages_until_calm(window, qtbot):
@@ -145,7 +208,10 @@ def stages_until_calm(window, qtbot):
     def has_caught_up():
         scene = window.topology.scene
         shown = {flight.mark.kind for flight in scene.flights}
-        shown |= {node.badge.text for node in scene.nodes.values() if node.badge}
+        badges = [node.badge.text for node in scene.nodes.values() if node.badge]
+        shown |= {re.sub(r" 3 copies of #\d+", "", badge) for badge in badges}
+        if any(flight.is_overheard for flight in scene.flights):
+            shown.add("overheard")
         if any(0 < (node.timer or 0) < 0.5 for node in scene.nodes.values()):
             shown.add("timers drain")
         if scene.headline == "No leader":
@@ -166,23 +232,25 @@ def test_write_takes_three_seconds_at_most_and_an_election_six(open_demo, qtbot)
 
     click(window, qtbot, leader % 5 + 1, "button", 0)
     write = stages_until_calm(window, qtbot)
+    qtbot.waitUntil(lambda: not any(card.badge for card in window.topology.scene.nodes.values()))
     click_switch(window, qtbot, leader)
     election = stages_until_calm(window, qtbot)
 
-    assert list(write) == ["write", "write is waiting", "entry", "ack"]
+    assert list(write) == ["write", "write is waiting", "entry", "ack", "overheard", "counted"]
     assert write["ack"][1] - write["write"][0] <= 3000
     assert list(election) == [
         "no leader",
         "timers drain",
-        "1 of 3 votes",
+        "1 vote, 3 needed",
         "vote request",
         "vote",
-        "2 of 3 votes",
-        "3 of 3 votes: elected",
+        "2 votes, 3 needed",
         "entry",
         "ack",
+        "overheard",
+        "counted",
     ]
-    assert election["1 of 3 votes"][0] - election["no leader"][0] >= 1000
+    assert election["1 vote, 3 needed"][0] - election["no leader"][0] >= 1000
     assert election["ack"][1] - election["no leader"][0] <= 6000
 
 
@@ -249,5 +317,5 @@ def test_app_survives_without_a_majority_and_no_node_moves(open_demo, qtbot, wai
     cards = window.topology.scene.nodes
     assert [cards[node].style for node in others] == [CAMPAIGNS, GONE, GONE, GONE]
     assert len(cards[leader].parts) == 2
-    assert f"Node {leader} steps down" in event_words(window)
+    assert f"Node {leader} steps down: no majority has answered for 1.5 s" in event_words(window)
     assert "pre-candidate" not in cards[leader].lines[0]

@@ -9,9 +9,10 @@ from PyQt6.QtGui import QFontDatabase
 from PyQt6.QtWidgets import QApplication, QLabel, QPushButton, QToolButton
 
 from raftnow.host_ui.client.protocol.client import ReceivedFrame
+from raftnow.host_ui.model.history.output import clock_time
 from raftnow.host_ui.model.history.recording import RecordingWriter
 from raftnow.host_ui.model.history.timeline import Live, load_history
-from raftnow.host_ui.model.presentation import style
+from raftnow.host_ui.model.presentation.player import Player
 from raftnow.host_ui.model.presentation.store_table import UNKNOWN
 from raftnow.host_ui.model.state.model import Model
 from raftnow.host_ui.model.state.node_state import NodeState
@@ -93,6 +94,7 @@ def test_frame_search_after_a_click_is_time_limited(qtbot, monkeypatch):
     history.take(
         frame for frame in RandomRecording(3).items(900) if isinstance(frame, ReceivedFrame)
     )
+    panel = events.Frames(Player(history, live=False))
     read_item = history.item
 
     def record_and_read(number):
@@ -102,7 +104,6 @@ def test_frame_search_after_a_click_is_time_limited(qtbot, monkeypatch):
     monkeypatch.setattr(history, "item", record_and_read)
     # Each look at the clock advances it by 1 ms.
     monkeypatch.setattr(events, "time", SimpleNamespace(perf_counter=lambda: next(now_s)))
-    panel = events.Frames(history)
     qtbot.addWidget(panel)
     # No frame matches, so an unlimited search would read all 800 items, backwards.
     panel.show_only("src:99", 800)
@@ -162,7 +163,7 @@ def test_a_click_on_a_mark_shows_its_frame(window, qtbot):
     window.panels.form.submit()
     qtbot.waitUntil(lambda: any(one.flight.progress > 0.4 for one in topology.marks_in_flight()))
     (placed, *_) = topology.marks_in_flight()
-    assert not topology.mark_at(placed.box.center()), "a moving mark is not clickable"
+    assert not topology.flight_at(placed.box.center()), "a moving mark is not clickable"
 
     window.player.toggle()
     qtbot.wait(100)
@@ -202,7 +203,7 @@ def test_screen_readers_get_the_text_of_each_label(window):
 def test_text_has_enough_contrast(look):
     """WCAG 2 requires a contrast ratio of 4.5 to 1 for text."""
     backgrounds = [look.window, look.panel, look.field, look.differs, look.fresh]
-    backgrounds += [getattr(look, style.term_colour(term)) for term in range(style.TERM_COLOURS)]
+    backgrounds += [getattr(look, theme.term_colour(term)) for term in range(theme._TERM_COLOURS)]
     pairs = [(look.text, background) for background in backgrounds]
     pairs += [(look.dim, background) for background in (look.window, look.panel, look.field)]
     for meaning in look.lead, look.campaign, look.good, look.bad, look.flight:
@@ -307,7 +308,7 @@ def test_plot_shows_the_values_of_the_clicked_key_over_a_time_axis(window, qtbot
     x, text = curve.ticks()[0]
     tick_wall_ms = curve.ms_at(x) + window.history.wall_ms
     rounding_ms = 500
-    assert events.clock_time(tick_wall_ms + rounding_ms).startswith(text)
+    assert clock_time(tick_wall_ms + rounding_ms).startswith(text)
 
     # Wait until the last step is 12 pixels wide, and then sample a pixel near its middle.
     start_ms, _, _ = curve.steps()[-1]

@@ -107,6 +107,7 @@ def test_dragged_line_partitions_real_boards_and_a_click_heals_them(
     window = open_window(desk)
     qtbot.waitUntil(lambda: window.model.leader() and len(window.model.nodes) == 3)
     leader = window.model.leader()
+    qtbot.wait(1000)  # The cards glide to their places.
 
     cut_off(window, qtbot, leader)
     qtbot.waitUntil(lambda: [leader] in window.topology.scene.groups)

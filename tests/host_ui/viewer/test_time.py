@@ -5,6 +5,7 @@ from PyQt6.QtCore import QPointF, Qt
 from PyQt6.QtWidgets import QFileDialog
 
 from raftnow.host_ui.model.history.recording import RecordingWriter
+from raftnow.host_ui.model.history.roles import Roles
 from raftnow.host_ui.model.history.timeline import load_history
 from raftnow.host_ui.viewer.controls.header import BACK
 from raftnow.raft.wire.message import CANDIDATE, FOLLOWER, LEADER
@@ -86,7 +87,7 @@ def test_timeline_shows_leaders_and_click_seeks(recorded, qtbot, cluster):
     segments = list(lanes.segments(1))
     roles = [(role, term) for _, _, role, term in segments]
     assert (LEADER, 1) in roles
-    assert (lanes._roles.SILENT, None) in roles
+    assert (Roles.SILENT, None) in roles
     assert roles[-1] == (FOLLOWER, 2)
     _, _, role, term = list(lanes.segments(2))[-1]
     assert (role, term) == (LEADER, 2)

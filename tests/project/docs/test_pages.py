@@ -90,7 +90,6 @@ def test_commands_exist_and_take_these_arguments(page, tmp_path, monkeypatch):
         "tutorial/getting-started",
         "tutorial/writing-an-app",
         "how-to/manage-a-cluster",
-        "how-to/teaching",
         "reference/app-environment",
     ],
 )

@@ -6,13 +6,12 @@ from types import SimpleNamespace
 import pytest
 from typer.testing import CliRunner
 
-from raftnow.tools.sim.scenario.recorder import Transcript
 from raftnow.tools.sim.scenario.runner import ScenarioRunner, run_line
 from raftnow.tools.sim.scenario.scenario import ScenarioError
 from tests.rigs import __main__ as rigs
 from tests.rigs.fuzz import campaign
 from tests.rigs.fuzz.profiles import plan_run
-from tests.rigs.fuzz.runs import FaultRun
+from tests.rigs.fuzz.runs import FaultRun, Transcript
 from tests.rigs.fuzz.shrink import nodes_line, shrink
 from tests.support.broken import inject
 from tests.support.cli import run_cli

@@ -12,6 +12,7 @@ from raftnow.host_ui.client.errors import UserError
 from raftnow.tools.sim.timing.model import FLASH_MHZ
 from tests.rigs.bench import (
     chip,
+    fork,
     locks,
     neighbours,
     plots,
@@ -125,20 +126,21 @@ def bench(names: Sequence[str] = (), folder: pathlib.Path = FOLDER, **options: f
     Raises:
         UserError: There is no benchmark of such a name.
     """
-    unknown = sorted(set(names) - set(BENCHMARKS))
+    available = BENCHMARKS | {"fork": fork.fork}
+    unknown = sorted(set(names) - set(available))
     if unknown:
-        choices = ", ".join(BENCHMARKS)
+        choices = ", ".join(available)
         raise UserError(f"there is no benchmark '{unknown[0]}': choose from {choices}")
 
     console = Console(stderr=True)
     failures = []
     folder.mkdir(parents=True, exist_ok=True)
     for name in names or BENCHMARKS:
-        parameters = inspect.signature(BENCHMARKS[name]).parameters
+        parameters = inspect.signature(available[name]).parameters
         arguments = {key: value for key, value in options.items() if key in parameters}
-        rows = BENCHMARKS[name](**arguments)
+        rows = available[name](**arguments)
         (folder / (name + ".json")).write_text(json.dumps(rows, indent=1))
-        console.print(f"[bold]{name}[/]: {inspect.getdoc(BENCHMARKS[name])}")
+        console.print(f"[bold]{name}[/]: {inspect.getdoc(available[name])}")
         console.print(_terminal_table(rows))
 
         columns = [column for column in _MUST_BE_ZERO if any(row.get(column) for row in rows)]

@@ -15,6 +15,7 @@ from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.model.history import marks
 from raftnow.host_ui.model.presentation.examples import FIRST
 from raftnow.host_ui.model.presentation.player import LOOKAHEAD_MS
+from raftnow.host_ui.viewer.controls.header import FREE_PLAY_BUTTON
 from raftnow.host_ui.viewer.widgets import qt, theme
 from raftnow.host_ui.viewer.window import Window
 from raftnow.tools.build import DATA, ROOT
@@ -28,14 +29,14 @@ TALL_SIZE = 1366, 940  # with room for the plot
 HOUSE = ROOT / "examples" / "house.py"
 LESSON = "one_write"
 SEED = 7
-WAIT_MS = 20000
+WAIT_MS = 30_000
 STEP_MS = 30  # the simulated time between two repaints
 
 
 def take(folder: pathlib.Path) -> None:
     """Save all screenshots in `folder`. Raises UserError."""
     with window_of() as (_, window):
-        open_sessions(window, a_follower(window))
+        wait_until_calm(window)
         press_button(window, a_follower(window))
         wait_for_mark(window, marks.ENTRY)
         save(window, folder / "demo.png")
@@ -64,6 +65,7 @@ def take(folder: pathlib.Path) -> None:
         save(window, folder / "map.png")
 
     take_lesson(folder / "lesson.png")
+    take_free_play(folder / "free-play.png")
 
 
 @functools.cache
@@ -86,6 +88,20 @@ def take_lesson(path: pathlib.Path) -> None:
                 lesson.resume()
             wait(window, lambda: not window.player.playing, "the next step")
         pause(window, 300)
+        save(window, path)
+
+
+def take_free_play(path: pathlib.Path) -> None:
+    """Save a screenshot of free play, with a leader and a write on each side of a wall."""
+    with window_of() as (_, window):
+        window.header.buttons[FREE_PLAY_BUTTON].click()
+        pause(window, 300)
+        window.topology.divided.emit([1, 5], [2, 3, 4])
+        pause(window, 600)
+        press_button(window, 1)
+        wait(window, lambda: window.model.commit_index == 3, "the next leader")
+        press_button(window, qt.not_null(window.model.leader()))
+        wait_for_mark(window, marks.ENTRY)
         save(window, path)
 
 
@@ -170,14 +186,6 @@ def press_button(window: Window, node: int) -> None:
     click(
         window, next(area.box for area in window.topology.parts.areas if area.node == node).center()
     )
-
-
-def open_sessions(window: Window, *nodes: int) -> None:
-    """Press the buttons of `nodes`, because each node's first write also opens its session."""
-    wait_until_calm(window)
-    for node in nodes:
-        press_button(window, node)
-        wait_until_calm(window)
 
 
 def a_follower(window: Window) -> int:

@@ -78,7 +78,8 @@ class AppNode(SimulatedNode):
 
         For example, a `random_range` of (0.5, 1.0) gives only numbers from `n` / 2 upwards.
         """
-        low, high = self.random_range
+        # A partial fault draws a percentage for each frame. In a range, it would drop all or none.
+        low, high = (0, 1) if n == 100 else self.random_range
         share = low + (high - low) * self.random.random()
         return int(share * n)
 

@@ -2,9 +2,10 @@
 
 They drive a World from outside. Nothing else in the simulator imports this folder.
 
-    scenario.py  reads, plays and rewrites a file
-    runner.py    executes its commands
-    output.py    the commands that print the state of nodes
-    recorder.py  records a run for the viewer, or transcribes it as commands
-    lessons/     the scenarios that ship, for `raftnow play`
+    scenario.py      reads, plays and rewrites a file
+    recorded_run.py  a run for the viewer, which the user can continue and fork
+    runner.py        executes the commands
+    output.py        the commands that print the state of nodes
+    recorder.py      records a world's frames and actions
+    lessons/         the scenarios that ship, for `raftnow play`
 """

@@ -1,0 +1,130 @@
+"""The clock of a lesson and of free play: simulated nodes, in uniform slow motion.
+
+In free play, the nodes run only as far as the playhead. So a pause stops the cluster, and a click
+acts on exactly the moment that the user sees.
+"""
+
+import math
+from collections.abc import Collection
+from itertools import takewhile
+from typing import Protocol
+
+from raftnow.host_ui.model.history.timeline import Cursor, History
+from raftnow.host_ui.model.presentation.player import Moment, Player
+
+FLIGHT_MS = 20  # how long a frame is in flight: the `latency` of the scenarios
+SLOWDOWNS = (5, 20, 50, 100, 200)
+_LESSON_SLOWDOWN = 20
+_FREE_SLOWDOWN = 50
+_NUDGE_MS = 4
+# While a lesson's next stop is more than _FAR_MS away, it plays _HURRY times as fast.
+_FAR_MS = 200
+_HURRY = 5
+
+
+class ScenarioRun(Protocol):
+    """Simulated nodes, with the commands that they have run so far.
+
+    Attributes:
+        shows: The `lessons.TOPICS` that the scenario is about.
+        is_free: True for free play. Only then may `run_to` and `act` be called.
+    """
+
+    title: str
+    shows: Collection[str]
+    is_free: bool
+
+    @property
+    def history(self) -> History: ...
+
+    @property
+    def text(self) -> str:
+        """The commands, as a scenario file."""
+        ...
+
+    def run_to(self, at_ms: int) -> None:
+        """Let the nodes run to the end of `at_ms`. Raises ValueError if an invariant breaks."""
+
+    def act(self, command: str) -> None:
+        """Run a scenario command now. Raises ValueError if that is not possible."""
+
+    def fork(self, number: int, at_ms: int) -> "ScenarioRun":
+        """Return free play with the same past up to item `number`, which is at `at_ms`."""
+        ...
+
+
+class ScenarioPlayer(Player):
+    """A player for `run`, which starts at its beginning.
+
+    Attributes:
+        slowdown: How many times slower than real time it plays.
+        stops: {item number: its time in ms}, in ascending order. Playback pauses after each.
+    """
+
+    def __init__(self, run: ScenarioRun) -> None:
+        self.run = run
+        self.slowdown: float = _FREE_SLOWDOWN if run.is_free else _LESSON_SLOWDOWN
+        self.stops: dict[int, int] = {}
+        super().__init__(run.history, live=False)
+
+    def moment(self) -> Moment:
+        at_ms = self.at_ms
+        marks = self.history.marks.back_from(self.number)
+        recent = takewhile(lambda mark: at_ms - mark.at_ms < FLIGHT_MS, marks)
+        in_flight = [(mark, (at_ms - mark.at_ms) / FLIGHT_MS) for mark in recent]
+        return Moment(self.model, at_ms, in_flight, True, shown_ms=at_ms, is_free=self.run.is_free)
+
+    @property
+    def speed_text(self) -> str:
+        return f"{self.slowdown:g}× slower"
+
+    def time_text(self, at_ms: float, with_ms: bool) -> str:
+        return f"{at_ms / 1000:.3f} s"
+
+    def _play(self, screen_ms: float) -> None:
+        number = next((number for number in self.stops if number > self.number), None)
+        stop_ms = math.inf if number is None else self.stops[number]
+        is_far = number is not None and stop_ms - self._at_ms > _FAR_MS
+        to_ms = self._at_ms + screen_ms / self.slowdown * (_HURRY if is_far else 1)
+        if number is not None and to_ms >= stop_ms:
+            self.step(number - self.number)
+        else:
+            self._run_to(to_ms)
+            self.playing = self.run.is_free or self.lag_ms > 0
+
+    def _run_to(self, at_ms: float) -> None:
+        """Seek to `at_ms`, which in free play may be in the future."""
+        if self.run.is_free:
+            self.run.run_to(int(at_ms))
+        self._seek(at_ms)
+        if self.run.is_free:
+            self._at_ms = max(self._at_ms, at_ms)  # The history ends at a whole millisecond.
+
+    def set_paced(self, is_paced: bool) -> None:
+        """Do nothing, because a scenario has no real time."""
+
+    def toggle(self) -> None:
+        self.playing = not self.playing
+
+    def nudge(self, direction: int) -> None:
+        self.playing = False
+        self._run_to(self._at_ms + direction * _NUDGE_MS)
+
+    def fork(self) -> ScenarioRun:
+        """Return free play that goes on from the playhead."""
+        return self.run.fork(self.number, int(self.at_ms))
+
+    def act(self, command: str) -> None:
+        """Run a scenario command at the playhead. In the past, that discards all that followed.
+
+        Raises:
+            ValueError: The command is not possible. Nothing is discarded then.
+        """
+        run = self.fork() if self.lag_ms > 0 else self.run
+        run.act(command)
+        if run is not self.run:
+            self.run = run
+            self.history = run.history
+            self._cursor = Cursor(run.history)
+            self._clock_ms = None  # The time that the fork has taken is not played.
+        self._run_to(self._at_ms)

@@ -1,0 +1,58 @@
+"""Finds the committed entries that the store has refused, such as a failed compare-and-set.
+
+No frame tells the result of an app's write. So this host applies the entries between two known
+stores to the earlier one, and trusts the results only if it arrives at the later one.
+"""
+
+from raftnow.firmware.store.kvstore import BYTES_MAX, KeyValueStore
+from raftnow.firmware.store.results import RESULT_TEXTS
+from raftnow.host_ui.client.text.store_text import commands_of
+from raftnow.host_ui.model.state.entry_labels import written_text
+from raftnow.host_ui.model.state.events import REFUSAL
+from raftnow.host_ui.model.state.model import Model
+from raftnow.host_ui.model.state.node_state import NodeState
+from raftnow.host_ui.model.state.stores import Store
+from raftnow.raft.wire.message import COMMITTED
+
+_KEPT = 64  # The results of this many of the newest entries are kept.
+
+
+def find_refusals(model: Model, node: NodeState, now_ms: int) -> None:
+    """Bring `model.refusals` up to the store of `node`, and add an event for each refusal."""
+    before, after = model.checked_store, node.store
+    if after is None or model.committed_term(after.index) is None:
+        return
+    if before is not None and after.index <= before.index:
+        return
+    model.checked_store = after
+    if before is None or after.index - before.index > _KEPT:
+        return
+
+    bytes_max = node.settings["bytes_max"] if node.settings else BYTES_MAX
+    for index, (what, why) in _replay(model, before, after, bytes_max).items():
+        model.refusals[index] = why
+        if why:
+            text = f"{what or 'a write'} is refused, as entry {index}: {why}"
+            model.add_event(now_ms, REFUSAL, None, text, not what, f"{what} is refused: {why}")
+    model.refusals = {i: why for i, why in model.refusals.items() if i > after.index - _KEPT}
+
+
+def _replay(
+    model: Model, before: Store, after: Store, bytes_max: int
+) -> dict[int, tuple[str, str]]:
+    """Return {index: (what it writes, why it was refused or "")}, or {} if that is unknown."""
+    try:
+        store = KeyValueStore(bytes_max)
+        store.restore([before.snapshot])
+    except (OverflowError, ValueError):  # The nodes disagree about the capacity.
+        return {}
+    results = {}
+    for index in range(before.index + 1, after.index + 1):
+        entry = model.entry(index, model.committed_term(index) or 0)
+        if entry is None:
+            return {}
+        codes = [store.apply(command) for command in commands_of(*entry)]
+        # An entry is shown by its first command.
+        why = RESULT_TEXTS[codes[0]].removeprefix("rejected: ") if codes else ""
+        results[index] = written_text(*entry), "" if codes[:1] == [COMMITTED] else why
+    return results if store.snapshot() == after.snapshot else {}

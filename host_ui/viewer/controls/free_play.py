@@ -1,0 +1,64 @@
+"""Free play: turns each click into a scenario command, at the moment that is shown."""
+
+from collections.abc import Callable
+
+from raftnow.host_ui.model.history.recording import RecordingError
+from raftnow.host_ui.model.presentation.scenario_player import ScenarioPlayer
+from raftnow.host_ui.model.presentation.scene import WRITE, Flight
+from raftnow.host_ui.viewer.source.recordings import ask_to_save_scenario
+from raftnow.host_ui.viewer.stage.topology import TopologyView
+from raftnow.host_ui.viewer.widgets.banner import Banner
+
+HINT = (
+    "<b>Press a button or a switch, drag a wall, or click a frame to drop it.</b>"
+    "<br>Space pauses. ← goes back, and lets you try something else."
+)
+
+
+class FreePlayBanner(Banner):
+    """Says how to play, and carries out the user's clicks in `topology`."""
+
+    def __init__(
+        self, player: ScenarioPlayer, topology: TopologyView, show_error: Callable[[str], None]
+    ) -> None:
+        super().__init__("guide", {"Save…": self._save})
+        self._player = player
+        self._show_error = show_error
+        topology.can_drop = True
+        topology.touched.connect(self._on_touch)
+        topology.switched.connect(self._switch)
+        topology.divided.connect(self._partition)
+        topology.wall_clicked.connect(lambda: self._act("heal"))
+        topology.flight_dropped.connect(self._drop)
+
+    def refresh(self) -> None:
+        self.show_text(HINT)
+
+    def _act(self, command: str) -> None:
+        try:
+            self._player.act(command)
+        except ValueError as error:
+            self._show_error(str(error))
+
+    def _on_touch(self, node: int, pin: int, is_down: float) -> None:
+        if is_down and pin == WRITE["pin"]:
+            # Counting the writes gives each its own value.
+            value = self._player.run.text.count("\nappend ")
+            self._act(f"append {node} x={value}")
+        elif is_down:
+            self._act(f"campaign {node}")
+
+    def _switch(self, node: int, on: bool) -> None:
+        self._act(f"{'restart' if on else 'crash'} {node}")
+
+    def _partition(self, *sides: list[int]) -> None:
+        self._act("partition " + " | ".join(" ".join(map(str, side)) for side in sides))
+
+    def _drop(self, flight: Flight) -> None:
+        self._act(f"catch {flight.mark.seq} {flight.mark.src} -> {flight.dst}")
+
+    def _save(self) -> None:
+        try:
+            ask_to_save_scenario(self, self._player.run.text)
+        except RecordingError as error:
+            self._show_error(str(error))

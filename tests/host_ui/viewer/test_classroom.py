@@ -1,0 +1,197 @@
+"""What a class must be able to see, and what a presenter must have at hand."""
+
+from struct import pack
+
+import pytest
+from PyQt6.QtCore import Qt
+from PyQt6.QtWidgets import QApplication
+
+from raftnow.firmware.store.encoding import LEASE_SIZE, LOCK
+from raftnow.firmware.store.kvstore import swap_command
+from raftnow.host_ui.model.presentation.lessons import FREE_PLAY
+from raftnow.host_ui.model.presentation.player import Moment
+from raftnow.host_ui.model.presentation.scene import scene_of
+from raftnow.host_ui.model.state.model import FAULT_NOTE, Model
+from raftnow.host_ui.model.state.node_state import NodeState
+from raftnow.host_ui.model.state.report import Hardware
+from raftnow.host_ui.viewer.stage.topology import TopologyView
+from raftnow.raft.wire.message import FOLLOWER
+from tests.host_ui.viewer.user import LEFT, column, drawn_texts, event_words, submit
+from tests.support.cli import output_of
+
+pytestmark = pytest.mark.costly
+
+
+def newest_cell(window):
+    return window.panels.logs.table.rows[1][-1]
+
+
+def test_entry_shows_its_term_its_condition_and_its_outcome(window, qtbot):
+    submit(window, qtbot, "set", "track", "west")
+
+    submit(window, qtbot, "set if", "track", "north", "east")
+    qtbot.waitUntil(lambda: newest_cell(window).is_refused)
+    assert newest_cell(window)[2:4] == ("track = east", "term 1, if north: refused")
+    assert "track = east is refused: compare-and-set failed" in "".join(event_words(window))
+
+    submit(window, qtbot, "add", "track", 1)
+    qtbot.waitUntil(lambda: newest_cell(window)[2:4] == ("track += 1", "term 1, refused"))
+
+    submit(window, qtbot, "set if", "track", "west", "east")
+    qtbot.waitUntil(lambda: newest_cell(window).note == "term 1, if west: done")
+
+
+def test_late_release_of_a_lock_does_not_seem_to_release_its_next_holder(window, cluster, qtbot):
+    """A restarted node may release the lease that it still finds in its own store."""
+    key = LOCK + b"pump"
+    old, new = (pack("<HB", 1, node).ljust(LEASE_SIZE, b"\x7f") for node in (2, 3))
+
+    for command in swap_command(key, None, new), swap_command(key, old, None):
+        cluster.world.propose(2, command)
+        qtbot.wait(100)
+    qtbot.waitUntil(lambda: newest_cell(window).is_refused)
+
+    assert newest_cell(window)[2:4] == ("unlock pump", "term 1, if node 2 holds pump: refused")
+
+
+def test_viewer_that_opens_during_a_partition_draws_its_wall(open_window, cluster, qtbot):
+    output_of("fault", "partition", "4", "5", "/", "1", "2", "3", "--yes", on=cluster)
+    cluster.sleep(1)
+
+    window = open_window(cluster)
+    qtbot.waitUntil(lambda: window.topology.scene.groups == [[4, 5], [1, 2, 3]])
+
+    output_of("fault", "heal", on=cluster)
+    qtbot.waitUntil(lambda: not window.topology.scene.groups)
+
+
+@pytest.mark.needs("font")
+def test_small_window_shows_many_entries_and_no_banner_displaces_the_log(window, qtbot):
+    window.resize(1280, 720)
+    for value in range(8):
+        submit(window, qtbot, "set", 1, 1000 + value)
+    logs = window.panels.logs
+    qtbot.waitUntil(lambda: column(window, 4)["1"] == "1007")
+    top = logs.mapTo(window, logs.rect().topLeft()).y()
+
+    for banner in (window.invariants, window.error_banner):
+        banner.show_text("a long message " * 20)
+    QApplication.processEvents()
+
+    assert logs.mapTo(window, logs.rect().topLeft()).y() <= top
+    assert logs.visibleRegion().boundingRect() == logs.rect()
+    assert len(logs.table.indexes) >= 7
+    assert {"T1", "[1] = 1007"} <= {drawn.text.removeprefix("T1 ") for drawn in drawn_texts(logs)}
+
+
+@pytest.mark.needs("font")
+def test_one_zoom_follows_the_window_and_the_user(open_window, qtbot):
+    def sizes():
+        qtbot.wait(300)
+        topology = window.topology
+        font_px = window.panels.logs.fontInfo().pixelSize()
+        return font_px, window.time_bar.bar.height(), topology.boxes[1].width()
+
+    window = open_window(lesson="one_write")
+    window.resize(1280, 720)
+    small = sizes()
+    window.resize(1920, 1080)
+    large = sizes()
+    window.appearance.enlarge_font()
+
+    for one, other, bigger in zip(small, large, sizes(), strict=True):
+        assert 1.25 * one < other < bigger
+
+
+def test_keys_step_through_frames_in_flight_after_a_click_on_an_event(window, qtbot):
+    submit(window, qtbot, "set", 1, 34)
+    view = window.panels.events.view
+    qtbot.waitUntil(lambda: "[1] = 34" in event_words(window))
+    row = view.visualRect(view.model().index(event_words(window).index("[1] = 34")))
+    qtbot.mouseClick(view.viewport(), LEFT, pos=row.center())
+
+    numbers = []
+    for _ in range(3):
+        qtbot.keyClick(window.focusWidget(), Qt.Key.Key_Left)
+        qtbot.wait(1)
+        numbers += {flight.mark.number for flight in window.topology.scene.flights}
+
+    assert len(numbers) == 3
+    assert numbers == sorted(numbers, reverse=True)
+
+
+def test_no_button_of_the_header_keeps_the_space_bar(open_window):
+    window = open_window(lesson=FREE_PLAY)
+
+    for button in window.header.buttons.values():
+        assert not button.focusPolicy().value & Qt.FocusPolicy.ClickFocus.value
+
+
+def test_remote_leads_through_a_lesson_whose_answer_nothing_gives_away(open_window, qtbot):
+    window = open_window(lesson="minority_heals")
+    window.player.slowdown = 0.1
+    lesson = window.lesson.lesson
+    headlines = []
+
+    while not lesson.is_over:
+        qtbot.keyClick(window.focusWidget(), Qt.Key.Key_PageDown)
+        qtbot.waitUntil(lambda: not window.player.playing)
+        titles = [title for title, _ in window.topology.scene.titles]
+        headlines.append((lesson.asks, "needed" in "".join(titles), window.header.label.text()))
+    assert "rolled back" in lesson.text[1]
+    qtbot.keyClick(window.focusWidget(), Qt.Key.Key_PageUp)
+
+    assert not lesson.is_over
+    assert headlines[0] == (True, False, "Node 1 leads: term 1 · 5 of 5 nodes are up")
+    assert headlines[1][:2] == (False, True)
+
+
+def test_no_timer_rises_in_the_second_lesson_before_its_node_votes(open_window):
+    player = open_window(lesson="leader_dies").player
+    _, crashed_ms, _, voted_ms, *_ = player.stops.values()
+    deadlines = set()
+
+    for at_ms in range(crashed_ms, voted_ms):
+        player.go(at_ms)
+        nodes = [node for node in player.model.nodes.values() if node.term == 1 and not node.is_off]
+        deadlines |= {(node.node_id, node.election_at_ms // 10) for node in nodes}
+
+    assert len(deadlines) == 4
+
+
+def topology_of(qtbot, model):
+    topology = TopologyView()
+    qtbot.addWidget(topology)
+    topology.resize(800, 600)
+    for _ in range(60):  # The cards glide.
+        topology.show_scene(scene_of(Moment(model, 0)))
+    return topology
+
+
+@pytest.mark.parametrize("sides", ["2 3 / 1 4 5", "1 2 3 / 4 5", "4 / 1 2 3 5", "1 5 / 2 3 4"])
+def test_wall_keeps_the_order_of_the_nodes(qtbot, sides):
+    model = Model()
+    model.nodes = {n: NodeState(n, 0, role=FOLLOWER) for n in range(1, 6)}
+    model.note(0, None, f"{FAULT_NOTE}partition {sides}")
+
+    at = {node: box.center() for node, box in topology_of(qtbot, model).boxes.items()}
+
+    # Without the wall, node 1 is at the top, 2 and 3 are on the right, and 3 and 4 at the bottom.
+    assert at[4].x() < at[3].x()
+    assert at[5].x() < at[2].x()
+    assert at[1].y() <= min(at[3].y(), at[4].y())
+
+
+def test_lamp_shines_in_the_colour_of_its_name(qtbot):
+    names = "red", "led_green", "bored"
+    parts = [
+        {"kind": "lamp", "pin": pin, "name": name, "level": 1} for pin, name in enumerate(names)
+    ]
+    model = Model()
+    model.nodes[1] = NodeState(1, 0, hardware=Hardware(0, 1, parts, has_power=True))
+    topology = topology_of(qtbot, model)
+
+    image = topology.grab().toImage()
+    hues = [image.pixelColor(area.box.center().toPoint()).hue() for area in topology.parts.areas]
+
+    assert [round(hue / 60) for hue in hues] == [0, 2, 1]  # red, green and yellow

@@ -1,0 +1,264 @@
+"""Free play, with the mouse and at a human's pace: a write, a split vote and a partition."""
+
+import pytest
+from PyQt6.QtCore import QPointF, Qt
+from PyQt6.QtWidgets import QFileDialog, QMessageBox
+
+from raftnow.host_ui.model.history import marks
+from raftnow.host_ui.model.presentation.lessons import FREE_PLAY, LESSONS
+from raftnow.host_ui.model.presentation.log_table import APPENDED, COMMITTED, STORED, SUPERSEDED
+from raftnow.host_ui.model.presentation.scene import LEADS, TIME_OUT, WRITE
+from raftnow.host_ui.viewer.controls.header import FREE_PLAY_BUTTON
+from raftnow.host_ui.viewer.stage.way import AS_IN_THE_PAPER, AS_ON_BOARDS
+from tests.host_ui.viewer import user
+from tests.host_ui.viewer.user import LEFT, column, drawn_texts, event_words, message_boxes
+from tests.support.cli import run_cli
+
+REACTION_MS = 400
+for_each_screen = pytest.mark.parametrize("size", [(1280, 720), (1920, 1080)], ids=["720", "1080"])
+
+
+class Student:
+    """Plays in `window`. Each click comes REACTION_MS after the previous one, or after a wait."""
+
+    def __init__(self, window, qtbot):
+        self.window = window
+        self._qtbot = qtbot
+
+    def _react(self):
+        self._qtbot.wait(REACTION_MS)
+        drawn_texts(self.window.topology)  # Painting tells where the buttons are.
+
+    def press(self, node, button):
+        self._react()
+        user.click(self.window, self._qtbot, node, "button", button["pin"])
+
+    def switch(self, node):
+        self._react()
+        user.click_switch(self.window, self._qtbot, node)
+
+    def pause_or_play(self):
+        self._react()
+        self._qtbot.mouseClick(self.window.time_bar.pause, LEFT)
+
+    def drop(self, kind, src, dst):
+        self._react()
+        (box,) = [
+            placed.box
+            for placed in self.window.topology.marks_in_flight()
+            if (placed.flight.mark.kind, placed.flight.src, placed.flight.dst) == (kind, src, dst)
+        ]
+        self._qtbot.mouseClick(self.window.topology, LEFT, pos=box.center().toPoint())
+
+    def wall_off_1_and_5(self):
+        self._react()
+        at = {node: box.center() for node, box in self.window.topology.boxes.items()}
+        start, end = (at[1] + at[2]) / 2 + QPointF(0, 10), (at[4] + at[5]) / 2
+        user.drag(self.window, self._qtbot, (3 * start + end) / 4, (start + 3 * end) / 4)
+
+    def heal(self):
+        self._react()
+        user.click_wall(self.window, self._qtbot)
+
+    def rewind(self, at_ms):
+        self._react()
+        bar = self.window.time_bar.bar
+        self._qtbot.mouseClick(bar, LEFT, pos=QPointF(bar._x_of(at_ms), 10).toPoint())
+
+    def sees(self, what, condition):
+        """Wait for `condition`, and check that the window then shows everything unscrolled."""
+        self._qtbot.waitUntil(condition, timeout_s=60)
+        assert not message_boxes(self.window), what
+        assert self.window.side.verticalScrollBar().maximum() == 0, what
+        assert not self.window.model.alarms, what
+
+    # What the window shows.
+
+    def states(self, index):
+        """Return {node: the state of its entry at `index`}."""
+        table = self.window.panels.logs.table
+        if index not in table.indexes:
+            return {}
+        cells = {node: row[table.indexes.index(index)] for node, row in table.rows.items()}
+        return {node: cell.state for node, cell in cells.items() if cell}
+
+    def values(self):
+        return [column(self.window, position)["x"].split()[0] for position in range(5)]
+
+    def card(self, node):
+        return self.window.topology.scene.nodes[node]
+
+    def leaders(self):
+        return [n for n, card in self.window.topology.scene.nodes.items() if card.style == LEADS]
+
+    def in_flight(self, caption):
+        flights = self.window.topology.scene.flights
+        return [one for one in flights if one.mark.caption == caption and one.progress > 0.4]
+
+    def badges(self):
+        cards = self.window.topology.scene.nodes
+        return {node: card.badge.text for node, card in cards.items() if card.badge}
+
+
+@pytest.fixture
+def size():
+    return 1280, 720
+
+
+@pytest.fixture
+def student(open_window, qtbot, size):
+    window = open_window(lesson=FREE_PLAY)
+    window.resize(*size)
+    qtbot.wait(200)
+    window.setUpdatesEnabled(False)  # Painting every frame would only take time.
+    return Student(window, qtbot)
+
+
+@for_each_screen
+@pytest.mark.costly(fast_cases=1)
+@pytest.mark.needs("font")
+def test_write_is_committed_in_the_order_of_the_paper(student):
+    copies = lambda: student.window.panels.logs.table.copies_text  # noqa: E731
+    followers = 2, 3, 4, 5
+
+    student.press(1, WRITE)
+    student.sees("the entry is broadcast", lambda: len(student.in_flight("#3 x = 1")) == 4)
+    assert student.states(3) == {1: APPENDED}
+    assert student.card(2).lines[-1] == "match 2, next 4"
+
+    student.sees("the followers ack", lambda: student.in_flight("has #3"))
+    assert student.states(3) == dict.fromkeys((1, *followers), APPENDED)
+    assert (copies(), student.values()) == ("1 ack, 3 needed", ["0"] * 5)
+
+    student.sees("the leader commits", lambda: student.values()[0] == "1")
+    assert student.states(3) == {1: COMMITTED} | dict.fromkeys(followers, STORED)
+
+    student.sees("the leader announces it", lambda: student.in_flight("#3 is committed"))
+    assert student.values() == ["1", "0", "0", "0", "0"]
+
+    student.sees("all have applied it", lambda: student.values() == ["1"] * 5)
+    assert event_words(student.window)[-2:] == [
+        "Node 1 is asked to write x = 1",
+        "x = 1 is committed",
+    ]
+    assert AS_IN_THE_PAPER in [drawn.text for drawn in drawn_texts(student.window.topology)]
+
+
+@for_each_screen
+@pytest.mark.costly
+@pytest.mark.needs("font")
+def test_split_vote_is_resolved_in_a_later_term(student):
+    student.switch(1)
+    student.sees("no frame is left", lambda: not student.window.topology.scene.flights)
+    student.pause_or_play()
+    student.press(2, TIME_OUT)
+    student.press(4, TIME_OUT)
+    student.sees("two candidates", lambda: len(student.badges()) == 2)
+    student.pause_or_play()
+    student.pause_or_play()
+    student.drop(marks.VOTE_REQUEST, 2, 5)
+    student.drop(marks.VOTE_REQUEST, 4, 3)
+    flights = lambda: student.window.topology.scene.flights  # noqa: E731
+    student.sees("two requests are lost", lambda: sum(one.is_lost for one in flights()) == 2)
+    student.pause_or_play()
+
+    tie = {2: "2 votes, 3 needed", 4: "2 votes, 3 needed"}
+    student.sees("the vote is split", lambda: student.badges() == tie)
+    assert [student.card(node).lines[1] for node in (3, 5)] == [
+        "voted for node 2",
+        "voted for node 4",
+    ]
+
+    student.sees("one wins", student.leaders)
+    assert student.window.model.term == 3
+    assert 2 not in student.window.model.leaders
+    assert student.window.model.leader() not in student.badges()
+
+
+@for_each_screen
+@pytest.mark.costly
+@pytest.mark.needs("font")
+def test_write_of_a_minority_is_rolled_back(student):
+    student.wall_off_1_and_5()
+    student.press(1, WRITE)
+    student.sees("the minority has it", lambda: student.states(3) == {1: APPENDED, 5: APPENDED})
+    assert student.window.topology.scene.groups == [[1, 5], [2, 3, 4]]
+
+    student.sees("two leaders", lambda: len(student.leaders()) == 2)
+    student.press(student.window.model.leader(), WRITE)
+    student.sees("the majority commits", lambda: student.values() == ["0", "2", "2", "2", "0"])
+    assert student.states(3)[1] == SUPERSEDED
+
+    student.heal()
+    student.sees("the old leader steps down", lambda: len(student.leaders()) == 1)
+    student.sees("the write is rolled back", lambda: student.values() == ["2"] * 5)
+    healed, stepped_down, *rollbacks = event_words(student.window)[-4:]
+    assert healed == "The network is healed"
+    assert stepped_down == "Node 1 steps down: it has seen the newer term 2"
+    assert sorted(rollbacks) == [f"Node {node} rolls back entry 3 (x = 1)" for node in (1, 5)]
+
+
+@pytest.mark.costly
+def test_pause_stops_the_nodes_and_acting_in_the_past_forks(student, qtbot, monkeypatch, tmp_path):
+    window = student.window
+    before_ms = window.player.at_ms
+    student.press(1, WRITE)
+    student.sees("the write", lambda: student.values() == ["1"] * 5)
+    student.pause_or_play()
+    now_us = window.player.run.runner.world.now_us
+    qtbot.wait(2000)
+    assert window.player.run.runner.world.now_us == now_us
+
+    student.rewind(before_ms)
+    student.switch(1)
+    student.sees("the other path", lambda: student.card(1).is_on is False)
+    assert (window.player.lag_ms <= 0, window.player.playing) == (True, False)
+    assert not [event for event in window.history.events if "x = 1" in event.text]
+
+    path = tmp_path / "story.txt"
+    monkeypatch.setattr(QFileDialog, "getSaveFileName", lambda *_: (str(path), ""))
+    qtbot.mouseClick(window.free_play.buttons["Save…"], LEFT)
+    assert "crash 1\ncheck\n----\n1 leads term 1\nsafe;" in run_cli("play", str(path)).stdout
+
+
+@pytest.mark.costly
+def test_wall_stays_and_a_cut_off_leader_says_why_it_steps_down(student, qtbot):
+    student.wall_off_1_and_5()
+    student.window.time_bar.speed.menu().actions()[0].trigger()
+
+    reason = "Node 1 steps down: no majority has answered for 1.5 s"
+    student.sees("the step-down", lambda: reason in event_words(student.window))
+
+    assert student.window.time_bar.speed.text().endswith("5× slower ▾")
+    assert student.window.model.active_faults(1e9)
+
+
+@pytest.mark.costly
+def test_lesson_is_taken_over_with_its_cut_which_a_click_heals(open_window, qtbot):
+    window = open_window(lesson="split_vote")
+    for _ in range(2):
+        qtbot.keyClick(window, Qt.Key.Key_PageDown)
+        qtbot.waitUntil(lambda: not window.player.playing)
+    assert window.lesson.lesson.asks
+
+    qtbot.mouseClick(window.lesson.buttons["&Take over"], LEFT)
+    qtbot.wait(100)
+    assert window.windowTitle() == "Free play: " + LESSONS["split_vote"]
+    assert (window.player.playing, window.topology.scene.cuts) == (False, [(1, 2)])
+
+    one, other = (window.topology.boxes[node].center() for node in (1, 2))
+    qtbot.mouseClick(window.topology, LEFT, pos=((one + other) / 2).toPoint())
+    qtbot.waitUntil(lambda: not window.topology.scene.cuts)
+
+
+@pytest.mark.costly
+def test_live_cluster_offers_free_play_in_its_header_and_for_its_past(window, qtbot):
+    assert AS_ON_BOARDS in [drawn.text for drawn in drawn_texts(window.topology)]
+    assert window.header.buttons[FREE_PLAY_BUTTON].isVisible()
+
+    window.player.toggle()
+    window.faults.heal()
+    (offer,) = [b for b in window.findChild(QMessageBox).buttons() if b.text() == FREE_PLAY_BUTTON]
+    offer.click()
+
+    assert (window.windowTitle(), window.player.playing) == ("Free play", True)

@@ -1,0 +1,127 @@
+"""Free play without a window: a fork has the same past, and a saved run is the same run."""
+
+from random import Random
+
+import pytest
+
+from raftnow.host_ui.client.protocol.client import ReceivedFrame
+from raftnow.host_ui.model.presentation.lessons import FREE_PLAY, FREE_TOPICS, LESSONS, Lesson
+from raftnow.host_ui.model.presentation.scenario_player import ScenarioPlayer
+from raftnow.host_ui.model.presentation.scene import WRITE, scene_of
+from raftnow.raft.wire.message import FIRST_CLIENT_ID, LEADER
+from raftnow.tools.sim.scenario.scenario import run_scenario
+from tests.support.scenario_files import write_scenario
+
+
+def frames_until(player, number):
+    items = (player.history.item(at) for at in range(1, number + 1))
+    return [(item.at_ms, item.frame) for item in items if isinstance(item, ReceivedFrame)]
+
+
+def nodes_of(player):
+    nodes = player.model.nodes.values()
+    return [(node.role, node.term, node.vote, node.log, node.commit_index) for node in nodes]
+
+
+def random_click(player, random):
+    """Return the command for a click on something that the window shows."""
+    scene = scene_of(player.moment(), shows=FREE_TOPICS)
+    card = random.choice(list(scene.nodes.values()))
+    others = [node for node in scene.nodes if node != card.node_id]
+    random.shuffle(others)
+    cut = random.randrange(len(others))
+    sides = [card.node_id, *others[:cut]], others[cut:]
+    commands = [
+        f"{'crash' if card.is_on and random.random() < 0.4 else 'restart'} {card.node_id}",
+        "partition " + " | ".join(" ".join(map(str, side)) for side in sides),
+        "heal",
+    ]
+    for node in scene.nodes.values():
+        if node.parts == [WRITE]:
+            commands += [f"append {node.node_id} x={random.randrange(1000)}"] * 2
+        elif node.parts and node is card:
+            commands.append(f"campaign {node.node_id}")
+    flights = [one for one in scene.flights if max(one.mark.src, one.dst) < FIRST_CLIENT_ID]
+    for flight in random.sample(flights, min(2, len(flights))):
+        commands.append(f"catch {flight.mark.seq} {flight.mark.src} -> {flight.dst}")
+    return random.choice(commands)
+
+
+def play_on(player, ms):
+    player.playing = True
+    player._play(ms * player.slowdown)
+
+
+@pytest.mark.parametrize("name", [FREE_PLAY, *LESSONS])
+@pytest.mark.costly(fast_cases=1)
+def test_random_clicks_and_forks_keep_the_past_and_can_be_saved(name, tmp_path):
+    random = Random()
+    player = ScenarioPlayer(run_scenario(name))
+    # Every fork below may fall inside a command of the lesson.
+    player.go(random.uniform(0, player.history.last_ms))
+    player = ScenarioPlayer(player.fork())
+    player.go_live()
+
+    for _ in range(40):
+        play_on(player, random.choice([0, 0.3, 3, 15, 60, 200]))
+        is_fork = random.random() < 0.15
+        if is_fork:
+            player.go(player.at_ms - random.choice([1, 10, random.uniform(0, player.at_ms)]))
+            past = frames_until(player, player.number), nodes_of(player)
+            fork = ScenarioPlayer(player.fork())
+            fork.go_live()
+            assert (frames_until(fork, fork.number), nodes_of(fork)) == past
+        # This raises if an invariant breaks, or if a frame that is drawn cannot be dropped.
+        player.act(random_click(player, random))
+        assert player.number == player.history.count
+        assert not player.model.alarms
+
+    saved = write_scenario(tmp_path, player.run.text).record()  # It ends with `check`.
+    assert saved.is_free
+    assert saved.runner.world.hash() == player.run.runner.world.hash()
+
+
+@pytest.mark.parametrize("name", LESSONS)
+@pytest.mark.costly(fast_cases=1)
+def test_each_step_is_taken_over_as_it_is_shown(name):
+    player = ScenarioPlayer(run_scenario(name))
+    for number in Lesson(name, player).steps:
+        player.step(number - player.number)
+        frames = frames_until(player, number)
+        fork = ScenarioPlayer(player.fork())
+        fork.go_live()
+
+        assert frames_until(fork, fork.number)[: len(frames)] == frames
+        assert fork.at_ms == player.at_ms
+        # The rest of the step's millisecond may change a log, but nothing of the next command.
+        assert fork.model.active_faults(fork.at_ms) == player.model.active_faults(player.at_ms)
+        assert fork.model.is_textbook
+        assert not fork.run.runner._rules
+
+
+@pytest.mark.parametrize("count", [3, 5])
+@pytest.mark.parametrize("mode", ["textbook", "# as on boards"])
+def test_only_boards_let_a_follower_commit_before_its_leader(tmp_path, count, mode):
+    lines = [f"nodes {count}", mode, "elect 1", "until equal", "latency 20ms", "check", "----"]
+    run = write_scenario(tmp_path, "\n".join(lines)).record()
+    world = run.runner.world
+
+    run.act("hold Ack * -> 1")
+    run.act("append 1 x=1")
+    run.run_to(run.history.last_ms + 100)
+
+    committed = [node.id for node in world.alive() if node.raft.commit_index == 2]
+    assert committed == ([] if mode == "textbook" else list(range(2, count + 1)))
+    assert world.nodes[1].raft.role == LEADER
+
+
+@pytest.mark.parametrize("command", ["append 2 x=1", "campaign 1", "catch 1 1 -> 2", "append"])
+def test_impossible_command_in_the_past_discards_nothing(command):
+    player = ScenarioPlayer(run_scenario(FREE_PLAY))
+    run = player.run
+    player.go(player.history.last_ms - 10)
+
+    with pytest.raises(ValueError, match="rejected|not in flight|cannot parse"):
+        player.act(command)
+
+    assert player.run is run

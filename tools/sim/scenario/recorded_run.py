@@ -1,0 +1,180 @@
+"""A run of scenario commands that the viewer shows: a lesson, or free play.
+
+A run is deterministic, so it needs no snapshots of the nodes. To go back in time, `fork` runs the
+same commands again.
+"""
+
+from collections.abc import Collection
+from contextlib import suppress
+from typing import NamedTuple
+
+from raftnow.host_ui.model.history.timeline import Live
+from raftnow.host_ui.model.presentation.scenario_player import FLIGHT_MS
+from raftnow.host_ui.model.state.model import TEXTBOOK_NOTE
+from raftnow.host_ui.model.state.report import Loss
+from raftnow.raft.wire.message import Message
+from raftnow.tools.sim.actions.forms import CommandError, milliseconds
+from raftnow.tools.sim.environment import Violation
+from raftnow.tools.sim.node import SimulatedNode
+from raftnow.tools.sim.observer import Observer
+from raftnow.tools.sim.scenario.recorder import Recorder, report_of
+from raftnow.tools.sim.scenario.runner import REJECTED, ScenarioRunner, run_line
+
+# These commands belong to the text of a lesson, and do nothing to the nodes.
+_NARRATION = ("explain", "guess", "answer", "check")
+_SET_UP = ("nodes", "flash")  # The nodes boot at the first other command.
+# The event for each command that is not an action of the world. `{0}` is its first argument.
+_NOTES = {
+    "textbook": TEXTBOOK_NOTE,
+    "append": "node {0} is asked to write {rest}",
+    "propose": "the app on node {0} asks to {rest}",
+    "write": "a client asks node {0} to write {rest}",
+    "campaign": "node {all} times out",
+    "catch": "a frame from node {1} to node {3} is dropped",
+}
+
+
+class _Line(NamedTuple):
+    """A command that began at `at_us`, after `count` items of the history.
+
+    `start` has the commands that take its place if a fork interrupts it.
+    """
+
+    text: str
+    count: int
+    at_us: int
+    start: list[str]
+
+
+class RecordedRun(Observer[SimulatedNode]):
+    """Implements host_ui.model.presentation.scenario_player.ScenarioRun."""
+
+    def __init__(self, title: str, shows: Collection[str]) -> None:
+        self.title = title
+        self.shows = shows
+        self.is_free = False
+        self.runner = ScenarioRunner()
+        self.runner.on_loss = self._note_loss
+        self._lines: list[_Line] = []
+        self._recorder: Recorder | None = None
+
+    @property
+    def history(self) -> Live:
+        """The recording. Its first use boots the nodes. Raises CommandError if there are none."""
+        if self._recorder is None:
+            self._recorder = Recorder(self.runner.world)
+            self.runner.world.observers.append(self)
+            self._report_all()
+        return self._recorder.live
+
+    @property
+    def _now_ms(self) -> int:
+        return self.runner.world.now_us // 1000
+
+    # Recording.
+
+    def note(self, text: str) -> None:
+        """Add `text` to the events."""
+        self.history.note(self._now_ms, None, text)
+
+    def stepped(self, node: SimulatedNode) -> None:
+        self.history.report(report_of(self.runner.world, node))
+
+    def died(self, node: SimulatedNode, how: str) -> None:
+        self.stepped(node)
+
+    def _report_all(self) -> None:
+        for node in self.runner.world.nodes.values():
+            self.stepped(node)
+
+    def _note_loss(self, message: Message, node_ids: list[int]) -> None:
+        if self._recorder is not None:
+            self.history.add(Loss(self._now_ms, message.src, message.seq, node_ids))
+
+    def run_line(self, text: str) -> list[str]:
+        """Run and record a command, and return its output. Raises CommandError and Violation."""
+        command, *words = text.split()
+        if command in _SET_UP and self._recorder is None:
+            self._lines.append(_Line(text, -1, 0, [text]))
+            return run_line(self.runner, text)
+
+        line = _Line(text, self.history.count, self.runner.world.now_us, self._start_of(text))
+        if command in _NOTES:
+            rest = " ".join(words[1:]).replace("=", " = ")
+            with suppress(IndexError):  # `run_line` says which argument is missing.
+                self.note(_NOTES[command].format(*words, rest=rest, all=", ".join(words)))
+        output = run_line(self.runner, text)
+        if command not in _NARRATION:
+            self._lines.append(line)
+        self._report_all()
+        self.history.tick(self._now_ms)
+        return output
+
+    def _start_of(self, text: str) -> list[str]:
+        """Return the commands that begin as `text` does, but do not wait."""
+        command, *words = text.split()
+        if command == "elect" and "".join(words).isdecimal():
+            timers = self.runner.timers_to_elect(int(words[0]))
+            return [f"timer {node_id} {ms}ms" for node_id, ms in timers.items()]
+        return [] if command in ("run", "until") else [text]
+
+    # Free play.
+
+    def fork(self, number: int, at_ms: int) -> "RecordedRun":
+        # A history knows only whole milliseconds, so several commands may have the same time.
+        past = [line for line in self._lines if line.count < number or line.at_us < 1000 * at_ms]
+        later_us = [line.at_us for line in self._lines[len(past) :]]
+        last_ends_us = min(later_us, default=self.runner.world.now_us)
+        texts = [line.text for line in past]
+        if last_ends_us > _end_us(at_ms):
+            texts[-1:] = past[-1].start
+
+        fork = RecordedRun(self.title, self.shows)
+        for text in texts:
+            fork.run_line(text)
+        fork.run_to(at_ms)
+        fork.set_free()
+        return fork
+
+    def set_free(self) -> None:
+        """Let the user go on from here. Nothing may then happen to a frame that is not drawn."""
+        self.is_free = True
+        texts = [line.text for line in self._lines]
+        rules = [text for text in texts if text.startswith(("drop ", "hold ", "let pass"))]
+        if rules and rules[-1] != "let pass":
+            self.run_line("let pass")
+        if (latency := f"latency {FLIGHT_MS}ms") not in texts:
+            self.run_line(latency)
+
+    def run_to(self, at_ms: int) -> None:
+        world = self.runner.world
+        if _end_us(at_ms) <= world.now_us:
+            return
+        if not self._lines[-1].text.startswith("run "):
+            self._lines.append(_Line("", self.history.count, world.now_us, []))
+        last = self._lines[-1]
+        duration = milliseconds((_end_us(at_ms) - last.at_us) / 1000)
+        self._lines[-1] = last._replace(text=f"run {duration}")
+        try:
+            world.run_until(_end_us(at_ms) / 1000)
+        except Violation as error:
+            raise ValueError(f"broken: {error}") from error
+        self.history.tick(at_ms)
+
+    def act(self, command: str) -> None:
+        try:
+            output = self.run_line(command)
+        except (CommandError, Violation) as error:
+            raise ValueError(str(error)) from error
+        if REJECTED in output:
+            raise ValueError(f"the node has rejected '{command}': its role or its log forbids that")
+
+    @property
+    def text(self) -> str:
+        commands = [line.text for line in self._lines]
+        return "\n".join([f"# {self.title}", "", *commands, "check", "----", ""])
+
+
+def _end_us(at_ms: int) -> int:
+    """Return the last microsecond of `at_ms`. By then, a history has all items of that time."""
+    return 1000 * at_ms + 999
