@@ -9,10 +9,18 @@ from raftnow.firmware.apps.trial_and_rollback import HEAD
 from raftnow.firmware.frame_types import APP_CHUNK, APP_CHUNK_MAX, STATUS
 from raftnow.firmware.node.admin import APP_STATUS, MEMBERS
 from raftnow.firmware.node.status import Status
-from raftnow.firmware.store.kvstore import add_command, cas_command, set_command, update_command
+from raftnow.firmware.store.encoding import LOCK
+from raftnow.firmware.store.kvstore import (
+    add_command,
+    cas_command,
+    set_command,
+    swap_command,
+    update_command,
+)
 from raftnow.host_ui.client.text.store_text import CHANGES
 from raftnow.host_ui.model.presentation.log_table import log_table
 from raftnow.host_ui.model.state import events
+from raftnow.host_ui.model.state.entry_labels import condition_text
 from raftnow.host_ui.model.state.model import EVENTS_MAX, PUSH_MS, SILENT_MS
 from raftnow.raft.wire.configuration import Configuration
 from raftnow.raft.wire.message import (
@@ -404,3 +412,7 @@ def test_pre_vote_request_is_an_event_and_pre_votes_are_not_votes(source):
     assert source.model.alarms == 0
     assert source.texts()[-1:] == ["node 3 is online"], "granting a pre-vote is no event"
     assert any("asks for pre-votes" in text for text in source.texts())
+
+
+def test_condition_on_a_lock_with_a_malformed_lease_has_a_label():
+    assert condition_text(COMMAND, swap_command(LOCK + b"pump", b"x", None)) == "if unchanged"
