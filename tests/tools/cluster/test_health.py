@@ -24,7 +24,7 @@ def facts(**more):
 
 def store_of(size_bytes, key_count):
     """Return the arguments for a leader whose store holds that much."""
-    store = Store(100, {}, {}, {}, {}, size_bytes, key_count)
+    store = Store(100, b"", {}, {}, {}, {}, size_bytes, key_count)
     return {"node1": {"store": store, "settings": SETTINGS}}
 
 
