@@ -3,9 +3,9 @@
 import raftnow
 from raftnow.firmware.api.backend import Backend
 from raftnow.firmware.config import ConfigError
-from raftnow.firmware.config.values import NAME_MAX_BYTES
 from raftnow.firmware.frame_types import ADMIN_REQUEST, HELLO, LOST
 from raftnow.firmware.node import admin
+from raftnow.firmware.store.encoding import NAME_MAX_BYTES
 from raftnow.raft import membership
 from raftnow.raft.wire.message import LEARNER, MEMBER_TIMERS, RESULT, VOTER
 from tests.rigs.rng import Rng

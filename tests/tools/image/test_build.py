@@ -1,5 +1,7 @@
 """The inlining of constants when the firmware is built."""
 
+import ast
+import re
 import shutil
 
 import pytest
@@ -106,3 +108,28 @@ def test_build_fails_if_an_inlined_name_is_shadowed_or_reassigned(tmp_path, monk
 
     with pytest.raises(ValueError, match=r"raftnow/b.py, line \d: (a\.)?N is inlined"):
         build.inlined_sources()
+
+
+@pytest.mark.costly
+def test_no_module_of_the_firmware_looks_up_a_constant_that_the_build_has_removed():
+    """Regression: a module lost a constant that it had imported, and another read it from there."""
+    sources = build.inlined_sources()
+    lookups = []
+    for source in sources.values():
+        nodes = list(ast.walk(ast.parse(source)))
+        modules = {}
+        for node in nodes:
+            if isinstance(node, ast.ImportFrom):
+                package = "/" + node.module.replace(".", "/")
+                lookups += [(package + ".py", alias.name) for alias in node.names]
+                modules |= {a.asname or a.name: f"{package}/{a.name}.py" for a in node.names}
+        for node in nodes:
+            if isinstance(node, ast.Attribute) and ast.unparse(node.value) in modules:
+                lookups.append((modules[ast.unparse(node.value)], node.attr))
+
+    constants = [(path, name) for path, name in lookups if path in sources and name.isupper()]
+    assert constants
+    for path, name in constants:
+        # The name is assigned or imported there, or is in the table of `__getattr__`.
+        definition = rf"^{name} = |^from .* import .*\b{name}\b|\('{name}', "
+        assert re.search(definition, sources[path].decode(), re.M), (path, name)
