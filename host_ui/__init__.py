@@ -1,1 +1,1 @@
-"""The host side: the client library, the model of a cluster, and the viewers."""
+"""The host side: the client library, the model of a cluster, and the viewer."""

@@ -21,7 +21,7 @@ Slices(log, known) ==
     THEN {0} \X (known+1..Len(log))
     ELSE {s \in (0..Len(log)) \X (0..Len(log)) : s[1] <= s[2]}
 
-\* membership.may_campaign, but regardless of the commit index.
+\* election.may_campaign, but regardless of the commit index.
 MayCampaign(i) == LET log == state[i].log
                   IN  i \in Voters(log) \cup Voters(Prefix(log, ConfigIndex(log) - 1))
 

@@ -8,6 +8,7 @@ cluster/    works with a running cluster by radio
 sim/        simulates a cluster in virtual time
 demo/       runs that simulation in real time
 boards/     works with real boards by USB
+selftest/   tests flashed boards under faults
 connect.py  `raftnow.connect()`, for scripts on a host
 cli/        the `raftnow` command
 """

@@ -75,7 +75,7 @@ class Election:
         self.reset_timer(now_ms)
 
     def defer(self, round_ms: int, now_ms: int) -> None:
-        """Postpone our campaign by 1.5 to 3 rounds of votes, so that another node can try first."""
+        """Campaign 1.5 to 3 rounds of votes from now, so that another node can try first."""
         self.deferred_ms = now_ms
         delay_ms = 3 * round_ms // 2
         self.due_ms = now_ms + delay_ms + self._random_below(delay_ms)

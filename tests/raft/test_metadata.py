@@ -1,4 +1,4 @@
-"""The cluster metadata: channel, app and others (raft.sessions)."""
+"""The cluster metadata: channel, app and others (raft.state.sessions)."""
 
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.core import Busy

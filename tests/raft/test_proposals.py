@@ -553,7 +553,7 @@ def test_own_command_is_sent_again_if_its_idle_session_was_evicted_before_it_arr
 def test_forward_too_large_for_an_append_entries_is_rejected():
     """A Forward can carry more data than an AppendEntries.
 
-    If the leader appended an entry of that size, `replication.broadcast` could never send it, and
+    If the leader appended an entry of that size, `sending.broadcast` could never send it, and
     would never reach the end of the log.
     """
     network = with_sessions()

@@ -16,6 +16,10 @@ chip/                an emulated chip that runs the official MicroPython image
 costs/               measures the simulator's cost table on that chip
 bench/, ram/         measure time and airtime in the simulator, and memory on the official image
 docs/                generates tables, screenshots and the website's pages
+lock_apps.py         careful and careless apps that switch an output inside a lock
+wifi.py              a router and a broker for a simulated cluster
+second_cluster.py, shared_channel.py   the frames of other clusters on the same channel
+snippets.py, subset_table.py           what a simulated node and a board have in common
 memory_broker.py     an in-memory Wi-Fi router and MQTT broker; it runs on MicroPython too
 rng.py               random numbers that are identical on CPython and MicroPython
 ports.py             finds free TCP and UDP ports

@@ -7,4 +7,5 @@ api.py                                 the reference of the app, host and testin
 wire_format.py                         the reference of the wire protocol
 site.py                                collects the pages of the website
 screenshots.py, film.py                the viewer's screenshots, and the README's animation
+transcript.py                          the lines of the tour in the README
 """

@@ -33,7 +33,7 @@ def test_status_radio_and_the_views_show_names():
         assert "via shed" in text
 
         with Link.to(demo.cluster, lambda received: observe.apply_frame(model, received)) as link:
-            # Collect frames for two seconds, then build the scene that the viewers draw.
+            # Collect frames for two seconds, then build the scene that the viewer draws.
             link.run(lambda: False, 2)
             scene = scene_of(Moment(model, link.now_ms()))
 

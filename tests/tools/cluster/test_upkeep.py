@@ -440,6 +440,28 @@ def test_recovery_with_an_old_copy_is_refused_after_a_later_recovery(home, tmp_p
     assert "after a later recovery" in output
 
 
+def test_rotation_with_an_old_copy_ends_when_the_owner_declines(home, tmp_path):
+    shutil.copy(home.file, tmp_path / "old.toml")
+    home.run("cluster rotate-secret", answers="y", usb=home.boards[:1], code=1)
+    shutil.copy(tmp_path / "old.toml", home.file)
+    before = home.cluster
+
+    output = home.run("cluster rotate-secret", answers="n", code=1)
+
+    assert "may be an old copy" in output
+    assert home.cluster == before
+
+
+def test_lock_out_keeps_no_generation_that_a_thief_has_written(home):
+    board = home.boards[0]
+    config = json.load(board.files.open(FLASHED, "rb"))
+    board.files.put(FLASHED, json.dumps(config | {"generation": 7}).encode())
+
+    home.run(LOCK_OUT_COMMAND + " --yes")
+
+    assert json.load(board.files.open(FLASHED, "rb")).get("generation", 1) == 1
+
+
 def test_flash_after_an_interrupted_recovery_keeps_the_data(home):
     home.lose(2, 3, 4)
     # The recovery has changed the file, and then the cable was pulled.
@@ -447,7 +469,7 @@ def test_flash_after_an_interrupted_recovery_keeps_the_data(home):
     cluster.generation = 2
     cluster.save(home.file)
 
-    home.run("flash", usb=home.boards)
+    assert "missed the recovery" in home.run("flash", usb=home.boards)
 
     assert "leads generation 3" in home.run("cluster recover --yes")
 

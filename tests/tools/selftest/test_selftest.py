@@ -433,6 +433,27 @@ def test_takeover_releases_the_pins_and_is_renewed_until_somebody_ends_it(owner,
         assert read_app_statuses(link, nodes)[1].name != TEST_APP
 
 
+def test_takeover_releases_the_pins_of_an_app_that_resets_when_it_ends(owner, app_file):
+    owner.bench.add(UsbBoard)
+    heater = f"""
+import asyncio, machine
+async def main(cluster):
+    try:
+        machine.Pin({PIN}, machine.Pin.OUT, value=1)
+        await asyncio.sleep(3600)
+    finally:
+        machine.reset()
+"""
+    owner.run("flash", "--all", "--yes", "--app", app_file(heater))
+    level = partial(owner.bench.boards.level, "board1", PIN)
+    wait_until(level)
+
+    with Link.to(owner.cluster) as link:
+        takeover.begin(link, link.current_members())
+
+    assert level() == 0
+
+
 def test_nothing_is_changed_without_consent_or_during_a_trial_or_a_rotation(owner):
     owner.set_up([UsbBoard])
     assert "pass --yes" in owner.run("selftest", code=1)

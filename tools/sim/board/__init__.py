@@ -5,6 +5,7 @@ An app sees only what MicroPython has, and no clock but the simulated one.
     app_node.py      the kind of node that has such a board
     app_platform.py  runs the app of a node
     app_thread.py    lets an app pause in time.sleep
+    dropped_coroutines.py   notices a forgotten `await`
     stack.py         whether a board would have the stack to run its node during that pause
     fake_chip.py     the modules and pins available to an app; fakes/ has `machine` and others
     circuit.py       the pins, wiring and sleep state of a board, which outlast its app

@@ -110,7 +110,8 @@ def test_app_that_deafens_the_radios_is_rolled_back():
     push_scanner(world, [1, 2, 3])
 
     assert world.run_until_true(lambda: running_apps(world) == {0}, 40_000)
-    assert boots(world) == [2, 2, 2]
+    # The second restart releases the pins, which nothing controls while the app is held back.
+    assert boots(world) == [3, 3, 3]
     assert all("heard no other node" in status.failed for status in app_statuses(world))
 
 
@@ -127,7 +128,7 @@ def test_app_that_deafens_the_radios_late_is_rolled_back_each_time_that_it_is_pu
 
 
 @pytest.mark.costly
-def test_node_that_hears_nobody_restarts_only_once_and_cannot_roll_back_alone():
+def test_node_that_hears_nobody_suspects_its_app_only_once_and_cannot_roll_back_alone():
     world = World(1, 3, kind=AppNode)
     world.run(2000)
     number = push_scanner(world, [])
@@ -137,7 +138,7 @@ def test_node_that_hears_nobody_restarts_only_once_and_cannot_roll_back_alone():
     world.links.heal()
     world.run(3000)
 
-    assert boots(world) == [2, 1, 1]
+    assert boots(world) == [3, 1, 1]
     assert running_apps(world) == {number}
 
 
