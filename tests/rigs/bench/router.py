@@ -18,6 +18,7 @@ TTL_MS = default_ttl_ms(Settings())
 # Within `NOTICED_MS`, all nodes notice that the router is off and start searching for it.
 NOTICED_MS = LOSS_MS + 4000
 _SETTLE_MS = 6000
+_TTL_PER_HOLDER_MS = 300
 
 
 class Home(BenchCluster):
@@ -59,7 +60,7 @@ def router_outage(
     minutes: float = 10.0, layouts: Sequence[str] = LAYOUTS, seed: int = 1
 ) -> list[dict]:
     """The effect of a router outage on a cluster with an MQTT gateway. Every node holds a lock
-    with the default TTL.
+    with the default TTL, or with the 0.3 s per holder that [many holders need](locks.md).
 
     - `layout` gives the number of nodes. In "two of three", one node is off. In "three in a row",
       one node reaches the leader only through a relay node.
@@ -83,7 +84,8 @@ def _measure_outage(layout: str, minutes: float, seed: int) -> dict:
     """Return the row of the benchmark `router_outage` for one layout."""
     home = Home(layout, seed=seed, **GATEWAY_SETTINGS)
     world = home.world
-    holders = [keep_own_lock(world, node.id, TTL_MS) for node in world.alive()]
+    ttl_ms = max(TTL_MS, _TTL_PER_HOLDER_MS * len(world.alive()))
+    holders = [keep_own_lock(world, node.id, ttl_ms) for node in world.alive()]
     # Wait until a gateway is active, and every running node holds its lock.
     home.wait(lambda: home.wifi.has_gateway() and all(holder.token for holder in holders))
 
