@@ -22,6 +22,7 @@ jobs:
           - soak MINUTES=10
           - flaky RUNS=3
           - nightly ARGS=--no-skips
+          - mutants
           - bare
           - spec ARGS="simulations traces"
     steps:

@@ -76,7 +76,7 @@ def test_module_without_any_test_counts_as_a_failure():
 REPLACE_A_COMMITTED_ENTRY = """
 from raftnow.raft.core import Raft
 from raftnow.firmware.store.kvstore import KeyValueStore
-from raftnow.raft.membership import Configuration
+from raftnow.raft.wire.configuration import Configuration
 from raftnow.raft.settings import Settings
 
 raft = Raft(1, 1, Configuration(), KeyValueStore(), None, Settings(), lambda n: 0)

@@ -49,6 +49,7 @@ class Overloaded(WatchedLife):
 
 
 @pytest.mark.parametrize("leads", [False, True])
+@pytest.mark.nightly
 def test_overloaded_link_drops_overheard_frames_but_serves_its_client_and_shows_every_node(leads):
     run = Overloaded(leads)
 

@@ -79,6 +79,7 @@ def quick_host(monkeypatch):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(1, 21))
+@pytest.mark.nightly
 def test_write_of_a_host_is_done_soon_after_the_election(seed):
     assert_prompt(failovers_of_a_host(seed))
 

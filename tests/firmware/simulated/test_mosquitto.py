@@ -165,6 +165,7 @@ def test_values_of_a_slider_are_merged_and_each_is_acknowledged(building):
     assert {outcome for _, outcome in results} == {"committed", "superseded"}
 
 
+@pytest.mark.nightly
 def test_three_clusters_share_a_channel_and_a_broker(building):
     names = "cellar", "ground", "attic"
     building.start(*names)

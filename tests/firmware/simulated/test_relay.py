@@ -390,6 +390,7 @@ def test_far_voter_does_not_yield_to_a_learner_that_is_near_only_at_times():
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
+@pytest.mark.nightly
 def test_voters_of_a_lossy_row_settle_although_its_leaders_change(seed):
     random = Random(seed)
     settings = {"promote_ms": 3000, "replace_ms": 20_000, "planned_voters": 3}
@@ -480,6 +481,7 @@ def test_row_elects_a_leader_whichever_nodes_vote(seed):
     [(10, 5, ()), (10, 5, (2, 3, 8, 9, 10)), (10, 7, (2, 3, 4)), (5, 5, ())],
 )
 @pytest.mark.costly
+@pytest.mark.nightly
 def test_few_of_ten_nodes_relay_at_a_time_without_a_majority(members, voters, erased):
     world = led_by(leader=1, nodes=members, voters=voters)
     majority = voters // 2 + 1

@@ -111,6 +111,7 @@ def fail_over(home: Home) -> float:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("layout", LAYOUTS)
+@pytest.mark.nightly
 def test_lock_fails_over_almost_as_fast_as_without_wifi(layout):
     seed = random.randrange(1000)
 
@@ -125,6 +126,7 @@ def test_lock_fails_over_almost_as_fast_as_without_wifi(layout):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("layout", LAYOUTS)
+@pytest.mark.nightly
 def test_router_that_changes_its_channel_is_found_under_steady_writes(layout):
     home = Home(layout, seed=random.randrange(1000), **GATEWAY_SETTINGS)
 
@@ -271,6 +273,7 @@ def test_access_point_that_reaches_no_possible_gateway_does_not_keep_the_cluster
 
 
 @pytest.mark.slow
+@pytest.mark.nightly
 def test_pauses_double_between_the_moves_among_useless_access_points():
     wifi = Wifi()
     world = World(1, 3, observers=[wifi], settings=GATEWAY_SETTINGS)

@@ -410,6 +410,7 @@ def test_node_whose_nvs_is_full_rolls_all_back_without_a_restart():
     ("case", "cuts_all"),
     [("follower", False), ("leader", True), ("goes back", True), ("fails", False)],
 )
+@pytest.mark.nightly
 def test_power_cut_in_any_write_leaves_old_or_new_settings(case, cuts_all):
     """`Board.boot` checks that no boot mixes the settings of two revisions.
 

@@ -46,6 +46,7 @@ class ClusterWithApp(VirtualCluster):
         assert command.state == "committed", command.text
 
 
+@pytest.mark.nightly
 def test_sleeping_node_sees_values_written_during_its_sleep():
     # Node 4 runs the example, with a sleep of one second instead of a minute.
     source = (EXAMPLES / "sleeper.py").read_text().replace("60_000", "1000")
@@ -127,6 +128,7 @@ IMPORT_UNGUARDED_NETWORK = "from raftnow.firmware.board.espnow import network\n"
         ),
     ],
 )
+@pytest.mark.nightly
 def test_an_app_that_cannot_start_does_not_stop_the_node(source, expected):
     with ClusterWithApp(source) as running:
         running.wait_for(1, expected)
@@ -221,6 +223,7 @@ def is_ack_of(node, received):
     return message is not None and (message.type, message.src) == (ACK, node)
 
 
+@pytest.mark.nightly
 def test_an_app_that_blocks_for_long_is_stopped():
     with ClusterWithApp(BLOCKS, nodes=3) as running:
         received = []
@@ -356,6 +359,7 @@ async def main(cluster):
 """
 
 
+@pytest.mark.nightly
 def test_apps_join_the_router_and_take_the_cluster_to_its_channel():
     router = {"ssid": "home", "key": "eight letters", "channel": 3}
     with ClusterWithApp(JOINS, nodes=3, wifi=router, settings={"app_wifi": True}) as running:

@@ -58,6 +58,7 @@ def app_with_lock_body(statement: str) -> str:
     ],
     ids=["idle", "busy", "awaits in finally", "sleeps"],
 )
+@pytest.mark.nightly
 def test_ctrl_c_switches_the_output_off(source):
     with Pumps(source) as pumps:
         press_ctrl_c(pumps, until=STOPPED)
@@ -133,6 +134,7 @@ def test_lock_body_that_blocks_for_too_long_is_ended_by_force(body):
     ["bare except", "busy when cancelled", "sleeps in a bare except", "sleeps briefly in finally"],
 )
 @pytest.mark.busy_loop
+@pytest.mark.nightly
 def test_body_that_stays_in_a_lost_lock_is_ended_by_force(body):
     with Pumps(lock_apps.source(body), nodes=3) as pumps:
         holder = pumps.active_boards()[0]

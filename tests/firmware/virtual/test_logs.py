@@ -20,6 +20,7 @@ async def main(cluster):
 """
 
 
+@pytest.mark.nightly
 def test_owner_follows_the_output_sees_a_traceback_and_pushes_a_fix(tmp_path):
     """The app divides 6 by `left`, which counts down to 0. The fix divides by `left + 1`."""
     with VirtualCluster("test-logs", nodes=3, app=APP % "left") as running:

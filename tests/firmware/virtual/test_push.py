@@ -132,6 +132,7 @@ def test_pushed_app_runs_and_is_rolled_back_if_it_fails(site):
     assert "which takes precedence: 'raftnow app push" in output, output
 
 
+@pytest.mark.nightly
 def test_an_app_that_fills_the_flash_and_nvs_can_be_replaced(site):
     run_cli("app", "push", write(site.folder / "fills", {"example.py": FILLS}), on=site)
     wait_until(lambda: all("FULL" in console for console in site.consoles()), 2 * WAIT_S)
@@ -147,12 +148,14 @@ def test_an_app_that_fills_the_flash_and_nvs_can_be_replaced(site):
     wait_until(lambda: all("BEGINS" in console for console in site.consoles()))
 
 
+@pytest.mark.nightly
 def test_new_app_is_not_blamed_if_the_old_one_blocks_on_shutdown(site):
     """Both pushes must succeed. If the new app were blamed, the blocking app would return."""
     site.push(GOOD_APP.replace('print("ENDS")', "while True: __import__('time').ticks_ms()"))
     site.push(GOOD_APP)
 
 
+@pytest.mark.nightly
 def test_no_app_disables_a_node_permanently(site):
     """Covers an app that resets the board twice in a minute, and a damaged bundle."""
     site.push(GOOD_APP)
@@ -185,6 +188,7 @@ def test_no_app_disables_a_node_permanently(site):
 
 
 @pytest.mark.parametrize("victim", ["client", "collector"])
+@pytest.mark.nightly
 def test_push_succeeds_although_an_earlier_one_has_died(site, monkeypatch, victim):
     """The victim dies twice: once during the transfer, and once as the app is activated."""
     monkeypatch.setattr(apps, "ERROR_WAIT_S", 0.2)

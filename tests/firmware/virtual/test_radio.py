@@ -210,6 +210,7 @@ def test_many_senders_do_not_fill_the_memory():
         assert demo.boots() == [1, 1, 1]
 
 
+@pytest.mark.nightly
 def test_a_foreign_board_at_full_rate_does_no_harm():
     """The board sends random bytes, frames with a wrong length or tag, and a replayed frame."""
     received = []

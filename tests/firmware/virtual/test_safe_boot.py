@@ -216,6 +216,7 @@ def test_a_broken_config_stays_at_the_prompt(boards, config, message):
 
 
 @pytest.mark.parametrize("is_log_there", [True, False])
+@pytest.mark.nightly
 def test_a_crash_is_reported_even_if_the_flash_is_full(boards, is_log_there):
     """An old crash log is deleted to make room. If there is none, the crash is only printed."""
     files = {"/main.py": FILL}
@@ -312,6 +313,7 @@ def test_ctrl_c_and_power_cuts_are_not_crashes(boards):
     ],
 )
 @pytest.mark.busy_loop
+@pytest.mark.nightly
 def test_a_driver_that_makes_no_progress_is_restarted(boards, text):
     start_board(boards, plant_in_step(text), watchdog_s=2)
     console = wait_for_prompt(boards)

@@ -35,6 +35,7 @@ def push(running, old, new, code=0):
 
 
 @pytest.mark.needs("broker")
+@pytest.mark.nightly
 def test_new_wifi_password_and_unit_take_effect(broker):
     gateway = broker.settings(t={"component": "sensor", "unit_of_measurement": "°C"})
     router = {"ssid": gateway["wifi"], "key": "a new password 🔑", "channel": 1}
@@ -68,6 +69,7 @@ def test_new_wifi_password_and_unit_take_effect(broker):
         await_unit("°F")
 
 
+@pytest.mark.nightly
 def test_pushed_name_takes_effect_and_a_push_with_an_invalid_led_pin_is_rolled_back():
     with (
         VirtualCluster("test-settings", nodes=2, app=APP) as running,

@@ -70,6 +70,7 @@ async def main(cluster):
 
 
 @pytest.mark.parametrize("body", ["sleeps", "sleeps for 50 ms", "another task sleeps"])
+@pytest.mark.nightly
 def test_holder_that_is_cut_off_in_a_sleep_leaves_well_before_the_next_enters(body):
     # Remove the pause from the app's clean-up, so that its pump stops as soon as it leaves.
     source = lock_apps.source(body).replace("time.sleep(0.1)", "pass")
@@ -130,6 +131,7 @@ def test_app_that_never_awaits_is_replaced_by_a_push(source, cleans_up, tmp_path
 
 
 @pytest.mark.parametrize("work", ["time.ticks_ms()", "time.sleep(1)"], ids=["computes", "sleeps"])
+@pytest.mark.nightly
 def test_holders_that_never_await_are_replaced_by_a_push(work, tmp_path):
     """The busy loop reads the clock only to speed up the virtual board's time."""
     (tmp_path / "next.py").write_text("async def main(cluster):\n    print('NEXT')\n")
@@ -173,6 +175,7 @@ def test_holder_whose_handler_sleeps_for_too_long_is_ended_before_the_watchdog_r
 
 
 @pytest.mark.parametrize("wait", sleeping_apps.HANDLER_WAITS)
+@pytest.mark.nightly
 def test_holder_whose_handler_sleeps_is_ended_before_the_next_enters(wait):
     statement = sleeping_apps.HANDLER_WAITS[wait]
     with Pumps(sleeping_apps.HANDLER_SLEEPS.replace("time.sleep(10)", statement), nodes=3) as pumps:

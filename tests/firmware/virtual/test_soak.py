@@ -14,6 +14,7 @@ from tests.support.broken import mutated_firmware
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 
 
+@pytest.mark.nightly
 def test_short_soak_passes():
     """Each kind of fault works, and the history is saved."""
     words = ["soak", "--minutes", "0.05", "--seed", "1", "--nodes", "3"]
@@ -35,6 +36,7 @@ def test_short_soak_passes():
     assert any(" stale read" in line for line in lines)
 
 
+@pytest.mark.nightly
 def test_the_soak_finds_nodes_that_forget_their_log(tmp_path, monkeypatch):
     root = mutated_firmware("entries are not persisted", tmp_path)
     monkeypatch.setattr(soak, "FAULTS", [nemesis.RESET_ALL])

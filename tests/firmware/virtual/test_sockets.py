@@ -152,6 +152,7 @@ def network():
     ],
     ids=["DNS", "server"],
 )
+@pytest.mark.nightly
 def test_holder_keeps_its_lock_through_a_minute_of_silence_and_leaves_if_cut_off(
     network, calls, errors
 ):
@@ -180,11 +181,13 @@ def test_holder_keeps_its_lock_through_a_minute_of_silence_and_leaves_if_cut_off
     ],
     ids=["too deep", "in a handler", "connect", "asyncio"],
 )
+@pytest.mark.nightly
 def test_output_is_off_in_time_wherever_a_name_is_looked_up(network, call):
     network.start(body_that_repeats(call), nodes=3)
     assert not network.overlaps_after_cutting_off(network.await_holder())
 
 
+@pytest.mark.nightly
 def test_mutant_that_uses_the_resolver_of_the_chip_runs_two_pumps(network, tmp_path):
     """The chip's resolver blocks the holder, so its output stays on after its lock has expired."""
     # Copy the firmware with one change, which is (function, old code, new code).
@@ -379,6 +382,7 @@ def test_error_in_a_handler_closes_only_its_connection(network):
 @pytest.mark.parametrize(
     "call, name", [(LOOKUP, "a name lookup"), (READ, "a socket call")], ids=["lookup", "read"]
 )
+@pytest.mark.nightly
 def test_lock_that_is_lost_while_another_task_waits_names_the_call(network, call, name):
     body = f"""
         async def hold():

@@ -13,6 +13,7 @@ from raftnow.firmware.store.kvstore import add_command
 from raftnow.host_ui.client.connection.link import Link
 from raftnow.host_ui.client.protocol.requests import DONE
 from raftnow.host_ui.client.usb import cable, ports
+from tests.support.cli import DEGRADED
 from tests.support.desk import desk_with, idle, linked_node, timed_write
 from tests.support.harness.waiting import WAIT_S
 
@@ -107,6 +108,7 @@ def test_commands_work_through_one_cable_beside_an_app_that_prints(desk, app_fil
         assert link.client.subscription.channel == 13
 
 
+@pytest.mark.nightly
 def test_watching_restarts_no_board_and_causes_no_election(desk, random):
     boots = desk.boots()
     leaders = set()
@@ -134,6 +136,7 @@ def test_watching_restarts_no_board_and_causes_no_election(desk, random):
     assert len(leaders - {None}) == 1
 
 
+@pytest.mark.nightly
 def test_link_moves_away_from_a_node_that_becomes_the_leader(desk):
     with desk.link() as link:
         idle(link, 3)
@@ -147,6 +150,7 @@ def test_link_moves_away_from_a_node_that_becomes_the_leader(desk):
 
 
 @pytest.mark.parametrize("is_killed", [False, True])
+@pytest.mark.nightly
 def test_write_commits_soon_after_the_serving_command_has_ended(desk, monkeypatch, is_killed):
     """The second link shares the first link's serial port, until the first link closes."""
     first = desk.link()
@@ -162,6 +166,7 @@ def test_write_commits_soon_after_the_serving_command_has_ended(desk, monkeypatc
         assert timed_write(second, 3) < FAILOVER_S
 
 
+@pytest.mark.nightly
 def test_write_commits_soon_after_the_linked_board_is_lost(desk, random):
     with desk.link() as link:
         for value in range(6):
@@ -184,6 +189,7 @@ def test_write_commits_soon_after_the_linked_board_is_lost(desk, random):
             desk.plug(lost)
 
 
+@pytest.mark.nightly
 def test_garbage_on_the_line_loses_no_data(desk, monkeypatch, random):
     def damage(data):
         """In 5% of the calls, replace up to two bytes of `data` with garbage that has no Ctrl-C."""
@@ -213,6 +219,7 @@ def test_garbage_on_the_line_loses_no_data(desk, monkeypatch, random):
     assert not any("Traceback" in desk.console(board) for board in desk.sockets)
 
 
+@pytest.mark.nightly
 def test_error_in_the_tap_does_not_crash_its_node(desk):
     start_app(desk, 1, SABOTEUR)
     desk.unplug(2, 3, keeps_power=True)
@@ -244,6 +251,7 @@ def test_link_yields_its_memory_to_the_app_and_moves_to_another_node(desk, rando
         assert linked_node(link) == 2
 
 
+@pytest.mark.nightly
 def test_faults_on_the_linked_node_do_not_cut_the_host_off(desk):
     desk.unplug(2, 3, keeps_power=True)
     with desk.link() as link:
@@ -258,6 +266,7 @@ def test_faults_on_the_linked_node_do_not_cut_the_host_off(desk):
 @pytest.mark.parametrize(
     "command", ["flash --all", "update --all", "logs --all", "cluster rotate-secret"]
 )
+@pytest.mark.nightly
 def test_command_takes_the_ports_from_a_viewer(desk, command):
     with desk.link() as viewer:
         timed_write(viewer, 1)
@@ -268,6 +277,7 @@ def test_command_takes_the_ports_from_a_viewer(desk, command):
         assert timed_write(viewer, 2) < FAILOVER_S
 
 
+@pytest.mark.nightly
 def test_last_board_is_recovered_through_its_own_cable(desk):
     desk.run("set", "lamp", "7")
     desk.unplug(2, 3)
@@ -278,6 +288,7 @@ def test_last_board_is_recovered_through_its_own_cable(desk):
     assert "7" in desk.run("get", "lamp")
 
 
+@pytest.mark.nightly
 def test_app_that_reads_the_console_keeps_its_input(desk):
     start_app(desk, 1, READER)
     typed = b"a person types this" * 2
@@ -289,9 +300,11 @@ def test_app_that_reads_the_console_keeps_its_input(desk):
 
     assert typed.hex() in desk.console(1)
     # The app also consumes the host's request for the USB link, so the host uses another node.
-    assert "seen through node 1" not in desk.run("status")
+    # The cluster is degraded, because the other nodes have no app.
+    assert "seen through node 1" not in desk.run("status", code=DEGRADED)
 
 
+@pytest.mark.nightly
 def test_unknown_port_is_opened_only_after_use_port(desk, monkeypatch):
     # Only node 2 stays on USB, and it moves to a socket that the host does not know.
     desk.unplug(1, 2, 3, keeps_power=True)
@@ -327,6 +340,7 @@ def test_board_of_another_cluster_is_not_used(desk):
     assert "belongs to another cluster" in desk.run("get", code=1)
 
 
+@pytest.mark.nightly
 def test_link_uses_a_node_that_may_sleep_only_as_a_last_resort(desk):
     sleeper = desk.add()
     desk.run("flash", "--port", desk.port(sleeper), "--no-vote")
@@ -358,6 +372,7 @@ def test_viewer_of_a_destroyed_cluster_says_so_and_locks_nobody_out(tmp_path):
             assert "node 1 leads" in desk.run("status")
 
 
+@pytest.mark.nightly
 def test_link_with_an_old_secret_does_not_lock_out_other_commands(desk):
     with Link.to(replace(desk.cluster, secret=bytes(32), path=None)) as outdated:
         idle(outdated, 1)
@@ -365,6 +380,7 @@ def test_link_with_an_old_secret_does_not_lock_out_other_commands(desk):
         assert " leads" in desk.run("status")
 
 
+@pytest.mark.nightly
 def test_usb_is_used_if_the_collectors_name_cannot_be_resolved(desk):
     # The name "::1" cannot be resolved to an IPv4 address.
     desk.edit(host="::1")

@@ -256,6 +256,7 @@ def test_write_takes_three_seconds_at_most_and_an_election_six(open_demo, qtbot)
 
 @pytest.mark.parametrize("period_s", [1, 0.05])
 @pytest.mark.slow
+@pytest.mark.nightly
 def test_steady_writes_make_the_links_glow_but_an_election_is_shown(open_demo, qtbot, period_s):
     demo, window = open_demo(app={"app": COUNTER % period_s})
     qtbot.wait(12_000)

@@ -42,6 +42,7 @@ def assert_texts_are_legible(widget):
 @pytest.mark.parametrize("nodes", [1, 3, 5, 9, 20])
 @pytest.mark.slow
 @pytest.mark.needs("font")
+@pytest.mark.nightly
 def test_no_text_at_rest_overlaps_or_is_cut_off(open_window, qtbot, tmp_path, nodes):
     demo = Demo(nodes, file=tmp_path / "cluster.toml")
     demo.live.run_example("lamp")

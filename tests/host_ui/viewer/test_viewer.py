@@ -75,6 +75,7 @@ def test_form_highlights_and_explains_an_invalid_field(window, node, key, value,
 
 
 @pytest.mark.costly
+@pytest.mark.nightly
 def test_form_handles_named_keys_strings_and_a_full_store(open_window, qtbot):
     with DemoCluster(bytes_max=100) as cluster:
         window = open_window(cluster)

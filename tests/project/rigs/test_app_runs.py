@@ -18,6 +18,7 @@ def violated_properties(results):
 @pytest.mark.parametrize(
     "profile, only, seed", [("api", "expiry", 1), ("outputs", "", 1), ("load", "router", 2)]
 )
+@pytest.mark.nightly
 def test_correct_firmware_passes_reproducibly(profile, only, seed):
     result = campaign.run(seed, nodes=3, seconds=10, only=only, profile=profile)
 

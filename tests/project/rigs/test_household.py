@@ -76,6 +76,7 @@ def first_violation_in_slow_rotations():
 
 
 @pytest.mark.slow
+@pytest.mark.nightly
 def test_recovery_beside_nodes_with_the_old_secret_is_detected(monkeypatch):
     examine = recovery.examine
 
@@ -89,6 +90,7 @@ def test_recovery_beside_nodes_with_the_old_secret_is_detected(monkeypatch):
 
 
 @pytest.mark.slow
+@pytest.mark.nightly
 def test_removed_board_with_the_new_secret_is_detected(monkeypatch):
     monkeypatch.setattr(ClusterConfig, "is_secret_leaked", False)
 
@@ -108,9 +110,12 @@ def first_violation(features):
 
 
 @pytest.mark.slow
+@pytest.mark.nightly
 def test_node_that_never_tries_other_channels_is_detected(monkeypatch):
-    # With this limit, a node never stops probing its home channel.
-    monkeypatch.setitem(run.SHORT_TIMERS, station, {"_HOME_PROBES": 1 << 29})
+    # With these limits, a node never stops probing its home channel, and never sweeps.
+    monkeypatch.setitem(
+        run.SHORT_TIMERS, station, {"_HOME_PROBES": 1 << 29, "_PATIENCE_MS": 1 << 29}
+    )
 
     assert "a change from the broker" in first_violation("gateway,router")["facts"]
 

@@ -47,6 +47,7 @@ def first_failing_run():
 
 
 @pytest.mark.slow
+@pytest.mark.nightly
 def test_failing_seed_shrinks_to_a_scenario_with_the_same_violation(
     votes_for_any_log, monkeypatch, tmp_path
 ):

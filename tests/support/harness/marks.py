@@ -1,4 +1,4 @@
-"""Marks that divide the tests between `make test` and `make test-all`."""
+"""Marks that divide the tests among `make test`, `make test-all` and `make nightly`."""
 
 from collections.abc import Iterable
 
@@ -8,6 +8,12 @@ import pytest
 def slow_except(fast: Iterable, cases: Iterable) -> list:
     """Return `cases` for `parametrize`. Each case that is not in `fast` is marked as slow."""
     return [case if case in fast else pytest.param(case, marks=pytest.mark.slow) for case in cases]
+
+
+def nightly_except(daily: Iterable, cases: Iterable) -> list:
+    """Return the `cases` of a slow test. Each that is not in `daily` is left to `make nightly`."""
+    mark = pytest.mark.nightly
+    return [case if case in daily else pytest.param(case, marks=mark) for case in cases]
 
 
 def defer_costly(items: Iterable[pytest.Item]) -> None:

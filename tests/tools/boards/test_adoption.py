@@ -67,6 +67,7 @@ def test_adopted_cluster_keeps_its_store_its_members_and_its_pushed_settings(des
         assert link.current_members() == {1: VOTER, 2: VOTER, 3: VOTER}
 
 
+@pytest.mark.nightly
 def test_declining_writes_nothing_and_a_new_cluster_needs_a_second_yes(desk):
     name = desk.cluster.name
     desk.unplug(2, 3)
@@ -81,6 +82,7 @@ def test_declining_writes_nothing_and_a_new_cluster_needs_a_second_yes(desk):
     assert desk.cluster.name != name
 
 
+@pytest.mark.nightly
 def test_cluster_without_a_leader_is_not_adopted(desk):
     desk.unplug(2, 3)
     desk.file.unlink()
@@ -89,6 +91,7 @@ def test_cluster_without_a_leader_is_not_adopted(desk):
     assert not desk.file.exists()
 
 
+@pytest.mark.nightly
 def test_boards_with_different_secrets_are_not_adopted(desk):
     with SerialBoard(desk.port(3)) as board:
         provision.provision(board, {}, desk.cluster.with_new_secret().node_config(3))
@@ -98,6 +101,7 @@ def test_boards_with_different_secrets_are_not_adopted(desk):
     assert not desk.file.exists()
 
 
+@pytest.mark.nightly
 def test_recovered_cluster_is_adopted_unless_a_board_has_missed_the_recovery(desk):
     # A recovery changes the config of node 1 only. Node 2 learns the new generation by radio.
     desk.unplug(2, 3)

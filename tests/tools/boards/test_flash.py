@@ -234,6 +234,7 @@ def test_official_micropython_is_restored_if_the_board_crashes(bench, file):
     assert not file.exists()
 
 
+@pytest.mark.nightly
 def test_wiped_board_rejoins_as_learner_and_destroy_wipes_all_boards(monkeypatch):
     """A wiped board no longer counts as an initial voter."""
     with VirtualCluster("ended", 3) as demo:
@@ -762,6 +763,7 @@ def test_cluster_is_reported_lost_only_if_no_board_remembers_it(boards, file, po
         ({"cluster_id": 7}, "belongs to another cluster, garden"),
     ],
 )
+@pytest.mark.nightly
 def test_board_is_not_flashed_from_an_outdated_or_foreign_cluster_file(
     file, port, file_changes, why
 ):

@@ -39,6 +39,7 @@ def members(desk):
         (3, "3 nodes: node 1, node 2, node 3.", "1 of the 3 voters may fail"),
     ],
 )
+@pytest.mark.nightly
 def test_flash_ends_with_a_summary_of_the_cluster(tmp_path, count, nodes, tolerance):
     with desk_with(count, tmp_path) as desk:
         output = desk.run("flash", "--all", "--yes")
@@ -111,6 +112,7 @@ def test_silent_node_is_not_taken_for_a_spare_board(desk):
     assert "Which board should become the collector?" in make_collector(desk, "--yes", code=1)
 
 
+@pytest.mark.nightly
 def test_node_becomes_the_collector_after_a_warning_and_then_a_node_again(desk, monkeypatch):
     output = make_collector(desk, "--yes", code=1)
     assert "one node's USB cable is enough. Which board should become the collector?" in output
@@ -152,6 +154,7 @@ def test_channel_that_the_access_point_cannot_use_is_rejected_or_reported(desk):
 
 
 @pytest.mark.parametrize("channel", [6, 11])
+@pytest.mark.nightly
 def test_station_collector_calls_the_cluster_to_its_channel_only_once(desk, channel):
     """The collector's restart must not cause a second channel change.
 

@@ -107,6 +107,7 @@ def test_secret_is_rotated_board_by_board(monkeypatch):
             assert command.state == "committed"
 
 
+@pytest.mark.nightly
 def test_nothing_that_a_thief_has_pushed_survives_or_sees_the_new_secret(tmp_path, monkeypatch):
     # When asked which nodes were stolen, the owner answers yes only for the shed, node 3.
     monkeypatch.setattr(ConsoleReporter, "ask", lambda _, question: question.startswith("shed"))

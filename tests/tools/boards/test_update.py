@@ -20,6 +20,7 @@ def test_leader_is_updated_last_even_if_it_has_the_first_port(tmp_path):
 
 
 @pytest.mark.parametrize("node, collector", [(1, 2), (2, 1)])
+@pytest.mark.nightly
 def test_secret_is_rotated_in_one_run_whichever_port_the_collector_has(tmp_path, node, collector):
     with desk_with(2, tmp_path) as desk:
         desk.edit(host="127.0.0.1")  # A virtual collector must be reachable from this host only.

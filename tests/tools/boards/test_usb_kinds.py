@@ -16,6 +16,7 @@ from raftnow.tools.boards.update import usb_targets
 from raftnow.tools.image import partitions
 from tests.rigs.virtual.boards import VirtualBoards
 from tests.support.desk import idle, timed_write
+from tests.support.harness.marks import nightly_except
 from tests.support.harness.waiting import wait_until
 from tests.tools.boards.flash_bench import Bench
 from tests.tools.boards.usb_boards import (
@@ -60,7 +61,7 @@ def assert_each_board_has_its_own_identity(bench, file):
     assert not ids  # Each entry of the file has been matched with a board.
 
 
-@pytest.mark.parametrize("kind", [*KINDS, "three at once"])
+@pytest.mark.parametrize("kind", nightly_except(KINDS[:2], [*KINDS, "three at once"]))
 def test_boards_are_flashed_twice_updated_and_watched(bench, flash, file, app_file, kind):
     """`kind` is the class of a single board, or "three at once" for a mix of three boards."""
     random = bench.random
@@ -87,6 +88,7 @@ def test_boards_are_flashed_twice_updated_and_watched(bench, flash, file, app_fi
 
 
 @pytest.mark.parametrize("kind", [UsbBoard, NativeS3])
+@pytest.mark.nightly
 def test_lock_out_recognizes_the_boards_that_are_plugged_in(bench, flash, file, kind):
     """A USB serial number need not be the board's MAC address: every CP2102 has "0001"."""
     bench.add(kind)
@@ -188,6 +190,7 @@ def test_forced_destroy_wipes_the_boards_that_are_plugged_in(bench, flash, file)
 
 
 @pytest.mark.parametrize("kind, requests", [(JtagC3, 0), (NativeS3, 0), (JtagC6, 1)])
+@pytest.mark.nightly
 def test_only_a_c6_needs_its_reset_button_after_boot_was_held(bench, flash, kind, requests):
     """`requests` is how often the command asks the user to press RESET."""
     bench.add(kind, holds_boot=True)
@@ -223,6 +226,7 @@ def test_image_stays_on_a_board_that_is_not_seen_to_crash(bench, flash, output, 
     assert b"app: {}" in board.flash.data[partitions.APPLICATION.address :]
 
 
+@pytest.mark.nightly
 def test_port_may_vanish_at_any_moment(bench, flash, file, app_file):
     random = bench.random
     board = bench.add(random.choice(KINDS))
@@ -269,6 +273,7 @@ def test_board_that_is_swapped_on_the_way_to_the_bootloader_is_not_written(bench
     assert set(second.flash.data) == {0xFF}, "the flash is still blank"
 
 
+@pytest.mark.nightly
 def test_watching_neither_restarts_nor_blocks_a_board(bench, flash, file):
     native = [bench.add(JtagC3), bench.add(NativeS3)]
     bench.add(UsbBoard)
@@ -286,6 +291,7 @@ def test_watching_neither_restarts_nor_blocks_a_board(bench, flash, file):
     assert [board.stalls for board in native] == stalls
 
 
+@pytest.mark.nightly
 def test_watching_restarts_only_one_of_three_cams(bench, flash, file):
     """Opening the port of an ESP32-CAM restarts it, so the link must open only one port."""
     boards = [bench.add(Esp32Cam) for _ in range(3)]

@@ -52,6 +52,7 @@ def test_only_node_keeps_the_time_through_each_command_that_restarts_it(tmp_path
     assert forgetful == []
 
 
+@pytest.mark.nightly
 def test_recovery_keeps_the_time_of_the_survivor(tmp_path):
     with desk_with(2, tmp_path) as desk:
         desk.run("flash", "--all", "--yes")

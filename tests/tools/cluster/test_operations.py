@@ -483,6 +483,7 @@ def test_recovery_requires_the_node_with_the_most_up_to_date_log(tmp_path):
 
 @pytest.mark.slow
 @pytest.mark.needs("virtual boards")
+@pytest.mark.nightly
 def test_cluster_recovers_from_the_loss_of_its_majority():
     """Three of five nodes fail, the other two recover the cluster, and the three rejoin."""
     with VirtualCluster("recovery", 5) as demo:

@@ -327,6 +327,7 @@ def test_recovery_names_a_silent_learner_too(home):
 
 
 @pytest.mark.parametrize("delay_s", [0, 10, 20, 30])
+@pytest.mark.nightly
 def test_recovery_waits_for_a_survivor_that_is_away_at_its_router(tmp_path, delay_s):
     """Without a leader, a node spends most of its time on the channel of its app's router."""
     home = Home(tmp_path, features=["wifi"], app=JOINS_WIFI)

@@ -43,6 +43,7 @@ def test_freezing_patches_only_a_few_words_of_the_official_application(chip):
 
 
 @pytest.mark.slow
+@pytest.mark.nightly
 def test_builds_for_psram_and_of_the_next_release_are_frozen_alike():
     modules = build.modules()
     for name, chip in OTHERS.items():

@@ -33,6 +33,8 @@ async def main(cluster):
 """
 VALUES = {"door code": 271828, "motto": "quite private", "lamp": True}
 TRIAL_S = 65
+# A leader that has just restarted gets the time of day from its followers within this time.
+TIME_SPREADS_S = 6
 AHEAD_S = 7200  # The cluster's time of day differs from the host's.
 # Writes take time, so that a reset can interrupt them, and so that a test makes fewer of them.
 FLASH = {"program_us": 2000, "erase_us": 20_000}
@@ -91,10 +93,11 @@ class Owner:
         apps = {node: (app.name, app.running_app, app.before) for node, app in statuses.items()}
         return {"members": members, "apps": apps, "values": values}
 
-    def assert_as_before(self, before: dict) -> None:
+    def assert_as_before(self, before: dict, health: str = "healthy") -> None:
         assert self.state() == before
-        status = json.loads(self.run("status", "--json"))
-        assert status["state"] == "healthy"
+        time.sleep(TIME_SPREADS_S)
+        status = json.loads(self.run("status", "--json", code=None).splitlines()[0])
+        assert status["state"] == health
         # Each time that the time is set, it is rounded to seconds.
         assert abs(status["time"].get("ahead_s", 0) - AHEAD_S) < 15, status["time"]
         for name in self.bench.usb:

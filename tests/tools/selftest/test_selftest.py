@@ -40,6 +40,7 @@ from raftnow.tools.sim.faults.mutants import read_catalogue
 from tests.rigs.virtual.cluster import VirtualCluster
 from tests.support.broken import mutated_firmware
 from tests.support.cli import DEGRADED
+from tests.support.harness.marks import nightly_except
 from tests.support.harness.waiting import WAIT_S, wait_until
 from tests.tools.boards import flash_bench
 from tests.tools.boards.usb_boards import (
@@ -134,7 +135,9 @@ def raise_at_next_use(owner, error):
     owner.bench.bus.on_use = raise_once
 
 
-@pytest.mark.parametrize("kinds", DESKS, ids=lambda kinds: kinds[0].__name__)
+@pytest.mark.parametrize(
+    "kinds", nightly_except(list(DESKS)[-1:], DESKS), ids=lambda kinds: kinds[0].__name__
+)
 def test_healthy_boards_pass_and_are_left_as_they_were(owner, kinds, skip):
     """The seed chooses the faults, and whether the owner's app is flashed or pushed."""
     assert set().union(*DESKS) == set(KINDS)
@@ -158,6 +161,7 @@ def test_healthy_boards_pass_and_are_left_as_they_were(owner, kinds, skip):
     owner.assert_as_before(before)
 
 
+@pytest.mark.nightly
 def test_long_test_injects_faults_for_its_minutes_and_then_only_counts_frames(
     owner, monkeypatch, skip
 ):
@@ -214,7 +218,7 @@ def count_frames_since_boot(owner, monkeypatch):
     return sent
 
 
-@pytest.mark.parametrize("bug", BUGS, ids=lambda bug: bug.name)
+@pytest.mark.parametrize("bug", nightly_except(BUGS[-2:], BUGS), ids=lambda bug: bug.name)
 def test_broken_firmware_fails_with_the_name_of_the_guarantee(
     owner, bug, tmp_path, monkeypatch, skip
 ):
@@ -234,6 +238,7 @@ def test_broken_firmware_fails_with_the_name_of_the_guarantee(
     assert load_history(owner.saved / selftest.PRIVATE / "recording.raftlog").count > 100
 
 
+@pytest.mark.nightly
 def test_lossy_radio_passes_and_is_pointed_at(owner, skip):
     skip("boards")
     owner.set_up(THREE)
@@ -249,6 +254,7 @@ def test_lossy_radio_passes_and_is_pointed_at(owner, skip):
     owner.assert_as_before(before)
 
 
+@pytest.mark.nightly
 def test_board_that_loses_power_fails_the_test_with_its_frames(owner, monkeypatch, skip):
     skip("boards", "speed", "faults")
     owner.set_up(THREE)
@@ -261,6 +267,7 @@ def test_board_that_loses_power_fails_the_test_with_its_frames(owner, monkeypatc
     assert owner.row(guarantees.RECOVERY) == "not tested: no fault was injected"
 
 
+@pytest.mark.nightly
 def test_board_that_never_returns_fails_the_test_and_the_others_get_their_app(
     owner, monkeypatch, skip
 ):
@@ -279,6 +286,7 @@ def test_board_that_never_returns_fails_the_test_and_the_others_get_their_app(
     assert owner.run("app").count("flashed.py") == 2
 
 
+@pytest.mark.nightly
 def test_node_without_a_vote_keeps_its_app_and_may_vanish(owner, monkeypatch, skip):
     skip("boards", "throughput", "most requests")
     owner.set_up([UsbBoard])
@@ -316,7 +324,7 @@ def test_single_board_with_a_full_store_does_what_it_can_and_reveals_nothing(own
     assert owner.result(guarantees.DURABILITY) == NOT_TESTED
     assert owner.row("flash erase").startswith("20 ms")
     assert owner.result(guarantees.STABILITY) == PASSED
-    owner.assert_as_before(before)
+    owner.assert_as_before(before, health="degraded")  # The store is still full.
     cluster = owner.cluster
     private = cluster.secret.hex(), cluster.password, cluster.name + " ", "cellar", "flashed"
     for text in *private, *VALUES, str(owner.folder), cluster.boards[0].chip:
@@ -324,6 +332,7 @@ def test_single_board_with_a_full_store_does_what_it_can_and_reveals_nothing(own
     assert backup.load(owner.saved / selftest.PRIVATE / "backup.json") == before["values"]
 
 
+@pytest.mark.nightly
 def test_boards_without_a_cable_take_part_by_radio(owner, skip):
     skip("boards", "throughput", "most requests")
     owner.set_up(THREE)
@@ -361,7 +370,7 @@ def test_ctrl_c_at_any_early_moment_leaves_the_board_as_it_was(owner, monkeypatc
         owner.assert_as_before(before)
 
 
-@pytest.mark.parametrize("step", ["timing", "hanging", "injecting"])
+@pytest.mark.parametrize("step", nightly_except(["hanging"], ["timing", "hanging", "injecting"]))
 def test_ctrl_c_leaves_the_cluster_as_it_was(owner, step, monkeypatch, skip):
     skip("boards", "throughput" if step == "timing" else "speed", "most requests")
     random = owner.bench.random
@@ -377,6 +386,7 @@ def test_ctrl_c_leaves_the_cluster_as_it_was(owner, step, monkeypatch, skip):
     owner.assert_as_before(before)
 
 
+@pytest.mark.nightly
 def test_status_says_how_to_end_the_test_after_a_pulled_cable(owner, monkeypatch, skip):
     skip("boards", "speed", "most requests")
     owner.set_up(THREE)
@@ -470,6 +480,7 @@ def test_nothing_is_changed_without_consent_or_during_a_trial_or_a_rotation(owne
     assert not list(owner.folder.glob("saved/selftest-*"))
 
 
+@pytest.mark.nightly
 def test_command_passes_as_a_process_of_its_own_in_real_time(tmp_path):
     """The boards' ports are pseudo-terminals."""
     with VirtualCluster("real-time", nodes=3, real_time=True, **FLASH) as demo:

@@ -156,6 +156,7 @@ def test_leader_is_elected_within_two_timeouts_after_a_power_cycle(seed):
 
 
 @pytest.mark.slow
+@pytest.mark.nightly
 def test_follower_that_cannot_reach_the_leader_keeps_following():
     world = world_with_leader(nodes=3)
     leader = world.leader()

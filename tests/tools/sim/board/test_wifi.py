@@ -74,12 +74,14 @@ def connected_nodes(world: World) -> set[int]:
 
 
 @pytest.mark.slow
-def test_five_apps_retry_for_two_minutes_without_an_election_or_a_lost_lock():
+def test_five_apps_retry_for_two_minutes_with_one_transfer_and_no_lost_lock():
     world, wifi, lines = start_retrying_apps("resets", nodes=5, channel=0, timing=Timing())
 
-    world.run(120_000)
-    assert lines == []
+    world.run(60_000)
     assert len(world.checks.leaders) == 1
+    world.run(60_000)  # The leader makes way, to search for the router itself.
+    assert lines == []
+    assert len(world.checks.leaders) == 2
 
     # The router is switched on. Following it to its channel may cost one change of leader.
     wifi.set_router(6)
@@ -87,7 +89,7 @@ def test_five_apps_retry_for_two_minutes_without_an_election_or_a_lost_lock():
 
     world.run(5000)
     assert {text for _, text in lines} == {"joined"}
-    assert len(world.checks.leaders) <= 2
+    assert len(world.checks.leaders) <= 3
 
 
 @pytest.mark.parametrize("way", ["waits", "pauses"])
@@ -164,6 +166,7 @@ def test_all_apps_are_connected_within_3_s_on_the_clusters_channel(layout):
 @pytest.mark.slow
 @pytest.mark.parametrize("leads", [False, True])
 @pytest.mark.parametrize("layout", LAYOUTS)
+@pytest.mark.nightly
 def test_holder_of_a_lock_finds_the_router_on_channel_11(layout, leads):
     world = Home(layout, seed=random.randrange(1000), kind=AppNode, app_wifi=True).world
     world.set_router(11)
