@@ -364,16 +364,14 @@ def close_port(transport: SerialTransport) -> None:
     """Close a port without resetting its board. The port may be gone."""
     # The type is Any because pyserial declares the members used below only in its subclasses.
     port: Any = serial_of(transport)
-    with contextlib.suppress(*PORT_ERRORS):
+    # After an error or a Ctrl-C in these steps, the port is still closed.
+    with contextlib.suppress(*PORT_ERRORS), contextlib.closing(port):
         # Discard the unsent bytes. Otherwise, if the board does not read its input, closing the
         # port takes 30 s on Linux.
         if port.is_open and getattr(port, "out_waiting", 0):
             time.sleep(_DRAIN_S)
             port.reset_output_buffer()
         transport.close()
-    # If a step above has failed, the port is still open.
-    with contextlib.suppress(*PORT_ERRORS):
-        port.close()
 
 
 def in_use_text(name: str) -> str:
