@@ -168,6 +168,7 @@ def nodes_left_of_the_wall(window):
 
 
 @pytest.mark.costly
+@pytest.mark.needs("font")
 def test_dragged_line_partitions_the_nodes_and_a_click_on_the_wall_heals_them(window, qtbot):
     topology = window.topology
     # A short drag is a click, and a line beside all nodes separates none.

@@ -252,6 +252,7 @@ def test_lesson_is_taken_over_with_its_cut_which_a_click_heals(open_window, qtbo
 
 
 @pytest.mark.costly
+@pytest.mark.needs("font")
 def test_live_cluster_offers_free_play_in_its_header_and_for_its_past(window, qtbot):
     assert AS_ON_BOARDS in [drawn.text for drawn in drawn_texts(window.topology)]
     assert window.header.buttons[FREE_PLAY_BUTTON].isVisible()

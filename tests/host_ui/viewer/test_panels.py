@@ -156,6 +156,7 @@ def test_node_health_is_shown_and_recorded(window, qtbot, cluster, tmp_path):
 
 
 @pytest.mark.costly
+@pytest.mark.needs("font")
 def test_a_click_on_a_mark_shows_its_frame(window, qtbot):
     topology = window.topology
     window.commands.by_name["real time"].trigger()
