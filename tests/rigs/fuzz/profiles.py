@@ -105,9 +105,6 @@ _LOADS = [
         new_world=router_runs.new_world,
         new_faults=router_runs.RouterFaults,
         sizes=router_runs.SIZES,
-        # Extreme clock drift is used only with up to five nodes. With more nodes, it causes so many
-        # handshakes that a holder can lose its lock.
-        drifting_nodes_max=5,
         last_phase=router_runs.last_phase,
     ),
     Trait("overload", 1, new_faults=overload_runs.Overload, sizes=_LARGE, has_partition=True),
@@ -131,7 +128,9 @@ PROFILES = {
     "load": Profile(
         2,
         "A majority of up to 20 nodes stays healthy, and must keep serving and keep its locks",
-        Setup(has_small_limits=False, mhz=MHZ),
+        # A drift of 90 times a crystal's needs a new handshake every few seconds. The leader of a
+        # large cluster may be too busy for that, and a holder then drops its answers as too old.
+        Setup(has_small_limits=False, drifting_nodes_max=5, mhz=MHZ),
         choices=(_LOADS,),
     ),
     "outputs": Profile(
