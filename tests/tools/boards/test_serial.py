@@ -1,5 +1,6 @@
 """The serial port of a virtual board, used by the real mpremote and by tools.boards.serial."""
 
+import itertools
 import os
 import pty
 import select
@@ -75,6 +76,30 @@ def test_files_can_be_written_listed_read_and_deleted(boards):
         board.files()  # Any request stops the firmware again.
         log_offset = boards.log("board").stat().st_size
     # Leaving the block has restarted the firmware.
+    boards.wait_for("board", BOOT_MESSAGE, start=log_offset)
+
+
+@pytest.mark.parametrize("writes", range(1, 11))
+def test_firmware_runs_again_after_a_ctrl_c_at_any_moment(boards, monkeypatch, writes):
+    """Ten writes cover the way into the raw REPL, and one request."""
+    with SerialBoard(boards.port("board")) as board:
+        board.restart()
+        board.wait_for(BOOT_MESSAGE)
+    log_offset = boards.log("board").stat().st_size
+    board = SerialBoard(boards.port("board"))
+    write = board._transport.serial.write
+    counter = itertools.count(1)
+
+    def write_and_interrupt(data):
+        write(data)
+        if next(counter) == writes:
+            raise KeyboardInterrupt
+
+    monkeypatch.setattr(board._transport.serial, "write", write_and_interrupt)
+
+    with pytest.raises(KeyboardInterrupt), board:
+        board.read("/boot.py")
+
     boards.wait_for("board", BOOT_MESSAGE, start=log_offset)
 
 
