@@ -102,6 +102,19 @@ def test_boards_with_different_secrets_are_not_adopted(desk):
 
 
 @pytest.mark.nightly
+def test_board_whose_config_lacks_a_field_is_named_as_damaged(desk):
+    config = desk.cluster.node_config(2)
+    del config["cluster_id"]
+    with SerialBoard(desk.port(2)) as board:
+        provision.provision(board, {}, config)
+    desk.unplug(1, 3, keeps_power=True)
+    desk.file.unlink()
+
+    assert f"{desk.port(2)} is damaged" in flash(desk, "yy", code=1)
+    assert not desk.file.exists()
+
+
+@pytest.mark.nightly
 def test_recovered_cluster_is_adopted_unless_a_board_has_missed_the_recovery(desk):
     # A recovery changes the config of node 1 only. Node 2 learns the new generation by radio.
     desk.unplug(2, 3)
