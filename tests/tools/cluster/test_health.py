@@ -4,10 +4,12 @@ import re
 
 import pytest
 
+from raftnow.firmware.node.admin import STORE
 from raftnow.firmware.store.kvstore import set_command
+from raftnow.host_ui.client.connection.link import Link
 from raftnow.host_ui.model.state.events import Event
 from raftnow.host_ui.model.state.stores import Store
-from raftnow.raft.wire.message import COMMITTED, LEARNER, NOBODY, VOTER
+from raftnow.raft.wire.message import COMMITTED, LEARNER, LINEARIZABLE, NOBODY, VOTER
 from raftnow.tools.build import ROOT
 from raftnow.tools.cluster import status
 from tests.support.demo_cluster import DemoCluster
@@ -41,6 +43,7 @@ CHECKS = {
     "second voter": ({"members": {1: VOTER, 2: LEARNER}}, "only node 1 can vote"),
     "spare voter": ({"node2": {"leader": 3}}, "one more failure loses the quorum"),
     "free space": (store_of(4276, 100), "the store is full, or nearly"),
+    "store report": (facts(is_store_unknown=True), "how full the store is"),
     "equal stores": (facts(diverged=[4]), "the store of node 4 differs"),
     "invariants": ({"change": raise_alarm}, "two leaders"),
     "gateway": (facts(gateway=PROBLEM), PROBLEM["what"]),
@@ -129,6 +132,21 @@ def test_store_that_rejects_new_keys_is_reported(value):
         [problem] = status.collect(demo.cluster)["problems"]
 
     assert problem["what"].startswith("the store is full, or nearly")
+
+
+def test_store_that_cannot_be_read_does_not_count_as_having_space(monkeypatch):
+    read = Link.read
+
+    def time_out_on_the_store(link, node, timeout_s, level=LINEARIZABLE, part=STORE):
+        if part == STORE:
+            node = 9  # No such node answers.
+        return read(link, node, timeout_s, level, part)
+
+    monkeypatch.setattr(Link, "read", time_out_on_the_store)
+    with DemoCluster(1) as demo:
+        [problem] = status.collect(demo.cluster)["problems"]
+
+    assert "how full the store is" in problem["what"]
 
 
 def written(demo, key, value):
