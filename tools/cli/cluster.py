@@ -6,7 +6,7 @@ from typing import Annotated
 
 import typer
 
-from raftnow.firmware.config.collector import ACCESS_POINT, ACCESS_POINT_CHANNELS
+from raftnow.firmware.config.collector import ACCESS_POINT, ACCESS_POINT_CHANNELS, STATION
 from raftnow.firmware.node.admin import ADMIN_MOVE
 from raftnow.host_ui.client.config.cluster_config import COLLECTOR, BoardEntry, ClusterConfig
 from raftnow.host_ui.client.operations import admin
@@ -145,6 +145,11 @@ def set_channel(
         )
 
     with connect(cluster) as link:
+        if has_collector and config.link == STATION and not link.is_usb:
+            fail(
+                "the collector must stay on its router's channel, so you would lose the cluster:"
+                " change the router's channel instead, and the nodes follow"
+            )
         admin.request(link, ADMIN_MOVE, channel, ADMIN_TIMEOUT_S)
     echo(f"the leader begins to {ADMIN_TEXTS[ADMIN_MOVE]}")
 

@@ -153,6 +153,15 @@ def test_channel_that_the_access_point_cannot_use_is_rejected_or_reported(desk):
     assert "the cluster is on channel 12" in desk.run("status", code=1)
 
 
+def test_cluster_is_not_moved_away_from_the_router_of_its_collector(desk):
+    desk.add(wifi=ROUTER | {"channel": 1})
+    desk.edit(link="station", ssid=ROUTER["ssid"], password=ROUTER["key"])
+    desk.unplug(1, 2, 3, keeps_power=True)
+    make_collector(desk, "--yes")
+
+    assert "change the router's channel" in desk.run("cluster", "set-channel", 6, code=1)
+
+
 @pytest.mark.parametrize("channel", [6, 11])
 @pytest.mark.nightly
 def test_station_collector_calls_the_cluster_to_its_channel_only_once(desk, channel):
