@@ -36,6 +36,16 @@ def test_group_title_counts_live_voters(is_dead, title):
     assert scene(model).titles == [("1 vote, 2 needed", "bad"), title]
 
 
+def test_headline_names_the_second_leader_of_a_term_once_the_first_is_gone():
+    """A lesson's deliberate bug can cause that."""
+    nodes = {n: NodeState(n, 0, role=LEADER, term=2, leader=n) for n in (1, 2)}
+    model = Model(nodes=nodes, term=2, leaders={2: 1})
+
+    nodes[1].silent = True
+
+    assert scene(model).headline == "Node 2 leads"
+
+
 def test_headline_names_an_out_of_range_leader_if_a_majority_follows_it():
     model = Model(nodes={n: NodeState(n, 0, role=FOLLOWER, leader=3) for n in (1, 2)})
     assert scene(model).headline == "Node 3 leads"
