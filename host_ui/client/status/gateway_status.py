@@ -102,8 +102,7 @@ def _diagnose_wifi(status: int, wifi: str) -> tuple[str, str]:
         return f"the router rejects the nodes: Wi-Fi's reason {status}", "is it full? Restart it"
     return (
         f"no node finds the Wi-Fi {wifi}",
-        "is the router on, near a node, and at 2.4 GHz? Is the name right in cluster.toml?"
-        " If only the leader is near it, run 'raftnow cluster set-channel' with its channel",
+        "is the router on, near a node, and at 2.4 GHz? Is the name right in cluster.toml?",
     )
 
 

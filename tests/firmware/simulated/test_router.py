@@ -1,6 +1,7 @@
 """Searching for the router costs no node its lock, its ephemeral keys or its leadership."""
 
 import random
+from itertools import combinations
 
 import pytest
 
@@ -14,6 +15,7 @@ from raftnow.tools.sim.collector_radio import CollectorRadio
 from raftnow.tools.sim.faults.random_faults import AssumedFaults
 from raftnow.tools.sim.medium.wifi_driver import LOSS_MS, AccessPoint
 from raftnow.tools.sim.scenario.recorder import Recorder
+from raftnow.tools.sim.workloads.bench_cluster import BenchCluster
 from raftnow.tools.sim.workloads.histories import check_linearizability
 from raftnow.tools.sim.workloads.holders import Keeper, require_lock_retention
 from raftnow.tools.sim.workloads.liveness import settle
@@ -73,10 +75,32 @@ def test_outage_costs_nothing_and_a_gateway_is_soon_back_on_any_channel(layout):
     assert row["locks_lost"] == 0
     assert row["no_quorum"] == 0
     assert row["elections"] == 0
-    assert row["transfers"] <= 1
-    assert row["log_entries"] == 1 + row["transfers"], "the first entry dismisses the gateway"
+    assert row["log_entries"] == 1, "the only entry dismisses the gateway"
     assert row["same_channel_s"] < 10
     assert row["other_channel_s"] < 30
+
+
+@pytest.mark.slow
+def test_long_outage_leaves_a_row_of_relaying_nodes_their_leader_and_their_locks():
+    wifi = Wifi()
+    cluster = BenchCluster(5, observers=[wifi], seed=random.randrange(1000), **GATEWAY_SETTINGS)
+    world = cluster.world
+    world.run(6000)
+    row = list(cluster.followers())
+    row.insert(2, cluster.leader())
+    for left, right in combinations(range(5), 2):
+        if right - left > 1:
+            world.links.cut_link(row[left], row[right])
+    world.run(6000)
+    holders = [keep_own_lock(world, node_id, TTL_MS) for node_id in row]
+    cluster.wait(lambda: all(holder.token for holder in holders))
+    leaders = len(world.checks.leaders)
+
+    wifi.set_router(ROUTER_OFF)
+    world.run(LOSS_MS + 90_000)  # until the first sweep is over
+
+    assert world.checks.counts["locks lost"] == 0
+    assert len(world.checks.leaders) == leaders
 
 
 def fail_over(home: Home) -> float:
@@ -207,7 +231,7 @@ def test_useless_access_point_does_not_keep_the_cluster(flaw, nodes):
 
 
 @pytest.mark.costly
-def test_leader_hands_over_and_searches_if_only_it_is_in_range_of_the_router():
+def test_leader_sweeps_if_only_it_is_in_range_of_the_router():
     world, wifi = world_with_gateway()
     lose_router_to(useless_access_point("old password"), world, wifi)
     wifi.broker.out_of_range = set(world.nodes) - {world.leader()}

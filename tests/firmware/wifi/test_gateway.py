@@ -460,7 +460,7 @@ def test_cluster_follows_the_router_to_another_channel():
 
 
 def test_gateway_recovers_from_router_restarts_channel_changes_and_rejections():
-    """Only a long outage changes the leader. No write is lost, and a gateway is soon back."""
+    """The cluster keeps its leader, loses no write, and soon has an active gateway again."""
     testbed = GatewayTestbed(5)
     term = testbed.leader().raft.term
 
@@ -480,8 +480,6 @@ def test_gateway_recovers_from_router_restarts_channel_changes_and_rejections():
         testbed.broker.has_router = True
         testbed.write_until_published(1, str(value), ms=30_000)
 
-        if outage_ms > 60_000:
-            term += 1  # The leader has made way once, to search for the router itself.
         assert testbed.leader().raft.term == term
         testbed.run(5000)
 

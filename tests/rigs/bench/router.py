@@ -18,7 +18,6 @@ TTL_MS = default_ttl_ms(Settings())
 # Within `NOTICED_MS`, all nodes notice that the router is off and start searching for it.
 NOTICED_MS = LOSS_MS + 4000
 _SETTLE_MS = 6000
-_TTL_PER_HOLDER_MS = 300
 
 
 class Home(BenchCluster):
@@ -60,16 +59,13 @@ def router_outage(
     minutes: float = 10.0, layouts: Sequence[str] = LAYOUTS, seed: int = 1
 ) -> list[dict]:
     """The effect of a router outage on a cluster with an MQTT gateway. Every node holds a lock
-    with the default TTL, or with the 0.3 s per holder that [many holders need](locks.md).
+    with the default TTL.
 
     - `layout` gives the number of nodes. In "two of three", one node is off. In "three in a row",
       one node reaches the leader only through a relay node.
-    - `no_quorum` counts how often `has_quorum` is false after a step of a node's main loop, and
-      `elections` counts the new leaders. Both cover the first minute.
-    - `transfers` counts the new leaders after that. A leader then makes way now and then, to search
-      for the router itself.
-    - `log_entries` counts the entries written during the outage. There should be one that dismisses
-      the active gateway, and one for each new leader.
+    - `no_quorum` counts how often `has_quorum` is false after a step of a node's main loop.
+    - `log_entries` counts the entries written during the outage. It should be 1, because the leader
+      writes one entry to dismiss the active gateway.
 
     The last two columns give the seconds from the router's return until a gateway is active again.
     For `same_channel_s`, the router returns on its old channel. For `other_channel_s`, it returns
@@ -84,8 +80,7 @@ def _measure_outage(layout: str, minutes: float, seed: int) -> dict:
     """Return the row of the benchmark `router_outage` for one layout."""
     home = Home(layout, seed=seed, **GATEWAY_SETTINGS)
     world = home.world
-    ttl_ms = max(TTL_MS, _TTL_PER_HOLDER_MS * len(world.alive()))
-    holders = [keep_own_lock(world, node.id, ttl_ms) for node in world.alive()]
+    holders = [keep_own_lock(world, node.id, TTL_MS) for node in world.alive()]
     # Wait until a gateway is active, and every running node holds its lock.
     home.wait(lambda: home.wifi.has_gateway() and all(holder.token for holder in holders))
 
@@ -96,17 +91,13 @@ def _measure_outage(layout: str, minutes: float, seed: int) -> dict:
     world.observers.append(watch)
 
     home.wifi.set_router(ROUTER_OFF)
-    world.run(60_000 * min(1, minutes))
-    no_quorum = watch.losses
-    elections = len(world.checks.leaders) - leaders_before
-    world.run(60_000 * max(0, minutes - 1))
+    world.run(60_000 * minutes)
     row = {
         "layout": layout,
         "minutes": minutes,
         "locks_lost": world.checks.counts["locks lost"],
-        "no_quorum": no_quorum,
-        "elections": elections,
-        "transfers": len(world.checks.leaders) - leaders_before - elections,
+        "no_quorum": watch.losses,
+        "elections": len(world.checks.leaders) - leaders_before,
         "log_entries": log.last_index - last_index,
     }
 

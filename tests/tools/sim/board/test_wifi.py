@@ -74,14 +74,12 @@ def connected_nodes(world: World) -> set[int]:
 
 
 @pytest.mark.slow
-def test_five_apps_retry_for_two_minutes_with_one_transfer_and_no_lost_lock():
+def test_five_apps_retry_for_two_minutes_without_an_election_or_a_lost_lock():
     world, wifi, lines = start_retrying_apps("resets", nodes=5, channel=0, timing=Timing())
 
-    world.run(60_000)
-    assert len(world.checks.leaders) == 1
-    world.run(60_000)  # The leader makes way, to search for the router itself.
+    world.run(120_000)
     assert lines == []
-    assert len(world.checks.leaders) == 2
+    assert len(world.checks.leaders) == 1
 
     # The router is switched on. Following it to its channel may cost one change of leader.
     wifi.set_router(6)
@@ -89,7 +87,7 @@ def test_five_apps_retry_for_two_minutes_with_one_transfer_and_no_lost_lock():
 
     world.run(5000)
     assert {text for _, text in lines} == {"joined"}
-    assert len(world.checks.leaders) <= 3
+    assert len(world.checks.leaders) <= 2
 
 
 @pytest.mark.parametrize("way", ["waits", "pauses"])
