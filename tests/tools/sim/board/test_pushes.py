@@ -143,6 +143,18 @@ def test_node_that_hears_nobody_suspects_its_app_only_once_and_cannot_roll_back_
 
 
 @pytest.mark.costly
+def test_deaf_node_with_a_full_nvs_does_not_restart_again_and_again():
+    world = World(1, 3, kind=AppNode, observers=[Scanners()])
+    world.run(2000)
+    push_scanner(world, [1])
+
+    world.nodes[1].identity.numbers.set = lambda name, value: False
+    world.run(40_000)
+
+    assert boots(world) == [1, 1, 1]
+
+
+@pytest.mark.costly
 @pytest.mark.parametrize("nodes, groups", [(1, [[1]]), (4, [[1, 2], [3, 4]])])
 def test_only_voter_and_nodes_that_hear_a_minority_do_not_restart(nodes, groups):
     world = World(1, nodes, kind=AppNode)
