@@ -28,7 +28,7 @@ APP_KB = Heap(24, 12)
 # The budget with the setting `app_wifi`.
 WIFI_APP_KB = Heap(17, 6)
 # The budget on a node that may be the MQTT gateway.
-GATEWAY_APP_KB = Heap(9, 2)
+GATEWAY_APP_KB = Heap(9, 1)
 # The worst case normally has eight tasks that write at once. Eight do not fit into a gateway's
 # heap, so its worst case has only `GATEWAY_TASKS` tasks.
 GATEWAY_TASKS = 4
