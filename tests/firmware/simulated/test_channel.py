@@ -10,7 +10,7 @@ from raftnow.firmware.auth import FrameSealer, cluster_hash, discovery_key_of, n
 from raftnow.firmware.frame_types import ANNOUNCE, DISCOVER, new_codec
 from raftnow.firmware.node.neighbours import Neighbours
 from raftnow.host_ui.client.status.counters import decode_neighbours as decode
-from raftnow.raft.wire.framing import SRC_AT
+from raftnow.raft.wire.framing import SRC_AT, TYPE_AT
 from raftnow.raft.wire.message import COMMITTED, Message
 from raftnow.tools.sim.environment import OUTSIDER
 from raftnow.tools.sim.medium.wifi_driver import AccessPoint
@@ -332,6 +332,24 @@ def test_channel_dwell_time_is_extended_only_once():
     # The visit has ended, although an extension was requested every 5 ms.
     visit_ms = world.now_ms - since_ms
     assert 90 <= visit_ms <= 160
+
+
+@pytest.mark.parametrize("is_listening", [False, True])
+def test_nodes_do_not_answer_each_others_challenges_of_a_collector(is_listening, monkeypatch):
+    """Found by the fuzzer: with 13 nodes, the answers kept the leader from reading any write."""
+    world = settled_world(1, nodes=3)
+    for node in world.alive():
+        # A node that counts its neighbours' frames also decodes those for other nodes.
+        node.running.transport._neighbours.is_listening = is_listening
+    monkeypatch.setattr(ChannelFinder, "tick", lambda *_: 1 << 29)  # It sends no Discover.
+    frames = []
+    world.add_listener(frames.append)
+
+    FakeCollector(world, channel=1)
+    world.run(6000)
+
+    assert all(node.channels.collector_ms for node in world.alive())
+    assert not [frame for frame in frames if frame[TYPE_AT] == ANNOUNCE and frame[SRC_AT]]
 
 
 def test_collector_rate_limits_answers_to_a_replayed_discover():
