@@ -1,5 +1,7 @@
 """The cluster file is lost, and `raftnow flash` rebuilds it from the running cluster."""
 
+import time
+
 import pytest
 
 from raftnow.raft.wire.message import VOTER
@@ -118,6 +120,7 @@ def test_board_whose_config_lacks_a_field_is_named_as_damaged(desk):
 def test_recovered_cluster_is_adopted_unless_a_board_has_missed_the_recovery(desk):
     # A recovery changes the config of node 1 only. Node 2 learns the new generation by radio.
     desk.unplug(2, 3)
+    time.sleep(2)  # If node 1 leads, it must first step down.
     desk.run("cluster", "recover", "--yes")
     desk.plug(2)
     with desk.link() as link:

@@ -59,6 +59,7 @@ def test_recovery_keeps_the_time_of_the_survivor(tmp_path):
         set_time(desk)
         time.sleep(3)
         desk.unplug(2)
+        time.sleep(2)  # If node 1 leads, it must first step down.
 
         desk.run("cluster", "recover", "--yes")
 
