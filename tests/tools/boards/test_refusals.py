@@ -113,6 +113,7 @@ def flash_of(board):
         ("cluster rotate-secret", "n", {"secret": "00" * 32}, "another secret"),
         ("cluster rotate-secret", "n", {}, "voters are plugged in"),
         ("cluster rotate-secret --stolen", "nnnnn", {}, "all other files"),
+        ("cluster rotate-secret --stolen", "nnnnn", {"generation": 2}, "a later recovery"),
         ("cluster recover --yes", "", {}, "nothing to recover"),
         ("cluster destroy", "n", {}, "Delete cluster"),
         ("cluster destroy --yes", "", FOREIGN, "is not in this cluster"),

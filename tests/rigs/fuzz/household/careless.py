@@ -63,6 +63,7 @@ _ADOPTS = "Adopt it?"
 _DESTROYS = "Delete cluster"
 _DELETES_FILES = "deletes the apps, the pushed settings and all other files"
 _RECOVERS = "permanently lost"
+_LATER_RECOVERY = "unless a thief has forged that"
 _AFTER_THEFT = {workshop.FLASHED_APP, workshop.PUSHED_APP, workshop.SETTINGS, workshop.FILES}
 
 
@@ -193,7 +194,7 @@ class CarelessOwner:
         if old_cluster in ("", file_cluster):
             if self._has_agreed(_DELETES_FILES):
                 permitted |= _AFTER_THEFT
-            if self._has_agreed(_RECOVERS):
+            if self._has_agreed(_RECOVERS) or self._has_agreed(board.mac, _LATER_RECOVERY):
                 permitted.add(workshop.IDENTITY)
         return frozenset(permitted)
 
