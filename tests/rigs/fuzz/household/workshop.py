@@ -64,7 +64,12 @@ def aspects_of(board: Board) -> dict[str, object]:
         SETTINGS: settings_files.comparable(config),
         FILES: SAVED in board.files.contents,
         JOURNAL: _journal_of(board),
-        IDENTITY: [config.get(name) for name in ("cluster", "id", "generation")],
+        IDENTITY: [
+            config.get("cluster"),
+            config.get("id"),
+            # Before it joins, a board has nothing that another generation could cost it.
+            config.get("generation") if board.identity.joined else None,
+        ],
     }
 
 
