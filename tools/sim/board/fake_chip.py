@@ -588,7 +588,7 @@ def _compile_app(source: bytes, file: str) -> CodeType:
     except SyntaxError as error:
         # CPython rejects some code that mpy-cross accepts, such as `await` in a generator.
         text = f"{error.msg}: only boards can run this module. Supply a fake {stdlib.HOW_TO_SUPPLY}"
-        _, location = error.args
+        location = (file, error.lineno, error.offset, error.text)
         raise SyntaxError(text, location) from None
 
 
