@@ -15,6 +15,7 @@ import subprocess
 import sys
 import tarfile
 import tempfile
+import urllib.error
 import urllib.parse
 import urllib.request
 import zipfile
@@ -127,6 +128,8 @@ def main() -> None:
                 if not cache_path(name).exists():
                     _unpack(name, _download(index_url, *pin))
     except (OSError, ValueError, http.client.HTTPException) as error:
+        if isinstance(error, urllib.error.HTTPError):
+            error.close()  # It is also the server's response.
         echo(f"cannot fetch the drivers ({error}): 'make libraries' tries again", sys.stderr)
         return
 
