@@ -67,6 +67,28 @@ def test_learners_that_are_awake_decide_between_two_voters():
     assert diverged_nodes(testbed) == [2]
 
 
+def test_damage_that_a_snapshot_has_spread_is_found_but_the_majority_counts_as_right():
+    for size in (3, 5):
+        testbed = bootstrapped_testbed(size)
+        leader = testbed.leader()
+        lagging = testbed.follower()
+        intact = testbed.follower_except(lagging)
+        testbed[lagging].off()
+        # The writes never pause, so the snapshot arrives before the next checkpoint.
+        for value in range(20):
+            if value == 12:
+                damage(leader)
+                testbed.boot(lagging)
+            leader.propose(set_command(1, value))
+            testbed.run(100)
+        testbed.run(3000)
+
+        assert testbed[lagging].values["0"] == -1
+        minority = [intact] if size == 3 else sorted([leader.number, lagging])
+        assert diverged_nodes(testbed) == minority
+        assert testbed[intact].values["0"] == 7
+
+
 def test_diverged_node_stays_out_after_a_restart_and_returns_after_a_repair():
     testbed = bootstrapped_testbed()
     number = testbed.follower()
