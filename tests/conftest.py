@@ -20,6 +20,8 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
 
 pytest_plugins = [
+    "xdist.plugin",
+    "_hypothesis_pytestplugin",
     "tests.support.harness.computer",
     "tests.support.harness.costly",
     "tests.support.harness.foreign_device",

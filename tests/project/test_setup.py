@@ -49,6 +49,16 @@ def pinned_packages(name: str) -> set[str]:
     return set(re.findall(r"^([\w.-]+)==.*\n +--hash=", text, re.M))
 
 
+def test_users_own_test_in_the_clone_needs_only_pytest(tmp_path):
+    """The tutorials run such tests, which get the settings in pyproject.toml."""
+    shutil.copy(ROOT / "pyproject.toml", tmp_path)
+    (tmp_path / "test_mine.py").write_text("def test_mine(): pass")
+    plugins = [entry.module.partition(".")[0] for entry in metadata.entry_points(group="pytest11")]
+    code = IMPORT_WITHOUT + "sys.exit(sys.modules['pytest'].main(['test_mine.py']))"
+
+    assert "1 passed" in run_python("-c", code, "pytest", *plugins, cwd=tmp_path)
+
+
 def test_core_imports_nothing_from_the_other_packages():
     code = "import sys; from raftnow.raft import *; print(*sys.modules)"
     modules = run_python("-c", code).split()
