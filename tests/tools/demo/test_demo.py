@@ -35,6 +35,13 @@ def test_action_is_not_lost_because_another_client_has_just_left(demo):
         assert not demo.world.nodes[2].has_power
 
 
+def test_advice_for_silent_nodes_suits_a_simulation(demo):
+    with Link.to(demo.cluster) as link:
+        link.wait_leader(WAIT_S)
+
+        assert "a loop without await" in link.advice_without_nodes()
+
+
 @pytest.mark.parametrize(
     ("option", "command"),
     [
