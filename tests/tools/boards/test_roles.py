@@ -153,13 +153,18 @@ def test_channel_that_the_access_point_cannot_use_is_rejected_or_reported(desk):
     assert "the cluster is on channel 12" in desk.run("status", code=1)
 
 
-def test_cluster_is_not_moved_away_from_the_router_of_its_collector(desk):
-    desk.add(wifi=ROUTER | {"channel": 1})
+def test_cluster_is_not_moved_away_from_the_router_of_its_collector_except_by_cable(desk):
+    collector = desk.add(wifi=ROUTER | {"channel": 1})
     desk.edit(link="station", ssid=ROUTER["ssid"], password=ROUTER["key"])
     desk.unplug(1, 2, 3, keeps_power=True)
     make_collector(desk, "--yes")
 
     assert "change the router's channel" in desk.run("cluster", "set-channel", 6, code=1)
+
+    desk.unplug(collector)
+    desk.boards.kill("1")
+    desk.plug(1)
+    assert "the leader begins" in desk.run("cluster", "set-channel", 6)
 
 
 @pytest.mark.parametrize("channel", [6, 11])
