@@ -136,3 +136,19 @@ def test_recovered_cluster_is_adopted_unless_a_board_has_missed_the_recovery(des
     flash(desk, "yy")
     assert desk.cluster.generation == 2
     assert "4711" in desk.run("get", "total")
+
+
+def test_rotation_with_an_old_copy_notices_a_recovery_that_a_node_has_learned_by_radio(desk):
+    old_copy = desk.file.read_text()
+    desk.unplug(2, 3)
+    time.sleep(2)  # If node 1 leads, it must first step down.
+    desk.run("cluster", "recover", "--yes")
+    desk.plug(2)
+    with desk.link() as link:
+        assert link.run(lambda: 2 in link.current_members(), 30)
+    desk.unplug(1)
+    desk.file.write_text(old_copy)
+
+    for options in [], ["--stolen"]:
+        assert "a later recovery" in desk.run("cluster", "rotate-secret", *options, code=1)
+        assert desk.file.read_text() == old_copy

@@ -111,6 +111,7 @@ def flash_of(board):
         ("cluster rotate-secret --yes", "", FOREIGN, "belongs to another cluster"),
         ("cluster rotate-secret --yes --stolen", "", FOREIGN, "belongs to another cluster"),
         ("cluster rotate-secret", "n", {"secret": "00" * 32}, "another secret"),
+        ("cluster rotate-secret", "n", {"generation": 2}, "a later recovery"),
         ("cluster rotate-secret", "n", {}, "voters are plugged in"),
         ("cluster rotate-secret --stolen", "nnnnn", {}, "all other files"),
         ("cluster rotate-secret --stolen", "nnnnn", {"generation": 2}, "a later recovery"),

@@ -391,7 +391,10 @@ def test_node_that_has_missed_a_push_does_not_fail_on_it_after_a_rotation(home):
     home.run("config push --yes")
     home.boards.append(shed.board)
 
-    output = home.run("cluster rotate-secret", usb=[shed.board, *home.boards, home.collector])
+    home.world.links.partition([[shed.id]])  # Otherwise it would catch up with the old secret.
+    output = home.run("cluster rotate-secret", answers="y", usb=[shed.board], code=1)
+    home.world.links.heal()
+    home.run("cluster rotate-secret")
 
     home.world.run(10_000)
     assert "shed has the new secret. Its settings differ" in output

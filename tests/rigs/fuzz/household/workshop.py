@@ -22,7 +22,6 @@ from raftnow.host_ui.client.usb import cable, ports
 from raftnow.raft.wire.message import COMMITTED, LEADER, REMOVED
 from raftnow.tools import build
 from raftnow.tools.app import packing
-from raftnow.tools.boards import BoardError
 from raftnow.tools.cli import apps
 from tests.rigs.fuzz.household.host import Host, Usb
 from tests.rigs.fuzz.household.house import Board, House, HouseNode
@@ -206,9 +205,6 @@ class WorkshopHost(Host):
         return Collector(self._radio, udp, cluster.discovery_key, (), self._random.randbytes)
 
     def _replacements(self) -> list[tuple[object, dict[str, Any]]]:
-        def open_no_cable(name: str) -> None:
-            raise BoardError("the simulated boards have no console")
-
         load = packing.load
 
         def load_source(path: Any, is_source: bool = True) -> packing.PackedApp:
@@ -218,7 +214,7 @@ class WorkshopHost(Host):
         return [
             *super()._replacements(),
             (ports, {"_system_ports": list}),
-            (cable, {"opened": open_no_cable, "find_nodes": lambda *_: {}}),
+            (cable, {"find_nodes": lambda *_: {}}),
             (packing, {"load": load_source}),
             (apps, {"load": load_source}),
         ]
