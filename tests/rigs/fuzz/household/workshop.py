@@ -130,8 +130,8 @@ class Workshop(House):
         ids = {member for member, _, role, _ in members if role != REMOVED}
         return ids, leader.running.replica.metadata()[APP]
 
-    def knowing_the_time(self, cluster: str) -> list[Board]:
-        return [node.board for node in self.running(cluster) if node.time_of_day.unix_ms()]
+    def knowing_the_time(self, cluster: str) -> list[HouseNode]:
+        return [node for node in self.running(cluster) if node.time_of_day.unix_ms()]
 
     def write_and_check(self) -> None:
         """Write a new key through each leader. Check "lost write" and "foreign key"."""
