@@ -456,6 +456,21 @@ def test_rotation_with_an_old_copy_ends_when_the_owner_declines(home, tmp_path):
     assert home.cluster == before
 
 
+@pytest.mark.parametrize("command", ["flash", "cluster rotate-secret"])
+def test_copy_from_an_unfinished_lock_out_restores_no_old_secret_unasked(home, tmp_path, command):
+    home.run(LOCK_OUT_COMMAND, answers="nnny", usb=home.boards[:2], code=1)
+    shutil.copy(home.file, tmp_path / "old.toml")
+    home.run("cluster rotate-secret --yes")  # This one finishes the lock-out.
+    home.run("cluster rotate-secret")
+    newest = home.cluster
+    shutil.copy(tmp_path / "old.toml", home.file)
+
+    output = home.run(command, answers="n", usb=[home.boards[2]], code=1)
+
+    assert "may be an old copy" in output
+    assert home.boards[2].has_secret_of(newest)
+
+
 def test_lock_out_keeps_no_generation_that_a_thief_has_written(home):
     board = home.boards[0]
     config = json.load(board.files.open(FLASHED, "rb"))
