@@ -181,6 +181,14 @@ def test_ticks_wrap_at_2_to_the_30(boards):
     assert answer(boards, "A", "time.ticks_add(0, 2**29)") == too_far
 
 
+def test_asyncio_has_the_same_ticks_as_time(boards):
+    """The firmware compares the two, to know when the app's next task is due."""
+    start(boards, "A", ticks_offset_ms=2**30 - 400)
+
+    boards.ask("A", "from asyncio import core; time.sleep_ms(600)")
+    assert answer(boards, "A", "time.ticks_diff(core.ticks(), time.ticks_ms())") == "0"
+
+
 def test_dates_count_from_the_year_2000(boards):
     start(boards, "A")
 

@@ -55,10 +55,17 @@ class BoardClock:
         epoll: An epoll object. The supervisor shares it, and wakes the board when a file is ready.
         seed: Replaces the hardware's randomness, for `os.urandom` and `random`.
         slice_us: The CPU time for which a board is charged at once, or 0 for no such charges.
+        boot_ticks: The value of `ticks_ms` at the first turn. `ticks_us` is the same on all boards.
     """
 
     def __init__(
-        self, library: ctypes.CDLL, channel: int, epoll: int, seed: int, slice_us: int
+        self,
+        library: ctypes.CDLL,
+        channel: int,
+        epoll: int,
+        seed: int,
+        slice_us: int,
+        boot_ticks: int,
     ) -> None:
         self._library = library
         self._channel = channel
@@ -76,7 +83,7 @@ class BoardClock:
         self._replacements = []
 
         self._replace(library.mp_hal_ticks_us, self._ticks_us, c_size_t)
-        self._replace(library.mp_hal_ticks_ms, lambda: self._ticks_us() // 1000, c_size_t)
+        self._replace(library.mp_hal_ticks_ms, self._ticks_ms, c_size_t)
         self._replace(_libc.usleep, self._usleep, c_int, c_uint)
         self._replace(_libc.select, self._select, c_int, c_int, *[c_void_p] * 3, POINTER(c_long))
         self._replace(_libc.poll, self._poll, c_int, POINTER(_PollFd), c_size_t, c_int)
@@ -85,6 +92,7 @@ class BoardClock:
 
         self._await_turn()
         self._woke_at_us = self._now_us
+        self._zero_ticks_us = self._now_us - 1000 * boot_ticks
         # SIGPROF marks the end of a time slice. It is blocked, so that only the new thread's
         # `sigwait` receives it.
         signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGPROF])
@@ -123,6 +131,9 @@ class BoardClock:
             with self._waiting:
                 self._wait(self._now_us + step_us, is_computing=True)
         return self._now_us
+
+    def _ticks_ms(self) -> int:
+        return (self._ticks_us() - self._zero_ticks_us) // 1000
 
     def _usleep(self, us: int) -> int:
         self._sleep(self._now_us + us)

@@ -156,7 +156,8 @@ class VirtualBoard:
         # When the process waits for a file, it adds the file to this epoll object.
         self._polled = select.epoll()
         shared = channel, self._polled.fileno()
-        clock_arguments = *shared, secrets.randbits(64), SLICE_US
+        boot_ticks = self.options.get("ticks_offset_ms", 0)
+        clock_arguments = *shared, secrets.randbits(64), SLICE_US, boot_ticks
         launcher = image.HERE / "run_board.py", library(), *clock_arguments, self.modules
         arguments = "-X", _HEAP, "-i", "-c", _START, path
         self.process = subprocess.Popen(

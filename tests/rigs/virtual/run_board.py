@@ -1,8 +1,8 @@
 """Run a virtual board's MicroPython in this process, on simulated time.
 
-    python -I -S run_board.py LIBRARY CHANNEL EPOLL SEED SLICE_US MODULES ARGUMENTS...
+    python -I -S run_board.py LIBRARY CHANNEL EPOLL SEED SLICE_US BOOT_TICKS MODULES ARGUMENTS...
 
-LIBRARY is the interpreter. The four numbers are arguments of BoardClock. MODULES is a
+LIBRARY is the interpreter. The five numbers are arguments of BoardClock. MODULES is a
 file, or "". It is loaded into memory outside the heap, like frozen modules in a chip's flash, and
 the script receives its address and size as its last two arguments.
 """
@@ -16,9 +16,9 @@ sys.path.append(os.path.join(os.path.dirname(__file__), "..", "..", ".."))
 from tests.rigs.virtual.board_clock import BoardClock  # noqa: E402
 
 _path = sys.argv[1]
-_numbers = sys.argv[2:6]
-_modules = sys.argv[6]
-_arguments = sys.argv[7:]
+_numbers = sys.argv[2:7]
+_modules = sys.argv[7]
+_arguments = sys.argv[8:]
 if _modules:
     with open(_modules, "rb") as _file:
         _memory = array("B", _file.read())

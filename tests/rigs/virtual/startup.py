@@ -101,7 +101,7 @@ def install(settings: dict) -> object:
     # These imports load the fakes into sys.modules, where the firmware will find them.
     import time
 
-    time._configure(settings.get("ticks_offset_ms", 0))
+    time._configure(utime.ticks_ms())  # As on a chip, `time` and asyncio have the same ticks.
     import os  # noqa: F401
 
     import esp32
