@@ -144,3 +144,16 @@ def test_specification_agrees_with_the_store_on_random_commands(bytes_max):
         codes.add(code)
 
     assert len(codes) == 6, "the workload causes each of its result codes"
+
+
+def test_equal_adds_in_one_entry_are_told_apart_by_their_sums():
+    """The first add has timed out, so only the second one has returned a sum."""
+    timed_out = Write(client="w", command=ADD, called_us=1)
+
+    def history_with(total):
+        answered = replace(timed_out, returned_us=9, code=COMMITTED, index=1, value=total)
+        return OperationHistory([Applied(5, 1, ADD)] * 2, [timed_out, answered])
+
+    check(history_with(2))
+    with pytest.raises(NotLinearizable):
+        check(history_with(3))
