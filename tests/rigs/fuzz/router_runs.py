@@ -5,7 +5,8 @@ firmware's own housekeeping is all that can keep the cluster from serving:
 
     lock retention   See tools.sim.workloads.holders.require_lock_retention.
     housekeeping     While no node has a fault, the leader stays, and so does each ephemeral key.
-                     Only the router's first answer to a leader may cost an election.
+                     Only the router's first answer to a leader may cost an election. A leader that
+                     has become the gateway, because no other node has joined, hands its role on.
     liveness         In the end, the router is found, even if every node holds a lock.
 """
 
@@ -16,6 +17,7 @@ from random import Random
 from typing import Any
 
 from raftnow.firmware.config.values import CHANNELS
+from raftnow.firmware.node.metadata import GATEWAY, ID_MASK
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.wire.message import NOBODY
 from raftnow.tools.sim.faults.random_faults import isolate
@@ -156,7 +158,8 @@ class RouterFaults(HealthyRun, Observer):
         """Check every 100 ms that the leader has stayed, and that no ephemeral key has expired."""
         checks = self._world.checks
         latest_term = max(checks.leaders)  # The keys of `leaders` are terms.
-        if self._may_lose_leader():
+        is_gateway = checks.metadata[GATEWAY] & ID_MASK == self._leader
+        if self._may_lose_leader() or (is_gateway and latest_term == self._term + 1):
             # An election is excused for now, so accept the latest term.
             self._term = latest_term
         elif latest_term != self._term:
