@@ -116,15 +116,19 @@ def test_board_whose_config_lacks_a_field_is_named_as_damaged(desk):
     assert not desk.file.exists()
 
 
-@pytest.mark.nightly
-def test_recovered_cluster_is_adopted_unless_a_board_has_missed_the_recovery(desk):
-    # A recovery changes the config of node 1 only. Node 2 learns the new generation by radio.
+def recover_without_node_3(desk):
+    """This changes the config of node 1 only. Node 2 learns the new generation by radio."""
     desk.unplug(2, 3)
     time.sleep(2)  # If node 1 leads, it must first step down.
     desk.run("cluster", "recover", "--yes")
     desk.plug(2)
     with desk.link() as link:
         assert link.run(lambda: 2 in link.current_members(), 30)
+
+
+@pytest.mark.nightly
+def test_recovered_cluster_is_adopted_unless_a_board_has_missed_the_recovery(desk):
+    recover_without_node_3(desk)
     desk.boards.air.partition([["1", "2"], ["3"]])
     desk.plug(3)
     desk.file.unlink()
@@ -140,12 +144,7 @@ def test_recovered_cluster_is_adopted_unless_a_board_has_missed_the_recovery(des
 
 def test_rotation_with_an_old_copy_notices_a_recovery_that_a_node_has_learned_by_radio(desk):
     old_copy = desk.file.read_text()
-    desk.unplug(2, 3)
-    time.sleep(2)  # If node 1 leads, it must first step down.
-    desk.run("cluster", "recover", "--yes")
-    desk.plug(2)
-    with desk.link() as link:
-        assert link.run(lambda: 2 in link.current_members(), 30)
+    recover_without_node_3(desk)
     desk.unplug(1)
     desk.file.write_text(old_copy)
 
