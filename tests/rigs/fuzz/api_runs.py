@@ -695,7 +695,9 @@ class ApiRun(Observer[ApiNode]):
         dispensable = [
             node for node in self.world.nodes.values() if len(voters) > 2 or node.id not in voters
         ]
-        if not dispensable:
+        # A single voter may promote a learner that has just been cut off, and then depends on it.
+        may_grow = len(voters) == 1 and self.world.nodes[1].raft.settings.planned_voters > 1
+        if may_grow or not dispensable:
             return
 
         leaders = [node for node in dispensable if node.id == self.world.leader()]
