@@ -481,16 +481,24 @@ def test_lock_out_keeps_no_generation_that_a_thief_has_written(home):
     assert json.load(board.files.open(FLASHED, "rb")).get("generation", 1) == 1
 
 
-def test_flash_after_an_interrupted_recovery_keeps_the_data(home):
+@pytest.mark.parametrize("command, code", [("flash", 0), (LOCK_OUT_COMMAND, 1)])
+@pytest.mark.parametrize("has_config", [True, False])
+def test_command_after_an_interrupted_recovery_keeps_the_data(home, command, code, has_config):
+    home.world.propose(1, set_command("key", 1))
+    home.world.run(500)
     home.lose(2, 3, 4)
     # The recovery has changed the file, and then the cable was pulled.
     cluster = home.cluster
     cluster.generation = 2
     cluster.save(home.file)
+    if not has_config:
+        home.boards[0].files.remove(FLASHED)
 
-    assert "missed the recovery" in home.run("flash", usb=home.boards)
+    output = home.run(command, answers="yyyy", code=code)
 
     assert "leads generation 3" in home.run("cluster recover --yes")
+    assert home.nodes()[0].running.state_machine.get("key") == 1
+    assert "missed the recovery" in output
 
 
 def test_flash_keeps_the_journal_of_a_node_that_the_file_lists_as_unfinished(home):
