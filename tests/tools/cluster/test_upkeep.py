@@ -2,6 +2,7 @@
 
 import json
 import shutil
+from dataclasses import replace
 
 import pytest
 
@@ -488,9 +489,7 @@ def test_command_after_an_interrupted_recovery_keeps_the_data(home, command, cod
     home.world.run(500)
     home.lose(2, 3, 4)
     # The recovery has changed the file, and then the cable was pulled.
-    cluster = home.cluster
-    cluster.generation = 2
-    cluster.save(home.file)
+    replace(home.cluster, generation=2).save(home.file)
     if not has_config:
         home.boards[0].files.remove(FLASHED)
 
@@ -499,6 +498,15 @@ def test_command_after_an_interrupted_recovery_keeps_the_data(home, command, cod
     assert "leads generation 3" in home.run("cluster recover --yes")
     assert home.nodes()[0].running.state_machine.get("key") == 1
     assert "missed the recovery" in output
+
+
+def test_interrupted_recovery_is_undone_in_the_file_if_the_majority_is_back(home):
+    replace(home.cluster, generation=2).save(home.file)
+    assert "is the leader" in home.run("cluster recover --yes", code=1)
+
+    replace(home.cluster, generation=1).save(home.file)
+
+    assert "healthy" in home.run("status")
 
 
 def test_flash_keeps_the_journal_of_a_node_that_the_file_lists_as_unfinished(home):
