@@ -62,6 +62,21 @@ def test_new_cluster_has_the_zone_of_the_host_even_if_that_has_no_name(host_in_b
     assert encode_zone.__wrapped__("") == encode_zone("Europe/Berlin")
 
 
+def test_zone_of_a_windows_host_is_right_after_2038(host_in_berlin):
+    """There, `tm_gmtoff` is 2**32 too low from January 2038 on (python/cpython#130047)."""
+    localtime = time.localtime
+
+    def windows_localtime(unix_s):
+        error_s = 2**32 if unix_s >= 2**31 else 0
+        return Mock(tm_gmtoff=localtime(unix_s).tm_gmtoff - error_s)
+
+    host_in_berlin.setenv("TZ", "CET-1CEST,M3.5.0,M10.5.0/3")
+    time.tzset()
+    host_in_berlin.setattr(time, "localtime", windows_localtime)
+
+    assert encode_zone.__wrapped__("") == encode_zone("Europe/Berlin")
+
+
 @pytest.mark.parametrize(
     "name", ["Berlin", "Europe", "../etc/passwd", "/etc/localtime", "+1", "\0"]
 )
