@@ -105,7 +105,9 @@ def inlined_sources(
     Raises:
         ValueError: An inlined name is also a variable, an argument or the like.
     """
-    sources = {path: file.read_bytes() for path, file in firmware_files(root).items()}
+    # Git for Windows checks files out with CR LF, before which `$` does not match.
+    files = firmware_files(root).items()
+    sources = {path: file.read_bytes().replace(b"\r\n", b"\n") for path, file in files}
     # Empty this `__init__.py`. All it does is export RawNode, which boards do not have.
     sources[_LIBRARY] = b""
     text = b"\n".join([_INSPECTION_SCRIPT.read_bytes(), *scripts]).decode()

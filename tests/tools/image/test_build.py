@@ -18,6 +18,16 @@ def root(tmp_path):
     return tmp_path
 
 
+def test_checkout_with_windows_line_ends_builds_the_same_firmware(root):
+    (root / "raft/a.py").write_text("import struct\n")
+    expected = build.inlined_sources(root)
+
+    for file in root.rglob("*.py"):
+        file.write_bytes(file.read_bytes().replace(b"\n", b"\r\n"))
+
+    assert build.inlined_sources(root) == expected
+
+
 def test_constants_are_inlined_without_moving_a_line(root):
     (root / "raft/a.py").write_text("from raftnow.raft.wire.message import const\nA = const(-2)\n")
     (root / "raft/b.py").write_text(
