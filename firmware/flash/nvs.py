@@ -4,9 +4,6 @@
 APP = "program"
 # The last app that ran for a minute without failing.
 GOOD_APP = "good program"
-# Nonzero once the node has restarted because it heard nobody during the trial of its app. The node
-# negates the number when it has booted.
-DEAF = "deaf"
 # The app of `raftnow selftest`, while it runs instead of the cluster's.
 TEST_APP = "test app"
 # The pushed settings that have passed their trial.
