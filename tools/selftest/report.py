@@ -31,6 +31,7 @@ class Results:
         remarks: Sentences on what was left out, and advice.
         details: {heading: rows} of further tables for the report.
         interruption: What has ended the test early or kept it from cleaning up, if anything.
+        cause: Why the test has ended early, in our own words. Otherwise "".
         latencies: The measured latencies and those of the model, once there are any.
     """
 
@@ -40,6 +41,7 @@ class Results:
     remarks: list[str] = field(default_factory=list)
     details: dict[str, list[Row]] = field(default_factory=dict)
     interruption: BaseException | None = None
+    cause: str = ""
     latencies: tuple[Latencies, Latencies] | None = None
 
     @property
@@ -50,11 +52,12 @@ class Results:
     def verdict(self) -> str:
         count = len(self.checks)
         passed = sum(1 for check in self.checks if check.result == PASSED)
+        ending = f"The test was not completed, because {self.cause}. " if self.cause else ""
         if self.failures:
             failed = "; ".join(check.guarantee for check in self.failures)
-            return f"{len(self.failures)} of {count} checks FAILED: {failed}."
-        if self.interruption:
-            return "The test was not completed. Until then, no check had failed."
+            return f"{ending}{len(self.failures)} of {count} checks FAILED: {failed}."
+        if ending:
+            return f"{ending}Until then, no check had failed."
         if passed < count:
             return f"{passed} of {count} checks passed. None failed, but the rest were not tested."
         return f"All {count} checks passed."
@@ -65,8 +68,7 @@ def lines(results: Results) -> Iterator[str]:
     for check in results.failures:
         yield from ("", f"Evidence against '{check.guarantee}':")
         yield from (f"  {line}" for line in check.evidence.splitlines())
-    yield ""
-    yield from _columns([_cells(check) for check in results.checks])
+    yield from ("", *_columns([_cells(check) for check in results.checks]))
     if results.rows:
         yield from ("", *_columns([_HEADINGS, *results.rows]))
     if results.remarks:

@@ -85,7 +85,7 @@ def latency_rows(harness: Harness, measured: Latencies, model: Latencies) -> lis
         check = f"write at {who}, median"
         if times_ms:
             figure = f"{median(times_ms):.0f} ms (worst of {len(times_ms)}: {max(times_ms)} ms)"
-            rows.append(Row(check, figure, f"{median(model_ms):.0f} ms"))
+            rows.append(Row(check, figure, f"{median(model_ms):.0f} ms" if model_ms else ""))
         elif not model_ms:
             rows.append(left_out(check, "it takes two nodes"))
         else:

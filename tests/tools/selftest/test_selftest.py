@@ -8,6 +8,7 @@ import time
 from collections import Counter
 from functools import partial
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -286,6 +287,46 @@ def test_board_that_never_returns_fails_the_test_and_the_others_get_their_app(
     assert owner.run("app").count("flashed.py") == 2
 
 
+def test_single_follower_is_measured_although_its_model_has_only_a_leader():
+    model = speed.predict(1, 1, "fast", 160, 40).latencies
+
+    _, follower = speed.latency_rows(Mock(), speed.Latencies([], [60, 62]), model)
+
+    assert follower.figure.startswith("61 ms")
+
+
+@pytest.mark.parametrize("is_from_the_start", [True, False])
+def test_report_begins_with_the_missing_leader(owner, monkeypatch, skip, is_from_the_start):
+    skip("boards", "speed")
+    for module in takeover, harness:
+        monkeypatch.setattr(module, "PATIENCE_S", 15)
+    owner.set_up([UsbBoard] * 2)
+    freeze = partial(owner.bench.boards.air.call, "jam", 3600)
+    if is_from_the_start:
+        freeze()
+        time.sleep(5)
+    at_step(owner, monkeypatch, "listening", 0, freeze)
+
+    output = owner.selftest(code=1 if is_from_the_start else GUARANTEE_FAILED)
+
+    _, verdict, *_ = owner.report.split("\n\n")
+    assert verdict.startswith("**The test was not completed, because the cluster had no leader.")
+    assert "ending the test. Without a leader, that takes" in output or is_from_the_start
+
+
+def test_bug_in_the_test_still_leaves_a_report(owner, monkeypatch, skip):
+    skip("boards")
+    monkeypatch.setattr(speed, "predict", lambda *_: 1 / 0)
+    owner.set_up([UsbBoard])
+    before = owner.state()
+
+    with pytest.raises(ZeroDivisionError):
+        owner.selftest()
+
+    assert "because raftnow has a bug (ZeroDivisionError)" in owner.report
+    owner.assert_as_before(before)
+
+
 @pytest.mark.nightly
 def test_node_without_a_vote_keeps_its_app_and_may_vanish(owner, monkeypatch, skip):
     skip("boards", "throughput", "most requests")
@@ -301,7 +342,7 @@ def test_ending_no_test_hides_no_error_of_the_app(owner, app_file):
     owner.set_up([UsbBoard])
     owner.run("app", "push", app_file("async def main(cluster): raise SystemExit"), code=1)
 
-    owner.run("selftest", "--end")
+    assert "ending the test" in owner.run("selftest", "--end")
 
     assert "has ended" in owner.run("status", code=DEGRADED)
 
