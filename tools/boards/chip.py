@@ -6,7 +6,6 @@ board that has the raftnow table was initialized completely, and its data can be
 
 import contextlib
 import hashlib
-import itertools
 import os
 import time
 from collections.abc import Callable, Iterator
@@ -27,12 +26,10 @@ from raftnow.tools.image.partitions import TABLE_ADDRESS
 # Disable esptool's hex dump, which it computes for every packet even when tracing is off.
 loader.HexFormatter.__str__ = lambda self: ""
 
-# There are two ways to reach the bootloader, used in turn. Each is (esptool's connect mode, number
-# of tries). "no-reset" is for a chip that is in its bootloader already, as it is after native USB
-# has reconnected or the user has pressed BOOT.
-_ATTEMPTS = (("default-reset", 4), ("no-reset", 1))
-# After this many attempts, the user is asked to press the buttons.
-_AUTOMATIC_ATTEMPTS = 4
+# The two ways to reach the bootloader, as (esptool's connect mode, number of tries). Listening is
+# for a chip that is there already, as after native USB has reconnected or BOOT was pressed.
+_RESET = "default-reset", 4
+_LISTEN = "no-reset", 1
 _TIMEOUT_S = 3
 # esptool's packet reader is a generator, so it raises StopIteration once the port has failed.
 _CONNECTION_ERRORS = (*PORT_ERRORS, StopIteration)
@@ -55,6 +52,9 @@ _NO_STUB = (
     "on a Mac, a board with a CH9102 needs WCH's driver: install it from"
     " github.com/WCHSoftGroup/ch34xser_macos. Otherwise use another cable. Then run this again"
 )
+_CHECK_FLASH = "take everything off the board's pins, check its power supply, and run this again"
+# esptool's errors for a flash chip that has not stored the data.
+_NOT_STORED = ("MD5 of file does not match", "Write failed")
 _USE_SUPPORTED = f"use one with {', '.join(images.KINDS)}"
 # With these words, esptool rejects an image that does not suit the chip's revision.
 _FORCE_HINT = ". Use --force"
@@ -91,8 +91,10 @@ class Chip:
                 self._speed_up()
             size = self._call_with_retry(esptool.detect_flash_size)
             self.flash_bytes = flash_size_bytes(size) or 0
+            if not size:
+                self._reject("a flash chip that does not answer, or an unknown one", _CHECK_FLASH)
             if self.flash_bytes < partitions.MIN_FLASH_BYTES:
-                self._reject(f"{size or 'an unknown size'} of flash, and 4MB are needed")
+                self._reject(f"{size} of flash, and 4MB are needed")
             # All went well, so keep the port open.
             on_failure.pop_all()
 
@@ -103,8 +105,7 @@ class Chip:
 
     def _enter_bootloader(self) -> esptool.ESPLoader:
         """Reset the chip into its bootloader, or wait until the user has done so."""
-        attempts = itertools.cycle(_ATTEMPTS)
-        for attempt in itertools.islice(attempts, _AUTOMATIC_ATTEMPTS):
+        for attempt in _RESET, _LISTEN, _RESET, _LISTEN:
             if esp := self._try_bootloader(*attempt):
                 return esp
 
@@ -117,7 +118,8 @@ class Chip:
         self._say(_PRESS_BOOT)
         end_s = time.monotonic() + BUTTON_S
         while time.monotonic() < end_s:
-            if esp := self._try_bootloader(*next(attempts)):
+            # Another reset could undo the user's press.
+            if esp := self._try_bootloader(*_LISTEN):
                 return esp
         raise NotRunning(
             f"no ESP32 answers at {self.port}: is it the right port? If so, hold the board's BOOT"
@@ -323,6 +325,8 @@ class Chip:
             first_line = str(error).strip().splitlines()[0]
             first_line, is_unsuitable, _ = first_line.partition(_FORCE_HINT)
             advice = _NO_STUB if "write to target RAM" in first_line else "run this again"
+            if first_line.startswith(_NOT_STORED):
+                advice = _CHECK_FLASH
             if is_unsuitable:
                 advice = "nothing was written. Use another board, or another image with --image"
             raise BoardError(f"the board at {self.port}: {first_line}; {advice}") from None
