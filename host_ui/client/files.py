@@ -1,11 +1,15 @@
 """File helpers: reading hand-edited text, and writing owner-only files."""
 
+import contextlib
 import os
 import pathlib
+import time
 from functools import partial
 
 # The default size limit of `read_text`, in bytes. No hand-edited file is as large.
 TEXT_MAX = 16_000_000
+# How long `replace` waits for a reader.
+_READER_S = 2
 
 
 def read_text(path: str | os.PathLike, bytes_max: int = TEXT_MAX) -> str:
@@ -28,6 +32,19 @@ def read_text(path: str | os.PathLike, bytes_max: int = TEXT_MAX) -> str:
 
 # Like `open`, but creates a new file that only its owner can read. Raises FileExistsError.
 open_private = partial(open, mode="xb", opener=partial(os.open, mode=0o600))
+
+
+def replace(source: pathlib.Path, target: pathlib.Path) -> None:
+    """Rename `source` to `target` atomically. Raises OSError.
+
+    Windows refuses while `target` is open, as it briefly is for the USB link or a virus scanner.
+    """
+    end_s = time.monotonic() + _READER_S
+    while time.monotonic() < end_s:
+        with contextlib.suppress(PermissionError):
+            return os.replace(source, target)
+        time.sleep(0.02)
+    os.replace(source, target)
 
 
 def save(folder: pathlib.Path, name: str, data: bytes) -> pathlib.Path:

@@ -9,13 +9,13 @@ import contextlib
 import io
 import os
 import re
-import shlex
 from collections.abc import Collection, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
 from raftnow.firmware.apps.run import NO_ESPNOW
 from raftnow.host_ui.client.errors import UserError
+from raftnow.host_ui.client.text.printing import shell_words
 from raftnow.tools import build
 from raftnow.tools.app import mpy, portability, source, subset, unused
 from raftnow.tools.app.portability import Reach
@@ -172,7 +172,7 @@ def _how_to_add(name: str, folder: Path | None) -> str:
             "a single file is sent alone, so make the app a folder, and name that. If the folder"
             f" lacks the module, put it in, or fetch it with '{command}' there"
         )
-    command += " --app " + shlex.quote(folder.as_posix())
+    command += " --app " + shell_words(folder.as_posix())
     return f"put it into the app's folder or its lib/, or fetch it with '{command}'"
 
 

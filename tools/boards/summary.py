@@ -1,14 +1,13 @@
 """The last lines of `raftnow flash`: what it has made, and what to do next."""
 
 import os
-import shlex
 from collections.abc import Callable, Collection
 from pathlib import Path
 
 from raftnow.firmware.config.collector import ACCESS_POINT
 from raftnow.host_ui.client.config.cluster_config import NODE, PATH, ClusterConfig
 from raftnow.host_ui.client.connection.link import Link, LinkError
-from raftnow.host_ui.client.text.printing import node_label
+from raftnow.host_ui.client.text.printing import node_label, shell_words
 from raftnow.tools.cluster import status
 
 _FORM_S = 15  # A node that has to search all channels finds its cluster within this time.
@@ -143,7 +142,8 @@ def _command_line(cluster: ClusterConfig, target: str, words: str) -> str:
     If make started this program, return `make` followed by `target` instead, because `raftnow` may
     not be on the user's PATH.
     """
-    option = "" if cluster.path == PATH else f"--cluster {shlex.quote(str(cluster.path))}"
+    is_here = cluster.path in (PATH, PATH.absolute())
+    option = "" if is_here else shell_words("--cluster", str(cluster.path))
     if "MAKELEVEL" not in os.environ:
         return f"raftnow {words} {option}".rstrip()
     return f'make {target} ARGS="{option}"' if option else f"make {target}"

@@ -13,7 +13,6 @@ import typer
 from raftnow.host_ui.client.config.cluster_config import PATH, ClusterConfig
 from raftnow.host_ui.client.connection.link import Link
 from raftnow.host_ui.client.text.printing import echo
-from raftnow.tools.build import ROOT
 from raftnow.tools.connect import nearest_cluster_file
 from raftnow.tools.demo.running_demo import CLUSTER_FILE, is_running
 
@@ -107,7 +106,7 @@ def import_extra(name: str) -> ModuleType:
 
 def how_to_install(extra: str) -> str:
     """Return the instructions for installing an `extra`."""
-    # In a checkout, `make setup` manages the virtual environment.
-    if pathlib.Path(sys.prefix).resolve() == (ROOT / "build" / "venv").resolve():
+    # `make setup` leaves this file in the virtual environment that it manages.
+    if pathlib.Path(sys.prefix, "base.installed").exists():
         return f"run 'make setup FOR={extra}', then try again"
-    return f"install raftnow again, with its extra '{extra}'"
+    return f"""run 'pip install ".[{extra}]"' in raftnow's clone, then try again"""

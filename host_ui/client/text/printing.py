@@ -1,6 +1,9 @@
 """Safe terminal output. Strings from nodes, stores and files may contain control characters."""
 
+import errno
 import json
+import shlex
+import subprocess
 import sys
 from typing import TextIO
 
@@ -19,6 +22,19 @@ def echo(text: str, file: TextIO | None = None) -> None:
     """Print `text` with its control characters escaped, except for newlines.
 
     The text goes to standard output by default. If `file` is given, that file is also flushed.
+
+    Raises:
+        BrokenPipeError: The reader, such as `head`, has closed the pipe.
     """
     lines = map(printable, text.split("\n"))
-    print("\n".join(lines), file=file or sys.stdout, flush=file is not None)
+    try:
+        print("\n".join(lines), file=file or sys.stdout, flush=file is not None)
+    except OSError as error:
+        if error.errno == errno.EINVAL:  # a closed pipe on Windows (python/cpython#79935)
+            raise BrokenPipeError(errno.EPIPE, "Broken pipe") from None
+        raise
+
+
+def shell_words(*words: str) -> str:
+    """Return `words` as the user must type them. Windows does not know single quotes."""
+    return subprocess.list2cmdline(words) if sys.platform == "win32" else shlex.join(words)

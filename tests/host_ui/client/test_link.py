@@ -52,6 +52,7 @@ def test_write_and_read_succeed_over_a_slow_network(cluster, link):
     assert link.read(node=1, timeout_s=5).values["2"] == 34
 
 
+@pytest.mark.needs("linux")
 def test_clock_keeps_running_while_the_host_is_suspended(monkeypatch):
     """Linux's CLOCK_MONOTONIC stops during suspend."""
     before_ms = link_module.clock_ms()

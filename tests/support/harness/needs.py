@@ -122,6 +122,7 @@ SYSTEM = PROGRAMS | {
     "font": lambda: _check(font_files(), "the font DejaVu Sans: install fonts-dejavu-core"),
 }
 _CHECKS = SYSTEM | {
+    "linux": lambda: _check(sys.platform == "linux", "Linux"),
     "micropython": lambda: _check_interpreter(micropython),
     "executable files": _check_executable_files,
     "virtual boards": _check_virtual_boards,

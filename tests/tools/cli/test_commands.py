@@ -10,6 +10,7 @@ import sys
 import time
 from importlib import import_module
 from pathlib import Path
+from unittest.mock import Mock, PropertyMock
 
 import pytest
 import typer
@@ -327,20 +328,28 @@ def test_check_of_a_recording_without_frames_fails(tmp_path):
     assert "✔" not in output
 
 
-def test_missing_optional_package_gives_an_install_hint(garden, monkeypatch):
+@pytest.mark.parametrize(
+    ("files", "advice"),
+    [(["base.installed"], "'make setup FOR=flash'"), ([], """'pip install ".[flash]"'""")],
+)
+def test_missing_optional_package_gives_an_install_hint(
+    garden, monkeypatch, tmp_path, files, advice
+):
+    """The virtual environment has `files`. On Windows, no Makefile has created it."""
     # Unload the package and the modules that import it, then make its next import fail.
     for name in list(sys.modules):
         imports_package = name.endswith((".boards.flash", ".boards.writer", ".boards.chip"))
         if imports_package or name.split(".")[0] == "esptool":
             monkeypatch.delitem(sys.modules, name)
     monkeypatch.setitem(sys.modules, "esptool", None)
-    # The hint suggests `make setup` only if Python runs from build/venv.
-    monkeypatch.setattr(sys, "prefix", str(ROOT / "build" / "venv"))
+    for name in files:
+        (tmp_path / name).touch()
+    monkeypatch.setattr(sys, "prefix", str(tmp_path))
 
     output = output_of("flash", code=1)
 
     assert re.search(r"esptool\S* is not installed", output)
-    assert "'make setup FOR=flash'" in output
+    assert advice in output
 
 
 def test_help_lists_every_command_on_one_screen():
@@ -427,6 +436,23 @@ def test_missing_library_of_qt_is_named_with_the_line_that_installs_it(monkeypat
     assert re.search("sudo apt install .*libxcb-cursor0", output)
     assert "DISPLAY" not in output
     assert "screen" not in output
+
+
+@pytest.mark.parametrize("platform", ["win32", "darwin"])
+@pytest.mark.parametrize("error", [ImportError("DLL load failed"), None])
+def test_broken_qt_gets_no_advice_for_linux_on_other_computers(monkeypatch, platform, error):
+    """Qt cannot be imported because of `error`, or else it cannot open a window."""
+    package = Mock()
+    type(package).app = PropertyMock(side_effect=error)
+    monkeypatch.setitem(sys.modules, "raftnow.host_ui.viewer", package)
+    monkeypatch.setattr(subprocess, "run", Mock(return_value=Mock(returncode=1, stderr="")))
+    monkeypatch.setattr(sys, "platform", platform)
+
+    with pytest.raises(view.NoWindow) as raised:
+        view.import_viewer()
+
+    assert "pip install" in str(raised.value)
+    assert not re.search("apt|DISPLAY", str(raised.value))
 
 
 def test_missing_viewer_is_not_blamed_on_the_screen(monkeypatch):

@@ -1,12 +1,15 @@
 """`raftnow watch`, which prints a line for each event."""
 
+import errno
 import subprocess
 import sys
+from unittest.mock import Mock
 
 import pytest
 
 from raftnow.host_ui.client.connection.link import Link
 from raftnow.host_ui.client.operations.simulation_control import SimulationControl
+from raftnow.host_ui.client.text.printing import echo
 from raftnow.host_ui.model.history.watch import Watch
 from raftnow.tools.build import ROOT
 from raftnow.tools.demo.demo import Demo
@@ -59,3 +62,11 @@ def test_closed_pipe_is_not_an_error(tmp_path):
             SimulationControl(link).kill(leader)
         with child.stderr:
             assert (child.wait(REAL_WAIT_S), child.stderr.read()) == (0, b"")
+
+
+def test_closed_pipe_is_recognized_on_windows():
+    """There, a write to such a pipe fails with EINVAL (python/cpython#79935)."""
+    pipe = Mock(write=Mock(side_effect=OSError(errno.EINVAL, "Invalid argument")))
+
+    with pytest.raises(BrokenPipeError):
+        echo("line", pipe)
