@@ -6,8 +6,9 @@ Name a board with `raftnow flash --name fan`. In the demo, use `--nodes fan,disp
 
 import asyncio
 
-from dht import DHT22
+from ds18x20 import DS18X20
 from machine import Pin
+from onewire import OneWire
 
 FAN = 2
 SENSOR = 4
@@ -15,11 +16,13 @@ DEFAULT_LIMIT = 28.0  # degrees
 
 
 async def measure(cluster):
-    sensor = DHT22(Pin(SENSOR))
+    sensor = DS18X20(OneWire(Pin(SENSOR)))
+    rom = sensor.scan()[0]
     while True:
-        sensor.measure()
-        await cluster.set("temp/" + cluster.node.name, sensor.temperature())
-        await asyncio.sleep(5)
+        sensor.convert_temp()
+        await asyncio.sleep(1)  # the sensor needs 0.75 s
+        await cluster.set("temp/" + cluster.node.name, round(sensor.read_temp(rom), 1))
+        await asyncio.sleep(4)
 
 
 async def ventilate(cluster):

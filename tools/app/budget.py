@@ -11,6 +11,7 @@ from typing import NamedTuple
 from raftnow.firmware.apps.app_files import loaded_bytes
 from raftnow.firmware.apps.lock_guard import NO_TIMER
 from raftnow.firmware.apps.wlan import NEEDS_APP_WIFI, NO_SCAN
+from raftnow.firmware.config.values import FARTHEST
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.host_ui.client.text.node_names import node_names
 from raftnow.tools.app import chips, files, hazards, modules, mpy, packing
@@ -24,6 +25,11 @@ _FUNCTION_BYTES = 37
 _TOP_LEVEL_FACTOR = 2
 # Importing a module that is not frozen adds about this many bytes to the pool of interned strings.
 _POOL_BYTES = 100
+_DHT_BLOCKS = (
+    "`dht` blocks its node for over 0.25 s, which causes elections: write long_timeouts = true"
+    " under [settings] in cluster.toml, and flash all nodes. To try that, give the demo"
+    " --long-timeouts, or a Simulation long_timeouts=True"
+)
 _TLS = ("ssl", "ussl", "tls")
 _HTTP = ("requests", "urequests", "aiohttp")
 # Matches a Wi-Fi scan, but not the scan of a bus such as I2C.
@@ -40,12 +46,14 @@ class Target(NamedTuple):
         may_be_gateway: Whether the node may be the MQTT gateway.
         frozen: The digests of the code that is frozen on its board.
         app_wifi: The node's setting of that name.
+        long_timeouts: Whether the node has that setting, or a rate that implies it.
     """
 
     model: str = chips.ESP32
     may_be_gateway: bool = False
     frozen: Collection[str] = ()
     app_wifi: bool = False
+    long_timeouts: bool = False
 
     @classmethod
     def of(cls, cluster: ClusterConfig, node: int) -> "Target":
@@ -54,7 +62,9 @@ class Target(NamedTuple):
         model = board.model if board else ""
         frozen = board.frozen.split() if board else ()
         app_wifi = cluster.settings.get("app_wifi", False)
-        return cls(model or chips.ESP32, cluster.may_be_gateway(node), frozen, app_wifi)
+        long_timeouts = cluster.settings.get("long_timeouts", False) or cluster.rate == FARTHEST
+        may_be_gateway = cluster.may_be_gateway(node)
+        return cls(model or chips.ESP32, may_be_gateway, frozen, app_wifi, long_timeouts)
 
     @property
     def app_kb(self) -> chips.Heap:
@@ -100,6 +110,7 @@ class Footprint:
             or modules.first_call(app_modules, r".*\bssl=True\b.*")
         )
         self._suspicions += hazards.warnings(app_modules, self._tls_use)
+        self._dht_import = modules.first_import(app_modules, ["dht"])
         # Importing `network` counts as using Wi-Fi only if the app also calls a `connect` method,
         # or opens an access point.
         connects = modules.first_call(app_modules, r".*\.connect\(.*|.*WLAN\(.*(AP_IF|IF_AP)\)")
@@ -158,16 +169,15 @@ class Footprint:
         )
         yield from self._warnings(target, sizes)
 
-    def forecast(self, may_be_gateway: bool = False) -> Iterator[str]:
+    def forecast(self, may_be_gateway: bool = False, long_timeouts: bool = False) -> Iterator[str]:
         """Yield lines that say how much heap the app's code would take on a plain ESP32.
 
         The first line compares flashing the app with pushing it. The warnings that follow assume a
         flashed app, which takes the least heap.
         """
         app_wifi = bool(self.wifi_import)
-        target = Target(
-            chips.ESP32, may_be_gateway, frozen=self._digests.values(), app_wifi=app_wifi
-        )
+        frozen = self._digests.values()
+        target = Target(chips.ESP32, may_be_gateway, frozen, app_wifi, long_timeouts)
         yield (
             f"the code of {self._name} takes about {_kb_text(self.flashed_bytes)} of heap if it is"
             f" flashed, and up to {_kb_text(self.pushed_bytes)} if it is pushed;"
@@ -192,6 +202,8 @@ class Footprint:
 
         if self.wifi_import and not (target.app_wifi or target.may_be_gateway):
             yield WARNING + _with_location(self.wifi_import, NEEDS_APP_WIFI)
+        if self._dht_import and not target.long_timeouts:
+            yield WARNING + _with_location(self._dht_import, _DHT_BLOCKS)
         if self._tls_use and not chips.model(target.model).has_tls:
             tls_models = " or ".join(name for name, model in chips.MODELS.items() if model.has_tls)
             problem = f"an {target.model} has too little memory for TLS: use an {tls_models}"

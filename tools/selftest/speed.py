@@ -2,7 +2,7 @@
 
 import functools
 from statistics import median
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from raftnow.host_ui.client.operations.faults import PAUSE_MAX_MS, Fault, FaultInjector
 from raftnow.tools.selftest.harness import Harness
@@ -37,9 +37,9 @@ class Prediction(NamedTuple):
 
 
 @functools.cache
-def predict(nodes: int, voters: int, rate: str, mhz: int, flash_mhz: int) -> Prediction:
+def predict(nodes: int, voters: int, mhz: int, flash_mhz: int, **settings: Any) -> Prediction:
     """Simulate what the following functions measure, as `make bench` does but more briefly."""
-    cluster = BenchCluster(nodes, mhz=mhz, voters=voters, flash_mhz=flash_mhz, rate=rate)
+    cluster = BenchCluster(nodes, mhz=mhz, voters=voters, flash_mhz=flash_mhz, **settings)
     world = cluster.world
     cluster.warm_up()
     latencies = Latencies([], [])

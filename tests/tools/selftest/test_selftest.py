@@ -288,7 +288,7 @@ def test_board_that_never_returns_fails_the_test_and_the_others_get_their_app(
 
 
 def test_single_follower_is_measured_although_its_model_has_only_a_leader():
-    model = speed.predict(1, 1, "fast", 160, 40).latencies
+    model = speed.predict(1, 1, 160, 40).latencies
 
     _, follower = speed.latency_rows(Mock(), speed.Latencies([], [60, 62]), model)
 
@@ -316,7 +316,7 @@ def test_report_begins_with_the_missing_leader(owner, monkeypatch, skip, is_from
 
 def test_bug_in_the_test_still_leaves_a_report(owner, monkeypatch, skip):
     skip("boards")
-    monkeypatch.setattr(speed, "predict", lambda *_: 1 / 0)
+    monkeypatch.setattr(speed, "predict", lambda *_, **__: 1 / 0)
     owner.set_up([UsbBoard])
     before = owner.state()
 

@@ -45,6 +45,8 @@ _LINE_US = 10  # A real chip executes about 100 lines per ms.
 # In each step, the app can run for `_FREE_US` without delaying the node, because that time fits
 # between two steps.
 _FREE_US = 10_000
+_CONSOLE_BYTE_US = 87  # at 115200 baud
+_CONSOLE_FIFO_BYTES = 128
 # The packages of raftnow that are installed on a board.
 BOARD_PACKAGES = ("raftnow.raft.", "raftnow.firmware.")
 _CHECKPOINT = "__checkpoint__"  # the name of FakeChip.checkpoint in an app
@@ -360,9 +362,11 @@ class FakeChip:
 class StandardOutput:
     """An app's `sys.stdout` and `sys.stderr`. It passes each complete line to `print_line`."""
 
-    def __init__(self, print_line: Callable[[str], object]) -> None:
+    def __init__(self, chip: FakeChip, print_line: Callable[[str], object]) -> None:
+        self._chip = chip
         self._print_line = print_line
         self._partial_line = ""
+        self._sent_us = 0  # when the console's UART will have sent all that was written
 
     def write(self, text: str | bytes) -> int:
         """Print each line that `text` completes, and keep the rest for the next call."""
@@ -371,6 +375,11 @@ class StandardOutput:
         *lines, self._partial_line = self._partial_line.split("\n")
         for line in lines:
             self._print_line(line)
+
+        # ports/esp32/uart.c waits until the rest of the text fits into the FIFO.
+        now_us = self._chip.ticks_us()
+        self._sent_us = max(self._sent_us, now_us) + len(text) * _CONSOLE_BYTE_US
+        self._chip.sleep_us(self._sent_us - now_us - _CONSOLE_FIFO_BYTES * _CONSOLE_BYTE_US)
         return len(text)
 
 
@@ -386,7 +395,7 @@ class Modules:
         self._sources = chip.node.sources
         self.names = {name + ".py" for name in self._sources}
         self._chip = chip
-        self._stdout = StandardOutput(on_output)
+        self._stdout = StandardOutput(chip, on_output)
         self._user_fakes = chip.circuit.modules
         self._files = FileSystem(chip.node.files, chip.sleep_us, lambda: chip.halted is None)
 

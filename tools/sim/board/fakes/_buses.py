@@ -1,7 +1,8 @@
 """The serial buses of the fake `machine`, with the chip's default pins and speeds.
 
 Every I2C bus has an SSD1306 display and the user's devices. Nothing is attached to SPI and UART. As
-on a chip, a transfer blocks the node while its bits are on the wire.
+on a chip, a transfer blocks the node while its bits are on the wire. That takes `time.sleep_us`,
+because the node would run during an app's `time.sleep_ms`.
 """
 
 import errno
@@ -36,6 +37,8 @@ def _fill(buffer: bytearray, data: bytes) -> None:
 class SoftI2C:
     """An I2C controller on any two pins. Addresses without a device raise ENODEV."""
 
+    _HZ_MAX = 500_000  # extmod/machine_i2c.c waits for at least 1 us twice per bit.
+
     def __init__(
         self, scl: Pin | int, sda: Pin | int, *, freq: int = 400000, timeout: int = 50000
     ) -> None:
@@ -45,7 +48,7 @@ class SoftI2C:
         self, scl: Pin | int, sda: Pin | int, *, freq: int = 400000, timeout: int = 50000
     ) -> None:
         _pin_number(scl)  # Raises ValueError if the pin does not exist.
-        self._hz = freq
+        self._hz = min(freq, self._HZ_MAX)
         pin = _pin_number(sda)
         self._display = _displays.setdefault(pin, SSD1306(pin))
 
@@ -112,6 +115,8 @@ class SoftI2C:
 class I2C(SoftI2C):
     """One of the hardware I2C controllers."""
 
+    _HZ_MAX = 1_000_000
+
     def __init__(
         self,
         id: int = 0,
@@ -134,13 +139,14 @@ class SoftSPI:
 
     MSB = 0
     LSB = 1
+    _HZ_MAX = 1_200_000  # MICROPY_HW_SOFTSPI_MAX_BAUDRATE in ports/esp32/mpconfigport.h
 
     def __init__(self, baudrate: int = 500000, **options: object) -> None:
         self.init(baudrate, **options)
 
     def init(self, baudrate: int | None = None, **options: object) -> None:
         if baudrate:
-            self._hz = baudrate
+            self._hz = min(baudrate, self._HZ_MAX)
 
     def deinit(self) -> None:
         pass
@@ -164,6 +170,8 @@ class SoftSPI:
 
 class SPI(SoftSPI):
     """One of the two hardware SPI controllers."""
+
+    _HZ_MAX = 80_000_000
 
     def __init__(self, id: int, baudrate: int = 500000, **options: object) -> None:
         if id not in (1, 2):
@@ -198,6 +206,8 @@ class UART:
         txbuf: int | None = None,
         **options: object,
     ) -> None:
+        # ports/esp32/machine_uart.c first waits up to a second for the unsent bytes.
+        time.sleep_us(min(self._backlog_us(), 1_000_000))
         if baudrate:
             # A byte takes 10 bits, including its start bit and its stop bit.
             self._byte_us = 10 * 1000000 // baudrate
@@ -235,7 +245,7 @@ class UART:
 
     def read(self, *limits: int) -> None:
         """Wait for the timeout and return None, because nothing is connected to the UART."""
-        time.sleep_ms(self._timeout_ms)
+        time.sleep_us(1000 * self._timeout_ms)
 
     readline = readinto = read
 

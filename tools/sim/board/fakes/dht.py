@@ -1,8 +1,13 @@
 """Fake `dht`: temperature and humidity sensors."""
 
+import time
+
 import _chip
 import _pin
 from machine import Pin
+
+# drivers/dht/dht.c waits for 250 ms and 18 ms, and then reads 40 bits of about 0.1 ms each.
+_MEASURE_US = 272_000
 
 
 class DHTBase:
@@ -19,6 +24,7 @@ class DHTBase:
         return _chip.read_input(_pin.number_of(self.pin), "thermometer", 21.0)
 
     def measure(self) -> None:
+        time.sleep_us(_MEASURE_US)
         self._celsius = self._ambient_celsius()
         self._percent = 50
 

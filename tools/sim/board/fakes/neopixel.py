@@ -1,5 +1,7 @@
 """Fake `neopixel`: a strip of addressable LEDs."""
 
+import time
+
 import _chip
 import _pin
 from machine import Pin
@@ -13,7 +15,8 @@ class NeoPixel:
         self.n = n
         self.bpp = bpp
         self._colours = [(0,) * bpp] * n
-        self.write()  # The first write registers the strip as a part of the board.
+        self._byte_us = 10 if timing else 20  # 800 or 400 kbit/s
+        self._show()  # Registers the strip as a part of the board.
 
     def __len__(self) -> int:
         return self.n
@@ -34,7 +37,11 @@ class NeoPixel:
             self[at] = colour
 
     def write(self) -> None:
-        """Show the colours that were set."""
+        """Show the colours that were set. ports/esp32/machine_bitstream.c waits for each bit."""
+        time.sleep_us(self.n * self.bpp * self._byte_us)
+        self._show()
+
+    def _show(self) -> None:
         _chip.tell(
             {"pin": _pin.number_of(self.pin), "colours": [list(colour) for colour in self._colours]}
         )

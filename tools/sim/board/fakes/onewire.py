@@ -1,8 +1,18 @@
 """Fake `onewire`: a 1-Wire bus with a single thermometer (ds18x20)."""
 
+import time
+
 from machine import Pin
 
 ROM = b"\x28raft01\x00"
+# From extmod/modonewire.c.
+_RESET_US = 960
+_BIT_US = 70
+
+
+def block(resets: int, count: int) -> None:
+    """Block for as long as the bus needs for its `resets`, and to send or receive `count` bytes."""
+    time.sleep_us(resets * _RESET_US + 8 * count * _BIT_US)
 
 
 class OneWireError(Exception):
@@ -17,4 +27,5 @@ class OneWire:
 
     def scan(self) -> list[bytearray]:
         """Return the addresses of all devices on the bus."""
+        block(1, 1 + 3 * len(ROM))  # Each bit of an address is read twice, and written once.
         return [bytearray(ROM)]
