@@ -6,6 +6,11 @@
 # Most installed modules are never imported, so each is compiled only at its first use.
 PIP := $(BIN)/python -m pip install --quiet --disable-pip-version-check --no-deps --no-compile
 
+# Follows a failure of pip, whose own messages may be about a compiler.
+COMPUTER := import platform as p; print("Python", p.python_version(), "on", p.system(), p.machine())
+OR_EXPLAIN = || { printf '\ncannot install %s for %s: check the network, and see "Which computers work" in docs/how-to/install.md' \
+	$< "$$($(BIN)/python -c '$(COMPUTER)')" >&2; exit 1; }
+
 # Container images often set this. Each process that a test starts would compile everything again.
 unexport PYTHONDONTWRITEBYTECODE
 
@@ -20,8 +25,8 @@ $(CREATED):
 	@$(call PROGRESS,first run: creating $(VENV)) $(PYTHON) -m venv --clear $(VENV)
 	@touch $@
 
-$(VENV)/base.installed: $(CREATED) requirements/base.txt pyproject.toml
-	@$(call PROGRESS,installing requirements/base.txt) $(PIP) --requirement requirements/base.txt
+$(VENV)/base.installed: requirements/base.txt $(CREATED) pyproject.toml
+	@$(call PROGRESS,installing $<) $(PIP) --requirement $< $(OR_EXPLAIN)
 	@$(call PROGRESS,installing raftnow) $(PIP) --no-build-isolation --editable .
 	@echo "to type 'raftnow' without its path: source $(BIN)/activate" >&2
 	@touch $@
@@ -35,7 +40,7 @@ $(VENV)/stubs.installed: requirements/stubs.txt $(VENV)/base.installed
 $(VENV)/test.installed: $(VENV)/viewer.installed $(VENV)/flash.installed
 $(VENV)/docs.installed: $(VENV)/flash.installed
 $(VENV)/%.installed: requirements/%.txt $(VENV)/base.installed
-	@$(call PROGRESS,installing $<) $(PIP) --no-build-isolation --requirement $<
+	@$(call PROGRESS,installing $<) $(PIP) --no-build-isolation --requirement $< $(OR_EXPLAIN)
 	@touch $@
 
 # If one of these downloads fails, the tests that need it are skipped.

@@ -1,6 +1,7 @@
 """The package's layout, and what the make targets install."""
 
 import os
+import platform
 import re
 import shutil
 import subprocess
@@ -84,6 +85,44 @@ def test_clone_without_symbolic_links_can_be_imported(tmp_path):
 def test_lock_file_pins_every_declared_dependency(name):
     declared = {canonicalize_name(Requirement(line).name) for line in DECLARED[name]}
     assert declared - pinned_packages(name) == set(), "run 'make lock'"
+
+
+@pytest.mark.parametrize("name", ["base", "viewer", "flash"])
+@pytest.mark.parametrize(
+    ("system", "machine", "version"),
+    [("linux", "x86_64", "3.99"), ("linux", "armv7l", "3.11"), ("freebsd14", "amd64", "3.13")],
+)
+def test_unforeseen_computer_gets_one_version_of_each_dependency(name, system, machine, version):
+    computer = {"sys_platform": system, "platform_machine": machine}
+    computer |= {"python_version": version, "python_full_version": f"{version}.0"}
+
+    def selected(lines):
+        parsed = map(Requirement, lines)
+        wanted = [each for each in parsed if not each.marker or each.marker.evaluate(computer)]
+        return [canonicalize_name(each.name) for each in wanted]
+
+    text = (ROOT / "requirements" / f"{name}.txt").read_text()
+    installed = selected(re.findall(r"^(\w.*) \\$", text, re.M))
+
+    assert set(selected(DECLARED[name])) <= set(installed)
+    assert len(installed) == len(set(installed))
+
+
+@pytest.mark.needs("make", "executable files", "coreutils")
+def test_failed_installation_ends_with_a_line_that_names_the_computer(tmp_path):
+    (tmp_path / "bin").mkdir()
+    write_program(tmp_path / "bin" / "python", '[ "$1" != -m ] && exec "$PYTHON" "$@"; exit 1')
+    stamp = f"{tmp_path}/base.installed"
+    command = ["make", f"VENV={tmp_path}", "CREATED=", stamp]
+
+    done = subprocess.run(
+        command, cwd=ROOT, env=os.environ | {"PYTHON": sys.executable}, capture_output=True
+    )
+
+    assert done.returncode != 0
+    assert f"Python {platform.python_version()} on" in done.stderr.decode()
+    assert "docs/how-to/install.md" in done.stderr.decode()
+    assert not os.path.exists(stamp)
 
 
 @pytest.mark.slow
