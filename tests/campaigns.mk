@@ -65,8 +65,8 @@ costs: $(VENV)/test.installed images ## measure the simulator's cost table on th
 ram: $(VENV)/test.installed images libraries ## measure how much of a board's memory is left for an app; NAME="some cases"
 	@$(RIGS) ram $(NAME:%=--name %) $(ARGS)
 
-platforms: $(VENV)/test.installed ## test the wheel on emulated Windows and Raspberry Pi
-	@$(BIN)/python .ci/platforms
+platforms: images ## follow the installation guide under Wine, and with Python 3.15; needs micromamba
+	@.ci/platforms python=3.15 & .ci/platforms windows; windows=$$?; wait $$! && exit $$windows
 
 regen: $(VENV)/test.installed images ## update the generated parts of docs/ and the scenarios; read the diff
 	@$(RIGS) regen

@@ -3,10 +3,14 @@
 import os
 import signal
 import socket
+import sys
 from concurrent.futures import ThreadPoolExecutor
 from unittest.mock import Mock
 
 import pytest
+
+if sys.platform == "win32":
+    sys.exit("raftnow's own tests do not run on Windows: run 'make test' in WSL ('wsl --install')")
 
 # By default, pytest shows the values in a failed assertion only in test files, not in helpers.
 pytest.register_assert_rewrite("tests.firmware", "tests.host_ui", "tests.support", "tests.tools")

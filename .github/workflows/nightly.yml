@@ -33,3 +33,14 @@ jobs:
       - run: sudo apt-get update && xargs sudo apt-get install --yes mosquitto xvfb <host_ui/viewer/debian-packages.txt
       # A campaign counts up from its first seed, so each night gets a range of 10,000.
       - run: make ${{ matrix.target }} SEED=${{ github.run_number }}0000
+
+  newest-python:
+    runs-on: ubuntu-latest
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.x"
+          check-latest: true
+      - run: make test
+      - run: .ci/platforms

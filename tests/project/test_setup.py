@@ -60,6 +60,15 @@ def test_users_own_test_in_the_clone_needs_only_pytest(tmp_path):
     assert "1 passed" in run_python("-c", code, "pytest", *plugins, cwd=tmp_path)
 
 
+def test_on_windows_one_line_recommends_wsl():
+    code = "import sys, pytest, unittest.mock; sys.platform = 'win32'; pytest.main([])"
+
+    done = subprocess.run([sys.executable, "-c", code], cwd=ROOT, capture_output=True, text=True)
+
+    (line,) = (done.stdout + done.stderr).splitlines()
+    assert "WSL" in line
+
+
 def test_core_imports_nothing_from_the_other_packages():
     code = "import sys; from raftnow.raft import *; print(*sys.modules)"
     modules = run_python("-c", code).split()

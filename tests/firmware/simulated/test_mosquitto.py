@@ -136,6 +136,7 @@ def test_status_names_access_rules_that_deny_what_the_gateway_needs(building, br
     building.write("demo", "goal", "21")
 
 
+@pytest.mark.needs("linux")  # A Mac has no address 127.0.0.2.
 def test_broker_is_found_by_its_name_also_after_its_address_has_changed(building):
     building.start("demo", broker="homeassistant.local")
     network = building.worlds["demo"].network
