@@ -61,7 +61,7 @@ def test_users_own_test_in_the_clone_needs_only_pytest(tmp_path):
 
 
 def test_on_windows_one_line_recommends_wsl():
-    code = "import sys, pytest, unittest.mock; sys.platform = 'win32'; pytest.main([])"
+    code = "import sys, pytest, unittest.mock; sys.platform = 'win32'; import tests.conftest"
 
     done = subprocess.run([sys.executable, "-c", code], cwd=ROOT, capture_output=True, text=True)
 

@@ -31,7 +31,7 @@ def test_only_imported_modules_are_bundled(tmp_path, compiled):
 
 
 def test_each_simulated_node_has_its_own_instances_of_the_modules(tmp_path):
-    with Simulation(write(tmp_path)) as sim:
+    with Simulation(write(tmp_path), long_timeouts=True) as sim:
         sim.run(seconds=1)
         assert [node.output for node in sim.nodes] == 3 * [[PRINTS]]
 

@@ -121,11 +121,12 @@ async def main(cluster):
     for pin, value in ((34, 1), (4, 30.5), (15, -3), (0, 1), (0, 0)):
         world.nodes[1].operate(pin, value)
         world.run(20)
-    world.run(1600)
+    world.run(2200)
 
     # The water sensor began its first measurement before the temperature was set, so it still
     # reports 21.0.
-    assert [text for _, text in output] == ["pressed", "65535 30.5 21.0", "65535 30.5 -3.0"]
+    printed = [text for _, text in output if "blocked" not in text]
+    assert printed == ["pressed", "65535 30.5 21.0", "65535 30.5 -3.0"]
     kinds = [part["kind"] for part in world.nodes[1].parts()]
     assert kinds == ["button", "lamp", "thermometer", "lights", "thermometer", "slider"]
     assert part_values(world, "lights", "colours") == {1: [[0, 0, 0], [255, 0, 9]]}

@@ -11,26 +11,7 @@ from raftnow.tools.demo.demo import Demo
 from raftnow.tools.sim.board.circuit import Circuit
 from raftnow.tools.sim.board.fake_chip import FakeChip, Modules, Surroundings
 from tests.support.cli import output_of
-
-READS_A_DHT22 = """
-import asyncio, random
-from dht import DHT22
-from machine import Pin
-
-async def hold(cluster):
-    async with cluster.lock("pump"):
-        await cluster.add("entries")
-        await asyncio.Event().wait()
-
-async def main(cluster):
-    asyncio.create_task(hold(cluster))
-    sensor = DHT22(Pin(5))
-    await asyncio.sleep(2 * random.random())
-    while True:
-        sensor.measure()
-        await cluster.set("temp/" + cluster.node.name, sensor.temperature())
-        await asyncio.sleep(2)
-"""
+from tests.support.dht_app import READS_A_DHT22
 
 
 @pytest.mark.parametrize(

@@ -4,7 +4,7 @@ import time
 
 import _chip
 import _pin
-from onewire import OneWire, block
+from onewire import OneWire, _block
 
 _CONVERSION_MS = 750
 # The sensor reports this temperature, in degrees Celsius, until its first conversion completes.
@@ -37,7 +37,7 @@ class DS18X20:
         return 3 - resolution
 
     def write_scratch(self, rom: bytes, settings: bytes) -> None:
-        block(2, 2 + len(rom) + len(settings))
+        _block(2, 2 + len(rom) + len(settings))
         self._settings = bytes(settings)
 
     def read_scratch(self, rom: bytes) -> bytearray:
@@ -47,7 +47,7 @@ class DS18X20:
 
     def convert_temp(self) -> None:
         """Start a conversion, which takes 750 ms at the full resolution."""
-        block(1, 2)
+        _block(1, 2)
         # The full resolution is 1/16 degree. Each dropped bit halves the number of steps.
         steps_per_degree = 16 >> self._dropped_bits()
         self._next_celsius = round(self._ambient_celsius() * steps_per_degree) / steps_per_degree
@@ -55,7 +55,7 @@ class DS18X20:
 
     def read_temp(self, rom: bytes) -> float:
         """Return the last converted temperature, in degrees Celsius."""
-        block(2, 2 + len(rom) + 9)  # two commands, the address and the scratchpad
+        _block(2, 2 + len(rom) + 9)  # two commands, the address and the scratchpad
         has_conversion_begun = self._begun_ms is not None
         if has_conversion_begun:
             # Each dropped bit halves the time that a conversion takes.

@@ -10,7 +10,7 @@ _RESET_US = 960
 _BIT_US = 70
 
 
-def block(resets: int, count: int) -> None:
+def _block(resets: int, count: int) -> None:
     """Block for as long as the bus needs for its `resets`, and to send or receive `count` bytes."""
     time.sleep_us(resets * _RESET_US + 8 * count * _BIT_US)
 
@@ -27,5 +27,5 @@ class OneWire:
 
     def scan(self) -> list[bytearray]:
         """Return the addresses of all devices on the bus."""
-        block(1, 1 + 3 * len(ROM))  # Each bit of an address is read twice, and written once.
+        _block(1, 1 + 3 * len(ROM))  # Each bit of an address is read twice, and written once.
         return [bytearray(ROM)]
