@@ -82,6 +82,7 @@ def test_greenhouse_nodes_measure_report_and_ventilate():
         "greenhouse", nodes=["fan", "display", "east", "west"], allow=raftnow.Error
     ) as sim:
         fan, display, _, west = sim.nodes
+        sim.run(seconds=1)  # The sensors convert.
         assert sorted(display.output) == ["temp/east 21.0", "temp/west 21.0"]
         # The fan is on the pin that other examples use for a lamp.
         assert not fan.pin(LAMP)
