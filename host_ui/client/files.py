@@ -65,4 +65,6 @@ def save(folder: pathlib.Path, name: str, data: bytes) -> pathlib.Path:
     path.parent.mkdir(parents=True, exist_ok=True)
     with open_private(path) as file:
         file.write(data)
+        file.flush()
+        os.fsync(file.fileno())  # The caller may be about to erase the only other copy.
     return path

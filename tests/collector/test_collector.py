@@ -41,7 +41,7 @@ def add_collector(demo, name, link, **options):
 
 def link_to(demo, port, host="127.0.0.1"):
     cluster = demo.cluster
-    return Link(host, port, cluster.network_name, cluster.secret)
+    return Link(host, port, cluster.name, cluster.secret)
 
 
 def write(link, value):
@@ -95,7 +95,7 @@ class FakeNetwork:
         self.incoming = []
         self.replies = []
         # This object is both the collector's radio and its socket. The cluster's hash is 7.
-        self.collector = Collector(self, self, DISCOVERY_KEY, (7,), os.urandom)
+        self.collector = Collector(self, self, DISCOVERY_KEY, 7, os.urandom)
 
     def receive(self):
         """Act as a radio that never has a frame."""

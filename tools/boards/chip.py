@@ -275,6 +275,10 @@ class Chip:
             for sector in (start, start + _SECTOR)
         )
 
+    def erase(self) -> None:
+        """Erase the whole flash."""
+        self._call_with_retry(esptool.erase_flash)
+
     def write(
         self, image: images.Image, keep_data: bool, progress: Callable[[int, int], object]
     ) -> None:

@@ -42,7 +42,14 @@ def choose(
         chosen = _require_boards(path, discover(path, reporter), want_all, suggests_all)
     if pick:
         chosen = [pick(chosen)]
-    confirm_unknown(chosen, reporter)
+    _confirm_unknown(chosen, reporter)
+    return chosen
+
+
+def choose_if_any(named: list[str] | None, path: str | PathLike, reporter: Reporter) -> list[Port]:
+    """Like `choose`, but return the ports of all boards, of which there may be none."""
+    chosen = [Port.named(name) for name in named] if named else discover(path, reporter)
+    _confirm_unknown(chosen, reporter)
     return chosen
 
 
@@ -95,7 +102,7 @@ def _sort_ports(path: str | PathLike) -> tuple[list[Port], list[Port]]:
     return [port for port in present if port not in left_out], left_out
 
 
-def confirm_unknown(chosen: Sequence[Port], reporter: Reporter) -> None:
+def _confirm_unknown(chosen: Sequence[Port], reporter: Reporter) -> None:
     """List the unknown ports among `chosen`, and ask once. Raises BoardError for a no."""
     unknown = [port for port in chosen if port.is_unknown]
     for port in unknown:

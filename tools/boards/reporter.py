@@ -69,15 +69,6 @@ class ConsoleReporter:
             if 1 <= number <= len(ports):
                 return list(ports)[number - 1]
 
-    def ask(self, question: str) -> bool:
-        """Ask a yes-or-no question that only the user may answer.
-
-        If --yes was given, or if there is no terminal, return False without asking.
-        """
-        if self._yes or not sys.stdin.isatty():
-            return False
-        return typer.confirm(printable(question), err=True)
-
     def decide(self, question: str) -> bool:
         """Return the answer to a yes-or-no question. Raises BoardError without a terminal."""
         if self._yes:

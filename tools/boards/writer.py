@@ -146,6 +146,7 @@ class ImageWriter:
         is_saved: bool,
         may_erase: bool = True,
         app: Files | None = None,
+        must_erase: bool = False,
     ) -> None:
         """Write the raftnow image, with `app` frozen in.
 
@@ -154,10 +155,13 @@ class ImageWriter:
         lose, the user is asked first.
 
         `is_saved` says whether the board's files have been backed up. If `may_erase` is False,
-        raise BoardError instead of asking.
+        raise BoardError instead of asking. With `must_erase`, erase the whole flash unasked.
         """
         file = self._file_for(chip.mac())
         image = self.image(chip.kind, app or {}, file)
+        if must_erase:
+            self._reporter.info(port.name, "erasing the flash")
+            chip.erase()
         has_our_table = chip.holds(*image.table)
         keep_data = has_our_table and chip.can_mount()
         would_lose_data = not keep_data and not chip.is_free()
@@ -207,7 +211,7 @@ class ImageWriter:
 
             # The name has a prefix, because Windows 10 reserves names like COM3.txt.
             name = f"port-{pathlib.Path(port.name).name}.txt"
-            folder = self._archive("console", {name: output.encode()})
+            folder = archive(self._path, "console", {name: output.encode()})
             advice = "please attach that to a bug report"
             if self._has_fast_flash():
                 advice = f"remove fast_flash from {self._path}, and run this again"
@@ -219,30 +223,34 @@ class ImageWriter:
     def save(self, board: SerialBoard, identity: BoardIdentity) -> bool:
         """Back up the files of a board before it is erased. Return False if no files are found."""
         contents = {path: board.read(path) for path in board.files()}
-        folder = self._archive(identity.chip, contents)
+        try:
+            folder = archive(self._path, identity.chip, contents)
+        except BoardError as error:
+            raise BoardError(
+                f"{error}: free some space or, if you do not need the board's files, erase it with"
+                " 'esptool erase-flash'"
+            ) from None
         self._reporter.info(board.port, f"saved its {len(contents)} files in {folder}")
         return bool(contents)
 
-    def _archive(self, name: str, contents: Files) -> pathlib.Path:
-        """Save files from a board, {path: bytes}, in a new folder, and return the folder."""
-        parent = self._path.absolute().parent / SAVED / name
-        stamp = time.strftime("%Y-%m-%d-%H%M%S")
-        folder = parent / stamp
-        count = 1
-        # A script may run the command twice within a second.
-        while folder.exists():
-            count += 1
-            folder = parent / f"{stamp}-{count}"
 
+def archive(cluster_file: pathlib.Path, name: str, contents: Files) -> pathlib.Path:
+    """Save `contents`, {path: bytes}, in a new folder under SAVED/`name`, and return the folder."""
+    parent = cluster_file.absolute().parent / SAVED / name
+    stamp = time.strftime("%Y-%m-%d-%H%M%S")
+    folder = parent / stamp
+    count = 1
+    # A script may run the command twice within a second.
+    while folder.exists():
+        count += 1
+        folder = parent / f"{stamp}-{count}"
+
+    for path, data in contents.items():
         try:
-            for path, data in contents.items():
-                files.save(folder, path, data)
+            files.save(folder, path, data)
         except (ValueError, OSError) as error:
-            raise BoardError(
-                f"cannot save {path!r} from the board ({error}): free some space or, if you do not"
-                " need its files, erase the board with 'esptool erase-flash'"
-            ) from None
-        return folder
+            raise BoardError(f"cannot save {path!r} in {folder} ({error})") from None
+    return folder
 
 
 def _advice_without_a_crash(port: Port, output: str) -> str:

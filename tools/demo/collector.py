@@ -34,8 +34,8 @@ class SimulatedCollector(Collector):
     signed = (*Collector.signed, ACT)
 
     def __init__(self, cluster: ClusterConfig, live: LiveCluster, udp: socket.socket) -> None:
-        names = [cluster_hash(cluster.network_name)]
-        super().__init__(live.radio, udp, cluster.discovery_key, names, os.urandom)
+        name_hash = cluster_hash(cluster.name)
+        super().__init__(live.radio, udp, cluster.discovery_key, name_hash, os.urandom)
         self._live = live
         # The fields of the last SimulationState that was sent, except for its time.
         self._sent_fields: tuple | None = None

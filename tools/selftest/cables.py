@@ -272,13 +272,13 @@ class _CableLink(Link):
         self._far_end = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
         self._far_end.bind(("127.0.0.1", 0))
         self._far_end.setblocking(False)
-        self._collector = Collector(cables, self._far_end, cluster.discovery_key, (), os.urandom)
+        self._collector = Collector(cables, self._far_end, cluster.discovery_key, None, os.urandom)
 
         host, port = self._far_end.getsockname()
         udp = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
         udp.connect((host, port))
         udp.setblocking(False)
-        super().__init__(host, port, cluster.network_name, cluster.secret, on_frame, cluster, udp)
+        super().__init__(host, port, cluster.name, cluster.secret, on_frame, cluster, udp)
 
     def poll(self) -> list[ReceivedFrame | ReceivedReport]:
         self._cables.step()

@@ -44,10 +44,6 @@ class Subscription:
         # The total of dropped frames in the collector's last WELCOME.
         self._dropped_total: int | None = None
         self._sequence = None  # the highest sequence number of a FRAMES datagram so far
-        self.use_secret(secret)
-
-    def use_secret(self, secret: bytes) -> None:
-        """Switch to another cluster secret."""
         self._authenticator = protocol.authenticator(discovery_key_of(secret))
 
     def restart(self) -> None:

@@ -4,6 +4,7 @@ import contextlib
 import time
 from collections.abc import Iterable, Iterator
 
+from raftnow.firmware.auth import cluster_hash
 from raftnow.firmware.board import usb_tap
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.host_ui.client.usb import ports
@@ -82,7 +83,7 @@ class Cable:
     def node_of(self, cluster: ClusterConfig) -> NodeState | None:
         """Return the state of the node that answers here, if it belongs to `cluster`."""
         node = self.line.node
-        return node if node and node.cluster in cluster.hashes else None
+        return node if node and node.cluster == cluster_hash(cluster.name) else None
 
     def wait_for_node(self, cluster: ClusterConfig) -> int | None:
         """Return the id of the node on this port.

@@ -28,7 +28,7 @@ BOOT_MESSAGE = b"rst:0x"  # The chip's ROM prints this text after a reset.
 class NodeState(NamedTuple):
     """What a tap reports about its node."""
 
-    cluster: int  # the hash of the network name
+    cluster: int  # the hash of the cluster's name
     id: int
     # The id of the node's leader, or NOBODY if it has none.
     leader: int

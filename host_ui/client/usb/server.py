@@ -106,7 +106,7 @@ class UsbServer:
         ):
             udp.bind((_LOOPBACK, 0))
             udp.setblocking(False)
-            collector = Collector(radio, udp, self.cluster.discovery_key, (), os.urandom)
+            collector = Collector(radio, udp, self.cluster.discovery_key, None, os.urandom)
 
             while not self._is_closed and self._lock_name() == lock_name:
                 radio.cluster = self.cluster

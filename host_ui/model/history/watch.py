@@ -30,7 +30,7 @@ class Watch:
     ) -> None:
         self.link = Link.to(cluster)
         self.started_ms = self.link.now_ms()
-        self.live = Live(cluster.network_name, self.started_ms)
+        self.live = Live(cluster.name, self.started_ms)
         try:
             self._recording = self.live.record(record) if record else None
         except RecordingError:

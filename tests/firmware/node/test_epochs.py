@@ -94,7 +94,7 @@ def test_after_a_power_cut_no_frame_number_is_used_again():
 def test_a_collector_begins_new_epochs_too():
     epochs = set()
     radio = FakeRadio(lambda view: epochs.add(view[EPOCH_AT]))
-    finder = ChannelFinder((1,), SECRET, radio, bytes, 0, lambda _: None, lambda _: None)
+    finder = ChannelFinder(1, SECRET, radio, bytes, 0, lambda _: None, lambda _: None)
 
     # The loop counts steps instead of milliseconds: a `range` on the chip cannot reach 2**31.
     step_ms = EPOCH_MARGIN_MS // 4

@@ -82,7 +82,7 @@ def test_example_cluster_file_is_valid(tmp_path):
 
 def test_test_vector_follows_from_the_documented_steps():
     """Seal a frame as wire-protocol.md describes, using none of raftnow's own code."""
-    block = tables.WIRE_PROTOCOL.read_text().split("network name    garden\n")[1].split("```")[0]
+    block = tables.WIRE_PROTOCOL.read_text().split("cluster name    garden\n")[1].split("```")[0]
     # Each entry has a name in 16 columns, and hex data that may continue on indented lines.
     vector = {
         name.strip(): bytes.fromhex(data)
@@ -94,7 +94,7 @@ def test_test_vector_follows_from_the_documented_steps():
     assert vector["MAC key"] == mac_key
 
     plaintext = vector["plaintext"]
-    # Bytes 2 and 3 of the header are the hash of the network name.
+    # Bytes 2 and 3 of the header are the hash of the cluster's name.
     assert plaintext[2:4] == hashlib.sha256(b"garden").digest()[:2]
 
     # Without its padding, the frame ends with a command that sets "lamp".

@@ -24,7 +24,7 @@ DOC_PAGES = sorted(str(path.relative_to(ROOT)) for path in ROOT.glob("docs/*/*.m
 PAGES = ["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", *DOC_PAGES]
 # Commands that need USB, a display or user input, so only their arguments are checked here.
 NOT_RUN = (
-    r"demo|app push|flash|update|logs|selftest|voter|lesson \w|cluster (rotate-secret|destroy)"
+    r"demo|app push|flash|update|logs|selftest|voter|lesson \w|cluster (rebuild|destroy)"
     r"|use-port|fault \S+[.]faults"
 )
 # Commands that read a file, and take no --cluster.
@@ -55,7 +55,7 @@ def check_command(words):
     elif words[0] in ("raftnow", "rigs"):
         command = parser_of(cli.app if words[0] == "raftnow" else rigs.group)
         name, *words = words
-        # Descend through the command groups, such as `cluster` in `raftnow cluster recover`.
+        # Descend through the command groups, such as `cluster` in `raftnow cluster rebuild`.
         while words and hasattr(command, "commands"):
             name, *words = words
             command = command.get_command(None, name)

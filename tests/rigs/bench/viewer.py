@@ -37,9 +37,8 @@ class Viewer:
         self._frames: deque[bytes] = deque()
         self._datagrams: deque[bytes] = deque()
         key = discovery_key_of(secret)
-        clusters = [cluster_hash(CLUSTER)]
         # `self` serves as both the collector's radio and its UDP socket.
-        self.collector = Collector(self, self, key, clusters, random_bytes)
+        self.collector = Collector(self, self, key, cluster_hash(CLUSTER), random_bytes)
         self._is_open = True
         world.add_listener(self._on_frame)
         self._poll()

@@ -13,7 +13,7 @@ from raftnow.raft.wire.message import APPEND, EVERYONE, FENCED, SESSION_COMMAND,
 from tests.rigs.docs.markup import table
 
 _SECRET = bytes(range(32))
-_NETWORK_NAME = "garden"
+_CLUSTER_NAME = "garden"
 
 
 def parts() -> dict[str, str]:
@@ -115,7 +115,7 @@ def _example_parts() -> dict[str, str]:
 
     sealer = auth.FrameSealer(_SECRET)
     codec = frame_types.new_codec(
-        auth.cluster_hash(_NETWORK_NAME), sealer, src=1, incarnation=1, epoch=5
+        auth.cluster_hash(_CLUSTER_NAME), sealer, src=1, incarnation=1, epoch=5
     )
     codec.now_ms = 1000
     buffer = bytearray(framing.FRAME_MAX)
@@ -168,7 +168,7 @@ def _test_vector(plaintext: bytes, frame: bytes) -> str:
         "plaintext": plaintext,
         "frame": frame,
     }
-    lines = ["network name".ljust(16) + _NETWORK_NAME]
+    lines = ["cluster name".ljust(16) + _CLUSTER_NAME]
     for name, data in vector.items():
         for at in range(0, len(data), 16):
             label = name if at == 0 else ""

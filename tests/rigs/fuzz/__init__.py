@@ -3,6 +3,7 @@
 campaign       one run, and many runs on all cores
 profiles       the table of the five kinds of runs, and their traits
 runs           what a run is, and its usual form
+kept_journals  an invariant of all runs: no node resets its journal unasked
 endurance      a last phase that outlasts the firmware's timers
 fixed_house    a last phase in which some links stay missing
 api_runs       runs in which apps call the public API; expiry_runs and time_runs add to them

@@ -12,6 +12,7 @@ from raftnow.host_ui.model.history.recording import RecordingError
 from raftnow.tools.sim.environment import Violation
 from raftnow.tools.sim.scenario.recorder import Recorder
 from raftnow.tools.sim.world import World
+from tests.rigs.fuzz.kept_journals import KeptJournals
 from tests.rigs.fuzz.profiles import FAULTS_S, PROFILES, plan_run
 from tests.rigs.workers import workers
 
@@ -77,6 +78,7 @@ def run(
     """
     plan = plan_run(seed, nodes, seconds, only, profile)
     planned = PROFILES[plan.profile].new_run(plan)
+    KeptJournals(planned.world)
     with closing(planned.world):
         result = _play(planned.world, planned.kinds, planned.play, record)
     return result | {"profile": plan.profile, "traits": plan.traits} | planned.report()

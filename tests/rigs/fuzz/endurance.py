@@ -132,7 +132,7 @@ class Endurance:
             is_connected=True, visit=lambda channel: None, settle=lambda channel: None
         )
         announcer = ChannelAnnouncer(
-            [cluster_hash(config.cluster)],
+            cluster_hash(config.cluster),
             discovery_key,
             radio,
             self._random.randbytes,

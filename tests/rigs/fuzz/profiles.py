@@ -152,7 +152,7 @@ PROFILES = {
     ),
     "workshop": Profile(
         0,  # It tests the commands, not the protocol, and so runs only if it is named.
-        "A careless owner flashes, destroys and recovers two clusters, also with an old file",
+        "A careless owner flashes, destroys and rebuilds two clusters, also with an old file",
         Setup(sizes=(3, 1, 3, 2)),
         new_run=_new_workshop,
     ),

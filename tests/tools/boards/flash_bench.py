@@ -32,6 +32,7 @@ from tests.tools.boards.usb_bus import Bus, HostKilled
 KILLED = -9
 _TABLE_MAGIC = b"\xaaP"  # the first bytes of a partition table
 _NO_IMAGE = b"invalid header: 0xffffffff\r\n"
+_HAS_DATA = b"data"  # This mark at the end of the bootloader's flash stands for the board's data.
 _real_official = images._load_official
 
 
@@ -75,8 +76,6 @@ class Bench(contextlib.ExitStack):
         self.failure: bytes | None = None
         # The firmware versions that commands have used. The last one is the current version.
         self._versions = [1]
-        # The boards that have our partition table in their virtual flash.
-        self._formatted = set()
         self._steps_left = 0
         time = self.enter_context(clock.simulated_time())
         self.bus = Bus(time, self.random)
@@ -242,9 +241,9 @@ class Bench(contextlib.ExitStack):
             # The application is only partly written.
             return _NO_IMAGE
 
-        # Only the first start gets a blank flash image. Later starts keep the board's data.
-        if name not in self._formatted:
-            self._formatted.add(name)
+        # The virtual board keeps its data in a flash image of its own, until the mark is erased.
+        if not flash.endswith(_HAS_DATA):
+            flash[-len(_HAS_DATA) :] = _HAS_DATA
             create_blank(self.boards.image(name), partitions.unpack(table))
         with self.boards.image(name).open("r+b") as file:
             file.seek(start)

@@ -26,7 +26,7 @@ class WatchedDemo:
         self.nodes = LiveCluster(config, seed=7, awaits_client=True)
         collector_end, host_end = pipe()
         self._collector = SimulatedCollector(config, self.nodes, collector_end)
-        name = config.network_name
+        name = config.name
         self.link = link.Link("here", 0, name, config.secret, config=config, udp=host_end)
         self.live = Live(name, self.link.now_ms())
 

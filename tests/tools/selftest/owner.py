@@ -93,10 +93,13 @@ class Owner:
         apps = {node: (app.name, app.running_app, app.before) for node, app in statuses.items()}
         return {"members": members, "apps": apps, "values": values}
 
+    def status(self) -> dict:
+        return json.loads(self.run("status", "--json", code=None).splitlines()[0])
+
     def assert_as_before(self, before: dict, health: str = "healthy") -> None:
         assert self.state() == before
         time.sleep(TIME_SPREADS_S)
-        status = json.loads(self.run("status", "--json", code=None).splitlines()[0])
+        status = self.status()
         assert status["state"] == health
         # Each time that the time is set, it is rounded to seconds.
         assert abs(status["time"].get("ahead_s", 0) - AHEAD_S) < 15, status["time"]

@@ -505,7 +505,7 @@ async def main(cluster):
     assert level() == 0
 
 
-def test_nothing_is_changed_without_consent_or_during_a_trial_or_a_rotation(owner):
+def test_nothing_is_changed_without_consent_or_during_a_trial(owner):
     owner.set_up([UsbBoard])
     assert "pass --yes" in owner.run("selftest", code=1)
 
@@ -514,9 +514,6 @@ def test_nothing_is_changed_without_consent_or_during_a_trial_or_a_rotation(owne
     boots = owner.bench.boards.boots("board1")
     assert "still on trial" in owner.selftest(code=1)
     assert owner.state() == before
-
-    owner.cluster.with_new_secret().save(owner.file)
-    assert "rotation" in owner.selftest(code=1)
     assert owner.bench.boards.boots("board1") == boots
     assert not list(owner.folder.glob("saved/selftest-*"))
 

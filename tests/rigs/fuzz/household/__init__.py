@@ -15,4 +15,5 @@ The profile "workshop" uses the same boards and host. Its owner has two clusters
 
 workshop.py    boards that move between clusters, and what must hold for them
 careless.py    the owner's commands, in any order
+rebuilds.py    what must hold during and after a rebuild
 """

@@ -406,7 +406,7 @@ def test_view_that_starts_during_a_sleep_shows_the_sleeper(tmp_path, simulated_t
     with Demo(1, app=example_app("sleeper"), file=file, learners=["battery"]) as demo:
         wait_until(lambda: demo.world.nodes[2].is_asleep)
         with Link.to(demo.cluster) as link:
-            live = Live(demo.cluster.network_name, link.now_ms())
+            live = Live(demo.cluster.name, link.now_ms())
             wait_until(lambda: live.follow(link, link.now_ms()) or 2 in live.model.nodes)
 
             seen = scene_of(Moment(live.model, link.now_ms())).nodes[2]

@@ -1,0 +1,100 @@
+"""The workshop's checks "saved store" and "rebuild", around one `raftnow cluster rebuild`."""
+
+from pathlib import Path
+
+from raftnow.firmware.apps import app_files
+from raftnow.host_ui.client.config.cluster_config import ClusterConfig
+from raftnow.tools.cluster import backup
+from tests.rigs.fuzz.household.house import Board
+from tests.rigs.fuzz.household.workshop import (
+    SAVED,
+    Workshop,
+    cluster_in,
+    cluster_of,
+    config_of,
+    keys_of,
+)
+
+
+class WatchedRebuild:
+    """The state of `shop` just before a rebuild with `file`, and with the boards `plugged` in."""
+
+    def __init__(
+        self, shop: Workshop, file: Path, plugged: list[Board], ignores_others: bool
+    ) -> None:
+        self._shop = shop
+        self._file = file
+        self._plugged = plugged
+        self._old = ClusterConfig.load(file)
+        self._old_backups = self._backups()
+        name = cluster_in(self._old)
+        nodes = shop.running(name)
+        newest = max(nodes, key=lambda node: node.raft.applied_index, default=None)
+        self._keys = keys_of(newest) if newest else set()
+        self._knew_the_time = bool(shop.knowing_the_time(name))
+
+        leader = shop.leader_of(name)
+        others = {node.raft.identity for node in nodes if node.board not in plugged}
+        self._must_refuse = False
+        if leader and not (ignores_others or self._old.restore_from):
+            members = leader.raft.configuration
+            is_stable = leader.raft.commit_index >= leader.raft.configuration_index
+            has_majority = len(others.intersection(members.voters)) >= members.majority
+            self._must_refuse = is_stable and has_majority
+
+    def _backups(self) -> dict[Path, bytes]:
+        return {path: path.read_bytes() for path in self._file.parent.glob("saved/**/*.json")}
+
+    def _require(self, holds: object, facts: str, name: str = "rebuild") -> None:
+        if not holds:
+            raise self._shop.world.violation(name, facts)
+
+    def check_backup(self) -> set[str]:
+        """Check "saved store", and return the keys in the backup."""
+        backups = self._backups()
+        is_kept = backups.items() >= self._old_backups.items()
+        self._require(is_kept, "an earlier backup is changed", "saved store")
+        new_paths = backups.keys() - self._old_backups.keys()
+        if self._old.restore_from:
+            self._require(not new_paths, "a half-built cluster is backed up", "saved store")
+            return set(backup.load(self._file.parent / self._old.restore_from))
+
+        self._require(len(new_paths) == 1, "there is no new backup", "saved store")
+        keys = set(backup.load(new_paths.pop()))
+        lost = sorted(self._keys - keys)
+        self._require(not lost, f"the backup lacks {lost}", "saved store")
+        return keys
+
+    def check_result(self, is_finished: bool, warns_of_the_time: bool) -> None:
+        """Check what the command has left behind, whether or not it `is_finished`."""
+        old = self._old
+        new = ClusterConfig.load(self._file)
+        if new.secret == old.secret:
+            self._require(not is_finished, "the secret stays")
+            return
+        name = cluster_in(new)
+        self._shop.inherit(name, self.check_backup(), is_restored=not new.restore_from)
+        self._require(not self._must_refuse, "an old majority goes on running")
+        self._require(new.cluster_id != old.cluster_id, "the cluster id stays")
+        self._require(_kept_part(new, old) == _kept_part(old, old), "the settings change")
+
+        members = [board for board in self._shop.boards if cluster_of(board) == name]
+        for board in members:
+            self._require(board in self._plugged, f"board {board.mac} has the secret")
+            self._require(SAVED not in board.files.contents, f"board {board.mac} keeps a file")
+            is_active = "gateway" in config_of(board) or app_files.FLASHED in board.files.contents
+            self._require(
+                not (is_active and new.restore_from), f"board {board.mac} uses half a store"
+            )
+        if is_finished:
+            self._require(len(members) == len(self._plugged), "a board lacks the secret")
+            has_time = self._shop.knowing_the_time(name) or warns_of_the_time
+            self._require(has_time or not self._knew_the_time, "the time of day is lost")
+
+
+def _kept_part(file: ClusterConfig, old: ClusterConfig) -> object:
+    """Return what a rebuild of `old` must keep, as it is in `file`."""
+    # An adopted cluster's file may learn a board's address, so go by the position.
+    boards = file.boards[: len(old.boards)]
+    sections = [(entry.role, entry.id, entry.name, entry.vote) for entry in boards]
+    return file.name, file.gateway, file.settings | {"bytes_max": 0}, sections

@@ -1,0 +1,126 @@
+"""The upkeep of a cluster on virtual boards, with the real esptool and mpremote."""
+
+import time
+from dataclasses import replace
+
+import pytest
+
+from raftnow.tools.boards.serial import SerialBoard
+from tests.rigs.ports import free_udp_port
+from tests.support.harness.waiting import WAIT_S
+from tests.tools.boards.usb_boards import UsbBoard
+from tests.tools.selftest.owner import AHEAD_S, PIN, TIME_SPREADS_S, VALUES, owner_in
+
+pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards", "images")]
+
+LOGGER = """
+import asyncio, os
+async def main(cluster):
+    if "full" not in os.listdir():
+        open("full", "w").close()
+        for size in 200000, 20000, 3000:  # The large files only save time.
+            try:
+                for day in range(99):
+                    with open("day-%d-%d.csv" % (size, day), "wb") as file:
+                        for _ in range(size // 1000):
+                            file.write(bytes(1000))
+                            await asyncio.sleep_ms(1)
+            except OSError:
+                pass
+    print("the flash is full")
+    await asyncio.Event().wait()
+"""
+
+
+@pytest.fixture
+def owner(tmp_path):
+    with owner_in(tmp_path) as owner:
+        yield owner
+
+
+def test_cluster_that_has_lost_two_of_three_boards_is_rebuilt_and_gets_two_new_ones(owner):
+    bench = owner.bench
+    owner.set_up([UsbBoard] * 3)
+    time.sleep(3)
+    bench.usb["board2"].unplug()
+    bench.usb["board3"].unplug()
+    time.sleep(3)
+    app = owner.app("rebuilt")
+
+    owner.run("cluster", "rebuild", "--yes", "--app", app)
+    for node in 2, 3:
+        owner.run("cluster", "remove", "--yes", node)
+    bench.add()
+    bench.add()
+    owner.run("flash", "--yes", "--app", app, names=["board4", "board5"])
+    time.sleep(TIME_SPREADS_S)
+
+    status = owner.status()
+    assert [node["role"] for node in status["nodes"]] == ["leader", "learner", "learner"]
+    assert abs(status["time"]["ahead_s"] - AHEAD_S) < 15
+    assert owner.state()["values"] == VALUES
+    for name in "board1", "board4", "board5":
+        bench.boards.wait_for(name, "rebuilt sees", WAIT_S)
+        assert bench.boards.level(name, PIN) == 1
+
+
+def test_board_that_has_missed_a_rebuild_is_erased_whole(owner):
+    bench = owner.bench
+    owner.set_up([UsbBoard] * 3)
+    late = bench.usb["board3"]
+    late.unplug()
+    time.sleep(3)
+    owner.run("cluster", "rebuild", "--yes")
+    hidden = slice(-8192, -8192 + 5)  # No image reaches this far into the flash.
+    late.flash.data[hidden] = b"thief"
+    late.plug_in()
+    time.sleep(3)
+    with SerialBoard(bench.port("board3")) as board:
+        board.write("/app.py", b"# a thief's")
+
+    owner.run("flash", "--yes", names=["board3"])
+
+    assert late.flash.data[hidden] == b"\xff" * 5
+    assert 3 in owner.state()["members"]
+    with SerialBoard(bench.port("board3")) as board:
+        assert "/app.py" not in board.files()
+
+
+@pytest.mark.nightly
+def test_store_is_restored_while_the_collector_still_has_the_old_secret(owner):
+    owner.set_up([UsbBoard])
+    replace(owner.cluster, port=free_udp_port()).save(owner.file)
+    owner.bench.add()
+    owner.run("flash", "--yes", "--role", "collector", names=["board2"])
+
+    output = owner.run("cluster", "rebuild", "--yes")
+
+    assert owner.cluster.password in output
+    assert owner.state()["values"] == VALUES
+    assert "collector" in owner.status()["via"]
+
+
+def test_commands_work_on_a_board_whose_app_has_filled_its_flash(owner, app_file):
+    bench = owner.bench
+    bench.add(program_us=0, erase_us=0)
+    owner.run("flash", "--yes", "--app", app_file(LOGGER))
+    bench.boards.wait_for("board1", "the flash is full", 300)
+    owner.run("set", "total", 4711)
+
+    owner.run("flash", "--yes", "--name", "hall", "--app", app_file(LOGGER + "VERSION = 2\n"))
+    owner.run("update", version=2)
+    owner.run("cluster", "rebuild", "--yes")
+
+    assert owner.state()["values"] == {"total": 4711}
+
+
+def test_new_cluster_starts_after_a_destroy_that_has_missed_a_board(owner):
+    bench = owner.bench
+    owner.set_up([UsbBoard] * 2)
+    bench.usb["board2"].unplug()
+
+    output = owner.run("cluster", "destroy", "--yes")
+
+    assert "not erased: node 2." in output
+    assert not owner.file.exists()
+    assert "The leader is node 1" in owner.run("flash", "--yes")
