@@ -5,10 +5,12 @@ acts on exactly the moment that the user sees.
 """
 
 import math
+from bisect import bisect_left
 from collections.abc import Collection
-from itertools import takewhile
+from itertools import islice, takewhile
 from typing import Protocol
 
+from raftnow.host_ui.model.history.marks import COMMIT
 from raftnow.host_ui.model.history.timeline import Cursor, History
 from raftnow.host_ui.model.presentation.player import Moment, Player
 
@@ -16,7 +18,7 @@ FLIGHT_MS = 20  # how long a frame is in flight: the `latency` of the scenarios
 SLOWDOWNS = (5, 20, 50, 100, 200)
 _LESSON_SLOWDOWN = 20
 _FREE_SLOWDOWN = 50
-_NUDGE_MS = 4
+_NUDGE_MAX_MS = 500  # A step to the next event ends here if nothing happens.
 # While a lesson's next stop is more than _FAR_MS away, it plays _HURRY times as fast.
 _FAR_MS = 200
 _HURRY = 5
@@ -107,8 +109,32 @@ class ScenarioPlayer(Player):
         self.playing = not self.playing
 
     def nudge(self, direction: int) -> None:
+        """Pause at the next event (1), or at the previous one (-1)."""
         self.playing = False
-        self._run_to(self._at_ms + direction * _NUDGE_MS)
+        at_ms = math.floor(self._at_ms) if direction > 0 else math.ceil(self._at_ms)
+        for _ in range(_NUDGE_MAX_MS):
+            at_ms += direction
+            if self.run.is_free:
+                self.run.run_to(at_ms)
+            if self._has_event_at(at_ms):
+                break
+        self._run_to(at_ms)
+        # Several steps of a lesson may share a millisecond with each other, and with later items.
+        if steps := [number for number, stop_ms in self.stops.items() if stop_ms == at_ms]:
+            self.step(steps[0] - self.number)
+
+    def _has_event_at(self, at_ms: int) -> bool:
+        """Return True for a step, a line in Events, news in mid-flight, or a commit's arrival."""
+        events = self.history.events
+        later = islice(events, bisect_left(events, at_ms, key=lambda event: event.at_ms), None)
+        if any(not e.is_detail for e in takewhile(lambda e: e.at_ms == at_ms, later)):
+            return True
+        # Replies that follow each other closely count once.
+        marks = self.history.marks.between(at_ms - FLIGHT_MS - 1, at_ms)
+        first_ms = {mark.kind: mark.at_ms for mark in reversed(marks) if mark.is_notable}
+        is_halfway = at_ms - FLIGHT_MS // 2 in first_ms.values()
+        has_arrived = first_ms.get(COMMIT) == at_ms - FLIGHT_MS - 1
+        return is_halfway or has_arrived or at_ms in self.stops.values()
 
     def fork(self) -> ScenarioRun:
         """Return free play that goes on from the playhead."""

@@ -7,6 +7,7 @@ ROLE = "role"
 ELECTION = "election"
 COMMIT = "commit"
 REFUSAL = "refusal"  # The store has refused a committed entry.
+REJECTION = "rejection"  # A node has rejected a RequestVote or an AppendEntries.
 ROLLBACK = "rollback"
 REBOOT = "reboot"
 SILENT = "silent"

@@ -2,6 +2,8 @@
 
 from collections.abc import Callable
 
+from PyQt6.QtWidgets import QMessageBox
+
 from raftnow.host_ui.model.history.recording import RecordingError
 from raftnow.host_ui.model.presentation.scenario_player import ScenarioPlayer
 from raftnow.host_ui.model.presentation.scene import WRITE, Flight
@@ -13,6 +15,7 @@ HINT = (
     "<b>Press a button or a switch, drag a wall, or click a frame to drop it.</b>"
     "<br>Space pauses. ← goes back, and lets you try something else."
 )
+DISCARD = "Discard this game? To keep it, choose Cancel and then Save."
 
 
 class FreePlayBanner(Banner):
@@ -24,6 +27,7 @@ class FreePlayBanner(Banner):
         super().__init__("guide", {"Save…": self._save})
         self._player = player
         self._show_error = show_error
+        self._is_unsaved = False
         topology.can_drop = True
         topology.touched.connect(self._on_touch)
         topology.switched.connect(self._switch)
@@ -34,9 +38,19 @@ class FreePlayBanner(Banner):
     def refresh(self) -> None:
         self.show_text(HINT)
 
+    def may_discard(self) -> bool:
+        """Return True if the game may end. If the user has acted since it was saved, ask."""
+        if not self._is_unsaved:
+            return True
+        button = QMessageBox.StandardButton
+        choices = button.Discard | button.Cancel
+        answer = QMessageBox.question(self, "Free play", DISCARD, choices, button.Cancel)
+        return answer == button.Discard
+
     def _act(self, command: str) -> None:
         try:
             self._player.act(command)
+            self._is_unsaved = True
         except ValueError as error:
             self._show_error(str(error))
 
@@ -59,6 +73,7 @@ class FreePlayBanner(Banner):
 
     def _save(self) -> None:
         try:
-            ask_to_save_scenario(self, self._player.run.text)
+            if ask_to_save_scenario(self, self._player.run.text):
+                self._is_unsaved = False
         except RecordingError as error:
             self._show_error(str(error))

@@ -1,7 +1,13 @@
 """Where a click in one panel leads in the others."""
 
 from collections.abc import Callable
+from html import escape
 
+from PyQt6.QtCore import QPoint, Qt
+from PyQt6.QtWidgets import QLabel, QMenu, QWidgetAction
+
+from raftnow.host_ui.client.protocol.client import ReceivedFrame
+from raftnow.host_ui.model.history.frames import in_papers_words, member_name
 from raftnow.host_ui.model.history.marks import Mark
 from raftnow.host_ui.model.presentation.player import Player
 from raftnow.host_ui.model.presentation.scene import GONE, UNKNOWN, SceneNode
@@ -10,8 +16,11 @@ from raftnow.host_ui.viewer.controls.demo_panels import DemoBanner
 from raftnow.host_ui.viewer.controls.faults import IN_THE_PAST
 from raftnow.host_ui.viewer.panels.panels import Panels
 from raftnow.host_ui.viewer.stage.topology import TopologyView
+from raftnow.host_ui.viewer.widgets import theme
 from raftnow.host_ui.viewer.widgets.actions import Actions
 from raftnow.host_ui.viewer.widgets.keys import VIEW, Row
+from raftnow.host_ui.viewer.widgets.qt import not_null
+from raftnow.raft.wire.message import EVERYONE
 
 
 class Navigation:
@@ -112,16 +121,27 @@ class Navigation:
     def _on_log_click(self, index: int) -> None:
         """Handle a click in the Log panel: if Details is on, list the frames with that entry."""
         if self._details.isChecked():
-            self._show_frames(f"entry:{index}")
+            self._panels.show("frames")
+            self._panels.frames.show_only(f"entry:{index}", self._player.number)
 
-    def _on_mark_click(self, mark: Mark) -> None:
-        """Show the frame that `mark` stands for in the Frames panel."""
-        self._show_frames(f"src:{mark.src} seq:{mark.seq} term:{mark.term}")
-
-    def _show_frames(self, filter_text: str) -> None:
-        self._details.setChecked(True)
-        self._panels.show("frames")
-        self._panels.frames.show_only(filter_text, self._player.number)
+    def _on_mark_click(self, mark: Mark, at: QPoint) -> None:
+        """Show the fields of the frame that `mark` stands for, in a pop-up near `at`."""
+        received = self._player.history.item(mark.number)
+        assert isinstance(received, ReceivedFrame)
+        name, values = in_papers_words(not_null(received.message))
+        rows = "".join(
+            f"<tr><td>{field}</td><td><b>{escape(str(value))}</b></td></tr>"
+            for field, value in values.items()
+        )
+        way = f"from {member_name(mark.src)} to {member_name(mark.dst or EVERYONE)}"
+        label = QLabel(f"<b>{escape(name)}</b> {way}<table cellpadding='2'>{rows}</table>")
+        label.setMargin(theme.GAP)
+        popup = QMenu(self._topology)
+        popup.setAttribute(Qt.WidgetAttribute.WA_DeleteOnClose)
+        action = QWidgetAction(popup)
+        action.setDefaultWidget(label)
+        popup.addAction(action)
+        popup.popup(at)
 
     def _on_event_click(self, event: Event) -> None:
         self._player.hold_at(event.at_ms)

@@ -8,7 +8,7 @@ from PyQt6.QtCore import QPointF, QRectF, QSize, pyqtSignal
 from PyQt6.QtGui import QMouseEvent, QPainter
 
 from raftnow.host_ui.model.presentation.log_table import (
-    COMMITTED,
+    APPENDED,
     STORED,
     SUPERSEDED,
     LogCell,
@@ -35,8 +35,20 @@ from raftnow.host_ui.viewer.widgets.drawing import (
 ENTRIES_MAX = 12
 WIDE_MIN = 2  # So many of the newest entries always show what they write.
 TWO_LINES_EMS = 2.15  # A lower row has one line of text.
+TERM_ON_TOP_EMS = 2.6  # the same for a scenario, whose terms are large
+_LEADING = 1.1  # the height of a line, relative to its font
 GAP = 4
 NAME_LETTERS_MAX = 12
+# An entry has a dashed outline until its node knows that it is committed.
+_OUTLINES = {APPENDED: "text", STORED: "good", SUPERSEDED: "bad"}
+
+
+class _Line(NamedTuple):
+    """A line of text in a cell. `ems` is its size, relative to the font."""
+
+    text: str
+    ems: float = 1
+    is_bold: bool = False
 
 
 class _Column(NamedTuple):
@@ -109,15 +121,21 @@ class LogView(Canvas):
         return 1.7 * self.fontInfo().pixelSize()
 
     @property
+    def _row_ems(self) -> float:
+        if len(self._heads) > 6:
+            return 1.8
+        return 3.2 if self._shows else 2.7
+
+    @property
     def _row_height(self) -> float:
         height = (self.height() - 2 * self._margin) / max(1, len(self._heads))
-        return min(height, (5 if self._is_lesson else 2.7) * self.fontInfo().pixelSize())
+        return min(height, (5 if self._is_lesson else self._row_ems) * self.fontInfo().pixelSize())
 
     def _height_for(self, row_ems: float) -> int:
         return round(2 * self._margin + len(self._heads) * row_ems * self.fontInfo().pixelSize())
 
     def sizeHint(self) -> QSize:
-        return QSize(300, self._height_for(2.7 if len(self._heads) <= 6 else 1.8))
+        return QSize(300, self._height_for(self._row_ems))
 
     def minimumSizeHint(self) -> QSize:
         return QSize(200, self._height_for(2.6 if self._is_lesson else 1.35))
@@ -135,22 +153,32 @@ class LogView(Canvas):
     def _total(columns: list[_Column]) -> float:
         return sum(column.width for column in columns)
 
-    def _lines_of(self, cell: LogCell, is_narrow: bool) -> tuple[str, str]:
-        """Return the two lines of text in `cell`. The second one may be empty."""
-        if is_narrow:
-            return f"T{cell.term}", ""
-        if cell.note and self._row_height < TWO_LINES_EMS * self._px:
-            return f"T{cell.term} {cell.text}", ""
-        return cell.text, cell.note
+    def _lines_of(self, cell: LogCell, is_narrow: bool) -> list[_Line]:
+        """Return the lines of `cell`. A scenario has the term on top, as the paper's figures do."""
+        if not cell.term:
+            return [_Line(cell.text)]
+        row_ems = self._row_height / self._px
+        text = "" if is_narrow else cell.text
+        if cell.text and row_ems < (TERM_ON_TOP_EMS if self._shows else TWO_LINES_EMS):
+            return [_Line(f"T{cell.term}  {text}".strip())]
+        if self._shows and text:
+            return [_Line(str(cell.term), 0.4 * row_ems, True), _Line(text, 0.92)]
+        if self._shows:
+            return [_Line(str(cell.term), max(1, 0.55 * row_ems), True)]
+        if not text:
+            return [_Line("term", 0.8), _Line(str(cell.term))]
+        return [_Line(cell.text), _Line(f"term {cell.term}, {cell.note}".removesuffix(", "), 0.8)]
+
+    def _head_of(self, index: int | None) -> str:
+        last_earlier = self.table.indexes.start - 1
+        return f"1 to {last_earlier}" if index is None and last_earlier > 1 else str(index or 1)
 
     def _column(self, index: int | None, cells: list[LogCell | None], is_narrow: bool) -> _Column:
-        widths = [text_width(str(index or ""), self._px)]
+        widths = [text_width(self._head_of(index), self._px)]
         for cell in set(filter(None, cells)):
-            text, note = self._lines_of(cell, is_narrow)
-            if note and self._shows:  # A column keeps its width when the state changes.
-                note = note.replace(cell.state, COMMITTED)
-            widths += text_width(text, self._px), text_width(note, 0.8 * self._px)
-        return _Column(index, cells, max(widths) + (12 if is_narrow else 18), is_narrow)
+            lines = self._lines_of(cell, is_narrow)
+            widths += [text_width(text, ems * self._px, is_bold) for text, ems, is_bold in lines]
+        return _Column(index, cells, max(widths) + (12 if is_narrow else 22), is_narrow)
 
     def _fitted(self) -> list[_Column]:
         """Return the columns, of which as many older ones are narrow as is needed to fit."""
@@ -168,7 +196,7 @@ class LogView(Canvas):
 
     def _columns(self) -> list[_Column]:
         fitted = self._fitted()
-        scale = min(1.6 if self._is_lesson else 1, self._room / max(1, self._total(fitted)))
+        scale = min(1.8 if self._is_lesson else 1, self._room / max(1, self._total(fitted)))
         columns = []
         left = self._left
         for column in fitted:
@@ -193,6 +221,8 @@ class LogView(Canvas):
         for column in columns:
             self._paint_column(painter, column)
         if columns:
+            corner = QRectF(0, 0, self._left - 8, self._margin)
+            draw_text(painter, corner, "index", "dim", self.fontInfo().pixelSize(), RIGHT)
             self._paint_commit_line(painter, columns)
 
     def _paint_column(self, painter: QPainter, column: _Column) -> None:
@@ -201,37 +231,31 @@ class LogView(Canvas):
         if is_named:
             whole = head.adjusted(-2, 1, 2, len(self._heads) * self._row_height)
             draw_box(painter, whole, 7, faded("text", 0.12), pen_of("text", 1.4))
-        if column.index is not None:
-            px = self.fontInfo().pixelSize()
-            shade = "text" if is_named else "dim"
-            draw_text(painter, head, str(column.index), shade, px, CENTRE, bold=is_named)
+        px = self.fontInfo().pixelSize()
+        shade = "text" if is_named else "dim"
+        draw_text(painter, head, self._head_of(column.index), shade, px, CENTRE, bold=is_named)
         for row, cell in enumerate(column.cells):
             if cell:
                 self._paint_cell(painter, cell, self._cell_box(column, row), column)
 
     def _paint_cell(self, painter: QPainter, cell: LogCell, box: QRectF, column: _Column) -> None:
-        inner = box.adjusted(1, 1, -1, -1)
         fill = theme.term_colour(cell.term) if column.index else "field"
-        if cell.is_refused:
-            draw_box(painter, inner, 5, fill, pen_of("bad", 1.6))
-        elif cell.state == COMMITTED:
-            draw_box(painter, box, 5, fill)
-        elif cell.state == STORED:
-            draw_box(painter, inner, 5, "panel", pen_of(fill, 2))
+        if outline := _OUTLINES.get(cell.state):
+            draw_box(painter, box.adjusted(1, 1, -1, -1), 5, None, pen_of(outline, 1.8, True))
+            draw_box(painter, box.adjusted(3, 3, -3, -3), 3, fill)
         else:
-            shade = "bad" if cell.state == SUPERSEDED else "flight"
-            draw_box(painter, inner, 5, faded(fill, 0.35), pen_of(shade, 1.3, is_dashed=True))
+            draw_box(painter, box, 5, fill, pen_of("bad", 1.6) if cell.is_refused else None)
 
-        px = self._px
-        line = box.adjusted(3, 0, -3, 0)
-        text, note = self._lines_of(cell, column.is_narrow)
-        if note:
-            draw_text(painter, line.translated(0, 0.55 * px), note, "text", 0.8 * px, CENTRE)
-            line.translate(0, -0.48 * px)
-        draw_text(painter, line, text, "text" if column.index else "dim", px, CENTRE)
-        if cell.is_refused:
-            half = QPointF(min(text_width(text, px), line.width()) / 2, 0)
-            draw_line(painter, line.center() - half, line.center() + half, pen_of("text", 1.2))
+        lines = self._lines_of(cell, column.is_narrow)
+        top = box.center().y() - sum(line.ems for line in lines) * self._px * _LEADING / 2
+        for text, ems, is_bold in lines:
+            px = ems * self._px
+            line = QRectF(box.left() + 3, top, box.width() - 6, px * _LEADING)
+            draw_text(painter, line, text, "text" if column.index else "dim", px, CENTRE, is_bold)
+            top = line.bottom()
+            if cell.is_refused and (len(lines) == 1 or text == cell.text):
+                half = QPointF(min(text_width(text, px) + 8, line.width()) / 2, 0)
+                draw_line(painter, line.center() - half, line.center() + half, pen_of("text", 1.4))
 
     def _paint_commit_line(self, painter: QPainter, columns: list[_Column]) -> None:
         """Draw the line after the last committed entry, and count the copies of the next one."""
@@ -249,12 +273,15 @@ class LogView(Canvas):
 
         bottom = footer_top if is_crowded else footer.bottom()
         draw_line(painter, QPointF(x, self._margin - 3), QPointF(x, bottom), pen_of("good", 2))
-        if not is_crowded and text_width("committed", px) < footer.width():
+        if table.commit_index and not is_crowded and text_width("committed", px) < footer.width():
             draw_text(painter, footer, "committed", "good", px, RIGHT)
         if table.copies:
             draw_count(painter, QPointF(left + 4, footer.center().y()), count, needed, "flight")
             box = QRectF(left, footer_top, width, footer.height())
             draw_text(painter, box, table.copies_text, "flight", px, RIGHT)
+        elif later and x + text_width("not committed", px) + 8 < self.width():
+            box = QRectF(x + 8, footer_top, self.width() - x - 8, footer.height())
+            draw_text(painter, box, "not committed", "dim", px)
 
     # Mouse.
 

@@ -26,14 +26,15 @@ def ask_to_save(parent: QWidget, history: History) -> None:
         RecordingWriter(path.removesuffix(SUFFIX) + SUFFIX, history.encode_recording()).close()
 
 
-def ask_to_save_scenario(parent: QWidget, text: str) -> None:
-    """Let the user choose a file, and save the scenario `text` in it. Raises RecordingError."""
+def ask_to_save_scenario(parent: QWidget, text: str) -> bool:
+    """Save the scenario `text` in a chosen file; False if none is. Raises RecordingError."""
     path, _ = QFileDialog.getSaveFileName(parent, "Save scenario", "story.txt", "Scenario (*.txt)")
     try:
         if path:
             Path(path).write_text(text, "utf-8", newline="\n")
     except OSError as error:
         raise RecordingError(f"cannot write {path}: {error.strerror or error}") from error
+    return bool(path)
 
 
 def save_alarm(folder: Path, history: History) -> str:

@@ -33,12 +33,16 @@ from raftnow.host_ui.viewer.widgets.drawing import (
 
 SIZE = QSizeF(212, 110)
 COMPACT_SIZE = QSizeF(104, 46)  # in a large cluster: only a ring, a name and a role
+SCENARIO_SIZE = QSizeF(184, 120)  # no board, but a large term and a large vote
 _RADIUS = 11
 _CONTENT_LEFT = 29  # beside the antenna
 _CONTENT_TOP = 65  # below the title
 _MARGIN = 15
 _TEXT_LEFT = 70
-_LINE_HEIGHT = 16
+_REJECTION_PX = 14
+# How far a badge reaches above its card, and a rejection below it.
+BADGE_HEIGHT = 19
+REJECTION_HEIGHT = 34
 _VALUE_HEIGHT = 26
 PULSE_SHARE = 0.45  # The rest of each second is still.
 _CROWN = ((-9, -5), (-4.5, 0), (0, -8), (4.5, 0), (9, -5), (7, 6), (-7, 6))
@@ -47,11 +51,15 @@ _ANTENNA = ((9, 0), (0, 0), (0, 9), (9, 9), (9, 18), (0, 18), (0, 27), (9, 27), 
 
 def size_of(node: SceneNode) -> QSizeF:
     """Return the size that the card of `node` needs."""
+    if node.term is not None:
+        return SCENARIO_SIZE
     content = parts.size_of(node.parts) + QSizeF(_CONTENT_LEFT + _MARGIN, _CONTENT_TOP + _MARGIN)
     return SIZE.expandedTo(content)
 
 
 def ring_box(size: QSizeF) -> QRectF:
+    if size == SCENARIO_SIZE:
+        return QRectF(12, 13, 28, 28)
     return QRectF(9, 12, 22, 22) if size == COMPACT_SIZE else QRectF(_CONTENT_LEFT + 2, 23, 30, 30)
 
 
@@ -59,18 +67,19 @@ def switch_box(size: QSizeF) -> QRectF:
     """Return where a click operates the power switch."""
     if size == COMPACT_SIZE:
         return QRectF(size.width() - 24, 4, 20, 20)
-    return QRectF(size.width() - 35, 16, 26, 26)
+    return QRectF(size.width() - 35, 7 if size == SCENARIO_SIZE else 16, 26, 26)
 
 
 def content_box(size: QSizeF) -> QRectF:
     """Return the area below the title, for the parts or the values."""
+    if size == SCENARIO_SIZE:
+        return QRectF(104, 48, 74, parts.HEIGHT)
     return QRectF(QPointF(), size).adjusted(_CONTENT_LEFT, _CONTENT_TOP, -_MARGIN, -_MARGIN)
 
 
 def paint_card(painter: QPainter, node: SceneNode, size: QSizeF, pulse: float | None) -> None:
     """Paint everything but the card's parts and its badge. See `Scene.pulse`."""
     box = QRectF(QPointF(), size)
-    is_compact = size == COMPACT_SIZE
     is_absent = node.style in (GONE, UNKNOWN)
     if is_absent:
         draw_box(painter, box, _RADIUS, "window", pen_of("edge", 1.3, is_dashed=True))
@@ -80,15 +89,16 @@ def paint_card(painter: QPainter, node: SceneNode, size: QSizeF, pulse: float | 
         draw_box(painter, box, _RADIUS, "board", pen_of(shade, 2))
     else:
         draw_box(painter, box, _RADIUS, "board", pen_of("edge", 1.3))
-    if not is_compact:
-        paint_copper(painter, box, "line" if is_absent else "copper")
 
     _paint_ring(painter, node, ring_box(size), pulse)
     if node.is_on is not None:
         _paint_switch(painter, switch_box(size), node.is_on)
-    if is_compact:
+    if size == COMPACT_SIZE:
         _paint_compact_texts(painter, node, size)
+    elif size == SCENARIO_SIZE:
+        _paint_scenario_texts(painter, node)
     else:
+        paint_copper(painter, box, "line" if is_absent else "copper")
         _paint_texts(painter, node, size)
         _paint_values(painter, node.values, content_box(size))
 
@@ -155,13 +165,19 @@ def _paint_texts(painter: QPainter, node: SceneNode, size: QSizeF) -> None:
     title_box = QRectF(_TEXT_LEFT, 19, title_right - _TEXT_LEFT, 20)
     draw_text(painter, title_box, node.title, title_shade, 16, bold=True)
 
-    first, *others = node.lines
-    draw_text(painter, QRectF(_TEXT_LEFT, 41, right - _TEXT_LEFT, 16), first, node.colour, 12)
-    # Further lines go beside the parts.
-    left = max(_TEXT_LEFT, _CONTENT_LEFT + parts.size_of(node.parts).width() + 6)
-    for number, line in enumerate(others):
-        top = _CONTENT_TOP - 3 + number * _LINE_HEIGHT
-        draw_text(painter, QRectF(left, top, right - left + 4, 16), line, "dim", 12)
+    line = QRectF(_TEXT_LEFT, 41, right - _TEXT_LEFT, 16)
+    draw_text(painter, line, node.lines[0], node.colour, 14)
+
+
+def _paint_scenario_texts(painter: QPainter, node: SceneNode) -> None:
+    shade = "dim" if node.style == GONE else "text"
+    role, *others = node.lines
+    draw_text(painter, QRectF(50, 8, 100, 20), node.title, shade, 17, bold=True)
+    draw_text(painter, QRectF(50, 28, 126, 18), role, node.colour, 15)
+    draw_text(painter, QRectF(12, 49, 90, 26), f"term {node.term}", shade, 23, bold=True)
+    if others:
+        draw_text(painter, QRectF(12, 78, 164, 20), others[0], shade, 18)
+        draw_text(painter, QRectF(12, 99, 164, 15), ", ".join(others[1:]), "dim", 13)
 
 
 def _paint_compact_texts(painter: QPainter, node: SceneNode, size: QSizeF) -> None:
@@ -187,15 +203,27 @@ def _paint_values(painter: QPainter, values: list[str], box: QRectF) -> None:
         left += width + 4
 
 
+def paint_rejection(painter: QPainter, text: str, size: QSizeF) -> None:
+    """Paint the two lines of `text` below the card."""
+    lines = text.splitlines()
+    width = max(text_width(line, _REJECTION_PX, bold=True) for line in lines) + 16
+    width = min(width, size.width() + 20)
+    box = QRectF((size.width() - width) / 2, size.height() - 4, width, REJECTION_HEIGHT + 4)
+    draw_box(painter, box, 8, "bad", pen_of("window", 1))
+    for number, line in enumerate(lines):
+        row = QRectF(box.left() + 4, box.top() + 2 + 17 * number, width - 8, 17)
+        draw_text(painter, row, line, "on_bright", _REJECTION_PX, CENTRE, bold=True)
+
+
 def paint_badge(painter: QPainter, badge: Badge, size: QSizeF) -> None:
     """Paint `badge` across the card's top edge."""
     if size == COMPACT_SIZE and badge.needed:
         badge = badge._replace(text="votes")
     dots_width = badge.needed * DOT_PITCH + (4 if badge.needed else 0)
-    width = dots_width + text_width(badge.text, 12) + 24
+    width = dots_width + text_width(badge.text, 13) + 24
     box = centred(QPointF(size.width() / 2, -5), QSizeF(width, 24))
     draw_box(painter, box, 12, "panel")
     draw_box(painter, box, 12, faded(badge.colour, 0.14), pen_of(badge.colour, 1.2))
     first_dot = QPointF(box.left() + 16, box.center().y())
     draw_count(painter, first_dot, badge.count, badge.needed, badge.colour)
-    draw_text(painter, box.adjusted(dots_width + 11, 0, -8, 0), badge.text, "text", 12)
+    draw_text(painter, box.adjusted(dots_width + 11, 0, -8, 0), badge.text, "text", 13)

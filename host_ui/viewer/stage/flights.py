@@ -1,6 +1,6 @@
 """Marks in flight: a label with a frame's content and size, and a wave for a broadcast."""
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 from PyQt6.QtCore import QPointF, QRectF, QSizeF
@@ -24,12 +24,15 @@ from raftnow.host_ui.viewer.widgets.drawing import (
 
 _HEIGHT = 24
 _DOT = 12
-_CAPTION_PX = 12
+_CAPTION_PX = 13
 _SIZE_PX = 11
+_ARROW = 10  # the room above and below a label, for an arrowhead
 _TAIL = 60
 _NO_OFFSET = QPointF()
 _LANE = 8  # Marks keep this far to the right, so that oncoming ones pass each other.
 _SIDESTEPS = (0, 1, -1, 2, -2, 3, -3, 4, -4)  # in heights of a label
+_SHARES = [step / 25 for step in range(26)]  # where along its way a label may wait
+_CROWD = 12  # With more marks than this in motion, a search for free places would take too long.
 
 
 class Placed(NamedTuple):
@@ -48,17 +51,28 @@ def _caption_of(flight: Flight) -> str:
     is_routine = mark.kind == HEARTBEAT or (mark.kind == ACK and not mark.is_notable)
     if is_routine or flight.is_overheard:
         return ""
-    return f"✕ {mark.caption}" if flight.is_lost else mark.caption
+    return f"lost: {mark.caption}" if flight.is_lost else mark.caption
+
+
+def _size_text(flight: Flight) -> str:
+    return f"  {flight.mark.size} B" if flight.mark.size else ""
 
 
 def place(
-    flights: Iterable[Flight], boxes: dict[int, QRectF], zoom: float, is_paused: bool
+    flights: Sequence[Flight],
+    boxes: dict[int, QRectF],
+    obstacles: list[QRectF],
+    view: QRectF,
+    zoom: float,
+    is_paused: bool,
 ) -> Iterator[Placed]:
-    """Yield the flights between `boxes`. A label that would cover another one becomes a dot.
+    """Yield the flights between `boxes`.
 
-    While they stand still, marks step aside instead, so that each one can be read and clicked.
+    A label takes the nearest place within `view` that is free of `obstacles` and of other marks. If
+    there is none, it becomes a dot. Dots that stand still step aside, so that each can be clicked.
     """
     taken: list[QRectF] = []
+    can_search = is_paused or len(flights) <= _CROWD
     for flight in sorted(flights, key=lambda one: (not _caption_of(one), not one.mark.is_notable)):
         if flight.src not in boxes or flight.dst not in boxes:
             continue
@@ -68,27 +82,43 @@ def place(
         lane = right * _LANE
         start = sender.center() + lane + path * _share_inside(sender, path, lane)
         end = receiver.center() + lane - path * _share_inside(receiver, -path, lane)
+        at = start + (end - start) * flight.progress
+        sidesteps = [right * _HEIGHT * step for step in _SIDESTEPS]
 
-        dot = QSizeF(_DOT, _DOT) * zoom
-        sizes = [dot]
+        label = None
         if caption := _caption_of(flight):
             width = text_width(caption, _CAPTION_PX, bold=True)
-            width += text_width(f"{flight.mark.size} B", _SIZE_PX) + 32
-            sizes.insert(0, QSizeF(width, _HEIGHT) * zoom)
-        # A label that stands still keeps off the cards, if there is room for that.
-        inset = min(0.3, _share_inside(centred(start, sizes[0]), end - start)) if is_paused else 0
-        at = start + (end - start) * (inset + (1 - 2 * inset) * flight.progress)
+            width += text_width(_size_text(flight), _SIZE_PX) + 24
+            shares = sorted(_SHARES, key=lambda share: abs(share - flight.progress))
+            on_way = [at, *(start + (end - start) * share for share in shares)]
+            # An enlarged label that finds no place may still fit at its plain size.
+            for scale in (zoom, 1) if zoom > 1 else (zoom,):
+                points = (point + step for step in sidesteps for point in on_way)
+                size = QSizeF(width, _HEIGHT) * scale
+                label = _first_free(points if can_search else [at], size, obstacles + taken, view)
+                if label is not None:
+                    break
 
-        steps = _SIDESTEPS if is_paused else (0,)
-        choices = [centred(at + right * _HEIGHT * step, size) for size in sizes for step in steps]
-        if is_paused:
-            cards = boxes.values()
-            choices.sort(key=lambda box: any(card.contains(box.center()) for card in cards))
-            choices.sort(key=lambda box: -round(box.width()))
-        free = (box for box in choices if not any(map(box.intersects, taken)))
-        box = next(free, centred(at, dot))
-        taken.append(box)
-        yield Placed(flight, box, start, end, has_label=box.width() > 2 * dot.width())
+        if label is None:
+            dot = QSizeF(_DOT, _DOT) * zoom
+            points = (at + step for step in sidesteps) if is_paused else ()
+            box = _first_free(points, dot, taken, view) or centred(at, dot)
+            taken.append(box)
+        else:
+            box = label
+            taken.append(label.adjusted(0, -_ARROW * zoom, 0, _ARROW * zoom))
+        yield Placed(flight, box, start, end, has_label=label is not None)
+
+
+def _first_free(
+    points: Iterable[QPointF], size: QSizeF, taken: list[QRectF], view: QRectF
+) -> QRectF | None:
+    """Return the first box around one of `points` that is within `view`, and is not `taken`."""
+    for point in points:
+        box = centred(point, size)
+        if view.contains(box) and not any(map(box.intersects, taken)):
+            return box
+    return None
 
 
 def _share_inside(box: QRectF, path: QPointF, offset: QPointF = _NO_OFFSET) -> float:
@@ -136,9 +166,8 @@ def paint_labels(painter: QPainter, placed: list[Placed], zoom: float) -> None:
 
         draw_box(painter, box, box.height() / 2, flight.colour, pen_of("window", 1))
         if has_label:
-            inner = box.adjusted(11 * zoom, 0, -11 * zoom, 0)
-            mark = flight.mark
-            draw_text(
-                painter, inner, _caption_of(flight), "on_bright", _CAPTION_PX * zoom, bold=True
-            )
-            draw_text(painter, inner, f"{mark.size} B", "on_bright", _SIZE_PX * zoom, RIGHT)
+            scale = box.height() / _HEIGHT
+            inner = box.adjusted(11 * scale, 0, -11 * scale, 0)
+            caption = _caption_of(flight)
+            draw_text(painter, inner, caption, "on_bright", _CAPTION_PX * scale, bold=True)
+            draw_text(painter, inner, _size_text(flight), "on_bright", _SIZE_PX * scale, RIGHT)

@@ -15,6 +15,7 @@ _ROOMY_GAP = 70
 _ZOOM_MIN = 0.1  # Between many walls, the margins alone may fill an area.
 _ZOOM_MAX = 2.5
 _RING_ZOOM_MIN = 0.8  # Below this zoom, a ring is not worth its empty corners.
+_RING_PREFERENCE = 1.15  # The user's zoom breaks up a ring once it asks for this much more.
 _STRETCH_MAX = 1.8  # the largest ratio of a ring's width to its height
 
 
@@ -64,12 +65,14 @@ def _best_places(
     if count == 2 and area.width > area.height:
         circle = ((0, 0.5), (1, 0.5))
 
-    roomy_zoom = _zoom(circle, area, card, _ROOMY_GAP)
     ring_zoom = _zoom(circle, area, card, _GAP)
+    wanted = boost
     if ring_zoom >= _RING_ZOOM_MIN:
-        return min(ring_zoom, boost * max(_RING_ZOOM_MIN, min(roomy_zoom, _ZOOM_MAX))), circle
+        wanted *= max(_RING_ZOOM_MIN, min(_zoom(circle, area, card, _ROOMY_GAP), _ZOOM_MAX))
+        if wanted <= _RING_PREFERENCE * ring_zoom:
+            return min(wanted, ring_zoom), circle
     others = [(_zoom(places, area, card, _GAP), places) for places in _rectangles(count)]
-    choices = [(min(boost, zoom), places) for zoom, places in [(ring_zoom, circle), *others]]
+    choices = [(min(wanted, zoom), places) for zoom, places in [(ring_zoom, circle), *others]]
     return max(choices, key=lambda choice: choice[0])
 
 

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 from math import isqrt
 from typing import NamedTuple
 
-from PyQt6.QtCore import QPointF, QRectF, QSizeF, Qt
+from PyQt6.QtCore import QLineF, QPointF, QRectF, QSizeF, Qt
 from PyQt6.QtGui import QColor, QImage, QPainter, QRadialGradient
 
 from raftnow.host_ui.client.text.store_text import shorten
@@ -18,14 +18,17 @@ from raftnow.host_ui.model.presentation.scene import (
     caption_of,
     label_of,
     range_of,
+    servo_degrees,
 )
 from raftnow.host_ui.viewer.widgets.drawing import (
     CENTRE,
+    centred,
     draw_box,
     draw_circle,
     draw_line,
     draw_text,
     pen_of,
+    set_style,
     text_width,
 )
 from raftnow.host_ui.viewer.widgets.theme import colour
@@ -187,7 +190,7 @@ def _caption_width(part: dict) -> float:
     """Return the width of the caption beside `part`, which does not change with its value."""
     if part["kind"] in ("button", "display"):
         return 0
-    has_value = "hz" in part or "range" in part or part["kind"] == "thermometer"
+    has_value = "hz" in part or part["kind"] in RANGES
     widest = shorten(caption_of(part)) + (" 0000.0" if has_value else "")
     return text_width(widest, TEXT_PX) + 6
 
@@ -207,6 +210,15 @@ def _own_width(part: dict) -> float:
 
 
 def _paint_lamp(painter: QPainter, box: QRectF, part: dict) -> None:
+    """Paint an output: as a servo's arm if it gets a servo's pulses, and otherwise as a lamp."""
+    if (degrees := servo_degrees(part)) is not None:
+        axle = box.center() + QPointF(0, 6)
+        set_style(painter, "field", pen_of("edge", 1.2))
+        painter.drawPie(centred(axle, QSizeF(LAMP_WIDTH, LAMP_WIDTH)), 0, 180 * 16)
+        tip = QLineF.fromPolar(LAMP_WIDTH / 2, 180 - degrees).p2()
+        draw_line(painter, axle, axle + tip, pen_of("text", 3))
+        draw_circle(painter, axle, 3.5, "text")
+        return
     words = re.findall("[a-z]+", part.get("name", "").lower())
     named = [QColor(LAMP_COLOURS[word]) for word in words if word in LAMP_COLOURS]
     _draw_lamp(painter, box.center(), 11, named[0] if named else colour("light"), part["level"])

@@ -18,7 +18,6 @@ from raftnow.host_ui.viewer.widgets.qt import not_null
 TITLES = {"logs": "Log"}  # Any other panel's title is its name.
 SUBTITLES = {
     "store": "each node's copy",
-    "logs": "each entry, and its term (T)",
     "output": "what the apps print",
 }
 

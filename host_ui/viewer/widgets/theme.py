@@ -1,7 +1,7 @@
 """The viewer's light and dark themes.
 
 Each bright colour has one meaning: gold leads, violet campaigns, green is committed or healthy, red
-is a fault, and light blue is in flight. Terms and controls have muted colours. Colour is never the
+is a fault, and light blue is in flight. Terms have deeper colours. Colour is never the
 only cue: there is always a shape or a label, too.
 """
 
@@ -41,12 +41,13 @@ _PAIRS = {
     "differs": ("#5c2a24", "#ffdcd5"),
     "fresh": ("#174a39", "#c4eedb"),
     # The backgrounds of log entries, by term.
-    "term_0": ("#5d4a5e", "#e8d8e6"),
-    "term_1": ("#38516b", "#d2deec"),
-    "term_2": ("#665140", "#ecdfcf"),
-    "term_3": ("#2f5a5c", "#cde6e5"),
+    "term_0": ("#5f6b12", "#d3dc6b"),
+    "term_1": ("#1f5fbf", "#9cc4ff"),
+    "term_2": ("#a35200", "#ffbe73"),
+    "term_3": ("#0b7572", "#7fdcd3"),
+    "term_4": ("#9c3587", "#f5a9e1"),
 }
-_TERM_COLOURS = 4
+_TERM_COLOURS = 5
 
 
 class Theme(SimpleNamespace):

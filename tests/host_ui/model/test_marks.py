@@ -60,7 +60,7 @@ def test_only_frames_that_change_something_are_notable(source):
     source.append(1, prev=1, prev_term=1, commit=1)
     source.says(4, ACK, flags=SUCCESS, index=1)
 
-    assert notable(source) == [(1, "#1 lamp = true"), (2, "has #1"), (3, "has #1")]
+    assert notable(source) == [(1, "#1 lamp = true"), (2, "2 has #1"), (3, "3 has #1")]
 
 
 def test_votes_travel_together_and_one_after_the_other(source):
@@ -84,4 +84,4 @@ def test_ack_is_notable_even_if_its_sender_has_already_told_a_client_of_the_comm
     source.says(2, RESULT, dst=FIRST_CLIENT_ID, code=COMMITTED, index=1)
     source.says(2, ACK, flags=SUCCESS, index=1)
 
-    assert notable(source)[-2:] == [(2, "#1 is committed"), (2, "has #1")]
+    assert notable(source)[-2:] == [(2, "#1 is committed"), (2, "2 has #1")]

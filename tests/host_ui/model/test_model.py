@@ -161,7 +161,7 @@ def test_learners_have_no_vote(source):
     source.append(1, term=2, prev=2, prev_term=2, commit=1)
     for node in 4, 5:
         source.says(node, ACK, term=2, flags=SUCCESS, index=2, applied_index=1)
-    assert log_table(source.model, 9).copies_text == "1 ack, 2 needed"
+    assert log_table(source.model, 9).copies_text == "leader + 0 acks, 2 needed"
 
 
 def test_silent_nodes_count_towards_the_needed_copies(source):
@@ -175,7 +175,7 @@ def test_silent_nodes_count_towards_the_needed_copies(source):
     source.says(2, ACK, flags=SUCCESS, index=1, applied_index=0)
     assert [node_id for node_id, node in source.model.nodes.items() if node.silent] == [3, 4, 5]
 
-    assert log_table(source.model, 9).copies_text == "2 acks, 3 needed"
+    assert log_table(source.model, 9).copies_text == "leader + 1 ack, 3 needed"
 
 
 def app_status(text, missing=b""):
@@ -312,7 +312,7 @@ def test_each_committed_entry_is_an_event(source):
         (COMMAND, set_command(1, 34), "[1] = 34"),
         (COMMAND, cas_command("lamp", None, True), "lamp = true"),
         (COMMAND, add_command("guests", 2), "guests += 2"),
-        (COMMAND, update_command({"a": None, "b": 1}), "delete a, …"),
+        (COMMAND, update_command({"a": None, "b": 1}), "delete a and 1 more"),
         (COMMAND, set_command("note", "\n" + "x" * 40), "note = \\n" + "x" * 14 + "…"),
         (NOOP, b"", "new leader"),
     ],

@@ -3,7 +3,7 @@
 import pytest
 
 from raftnow.host_ui.model.presentation.player import Moment
-from raftnow.host_ui.model.presentation.scene import scene_of
+from raftnow.host_ui.model.presentation.scene import label_of, scene_of
 from raftnow.host_ui.model.state.model import FAULT_NOTE, Model
 from raftnow.host_ui.model.state.node_state import NodeState
 from raftnow.raft.wire.message import CANDIDATE, FOLLOWER, LEADER, PRE_CANDIDATE
@@ -25,7 +25,7 @@ def test_roles_are_distinguishable_without_colour():
 
 
 @pytest.mark.parametrize(
-    "is_dead, title", [(False, ("2 votes, 2 needed", "good")), (True, ("1 vote, 2 needed", "bad"))]
+    "is_dead, title", [(False, ("2 of 3 voters", "good")), (True, ("1 of 3 voters", "bad"))]
 )
 def test_group_title_counts_live_voters(is_dead, title):
     """Three of five nodes are not a majority if only one of them is a voter."""
@@ -33,7 +33,22 @@ def test_group_title_counts_live_voters(is_dead, title):
     model.nodes[3].silent = is_dead
     model.note(0, None, FAULT_NOTE + "partition 1 4 5 / 2 3")
 
-    assert scene(model).titles == [("1 vote, 2 needed", "bad"), title]
+    assert scene(model).titles == [("1 of 3 voters", "bad"), title]
+
+
+@pytest.mark.parametrize(
+    "part, label",
+    [
+        ({"kind": "slider", "value": 0.754}, "75%"),
+        ({"kind": "lamp", "hz": 50, "level": 0.025}, "0°"),
+        ({"kind": "lamp", "hz": 50, "level": 0.075}, "90°"),
+        ({"kind": "lamp", "hz": 50, "level": 0.13}, "180°"),
+        ({"kind": "lamp", "hz": 50, "level": 0.5}, "50 Hz"),
+        ({"kind": "lamp", "hz": 440, "level": 0.5}, "440 Hz"),
+    ],
+)
+def test_slider_shows_its_number_and_servo_its_angle(part, label):
+    assert label_of(part) == label
 
 
 def test_headline_names_the_second_leader_of_a_term_once_the_first_is_gone():

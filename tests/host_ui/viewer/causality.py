@@ -24,7 +24,7 @@ def check_events(rows):
     leader = None
     for words in rows:
         node = words.split()[1]
-        if words.endswith("asks for votes"):
+        if "asks for votes" in words:
             candidates.add(node)
         elif "has a majority" in words:
             assert node in candidates, f"node {node} wins before it asks: {rows}"
@@ -156,7 +156,7 @@ class Spectator:
             self.seen["write"] += 1
 
     def _check_commit(self, index):
-        acks = [mark for mark, _ in self._landed if mark.caption.startswith("has #")]
+        acks = [mark for mark, _ in self._landed if " has #" in mark.caption]
         assert any(indexes_of(ack)[0] >= index for ack in acks), f"{index} is committed too early"
         self._check_is_prompt("commit")
 

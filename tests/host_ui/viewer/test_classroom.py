@@ -1,14 +1,18 @@
 """What a class must be able to see, and what a presenter must have at hand."""
 
+import re
 from struct import pack
 
 import pytest
 from PyQt6.QtCore import Qt
 from PyQt6.QtWidgets import QApplication
 
+from raftnow.firmware.services.expiry import with_ttl
 from raftnow.firmware.store.encoding import LEASE_SIZE, LOCK
-from raftnow.firmware.store.kvstore import swap_command
+from raftnow.firmware.store.kvstore import set_command, swap_command
+from raftnow.host_ui.model.presentation.examples import FIRST, NO_APP
 from raftnow.host_ui.model.presentation.lessons import FREE_PLAY
+from raftnow.host_ui.model.presentation.log_table import log_table
 from raftnow.host_ui.model.presentation.player import Moment
 from raftnow.host_ui.model.presentation.scene import scene_of
 from raftnow.host_ui.model.state.model import FAULT_NOTE, Model
@@ -16,7 +20,15 @@ from raftnow.host_ui.model.state.node_state import NodeState
 from raftnow.host_ui.model.state.report import Hardware
 from raftnow.host_ui.viewer.stage.topology import TopologyView
 from raftnow.raft.wire.message import FOLLOWER
-from tests.host_ui.viewer.user import LEFT, column, drawn_texts, event_words, submit
+from raftnow.tools.demo.demo import Demo
+from tests.host_ui.viewer.user import (
+    LEFT,
+    column,
+    drawn_texts,
+    event_words,
+    submit,
+    wait_until_calm,
+)
 from tests.support.cli import output_of
 
 pytestmark = pytest.mark.costly
@@ -31,14 +43,39 @@ def test_entry_shows_its_term_its_condition_and_its_outcome(window, qtbot):
 
     submit(window, qtbot, "set if", "track", "north", "east")
     qtbot.waitUntil(lambda: newest_cell(window).is_refused)
-    assert newest_cell(window)[2:4] == ("track = east", "term 1, if north: refused")
+    assert newest_cell(window)[2:4] == ("track = east", "if north: refused")
     assert "track = east is refused: compare-and-set failed" in "".join(event_words(window))
 
     submit(window, qtbot, "add", "track", 1)
-    qtbot.waitUntil(lambda: newest_cell(window)[2:4] == ("track += 1", "term 1, refused"))
+    qtbot.waitUntil(lambda: newest_cell(window)[2:4] == ("track += 1", "refused"))
 
     submit(window, qtbot, "set if", "track", "west", "east")
-    qtbot.waitUntil(lambda: newest_cell(window).note == "term 1, if west: done")
+    qtbot.waitUntil(lambda: newest_cell(window).note == "if west")
+
+
+def test_log_and_events_say_that_a_key_expires(window, cluster, qtbot):
+    cluster.world.propose(2, with_ttl(set_command("busy", True), 2, bytes(8)))
+
+    qtbot.waitUntil(lambda: "busy has expired" in event_words(window))
+
+    notes = {cell.text: cell.note for cell in log_table(window.model, 9).rows[1]}
+    assert (notes["busy = true"], notes["busy has expired"]) == ("expires in 2 s", "")
+    assert event_words(window)[-2:] == ["busy = true (expires in 2 s)", "busy has expired"]
+
+
+@pytest.mark.parametrize("name, entry", [(FIRST, "lamp = true"), (NO_APP, "[0] = 0 and 4 more")])
+@pytest.mark.needs("font")
+def test_first_screen_shows_one_plain_write(open_window, qtbot, tmp_path, name, entry):
+    demo = Demo(file=tmp_path / "cluster.toml", awaits_client=True)
+    demo.live.run_example(name)
+    with demo:
+        window = open_window(demo, offers_examples=True)
+        qtbot.waitUntil(lambda: entry in event_words(window))
+        wait_until_calm(window, qtbot)
+        texts = {drawn.text for drawn in drawn_texts(window.panels.logs)}
+
+    words = {text for text in texts if not re.fullmatch(r"(node |1 to )?\d+", text)}
+    assert words == {"index", "start-up", entry, "term 1", "committed"}
 
 
 def test_late_release_of_a_lock_does_not_seem_to_release_its_next_holder(window, cluster, qtbot):
@@ -51,7 +88,7 @@ def test_late_release_of_a_lock_does_not_seem_to_release_its_next_holder(window,
         qtbot.wait(100)
     qtbot.waitUntil(lambda: newest_cell(window).is_refused)
 
-    assert newest_cell(window)[2:4] == ("unlock pump", "term 1, if node 2 holds pump: refused")
+    assert newest_cell(window)[2:4] == ("unlock pump", "if node 2 holds pump: refused")
 
 
 def test_viewer_that_opens_during_a_partition_draws_its_wall(open_window, cluster, qtbot):
@@ -81,7 +118,7 @@ def test_small_window_shows_many_entries_and_no_banner_displaces_the_log(window,
     assert logs.mapTo(window, logs.rect().topLeft()).y() <= top
     assert logs.visibleRegion().boundingRect() == logs.rect()
     assert len(logs.table.indexes) >= 7
-    assert {"T1", "[1] = 1007"} <= {drawn.text.removeprefix("T1 ") for drawn in drawn_texts(logs)}
+    assert "[1] = 1007" in {drawn.text.removeprefix("T1  ") for drawn in drawn_texts(logs)}
 
 
 @pytest.mark.needs("font")
@@ -101,6 +138,19 @@ def test_one_zoom_follows_the_window_and_the_user(open_window, qtbot):
 
     for one, other, bigger in zip(small, large, sizes(), strict=True):
         assert 1.25 * one < other < bigger
+
+
+@pytest.mark.needs("font")
+def test_zoom_enlarges_the_cards_on_a_small_screen(open_window, qtbot):
+    window = open_window(lesson=FREE_PLAY)
+    window.resize(1280, 720)
+    qtbot.wait(300)
+    plain_width = window.topology.boxes[1].width()
+
+    window.appearance.scale(150)
+    qtbot.wait(300)
+
+    assert window.topology.boxes[1].width() > 1.15 * plain_width
 
 
 def test_keys_step_through_frames_in_flight_after_a_click_on_an_event(window, qtbot):
@@ -137,7 +187,7 @@ def test_remote_leads_through_a_lesson_whose_answer_nothing_gives_away(open_wind
         qtbot.keyClick(window.focusWidget(), Qt.Key.Key_PageDown)
         qtbot.waitUntil(lambda: not window.player.playing)
         titles = [title for title, _ in window.topology.scene.titles]
-        headlines.append((lesson.asks, "needed" in "".join(titles), window.header.label.text()))
+        headlines.append((lesson.asks, "voters" in "".join(titles), window.header.label.text()))
     assert "rolled back" in lesson.text[1]
     qtbot.keyClick(window.focusWidget(), Qt.Key.Key_PageUp)
 

@@ -149,7 +149,7 @@ def test_titles_of_a_partition_stay_on_their_sides_in_a_small_window(window, qtb
     edges = 0, *window.topology.walls, window.topology.width()
     margin = 4
     # The title of each side says whether that side has a majority.
-    titles = [label for label in drawn_texts(window.topology) if "needed" in label.text]
+    titles = [label for label in drawn_texts(window.topology) if "voters" in label.text]
     for (side_left, side_right), title in zip(pairwise(edges), titles, strict=True):
         assert side_left + margin < title.left < title.left + title.width < side_right - margin
 

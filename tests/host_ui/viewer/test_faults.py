@@ -228,8 +228,8 @@ def test_partition_by_another_host_draws_a_wall(window, qtbot, cluster):
         qtbot.waitUntil(lambda: window.topology.scene.groups == [[1, 4], [2, 3, 5]])
         qtbot.waitUntil(lambda: nodes_left_of_the_wall(window) == [1, 4])
         assert window.topology.scene.titles == [
-            ("2 votes, 3 needed", "bad"),
-            ("3 votes, 3 needed", "good"),
+            ("2 of 5 voters", "bad"),
+            ("3 of 5 voters", "good"),
         ]
         qtbot.wait(200)
         assert len([words for words in event_words(window) if "artition" in words]) == 1

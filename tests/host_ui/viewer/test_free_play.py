@@ -1,7 +1,10 @@
-"""Free play, with the mouse and at a human's pace: a write, a split vote and a partition."""
+"""Free play, with the mouse and at a human's pace: a write, a split vote, Figure 8."""
+
+import re
+from random import Random
 
 import pytest
-from PyQt6.QtCore import QPointF, Qt
+from PyQt6.QtCore import QPointF, QRectF, Qt
 from PyQt6.QtWidgets import QFileDialog, QMessageBox
 
 from raftnow.host_ui.model.history import marks
@@ -13,6 +16,7 @@ from raftnow.host_ui.viewer.stage.way import AS_IN_THE_PAPER, AS_ON_BOARDS
 from tests.host_ui.viewer import user
 from tests.host_ui.viewer.user import LEFT, column, drawn_texts, event_words, message_boxes
 from tests.support.cli import run_cli
+from tests.support.free_play import play_on, random_click
 
 REACTION_MS = 400
 for_each_screen = pytest.mark.parametrize("size", [(1280, 720), (1920, 1080)], ids=["720", "1080"])
@@ -41,14 +45,26 @@ class Student:
         self._react()
         self._qtbot.mouseClick(self.window.time_bar.pause, LEFT)
 
-    def drop(self, kind, src, dst):
+    def next_event(self):
+        self._qtbot.mouseClick(self.window.time_bar.next, LEFT)
+        self._react()
+
+    def steps_until(self, what, condition):
+        """Click the button for the next event until `condition` holds."""
+        for _ in range(12):
+            self.next_event()
+            if condition():
+                return
+        pytest.fail(f"not seen: {what}")
+
+    def click_frame(self, kind, src, dst, button=LEFT):
         self._react()
         (box,) = [
             placed.box
             for placed in self.window.topology.marks_in_flight()
             if (placed.flight.mark.kind, placed.flight.src, placed.flight.dst) == (kind, src, dst)
         ]
-        self._qtbot.mouseClick(self.window.topology, LEFT, pos=box.center().toPoint())
+        self._qtbot.mouseClick(self.window.topology, button, pos=box.center().toPoint())
 
     def wall_off_1_and_5(self):
         self._react()
@@ -82,6 +98,11 @@ class Student:
         cells = {node: row[table.indexes.index(index)] for node, row in table.rows.items()}
         return {node: cell.state for node, cell in cells.items() if cell}
 
+    def terms(self):
+        """Return the terms in each node's log, like "124"."""
+        rows = self.window.panels.logs.table.rows.values()
+        return ["".join(str(cell.term) for cell in row if cell) for row in rows]
+
     def values(self):
         return [column(self.window, position)["x"].split()[0] for position in range(5)]
 
@@ -94,6 +115,9 @@ class Student:
     def in_flight(self, caption):
         flights = self.window.topology.scene.flights
         return [one for one in flights if one.mark.caption == caption and one.progress > 0.4]
+
+    def texts(self):
+        return {drawn.text for drawn in drawn_texts(self.window.topology)}
 
     def badges(self):
         cards = self.window.topology.scene.nodes
@@ -126,9 +150,9 @@ def test_write_is_committed_in_the_order_of_the_paper(student):
     assert student.states(3) == {1: APPENDED}
     assert student.card(2).lines[-1] == "match 2, next 4"
 
-    student.sees("the followers ack", lambda: student.in_flight("has #3"))
+    student.sees("the followers ack", lambda: student.in_flight("2 has #3"))
     assert student.states(3) == dict.fromkeys((1, *followers), APPENDED)
-    assert (copies(), student.values()) == ("1 ack, 3 needed", ["0"] * 5)
+    assert (copies(), student.values()) == ("leader + 0 acks, 3 needed", ["0"] * 5)
 
     student.sees("the leader commits", lambda: student.values()[0] == "1")
     assert student.states(3) == {1: COMMITTED} | dict.fromkeys(followers, STORED)
@@ -156,8 +180,8 @@ def test_split_vote_is_resolved_in_a_later_term(student):
     student.sees("two candidates", lambda: len(student.badges()) == 2)
     student.pause_or_play()
     student.pause_or_play()
-    student.drop(marks.VOTE_REQUEST, 2, 5)
-    student.drop(marks.VOTE_REQUEST, 4, 3)
+    student.click_frame(marks.VOTE_REQUEST, 2, 5)
+    student.click_frame(marks.VOTE_REQUEST, 4, 3)
     flights = lambda: student.window.topology.scene.flights  # noqa: E731
     student.sees("two requests are lost", lambda: sum(one.is_lost for one in flights()) == 2)
     student.pause_or_play()
@@ -168,6 +192,8 @@ def test_split_vote_is_resolved_in_a_later_term(student):
         "voted for node 2",
         "voted for node 4",
     ]
+    assert student.window.header.label.text().startswith("Split vote: ")
+    assert {"no to node 4:", "I voted for myself"} <= student.texts()
 
     student.sees("one wins", student.leaders)
     assert student.window.model.term == 3
@@ -192,10 +218,149 @@ def test_write_of_a_minority_is_rolled_back(student):
     student.heal()
     student.sees("the old leader steps down", lambda: len(student.leaders()) == 1)
     student.sees("the write is rolled back", lambda: student.values() == ["2"] * 5)
-    healed, stepped_down, *rollbacks = event_words(student.window)[-4:]
-    assert healed == "The network is healed"
+    words = event_words(student.window)
+    since_healing = words[words.index("The network is healed") + 1 :]
+    stepped_down, *rollbacks = [text for text in since_healing if "rejects" not in text]
     assert stepped_down == "Node 1 steps down: it has seen the newer term 2"
     assert sorted(rollbacks) == [f"Node {node} rolls back entry 3 (x = 1)" for node in (1, 5)]
+    assert "Node 5 rejects the append of node" in "".join(since_healing)
+
+
+@pytest.fixture
+def at_figure_8_c(open_window, qtbot):
+    """Return a Student who has taken over at (c), with the leader's own entry in flight."""
+    window = open_window(lesson="figure_8_e")
+    window.resize(1280, 720)
+    qtbot.mouseClick(window.lesson.buttons["&Take over"], LEFT)
+    student = Student(window, qtbot)
+    student.sees("(c)", lambda: student.terms() == ["124", "12", "12", "1", "13"])
+    assert (student.leaders(), student.states(2)[1]) == ([1], APPENDED)
+    return student
+
+
+def replace_node_1_by_node_5(student):
+    """Switch node 1 off and node 5 on, and let node 5 campaign in terms 4 and 5."""
+    student.switch(1)
+    student.switch(5)
+    student.press(5, TIME_OUT)
+    student.steps_until("term 4 is taken", lambda: "I voted for node 1" in student.texts())
+    student.press(5, TIME_OUT)
+
+
+@pytest.mark.costly
+@pytest.mark.needs("font")
+def test_figure_8_d_overwrites_an_entry_that_a_majority_had(at_figure_8_c):
+    student = at_figure_8_c
+    for follower in 2, 3:
+        student.click_frame(marks.ENTRY, 1, follower)
+
+    replace_node_1_by_node_5(student)
+
+    student.steps_until("(d)", lambda: student.terms() == ["124"] + ["135"] * 4)
+    student.steps_until("the commit", lambda: student.states(2)[1] == SUPERSEDED)
+    assert (student.leaders(), student.window.model.alarms) == ([5], 0)
+
+
+@pytest.mark.costly
+@pytest.mark.needs("font")
+def test_figure_8_e_keeps_a_node_without_the_committed_entry_from_leading(at_figure_8_c):
+    student = at_figure_8_c
+    student.steps_until("(e)", lambda: student.states(2)[1] == COMMITTED)
+    assert student.terms() == ["124", "124", "124", "1", "13"]
+
+    replace_node_1_by_node_5(student)
+
+    noes = ["no to node 5:\nmy log is newer"] * 2
+    student.steps_until("two noes", lambda: [student.card(n).rejection for n in (2, 3)] == noes)
+    assert "my log is newer" in student.texts()
+    student.pause_or_play()
+    student.sees("another leader", student.leaders)
+    assert student.leaders() in ([2], [3])
+
+
+@pytest.mark.costly
+def test_commit_takes_five_steps_which_the_left_key_takes_back(student, qtbot):
+    student.pause_or_play()
+    student.press(1, WRITE)
+    seen = []
+    times_ms = []
+
+    while student.values() != ["1"] * 5:
+        student.next_event()
+        flights = student.window.topology.scene.flights
+        kinds = {one.mark.kind for one in flights if one.mark.is_notable and one.progress < 0.6}
+        seen.append((kinds, student.values().count("1")))
+        times_ms.append(student.window.player.at_ms)
+
+    assert seen == [
+        ({marks.ENTRY}, 0),
+        ({marks.ACK}, 0),
+        (set(), 1),
+        ({marks.COMMIT}, 1),
+        (set(), 5),
+    ]
+    for at_ms in reversed(times_ms[:-1]):
+        qtbot.keyClick(student.window, Qt.Key.Key_Left)
+        assert student.window.player.at_ms == at_ms
+
+
+@pytest.mark.costly
+@pytest.mark.needs("font")
+def test_right_click_shows_the_papers_fields_and_moves_nothing(student, qtbot):
+    window = student.window
+    student.pause_or_play()
+    student.press(2, TIME_OUT)
+    student.next_event()
+    assert "2 asks, term 2" in student.texts()
+    assert not [text for text in student.texts() if text.endswith((" B", "bytes"))]
+
+    student.click_frame(marks.VOTE_REQUEST, 2, 4, Qt.MouseButton.RightButton)
+
+    words = re.sub("<[^>]*>", " ", user.close_popup(window, qtbot)).split()
+    assert (
+        " ".join(words)
+        == "RequestVote from 2 to all term 2 candidateId 2 lastLogIndex 2 lastLogTerm 1"
+    )
+    assert not window.header.buttons["Details"].isChecked()
+
+
+@pytest.mark.parametrize("percent", [100, 150])
+@pytest.mark.costly
+@pytest.mark.needs("font")
+def test_no_label_covers_a_card_or_leaves_the_picture(student, percent):
+    window = student.window
+    window.appearance.scale(percent)
+    random = Random()
+    count = 0
+
+    for _ in range(100):
+        window.player.act(random_click(window.player, random))
+        play_on(window.player, random.choice([1, 3, 7, 15]))
+        window.player.playing = random.random() < 0.5
+        window._draw()
+        labels = [placed.box for placed in window.topology.marks_in_flight() if placed.has_label]
+        count += len(labels)
+        for label in labels:
+            assert QRectF(window.topology.rect()).contains(label)
+            assert not any(map(label.intersects, window.topology.boxes.values()))
+
+    assert count
+
+
+def test_game_is_discarded_only_if_the_user_agrees(student, monkeypatch):
+    window = student.window
+    answers = [QMessageBox.StandardButton.Discard, QMessageBox.StandardButton.Cancel]
+    monkeypatch.setattr(QMessageBox, "question", lambda *_: answers.pop())
+    window.header.buttons[FREE_PLAY_BUTTON].click()
+    assert len(answers) == 2, "an untouched game is not worth a question"
+    student.switch(3)
+    game = window.player
+
+    window.header.buttons[FREE_PLAY_BUTTON].click()
+    assert window.player is game
+    window.header.buttons[FREE_PLAY_BUTTON].click()
+
+    assert window.player is not game
 
 
 @pytest.mark.costly

@@ -40,7 +40,7 @@ def picture(window):
     for node_id, card in window.topology.scene.nodes.items():
         cells = filter(None, logs.table.rows[node_id]) if logs.isVisible() else ()
         log = [Entry(cell.term, cell.is_committed, cell.tip) for cell in cells]
-        nodes[node_id] = Node.from_card(card.lines, log)
+        nodes[node_id] = Node.from_card(card.lines, card.term, log)
 
     stores = {}
     for position in range(store.columnCount()):
@@ -136,6 +136,19 @@ def test_back_shows_each_earlier_step_as_it_was_and_asks_again(open_window, qtbo
     wait_for_step(window, qtbot)
     back.click()
     assert current_step() == steps[0]
+
+
+def test_right_key_skips_no_step(open_window, qtbot):
+    window = open_lesson("figure_8_e", open_window)
+    lesson = window.lesson.lesson
+    lesson.guessed = ""
+    shown = {lesson.step}
+
+    while not lesson.is_over:
+        qtbot.keyClick(window, Qt.Key.Key_Right)
+        shown.add(lesson.step)
+
+    assert shown - {None} == set(lesson.steps.values())
 
 
 def test_saved_lesson_keeps_the_state_of_its_nodes(tmp_path):

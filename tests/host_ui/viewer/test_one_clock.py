@@ -141,7 +141,7 @@ def test_frames_alone_show_no_effect_before_its_cause(open_window, qtbot):
     assert (spectator.seen["crown"], spectator.seen["value"]) == (1, 5)
     assert event_words(window)[-3:] == [
         "Node 1 is silent",
-        "Node 2 asks for votes",
+        "Node 2 asks for votes in term 2",
         "Node 2 has a majority, and leads term 2",
     ]
 
@@ -160,7 +160,7 @@ def test_request_to_lead_is_listed_before_its_election(open_demo, qtbot):
 
         assert [words.split(",")[0] for words in event_words(window)[-4:]] == [
             f"Node {new}: asked to take the lead",
-            f"Node {new} asks for votes",
+            f"Node {new} asks for votes in term {window.model.term}",
             f"Node {old} steps down: it has seen the newer term {window.model.term}",
             f"Node {new} has a majority",
         ]

@@ -19,7 +19,7 @@ from raftnow.host_ui.model.state.node_state import NodeState
 from raftnow.host_ui.viewer.panels import events, tables
 from raftnow.host_ui.viewer.widgets import theme
 from raftnow.host_ui.viewer.widgets.preferences import Preferences
-from tests.host_ui.viewer.user import fill, log_texts, node_fact, submit
+from tests.host_ui.viewer.user import close_popup, fill, log_texts, node_fact, submit
 from tests.support.random_recording import CLUSTER, RandomRecording
 
 LEFT = Qt.MouseButton.LeftButton
@@ -170,10 +170,7 @@ def test_a_click_on_a_mark_shows_its_frame(window, qtbot):
     qtbot.wait(100)
     qtbot.mouseClick(topology, LEFT, pos=placed.box.center().toPoint())
 
-    mark = placed.flight.mark
-    received = window.panels.frames.received
-    assert (received.message.src, received.message.seq) == (mark.src, mark.seq)
-    assert len(received.frame) == mark.size
+    assert "<b>Forward</b>" in close_popup(window, qtbot)
 
 
 def test_mouse_and_keyboard_select_nodes_and_keys(window, qtbot):

@@ -2,9 +2,9 @@
 
 from typing import NamedTuple
 
-from PyQt6.QtCore import QPointF, Qt
+from PyQt6.QtCore import QPoint, QPointF, Qt
 from PyQt6.QtGui import QImage, QPainter
-from PyQt6.QtWidgets import QMessageBox
+from PyQt6.QtWidgets import QLabel, QMenu, QMessageBox
 
 from raftnow.host_ui.model.presentation.log_table import COMMITTED
 from raftnow.host_ui.model.presentation.player import LOOKAHEAD_MS
@@ -48,6 +48,16 @@ def wait_until_calm(window, qtbot):
 def message_boxes(window):
     """Return the texts of the open message boxes."""
     return [box.text() for box in window.findChildren(QMessageBox) if box.isVisible()]
+
+
+def close_popup(window, qtbot):
+    """Close the pop-up with a frame's fields by a click beside it, and return its HTML."""
+    popup = window.topology.findChild(QMenu)
+    html = popup.findChild(QLabel).text()
+    assert popup.isVisible()
+    qtbot.mousePress(popup, LEFT, pos=QPoint(-20, -20))
+    assert not popup.isVisible()
+    return html
 
 
 def fill(window, node, key, *values):

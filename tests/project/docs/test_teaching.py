@@ -155,4 +155,4 @@ def test_play_lists_the_commands_and_prints_a_scenario(commands):
     manual, figure_8 = [output_of(*command) for command in commands]
 
     assert all(f"\n{command}" in manual for command in ("explain", "guess", "answer"))
-    assert "5 leads term 5" in figure_8
+    assert "5 leads term 3" in figure_8

@@ -7,5 +7,6 @@ They drive a World from outside. Nothing else in the simulator imports this fold
     runner.py        executes the commands
     output.py        the commands that print the state of nodes
     recorder.py      records a world's frames and actions
+    rejections.py    why a node rejects a request
     lessons/         the scenarios that ship, for `raftnow play`
 """

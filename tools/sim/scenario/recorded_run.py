@@ -11,13 +11,14 @@ from typing import NamedTuple
 from raftnow.host_ui.model.history.timeline import Live
 from raftnow.host_ui.model.presentation.scenario_player import FLIGHT_MS
 from raftnow.host_ui.model.state.model import TEXTBOOK_NOTE
-from raftnow.host_ui.model.state.report import Loss
+from raftnow.host_ui.model.state.report import ENTRIES, Loss
 from raftnow.raft.wire.message import Message
 from raftnow.tools.sim.actions.forms import CommandError, milliseconds
 from raftnow.tools.sim.environment import Violation
 from raftnow.tools.sim.node import SimulatedNode
 from raftnow.tools.sim.observer import Observer
 from raftnow.tools.sim.scenario.recorder import Recorder, report_of
+from raftnow.tools.sim.scenario.rejections import verdict_on
 from raftnow.tools.sim.scenario.runner import REJECTED, ScenarioRunner, run_line
 
 # These commands belong to the text of a lesson, and do nothing to the nodes.
@@ -82,6 +83,15 @@ class RecordedRun(Observer[SimulatedNode]):
 
     def died(self, node: SimulatedNode, how: str) -> None:
         self.stepped(node)
+
+    def accepted(self, node: SimulatedNode, frame: bytes, message: Message) -> None:
+        verdict = verdict_on(node, message)
+        if verdict is None:
+            return
+        # That a node accepts entries is news only after a rejection.
+        previous = self.history.model.nodes[node.id].verdicts.get(message.src)
+        if verdict.why or verdict.request != ENTRIES or (previous and previous.why):
+            self.history.add(verdict)
 
     def _report_all(self) -> None:
         for node in self.runner.world.nodes.values():

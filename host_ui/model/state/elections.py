@@ -1,0 +1,61 @@
+"""Why a request fails: a node rejects it, or the vote is split."""
+
+from dataclasses import replace
+
+from raftnow.host_ui.model.state.events import ELECTION, REJECTION
+from raftnow.host_ui.model.state.model import Model
+from raftnow.host_ui.model.state.node_state import NodeState
+from raftnow.host_ui.model.state.report import NEWER_LOG, PRE_VOTES, Verdict
+
+_REPEAT_MS = 400  # A sender repeats its request within this time.
+
+
+def apply_verdict(model: Model, verdict: Verdict) -> None:
+    """Record a simulator's `verdict`. Add an event for a new rejection, or a new pre-vote."""
+    now_ms = verdict.at_ms
+    node = model.nodes.setdefault(verdict.node, NodeState(verdict.node, now_ms))
+    previous = node.verdicts.pop(verdict.sender, None)
+    node.verdicts[verdict.sender] = verdict
+    previous_ms = previous.at_ms if previous else 0
+    if previous == replace(verdict, at_ms=previous_ms) and now_ms - previous_ms < _REPEAT_MS:
+        return
+
+    sender = model.label(verdict.sender)
+    if verdict.why:
+        text = f"{node.label} rejects {verdict.request} of {sender}: “{verdict.why}”"
+        model.add_event(now_ms, REJECTION, node.node_id, text)
+        note_split_vote(model, now_ms)
+    elif verdict.request == PRE_VOTES:
+        # Its reply may never be sent: that of the next request can take its time slot.
+        model.add_event(now_ms, ELECTION, node.node_id, f"{node.label} would vote for {sender}")
+
+
+def is_vote_split(model: Model) -> bool:
+    """Return True if a majority is up, but none of the newest term's candidates can win (§5.2)."""
+    if model.term in model.leaders:
+        return False
+    voters = [node for node in model.nodes.values() if node.votes]
+    candidates = [node for node in voters if (node.term, node.vote) == (model.term, node.node_id)]
+    if len(candidates) < 2 or sum(not node.silent for node in voters) < model.majority():
+        return False
+    return all(
+        sum(_may_vote_for(voter, candidate) for voter in voters) < model.majority()
+        for candidate in candidates
+    )
+
+
+def _may_vote_for(voter: NodeState, candidate: NodeState) -> bool:
+    """Return True if `voter` has voted for `candidate` in its term, or may still do so."""
+    if voter.term == candidate.term and voter.vote:
+        return voter.vote == candidate.node_id
+    verdict = voter.verdicts.get(candidate.node_id)
+    is_ruled_out = verdict and (verdict.term, verdict.why) == (candidate.term, NEWER_LOG)
+    return not (voter.silent or is_ruled_out)
+
+
+def note_split_vote(model: Model, now_ms: int) -> None:
+    """Add an event if the vote has just been split."""
+    if model.term and model.term != model.split_term and is_vote_split(model):
+        model.split_term = model.term
+        text = f"Split vote: no candidate can get {model.majority()} votes in term {model.term}"
+        model.add_event(now_ms, ELECTION, None, text)
