@@ -166,7 +166,7 @@ class LogView(Canvas):
         if self._shows:
             return [_Line(str(cell.term), max(1, 0.55 * row_ems), True)]
         if not text:
-            return [_Line("term", 0.8), _Line(str(cell.term))]
+            return [_Line("term", 0.7), _Line(str(cell.term))]
         return [_Line(cell.text), _Line(f"term {cell.term}, {cell.note}".removesuffix(", "), 0.8)]
 
     def _head_of(self, index: int | None) -> str:
@@ -178,7 +178,7 @@ class LogView(Canvas):
         for cell in set(filter(None, cells)):
             lines = self._lines_of(cell, is_narrow)
             widths += [text_width(text, ems * self._px, is_bold) for text, ems, is_bold in lines]
-        return _Column(index, cells, max(widths) + (12 if is_narrow else 22), is_narrow)
+        return _Column(index, cells, max(widths) + (10 if is_narrow else 18), is_narrow)
 
     def _fitted(self) -> list[_Column]:
         """Return the columns, of which as many older ones are narrow as is needed to fit."""
