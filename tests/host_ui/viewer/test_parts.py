@@ -17,8 +17,8 @@ async def main(cluster):
     neopixel.NeoPixel(Pin(5), 3).fill((9, 9, 9))
     I2C(sda=21).writeto_mem(0x3C, 0, b"\\x8d\\x14\\xaf\\xa1\\xc8")
     I2C(sda=21).writeto_mem(0x3C, 0x40, b"\\xff" * 64)  # the top left corner
+    room.measure()  # only once, because it takes longer than a click
     while True:
-        room.measure()
         lamp.value(not button.value())
         buzzer.duty_u16(knob.read_u16())
         await asyncio.sleep(0.05)
