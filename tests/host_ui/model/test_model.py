@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 from raftnow.firmware.apps.trial_and_rollback import HEAD
-from raftnow.firmware.frame_types import APP_CHUNK, APP_CHUNK_MAX, STATUS
+from raftnow.firmware.frame_types import APP_CHUNK, APP_CHUNK_MAX, HELLO, STATUS
 from raftnow.firmware.node.admin import APP_STATUS, MEMBERS
 from raftnow.firmware.node.status import Status
 from raftnow.firmware.store.encoding import LOCK
@@ -416,3 +416,15 @@ def test_pre_vote_request_is_an_event_and_pre_votes_are_not_votes(source):
 
 def test_condition_on_a_lock_with_a_malformed_lease_has_a_label():
     assert condition_text(COMMAND, swap_command(LOCK + b"pump", b"x", None)) == "if unchanged"
+
+
+@pytest.mark.parametrize(("election_min_ms", "seconds"), [(150, "1.5 s"), (600, "6 s")])
+def test_leader_that_steps_down_is_explained_with_its_own_timeout(election_min_ms, seconds):
+    source = FrameSource()
+    source.says(1, HELLO, bytes_max=4500, election_min_ms=election_min_ms)
+    source.append(1)
+    source.model.is_cut_off = lambda node, now_ms: True
+
+    source.status(1, {}, index=0, role=FOLLOWER)
+
+    assert f"node 1 steps down: no majority has answered for {seconds}" in source.texts()
