@@ -1,6 +1,6 @@
 """Fetch the MicroPython libraries that the examples and the tests use.
 
-`python -m tests.rigs.libraries` puts the libraries into FOLDER. Beside FOLDER, it makes a copy of
+`python -m tests.rigs.libraries` puts the libraries into FOLDER. In COPIES, it makes a copy of
 each of EXAMPLES that includes the libraries.
 """
 
@@ -26,6 +26,7 @@ from raftnow.tools.build import DATA, ROOT
 
 FOLDER = DATA / "libraries"
 EXAMPLES = ("alarm", "weather")
+COPIES = ROOT / "build"
 _TIMEOUT_S = 30
 # Each library's project on the package index, and the SHA-256 of its archive. Pip cannot download
 # the drivers, because they are packaged for MicroPython, without a setup.py.
@@ -130,11 +131,11 @@ def main() -> None:
     except (OSError, ValueError, http.client.HTTPException) as error:
         if isinstance(error, urllib.error.HTTPError):
             error.close()  # It is also the server's response.
-        echo(f"cannot fetch the drivers ({error}): 'make libraries' tries again", sys.stderr)
+        echo(f"cannot fetch the drivers ({error}): check the network, and try again", sys.stderr)
         return
 
     for name in EXAMPLES:
-        copy_example(name, DATA / name)
+        copy_example(name, COPIES / name)
 
 
 if __name__ == "__main__":

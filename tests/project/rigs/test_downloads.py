@@ -26,7 +26,7 @@ def index(tmp_path, monkeypatch):
     (index / "driver" / "index.html").write_text(link)
 
     monkeypatch.setattr(libraries, "PINS", {"driver.py": ("driver", sha256)})
-    monkeypatch.setattr(libraries, "DATA", tmp_path)
+    monkeypatch.setattr(libraries, "COPIES", tmp_path)
     monkeypatch.setattr(libraries, "FOLDER", tmp_path / "libraries")
     with serve_folder(index) as address:
         monkeypatch.setenv("PIP_CONFIG_FILE", os.devnull)
