@@ -29,6 +29,7 @@ from raftnow.raft.wire.message import VOTER
 from raftnow.tools.app.budget import Footprint, Target
 from raftnow.tools.boards import BoardError, Reporter, flash, writer
 from raftnow.tools.cluster import backup
+from raftnow.tools.cluster.settings import labels
 
 _ELECTION_S = 5  # A majority of the voters elects a leader within this time.
 _BACKUP = "store.json"
@@ -44,7 +45,7 @@ class _Board(NamedTuple):
 
 
 class _OldCluster(NamedTuple):
-    """What the host has heard of the old cluster. `running` are those `voters` that it hears."""
+    """What the host has heard of the old cluster. `running` are the nodes known to run."""
 
     backup: dict
     has_leader: bool = False
@@ -102,13 +103,13 @@ def rebuild(
     new.save(path)
 
     nodes = [board.port for board in boards if board.role == NODE]
-    with _on_failure("run 'raftnow cluster rebuild' again, which restores the backup"):
+    with _on_failure(f"run {_command('cluster rebuild', app)} again, which restores the backup"):
         _flash(flash.Flasher(path, reporter, erased=[port.mac for port in nodes]), nodes)
         with Link.to(ClusterConfig.load(path)) as link:
             backup.restore(link, contents["values"], on_progress=lambda: None)
     replace(ClusterConfig.load(path), restore_from="").save(path)
 
-    with _on_failure(f"the store is restored, so finish with {_flash_command(app, '--all')}"):
+    with _on_failure(f"the store is restored, so finish with {_command('flash --all', app)}"):
         _flash(flasher, nodes)
         for port in [board.port for board in boards if board.role == COLLECTOR]:
             _flash(flash.Flasher(path, reporter, role=COLLECTOR, erased=[port.mac]), [port])
@@ -118,7 +119,12 @@ def rebuild(
 def _listen(cluster: ClusterConfig, path: Path) -> _OldCluster:
     """Read the old cluster's store and voters. After an interruption, read the backup instead."""
     if cluster.restore_from:
-        return _OldCluster({"values": backup.load(path.parent / cluster.restore_from)})
+        try:
+            return _OldCluster({"values": backup.load(path.parent / cluster.restore_from)})
+        except UserError as error:
+            raise BoardError(
+                f"{error}. Put the backup back, or correct restore_from in {path}"
+            ) from None
     try:
         with Link.to(cluster) as link:
             link.wait_connected()
@@ -126,7 +132,7 @@ def _listen(cluster: ClusterConfig, path: Path) -> _OldCluster:
             contents = backup.take(link, cluster, stale=not has_leader)
             voters = frozenset(node for node, role in link.known_members().items() if role == VOTER)
             distant = link.heard_by_leader(voters - link.client.nodes.keys())
-            running = voters.intersection([*link.client.nodes, *distant])
+            running = frozenset([*link.client.nodes, *distant])
     except UserError as error:
         raise BoardError(f"nothing was changed, because the store is not saved: {error}") from None
     return _OldCluster(contents, has_leader, voters, running)
@@ -164,14 +170,19 @@ def _check_new_cluster(new: ClusterConfig, boards: list[_Board], app: Path | Non
 
 def _check_others(old: ClusterConfig, heard: _OldCluster, boards: list[_Board]) -> None:
     """Raise BoardError if the old cluster would go on without `boards`."""
-    others = heard.running - {board.config.get("id") for board in boards if old.owns(board.config)}
+    others = (heard.running & heard.voters) - _old_ids(old, boards)
     if len(others) > len(heard.voters) // 2:
-        labels = ", ".join(node_label(node, old.names.get(node)) for node in sorted(others))
         raise BoardError(
             "nothing was changed, because a majority is running, and would go on as a second"
-            f" cluster: {labels}. Plug those boards in, or switch them off. If you cannot, add"
-            " --ignore-others"
+            f" cluster: {labels(old, others)}. Plug those boards in, or switch them off. If you"
+            " cannot, add --ignore-others"
         )
+
+
+def _old_ids(old: ClusterConfig, boards: list[_Board]) -> set[int]:
+    """Return the ids of the old cluster's nodes among `boards`."""
+    configs = [board.config for board in boards if old.owns(board.config)]
+    return {config["id"] for config in configs if config.get("id")}
 
 
 def _question(
@@ -186,6 +197,8 @@ def _question(
         yield f"The new cluster gets {count} keys from the old one."
         if not heard.has_leader:
             yield "The old one has no leader, so its last acknowledged writes may be missing."
+            if silent := _old_ids(old, boards) - heard.running:
+                yield f"These did not answer, and may have a newer copy: {labels(old, silent)}."
     yield "You lose all later writes, the locks, ephemeral and expiring keys, and the apps' files."
     yield "Fencing tokens begin again at a low number."
     if app is None:
@@ -230,17 +243,15 @@ def _on_failure(advice: str) -> Iterator[None]:
         raise BoardError(f"{why}. The rebuild is unfinished: {advice}") from None
 
 
-def _flash_command(app: Path | None, *options: str) -> str:
-    words = ["raftnow flash", *options]
-    if app:
-        words.append(f"--app {app}")
-    return f"'{' '.join(words)}'"
+def _command(words: str, app: Path | None) -> str:
+    return f"'raftnow {words} --app {app}'" if app else f"'raftnow {words}'"
 
 
 def _report(old: ClusterConfig, new: ClusterConfig, keys: int, app: Path | None) -> Iterator[str]:
     yield f"Rebuilt cluster {new.name}, with {keys} keys. Replace your other copies of {new.path}."
     if absent := [entry.label for entry in new.boards if not entry.is_ready]:
-        yield f"Add these with {_flash_command(app)}: {', '.join(absent)}."
+        yield f"Add these with {_command('flash', app)}: {', '.join(absent)}."
         yield "For a node that is gone for good, run 'raftnow cluster remove'."
-    if new.has_collector and new.password != old.password:
+    is_collector_flashed = any(entry.role == COLLECTOR and entry.is_ready for entry in new.boards)
+    if is_collector_flashed and new.password != old.password:
         yield f"The collector's network {new.ssid!r} has a new password: {new.password}"

@@ -209,3 +209,46 @@ def test_rebuild_that_is_interrupted_after_the_restore_is_finished_by_flash(shop
     assert f"finish with 'raftnow flash --all --app {app}'" in output
     shop.run(f"flash --app '{app}'", *boards, answers="")
     assert shop.store_on(shop.hall) == VALUES
+
+
+def test_advice_after_an_interruption_keeps_the_app(shop, app_file):
+    app = app_file("async def main(cluster):\n    pass\n")
+
+    with patch.object(backup, "restore", side_effect=KeyboardInterrupt):
+        output = shop.run(f"cluster rebuild --app '{app}'", *shop.boards[:3], code=1)
+
+    assert f"run 'raftnow cluster rebuild --app {app}' again" in output
+
+
+def test_backup_that_was_moved_is_named_in_the_cluster_file(shop):
+    boards = shop.boards[:3]
+    with patch.object(backup, "restore", side_effect=KeyboardInterrupt):
+        shop.run("cluster rebuild", *boards, code=1)
+    (saved,) = shop.backups()
+    saved.rename(shop.file.with_name("moved.json"))
+
+    assert "or correct restore_from in" in shop.run("cluster rebuild", *boards, code=1)
+
+    shop.file.write_text(shop.file.read_text().replace(shop.cluster.restore_from, "moved.json"))
+    shop.run("cluster rebuild", *boards)
+    assert shop.store_on(shop.hall) == VALUES
+
+
+def test_question_names_a_silent_board_whose_newer_copy_would_be_erased(shop):
+    shop.switch_off(shop.cellar)
+    shop.world.propose(1, set_command("late", 1))
+    shop.world.run(2000)
+    shop.switch_off(shop.hall, shop.attic)
+    shop.switch_on(shop.cellar)
+
+    output = shop.run("cluster rebuild", shop.hall, shop.cellar, answers="n", code=1)
+
+    assert "did not answer, and may have a newer copy: hall." in output
+
+
+def test_collector_that_is_not_plugged_in_is_not_said_to_have_a_new_password(tmp_path):
+    shop = Shop(tmp_path, "collector")
+
+    output = shop.run("cluster rebuild", *shop.boards[:3])
+
+    assert "new password" not in output
