@@ -30,6 +30,21 @@ async def main(cluster):
     print("the flash is full")
     await asyncio.Event().wait()
 """
+# Makes the fake radio drop all frames that arrive, as a Bluetooth scan can. Sending still works.
+DEAFENING = """
+import asyncio, esp32, sys
+async def main(cluster):
+    await asyncio.sleep(5)  # The push ends first.
+    chip = sys.modules["esp32"]._chip  # The check of the app rejects `esp32._chip`.
+    link, airlink = chip.link, chip.airlink
+    def receive(real=link.receive):
+        while (datagram := real()) and datagram[0] not in (airlink.WAKE, airlink.SENT):
+            pass
+        return datagram
+    link.receive = receive
+    print("the radio is deaf")
+    await asyncio.Event().wait()
+"""
 
 
 @pytest.fixture
@@ -124,3 +139,20 @@ def test_new_cluster_starts_after_a_destroy_that_has_missed_a_board(owner):
     assert "not erased: node 2." in output
     assert not owner.file.exists()
     assert "The leader is node 1" in owner.run("flash", "--yes")
+
+
+def test_rebuild_replaces_a_pushed_app_that_has_deafened_all_nodes(owner, app_file):
+    bench = owner.bench
+    owner.set_up([UsbBoard] * 3)
+    owner.run("cluster", "set-channel", 6)  # The new cluster starts on another channel.
+    owner.run("app", "push", app_file(DEAFENING))
+    for name in bench.usb:
+        bench.boards.wait_for(name, "the radio is deaf", WAIT_S)
+    time.sleep(3)
+    assert owner.status()["leader"] is None
+
+    owner.run("cluster", "rebuild", "--yes", "--app", owner.app("fixed"))
+
+    assert owner.state()["values"] == VALUES
+    for name in bench.usb:
+        bench.boards.wait_for(name, "fixed sees", WAIT_S)
