@@ -45,10 +45,10 @@ $(VENV)/%.installed: requirements/%.txt $(VENV)/base.installed
 
 # If one of these downloads fails, the tests that need it are skipped.
 libraries: $(VENV)/base.installed
-	@$(BIN)/python -m tests.rigs.libraries
+	@$(BIN)/python -m tests.rigs.downloads.libraries
 
 images: $(VENV)/base.installed
-	@$(BIN)/python -m tests.rigs.official_images
+	@$(BIN)/python -m tests.rigs.downloads.official_images
 
 # As root on Debian, install those of Qt's system libraries that are missing. For other users, or if
 # that fails, the viewer says what to install. A package that Debian has renamed provides its old name.

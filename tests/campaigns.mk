@@ -11,7 +11,7 @@ RECORD :=
 RUNS :=
 SEEDS :=
 
-# The tests read this variable (tests/rigs/interpreter.py).
+# The tests read this variable (tests/rigs/unix_port/interpreter.py).
 export RAFTNOW_MICROPYTHON := $(MICROPYTHON)
 
 # Debian installs Mosquitto in this folder, which is only on root's PATH.

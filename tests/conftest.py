@@ -15,7 +15,7 @@ if sys.platform == "win32":
 # By default, pytest shows the values in a failed assertion only in test files, not in helpers.
 pytest.register_assert_rewrite("tests.firmware", "tests.host_ui", "tests.support", "tests.tools")
 
-from tests.rigs import interpreter  # noqa: E402
+from tests.rigs.unix_port import interpreter  # noqa: E402
 from tests.support.harness import marks, needs  # noqa: E402
 
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
@@ -97,9 +97,9 @@ def short_waits(request, monkeypatch):
 
 @pytest.fixture
 def simulated_time():
-    """Run the test, and each Demo that it starts, in simulated time (tests/rigs/clock.py)."""
+    """Run the test, and each Demo that it starts, in simulated time (tests/rigs/simulated_time/clock.py)."""
     # The import is local, so that other tests do not load the demo.
-    from tests.rigs.demo_clock import demos_in_simulated_time
+    from tests.rigs.simulated_time.demo_clock import demos_in_simulated_time
 
     with demos_in_simulated_time():
         yield
@@ -108,7 +108,9 @@ def simulated_time():
 @pytest.fixture
 def worker_thread(monkeypatch):
     """Run a campaign in one thread. Unlike worker processes, it sees what the test has patched."""
-    monkeypatch.setattr("tests.rigs.workers.ProcessPoolExecutor", lambda **_: ThreadPoolExecutor(1))
+    monkeypatch.setattr(
+        "tests.rigs.common.workers.ProcessPoolExecutor", lambda **_: ThreadPoolExecutor(1)
+    )
 
 
 @pytest.fixture
@@ -150,4 +152,4 @@ def app_file(tmp_path):
 @pytest.fixture
 def slow_chip(monkeypatch):
     """Slow down the simulated chip, so that an app's busy loop times out after fewer lines."""
-    monkeypatch.setattr("raftnow.tools.sim.board.fake_chip._LINE_US", 250)
+    monkeypatch.setattr("raftnow.tools.board_sim.fake_chip._LINE_US", 250)

@@ -39,7 +39,7 @@ jobs:
         with:
           python-version: "3.14"
       - run: pip install homeassistant paho-mqtt
-      - run: python -m tests.firmware.home_assistant
+      - run: python -m tests.project.real_home_assistant
 
   release:
     if: startsWith(github.ref, 'refs/tags/v')

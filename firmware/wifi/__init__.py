@@ -1,1 +1,1 @@
-"""The connection to a Wi-Fi router, and the MQTT gateway to Home Assistant."""
+"""The connection to a Wi-Fi router, and the lookups of names and of the time through it."""

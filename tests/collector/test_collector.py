@@ -12,7 +12,7 @@ from raftnow.host_ui.client.connection.link import Link, clock_ms
 from raftnow.host_ui.client.protocol.subscription import Subscription
 from raftnow.raft.wire.message import APPEND
 from raftnow.tools.build import modules, start_files
-from tests.rigs.ports import free_udp_port
+from tests.rigs.network.ports import free_udp_port
 from tests.rigs.virtual.cluster import VirtualCluster
 from tests.support.harness.waiting import WAIT_S
 

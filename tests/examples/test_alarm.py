@@ -4,7 +4,7 @@ import pytest
 
 from raftnow.testing import Simulation
 from raftnow.tools.build import ROOT
-from tests.rigs import libraries
+from tests.rigs.downloads import libraries
 
 HARDWARE = ROOT / "examples" / "host" / "alarm_hardware.py"
 NODES = ["panel", "siren", "kitchen"]

@@ -5,7 +5,7 @@ import shutil
 import pytest
 
 from raftnow.testing import Simulation
-from tests.rigs import libraries
+from tests.rigs.downloads import libraries
 from tests.rigs.ram.measure import TABLE_APP
 from tests.support.cli import output_of
 

@@ -5,15 +5,15 @@ import tomllib
 
 import pytest
 
-from raftnow.host_ui.client.config.entities import expand
+from raftnow.host_ui.client.config.home_assistant import expand
 from raftnow.testing import Simulation, SimulationFailure
 from raftnow.tools.app.packing import sources
+from raftnow.tools.board_sim.app_node import AppNode
+from raftnow.tools.board_sim.hardware import attach
 from raftnow.tools.build import ROOT
-from raftnow.tools.sim.board.app_node import AppNode
-from raftnow.tools.sim.board.hardware import attach
 from raftnow.tools.sim.world import CLUSTER, World
-from tests.rigs import libraries
-from tests.rigs.wifi import GATEWAY_SETTINGS, Wifi
+from tests.rigs.downloads import libraries
+from tests.rigs.network.wifi import GATEWAY_SETTINGS, Wifi
 from tests.support.cli import run_cli
 
 HARDWARE = ROOT / "examples" / "host" / "weather_hardware.py"

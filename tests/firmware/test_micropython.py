@@ -5,8 +5,8 @@ import subprocess
 import pytest
 
 from raftnow.tools.build import ROOT, inlined_sources, modules
-from tests.rigs.interpreter import chosen_path, micropython
-from tests.rigs.portable import FILES, MODULES
+from tests.rigs.unix_port.interpreter import chosen_path, micropython
+from tests.rigs.unix_port.portable import FILES, MODULES
 from tests.support.harness.marks import slow_except
 
 pytestmark = pytest.mark.needs("micropython")

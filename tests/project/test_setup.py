@@ -14,7 +14,7 @@ from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
 from raftnow.tools.build import ROOT
-from tests.rigs import interpreter
+from tests.rigs.unix_port import interpreter
 
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())
 DECLARED = PROJECT["project"]["optional-dependencies"] | PROJECT["dependency-groups"]

@@ -94,7 +94,7 @@ def flaky(
 
     The report has the command that repeats each failure.
     """
-    from tests.rigs.flaky import hunt
+    from tests.rigs.flaky.campaign import hunt
 
     seed = seed or int(time.time())
     report(hunt(range(seed, seed + runs), paths or (), progress))
@@ -106,7 +106,7 @@ def bare(
     name: Annotated[list[str] | None, typer.Option(help="Only this computer.")] = None,
 ) -> None:
     """Run the tests as on computers that lack system libraries, programs or fonts."""
-    from tests.rigs.bare import COMPUTERS, run
+    from tests.rigs.bare.campaign import COMPUTERS, run
 
     report(run(name or list(COMPUTERS), paths or (), progress))
 
@@ -161,7 +161,7 @@ def powercuts(
     first_seed: Annotated[int, typer.Option(min=0, help="The seed of the first run.")] = 1,
 ) -> None:
     """Cut the power before and during every write to flash: no data may be lost."""
-    from tests.rigs import powercuts as campaign
+    from tests.rigs.powercuts import campaign
 
     report(campaign.run(seeds, first_seed, progress))
 
@@ -264,11 +264,12 @@ def home_assistant(
 @group.command()
 def regen() -> None:
     """Update the generated parts of docs/, the scenarios' output and subset.txt."""
+    from docs.generators import tables
     from raftnow.tools.app import subset
     from raftnow.tools.sim.scenario import scenario
-    from tests.rigs import scenarios, subset_table
     from tests.rigs.bench import report
-    from tests.rigs.docs import tables
+    from tests.rigs.common import scenarios
+    from tests.rigs.subset import subset_table
 
     subset.TABLE.write_text(subset_table.text())
     for path in tables.DOCUMENTS:
@@ -292,7 +293,7 @@ def screenshots() -> None:
     """Run the demo to renew the screenshots in docs/ and the tour's transcript in the README."""
     if not has_screen():
         os.environ["QT_QPA_PLATFORM"] = "offscreen"
-    from tests.rigs.docs import film, screenshots, transcript
+    from docs.generators import film, screenshots, transcript
 
     transcript.take()
     screenshots.take(screenshots.FOLDER)

@@ -12,7 +12,7 @@ from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.host_ui.client.connection.link import Link
 from raftnow.host_ui.client.protocol.requests import DONE
 from raftnow.tools.build import modules
-from tests.rigs.ports import free_udp_port
+from tests.rigs.network.ports import free_udp_port
 from tests.rigs.virtual.boards import VirtualBoards
 from tests.support.cli import output_of
 from tests.support.harness.foreign_device import STICK

@@ -1,6 +1,6 @@
 """Apps that call time.sleep. Simulated nodes and virtual boards run the same ones."""
 
-from tests.rigs import lock_apps
+from tests.rigs.common import lock_apps
 
 # The example from MicroPython's quick reference for the ESP32, inside a loop.
 DS18B20 = """

@@ -1,7 +1,7 @@
 """Finds the coroutines that a module creates and certainly never runs: a forgotten `await`.
 
 A board runs such code without an error, and treats the coroutine as a true value. If a coroutine
-might be run later, it is accepted here. tools.sim.board.dropped_coroutines then watches it.
+might be run later, it is accepted here. tools.board_sim.dropped_coroutines then watches it.
 """
 
 import ast

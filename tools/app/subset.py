@@ -2,7 +2,7 @@
 
 The names come from subset.txt, which is generated from the official MicroPython images. They are
 used to check an app before it runs (tools.app.portability), and while it runs on a simulated
-node (tools.sim.board.stdlib). A name counts if any chip has it.
+node (tools.board_sim.stdlib). A name counts if any chip has it.
 """
 
 import array

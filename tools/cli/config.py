@@ -5,7 +5,7 @@ import typer
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.host_ui.client.connection.link import Link
 from raftnow.host_ui.client.operations.saved_time import keeping_the_time
-from raftnow.host_ui.client.status import gateway_status
+from raftnow.host_ui.client.status import home_assistant
 from raftnow.host_ui.client.text.printing import echo
 from raftnow.tools.app.budget import WARNING
 from raftnow.tools.boards.reporter import ConsoleReporter
@@ -88,4 +88,4 @@ def _check_gateway(link: Link, config: ClusterConfig) -> None:
     if problem:
         echo(f"! {problem}: {state['do']}")
         raise typer.Exit(EXIT_CODES[DEGRADED])
-    echo(gateway_status.format_active(state, config.names.get(state["active"])))
+    echo(home_assistant.format_active(state, config.names.get(state["active"])))

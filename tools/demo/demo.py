@@ -16,11 +16,11 @@ from typing import Any
 from raftnow.firmware.apps.restart_policy import OUTAGES
 from raftnow.firmware.config.values import ConfigError
 from raftnow.host_ui.client.config.cluster_config import BoardEntry, ClusterConfig
+from raftnow.tools.board_sim.app_node import AppNode
 from raftnow.tools.demo.collector import SimulatedCollector
-from raftnow.tools.demo.gateway import HostNetwork
+from raftnow.tools.demo.home_assistant import HostNetwork
 from raftnow.tools.demo.live import LiveCluster
 from raftnow.tools.demo.running_demo import CLUSTER_FILE, HOST, DemoError, is_running, mark_running
-from raftnow.tools.sim.board.app_node import AppNode
 from raftnow.tools.sim.node import mac_of
 from raftnow.tools.sim.observer import Observer
 

@@ -3,7 +3,7 @@
 from raftnow.firmware.api import errors
 from raftnow.firmware.apps.run import Run
 from raftnow.host_ui.model.state.report import NOT_SAVED, UNKNOWN, WAITING
-from raftnow.tools.sim.board.app_node import CLICK_MS, AppNode
+from raftnow.tools.board_sim.app_node import CLICK_MS, AppNode
 from raftnow.tools.sim.node import describe_error
 from raftnow.tools.sim.timing.model import Timing
 from raftnow.tools.sim.world import World

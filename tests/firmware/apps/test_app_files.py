@@ -12,7 +12,7 @@ from raftnow.firmware.board import files as board_files
 from raftnow.firmware.board.files import Files
 from raftnow.firmware.frame_types import APP_CHUNK_MAX
 from raftnow.tools.sim.hardware.memory_flash import FlashPowerCut, MemoryFlash
-from tests.rigs.rng import Rng
+from tests.rigs.common.rng import Rng
 from tests.support.portable.bundles import number_of
 from tests.support.portable.folder import TemporaryFolder
 from tests.support.portable.network import raises

@@ -10,8 +10,8 @@ import pytest
 from raftnow.firmware.node.corruption import CorruptionCheck
 from raftnow.firmware.store.encoding import LOCK
 from raftnow.firmware.store.kvstore import add_command, set_command
+from raftnow.tools.board_sim.app_node import AppNode
 from raftnow.tools.build import ROOT
-from raftnow.tools.sim.board.app_node import AppNode
 from raftnow.tools.sim.world import World
 from tests.support.harness.marks import slow_except
 

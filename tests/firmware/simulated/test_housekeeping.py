@@ -11,7 +11,7 @@ from raftnow.raft.wire.message import COMMITTED
 from raftnow.tools.app.packing import pack
 from raftnow.tools.sim.workloads.bench_cluster import BenchCluster, longest_gap_ms
 from tests.rigs.bench.viewer import POLL_US, Viewer
-from tests.rigs.wifi import GATEWAY_SETTINGS, ROUTER_OFF, Wifi, keep_own_lock
+from tests.rigs.network.wifi import GATEWAY_SETTINGS, ROUTER_OFF, Wifi, keep_own_lock
 
 APP_BYTES = 8000
 

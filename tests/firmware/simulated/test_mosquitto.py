@@ -8,16 +8,16 @@ from contextlib import ExitStack, closing
 
 import pytest
 
+from raftnow.firmware.home_assistant.gateway_appointer import ACTIVE, Appointer, read_status
 from raftnow.firmware.store.kvstore import set_command
-from raftnow.firmware.wifi.gateway_appointer import ACTIVE, Appointer, read_status
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
-from raftnow.host_ui.client.status import gateway_status
+from raftnow.host_ui.client.status import home_assistant
 from raftnow.tools.build import ROOT
-from raftnow.tools.demo.gateway import HostNetwork
+from raftnow.tools.demo.home_assistant import HostNetwork
 from raftnow.tools.sim.timing.model import Timing
 from raftnow.tools.sim.world import World
-from tests.rigs.memory_broker import MemoryBroker
-from tests.rigs.shared_channel import SharedChannel
+from tests.rigs.network.memory_broker import MemoryBroker
+from tests.rigs.network.shared_channel import SharedChannel
 from tests.rigs.virtual.mqtt import Mosquitto, MqttUser
 from tests.support.harness.waiting import REAL_WAIT_S, wait_until
 from tests.support.portable.gateway_testbed import dns_answer
@@ -91,7 +91,7 @@ class Building:
     def problem(self, name: str) -> str:
         """Return what `raftnow status` has to say against the cluster's gateway."""
         cluster = ClusterConfig(name, bytes(32), [1], gateway=self._gateway)
-        details = gateway_status.describe(cluster, self._report(name))
+        details = home_assistant.describe(cluster, self._report(name))
         return (details and details["what"]) or ""
 
     def write(self, name: str, key: str, text: str) -> None:

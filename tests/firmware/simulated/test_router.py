@@ -10,7 +10,7 @@ from raftnow.firmware.services.channels import Channels
 from raftnow.firmware.services.leases import CHECK_MS
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.firmware.wifi.station import Station
-from raftnow.tools.sim.board.app_node import AppNode
+from raftnow.tools.board_sim.app_node import AppNode
 from raftnow.tools.sim.collector_radio import CollectorRadio
 from raftnow.tools.sim.faults.random_faults import AssumedFaults
 from raftnow.tools.sim.medium.wifi_driver import LOSS_MS, AccessPoint
@@ -22,7 +22,7 @@ from raftnow.tools.sim.workloads.liveness import settle
 from raftnow.tools.sim.world import CLUSTER, World
 from tests.rigs.bench.router import LAYOUTS, NOTICED_MS, TTL_MS, Home, router_outage
 from tests.rigs.fuzz import campaign
-from tests.rigs.wifi import GATEWAY_SETTINGS, ROUTER_OFF, Wifi, keep_own_lock
+from tests.rigs.network.wifi import GATEWAY_SETTINGS, ROUTER_OFF, Wifi, keep_own_lock
 from tests.support.portable.gateway_testbed import SERVER_UNAVAILABLE
 
 # The channel number that switches the router off.

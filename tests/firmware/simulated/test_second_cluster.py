@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.rigs.second_cluster import add_second_cluster
+from tests.rigs.network.second_cluster import add_second_cluster
 from tests.support.worlds import led_by
 
 

@@ -1,6 +1,6 @@
 """Virtual boards whose app drives an output that only one of them may switch on."""
 
-from tests.rigs.lock_apps import OUTPUT
+from tests.rigs.common.lock_apps import OUTPUT
 from tests.rigs.virtual.cluster import VirtualCluster
 from tests.support.harness.waiting import wait_until
 

@@ -3,8 +3,8 @@
 import pytest
 
 from tests.firmware.virtual.pumps import Pumps
-from tests.rigs import lock_apps
-from tests.rigs.lock_apps import LEFT_ON
+from tests.rigs.common import lock_apps
+from tests.rigs.common.lock_apps import LEFT_ON
 from tests.rigs.virtual.cluster import VirtualCluster
 from tests.support import app_endings
 from tests.support.cli import output_of

@@ -5,7 +5,7 @@ import time
 
 import pytest
 
-from tests.rigs.clock import Thread
+from tests.rigs.simulated_time.clock import Thread
 from tests.rigs.virtual.cluster import VirtualCluster
 from tests.support.cli import output_of
 from tests.support.harness.waiting import wait_until

@@ -11,7 +11,7 @@ from raftnow.firmware.board.crashes import CRASHES_MAX, LOG, OLD_LOG
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.raft.wire.message import LEADER
 from raftnow.tools.build import compiled, inlined_sources, modules, start_files
-from tests.rigs.ports import free_udp_port
+from tests.rigs.network.ports import free_udp_port
 from tests.rigs.virtual.boards import PROMPT, VirtualBoardError
 from tests.support.harness.waiting import WAIT_S, wait_until
 

@@ -6,8 +6,8 @@ import pytest
 
 from raftnow.host_ui.client.connection.link import Link, clock_ms
 from tests.firmware.virtual.pumps import Pumps
-from tests.rigs import lock_apps
 from tests.rigs.bench import sleeping
+from tests.rigs.common import lock_apps
 from tests.rigs.virtual.cluster import VirtualCluster
 from tests.support import app_endings, sleeping_apps
 from tests.support.cli import output_of

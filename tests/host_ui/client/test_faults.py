@@ -7,7 +7,7 @@ import pytest
 
 from raftnow.host_ui.client.connection.link import Link
 from raftnow.host_ui.client.operations.faults import KINDS, Fault, FaultError, FaultInjector, parse
-from tests.rigs.clock import run_python
+from tests.rigs.simulated_time.clock import run_python
 from tests.rigs.virtual.cluster import VirtualCluster
 from tests.support.cli import output_of
 from tests.support.demo_cluster import DemoCluster

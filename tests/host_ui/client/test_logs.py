@@ -9,7 +9,7 @@ from raftnow.firmware.board import crashes
 from raftnow.firmware.frame_types import STATUS
 from raftnow.firmware.node.admin import LOGS
 from raftnow.host_ui.client.operations import logs
-from raftnow.tools.sim.board.app_node import AppNode, Output
+from raftnow.tools.board_sim.app_node import AppNode, Output
 from raftnow.tools.sim.world import World
 from tests.rigs.bench.viewer import POLL_US, Viewer
 from tests.support.cli import output_of, run_cli

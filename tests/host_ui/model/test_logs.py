@@ -6,7 +6,7 @@ from raftnow.firmware.frame_types import STATUS
 from raftnow.host_ui.model.state.logs import ObservedLog
 from raftnow.raft.wire.message import ACK, FOLLOWER, SUCCESS, VOTE_REQUEST
 from tests.host_ui.model.frame_source import FrameSource
-from tests.rigs.rng import Rng
+from tests.rigs.common.rng import Rng
 
 
 def terms(log, last=None):

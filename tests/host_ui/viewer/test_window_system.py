@@ -25,7 +25,7 @@ PYTHON_UNDER_XVFB = [
 
 SCREENSHOT = """
 import pathlib, sys
-from tests.rigs.docs.screenshots import save, window_of, write
+from docs.generators.screenshots import save, window_of, write
 with window_of() as (_, window):
     write(window, 2, 34)
     save(window, pathlib.Path(sys.argv[1]))

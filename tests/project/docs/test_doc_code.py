@@ -10,12 +10,12 @@ import pytest
 from cryptography.hazmat.primitives import cmac, padding
 from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 
+from docs.generators import tables
+from docs.generators.site import DOCUMENTS
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.testing import Simulation
 from raftnow.tools.build import ROOT
 from tests.project.docs.documents import python_files
-from tests.rigs.docs import tables
-from tests.rigs.docs.site import DOCUMENTS
 from tests.support.demo_cluster import DemoCluster
 
 # The code on this page needs a third-party driver, so test_real_project.py tests it.

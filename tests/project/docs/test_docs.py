@@ -12,13 +12,13 @@ from pathlib import Path
 import pytest
 
 import raftnow.raft
+from docs.generators import architecture, tables
+from docs.generators.site import DOCUMENTS
 from raftnow.collector import protocol
 from raftnow.host_ui.client.config import cluster_schema
 from raftnow.host_ui.client.config.cluster_config import BoardEntry, ClusterConfig
 from raftnow.raft.wire import framing
 from raftnow.tools.build import ROOT
-from tests.rigs.docs import architecture, tables
-from tests.rigs.docs.site import DOCUMENTS
 
 ARCHITECTURE = architecture.DOCUMENT.read_text()
 PROTOCOL = (ROOT / "docs" / "design" / "protocol.md").read_text()

@@ -17,7 +17,7 @@ from raftnow.tools.cli import main as cli
 from raftnow.tools.demo.demo import Demo
 from tests.project.docs.documents import python_files
 from tests.rigs import __main__ as rigs
-from tests.rigs import libraries
+from tests.rigs.downloads import libraries
 from tests.support.cli import DEGRADED
 
 DOC_PAGES = sorted(str(path.relative_to(ROOT)) for path in ROOT.glob("docs/*/*.md"))

@@ -11,9 +11,9 @@ import pytest
 
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.tools.app.packing import sources
+from raftnow.tools.board_sim.hardware import attach
 from raftnow.tools.build import ROOT
 from raftnow.tools.demo.demo import Demo
-from raftnow.tools.sim.board.hardware import attach
 from tests.project.docs.documents import python_files
 from tests.support.cli import run_cli
 

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 from typer.testing import CliRunner
 
+from docs.generators import tables
 from raftnow.host_ui.client.errors import UserError
 from tests.rigs import __main__ as rigs
 from tests.rigs.bench import (
@@ -17,7 +18,6 @@ from tests.rigs.bench import (
     relay,
     report,
 )
-from tests.rigs.docs import tables
 from tests.rigs.ram import measure
 
 # Arguments for a minimal run of each benchmark that has no test of its own below.

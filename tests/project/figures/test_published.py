@@ -7,11 +7,11 @@ import json
 
 import pytest
 
+from docs.generators.tables import BENCHMARKS
 from raftnow.tools.sim.timing.model import costs
 from tests.rigs.bench import chip
 from tests.rigs.costs.store_times import store_times
 from tests.rigs.costs.workload import Everyday
-from tests.rigs.docs.tables import BENCHMARKS
 from tests.rigs.ram import measure
 
 pytestmark = [pytest.mark.slow, pytest.mark.nightly]

@@ -2,7 +2,7 @@
 
 import pytest
 
-from raftnow.tools.sim.board.app_platform import SimulatedPlatform
+from raftnow.tools.board_sim.app_platform import SimulatedPlatform
 from tests.rigs.fuzz import campaign, expiry_runs, output_runs
 
 pytestmark = pytest.mark.slow

@@ -6,7 +6,7 @@ import shutil
 
 import pytest
 
-from tests.rigs import libraries, official_images
+from tests.rigs.downloads import libraries, official_images
 from tests.support.web_server import serve_folder
 
 pytestmark = pytest.mark.real_time

@@ -4,7 +4,7 @@ import socket
 
 import pytest
 
-from tests.rigs import ports
+from tests.rigs.network import ports
 
 
 @pytest.mark.parametrize("free_port", [ports.free_tcp_port, ports.free_udp_port])

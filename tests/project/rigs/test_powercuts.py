@@ -3,7 +3,7 @@
 import pytest
 
 from raftnow.firmware.flash.ring_storage import RingStorage
-from tests.rigs import powercuts
+from tests.rigs.powercuts import campaign as powercuts
 
 # Offsets in a sector, as in firmware/flash/ring_storage.py.
 CLOSED_MARK_AT = 29

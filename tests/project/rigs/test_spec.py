@@ -5,7 +5,7 @@ import re
 
 import pytest
 
-from tests.rigs.docs import tables
+from docs.generators import tables
 from tests.rigs.spec import campaign, searches, tlc, validation
 
 

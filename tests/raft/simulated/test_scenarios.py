@@ -6,7 +6,7 @@ import pytest
 
 from raftnow.tools.sim.scenario import scenario
 from raftnow.tools.sim.scenario.scenario import Scenario, ScenarioError
-from tests.rigs import scenarios
+from tests.rigs.common import scenarios
 from tests.support.broken import inject
 from tests.support.scenario_files import write_scenario
 

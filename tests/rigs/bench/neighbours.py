@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 from raftnow.raft.wire.message import COMMITTED
 from raftnow.tools.sim.workloads.bench_cluster import BenchCluster, median_and_p99
-from tests.rigs.shared_channel import send_as_neighbour
+from tests.rigs.network.shared_channel import send_as_neighbour
 
 _WRITES_PER_S = 2
 _LOAD_MAX = 0.9

@@ -8,6 +8,7 @@ from collections.abc import Callable, Sequence
 from rich.console import Console
 from rich.table import Table
 
+from docs.generators import markup, tables
 from raftnow.host_ui.client.errors import UserError
 from raftnow.tools.sim.timing.model import FLASH_MHZ
 from tests.rigs.bench import (
@@ -20,7 +21,6 @@ from tests.rigs.bench import (
     router,
     sleeping,
 )
-from tests.rigs.docs import markup, tables
 
 # To add a benchmark, list its function here. `bench` passes it the options that it accepts.
 BENCHMARKS: dict[str, Callable[..., list[dict]]] = {

@@ -11,7 +11,7 @@ from raftnow.tools.sim.medium.wifi_driver import LOSS_MS
 from raftnow.tools.sim.node import SimulatedNode
 from raftnow.tools.sim.observer import Observer
 from raftnow.tools.sim.workloads.bench_cluster import BenchCluster
-from tests.rigs.wifi import GATEWAY_SETTINGS, ROUTER_OFF, Wifi, keep_own_lock
+from tests.rigs.network.wifi import GATEWAY_SETTINGS, ROUTER_OFF, Wifi, keep_own_lock
 
 LAYOUTS = ("three", "two of three", "three in a row", "nine")
 TTL_MS = default_ttl_ms(Settings())

@@ -12,9 +12,9 @@ from raftnow.host_ui.model.history.recording import RecordingError
 from raftnow.tools.sim.environment import Violation
 from raftnow.tools.sim.scenario.recorder import Recorder
 from raftnow.tools.sim.world import World
+from tests.rigs.common.workers import workers
 from tests.rigs.fuzz.kept_journals import KeptJournals
 from tests.rigs.fuzz.profiles import FAULTS_S, PROFILES, plan_run
-from tests.rigs.workers import workers
 
 KINDS = (
     "elections",

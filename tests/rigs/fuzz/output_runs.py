@@ -13,13 +13,13 @@ from random import Random
 from typing import Any
 
 from raftnow.tools.app.packing import pack
-from raftnow.tools.sim.board.app_node import AppNode
+from raftnow.tools.board_sim.app_node import AppNode
 from raftnow.tools.sim.faults.random_faults import AssumedFaults, RandomFaults, isolate
 from raftnow.tools.sim.observer import Observer
 from raftnow.tools.sim.workloads.holders import TTLS_MS
 from raftnow.tools.sim.workloads.liveness import demand, settle
 from raftnow.tools.sim.world import World
-from tests.rigs import lock_apps
+from tests.rigs.common import lock_apps
 
 ONE_OUTPUT = "one output"
 

@@ -27,7 +27,7 @@ from raftnow.tools.sim.workloads.holders import TTLS_MS, Holder
 from raftnow.tools.sim.workloads.liveness import demand, settle
 from raftnow.tools.sim.world import World
 from tests.rigs.fuzz.healthy_runs import HealthyRun
-from tests.rigs.wifi import GATEWAY_SETTINGS, Wifi, keep_own_lock
+from tests.rigs.network.wifi import GATEWAY_SETTINGS, Wifi, keep_own_lock
 
 HOUSEKEEPING = "housekeeping"
 # Most clusters are small, because the cost of a run is quadratic in the number of nodes.

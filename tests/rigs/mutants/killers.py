@@ -20,7 +20,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from tests.rigs import portable
+from tests.rigs.unix_port import portable
 
 if TYPE_CHECKING:
     from raftnow.tools.sim.scenario.scenario import Scenario
@@ -71,7 +71,7 @@ class Killer:
             return functools.partial(self._fuzz, profile, **options)
 
         if self.is_scenario:
-            from tests.rigs import scenarios
+            from tests.rigs.common import scenarios
 
             return functools.partial(self._play, scenarios.named(self.name))
 

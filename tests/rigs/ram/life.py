@@ -22,7 +22,7 @@ from raftnow.firmware.node.admin import LOGS
 from raftnow.firmware.node.relay import COPY
 from raftnow.firmware.store.encoding import LOCK
 from raftnow.firmware.store.kvstore import delete_command, set_command
-from raftnow.host_ui.client.config.entities import expand
+from raftnow.host_ui.client.config.home_assistant import expand
 from raftnow.host_ui.client.operations.logs import ROUND_MS
 from raftnow.raft.core import Raft
 from raftnow.raft.state.sessions import SESSIONS_MAX, client_name, commands_entry
@@ -34,10 +34,10 @@ from raftnow.tools.image import firmware
 from raftnow.tools.sim.hardware.radio import RXBUF_BYTES
 from raftnow.tools.sim.timing.model import MHZ
 from raftnow.tools.sim.world import World
-from tests.rigs import libraries
 from tests.rigs.chip.interpreter import ProgramError
 from tests.rigs.chip.measured import Finished
 from tests.rigs.costs.workload import CHIP, Script, Workload, world_of_peers
+from tests.rigs.downloads import libraries
 from tests.rigs.ram.board import EmulatedBoard
 
 APP = pathlib.Path(__file__).with_name("app.py")
@@ -92,7 +92,7 @@ class Case(NamedTuple):
         pause_ms: How long each of the app's tasks pauses after two writes.
         tasks: How many of the app's tasks write.
         also_runs: An app that runs beside APP, or None. It may import the libraries of
-            tests.rigs.libraries. Both apps are then frozen.
+            tests.rigs.downloads.libraries. Both apps are then frozen.
         prints: Text that `also_runs` must print, without ever blocking the node; or "".
         entities: The gateway's setting of that name, as in a cluster file.
     """

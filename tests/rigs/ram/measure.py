@@ -9,7 +9,7 @@ import pathlib
 from collections.abc import Callable, Sequence
 
 from raftnow.firmware.board.usb_tap import TAP_BYTES
-from raftnow.host_ui.client.config.entities import expand
+from raftnow.host_ui.client.config.home_assistant import expand
 from raftnow.host_ui.client.errors import UserError
 from raftnow.tools.app import chips
 from raftnow.tools.build import ROOT
@@ -21,10 +21,10 @@ from tests.rigs.chip.interpreter import (
     with_firmware,
 )
 from tests.rigs.chip.uart import FIFO_BYTES
+from tests.rigs.common.workers import workers
 from tests.rigs.costs.store_times import store_times
 from tests.rigs.ram.life import BusyLife, Case, DeepSleeper, IdleLife, Overload
 from tests.rigs.ram.usb_link import LinkCosts
-from tests.rigs.workers import workers
 
 RESULTS = pathlib.Path(__file__).with_name("results.json")  # the docs quote it
 TABLE_APP = RESULTS.with_name("table_app.py")

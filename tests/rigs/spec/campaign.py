@@ -4,7 +4,7 @@ import json
 import time
 from collections.abc import Callable, Iterator, Sequence
 
-from tests.rigs import scenarios
+from tests.rigs.common import scenarios
 from tests.rigs.mutants.campaign import catalogue
 from tests.rigs.mutants.killers import Killer
 from tests.rigs.spec import searches, tlc, validation

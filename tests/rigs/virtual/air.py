@@ -10,7 +10,7 @@ import socket
 from typing import Any
 
 from raftnow.tools.sim.medium.air import Air
-from tests.rigs.clock import NEVER, Clock
+from tests.rigs.simulated_time.clock import NEVER, Clock
 from tests.rigs.virtual import airlink
 
 
@@ -77,7 +77,7 @@ class VirtualAir:
     def calm(self) -> None:
         self._air.calm(self._clock.now_us)
 
-    # --- tests.rigs.clock.Task ---
+    # --- tests.rigs.simulated_time.clock.Task ---
 
     def waits_for(self) -> tuple[float, list[socket.socket]]:
         """Tell the clock when to call `run`: at the next event, or when the socket is readable."""

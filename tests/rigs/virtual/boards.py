@@ -1,7 +1,7 @@
 """Lifecycle management of virtual boards.
 
 Each board is a MicroPython process. Inside the block, the calling thread is on the boards'
-simulated time (tests/rigs/clock.py), so they run only while it waits:
+simulated time (tests/rigs/simulated_time/clock.py), so they run only while it waits:
 
     with VirtualBoards("build/virtual/demo") as boards:
         for n in range(1, 6):
@@ -24,8 +24,8 @@ from pathlib import Path
 from typing import Any, Self
 
 from raftnow.host_ui.client.config.node_settings import json_for_board
-from tests.rigs import clock
-from tests.rigs.interpreter import library
+from tests.rigs.simulated_time import clock
+from tests.rigs.unix_port.interpreter import library
 from tests.rigs.virtual import image, process
 from tests.rigs.virtual.air import VirtualAir
 from tests.rigs.virtual.image import VirtualBoardError

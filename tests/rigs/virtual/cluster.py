@@ -7,7 +7,7 @@ from typing import Any, Self
 from raftnow.host_ui.client.config.cluster_config import BoardEntry, ClusterConfig
 from raftnow.tools.build import DATA, ROOT, modules, start_files
 from raftnow.tools.demo.running_demo import is_running, mark_running
-from tests.rigs.ports import free_udp_port
+from tests.rigs.network.ports import free_udp_port
 from tests.rigs.virtual.boards import VirtualBoards
 from tests.rigs.virtual.image import VirtualBoardError
 

@@ -18,7 +18,7 @@ from mpremote.romfs import VfsRomWriter
 from raftnow.tools.demo.running_demo import DemoError
 from raftnow.tools.image import partitions
 from raftnow.tools.image.partitions import PartitionEntry
-from tests.rigs.interpreter import installed_micropython
+from tests.rigs.unix_port.interpreter import installed_micropython
 
 HERE = Path(__file__).resolve().parent
 LAYOUTS = {"raft": partitions.RAFTNOW, "stock": partitions.STOCK}

@@ -10,9 +10,9 @@ from collections.abc import Callable
 from pathlib import Path
 
 from raftnow.firmware.board.stream import Stream
-from raftnow.firmware.wifi.mqtt import STATE_OPTIONS, MqttClient
-from raftnow.tools.demo.gateway import gateway_settings
-from tests.rigs.ports import free_tcp_port
+from raftnow.firmware.home_assistant.mqtt import STATE_OPTIONS, MqttClient
+from raftnow.tools.demo.home_assistant import gateway_settings
+from tests.rigs.network.ports import free_tcp_port
 from tests.rigs.virtual.image import VirtualBoardError
 
 WAIT_S = 60

@@ -15,8 +15,8 @@ from pathlib import Path
 from typing import NamedTuple
 
 from raftnow.host_ui.client.config.node_settings import json_for_board
-from tests.rigs.clock import NEVER, Clock
-from tests.rigs.interpreter import library
+from tests.rigs.simulated_time.clock import NEVER, Clock
+from tests.rigs.unix_port.interpreter import library
 from tests.rigs.virtual import image
 from tests.rigs.virtual.air import VirtualAir
 from tests.rigs.virtual.board_clock import WAIT, WAKE

@@ -18,7 +18,7 @@ import pytest
 
 from raftnow.tools import connect
 from raftnow.tools.build import ROOT
-from tests.rigs import interpreter
+from tests.rigs.unix_port import interpreter
 from tests.support.harness import needs
 
 # All other environment variables are removed. These say where things are, or how to run the tests.

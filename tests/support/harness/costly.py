@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.rigs import portable
+from tests.rigs.unix_port import portable
 
 COSTLY = {
     "test_an_app_that_keeps_the_read_queue_full_does_not_lose_its_lock",

@@ -16,8 +16,8 @@ from collections.abc import Iterator
 import hypothesis
 import pytest
 
-from raftnow.tools.sim.board.app_node import AppNode
-from tests.rigs import clock
+from raftnow.tools.board_sim.app_node import AppNode
+from tests.rigs.simulated_time import clock
 from tests.support.harness.marks import runs_like_a_fast_test
 from tests.support.harness.seeding import sitecustomize as seeding
 

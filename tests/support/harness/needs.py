@@ -15,8 +15,8 @@ from pathlib import Path
 import pytest
 
 from raftnow.tools.build import ROOT
-from tests.rigs import libraries, official_images
-from tests.rigs.interpreter import InterpreterMissing, library, micropython
+from tests.rigs.downloads import libraries, official_images
+from tests.rigs.unix_port.interpreter import InterpreterMissing, library, micropython
 
 _INSTALL_QT = "install the packages in host_ui/viewer/debian-packages.txt"
 _FONT_FILES = ("DejaVuSans.ttf", "DejaVuSans-Bold.ttf")

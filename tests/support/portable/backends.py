@@ -3,7 +3,7 @@
 from raftnow.firmware.flash.ring_storage import RingStorage
 from raftnow.tools.sim.hardware.memory_flash import ERASED, SECTOR, MemoryFlash
 from raftnow.tools.sim.hardware.memory_storage import MemoryStorage
-from tests.rigs.rng import Rng
+from tests.rigs.common.rng import Rng
 
 # All tests share one flash image: MicroPython's heap rarely has space for a second one.
 IMAGE = bytearray(8 * SECTOR)

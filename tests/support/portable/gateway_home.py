@@ -3,6 +3,7 @@
 import json
 
 from raftnow.firmware.config.gateway import parse_gateway
+from raftnow.firmware.home_assistant.entities import BrokerConnection
 from raftnow.firmware.node.replica import Replica
 from raftnow.firmware.store.encoding import LEASE_SIZE
 from raftnow.firmware.store.kvstore import (
@@ -12,9 +13,8 @@ from raftnow.firmware.store.kvstore import (
     swap_command,
     with_header,
 )
-from raftnow.firmware.wifi.entities import BrokerConnection
 from raftnow.raft.wire.message import COMMITTED
-from tests.rigs.memory_broker import MemoryBroker
+from tests.rigs.network.memory_broker import MemoryBroker
 from tests.support.portable.network import new_core, voters_of
 
 BASE = "raftnow/demo/"

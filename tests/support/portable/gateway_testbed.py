@@ -2,11 +2,11 @@
 
 from collections import namedtuple
 
+from raftnow.firmware.home_assistant.gateway_appointer import ACTIVE, Appointer, read_status
 from raftnow.firmware.node import metadata
-from raftnow.firmware.wifi.gateway_appointer import ACTIVE, Appointer, read_status
 from raftnow.tools.sim.medium.memory_router import MemoryRouter
 from raftnow.tools.sim.medium.wifi_driver import WifiDriver
-from tests.rigs.memory_broker import MemoryBroker
+from tests.rigs.network.memory_broker import MemoryBroker
 from tests.support.portable.testbed import Testbed
 
 ENTITIES = {"lamp": {"component": "switch", "like": False}}

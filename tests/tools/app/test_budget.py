@@ -8,8 +8,8 @@ from raftnow.host_ui.client.config.cluster_config import BoardEntry, ClusterConf
 from raftnow.testing import Simulation
 from raftnow.tools.app import chips, packing
 from raftnow.tools.app.budget import Footprint, Target
+from raftnow.tools.board_sim.fakes import _models
 from raftnow.tools.boards import provision
-from raftnow.tools.sim.board.fakes import _models
 from tests.support.app_folder import MAIN, write
 from tests.support.cli import run_cli
 

@@ -13,7 +13,7 @@ from raftnow.host_ui.client.errors import UserError
 from raftnow.testing import Simulation
 from raftnow.tools.app import packing
 from raftnow.tools.app.budget import Footprint
-from raftnow.tools.sim.board.app_node import AppNode, Output
+from raftnow.tools.board_sim.app_node import AppNode, Output
 from raftnow.tools.sim.timing.model import Timing
 from raftnow.tools.sim.world import World
 from tests.support.app_folder import MAIN, write

@@ -9,10 +9,11 @@ import pytest
 from raftnow.host_ui.client.errors import UserError
 from raftnow.testing import Simulation, SimulationFailure
 from raftnow.tools.app import modules, packing, subset
+from raftnow.tools.board_sim.circuit import Circuit
+from raftnow.tools.board_sim.fake_chip import FAKES, FakeChip, Modules, Surroundings
 from raftnow.tools.demo.demo import Demo
-from raftnow.tools.sim.board.circuit import Circuit
-from raftnow.tools.sim.board.fake_chip import FAKES, FakeChip, Modules, Surroundings
-from tests.rigs import libraries, snippets, subset_table
+from tests.rigs.downloads import libraries
+from tests.rigs.subset import snippets, subset_table
 from tests.support.app_folder import MAIN, write
 from tests.support.cli import run_cli
 

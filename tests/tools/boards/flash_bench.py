@@ -21,7 +21,7 @@ from raftnow.tools.boards.reporter import ConsoleReporter
 from raftnow.tools.boards.serial import SerialBoard
 from raftnow.tools.boards.writer import ImageWriter
 from raftnow.tools.image import images, partitions
-from tests.rigs import clock
+from tests.rigs.simulated_time import clock
 from tests.rigs.virtual.boards import VirtualBoards
 from tests.rigs.virtual.image import create_blank
 from tests.support.cli import run_cli

@@ -8,7 +8,7 @@ import pytest
 from raftnow.host_ui.client.errors import UserError
 from raftnow.tools.boards import BoardError
 from raftnow.tools.boards.provision import CONFIG, compiled_app, provision
-from tests.rigs.interpreter import micropython
+from tests.rigs.unix_port.interpreter import micropython
 
 START_FILES = {"/boot.py": b"begin()", "/main.py": b"start()"}
 UNLIMITED = -1

@@ -14,7 +14,7 @@ from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.tools.boards import serial
 from raftnow.tools.boards.serial import BoardError, SerialBoard
 from raftnow.tools.build import ROOT, modules, start_files
-from tests.rigs.clock import Thread, run_python, simulated_time
+from tests.rigs.simulated_time.clock import Thread, run_python, simulated_time
 from tests.rigs.virtual.boards import PROMPT, VirtualBoards
 from tests.support.harness.waiting import WAIT_S
 

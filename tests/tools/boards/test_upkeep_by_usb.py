@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 
 from raftnow.tools.boards.serial import SerialBoard
-from tests.rigs.ports import free_udp_port
+from tests.rigs.network.ports import free_udp_port
 from tests.support.harness.waiting import WAIT_S
 from tests.tools.boards.usb_boards import UsbBoard
 from tests.tools.selftest.owner import AHEAD_S, PIN, TIME_SPREADS_S, VALUES, owner_in

@@ -17,7 +17,7 @@ from random import Random
 import serial
 from serial.tools.list_ports_common import ListPortInfo
 
-from tests.rigs.clock import NEVER, Clock
+from tests.rigs.simulated_time.clock import NEVER, Clock
 from tests.support.harness.foreign_device import STICK
 
 _PREFIX = "/dev/ttyBENCH"
@@ -46,7 +46,7 @@ class Device:
 
 
 class Bus:
-    """The bus, which is a tests.rigs.clock.Task.
+    """The bus, which is a tests.rigs.simulated_time.clock.Task.
 
     Attributes:
         on_use: Called with the board before each operation on an open port.

@@ -7,10 +7,10 @@ import pytest
 from raftnow.host_ui.client.connection.link import Link
 from raftnow.host_ui.client.operations.simulation_control import SimulationControl
 from raftnow.host_ui.model.history.watch import Watch
+from raftnow.tools.board_sim.hardware import attach
 from raftnow.tools.build import ROOT
 from raftnow.tools.demo.demo import Demo
 from raftnow.tools.demo.running_demo import DemoError, is_running
-from raftnow.tools.sim.board.hardware import attach
 from tests.support.cli import output_of, run_cli
 from tests.support.harness.waiting import WAIT_S, wait_until
 

@@ -11,7 +11,7 @@ import pytest
 from raftnow.host_ui.client.connection.link import Link
 from raftnow.host_ui.client.text.store_text import is_same
 from raftnow.tools.demo.demo import Demo
-from raftnow.tools.demo.gateway import HostStream, gateway_settings_at
+from raftnow.tools.demo.home_assistant import HostStream, gateway_settings_at
 from raftnow.tools.demo.running_demo import DemoError
 from tests.rigs.virtual.mqtt import MqttUser
 from tests.support.demo_cluster import DemoCluster

@@ -10,7 +10,7 @@ from raftnow.host_ui.client.protocol.simulated import SimulationClock, Simulatio
 from raftnow.host_ui.model.history.timeline import Live
 from raftnow.tools.demo.collector import SimulatedCollector
 from raftnow.tools.demo.live import LiveCluster
-from tests.rigs.pipe import pipe
+from tests.rigs.network.pipe import pipe
 
 STEP_MS = 10
 

@@ -14,7 +14,7 @@ from raftnow.tools.image.application import Application
 from raftnow.tools.image.firmware import firmware_image
 from raftnow.tools.image.freeze import Interpreter, freeze
 from raftnow.tools.selftest import inspection
-from tests.rigs.official_images import OTHERS, OTHERS_FOLDER
+from tests.rigs.downloads.official_images import OTHERS, OTHERS_FOLDER
 from tests.support.cli import run_cli
 from tests.support.harness.marks import slow_except
 

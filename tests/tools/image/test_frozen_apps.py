@@ -14,8 +14,8 @@ from raftnow.tools.app.budget import Footprint
 from raftnow.tools.boards import provision
 from raftnow.tools.image import firmware, images
 from raftnow.tools.image.freeze import freeze
-from tests.rigs import libraries
 from tests.rigs.chip.interpreter import OfficialInterpreter
+from tests.rigs.downloads import libraries
 from tests.support.app_folder import MODULES, module_sources, random_app, write
 from tests.support.emulated_chip import STUB_MODULES
 

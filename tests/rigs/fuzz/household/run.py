@@ -11,8 +11,9 @@ from unittest.mock import patch
 
 from raftnow.firmware.apps import runner, settings_rollout, trial_and_rollback
 from raftnow.firmware.board import housekeeping
+from raftnow.firmware.home_assistant import gateway, gateway_appointer
 from raftnow.firmware.store.kvstore import update_command
-from raftnow.firmware.wifi import gateway, gateway_appointer, station
+from raftnow.firmware.wifi import station
 from raftnow.tools.sim.workloads.liveness import demand
 from tests.rigs.fuzz.household.ending import Ending
 from tests.rigs.fuzz.household.house import FEATURES, IMPLIED, ROOMS, House

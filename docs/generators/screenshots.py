@@ -1,0 +1,229 @@
+"""Take the viewer's screenshots for docs/, by driving it with simulated input."""
+
+import contextlib
+import functools
+import pathlib
+import time
+from collections.abc import Callable, Iterator
+
+from PyQt6.QtCore import QPointF, Qt
+from PyQt6.QtTest import QTest
+from PyQt6.QtWidgets import QApplication
+
+from raftnow.host_ui.client.connection.link import Link
+from raftnow.host_ui.client.errors import UserError
+from raftnow.host_ui.model.history import marks
+from raftnow.host_ui.model.presentation.examples import FIRST
+from raftnow.host_ui.model.presentation.player import LOOKAHEAD_MS
+from raftnow.host_ui.viewer.controls.header import FREE_PLAY_BUTTON
+from raftnow.host_ui.viewer.widgets import qt, theme
+from raftnow.host_ui.viewer.window import Window
+from raftnow.tools.build import DATA, ROOT
+from raftnow.tools.demo.demo import Demo
+from raftnow.tools.sim.scenario.scenario import run_scenario
+from tests.rigs.simulated_time.demo_clock import demos_in_simulated_time
+
+FOLDER = ROOT / "docs" / "screenshots"
+SIZE = 1366, 768  # the screen of a small laptop
+TALL_SIZE = 1366, 940  # with room for the plot
+HOUSE = ROOT / "examples" / "house.py"
+LESSON = "one_write"
+SEED = 7
+WAIT_MS = 30_000
+STEP_MS = 30  # the simulated time between two repaints
+
+
+def take(folder: pathlib.Path) -> None:
+    """Save all screenshots in `folder`. Raises UserError."""
+    with window_of() as (_, window):
+        wait_until_calm(window)
+        press_button(window, a_follower(window))
+        wait_for_mark(window, marks.ENTRY)
+        save(window, folder / "demo.png")
+        wait_until_calm(window)
+
+        leader = qt.not_null(window.model.leader())
+        click(window, window.topology.switch_of(leader).center())
+        wait_for_mark(window, marks.VOTE, progress=0.75)
+        save(window, folder / "leader-died.png")
+        wait_until_calm(window)
+
+        click(window, window.topology.switch_of(leader).center())
+        wait_until_calm(window)
+        partition_cluster(window)
+        save(window, folder / "split.png")
+
+    with window_of(size=TALL_SIZE, app={HOUSE.stem: HOUSE.read_bytes()}) as (_, window):
+        window.commands.by_name["details"].trigger()
+        window.panels.show("plot")
+        write(window, "door", "open")
+        write(window, "goal", 23)
+        # Wait until all five nodes show that the coldest room has reached the goal.
+        wait(window, lambda: cells_of(window, "room 3") == ["23"] * 5, "the coldest room")
+        window.panels.plot.choose("room 3")
+        pause(window, 500)
+        save(window, folder / "map.png")
+
+    take_lesson(folder / "lesson.png")
+    take_free_play(folder / "free-play.png")
+
+
+@functools.cache
+def start_qt() -> QApplication:
+    """Return the Qt application. The cache keeps it from being garbage-collected."""
+    application = qt.application() if QApplication.instance() else QApplication(["raftnow demo"])
+    application.setStyle("Fusion")
+    return application
+
+
+def take_lesson(path: pathlib.Path) -> None:
+    """Save a screenshot of the first lesson, at the step that shows the commit."""
+    with window_of() as (_, window):
+        window.lessons.actions()[0].trigger()
+        lesson = qt.not_null(window.lesson).lesson
+        while "result is in flight" not in lesson.text[1]:
+            if lesson.asks:
+                lesson.guess("Yes")
+            else:
+                lesson.resume()
+            wait(window, lambda: not window.player.playing, "the next step")
+        pause(window, 300)
+        save(window, path)
+
+
+def take_free_play(path: pathlib.Path) -> None:
+    """Save a screenshot of free play, with a leader and a write on each side of a wall."""
+    with window_of() as (_, window):
+        window.header.buttons[FREE_PLAY_BUTTON].click()
+        pause(window, 300)
+        window.topology.divided.emit([1, 5], [2, 3, 4])
+        pause(window, 600)
+        press_button(window, 1)
+        wait(window, lambda: window.model.commit_index == 3, "the next leader")
+        press_button(window, qt.not_null(window.model.leader()))
+        wait_for_mark(window, marks.ENTRY)
+        save(window, path)
+
+
+@contextlib.contextmanager
+def window_of(
+    look: theme.Theme = theme.DARK,
+    size: tuple[int, int] = SIZE,
+    app: dict[str, bytes] | None = None,
+    nodes: int = 5,
+    example: str = FIRST,
+) -> Iterator[tuple[Demo, Window]]:
+    """Run the demo and a viewer window. Wait for a leader before the `with` block starts.
+
+    The nodes run `app`, or else `example`. Simulated time passes only in `pause` and `wait`.
+    """
+    start_qt()
+    with demos_in_simulated_time():
+        file = DATA / "screenshots" / "cluster.toml"
+        demo = Demo(nodes, app=app, seed=SEED, file=file, awaits_client=True)
+        if app is None:
+            demo.live.run_example(example)
+        with demo, Link.to(demo.cluster) as link:
+            title = "raftnow demo"
+            window = Window(link, title, look, offers_examples=True, run_scenario=run_scenario)
+            window.resize(*size)
+            window.show()
+            window.activateWindow()
+            wait(window, lambda: window.model.leader() is not None, "a leader")
+            # A caller's `app` may never write a key.
+            wait(window, lambda: app or window.model.keys(), "the first values")
+            yield demo, window
+            window.close()
+
+
+def save(window: Window, path: pathlib.Path) -> None:
+    """Save a screenshot of the viewer as it is now."""
+    if not window.grab().save(str(path)):
+        raise UserError(f"could not save {path}")
+
+
+def pause(window: Window, ms: int) -> None:
+    """Let the viewer run for `ms` of simulated time."""
+    for _ in range(ms // STEP_MS):
+        time.sleep(STEP_MS / 1000)
+        window.tick()
+        QApplication.processEvents()
+
+
+def wait(window: Window, condition: Callable[[], object], what: str) -> None:
+    """Let the viewer run until `condition()`."""
+    for _ in range(WAIT_MS // STEP_MS):
+        if condition():
+            return
+        pause(window, STEP_MS)
+    raise UserError(f"the demo took too long: waited for {what}. Try again")
+
+
+def wait_until_calm(window: Window) -> None:
+    """Let the viewer run until it has shown all that has happened so far, and has caught up."""
+    pause(window, 3 * LOOKAHEAD_MS)
+    wait(window, lambda: window.player.lag_ms <= LOOKAHEAD_MS, "the last mark")
+
+
+def wait_for_mark(window: Window, kind: str, progress: float = 0.5) -> None:
+    """Let the viewer run until a mark of this `kind` has made `progress`."""
+
+    def is_there() -> bool:
+        flights = window.topology.scene.flights
+        return any(one.mark.kind == kind and one.progress >= progress for one in flights)
+
+    wait(window, is_there, f"a mark of the kind '{kind}'")
+
+
+def click(window: Window, point: QPointF) -> None:
+    """Click a point of the topology view."""
+    # Pyright objects only because PyQt's stubs declare QTest's functions as methods.
+    QTest.mouseClick(window.topology, Qt.MouseButton.LeftButton, pos=point.toPoint())  # pyright: ignore[reportCallIssue]
+
+
+def press_button(window: Window, node: int) -> None:
+    """Click the first part of `node`, which is its button."""
+    click(
+        window, next(area.box for area in window.topology.parts.areas if area.node == node).center()
+    )
+
+
+def a_follower(window: Window) -> int:
+    """Return the follower whose card is farthest from the leader's."""
+    boxes = window.topology.boxes
+    leader = boxes[qt.not_null(window.model.leader())].center()
+    return max(
+        window.model.followers(), key=lambda n: (boxes[n].center() - leader).manhattanLength()
+    )
+
+
+def write(window: Window, key: str, value: object) -> None:
+    """Use the viewer's form to write at a follower. Wait until all nodes show `value`."""
+    form = qt.not_null(window.panels.form)
+    window.commands.by_name["write"].trigger()
+    for field, text in ((form.node, a_follower(window)), (form.key, key), (form.value, value)):
+        field.clear()
+        QTest.keyClicks(field, str(text))  # pyright: ignore[reportCallIssue]
+    QTest.keyClick(form.value, Qt.Key.Key_Return)  # pyright: ignore[reportCallIssue]
+    wait(window, lambda: set(cells_of(window, key)) == {str(value)}, "all columns")
+    wait(window, lambda: "committed" in form.result.text(), "the result")
+
+
+def partition_cluster(window: Window) -> None:
+    """Put the leader into a minority, and then press a button on the other side."""
+    leader = qt.not_null(window.model.leader())
+    companion, *majority = (node for node in window.model.node_ids() if node != leader)
+    window.faults.partition(sorted([leader, companion]), majority)
+    wait(window, lambda: window.model.leader() in majority, "the next leader")
+    wait_until_calm(window)
+    press_button(window, a_follower(window))
+    wait_until_calm(window)
+    pause(window, 1500)
+
+
+def cells_of(window: Window, key: str) -> list[str]:
+    """Return each node's value of `key` as the store table shows it."""
+    keys = window.model.keys()
+    lines = window.panels.store.lines
+    row = keys.index(str(key)) if str(key) in keys else len(lines)
+    return [cell.text for cell in lines[row].cells] if row < len(lines) else []

@@ -1,0 +1,131 @@
+"""The status of the MQTT gateway: which node is active, or why none is."""
+
+from datetime import timedelta
+
+from raftnow.firmware.home_assistant.gateway_appointer import (
+    ACTIVE,
+    CONNECTING,
+    NO_BROKER,
+    NO_MQTT_5,
+    NO_NODE,
+    NO_ROUTER,
+    REJECTED,
+    UNKNOWN_NAME,
+)
+from raftnow.firmware.home_assistant.mqtt import DENIED, level
+from raftnow.firmware.wifi.wifi_reports import LOST, NO_ADDRESS, NOT_FOUND, WRONG_PASSWORD
+from raftnow.host_ui.client.config.cluster_config import ClusterConfig
+from raftnow.host_ui.client.text.printing import node_label
+
+_BAD_CREDENTIALS = (0x86, 0x87)  # MQTT reason codes for a wrong user name or password
+# The MQTT reason code for "another client has connected with the same id".
+_SESSION_TAKEN_OVER = 0x8E
+
+_CORRECT_AND_PUSH = "correct it in cluster.toml, then run 'raftnow config push'"
+
+
+def describe(cluster: ClusterConfig, status: tuple | None) -> dict | None:
+    """Describe the gateway's status for the user.
+
+    Args:
+        cluster: The cluster config, for the names of the Wi-Fi and the broker.
+        status: The leader's report (firmware.home_assistant.gateway_appointer.read_status); None if no
+            gateway is configured.
+
+    Returns:
+        None if `status` is None. Otherwise a dict with "active", "channel", "broker", "since_s",
+        "what" (the error) and "do" (the remedy). The last two are None if there is no error.
+    """
+    if status is None:
+        return None
+    # `active` is the gateway's node id. If `kind` is ACTIVE, `number` is the time in seconds since
+    # the gateway became active. Otherwise `number` is an error code.
+    active, channel, kind, number = status
+    label = node_label(active, cluster.names.get(active))
+    settings = {"wifi": "?", "broker": "?", "user": ""} | cluster.gateway
+
+    problem = None
+    remedy = None
+    if kind != ACTIVE:
+        problem, remedy = _diagnose(kind, number, label, settings, cluster.name)
+    return {
+        "active": active,
+        "channel": channel,
+        "broker": settings["broker"],
+        "since_s": number if kind == ACTIVE else None,
+        "what": problem,
+        "do": remedy,
+    }
+
+
+def _diagnose(
+    kind: int, number: int, label: str, settings: dict, cluster_name: str
+) -> tuple[str, str]:
+    """Return (problem, remedy) for the gateway `label`, which is not active."""
+    if kind == NO_ROUTER:
+        return _diagnose_wifi(number, settings["wifi"])
+    if kind == NO_BROKER and number == UNKNOWN_NAME:
+        return (
+            f"the nodes cannot look up the broker's name, {settings['broker']}",
+            "is it on? Is the name right in cluster.toml? You can also give its IP address",
+        )
+    if kind == NO_BROKER:
+        return (
+            f"the broker at {settings['broker']} does not answer",
+            "is it on? Is the address right in cluster.toml?",
+        )
+    if kind == REJECTED and number == DENIED:
+        user = f"the user '{settings['user']}'" if settings["user"] else "anonymous clients"
+        return (
+            "the broker's access rules deny the gateway's messages or its commands",
+            f"let {user} read and write raftnow/{level(cluster_name)}/# and homeassistant/#",
+        )
+    if kind == REJECTED:
+        return _diagnose_rejection(number, settings["broker"], settings["user"])
+    if kind == NO_NODE:
+        return (
+            "no node that may be the gateway is reachable",
+            "switch one on, or add to `nodes` under [gateway] and run 'raftnow config push'",
+        )
+    if kind == CONNECTING:
+        return "there is no active gateway yet", "wait a moment"
+    return f"{label} cannot be the gateway", "'raftnow logs' says why: report it"
+
+
+def _diagnose_wifi(status: int, wifi: str) -> tuple[str, str]:
+    """Return (problem, remedy) for the WLAN `status` of a node that cannot join `wifi`."""
+    if status in WRONG_PASSWORD:
+        return f"the router rejects the password of the Wi-Fi {wifi}", _CORRECT_AND_PUSH
+    if status == NO_ADDRESS:
+        return "the router gives the nodes no address", "is its DHCP server on, or is it full?"
+    if status not in (0, LOST, NOT_FOUND):
+        return f"the router rejects the nodes: Wi-Fi's reason {status}", "is it full? Restart it"
+    return (
+        f"no node finds the Wi-Fi {wifi}",
+        "is the router on, near a node, and at 2.4 GHz? Is the name right in cluster.toml?",
+    )
+
+
+def _diagnose_rejection(code: int, broker: str, user: str) -> tuple[str, str]:
+    """Return (problem, remedy) for the MQTT reason `code` with which the broker rejects a node."""
+    if code == _SESSION_TAKEN_OVER:
+        return "another cluster with the same name uses this broker", "switch that one off"
+    if code in NO_MQTT_5:
+        return f"{broker} is a broker without MQTT 5", "update it: Mosquitto 1.6 has it"
+    if code in _BAD_CREDENTIALS:
+        return f"the broker rejects the user '{user}' or the password", _CORRECT_AND_PUSH
+    return f"the broker rejects the nodes, with MQTT code {code}", "the log of the broker says why"
+
+
+def format_active(details: dict, name: str | None = None) -> str:
+    """Return a sentence that says which node is the gateway, and how long it has been active.
+
+    Args:
+        details: A result of `describe` that reports no error.
+        name: The name of the gateway's node, if it has one.
+    """
+    label = node_label(details["active"], name)
+    broker = details["broker"]
+    channel = details["channel"]
+    since = timedelta(seconds=details["since_s"])
+    return f"{label} is the gateway to {broker}, on channel {channel}, since {since}"

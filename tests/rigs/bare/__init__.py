@@ -1,0 +1,1 @@
+"""Runs the tests with system libraries, programs and fonts hidden."""

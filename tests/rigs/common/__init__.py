@@ -1,0 +1,1 @@
+"""What several campaigns share: random numbers, workers, scenario files and apps."""

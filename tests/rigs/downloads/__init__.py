@@ -1,0 +1,1 @@
+"""Fetches the official MicroPython images, and the libraries of the examples."""

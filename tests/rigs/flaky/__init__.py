@@ -1,0 +1,1 @@
+"""Runs the fast tests with other seeds, and in other orders."""

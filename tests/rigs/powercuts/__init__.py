@@ -1,0 +1,1 @@
+"""Cuts the power at every flash operation."""

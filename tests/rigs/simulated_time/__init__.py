@@ -1,0 +1,1 @@
+"""One simulated clock for the host's code, virtual boards and the demo."""

@@ -1,0 +1,1 @@
+"""Finds out what a simulated node and a board have in common."""

@@ -1,0 +1,1 @@
+"""Runs the tests of board code on MicroPython's Unix port."""

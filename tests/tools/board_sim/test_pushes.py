@@ -1,0 +1,93 @@
+"""What a push and its rollback leave on the nodes."""
+
+import pytest
+
+from raftnow.tools.app.packing import pack
+from raftnow.tools.board_sim.app_node import AppNode
+from raftnow.tools.sim.timing.model import Timing
+from raftnow.tools.sim.world import World
+from tests.support.app_worlds import boots
+
+READS_CONFIG = b"""
+import json, os
+async def main(cluster):
+    if "config.json" in os.listdir():
+        json.load(open("config.json"))
+    await cluster.add("starts")
+"""
+SLEEPS = b"""
+import machine, raftnow
+async def main(cluster):
+    if cluster.node.id == 4:
+        try:
+            await cluster.add("wakes")
+        except raftnow.Error:
+            pass
+        machine.deepsleep(2000)
+"""
+
+
+def test_rollback_deletes_the_file_that_the_push_has_added():
+    world = World(1, 1, kind=AppNode)
+
+    world.run(2000)
+    world.admin.push(pack({"app": READS_CONFIG}).bundle)
+    assert world.run_until_true(lambda: world.checks.store.get("starts") == 1, 5000)
+
+    # The invalid config.json makes the app fail. The app can count its second start only after that
+    # file has been removed.
+    world.admin.push(pack({"app": READS_CONFIG, "/config.json": b"{"}).bundle)
+    assert world.run_until_true(lambda: "config.json" in world.nodes[1].files.contents, 5000)
+    assert world.run_until_true(lambda: world.checks.store.get("starts") == 2, 20_000)
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize("has_space", [True, False])
+def test_far_battery_node_stays_awake_only_while_its_download_advances(has_space):
+    world = World(1, 3, kind=AppNode, timing=Timing())
+    world.own_app = {"app": SLEEPS}
+    world.run(3000)
+    if world.leader() != 1:
+        world.admin.transfer(1)
+    world.join(4)
+    sleeper = world.nodes[4]
+    assert world.run_until_true(lambda: sleeper.is_asleep, 20_000)
+
+    # Push a large app while the sleeper is off. Afterwards, the sleeper has only a lossy link to
+    # node 3.
+    sleeper.kill()
+    if not has_space:
+        sleeper.files.put("log", bytes(990 * 1024))  # leaves too little space for the app
+    world.links.cut_link(1, 4)
+    world.links.cut_link(2, 4)
+    app = pack({"app": SLEEPS, "/page": bytes(50_000)})
+    world.admin.push(app.bundle)
+    world.run(4000)
+    world.links.lose(0.1)
+
+    # With enough space, the sleeper gets the app. Without, it must give up and sleep again.
+    sleeper.start()
+    world.run(25_000)
+    assert world.run_until_true(lambda: sleeper.is_asleep, 120_000 if has_space else 20_000)
+    assert (sleeper.apps.running_app == app.number) == has_space
+
+
+@pytest.mark.costly
+def test_good_app_stays_if_the_boards_are_carried_apart_during_its_trial():
+    world = World(1, 3, kind=AppNode)
+    world.run(2000)
+    app = pack({"app": b"async def main(cluster): pass"})
+    world.admin.push(app.bundle)
+    assert world.run_until_true(lambda: running_apps(world) == {app.number}, 5000)
+
+    world.links.partition([[1], [2], [3]])
+    world.run(60_000)
+    world.links.heal()
+    world.run(10_000)
+
+    assert running_apps(world) == {app.number}
+    assert boots(world) == [1, 1, 1]
+
+
+def running_apps(world):
+    return {node.apps.running_app for node in world.alive()}

@@ -1,0 +1,654 @@
+"""Runs an app on a simulated node.
+
+The app life cycle is implemented in firmware.apps.runner. This module is its Platform for CPython:
+each run has its own fake chip, and its own asyncio loop on the simulated clock.
+"""
+
+import asyncio
+import contextlib
+import operator
+import re
+import sys
+from collections.abc import Callable, Coroutine, Generator, Iterable, Iterator
+from random import Random
+from traceback import walk_tb
+from types import CoroutineType, ModuleType
+from typing import Any
+
+from raftnow.firmware.apps import app_files
+from raftnow.firmware.apps.lock_guard import guarded_timer
+from raftnow.firmware.apps.run import BLOCKED, SLOW_MS, Run, must_serve
+from raftnow.firmware.apps.runner import IDLE_APP_MS, Runner
+from raftnow.host_ui.client.status.app_status import split_app
+from raftnow.tools.board_sim import stack, stdlib
+from raftnow.tools.board_sim.app_thread import PausableCall
+from raftnow.tools.board_sim.circuit import Circuit
+from raftnow.tools.board_sim.fake_chip import Blocked, FakeChip, Modules, Reset, Surroundings
+from raftnow.tools.sim.node import SimulatedNode
+from raftnow.tools.sim.workloads.histories import recording_replica
+from raftnow.tools.sim.world import World
+
+# An app is scheduled at this interval, as in firmware.board.loop.
+STEP_MS = 10
+_ITERATIONS_MAX = 8  # maximum number of asyncio loop iterations per step
+_Coroutine = Coroutine | Generator[Any, None, Any]
+_OUTPUT_KINDS = ("lamp", "lights", "display")
+# An app can block in a sleep only if its source contains one of these names, or awaits `items`.
+_MAY_SLEEP = re.compile(
+    rb"\b(u?time|network|u?socket|ntptime|u?requests|umqtt|open_connection|await \S+\.items)\b"
+)
+
+
+class Loop(asyncio.BaseEventLoop):
+    """An asyncio loop on the clock `now_s()`. It never blocks: `step` runs whatever is due."""
+
+    def __init__(self, now_s: Callable[[], float]) -> None:
+        """Create a loop that reads its time from `now_s`.
+
+        The loop does no I/O, so it stands in for asyncio's selector itself: see `select`.
+        """
+        super().__init__()
+        self.time = now_s
+        self._selector = self
+        self._is_idle = False
+
+    def select(self, timeout: float | None) -> tuple[()]:
+        """Stop the loop. A real selector would wait for I/O at this point.
+
+        asyncio passes a `timeout` of 0 if more callbacks are ready. Any other value means that the
+        loop is idle.
+        """
+        self._is_idle = timeout != 0
+        self.stop()
+        return ()
+
+    def _process_events(self, events: object) -> None:
+        """Do nothing. asyncio requires this method, but the loop has no I/O events."""
+        pass
+
+    def _write_to_self(self) -> None:
+        """Do nothing. asyncio calls this to wake a waiting loop, but this loop never waits."""
+        pass
+
+    def is_due(self, now_us: int) -> bool:
+        """Return True if a callback is ready, or a timer expires by `now_us`."""
+        ready = vars(self)["_ready"]
+        timers = vars(self)["_scheduled"]
+        return bool(ready or (timers and timers[0].when() <= now_us / 1_000_000))
+
+    def step(self) -> None:
+        """Run what is due, but stop once STEP_MS have passed, so that the node gets its turn."""
+        began_s = self.time()
+        # A user's async test has a loop of its own. Hide it during this step.
+        outer = asyncio._get_running_loop()  # noqa: SLF001  no public call nests loops
+        asyncio._set_running_loop(None)  # noqa: SLF001  no public call nests loops
+        try:
+            for _ in range(_ITERATIONS_MAX):
+                self.run_forever()  # `select` stops the loop after one iteration.
+                if self._is_idle or self.time() - began_s >= STEP_MS / 1000:
+                    return
+        finally:
+            asyncio._set_running_loop(outer)  # noqa: SLF001  no public call nests loops
+
+
+class SimulatedPlatform:
+    """Runs the current app on `node`. `sleep(ms)` puts that node into deep sleep.
+
+    Attributes:
+        chip: The fake chip while an app is running, else None.
+    """
+
+    def __init__(
+        self,
+        world: World,
+        node: SimulatedNode,
+        circuit: Circuit,
+        sleep: Callable[[float | None], None],
+    ) -> None:
+        self.chip: FakeChip | None = None
+        # Called with each firmware.apps.run.Run, before its first task runs.
+        self.on_start: Callable[[Any], object] = lambda run: None
+        self._world = world
+        self._node = node
+        self._circuit = circuit
+        self._sleep = sleep
+        self._random = Random(f"{world.seed}/app {node.id}")
+        self._runner: Runner | None = None
+        self._is_boot = True
+        # The node's built-in app when the runner was created.
+        self._builtin_app: dict[str, bytes] = {}
+        self._sources: dict[str, bytes] = {}
+        # If the app may sleep, each of its time slices runs in a thread, which can be paused.
+        self._can_pause = False
+        # Runs the current time slice. It outlasts a step only if a task is in time.sleep.
+        self._app_thread: PausableCall | None = None
+        # The pin and timer handlers that are scheduled, and have not run yet.
+        self._handlers: dict[Callable, asyncio.TimerHandle] = {}
+        # The result of `_node_state` when the app's tasks last ran.
+        self._seen_node_state: tuple = ()
+        self._idle_until_us = 0
+        self._has_warned_of_stack = False  # Each run of an app gets one warning.
+        # The buttons that can wake the node, by pin number. They remain after the app has ended.
+        self._wake_buttons: dict[int, dict] = {}
+        # open() sets these two for each run of an app.
+        self._loop: Loop
+        self._modules: Modules
+
+    @property
+    def _chip(self) -> FakeChip:
+        """The chip. Only valid between open() and close()."""
+        assert self.chip is not None
+        return self.chip
+
+    @property
+    def _is_in_time_sleep(self) -> bool:
+        """True if a task is paused in time.sleep, so that its time slice is unfinished."""
+        return self._app_thread is not None
+
+    def parts(self) -> list[dict]:
+        """Return the app's peripherals, such as lamps and buttons, and the user's controls.
+
+        The peripherals come first, sorted by pin number.
+        """
+        circuit = self._circuit
+        # While no app runs, there is no chip. Only the buttons that wake the node remain.
+        parts = self._wake_buttons if self.chip is None else self.chip.parts
+        peripherals = [parts[pin] for pin in sorted(parts)]
+
+        shown = []
+        for part in [*peripherals, *circuit.controls.values()]:
+            # An input shows the value that the user has set.
+            if part["pin"] in circuit.user_inputs and part["kind"] not in _OUTPUT_KINDS:
+                part = part | {"value": circuit.user_inputs[part["pin"]]}
+            shown.append(part)
+        return shown
+
+    def is_idle(self, builtin_app: dict[str, bytes], now_us: int) -> bool:
+        """Return True if the app needs no `step` at `now_us`. A board skips the same steps."""
+        is_periodic_step_due = now_us >= self._idle_until_us
+        if is_periodic_step_due or self._is_in_time_sleep:
+            return False
+        if self._seen_node_state != self._node_state(builtin_app):
+            return False  # A task may be waiting for this change.
+        if self._runner is None or self._runner.run is None:
+            return False  # Only a step can start an app.
+        return not (self._loop.is_due(now_us) or self._runner.run.needs_polling())
+
+    def _node_state(self, builtin_app: dict[str, bytes]) -> tuple:
+        """Return the state that `is_idle` watches. A change in it may wake or stop the app."""
+        driver = self._node.running
+        state = driver.raft.applied_index, driver.raft.leader, driver.replica.is_diverged
+        return state, self._node.apps.running_app, self._node.apps.must_restart, builtin_app
+
+    def step(self, builtin_app: dict[str, bytes]) -> None:
+        """Run one step of the deployed app, or else of the node's built-in app.
+
+        Args:
+            builtin_app: The built-in app, as in World.own_app.
+        """
+        if self._is_in_time_sleep:
+            # While one task sleeps, the others cannot react to changes. Clear the saved state, so
+            # that `is_idle` returns False and they get a turn after the sleep.
+            self._seen_node_state = ()
+        else:
+            self._seen_node_state = self._node_state(builtin_app)
+        self._idle_until_us = self._node.clock.began_us + 1000 * IDLE_APP_MS
+        try:
+            runner = self._current_runner(builtin_app)
+        except Reset:  # Between two apps, that is no failure of either.
+            self._sleep(0)
+            return
+        if runner is None:
+            return
+        if runner.run is None:
+            if not runner.start_if_due():
+                return
+            self.on_start(runner.run)
+
+        # Call `supervise` only between time slices. During a sleep, a slice is unfinished.
+        should_continue = self._is_in_time_sleep or runner.supervise()
+        if should_continue:
+            self._run_time_slice(runner)
+        else:
+            runner.finish()
+
+    def _run_time_slice(self, runner: Runner) -> None:
+        """Run the app's tasks. If the app fails during this time slice, report the failure.
+
+        Then stall the node for as long as the tasks have kept the processor busy.
+        """
+        run = runner.run
+        assert run is not None
+        had_failed = run.error is not None
+        with self._restarting_by_force():
+            self._run_tasks(runner)
+            if (took_ms := self._chip.slice_ms()) >= SLOW_MS:
+                runner.note_blocking(self._node.clock_ms(), took_ms, self._chip.busy_at)
+
+            # sys.exit(), a reset and deep sleep also set `run.error`, but are not failures.
+            has_failed = run.violation or isinstance(run.error, Exception)
+            if has_failed and not had_failed:
+                assert run.error is not None
+                stdlib.explain(run.error)
+                self._report_failure(run.error)
+
+            if self._chip.held_us:
+                self._node.stall(self._chip.held_us / 1000)
+                self._chip.held_us = 0
+
+    def halt(self, crash: Exception | None) -> None:
+        """Stop the app, as Runner.halt does.
+
+        If the app has to be ended by force, the node is off when this method returns. While the app
+        stops, only this node's clock advances, and not the world's.
+        """
+        node = self._node
+        runner = self._runner
+        if runner is None or runner.run is None:
+            return
+        runner.halt(crash)
+        with self._restarting_by_force():
+            # The error that has crashed the node may be raised again while the app stops.
+            with contextlib.suppress(Exception, SystemExit):
+                # Run time slices, with STEP_MS between them, until the app has ended.
+                while self._is_in_time_sleep or runner.supervise():
+                    self._run_tasks(runner)
+                    slice_end_us = node.clock.began_us + self._chip.held_us
+                    node.clock.begin_work(slice_end_us + 1000 * STEP_MS)
+            runner.confirm_stopped()
+
+    def watch_locks(self, now_ms: int) -> None:
+        """Check the app's locks as a board's timer does while the node itself is blocked."""
+        if self._runner is not None:
+            with self._restarting_by_force():
+                self._runner.watch_locks(now_ms)
+
+    @contextlib.contextmanager
+    def _restarting_by_force(self) -> Iterator[None]:
+        """Catch the Reset that ends an app by force, report it, and reboot the node."""
+        try:
+            yield
+        except Reset as error:
+            self._report_failure(error)
+            self.report("restarts by force")
+            # A deep sleep of 0 ms reboots the node, and also switches its outputs off.
+            self._sleep(0)
+
+    def report(self, text: str) -> None:
+        """Show `text` to the world's observers, without printing it on the node's console."""
+        for observer in self._world.observers:
+            observer.printed(self._node, text)
+
+    def _report_failure(self, error: BaseException) -> None:
+        for observer in self._world.observers:
+            observer.app_failed(self._node, error)
+
+    def _set_output(self, message: dict) -> None:
+        self._circuit.outputs[message["pin"]] = message
+        for observer in self._world.observers:
+            observer.output_changed(self._node)
+
+    def power_off(self) -> None:
+        """Drop the app without running any more of its code."""
+        if self._runner is not None and self._runner.run is not None:
+            self._runner.run.close()
+        self._runner = None
+        self._is_boot = True
+
+    def _current_runner(self, builtin_app: dict[str, bytes]) -> Runner | None:
+        """Return the Runner of the current app, or None if the node has no app.
+
+        A new app gets its Runner only after the previous app has stopped.
+        """
+        runner = self._runner
+        if runner is not None:
+            # `running_app` is the number of the deployed app. It is 0 for the built-in app.
+            if builtin_app != self._builtin_app and not self._node.apps.running_app:
+                runner.retire()  # The built-in app has been replaced.
+            if runner.run or not runner.is_replaced():
+                return runner  # Its app has not stopped yet, or is still the current one.
+
+        self._builtin_app = builtin_app
+        self._runner = None
+        if self._node.apps.running_app or builtin_app:
+            replica = recording_replica(self._world, self._node)
+            self._runner = Runner(replica, self._node.apps, self, self._node.crashes, self._is_boot)
+        else:
+            self._node.apps.started("")  # An empty module name means that there is no app.
+        self._is_boot = False
+        return self._runner
+
+    def _run_tasks(self, runner: Runner) -> None:
+        """Run the due tasks, or resume the task that is in time.sleep.
+
+        Raises Reset if the app has to be ended by force.
+        """
+        run = runner.run
+        assert run is not None
+        self._chip.begin_step(self._modules.names, self._node.clock_ms())
+        if not self._is_in_time_sleep:
+            run.backend.wake_tasks()
+            is_due = self._loop.is_due(self._chip.ticks_us())
+            if is_due and self._can_pause:
+                # `_resume_tasks` starts this thread below.
+                self._app_thread = PausableCall(lambda: self._call_guarded(run, self._step_loop))
+            elif is_due:
+                self._call_guarded(run, self._step_loop)
+
+        self._resume_tasks()
+        if self._chip.times_blocked:
+            # Fail the run here, because the app may have caught the Blocked exception.
+            run.fail(Blocked(), BLOCKED)
+        self._chip.coroutines.check()
+        if self._chip.coroutines.error is not None:
+            run.fail(self._chip.coroutines.error)
+        if not self._is_in_time_sleep:
+            runner.check_locks()
+
+    def _resume_tasks(self) -> None:
+        """Run the app's thread, if there is one, until it sleeps or finishes its time slice."""
+        is_sleeping = False
+        try:
+            is_sleeping = self._app_thread is not None and self._app_thread.resume()
+        finally:
+            if not is_sleeping:
+                self._app_thread = None
+
+    def _step_loop(self) -> None:
+        self._chip.resume_counting()
+        self._loop.step()
+
+    def _call_guarded(self, run: Run, call: Callable[[], object]) -> None:
+        """Call `call()`. If it raises an exception, mark `run` as failed.
+
+        The chip installs its own trace function to count lines. The original is restored at the
+        end.
+        """
+        host_trace = sys.gettrace()
+        try:
+            call()
+        except BaseException as error:
+            run.fail(error, self.classify(error))
+        finally:
+            sys.settrace(host_trace)
+
+    def sleep_ms(self, ms: int, call: str = "time.sleep", library_calls: int = 0) -> None:
+        """Implement time.sleep_ms as a board does.
+
+        A short sleep blocks the node. During a long sleep, the app's thread pauses so that the node
+        can run. Where pausing is impossible, as in a handler, a long sleep blocks the node too.
+        `call` is as in `Runner.check_sleep`, and `library_calls` as in `stack.is_too_deep`.
+        """
+        chip = self._chip
+        runner = self._runner
+        assert runner is not None
+        assert runner.run is not None
+        end_us = chip.ticks_us() + 1000 * operator.index(ms)
+        thread = self._app_thread  # None if the app runs without a thread, and so cannot pause.
+        run = runner.run
+        may_pause = not (chip.is_in_handler or chip.times_blocked or chip.halted)
+        node_must_run = must_serve(ms, chip.slice_ms())
+
+        if thread and may_pause and node_must_run and self._has_stack_for(ms, library_calls):
+            run.cancel_if_late(chip.now_ms())
+            # Pause for one step at a time, until less than a step of the sleep remains.
+            while True:
+                remaining_ms = (end_us - chip.ticks_us()) // 1000
+                runner.check_sleep(chip.now_ms() + remaining_ms, ms, call)
+                thread.pause()
+                if chip.halted is not None:
+                    raise chip.halted
+                self._run_handlers(run)
+                if end_us - chip.ticks_us() < 1000 * STEP_MS:
+                    break
+
+        # The rest of the sleep blocks the node.
+        chip.is_sleeping_in_handler = chip.is_in_handler and node_must_run
+        try:
+            chip.sleep_us(end_us - chip.ticks_us())
+        finally:
+            chip.is_sleeping_in_handler = False
+
+    def _has_stack_for(self, ms: int, library_calls: int) -> bool:
+        """Return True if a board would have enough stack left to run the node during a sleep.
+
+        Without enough stack, the node is blocked for the whole sleep, which lasts `ms`. If that is
+        a long time, print a warning, but only once per run of the app.
+        """
+        if not stack.is_too_deep(self._modules.names, library_calls):
+            return True
+        if self._chip.slice_ms() + ms >= SLOW_MS and not self._has_warned_of_stack:
+            self._has_warned_of_stack = True
+            self.print_line(f"{self._current_line()} {stack.TOO_DEEP}")
+        return False
+
+    def _current_line(self) -> str:
+        """Return the file and line that the app is executing, as text for a warning."""
+        frames = self._chip.frames()
+        if not frames:
+            return "the app"
+        file, line = frames[-1]
+        return f"{file} line {line}"
+
+    def _run_handlers(self, run: Run) -> None:
+        """Run the handlers that are due. As in MicroPython, none interrupts another."""
+        if not (self._chip.is_in_handler or self._chip.halted):
+            for handler, handle in list(self._handlers.items()):
+                if handle.when() <= self._loop.time():
+                    self._call_guarded(run, handler)
+
+    def _schedule_handler(self, ms: float, call: Callable[[], object]) -> None:
+        """Schedule a pin or timer handler. Unlike a task, it also runs while the app sleeps."""
+
+        def handler() -> None:
+            # Either the event loop or `_run_handlers` calls this function. Cancel the loop's
+            # pending call, so that the handler cannot run twice.
+            self._handlers.pop(handler).cancel()
+            self._chip.is_in_handler = True
+            try:
+                call()
+            finally:
+                self._chip.is_in_handler = False
+
+        self._handlers[handler] = self._loop.call_later(ms / 1000, handler)
+
+    # Platform interface.
+
+    def log(self, error: BaseException, prefix: str) -> Iterable[object]:
+        """Print the traceback of `error`, and return the steps that write it to the node's log."""
+        text = "Traceback (most recent call last):\n"
+        for file, line in self.traceback(error):
+            if file.removesuffix(".py") in self._sources:
+                text += f'  File "{file}", line {line}\n'
+        text += f"{type(error).__name__}: {error}"
+        self._node.print(text)
+        return self._node.log(prefix + type(error).__name__, text.encode(errors="replace") + b"\n")
+
+    def log_line(self, text: str) -> None:
+        for _ in self._node.log(text, b""):
+            pass  # Each iteration performs one step of the write.
+
+    def on_stable(self) -> None:
+        """Do nothing: a simulated node has no work to do when its app proves stable."""
+        pass
+
+    def load(self, number: int) -> tuple[list[str], bool]:
+        """Load app `number`. Return the names of its modules, and whether it has data files."""
+        files = self._node.files
+        if number:
+            self._sources = self._node.modules()
+            app = app_files.load(files, number)
+            # Data files fill the bundle from the offset `files_at` to its end.
+            has_data_files = app_files.AppFileSystem(app).files_at < app.total
+            return list(self._sources), has_data_files
+
+        # Number 0 is the built-in app. Only its data files are written to flash, because its source
+        # may be too large for a bundle.
+        self._sources, packed = split_app(self._builtin_app)
+        if packed:
+            files.put(app_files.FLASHED, app_files.file_data(b"app 0\n" + packed))
+        return list(self._sources), bool(packed)
+
+    def _new_loop(self, run: Run) -> Loop:
+        """Return a new event loop for `run`. An unhandled error in the loop makes the run fail."""
+        loop = Loop(lambda: self._chip.ticks_us() / 1_000_000)
+
+        def task_factory(
+            loop: asyncio.AbstractEventLoop, coroutine: _Coroutine, /, **options: object
+        ) -> asyncio.Task:
+            """Create a task that belongs to `run`, and check it for an exception when it ends."""
+            task = run.create_task(coroutine)
+            task.add_done_callback(lambda task: loop.call_soon(check_done, task, coroutine))
+            return task
+
+        def check_done(task: asyncio.Task, coroutine: _Coroutine) -> None:
+            """Fail the run if `task` has raised an exception that no other task has retrieved."""
+            if task.cancelled() and self.chip is not None:
+                # A task that never started has not awaited the coroutines among its arguments.
+                self.chip.coroutines.excuse()
+            # Closing avoids a warning if the task was cancelled before it started.
+            coroutine.close()
+            is_unread = task._log_traceback  # noqa: SLF001  asyncio tells this in no other way
+            if not is_unread or task.cancelled():
+                return
+            error = task.exception()
+            if error is not None:
+                run.fail(error)
+
+        def on_error(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+            if "exception" in context:
+                run.fail(context["exception"])
+
+        loop.set_task_factory(task_factory)
+        loop.set_exception_handler(on_error)
+        return loop
+
+    def open(self, run: Run) -> None:
+        """Create the event loop, the chip and the modules for a new run of the app."""
+        node = self._node
+        circuit = self._circuit
+        self._loop = self._new_loop(run)
+        self._can_pause = any(map(_MAY_SLEEP.search, self._sources.values()))
+        self._handlers = {}
+        self._has_warned_of_stack = False
+        surroundings = Surroundings(
+            sources=self._sources,
+            files=node.files,
+            random=self._random,
+            now_us=lambda: node.clock.began_us,
+            uptime_us=node.clock.began_us - circuit.woke_us,
+            unix_offset_us=lambda: node.world.unix_offset_us,
+            later=self._schedule_handler,
+            run_handlers=lambda: self._run_handlers(run),
+            sleep_ms=self.sleep_ms,
+            on_output=self._set_output,
+            channel=lambda: node.radio.channel,
+            router=node.radio.router,
+            runner=self._runner,
+            holds_lock=lambda: run.backend.held_lock() is not None,
+        )
+        self.chip = FakeChip(node.mac, circuit, surroundings)
+        self._modules = Modules(self.chip, self.print_line)
+        machine = vars(self._modules.load("machine"))
+        machine.update(run.power_functions())
+        last_timer = self._modules.load("_pin").MODEL.timers - 1
+        machine["Timer"] = guarded_timer(machine["Timer"], last_timer)
+
+    def close(self) -> None:
+        """End the run of the app: unwind its tasks, and drop its event loop and its chip."""
+        # CPython would run the `finally` blocks of leftover tasks at some later garbage collection,
+        # whereas a board never runs them. So first halt the chip, which keeps the app's code from
+        # having any effect. Then unwind the tasks.
+        self._chip.halted = GeneratorExit()
+        self._chip.begin_step(self._modules.names, now_ms=0)
+        host_trace = sys.gettrace()
+        for unwind in (self._resume_tasks, self._step_loop):
+            with contextlib.suppress(BaseException):
+                unwind()
+
+        sys.settrace(host_trace)
+        self._loop.close()
+        circuit = self._circuit
+        parts = self._chip.parts
+        circuit.stop_watching()
+        self._wake_buttons = {pin: parts[pin] for pin in circuit.wake_pins() if pin in parts}
+        self.chip = None
+
+    def free_memory(self) -> int:
+        # Report unlimited memory, because CPython's objects say nothing about a board's heap.
+        return sys.maxsize
+
+    def is_heap_full(self) -> bool:
+        return False
+
+    def create_task(self, coroutine: Coroutine) -> asyncio.Task:
+        return asyncio.Task(coroutine, loop=self._loop)
+
+    def origin_of(self, coroutine: Coroutine) -> str:
+        """Return the app's current line, which is the one that creates a task for `coroutine`."""
+        return self._current_line()
+
+    def begin_import(self) -> Callable[[str], ModuleType]:
+        """Return the function that imports a module of the app."""
+        return self._modules.load
+
+    def end_import(self) -> None:
+        self._chip.begin_slice()  # As on a board, a slow import causes no warning.
+
+    def classify(self, error: BaseException) -> str | None:
+        """Return BLOCKED if `error` has interrupted a blocking app, or else None.
+
+        A Reset is raised again, because it ends the app by force.
+        """
+        if isinstance(error, Reset):
+            raise error
+        # Python removes a trace function that raises an exception. `error` may have come from the
+        # trace function that counts the app's lines, so install that function again.
+        self._chip.resume_counting()
+        return BLOCKED if isinstance(error, Blocked) else None
+
+    def traceback(self, error: BaseException) -> list[tuple[str, int]]:
+        """Return the (file, line) of each call in the traceback of `error`, outermost first."""
+        frames = [(frame.f_code.co_filename, line) for frame, line in walk_tb(error.__traceback__)]
+        # A line with a syntax error has never run, so the traceback lacks it.
+        if isinstance(error, SyntaxError) and error.filename and error.lineno:
+            frames.append((error.filename, error.lineno))
+        return frames
+
+    def suspended_at(self, task: asyncio.Task) -> list[tuple[str, int]]:
+        """Return (file, line) of the calls in which `task` waits, outermost first.
+
+        If `task` awaits another task, the result describes that other task.
+        """
+        while isinstance(awaited := getattr(task, "_fut_waiter", None), asyncio.Task):
+            task = awaited
+        frames = []
+        coroutine = task.get_coro()
+        while isinstance(coroutine, CoroutineType) and coroutine.cr_frame is not None:
+            frames.append((coroutine.cr_code.co_filename, coroutine.cr_frame.f_lineno))
+            coroutine = coroutine.cr_await
+        return frames
+
+    def print_line(self, text: str) -> None:
+        self._node.print(text)
+        self.report(text)
+
+    def rtc_memory(self, *data: bytes) -> bytes | None:
+        # `self.chip` is None between runs, so reach the circuit's RTC memory through a new chip.
+        chip = FakeChip(self._node.mac, self._circuit, Surroundings())
+        return Modules(chip, self.print_line).load("machine").RTC().memory(*data)
+
+    def force_restart(self, why: str) -> None:
+        reset = Reset(why)
+        if self.chip is not None:
+            self.chip.halted = reset
+        raise reset
+
+    def reset(self) -> None:
+        self._node.reset("after machine.reset()")
+
+    def deepsleep(self, *time_ms: int) -> None:
+        """Implement machine.deepsleep([time_ms]). Without a time, the sleep has no limit."""
+        ms = max(0, operator.index(*time_ms)) if time_ms else None
+        self._circuit.check_wake_sources()
+        self._sleep(ms)

@@ -1,0 +1,622 @@
+"""The fake chip and the modules available to an app on a simulated node.
+
+Each node has its own module instances, so `machine.Pin(2)` is a pin of that node. The modules in
+`fakes/` reach the node only through `_chip`.
+"""
+
+import __future__
+
+import ast
+import calendar
+import importlib.util
+import inspect
+import linecache
+import sys
+import time
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+from functools import cache, lru_cache, partial
+from pathlib import Path
+from random import Random
+from traceback import walk_stack
+from types import CodeType, FrameType, ModuleType, SimpleNamespace
+from typing import Any
+
+from raftnow.firmware.apps.lock_guard import LOCK_OVERDUE, WATCH_MS
+from raftnow.firmware.apps.run import BLOCKED, NO_ESPNOW
+from raftnow.firmware.apps.runner import INTERRUPTS_MAX, Runner
+from raftnow.tools.app import subset
+from raftnow.tools.app.source import parse
+from raftnow.tools.board_sim import framebuf, stdlib
+from raftnow.tools.board_sim.circuit import Circuit
+from raftnow.tools.board_sim.dropped_coroutines import WATCH, DroppedCoroutines, WatchCalls
+from raftnow.tools.board_sim.filesystem import FileSystem
+from raftnow.tools.board_sim.networking import WLAN, Networking
+from raftnow.tools.board_sim.part_names import name_in_caller
+from raftnow.tools.build import ROOT
+from raftnow.tools.sim.hardware.memory_storage import MemoryFiles
+from raftnow.tools.sim.medium.memory_router import MemoryRouter
+
+FAKES = Path(__file__).parent / "fakes"
+_APP_TIME = ROOT / "firmware" / "board" / "app_time.py"
+_NO_HINTS = __future__.annotations.compiler_flag  # MicroPython does not evaluate type hints
+_SCHEDULER_DEPTH = 8  # MicroPython drops an interrupt if this many handlers are waiting
+_LINE_US = 10  # A real chip executes about 100 lines per ms.
+# In each step, the app can run for `_FREE_US` without delaying the node, because that time fits
+# between two steps.
+_FREE_US = 10_000
+_CONSOLE_BYTE_US = 87  # at 115200 baud
+_CONSOLE_FIFO_BYTES = 128
+# The packages of raftnow that are installed on a board.
+BOARD_PACKAGES = ("raftnow.raft.", "raftnow.firmware.")
+_CHECKPOINT = "__checkpoint__"  # the name of FakeChip.checkpoint in an app
+
+
+class Blocked(KeyboardInterrupt):
+    """Raised in an app that has run for too long without yielding."""
+
+
+class Reset(KeyboardInterrupt):
+    """Raised, with the reason, when an app is ended by force. It propagates through asyncio."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class Surroundings:
+    """What a FakeChip gets from its node. The defaults are those of a chip that runs no app.
+
+    Attributes:
+        sources: The app as {module path: source}, with paths like "microdot/__init__".
+        files: The node's files.
+        random: The source of the app's `random` module.
+        now_us: Returns the node's clock.
+        uptime_us: The time since the node has booted.
+        unix_offset_us: Returns the true Unix time minus `ticks_us`.
+        later: `later(ms, call)` schedules `call()` between two steps of the app.
+        run_handlers: Runs the pin and timer handlers that are due, unless one is running.
+        sleep_ms: The app's time.sleep_ms, as in Networking. With None, a sleep blocks the node.
+        on_output: Called with the message of `tell` after an output has changed.
+        channel: Returns the channel of the node's radio.
+        router: The node's connection to the router, or None if it may not have one.
+        runner: The supervisor of the app, if there is one.
+        holds_lock: Returns True while the app is inside a lock.
+    """
+
+    sources: dict[str, bytes] = field(default_factory=dict)
+    files: MemoryFiles = field(default_factory=MemoryFiles)
+    random: Random = field(default_factory=Random)
+    now_us: Callable[[], int] = lambda: 0
+    uptime_us: int = 0
+    unix_offset_us: Callable[[], int] = lambda: 0
+    later: Callable[[float, Callable], object] = lambda ms, call: None
+    run_handlers: Callable[[], object] = lambda: None
+    sleep_ms: Callable[..., object] | None = None
+    on_output: Callable[[dict], object] = lambda message: None
+    channel: Callable[[], int] = lambda: 1
+    router: MemoryRouter | None = None
+    runner: Runner | None = None
+    holds_lock: Callable[[], bool] = lambda: False
+
+
+class FakeChip:
+    """The `_chip` module on which the fakes of one simulated node are built.
+
+    Args:
+        mac: The node's MAC address.
+        circuit: The pins, and the user's hardware.
+        node: Everything else that the chip needs of its node.
+    """
+
+    def __init__(self, mac: bytes, circuit: Circuit, node: Surroundings) -> None:
+        self.node = node
+        self.circuit = circuit
+        self.link = SimpleNamespace(mac=mac)
+        self.rtc = circuit.rtc
+        self.rtc_time = circuit.rtc_time
+        self.i2c = circuit.i2c
+        self.wake_sources = circuit.wake_sources
+        self.read_pin = circuit.level
+        self.watch = circuit.watch
+        self.runner = node.runner
+        self.unix_offset_us = node.unix_offset_us
+        self.sleep_ms = node.sleep_ms or self._block_ms
+        self.networking = Networking(
+            mac, node.channel, node.router, self.sleep_us, self.sleep_ms, node.holds_lock
+        )
+        self.settings = {
+            "chip": circuit.chip,
+            "reset_cause": circuit.reset_cause,
+            "wake_reason": circuit.wake_reason,
+            "uptime_us": node.uptime_us,
+            "high_pins": [pin for pin, out in circuit.outputs.items() if out.get("level") == 1],
+        }
+        self.coroutines = DroppedCoroutines()
+        # The contents of machine.mem32.
+        self.words: dict = {}
+        # Maps each pin to its peripheral, such as a lamp or a button.
+        self.parts: dict[int, dict] = {}
+        # How long the current step has blocked the node.
+        self.held_us = 0
+        # Counts the Blocked exceptions raised during the current step.
+        self.times_blocked = 0
+        self.is_in_handler = False  # True while a pin or timer handler runs
+        self.is_sleeping_in_handler = False
+        # Once the chip has halted, `halted` holds the error that is raised in any app code that
+        # still runs.
+        self.halted: BaseException | None = None
+        self._app_files: set[str] = set()
+        # When the step began, on the firmware's clock.
+        self._began_ms = 0
+        # How long the step would have taken so far on a real chip.
+        self.busy_us = 0
+        # The app's call stack at the last check, as `frames` returned it.
+        self.busy_at: list[tuple[str, int]] = []
+        # The value of `busy_us` at the start of the time slice.
+        self._slice_began_us = 0
+        # Maps the number of each running timer to its handler.
+        self._timers: dict[int, Callable] = {}
+        # How many pin handlers are waiting to run.
+        self._pending_handlers = 0
+
+    def tell(self, message: dict) -> None:
+        """Record a fake's `message` that an output has changed. Other messages are ignored."""
+        if "pin" not in message:
+            return
+        if "colours" in message:
+            kind = "lights"
+        elif "rows" in message:
+            kind = "display"
+        else:
+            kind = "lamp"
+        self._update_part(kind, **message)
+        self.node.on_output(message)
+
+    def _update_part(self, kind: str, pin: int, **state: object) -> None:
+        """Record the `state` of the part at `pin`. A part is named when it first appears."""
+        if pin in self.parts:
+            name = self.parts[pin]["name"]
+        elif kind == "display":
+            name = kind  # The app's variable holds the bus, so its name would not suit a display.
+        else:
+            name = name_in_caller(self.node.sources)
+        self.parts[pin] = {"kind": kind, "pin": pin, "name": name, **state}
+
+    def read_input(self, pin: int, kind: str, default: float) -> float:
+        """Return the value of the input at `pin`, or `default` if the user supplies none.
+
+        The pin is also registered as a peripheral of this `kind`, such as "button", unless one of
+        the user's functions drives the pin.
+        """
+        if pin in self.circuit.drivers:
+            value = self.circuit.read_driver(pin)
+            return default if value is None else value
+
+        number_type = type(default)  # int or float
+        value = number_type(self.circuit.user_inputs.get(pin, default))
+        self._update_part(kind, pin, value=value)
+        return value
+
+    def set_pad(self, pin: int, output: float | None, pull: int) -> None:
+        """Set the output of `pin` (None if it is not driven) and the level of its pull resistor.
+
+        As on a chip, any pin handlers that the change triggers run at once.
+        """
+        self.circuit.pads[pin] = output, pull
+        self.circuit.settle()
+        if self._pending_handlers:
+            self.node.run_handlers()
+
+    def interrupt(self, handler: Callable[[Any], object], pin: Any) -> None:
+        """Schedule `handler(pin)`, unless the scheduler's queue is full."""
+
+        def run() -> None:
+            self._pending_handlers -= 1
+            self.coroutines.watch(handler(pin))
+
+        if self._pending_handlers < _SCHEDULER_DEPTH:
+            self._pending_handlers += 1
+            self.node.later(0, run)
+
+    def explain(self, text: str, advice: str) -> str:
+        """Return a chip's error `text`, with the `advice` on how to change the simulation."""
+        return f"{text}: {advice} {stdlib.HOW_TO_SUPPLY}"
+
+    def start_timer(
+        self, timer_id: int, period_ms: int, is_periodic: bool, callback: Callable, timer: object
+    ) -> None:
+        """Start or restart the timer `timer_id`, which calls `callback(timer)` when it expires."""
+
+        def expire() -> None:
+            # Do nothing if the timer has been stopped or restarted since this call was scheduled.
+            if self._timers.get(timer_id) is expire:
+                if is_periodic:
+                    self.node.later(period_ms, expire)
+                self.coroutines.watch(callback(timer))
+
+        self._timers[timer_id] = expire
+        self.node.later(period_ms, expire)
+
+    def stop_timer(self, timer_id: int) -> None:
+        self._timers.pop(timer_id, None)
+
+    def ticks_us(self) -> int:
+        return self.node.now_us() + self.held_us
+
+    def sleep_us(self, us: int) -> None:
+        """Block the entire node for `us` microseconds."""
+        # Sleep in parts, so that each periodic check of the app happens on time.
+        while us > 0:
+            part_us = min(us, self._until_watch_us())
+            us -= part_us
+            self.held_us += part_us
+            self._spend(part_us)
+
+    def _block_ms(self, ms: int, call: str = "", library_calls: int = 0) -> None:
+        """Block the node for `ms`. This is the default `sleep_ms`, if the node supplies none."""
+        self.sleep_us(1000 * ms)
+
+    # The following methods do the job of firmware.board.stopper. They count executed lines,
+    # because simulated time does not advance during a step.
+
+    def begin_step(self, app_files: set[str], now_ms: int) -> None:
+        """Reset the counters for a new step. Only the lines of `app_files` will take time."""
+        self._app_files = app_files
+        self._began_ms = now_ms
+        self.held_us = 0
+        self.times_blocked = 0
+        self.busy_us = 0
+        self._slice_began_us = 0
+
+    def begin_slice(self) -> None:
+        """Begin a new time slice within the step, as Stopper.begin_slice does."""
+        self._slice_began_us = self.busy_us
+
+    def slice_ms(self) -> int:
+        """Return the time since the latest time slice began."""
+        return (self.busy_us - self._slice_began_us) // 1000
+
+    def resume_counting(self) -> None:
+        """Reinstall the trace function, which Python removes whenever it raises."""
+        sys.settrace(self._on_call)
+
+    def checkpoint(self) -> None:
+        """Re-raise a pending halt, and resume line counting.
+
+        Every `except` and `finally` block of an app starts with this call. An app therefore cannot
+        catch a reset or a power cut, or evade the line limit by catching Blocked.
+        """
+        if self.halted is not None:
+            raise self.halted
+        self.resume_counting()
+        # `resume_counting` traces only new calls. The caller is already running, so trace it here.
+        sys._getframe(1).f_trace = self._on_line  # noqa: SLF001  documented, despite its name
+
+    def _on_call(self, frame: FrameType, event: str, argument: object) -> Callable | None:
+        """Act as the `sys.settrace` function, which traces lines only in the app's own files."""
+        return self._on_line if frame.f_code.co_filename in self._app_files else None
+
+    def _on_line(self, frame: FrameType, event: str, argument: Any) -> Callable:
+        """Count the time that one line of the app takes.
+
+        The first _FREE_US of a step do not delay the node. Any further time does.
+        """
+        # Each `await` and each `async for` ends with one of these two exceptions.
+        if event == "exception" and argument[0] not in (StopIteration, StopAsyncIteration):
+            self.coroutines.excuse()
+        if self.busy_us >= _FREE_US:
+            self.held_us += _LINE_US
+        self._spend(_LINE_US)
+        return self._on_line
+
+    def now_ms(self) -> int:
+        """Return the time that the step has reached, on the clock of the firmware."""
+        return self._began_ms + self.busy_us // 1000
+
+    def frames(self) -> list[tuple[str, int]]:
+        """Return the (file, line) of each of the app's calls that is running, outermost first."""
+        stack = walk_stack(inspect.currentframe())
+        calls = [(frame.f_code.co_filename, line) for frame, line in stack]
+        return [(file, line) for file, line in reversed(calls) if file in self._app_files]
+
+    def _until_watch_us(self) -> int:
+        """Return the time until a board's timer would next check the app."""
+        period_us = 1000 * WATCH_MS
+        since_last_check_us = self.busy_us % period_us
+        return period_us - since_last_check_us
+
+    def _spend(self, us: int) -> None:
+        """Add `us` microseconds to the time that this step has taken.
+
+        Every WATCH_MS, check the app as a board's timer would. Interrupt the app if it has blocked
+        for too long, or is late in leaving a lock.
+        """
+        is_check_due = us >= self._until_watch_us()
+        self.busy_us += us
+        if not is_check_due or self.runner is None:
+            return
+        if self.halted is not None:
+            raise self.halted
+
+        self.busy_at = self.frames()
+        # On a board, a timer checks the app's locks. That timer cannot interrupt a pin or timer
+        # handler. So while a handler runs, the locks are checked only if the handler sleeps.
+        is_watched = not self.is_in_handler or self.is_sleeping_in_handler
+        is_overdue = is_watched and self.runner.watch_locks(self.now_ms())
+        assert self.runner.run is not None
+        if self.slice_ms() >= self.runner.run.allowed_ms(self._began_ms):
+            self._interrupt(BLOCKED)
+        if is_overdue and not self.is_in_handler:
+            self._interrupt(LOCK_OVERDUE)
+
+    def _interrupt(self, violation: str) -> None:
+        """Raise Blocked in the app, or end the app by force after too many such interrupts."""
+        assert self.runner is not None
+        assert self.runner.run is not None
+        self.begin_slice()  # An app that catches the interrupt gets a new time limit.
+        self.times_blocked += 1
+        if self.times_blocked > INTERRUPTS_MAX:
+            self.runner.stop_by_force(violation)
+        self.runner.run.on_interrupt(violation, self.now_ms())
+        raise Blocked
+
+
+class StandardOutput:
+    """An app's `sys.stdout` and `sys.stderr`. It passes each complete line to `print_line`."""
+
+    def __init__(self, chip: FakeChip, print_line: Callable[[str], object]) -> None:
+        self._chip = chip
+        self._print_line = print_line
+        self._partial_line = ""
+        self._sent_us = 0  # when the console's UART will have sent all that was written
+
+    def write(self, text: str | bytes) -> int:
+        """Print each line that `text` completes, and keep the rest for the next call."""
+        decoded = text if isinstance(text, str) else bytes(text).decode(errors="replace")
+        self._partial_line += decoded
+        *lines, self._partial_line = self._partial_line.split("\n")
+        for line in lines:
+            self._print_line(line)
+
+        # ports/esp32/uart.c waits until the rest of the text fits into the FIFO.
+        now_us = self._chip.ticks_us()
+        self._sent_us = max(self._sent_us, now_us) + len(text) * _CONSOLE_BYTE_US
+        self._chip.sleep_us(self._sent_us - now_us - _CONSOLE_FIFO_BYTES * _CONSOLE_BYTE_US)
+        return len(text)
+
+
+class Modules:
+    """The import system of one app: its own modules, and those that a board provides.
+
+    Args:
+        chip: The node's fake chip, which has the app's sources.
+        on_output: Called with each line that the app prints.
+    """
+
+    def __init__(self, chip: FakeChip, on_output: Callable[[str], object]) -> None:
+        self._sources = chip.node.sources
+        self.names = {name + ".py" for name in self._sources}
+        self._chip = chip
+        self._stdout = StandardOutput(chip, on_output)
+        self._user_fakes = chip.circuit.modules
+        self._files = FileSystem(chip.node.files, chip.sleep_us, lambda: chip.halted is None)
+
+        # The app gets its own builtins. If the user has supplied a fake for a builtin, the fake
+        # wins.
+        overrides = {"__import__": self._import, "print": self._print, "open": self._files.open}
+        overrides[_CHECKPOINT] = chip.checkpoint
+        overrides[WATCH] = chip.coroutines.watch
+        self._builtins = stdlib.builtins_of_app() | overrides | self._user_fakes_in(subset.BUILTINS)
+        self._loaded: dict[str, Any] = {"_chip": chip}
+        self._load_time()
+
+    def _load_time(self) -> None:
+        """Load the fake `time`, which is built on a `utime` that has the chip's clock."""
+        chip = self._chip
+        self._loaded["utime"] = _new_module(
+            "utime",
+            ticks_us=chip.ticks_us,
+            sleep_us=chip.sleep_us,
+            gmtime=time.gmtime,
+            mktime=lambda fields: calendar.timegm(tuple(fields)),
+        )
+        fake_time = self.load("time")
+        self._loaded["utime"] = fake_time  # For the app, both names are the same module.
+
+        # Replace the functions that behave differently for an app.
+        app_time = self._execute_module(_new_module("_app_time"), _compile(_APP_TIME))
+        fake_time.sleep_ms = chip.sleep_ms
+        fake_time.gmtime = app_time.gmtime
+        fake_time.localtime = app_time.gmtime
+
+    def load(self, name: str) -> Any:
+        """Import and return the module `name`. Exceptions from its code propagate."""
+        if name in subset.RADIO_MODULES:
+            raise ImportError(NO_ESPNOW)
+        if name in self._user_fakes:
+            return self._user_fakes[name]
+        if name in self._loaded:
+            return self._loaded[name]
+        if self._is_app_module(name):
+            return self._load_app_module(name)
+
+        fake_path = FAKES / f"{name}.py"
+        if fake_path.exists():
+            return self._execute_module(
+                _new_module(name, **self._library_contents(name)), _compile(fake_path)
+            )
+        if name == "raftnow" or (name + ".").startswith(BOARD_PACKAGES):
+            return importlib.import_module(name)  # Our own board code needs no fake.
+        full_name = subset.module_named(name)  # None if a board has no such module.
+        if full_name is not None and full_name != name:
+            return self.load(full_name)  # The app has used a legacy name, such as `ujson`.
+        return self._assemble_module(name, exists_on_board=bool(full_name))
+
+    def _assemble_module(self, name: str, exists_on_board: bool) -> ModuleType:
+        """Build a module from library functions and the user's fakes. It has no source file."""
+        names = (
+            self._library_contents(name)
+            | self._chip.networking.contents(name)
+            | self._user_fakes_in(name)
+        )
+        if not (names or exists_on_board):
+            raise ImportError(stdlib.why_no_module(name))
+        module = _new_module(name, **names)
+        self._loaded[name] = module
+        if "." in name:
+            package, _, child = name.rpartition(".")
+            setattr(self.load(package), child, module)
+        return module
+
+    def _library_contents(self, name: str) -> dict[str, Any]:
+        """Return {name: object} for the library module `name`, or {} if it is not one."""
+        if name == "framebuf":
+            return stdlib.keep_board_names(name, vars(framebuf))
+        if name == "network" and (runner := self._chip.runner):
+            new_wlan = partial(WLAN, self._chip.networking)
+            return {"WLAN": runner.guard_wlan(new_wlan, self._chip.sleep_ms)}
+        if name == "os":
+            names = {attribute: getattr(self._files, attribute) for attribute in dir(self._files)}
+            names |= {"urandom": self._chip.node.random.randbytes, "uname": lambda: stdlib.UNAME}
+            return stdlib.keep_board_names(name, names)
+
+        names = stdlib.contents(name, self._chip.node.random, self._schedule, self._builtins)
+        if name == "sys":
+            return names | {"stdout": self._stdout, "stderr": self._stdout}
+        return names
+
+    def _schedule(self, call: Callable[[Any], object], argument: object) -> None:
+        """Implement `micropython.schedule`."""
+        self._chip.node.later(0, lambda: self._chip.coroutines.watch(call(argument)))
+
+    def _user_fakes_in(self, name: str) -> dict[str, Any]:
+        """Return {attribute: fake} for the attributes of module `name` that the user has faked."""
+        fakes = {}
+        for dotted_name, fake in self._user_fakes.items():
+            module, _, attribute = dotted_name.rpartition(".")
+            if module == name:
+                fakes[attribute] = fake
+        return fakes
+
+    def _is_app_module(self, name: str) -> bool:
+        """Return True if `name` is a module or a package of the app."""
+        path = name.replace(".", "/")
+        return any(source == path or source.startswith(path + "/") for source in self._sources)
+
+    def _load_app_module(self, name: str) -> ModuleType:
+        """Import the app's module or package `name`, after the package that contains it."""
+        package, _, child = name.rpartition(".")
+        parent = self.load(package) if package else None
+        if name in self._loaded:  # Loading the package may have imported this module.
+            return self._loaded[name]
+
+        path = name.replace(".", "/")
+        if path not in self._sources:
+            # The name is that of a package, which need not have an __init__.py.
+            package = name
+            path += "/__init__"
+
+        source = self._sources.get(path, b"")
+        _show_in_tracebacks(source, path + ".py")
+        code = _compile_app(source, path + ".py")
+        module = self._execute_module(_new_module(name, __package__=package), code)
+        if parent is not None:
+            setattr(parent, child, module)
+        return module
+
+    def _execute_module(self, module: ModuleType, code: CodeType) -> ModuleType:
+        """Execute `code` as the body of `module`, then add the user's fakes to the module."""
+        vars(module)["__builtins__"] = self._builtins
+        self._loaded[module.__name__] = module
+        try:
+            exec(code, vars(module))
+        except BaseException:
+            del self._loaded[module.__name__]
+            raise
+        vars(module).update(self._user_fakes_in(module.__name__))
+        return module
+
+    def _import(
+        self,
+        name: str,
+        globals: dict | None = None,
+        locals: object = None,
+        fromlist: Sequence[str] | bool | None = (),
+        level: int = 0,
+    ) -> ModuleType:
+        """Implement `__import__` for the app."""
+        if level:  # A relative import, with `level` leading dots.
+            caller = sys._getframe(1)  # noqa: SLF001  documented, despite its name
+            package = (globals or caller.f_globals).get("__package__")
+            name = importlib.util.resolve_name("." * level + name, package)
+
+        module = self.load(name)
+        if not fromlist:
+            return self.load(name.split(".")[0])  # `import a.b` binds `a`.
+        if fromlist is True:  # MicroPython accepts True, and its own lazy loaders pass it.
+            return module
+
+        # In `from name import child`, a missing child may be a submodule or have a stand-in.
+        for child in fromlist:
+            if hasattr(module, child):
+                continue
+            submodule = f"{name}.{child}"
+            if self._is_app_module(submodule) or subset.module_named(submodule):
+                setattr(module, child, self.load(submodule))
+            elif stand_in := stdlib.stand_in(name, child):
+                setattr(module, child, stand_in)
+        return module
+
+    def _print(
+        self, *values: object, sep: str = " ", end: str = "\n", file: StandardOutput | None = None
+    ) -> None:
+        stream = self._stdout if file is None else file
+        stream.write(sep.join(map(str, values)) + end)
+
+
+@lru_cache(maxsize=64)
+def _compile_app(source: bytes, file: str) -> CodeType:
+    """Compile an app's module, with the simulator's checks inserted.
+
+    `FakeChip.checkpoint` goes at the start of each `except` block, `finally` block and one-line
+    `while` body.
+    """
+    tree = WatchCalls(file).visit(parse(source, file))
+    tree = stdlib.Checks().visit(tree)
+    for node in ast.walk(tree):
+        blocks = []
+        if isinstance(node, ast.Try):
+            blocks = [node.finalbody, *(handler.body for handler in node.handlers)]
+        elif isinstance(node, ast.While) and node.lineno == node.end_lineno:
+            # A one-line loop such as `while True: pass` is never traced, so it needs a checkpoint.
+            blocks = [node.body]
+        for block in filter(None, blocks):
+            call = ast.Expr(ast.Call(ast.Name(_CHECKPOINT, ast.Load()), [], []))
+            block.insert(0, ast.copy_location(call, block[0]))
+
+    try:
+        return compile(ast.fix_missing_locations(tree), file, "exec", _NO_HINTS)
+    except SyntaxError as error:
+        # CPython rejects some code that mpy-cross accepts, such as `await` in a generator.
+        text = f"{error.msg}: only boards can run this module. Supply a fake {stdlib.HOW_TO_SUPPLY}"
+        location = (file, error.lineno, error.offset, error.text)
+        raise SyntaxError(text, location) from None
+
+
+def _show_in_tracebacks(source: bytes, file: str) -> None:
+    """Register `source` as the text of `file`, so that tracebacks and pytest can show its lines.
+
+    They could not read `file` themselves, because it is a path on a board.
+    """
+    lines = [line.decode(errors="replace") + "\n" for line in source.splitlines()]
+    # The modification time is None, so `linecache` does not look for the file on the host.
+    linecache.cache[file] = (len(source), None, lines, file)
+
+
+def _new_module(name: str, **names: object) -> ModuleType:
+    module = ModuleType(name)
+    vars(module).update(names)
+    return module
+
+
+@cache
+def _compile(path: Path) -> CodeType:
+    return compile(path.read_bytes(), str(path), "exec", _NO_HINTS)
