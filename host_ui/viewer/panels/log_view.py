@@ -41,6 +41,11 @@ GAP = 4
 NAME_LETTERS_MAX = 12
 # An entry has a dashed outline until its node knows that it is committed.
 _OUTLINES = {APPENDED: "text", STORED: "good", SUPERSEDED: "bad"}
+_LEGEND = {
+    APPENDED: "not committed",
+    STORED: "committed, but this\nnode does not know",
+    SUPERSEDED: "not committed, and\nwill be overwritten",
+}
 
 
 class _Line(NamedTuple):
@@ -224,6 +229,23 @@ class LogView(Canvas):
             corner = QRectF(0, 0, self._left - 8, self._margin)
             draw_text(painter, corner, "index", "dim", self.fontInfo().pixelSize(), RIGHT)
             self._paint_commit_line(painter, columns)
+        if columns and self._shows:
+            self._paint_legend(painter, columns)
+
+    def _paint_legend(self, painter: QPainter, columns: list[_Column]) -> None:
+        """Explain the outlines that are shown, as far as there is space beside the columns."""
+        px = self._px
+        states = {cell.state for column in columns for cell in column.cells if cell}
+        sample = QRectF(columns[-1].left + columns[-1].width + px, self._margin, 1.4 * px, 1.4 * px)
+        for state, text in _LEGEND.items():
+            lines = text.splitlines()
+            width = max(text_width(line, px) for line in lines) + 4
+            box = QRectF(sample.right() + px / 2, sample.top(), width, sample.height())
+            if state in states and box.right() <= self.width():
+                draw_box(painter, sample, 4, None, pen_of(_OUTLINES[state], 1.8, True))
+                for row, line in enumerate(lines):
+                    draw_text(painter, box.translated(0, row * box.height()), line, "text", px)
+                sample.translate(0, (len(lines) + 0.5) * sample.height())
 
     def _paint_column(self, painter: QPainter, column: _Column) -> None:
         is_named = column.index in self.highlighted
