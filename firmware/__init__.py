@@ -9,7 +9,9 @@ Each row may import only the rows above it, and the core (`raft`). `make lint` e
     config/            the board's settings
     node/              what a node needs to elect and commit; the only code that changes the core
     services/          leases, expiry, channels, the time of day, fault injection, restarts
-    api/, wifi/        what an app calls; the router and the MQTT gateway
+    wifi/              joining a router without disturbing the cluster
+    home_assistant/    the MQTT gateway
+    api/               what an app calls
     apps/              delivering, running and supervising an app; pushed settings
     assemble.py        the one function that builds a node, on a board and in the simulator
     board/             the only code that touches the chip

@@ -17,7 +17,7 @@ jobs:
       matrix:
         target:
           - fuzz RUNS=2000
-          - fuzz RUNS=300 PROFILE=workshop
+          - fuzz RUNS=300 PROFILE=provisioning
           - powercuts SEEDS=600
           - soak MINUTES=10
           - flaky RUNS=3

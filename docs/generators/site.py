@@ -26,7 +26,7 @@ _SOURCE_PAGE = "---\nsearch:\n  exclude: true\n---\n\n# %s\n\n````%s\n%s````\n"
 def collect(folder: Path) -> None:
     """Fill `folder` with the documents, their images and the linked source files."""
     shutil.rmtree(folder, ignore_errors=True)
-    shutil.copytree(ROOT / "docs", folder / "docs")
+    shutil.copytree(ROOT / "docs", folder / "docs", ignore=shutil.ignore_patterns("generators"))
     for document in DOCUMENTS:
         name = document.relative_to(ROOT).as_posix()
         text = _relink_all(document.read_text(), name, folder)

@@ -1,7 +1,7 @@
 """Validation of the gateway's MQTT discovery messages with Home Assistant's own code.
 
-Run `python -m tests.project.real_home_assistant` with a Python that has the packages `homeassistant`
-and `paho-mqtt`. Their dependencies differ from raftnow's, so CI runs it separately.
+Run `python -m tests.project.real_home_assistant` with a Python that has `homeassistant` and
+`paho-mqtt`. Their dependencies differ from raftnow's, so CI runs it separately.
 """
 
 import asyncio
@@ -10,7 +10,7 @@ import json
 import tempfile
 
 from raftnow.host_ui.client.config import home_assistant
-from tests.support.portable.gateway_home import Home
+from tests.support.portable.entity_testbed import EntityTestbed
 
 VALUES = {"a b": 3, "lamp": True, "goal": 21.5, "raw": b"\1", "ü/+#": "hello"}
 
@@ -32,11 +32,11 @@ def entry_per_component(has_all_keys: bool) -> dict:
 
 def discovery_messages(has_all_keys):
     """Return {topic: discovery message} for all entity kinds, including keys that need escapes."""
-    home = Home(home_assistant.expand(entry_per_component(has_all_keys)))
+    testbed = EntityTestbed(home_assistant.expand(entry_per_component(has_all_keys)))
     for key, value in VALUES.items():
-        home.set(key, value)
-    home.run(2000)
-    retained = home.broker.retained
+        testbed.set(key, value)
+    testbed.run(2000)
+    retained = testbed.broker.retained
     return {topic: text for topic, text in retained.items() if topic.startswith("homeassistant/")}
 
 
@@ -70,7 +70,7 @@ async def main():
 
     with tempfile.TemporaryDirectory() as folder:
         # Templates can be validated only while a HomeAssistant object exists.
-        home = HomeAssistant(folder)
+        hass = HomeAssistant(folder)
         components = set()
         minimal = discovery_messages(has_all_keys=False)
         complete = discovery_messages(has_all_keys=True)
@@ -93,7 +93,7 @@ async def main():
             unknown = {*message, *offered.split()} - options_of(module)
             assert not unknown, (topic, unknown)
         assert components == set(home_assistant.COMPONENTS)
-        await home.async_stop(force=True)
+        await hass.async_stop(force=True)
     print("Home Assistant accepts all discovery messages")
 
 

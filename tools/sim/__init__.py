@@ -1,6 +1,7 @@
 """Deterministic simulator: the real firmware of many nodes, in virtual time.
 
-The seed determines the run. See docs/design/internals.md.
+The seed determines the run. See docs/design/internals.md. No app's code runs here: tools.board_sim
+adds the kind of node that can do that.
 
 A World is composed of a kind of node, and of observers. From the bottom up:
 
@@ -18,7 +19,6 @@ These can be combined in any World:
 
     workloads/        clients and lock holders, and the checks at the end of a run
     faults/           random faults, an attacker, and mutants of the firmware
-    board/            the kind of node that runs a user's app
     scenario/         runs scenario files, such as the lessons, and records runs
     collector_radio   connects a collector
 """

@@ -29,8 +29,8 @@ def describe(cluster: ClusterConfig, status: tuple | None) -> dict | None:
 
     Args:
         cluster: The cluster config, for the names of the Wi-Fi and the broker.
-        status: The leader's report (firmware.home_assistant.gateway_appointer.read_status); None if no
-            gateway is configured.
+        status: The leader's report (firmware.home_assistant.gateway_appointer.read_status);
+            None if no gateway is configured.
 
     Returns:
         None if `status` is None. Otherwise a dict with "active", "channel", "broker", "since_s",

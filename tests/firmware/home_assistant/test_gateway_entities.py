@@ -10,7 +10,7 @@ from raftnow.firmware.store.kvstore import (
     set_command,
 )
 from tests.rigs.common.rng import Rng
-from tests.support.portable.gateway_home import BASE, Home, expire
+from tests.support.portable.entity_testbed import BASE, EntityTestbed, expire
 
 EXCLUDED = {"exclude": True}
 SENSORS = ("sensor", "binary_sensor")
@@ -30,112 +30,117 @@ def entry(component: str) -> dict:
 
 def test_configured_sensor_stays_while_its_ephemeral_key_is_gone():
     entities = {"temp": entry("sensor")}
-    home = Home(entities)
-    home.set("temp", 21, AS_EPHEMERAL)
-    home.run(500)
+    testbed = EntityTestbed(entities)
+    testbed.set("temp", 21, AS_EPHEMERAL)
+    testbed.run(500)
 
     # The entity must survive the key's deletion, a restart of Home Assistant and a reconnection.
-    home.set("temp", None)
-    home.run(500)
-    home.restart_home_assistant()
-    home.run(500)
-    home.connect(entities)
-    home.run(500)
+    testbed.set("temp", None)
+    testbed.run(500)
+    testbed.restart_home_assistant()
+    testbed.run(500)
+    testbed.connect(entities)
+    testbed.run(500)
 
     # An empty config would have deleted the entity.
-    assert ("homeassistant/sensor/raftnow_demo/store_temp/config", "") not in home.broker.published
-    assert home.entities() == {"temp": [("sensor", "ephemeral/temp")]}
-    assert BASE + "ephemeral/temp" not in home.broker.retained
+    assert (
+        "homeassistant/sensor/raftnow_demo/store_temp/config",
+        "",
+    ) not in testbed.broker.published
+    assert testbed.entities() == {"temp": [("sensor", "ephemeral/temp")]}
+    assert BASE + "ephemeral/temp" not in testbed.broker.retained
 
 
 def test_entities_of_earlier_settings_are_removed_even_without_a_value():
-    home = Home({"lamp": entry("light"), "temp": entry("sensor")})
-    home.set("lamp", True)
-    home.set("note", "")
-    home.run(500)
+    testbed = EntityTestbed({"lamp": entry("light"), "temp": entry("sensor")})
+    testbed.set("lamp", True)
+    testbed.set("note", "")
+    testbed.run(500)
 
-    home.connect({"lamp": entry("binary_sensor"), "note": EXCLUDED})
-    home.run(500)
+    testbed.connect({"lamp": entry("binary_sensor"), "note": EXCLUDED})
+    testbed.run(500)
 
-    assert home.entities() == {"lamp": [("binary_sensor", "store/lamp")]}
+    assert testbed.entities() == {"lamp": [("binary_sensor", "store/lamp")]}
 
 
 def test_most_specific_entry_applies_to_a_key():
     sensor = entry("sensor")
     light = entry("light")
-    home = Home({"*": EXCLUDED, "temp/*": sensor, "temp/raw*": EXCLUDED, "temp/lamp": light})
+    testbed = EntityTestbed(
+        {"*": EXCLUDED, "temp/*": sensor, "temp/raw*": EXCLUDED, "temp/lamp": light}
+    )
 
     for key in ("job", "temp", "temp/attic", "temp/raw1", "temp/lamp", "temp/lamp2"):
-        home.set(key, 1)
-    home.run(500)
+        testbed.set(key, 1)
+    testbed.run(500)
 
-    components = {key: component for key, [(component, _)] in home.entities().items()}
+    components = {key: component for key, [(component, _)] in testbed.entities().items()}
     assert components == {"temp/attic": "sensor", "temp/lamp": "light", "temp/lamp2": "sensor"}
     # An excluded key is neither published nor writable by MQTT.
-    assert not [topic for topic, _ in home.broker.published if "job" in topic]
-    assert "excluded" in home.command("job", "2")
-    assert home.store.get("job") == 1
+    assert not [topic for topic, _ in testbed.broker.published if "job" in topic]
+    assert "excluded" in testbed.command("job", "2")
+    assert testbed.store.get("job") == 1
 
 
 def test_keys_of_the_self_test_are_not_published_whatever_the_settings():
     rng = Rng(1)
     for entities in {}, {"*": entry("sensor")}, {TEST_PREFIX + "1": entry("switch")}:
-        home = Home(entities)
+        testbed = EntityTestbed(entities)
         for _ in range(30):
-            home.set(TEST_PREFIX + str(rng.below(3)), rng.pick(VALUES[3:]))
-            home.set("lamp", rng.below(9))
-            home.run(rng.below(100))
-        home.run(500)
+            testbed.set(TEST_PREFIX + str(rng.below(3)), rng.pick(VALUES[3:]))
+            testbed.set("lamp", rng.below(9))
+            testbed.run(rng.below(100))
+        testbed.run(500)
 
-        topics = [topic for topic, _ in home.broker.published]
+        topics = [topic for topic, _ in testbed.broker.published]
         assert [topic for topic in topics if "lamp" in topic]
         assert not [topic for topic in topics if "raftnow-test" in topic]
 
 
 def test_string_can_be_emptied_but_not_by_invalid_text():
-    home = Home({})
-    home.set("note", "hello")
-    home.run(500)
+    testbed = EntityTestbed({})
+    testbed.set("note", "hello")
+    testbed.run(500)
 
     # The payload of this PUBLISH packet is the byte 0xFF, which is not valid UTF-8.
-    home.broker.connection.send_packet(0x30, b"\0\x1b" + BASE.encode() + b"store/note/set\0\xff")
-    home.run(200)
+    testbed.broker.connection.send_packet(0x30, b"\0\x1b" + BASE.encode() + b"store/note/set\0\xff")
+    testbed.run(200)
 
-    assert home.store.get("note") == "hello"
-    assert home.command("note", "").endswith("committed")
-    assert home.store.get("note") == ""
+    assert testbed.store.get("note") == "hello"
+    assert testbed.command("note", "").endswith("committed")
+    assert testbed.store.get("note") == ""
     # A key that does not exist yet cannot be set to an empty string.
-    assert home.command("other", "").endswith("the value is empty")
+    assert testbed.command("other", "").endswith("the value is empty")
 
 
 def test_changes_are_published_during_a_resync_which_ends_although_keys_come_and_go():
-    home = Home({})
-    home.round_trip_ms = 40
+    testbed = EntityTestbed({})
+    testbed.round_trip_ms = 40
     for number in range(200):
-        home.set("sensor%d" % number, 1)
-    home.run(10_000)
-    home.broker.published.clear()
+        testbed.set("sensor%d" % number, 1)
+    testbed.run(10_000)
+    testbed.broker.published.clear()
     # Home Assistant's restart begins the resync.
-    home.restart_home_assistant()
+    testbed.restart_home_assistant()
     resyncs = 0
 
     # Every 100 ms, one key is created, one is deleted and one changes.
     for number in range(200):
-        home.set("job%d" % number, 1)
-        home.set("job%d" % (number - 5), None)
-        home.set("lamp", number)
-        home.run(100)
-        retained_number = int(home.broker.retained.get(BASE + "store/lamp", 0))
+        testbed.set("job%d" % number, 1)
+        testbed.set("job%d" % (number - 5), None)
+        testbed.set("lamp", number)
+        testbed.run(100)
+        retained_number = int(testbed.broker.retained.get(BASE + "store/lamp", 0))
         assert number - retained_number <= 10, "a change is at most a second late"
 
         # Count the finished resyncs. Only a resync publishes "sensor99", and that key comes last.
-        resyncs += home.broker.published.count((BASE + "store/sensor99", "1"))
-        home.broker.published.clear()
+        resyncs += testbed.broker.published.count((BASE + "store/sensor99", "1"))
+        testbed.broker.published.clear()
 
-    home.run(500)
+    testbed.run(500)
 
     assert resyncs == 1, "one resync"
-    assert len(home.entities()) == 200 + 5 + 1, "the sensors, the last five jobs and the lamp"
+    assert len(testbed.entities()) == 200 + 5 + 1, "the sensors, the last five jobs and the lamp"
 
 
 KEYS = ["k%d" % number for number in range(50)]
@@ -164,9 +169,9 @@ def options_of(key: str, entities: dict) -> dict:
     return {}
 
 
-def expected_entity(home: Home, key: str, entities: dict) -> tuple | None:
+def expected_entity(testbed: EntityTestbed, key: str, entities: dict) -> tuple | None:
     """Return the (component, state topic, payload) that the docs promise for `key`, or None."""
-    value = home.store.get(key)
+    value = testbed.store.get(key)
     options = options_of(key, entities)
     component = options.get("component", DEFAULTS.get(type(value)))
     if options == EXCLUDED:
@@ -181,26 +186,26 @@ def expected_entity(home: Home, key: str, entities: dict) -> tuple | None:
         is_ephemeral = component in SENSORS
         payload = "OFF" if component in ("switch", "light") else ""
     else:
-        is_ephemeral = OWNER_OF + key.encode() in home.store.leases()
+        is_ephemeral = OWNER_OF + key.encode() in testbed.store.leases()
         payload = "ON" if value is True else str(value)
 
     part = "ephemeral/" if is_ephemeral else "store/"
     return component, part + key, payload
 
 
-def check_broker(home: Home, entities: dict, must_stay: dict, may_stay: dict) -> None:
+def check_broker(testbed: EntityTestbed, entities: dict, must_stay: dict, may_stay: dict) -> None:
     """Assert that the broker retains exactly the topics that `expected_entity` gives for each key.
 
     Args:
-        home: The store and the broker, after they have settled.
+        testbed: The store and the broker, after they have settled.
         entities: The settings.
         must_stay: For each key, the entity that must remain after the key is gone.
         may_stay: For each key, the number of entities that may remain after the key is gone.
     """
-    announced = home.entities()
+    announced = testbed.entities()
     expected = {}
     for key in KEYS:
-        entity = expected_entity(home, key, entities)
+        entity = expected_entity(testbed, key, entities)
         options = options_of(key, entities)
         actual = announced.get(key, [])
         if entity is not None:
@@ -219,7 +224,7 @@ def check_broker(home: Home, entities: dict, must_stay: dict, may_stay: dict) ->
             assert actual == [must_stay[key]], (key, actual)
         allowed = [options["component"]] if "component" in options else DEFAULTS.values()
         markers = {kind: "entity/%s/%s" % (kind, key) for kind in allowed}
-        left = [kind for kind in markers if BASE + markers[kind] in home.broker.retained]
+        left = [kind for kind in markers if BASE + markers[kind] in testbed.broker.retained]
         left_max = 0 if options == EXCLUDED else may_stay.get(key, 0)
         assert len(left) <= left_max, (key, left)
         # Each entity that is still announced must have its marker.
@@ -228,7 +233,7 @@ def check_broker(home: Home, entities: dict, must_stay: dict, may_stay: dict) ->
 
     retained = {
         topic[len(BASE) :]: text
-        for topic, text in home.broker.retained.items()
+        for topic, text in testbed.broker.retained.items()
         if topic.startswith(BASE) and topic.split("/")[2] in ("store", "ephemeral", "entity")
     }
     assert retained == expected, set(retained.items()) ^ set(expected.items())
@@ -253,13 +258,15 @@ def allow_for_new_gateway(before: dict, entities: dict, must_stay: dict, may_sta
             may_stay[key] += 1
 
 
-def note_ephemeral_keys(home: Home, entities: dict, must_stay: dict, may_stay: dict) -> None:
+def note_ephemeral_keys(
+    testbed: EntityTestbed, entities: dict, must_stay: dict, may_stay: dict
+) -> None:
     """Record which of the current entities may or must remain once their keys are gone.
 
     This updates `must_stay` and `may_stay`, which `check_broker` describes.
     """
     for key in KEYS:
-        entity = expected_entity(home, key, entities)
+        entity = expected_entity(testbed, key, entities)
         if entity is None:
             continue
 
@@ -283,21 +290,21 @@ def run_with_random_changes(seed: int) -> int:
     """
     rng = Rng(seed)
     entities = {}
-    home = Home(entities)
+    testbed = EntityTestbed(entities)
     # An entity can remain after its ephemeral key is gone. These two dicts tell `check_broker`
     # which entities must remain, and how many may.
     must_stay = {}
     may_stay = {}
     outlived = 0
-    home.poll_ms = 100
+    testbed.poll_ms = 100
     for _ in range(10):
-        home.round_trip_ms = rng.pick((0, 300))
+        testbed.round_trip_ms = rng.pick((0, 300))
         for _ in range(rng.pick((5, 50, 200))):
             key = rng.pick(KEYS)
             value = rng.pick(VALUES)
             # Only keys that sort before "k3" can be ephemeral. Three in four of their writes are.
             header = AS_EPHEMERAL if key < "k3" and rng.below(4) else AS_OWNER
-            home.set(key, value, header)
+            testbed.set(key, value, header)
             if header == AS_EPHEMERAL:
                 may_stay.setdefault(key, 1)  # One entity may outlive this key.
             if value is not None:
@@ -307,31 +314,31 @@ def run_with_random_changes(seed: int) -> int:
             event = rng.below(300)
             if event == 0:
                 # Install a snapshot that starts at the key "k3". This deletes all ephemeral keys.
-                records, _ = home.store.records(first=b"k3", end=RESERVED, size=1000)
-                home.store.restore([records])
-            elif event < 3 and home.broker.connection is not None:
-                home.restart_home_assistant()
+                records, _ = testbed.store.records(first=b"k3", end=RESERVED, size=1000)
+                testbed.store.restore([records])
+            elif event < 3 and testbed.broker.connection is not None:
+                testbed.restart_home_assistant()
             elif event < 10:
                 # Replace the gateway. Sometimes the new gateway has different settings.
-                home.lose_connection_after(rng.below(10))
+                testbed.lose_connection_after(rng.below(10))
                 before = entities
                 if event < 6:
                     entities = random_entities(rng)
                 allow_for_new_gateway(before, entities, must_stay, may_stay)
-                home.connect(entities)
+                testbed.connect(entities)
 
             # Two times out of three, the gateway does not run after the write, so changes pile up.
             if rng.below(3) == 2:
-                home.run(home.poll_ms)
+                testbed.run(testbed.poll_ms)
 
         # Let the gateway finish all its work before the check.
-        home.round_trip_ms = 0
-        home.run(100_000)
-        home.broker.published.clear()
-        check_broker(home, entities, must_stay, may_stay)
+        testbed.round_trip_ms = 0
+        testbed.run(100_000)
+        testbed.broker.published.clear()
+        check_broker(testbed, entities, must_stay, may_stay)
 
-        outlived += len([key for key in must_stay if home.store.get(key) is None])
-        note_ephemeral_keys(home, entities, must_stay, may_stay)
+        outlived += len([key for key in must_stay if testbed.store.get(key) is None])
+        note_ephemeral_keys(testbed, entities, must_stay, may_stay)
     return outlived
 
 
@@ -344,80 +351,82 @@ def test_broker_ends_with_what_the_store_and_the_settings_mean():
 
 def test_expired_sensor_is_unavailable_and_keeps_its_entity():
     for entities in ({"temp": entry("sensor")}, {"t*": entry("sensor")}):
-        home = Home(entities)
-        home.set("temp", 21)
-        home.run(500)
+        testbed = EntityTestbed(entities)
+        testbed.set("temp", 21)
+        testbed.run(500)
 
         # With a TTL, the key moves from the topic "store/temp" to "ephemeral/temp".
-        home.write(with_ttl(set_command("temp", 21), ttl=60, stamp=bytes(8)))
-        home.run(500)
-        assert home.broker.retained[BASE + "ephemeral/temp"] == "21"
+        testbed.write(with_ttl(set_command("temp", 21), ttl=60, stamp=bytes(8)))
+        testbed.run(500)
+        assert testbed.broker.retained[BASE + "ephemeral/temp"] == "21"
 
-        expire(home)
-        assert home.entities() == {"temp": [("sensor", "ephemeral/temp")]}
-        assert not [topic for topic in home.broker.retained if topic.endswith("ephemeral/temp")]
-        assert BASE + "store/temp" not in home.broker.retained
+        expire(testbed)
+        assert testbed.entities() == {"temp": [("sensor", "ephemeral/temp")]}
+        assert not [topic for topic in testbed.broker.retained if topic.endswith("ephemeral/temp")]
+        assert BASE + "store/temp" not in testbed.broker.retained
 
 
 def test_switch_with_a_ttl_turns_off_and_can_be_switched_on_again():
-    home = Home({"heat": entry("switch") | {"ttl": 600}})
-    home.run(500)
+    testbed = EntityTestbed({"heat": entry("switch") | {"ttl": 600}})
+    testbed.run(500)
 
     for _ in range(2):
-        assert home.command("heat", "ON") == "heat to ON: committed"
-        _, timer = home.store.timer(0)
+        assert testbed.command("heat", "ON") == "heat to ON: committed"
+        _, timer = testbed.store.timer(0)
         # A timer counts its TTL in quarters of a second.
         assert ttl_of(timer) == 4 * 600
-        assert home.broker.retained[BASE + "store/heat"] == "ON"
-        expire(home)
-        assert home.broker.retained[BASE + "store/heat"] == "OFF"
+        assert testbed.broker.retained[BASE + "store/heat"] == "ON"
+        expire(testbed)
+        assert testbed.broker.retained[BASE + "store/heat"] == "OFF"
 
-    configs = {text for topic, text in home.broker.published if "store_heat" in topic}
+    configs = {text for topic, text in testbed.broker.published if "store_heat" in topic}
     assert len(configs) == 1, "the entity's config never changes"
 
 
-def event_counts(home):
+def event_counts(testbed):
     """Run for a second. Then return the count from each "bell" event published so far."""
-    home.run(1000)
+    testbed.run(1000)
     topic = BASE + "store/bell/event"
-    assert topic not in home.broker.retained
+    assert topic not in testbed.broker.retained
     return [
-        json.loads(text)["count"] for its_topic, text in home.broker.published if its_topic == topic
+        json.loads(text)["count"]
+        for its_topic, text in testbed.broker.published
+        if its_topic == topic
     ]
 
 
 def test_counter_gives_one_event_per_increment_and_none_for_a_restart():
     entities = {"bell": entry("event")}
-    home = Home(entities)
-    assert event_counts(home) == []
-    [(component, _)] = home.entities()["bell"]
+    testbed = EntityTestbed(entities)
+    assert event_counts(testbed) == []
+    [(component, _)] = testbed.entities()["bell"]
     assert component == "event"
 
     for count in (1, 2, 3):
-        home.set("bell", count)
-    assert event_counts(home) == [1, 2, 3]
+        testbed.set("bell", count)
+    assert event_counts(testbed) == [1, 2, 3]
 
     # Neither a restart of Home Assistant nor a reconnection adds an event to the list.
-    home.restart_home_assistant()
-    home.run(500)
-    home.connect(entities)
-    assert event_counts(home) == [1, 2, 3]
+    testbed.restart_home_assistant()
+    testbed.run(500)
+    testbed.connect(entities)
+    assert event_counts(testbed) == [1, 2, 3]
 
     # The gateway needs more than one batch for this many events.
-    home.set("bell", 90)
-    assert event_counts(home) == list(range(1, 91))
+    testbed.set("bell", 90)
+    assert event_counts(testbed) == list(range(1, 91))
 
 
 def test_counter_that_is_reset_or_set_far_ahead_gives_no_events():
-    home = Home({"bell": entry("event")})
+    testbed = EntityTestbed({"bell": entry("event")})
 
     for value in (1 << 30, 5, "text", 7, True, 2.5, None, 0):
-        home.set("bell", value)
-        assert event_counts(home) == []
+        testbed.set("bell", value)
+        assert event_counts(testbed) == []
 
     # An ordinary increment, from 0 to 1, still gives an event.
-    home.set("bell", 1)
-    assert event_counts(home) == [1]
+    testbed.set("bell", 1)
+    assert event_counts(testbed) == [1]
 
 
 def test_sensor_that_was_unavailable_does_not_depend_on_its_old_topic_once_it_is_permanent():
@@ -426,12 +435,14 @@ def test_sensor_that_was_unavailable_does_not_depend_on_its_old_topic_once_it_is
     Once the key is set, the config drops that topic. `avty_mode` must still be "all": with
     "latest", Home Assistant would keep the last "offline".
     """
-    home = Home({"temp": entry("sensor")})
-    home.run(500)
+    testbed = EntityTestbed({"temp": entry("sensor")})
+    testbed.run(500)
 
-    home.set("temp", 21)
-    home.run(500)
+    testbed.set("temp", 21)
+    testbed.run(500)
 
-    config = json.loads(home.broker.retained["homeassistant/sensor/raftnow_demo/store_temp/config"])
+    config = json.loads(
+        testbed.broker.retained["homeassistant/sensor/raftnow_demo/store_temp/config"]
+    )
     assert config["avty"] == [{"t": "~/online"}]
     assert config["avty_mode"] == "all"

@@ -20,7 +20,7 @@ from raftnow.tools.sim.workloads.histories import check_linearizability
 from raftnow.tools.sim.workloads.holders import Keeper, require_lock_retention
 from raftnow.tools.sim.workloads.liveness import settle
 from raftnow.tools.sim.world import CLUSTER, World
-from tests.rigs.bench.router import LAYOUTS, NOTICED_MS, TTL_MS, Home, router_outage
+from tests.rigs.bench.router import LAYOUTS, NOTICED_MS, TTL_MS, RouterCluster, router_outage
 from tests.rigs.fuzz import campaign
 from tests.rigs.network.wifi import GATEWAY_SETTINGS, ROUTER_OFF, Wifi, keep_own_lock
 from tests.support.portable.gateway_testbed import SERVER_UNAVAILABLE
@@ -103,13 +103,13 @@ def test_long_outage_leaves_a_row_of_relaying_nodes_their_leader_and_their_locks
     assert len(world.checks.leaders) == leaders
 
 
-def fail_over(home: Home) -> float:
+def fail_over(cluster: RouterCluster) -> float:
     """Let a follower take the lock and die. Return the ms until another node holds the lock."""
-    world = home.world
-    leader_and_relays = {home.leader(), *world.relays().values()}
+    world = cluster.world
+    leader_and_relays = {cluster.leader(), *world.relays().values()}
     victim = next(node for node in world.alive() if node.id not in leader_and_relays)
     holder = Keeper(world, victim, (TTL_MS,))
-    home.wait(lambda: holder.token)  # A Keeper has a token while it holds the lock.
+    cluster.wait(lambda: holder.token)  # A Keeper has a token while it holds the lock.
     others = [node for node in world.alive() if node is not victim]
     standby = Keeper(world, world.random.choice(others), (TTL_MS,))
     world.run(world.random.uniform(200, 1000))
@@ -122,7 +122,7 @@ def fail_over(home: Home) -> float:
         # In the layout "two of three", a crash would stop the cluster. So the holder only stops
         # renewing its lock: its `tick` is replaced with one that renews nothing.
         victim.leases.tick = lambda now_ms: now_ms + CHECK_MS
-    home.wait(lambda: standby.token)
+    cluster.wait(lambda: standby.token)
     took_ms = world.now_ms - began_ms
 
     # Stop both apps and reset the victim, to prepare for the next measurement.
@@ -140,10 +140,10 @@ def test_lock_fails_over_almost_as_fast_as_without_wifi(layout):
     seed = random.randrange(1000)
 
     def slowest_failover_ms(**settings):
-        home = Home(layout, seed=seed, **settings)
-        home.wifi.set_router(ROUTER_OFF)
-        home.world.run(NOTICED_MS)
-        return max(fail_over(home) for _ in range(3))
+        cluster = RouterCluster(layout, seed=seed, **settings)
+        cluster.wifi.set_router(ROUTER_OFF)
+        cluster.world.run(NOTICED_MS)
+        return max(fail_over(cluster) for _ in range(3))
 
     assert slowest_failover_ms(**GATEWAY_SETTINGS) < slowest_failover_ms() + 500
 
@@ -152,15 +152,17 @@ def test_lock_fails_over_almost_as_fast_as_without_wifi(layout):
 @pytest.mark.parametrize("layout", LAYOUTS)
 @pytest.mark.nightly
 def test_router_that_changes_its_channel_is_found_under_steady_writes(layout):
-    home = Home(layout, seed=random.randrange(1000), **GATEWAY_SETTINGS)
+    cluster = RouterCluster(layout, seed=random.randrange(1000), **GATEWAY_SETTINGS)
 
-    home.wifi.set_router(random.randint(2, 13))
-    writers = [node.id for node in home.world.alive()]
+    cluster.wifi.set_router(random.randint(2, 13))
+    writers = [node.id for node in cluster.world.alive()]
 
-    commits_per_node = home.keep_writing(writers, tasks=1, seconds=30, until=home.wifi.has_gateway)
+    commits_per_node = cluster.keep_writing(
+        writers, tasks=1, seconds=30, until=cluster.wifi.has_gateway
+    )
 
     assert all(commits_per_node)
-    assert home.wifi.has_gateway()
+    assert cluster.wifi.has_gateway()
 
 
 @pytest.mark.costly
@@ -447,12 +449,12 @@ def test_twelve_holders_do_not_overload_the_leader_with_their_retries():
 
 @pytest.mark.costly
 def test_slider_that_sends_twenty_values_a_second_ends_without_delay():
-    home = Home("three", **GATEWAY_SETTINGS)
-    broker = home.wifi.broker
+    cluster = RouterCluster("three", **GATEWAY_SETTINGS)
+    broker = cluster.wifi.broker
     topic = f"raftnow/{CLUSTER}/store/goal"
 
     for value in range(60):
         broker.publish_qos_1(topic + "/set", str(value))
-        home.world.run(50)
+        cluster.world.run(50)
 
-    assert home.world.run_until_true(lambda: broker.retained.get(topic) == "59", 400)
+    assert cluster.world.run_until_true(lambda: broker.retained.get(topic) == "59", 400)

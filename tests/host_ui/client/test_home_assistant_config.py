@@ -9,7 +9,7 @@ from raftnow.firmware.store.kvstore import AS_EPHEMERAL
 from raftnow.host_ui.client.config.cluster_config import BoardEntry, ClusterConfig, ClusterError
 from raftnow.host_ui.client.config.home_assistant import COMPONENTS, contract, decode_entry, expand
 from tests.project.real_home_assistant import entry_per_component
-from tests.support.portable.gateway_home import BASE, Home, expire
+from tests.support.portable.entity_testbed import BASE, EntityTestbed, expire
 
 CLIMATE = 'component = "climate", temperature = "goal", mode = "mode"'
 HEATING = f'heating = {{ {CLIMATE}, current_temperature = "temp/hall" }}\n'
@@ -19,22 +19,22 @@ def entries(toml: str) -> dict:
     return expand(tomllib.loads(toml))
 
 
-def start_home(toml: str) -> Home:
-    home = Home(entries(toml))
-    home.run(1000)
-    return home
+def start_testbed(toml: str) -> EntityTestbed:
+    testbed = EntityTestbed(entries(toml))
+    testbed.run(1000)
+    return testbed
 
 
-def discovery_messages(home: Home) -> dict:
+def discovery_messages(testbed: EntityTestbed) -> dict:
     """Return {"component/id": discovery message} for the entities that show store keys."""
 
     def reject_duplicates(pairs: list) -> dict:
         assert len(dict(pairs)) == len(pairs), "an option is given twice"
         return dict(pairs)
 
-    home.run(1000)
+    testbed.run(1000)
     messages = {}
-    for topic, text in home.broker.retained.items():
+    for topic, text in testbed.broker.retained.items():
         if "/store_" in topic:
             component = topic.split("/")[1]
             entity_id = topic.split("/store_")[1].removesuffix("/config")
@@ -51,10 +51,10 @@ def test_each_option_replaces_the_default_of_the_gateway(has_all):
     for component, entry in configured.items():
         option_names = ["name", "device", *COMPONENTS[component].options.split()]
         entry |= dict.fromkeys(option_names, ["mine"])
-    home = Home(expand(configured))
+    testbed = EntityTestbed(expand(configured))
 
     unchecked = set(configured)
-    for name, config in discovery_messages(home).items():
+    for name, config in discovery_messages(testbed).items():
         component = name.split("/")[0]
         # `decode_entry` expands the abbreviated names. It takes JSON without the opening brace.
         options = decode_entry({"options": json.dumps(config)[1:]})
@@ -82,49 +82,49 @@ def test_each_option_replaces_the_default_of_the_gateway(has_all):
 )
 def test_new_key_gets_the_type_of_its_entity(options, texts, value):
     """Home Assistant sends each of `texts` as a command. The key then holds `value`."""
-    home = start_home(f"k = {{ {options} }}")
+    testbed = start_testbed(f"k = {{ {options} }}")
     for text in texts:
-        home.command("k", text)
+        testbed.command("k", text)
 
     # Unlike `==`, `repr` distinguishes True from 1, and 2 from 2.0.
-    assert repr(home.store.get("k")) == repr(value)
+    assert repr(testbed.store.get("k")) == repr(value)
 
 
 def test_keys_lose_their_default_entities_while_a_configured_entity_uses_them():
-    home = start_home("")
+    testbed = start_testbed("")
     for key, value in ("goal", 21), ("mode", "off"), ("temp/hall", 19.5):
-        home.set(key, value)
-    defaults = discovery_messages(home).keys()
+        testbed.set(key, value)
+    defaults = discovery_messages(testbed).keys()
     assert defaults == {"number/goal", "text/mode", "number/temp_2f_hall"}
 
     # One climate entity uses all three keys, and replaces their default entities.
-    home.connect(entries(HEATING))
-    assert discovery_messages(home).keys() == {"climate/heating"}
-    assert home.broker.retained[BASE + "store/mode"] == "off"
+    testbed.connect(entries(HEATING))
+    assert discovery_messages(testbed).keys() == {"climate/heating"}
+    assert testbed.broker.retained[BASE + "store/mode"] == "off"
 
     # "heating" becomes a switch and stops using the three keys. They get their default entities
     # back.
-    home.connect(entries('heating.component = "switch"'))
-    assert discovery_messages(home).keys() == defaults | {"switch/heating"}
+    testbed.connect(entries('heating.component = "switch"'))
+    assert discovery_messages(testbed).keys() == defaults | {"switch/heating"}
 
 
 def test_entity_follows_a_key_that_is_ephemeral_or_expires():
     heating_with_ttl = HEATING.replace(" }", ", ttl = 60 }")
-    home = start_home(heating_with_ttl)
-    config = discovery_messages(home)["climate/heating"]
+    testbed = start_testbed(heating_with_ttl)
+    config = discovery_messages(testbed)["climate/heating"]
     # A key is published under store/ or under ephemeral/. MQTT's wildcard "+" matches both.
     assert (config["curr_temp_t"], config["temp_stat_t"]) == ("~/+/temp%2Fhall", "~/+/goal")
 
-    home.set("temp/hall", 19, AS_EPHEMERAL)
-    home.command("goal", "22")
-    assert home.broker.retained[BASE + "ephemeral/temp%2Fhall"] == "19"
-    assert home.broker.retained[BASE + "ephemeral/goal"] == "22"
+    testbed.set("temp/hall", 19, AS_EPHEMERAL)
+    testbed.command("goal", "22")
+    assert testbed.broker.retained[BASE + "ephemeral/temp%2Fhall"] == "19"
+    assert testbed.broker.retained[BASE + "ephemeral/goal"] == "22"
 
     # Both keys vanish. Their values are withdrawn, but the entity stays.
-    home.set("temp/hall", None)
-    expire(home)
-    assert not [topic for topic in home.broker.retained if "ephemeral/" in topic]
-    assert discovery_messages(home) == {"climate/heating": config}
+    testbed.set("temp/hall", None)
+    expire(testbed)
+    assert not [topic for topic in testbed.broker.retained if "ephemeral/" in topic]
+    assert discovery_messages(testbed) == {"climate/heating": config}
 
 
 def test_key_used_by_an_entity_is_not_excluded_by_a_prefix_and_keeps_its_own_entity():
@@ -135,11 +135,11 @@ goal.component = "number"
 """
     # The entities "heating" and "again" both use the keys mode and goal. "heating" also uses
     # temp/hall.
-    home = start_home(HEATING + others + f"again = {{ {CLIMATE} }}")
+    testbed = start_testbed(HEATING + others + f"again = {{ {CLIMATE} }}")
 
-    assert home.command("mode", "off").endswith("committed")
+    assert testbed.command("mode", "off").endswith("committed")
     names = {"climate/heating", "climate/again", "number/goal", "sensor/temp_2f_hall"}
-    assert discovery_messages(home).keys() == names
+    assert discovery_messages(testbed).keys() == names
 
 
 @pytest.mark.parametrize(
@@ -162,14 +162,14 @@ def test_numeric_sensor_gets_a_state_class(options, expected):
 def test_key_that_contains_a_node_name_belongs_to_the_device_of_that_node():
     boards = [BoardEntry("0" * 12, "node", 1, name="shed")]
     cluster = ClusterConfig.create("demo", [1], boards=boards, gateway={"wifi": "a"})
-    home = start_home("")
-    home.connect({}, names=cluster.node_config(1)["gateway"]["names"])
+    testbed = start_testbed("")
+    testbed.connect({}, names=cluster.node_config(1)["gateway"]["names"])
     for key in ("t/shed", "shed/door/open", "sheds"):
-        home.set(key, 1)
-    devices = {config["name"]: config["dev"] for config in discovery_messages(home).values()}
+        testbed.set(key, 1)
+    devices = {config["name"]: config["dev"] for config in discovery_messages(testbed).values()}
 
     node = json.loads(
-        home.broker.retained["homeassistant/binary_sensor/raftnow_demo/node_1/config"]
+        testbed.broker.retained["homeassistant/binary_sensor/raftnow_demo/node_1/config"]
     )
     # An entity's name leaves out the node's name: "t/shed" becomes "t".
     assert devices["t"] == devices["door/open"] == node["dev"]

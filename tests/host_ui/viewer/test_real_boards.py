@@ -7,16 +7,16 @@ from PyQt6.QtWidgets import QMessageBox
 from raftnow.host_ui.model.state.report import UDP, USB
 from raftnow.host_ui.viewer.panels.empty_store import ADD
 from tests.host_ui.viewer.user import click_wall, cut_off, injected_faults
-from tests.support.desk import desk_with
+from tests.support.usb_testbed import usb_testbed
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 
 
 @pytest.fixture
-def desk(tmp_path, qtbot):
-    with desk_with(3, tmp_path) as desk:
-        desk.run("flash", "--all", "--yes")
-        yield desk
+def testbed(tmp_path, qtbot):
+    with usb_testbed(3, tmp_path) as testbed:
+        testbed.run("flash", "--all", "--yes")
+        yield testbed
 
 
 def row_of(window, key):
@@ -26,14 +26,14 @@ def row_of(window, key):
 
 
 @pytest.mark.parametrize("via", [USB, UDP])
-def test_user_writes_through_node_2_and_sees_the_next_leader(desk, open_window, qtbot, via):
+def test_user_writes_through_node_2_and_sees_the_next_leader(testbed, open_window, qtbot, via):
     if via == UDP:
         # Flash a fourth board as the collector, and unplug all boards so that only UDP is left.
-        desk.add()
-        desk.edit(host="127.0.0.1")
-        desk.run("flash", "--role", "collector", "--yes")
-        desk.unplug(1, 2, 3, 4, keeps_power=True)
-    window = open_window(desk)
+        testbed.add()
+        testbed.edit(host="127.0.0.1")
+        testbed.run("flash", "--role", "collector", "--yes")
+        testbed.unplug(1, 2, 3, 4, keeps_power=True)
+    window = open_window(testbed)
     qtbot.waitUntil(lambda: window.panels.offer.isVisible())
 
     # The store is empty, so the viewer offers to add five integers.
@@ -46,7 +46,7 @@ def test_user_writes_through_node_2_and_sees_the_next_leader(desk, open_window, 
     qtbot.waitUntil(lambda: row_of(window, 1) == ["34"] * 3)
 
     leader = window.model.leader()
-    desk.boards.kill(str(leader))
+    testbed.boards.kill(str(leader))
     qtbot.waitUntil(lambda: window.model.leader() not in (None, leader))
 
     # Give a false warning time to appear.
@@ -59,36 +59,36 @@ def test_user_writes_through_node_2_and_sees_the_next_leader(desk, open_window, 
 
     # Without a link, nobody knows how the nodes are.
     if via == UDP:
-        desk.boards.kill("4")
+        testbed.boards.kill("4")
     else:
-        desk.unplug(1, 2, 3, keeps_power=True)
+        testbed.unplug(1, 2, 3, keeps_power=True)
     qtbot.waitUntil(lambda: window.topology.scene.headline == "No connection")
     assert [node.word for node in window.topology.scene.nodes.values()] == ["unknown"] * 3
     qtbot.waitUntil(window.error_banner.isVisible)
     assert via == UDP or "No answer from the collector" not in window.error_banner.label.text()
 
 
-def test_viewer_without_a_link_says_what_to_do_and_recovers(desk, open_window, qtbot):
-    desk.unplug(1, 2, 3, keeps_power=True)
-    window = open_window(desk)
+def test_viewer_without_a_link_says_what_to_do_and_recovers(testbed, open_window, qtbot):
+    testbed.unplug(1, 2, 3, keeps_power=True)
+    window = open_window(testbed)
 
     qtbot.waitUntil(lambda: "plug a node into the socket" in window.error_banner.label.text())
 
-    desk.plug(2)
+    testbed.plug(2)
     qtbot.waitUntil(lambda: window.topology.scene.way.node == 2 and window.model.leader())
 
     assert not window.error_banner.isVisible()
 
 
-def test_fault_is_injected_only_after_consent(desk, open_window, qtbot, monkeypatch):
+def test_fault_is_injected_only_after_consent(testbed, open_window, qtbot, monkeypatch):
     answers = [QMessageBox.StandardButton.No, QMessageBox.StandardButton.Yes]
     monkeypatch.setattr(QMessageBox, "question", lambda *_: answers.pop(0))
-    window = open_window(desk)
+    window = open_window(testbed)
     qtbot.waitUntil(lambda: window.model.leader() and len(window.model.nodes) == 3)
 
     follower = window.model.leader() % 3 + 1
     window.navigation.select(follower)
-    boots = desk.boards.boots(str(follower))
+    boots = testbed.boards.boots(str(follower))
 
     window.faults.inject(f"deafen {follower}")
     window.faults.inject(f"mute {follower} 1%")
@@ -97,14 +97,14 @@ def test_fault_is_injected_only_after_consent(desk, open_window, qtbot, monkeypa
 
     # The viewer does not ask again. On a real board, the action "power" restarts the node.
     window.commands.by_name["power"].trigger()
-    qtbot.waitUntil(lambda: desk.boards.boots(str(follower)) == boots + 1)
+    qtbot.waitUntil(lambda: testbed.boards.boots(str(follower)) == boots + 1)
 
 
 def test_dragged_line_partitions_real_boards_and_a_click_heals_them(
-    desk, open_window, qtbot, monkeypatch
+    testbed, open_window, qtbot, monkeypatch
 ):
     monkeypatch.setattr(QMessageBox, "question", lambda *_: QMessageBox.StandardButton.Yes)
-    window = open_window(desk)
+    window = open_window(testbed)
     qtbot.waitUntil(lambda: window.model.leader() and len(window.model.nodes) == 3)
     leader = window.model.leader()
     qtbot.wait(1000)  # The cards glide to their places.

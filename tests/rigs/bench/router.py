@@ -20,7 +20,7 @@ NOTICED_MS = LOSS_MS + 4000
 _SETTLE_MS = 6000
 
 
-class Home(BenchCluster):
+class RouterCluster(BenchCluster):
     """A cluster in one of the LAYOUTS, with a router on its channel. `options` are BenchCluster's.
 
     In "three in a row", the leader starts at one end, so the other end needs a relay node.
@@ -78,19 +78,19 @@ def router_outage(
 
 def _measure_outage(layout: str, minutes: float, seed: int) -> dict:
     """Return the row of the benchmark `router_outage` for one layout."""
-    home = Home(layout, seed=seed, **GATEWAY_SETTINGS)
-    world = home.world
+    cluster = RouterCluster(layout, seed=seed, **GATEWAY_SETTINGS)
+    world = cluster.world
     holders = [keep_own_lock(world, node.id, TTL_MS) for node in world.alive()]
     # Wait until a gateway is active, and every running node holds its lock.
-    home.wait(lambda: home.wifi.has_gateway() and all(holder.token for holder in holders))
+    cluster.wait(lambda: cluster.wifi.has_gateway() and all(holder.token for holder in holders))
 
     leaders_before = len(world.checks.leaders)
-    log = world.nodes[home.leader()].raft.log
+    log = world.nodes[cluster.leader()].raft.log
     last_index = log.last_index
     watch = _QuorumWatch()
     world.observers.append(watch)
 
-    home.wifi.set_router(ROUTER_OFF)
+    cluster.wifi.set_router(ROUTER_OFF)
     world.run(60_000 * minutes)
     row = {
         "layout": layout,
@@ -102,10 +102,10 @@ def _measure_outage(layout: str, minutes: float, seed: int) -> dict:
     }
 
     # The router first returns on its old channel. After each further outage, it changes channel.
-    row["same_channel_s"] = home.measure_gateway_return_s(channel=1)
+    row["same_channel_s"] = cluster.measure_gateway_return_s(channel=1)
     times_s = []
     for channel in 6, 11, 13:
-        home.wifi.set_router(ROUTER_OFF)
+        cluster.wifi.set_router(ROUTER_OFF)
         world.run(NOTICED_MS)
-        times_s.append(home.measure_gateway_return_s(channel))
+        times_s.append(cluster.measure_gateway_return_s(channel))
     return row | {"other_channel_s": max(times_s)}

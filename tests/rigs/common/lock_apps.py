@@ -1,4 +1,4 @@
-"""Apps that switch an output inside a lock, some of them carelessly.
+"""Apps that switch an output inside a lock, some of them incorrectly.
 
 None of them falls under an exception in docs/reference/locks.md, so two outputs are
 never on together. The fuzzer and the tests, on simulated nodes and virtual boards, run them.

@@ -1,7 +1,7 @@
 """Fetch the MicroPython libraries that the examples and the tests use.
 
-`python -m tests.rigs.downloads.libraries` puts the libraries into FOLDER. In COPIES, it makes a copy of
-each of EXAMPLES that includes the libraries.
+`python -m tests.rigs.downloads.libraries` puts the libraries into FOLDER. In COPIES, it makes a
+copy of each of EXAMPLES that includes the libraries.
 """
 
 import hashlib

@@ -32,8 +32,8 @@ KINDS = (
 LEAST_PRESENT = 0.3  # Each of KINDS must occur in at least this share of the runs.
 _COVERAGE_RUNS = 100  # Smaller campaigns skip the coverage check.
 _COVERAGE_TIMER_RUNS = 1000  # Campaigns of this size must see each timer expire.
-# In a campaign with this many household runs, each action of the owner must succeed at least once.
-_COVERAGE_HOUSEHOLDS = 200
+# In a campaign with this many deployment runs, each operator action must succeed at least once.
+_COVERAGE_DEPLOYMENTS = 200
 _COVERAGE_NODES = 3  # Smaller clusters skip the coverage check: conflicts and snapshots are rare.
 _PROGRESS_S = 5
 _SUMS = ("events", "virtual_seconds", "operations", *KINDS)
@@ -135,7 +135,7 @@ def fuzz(
         A JSON-serializable report with totals over all runs. Among its keys are:
         - `present`: for each kind of event, the share of the runs in which it occurred.
         - `expired`: for each timer, the number of runs in which it expired.
-        - `actions`: for each action of a household's owner, how often it succeeded.
+        - `actions`: for each action of the operator in deployment runs, how often it succeeded.
         - `rare`: the events, timers and actions that occurred too rarely to count as tested.
           Events and timers are checked only in a campaign with all profiles.
         - `ok`: True unless the report has the key `violation` or `rare`.
@@ -151,9 +151,9 @@ def fuzz(
     sums = {name: round(sum(result[name] for result in results), 3) for name in _SUMS}
     present = {kind: _share_with(kind, results) for kind in KINDS}
     expired = _expired_timers(results)
-    households = [result["actions"] for result in results if "actions" in result]
+    deployments = [result["actions"] for result in results if "actions" in result]
     actions = Counter()
-    for succeeded in households:
+    for succeeded in deployments:
         actions.update(succeeded)
 
     # Only a campaign that is large enough can be expected to cover everything.
@@ -167,7 +167,7 @@ def fuzz(
         rare += [kind for kind in KINDS if present[kind] < LEAST_PRESENT]
         if must_cover_timers:
             rare += [name for name, count in expired.items() if not count]
-    if last["ok"] and len(households) >= _COVERAGE_HOUSEHOLDS:
+    if last["ok"] and len(deployments) >= _COVERAGE_DEPLOYMENTS:
         rare += [name for name, count in actions.items() if not count]
 
     report = {

@@ -1,7 +1,7 @@
 """An invariant that the fuzzer adds to every run:
 
     kept journal   A node that has an identity never resets its journal, except in a repair that the
-                   owner asked for.
+                   operator asked for.
 
 Erasing a board's flash is no reset, and a journal of another node or cluster gives no identity.
 """

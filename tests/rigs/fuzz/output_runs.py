@@ -1,4 +1,4 @@
-"""The fuzz runs in which careful and careless apps (lock_apps.py) switch an output inside a lock.
+"""The fuzz runs in which correct and faulty apps (lock_apps.py) switch an output inside a lock.
 
 The faults are those that an app must tolerate. Meanwhile, apps are replaced, and nodes restart and
 crash, most often the holder. With an even seed, some apps call silent servers inside the lock.

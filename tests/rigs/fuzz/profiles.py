@@ -12,9 +12,9 @@ from tests.rigs.fuzz import (
     api_runs,
     endurance,
     expiry_runs,
-    fixed_house,
     output_runs,
     overload_runs,
+    partial_mesh,
     router_runs,
 )
 from tests.rigs.fuzz.runs import FaultRun, Plan, Run, Setup
@@ -61,17 +61,17 @@ def _world_factory(run_class: Callable[..., Any]) -> Callable[..., World]:
     return lambda seed, **options: run_class(seed, **options).world
 
 
-def _new_household(plan: Plan) -> Run:
+def _new_deployment(plan: Plan) -> Run:
     # Imported here, because it loads esptool, which takes a while.
-    from tests.rigs.fuzz.household.run import HouseholdRun
+    from tests.rigs.fuzz.deployment.run import DeploymentRun
 
-    return HouseholdRun(plan)
+    return DeploymentRun(plan)
 
 
-def _new_workshop(plan: Plan) -> Run:
-    from tests.rigs.fuzz.household.careless import WorkshopRun  # It loads esptool too.
+def _new_provisioning(plan: Plan) -> Run:
+    from tests.rigs.fuzz.deployment.provisioning_run import ProvisioningRun  # It loads esptool too.
 
-    return WorkshopRun(plan)
+    return ProvisioningRun(plan)
 
 
 _TIMINGS = [Trait("instant", 1), Trait("timed", 1, mhz=MHZ)]
@@ -87,11 +87,11 @@ _LAST_PHASES = [
         last_phase=partial(endurance.last_phase, endurance.LONG_S),
     ),
     Trait(
-        "house",
+        "partial_mesh",
         10,
         sizes=(5, 7, 5, 4),
         has_small_limits=False,  # Short timers would change the voters that the layout relies on.
-        last_phase=fixed_house.last_phase,
+        last_phase=partial_mesh.last_phase,
     ),
 ]
 _APPS = [
@@ -110,7 +110,7 @@ _LOADS = [
     Trait("overload", 1, new_faults=overload_runs.Overload, sizes=_LARGE, has_partition=True),
 ]
 
-# The shares are chosen so that household runs take a third of a campaign's time. See
+# The shares are chosen so that deployment runs take a third of a campaign's time. See
 # `profile_seconds` in its report.
 PROFILES = {
     "protocol": Profile(
@@ -135,7 +135,7 @@ PROFILES = {
     ),
     "outputs": Profile(
         3,
-        "Careful and careless apps switch an output inside a lock",
+        "Correct and faulty apps switch an output inside a lock",
         Setup(
             new_world=_world_factory(output_runs.OutputRun),
             new_faults=output_runs.new_faults,
@@ -144,17 +144,17 @@ PROFILES = {
             last_phase=output_runs.last_phase,
         ),
     ),
-    "household": Profile(
+    "deployment": Profile(
         28,
-        "A random mix of features, and an owner who follows the guides, at times carelessly",
+        "A random mix of features, and an operator who follows the guides, at times with mistakes",
         Setup(sizes=(3, 1, 3, 2, 3, 5, 3, 4, 3)),  # Voters only.
-        new_run=_new_household,
+        new_run=_new_deployment,
     ),
-    "workshop": Profile(
+    "provisioning": Profile(
         0,  # It tests the commands, not the protocol, and so runs only if it is named.
-        "A careless owner flashes, destroys and rebuilds two clusters, also with an old file",
+        "An error-prone operator flashes, destroys and rebuilds two clusters, even with old files",
         Setup(sizes=(3, 1, 3, 2)),
-        new_run=_new_workshop,
+        new_run=_new_provisioning,
     ),
 }
 

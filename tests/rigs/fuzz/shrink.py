@@ -3,7 +3,7 @@
 The run is first transcribed as scenario commands (`Transcript`). Then ever smaller groups of
 commands are removed, as long as the same invariant is still violated (ddmin; Zeller and
 Hildebrandt, 2002). Timeouts, loss and delay depend on the seed and on all earlier frames, so each
-attempt tries several seeds. A household's run is shrunk by removing steps and features instead.
+attempt tries several seeds. A deployment run is shrunk by removing steps and features instead.
 """
 
 import textwrap
@@ -162,8 +162,8 @@ def shrink(
     """
     deadline_s = time.monotonic() + limit_s
     plan = plan_run(seed, nodes, seconds, profile=profile)
-    if plan.profile in ("household", "workshop"):
-        return _shrink_household(plan, deadline_s, on_progress)
+    if plan.profile in ("deployment", "provisioning"):
+        return _shrink_deployment(plan, deadline_s, on_progress)
 
     scenario = _transcribe(plan)
     on_progress(f"{len(scenario.actions)} actions: {scenario.violation}")
@@ -179,10 +179,10 @@ def shrink(
     return scenario.text(seed)
 
 
-def _shrink_household(plan: Plan, deadline_s: float, on_progress: Progress) -> str:
-    """Remove steps and features from a failing household run, for as long as it still fails.
+def _shrink_deployment(plan: Plan, deadline_s: float, on_progress: Progress) -> str:
+    """Remove steps and features from a failing deployment run, for as long as it still fails.
 
-    Return the diary of the smallest run, and the command that repeats that run.
+    Return the event log of the smallest run, and the command that repeats that run.
     """
 
     def play(only: str = "") -> dict:
@@ -195,7 +195,7 @@ def _shrink_household(plan: Plan, deadline_s: float, on_progress: Progress) -> s
 
     # `kept` lists the features and steps. Try to drop them one at a time. Whenever the run still
     # fails without one, try all the remaining ones again.
-    features = result["faults"]  # A household reports its features in this field.
+    features = result["faults"]  # A deployment run reports its features in this field.
     kept = [*features, *map(str, result["steps"])]
     untried = list(kept)
     while untried and time.monotonic() < deadline_s:
@@ -211,7 +211,7 @@ def _shrink_household(plan: Plan, deadline_s: float, on_progress: Progress) -> s
 
     violation = result["violation"]
     broken = f"broken: {violation['property']}: {violation['facts']}"
-    return "\n".join([*result["diary"], broken, f"to run it again: {violation['replay']}"])
+    return "\n".join([*result["event_log"], broken, f"to run it again: {violation['replay']}"])
 
 
 def _transcribe(plan: Plan) -> _Failure:

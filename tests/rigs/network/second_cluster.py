@@ -1,4 +1,4 @@
-"""Another raftnow cluster on the same channel, as on an owner's desk or in a classroom."""
+"""Another raftnow cluster on the same channel, as in a lab or in a classroom."""
 
 from collections.abc import Callable
 from functools import cache

@@ -1,4 +1,4 @@
-"""The stock of a workshop's 300 bins. Each board's display shows the total, and the emptiest bin.
+"""The contents of a stockroom's 300 bins. Each display shows the total, and the emptiest bin.
 
 It uses only what the documentation tells a new user. `make ram` and the tests run it.
 """

@@ -1,7 +1,7 @@
 """Virtual boards for tests.
 
 Each is a process that runs the unmodified firmware on MicroPython, with its flash in a file.
-The boards, their air and the host's code share the simulated time of tests/rigs/simulated_time/clock.py.
+The boards, their air and the host's code share the clock of tests/rigs/simulated_time/.
 
     cluster.py      a complete cluster with a collector, for tests and the soak test
     boards.py       a set of named boards

@@ -9,7 +9,7 @@ Other helpers:
     app_nodes        a testbed that is used through the API for apps
     odd_arguments    valid and invalid arguments for that API
     gateway_testbed  a testbed with a router and an MQTT broker
-    gateway_home     the gateway's entities, without a cluster
+    entity_testbed   the gateway's entities, without a cluster
     backends         both journal storage backends behind one interface
     bundles          the number of an app bundle
     wire_codec       a codec with a fixed identity

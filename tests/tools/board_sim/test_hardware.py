@@ -488,6 +488,6 @@ def i2c_device(answer):
         (lambda board: (board.drive(25, int), board.set_chip("ESP32-C3")), "has no pin 25"),
     ],
 )
-def test_careless_hardware_is_an_error_that_says_what_to_do(output, attach, why):
+def test_misused_hardware_is_an_error_that_says_what_to_do(output, attach, why):
     with pytest.raises((TypeError, ValueError, SimulationFailure), match=why):
         output("Pin(4, Pin.IN)(); machine.I2C(0).readfrom(5, 2)", attach)

@@ -11,7 +11,7 @@ from raftnow.tools.board_sim.app_node import AppNode, Output
 from raftnow.tools.sim.medium.wifi_driver import AccessPoint
 from raftnow.tools.sim.timing.model import Timing
 from raftnow.tools.sim.world import World
-from tests.rigs.bench.router import LAYOUTS, Home
+from tests.rigs.bench.router import LAYOUTS, RouterCluster
 from tests.rigs.network.wifi import GATEWAY_SETTINGS, Wifi
 from tests.support.app_folder import write
 
@@ -153,7 +153,7 @@ def idle_world(nodes: int) -> World:
 @pytest.mark.slow
 @pytest.mark.parametrize("layout", LAYOUTS)
 def test_all_apps_are_connected_within_3_s_on_the_clusters_channel(layout):
-    world = Home(layout, seed=random.randrange(1000), kind=AppNode, app_wifi=True).world
+    world = RouterCluster(layout, seed=random.randrange(1000), kind=AppNode, app_wifi=True).world
     node_ids = {node.id for node in world.alive()}
 
     connect(world, node_ids)
@@ -166,7 +166,7 @@ def test_all_apps_are_connected_within_3_s_on_the_clusters_channel(layout):
 @pytest.mark.parametrize("layout", LAYOUTS)
 @pytest.mark.nightly
 def test_holder_of_a_lock_finds_the_router_on_channel_11(layout, leads):
-    world = Home(layout, seed=random.randrange(1000), kind=AppNode, app_wifi=True).world
+    world = RouterCluster(layout, seed=random.randrange(1000), kind=AppNode, app_wifi=True).world
     world.set_router(11)
     leaders = [node for node in world.alive() if node.id == world.leader()]
     followers = [node for node in world.alive() if node.id != world.leader()]

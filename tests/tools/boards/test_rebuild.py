@@ -1,4 +1,4 @@
-"""`raftnow cluster rebuild`, on simulated boards. The workshop's fuzz runs add any order."""
+"""`raftnow cluster rebuild`, on simulated boards. The provisioning fuzz runs add any order."""
 
 import shlex
 from pathlib import Path
@@ -11,10 +11,10 @@ from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.tools.boards import ports
 from raftnow.tools.boards.flash import Flasher
 from raftnow.tools.cluster import backup
-from tests.rigs.fuzz.household.house import Board
-from tests.rigs.fuzz.household.workshop import Workshop, WorkshopHost, config_of
+from tests.rigs.fuzz.deployment.deployment import Board
+from tests.rigs.fuzz.deployment.provisioning import BoardPool, ProvisioningHost, config_of
 from tests.support.cli import DEGRADED, output_of
-from tests.support.home import terminal
+from tests.support.cli_deployment import terminal
 
 pytestmark = pytest.mark.costly
 
@@ -22,12 +22,12 @@ NAMES = "hall", "attic", "cellar"
 VALUES = {"total": 4711, "motto": "x" * 100}
 
 
-class Shop(Workshop):
+class RebuildPool(BoardPool):
     """Three voters that have the NAMES, and whose store has the VALUES."""
 
     def __init__(self, folder: Path, *features: str) -> None:
         super().__init__(1, 3, features)
-        self.host = WorkshopHost(self)
+        self.host = ProvisioningHost(self)
         self.file = folder / "cluster.toml"
         self.hall, self.attic, self.cellar = self.boards[:3]
         self.first_file.save(self.file)
@@ -75,38 +75,38 @@ class Shop(Workshop):
 
 
 @pytest.fixture
-def shop(tmp_path):
-    return Shop(tmp_path)
+def pool(tmp_path):
+    return RebuildPool(tmp_path)
 
 
-def test_one_survivor_is_enough_and_the_old_boards_join_under_their_names(shop):
-    old = shop.cluster
-    shop.switch_off(shop.attic, shop.cellar)
+def test_one_survivor_is_enough_and_the_old_boards_join_under_their_names(pool):
+    old = pool.cluster
+    pool.switch_off(pool.attic, pool.cellar)
 
-    output = shop.run("cluster rebuild", shop.hall)
+    output = pool.run("cluster rebuild", pool.hall)
 
     assert output.count("[y/N]") == 1
     assert "last acknowledged writes may be missing" in output
     assert "No app will run" in output
     assert "must stay off until flashed: attic, cellar" in output
-    assert shop.store_on(shop.hall) == VALUES
-    (saved,) = shop.backups()
+    assert pool.store_on(pool.hall) == VALUES
+    (saved,) = pool.backups()
     assert backup.load(saved) == VALUES
     assert ClusterConfig.load(saved.with_name("cluster.toml")) == old
 
-    shop.run("flash", shop.attic, shop.cellar, answers="yy")
-    assert shop.store_on(shop.cellar) == VALUES
-    assert shop.cluster.names == old.names
+    pool.run("flash", pool.attic, pool.cellar, answers="yy")
+    assert pool.store_on(pool.cellar) == VALUES
+    assert pool.cluster.names == old.names
 
 
-def test_status_reports_an_old_majority_that_returns(shop):
-    shop.switch_off(shop.attic, shop.cellar)
-    shop.run("cluster rebuild", shop.hall)
-    shop.run("status")
+def test_status_reports_an_old_majority_that_returns(pool):
+    pool.switch_off(pool.attic, pool.cellar)
+    pool.run("cluster rebuild", pool.hall)
+    pool.run("status")
 
-    shop.switch_on(shop.attic, shop.cellar)
+    pool.switch_on(pool.attic, pool.cellar)
 
-    report = shop.run("status", code=DEGRADED)
+    report = pool.run("status", code=DEGRADED)
     assert "boards with another secret are running" in report
     assert "raftnow flash --app" in report
 
@@ -125,49 +125,49 @@ def test_status_reports_an_old_majority_that_returns(shop):
 def test_refusal_changes_nothing(tmp_path, monkeypatch, options, plugged, answer, reason):
     monkeypatch.chdir(tmp_path)
     Path("broken.py").write_text("async def main(cluster:\n")
-    shop = Shop(tmp_path, "battery")
-    old = shop.cluster
-    boards = [shop.boards[position] for position in plugged]
+    pool = RebuildPool(tmp_path, "battery")
+    old = pool.cluster
+    boards = [pool.boards[position] for position in plugged]
 
-    output = shop.run("cluster rebuild " + options, *boards, answers=answer, code=1)
+    output = pool.run("cluster rebuild " + options, *boards, answers=answer, code=1)
 
     assert reason in output
-    assert shop.cluster == old
-    assert not shop.backups()
+    assert pool.cluster == old
+    assert not pool.backups()
     assert all(old.owns(config_of(board)) for board in boards)
 
 
-def test_majority_that_cannot_be_switched_off_can_be_ignored(shop):
-    shop.run("cluster rebuild --ignore-others", shop.hall)
+def test_majority_that_cannot_be_switched_off_can_be_ignored(pool):
+    pool.run("cluster rebuild --ignore-others", pool.hall)
 
-    assert shop.cluster.owns(config_of(shop.hall))
-    assert shop.store_on(shop.hall) == VALUES
+    assert pool.cluster.owns(config_of(pool.hall))
+    assert pool.store_on(pool.hall) == VALUES
 
 
-def test_write_made_while_the_question_is_open_is_kept(shop, monkeypatch):
+def test_write_made_while_the_question_is_open_is_kept(pool, monkeypatch):
     def write_and_agree(*_):
-        shop.world.run(3000)
-        shop.world.propose(1, set_command("late", 1))
-        shop.world.run(1000)
+        pool.world.run(3000)
+        pool.world.propose(1, set_command("late", 1))
+        pool.world.run(1000)
 
     monkeypatch.setattr("raftnow.tools.boards.reporter.ConsoleReporter.confirm", write_and_agree)
 
-    shop.run("cluster rebuild", shop.hall, shop.attic, shop.cellar)
+    pool.run("cluster rebuild", pool.hall, pool.attic, pool.cellar)
 
-    assert shop.store_on(shop.hall) == VALUES | {"late": 1}
+    assert pool.store_on(pool.hall) == VALUES | {"late": 1}
 
 
 def test_collector_gets_a_new_password_and_the_gateway_returns(tmp_path):
-    shop = Shop(tmp_path, "collector", "gateway")
-    old = shop.cluster
+    pool = RebuildPool(tmp_path, "collector", "gateway")
+    old = pool.cluster
 
-    output = shop.run("cluster rebuild --bytes-max 6000", shop.collector, *shop.boards[:3])
+    output = pool.run("cluster rebuild --bytes-max 6000", pool.collector, *pool.boards[:3])
 
-    password = config_of(shop.collector)["password"]
+    password = config_of(pool.collector)["password"]
     assert password != old.password
     assert f"has a new password: {password}" in output
-    assert shop.hall.node.config.gateway
-    assert shop.hall.node.running.state_machine.bytes_max == 6000
+    assert pool.hall.node.config.gateway
+    assert pool.hall.node.running.state_machine.bytes_max == 6000
 
 
 def test_password_that_the_user_has_chosen_stays():
@@ -176,79 +176,79 @@ def test_password_that_the_user_has_chosen_stays():
     assert cluster.successor().password == "of the router"
 
 
-def test_interrupted_rebuild_begins_again_from_its_backup(shop):
-    boards = shop.boards[:3]
+def test_interrupted_rebuild_begins_again_from_its_backup(pool):
+    boards = pool.boards[:3]
     with patch.object(backup, "restore", side_effect=KeyboardInterrupt):
-        assert "run 'raftnow cluster rebuild' again" in shop.run("cluster rebuild", *boards, code=1)
-    half_built = shop.cluster
-    assert "run 'raftnow cluster rebuild' again" in shop.run("flash", *boards, code=1)
-    assert "a rebuild is unfinished" in shop.run("status", code=DEGRADED)
+        assert "run 'raftnow cluster rebuild' again" in pool.run("cluster rebuild", *boards, code=1)
+    half_built = pool.cluster
+    assert "run 'raftnow cluster rebuild' again" in pool.run("flash", *boards, code=1)
+    assert "a rebuild is unfinished" in pool.run("status", code=DEGRADED)
 
-    output = shop.run("cluster rebuild", *boards)
+    output = pool.run("cluster rebuild", *boards)
 
     assert "another cluster" not in output
-    assert shop.cluster.cluster_id != half_built.cluster_id
-    assert len(shop.backups()) == 1
-    assert shop.store_on(shop.hall) == VALUES
-    assert "restore_from" not in shop.file.read_text()
+    assert pool.cluster.cluster_id != half_built.cluster_id
+    assert len(pool.backups()) == 1
+    assert pool.store_on(pool.hall) == VALUES
+    assert "restore_from" not in pool.file.read_text()
 
 
-def test_rebuild_that_is_interrupted_after_the_restore_is_finished_by_flash(shop, app_file):
-    boards = shop.boards[:3]
+def test_rebuild_that_is_interrupted_after_the_restore_is_finished_by_flash(pool, app_file):
+    boards = pool.boards[:3]
     app = app_file("async def main(cluster):\n    pass\n")
     run = Flasher.run
 
     def run_only_before_the_restore(flasher, chosen):
-        if not shop.cluster.restore_from:
+        if not pool.cluster.restore_from:
             raise KeyboardInterrupt
         return run(flasher, chosen)
 
     with patch.object(Flasher, "run", run_only_before_the_restore):
-        output = shop.run(f"cluster rebuild --app '{app}'", *boards, code=1)
+        output = pool.run(f"cluster rebuild --app '{app}'", *boards, code=1)
 
     assert f"finish with 'raftnow flash --all --app {app}'" in output
-    shop.run(f"flash --app '{app}'", *boards, answers="")
-    assert shop.store_on(shop.hall) == VALUES
+    pool.run(f"flash --app '{app}'", *boards, answers="")
+    assert pool.store_on(pool.hall) == VALUES
 
 
-def test_advice_after_an_interruption_keeps_the_app(shop, app_file):
+def test_advice_after_an_interruption_keeps_the_app(pool, app_file):
     app = app_file("async def main(cluster):\n    pass\n")
 
     with patch.object(backup, "restore", side_effect=KeyboardInterrupt):
-        output = shop.run(f"cluster rebuild --app '{app}'", *shop.boards[:3], code=1)
+        output = pool.run(f"cluster rebuild --app '{app}'", *pool.boards[:3], code=1)
 
     assert f"run 'raftnow cluster rebuild --app {app}' again" in output
 
 
-def test_backup_that_was_moved_is_named_in_the_cluster_file(shop):
-    boards = shop.boards[:3]
+def test_backup_that_was_moved_is_named_in_the_cluster_file(pool):
+    boards = pool.boards[:3]
     with patch.object(backup, "restore", side_effect=KeyboardInterrupt):
-        shop.run("cluster rebuild", *boards, code=1)
-    (saved,) = shop.backups()
-    saved.rename(shop.file.with_name("moved.json"))
+        pool.run("cluster rebuild", *boards, code=1)
+    (saved,) = pool.backups()
+    saved.rename(pool.file.with_name("moved.json"))
 
-    assert "or correct restore_from in" in shop.run("cluster rebuild", *boards, code=1)
+    assert "or correct restore_from in" in pool.run("cluster rebuild", *boards, code=1)
 
-    shop.file.write_text(shop.file.read_text().replace(shop.cluster.restore_from, "moved.json"))
-    shop.run("cluster rebuild", *boards)
-    assert shop.store_on(shop.hall) == VALUES
+    pool.file.write_text(pool.file.read_text().replace(pool.cluster.restore_from, "moved.json"))
+    pool.run("cluster rebuild", *boards)
+    assert pool.store_on(pool.hall) == VALUES
 
 
-def test_question_names_a_silent_board_whose_newer_copy_would_be_erased(shop):
-    shop.switch_off(shop.cellar)
-    shop.world.propose(1, set_command("late", 1))
-    shop.world.run(2000)
-    shop.switch_off(shop.hall, shop.attic)
-    shop.switch_on(shop.cellar)
+def test_question_names_a_silent_board_whose_newer_copy_would_be_erased(pool):
+    pool.switch_off(pool.cellar)
+    pool.world.propose(1, set_command("late", 1))
+    pool.world.run(2000)
+    pool.switch_off(pool.hall, pool.attic)
+    pool.switch_on(pool.cellar)
 
-    output = shop.run("cluster rebuild", shop.hall, shop.cellar, answers="n", code=1)
+    output = pool.run("cluster rebuild", pool.hall, pool.cellar, answers="n", code=1)
 
     assert "did not answer, and may have a newer copy: hall." in output
 
 
 def test_collector_that_is_not_plugged_in_is_not_said_to_have_a_new_password(tmp_path):
-    shop = Shop(tmp_path, "collector")
+    pool = RebuildPool(tmp_path, "collector")
 
-    output = shop.run("cluster rebuild", *shop.boards[:3])
+    output = pool.run("cluster rebuild", *pool.boards[:3])
 
     assert "new password" not in output

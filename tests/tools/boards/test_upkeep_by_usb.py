@@ -54,19 +54,19 @@ def owner(tmp_path):
 
 
 def test_cluster_that_has_lost_two_of_three_boards_is_rebuilt_and_gets_two_new_ones(owner):
-    bench = owner.bench
+    usb_host = owner.usb_host
     owner.set_up([UsbBoard] * 3)
     time.sleep(3)
-    bench.usb["board2"].unplug()
-    bench.usb["board3"].unplug()
+    usb_host.usb["board2"].unplug()
+    usb_host.usb["board3"].unplug()
     time.sleep(3)
     app = owner.app("rebuilt")
 
     owner.run("cluster", "rebuild", "--yes", "--app", app)
     for node in 2, 3:
         owner.run("cluster", "remove", "--yes", node)
-    bench.add()
-    bench.add()
+    usb_host.add()
+    usb_host.add()
     owner.run("flash", "--yes", "--app", app, names=["board4", "board5"])
     time.sleep(TIME_SPREADS_S)
 
@@ -75,14 +75,14 @@ def test_cluster_that_has_lost_two_of_three_boards_is_rebuilt_and_gets_two_new_o
     assert abs(status["time"]["ahead_s"] - AHEAD_S) < 15
     assert owner.state()["values"] == VALUES
     for name in "board1", "board4", "board5":
-        bench.boards.wait_for(name, "rebuilt sees", WAIT_S)
-        assert bench.boards.level(name, PIN) == 1
+        usb_host.boards.wait_for(name, "rebuilt sees", WAIT_S)
+        assert usb_host.boards.level(name, PIN) == 1
 
 
 def test_board_that_has_missed_a_rebuild_is_erased_whole(owner):
-    bench = owner.bench
+    usb_host = owner.usb_host
     owner.set_up([UsbBoard] * 3)
-    late = bench.usb["board3"]
+    late = usb_host.usb["board3"]
     late.unplug()
     time.sleep(3)
     owner.run("cluster", "rebuild", "--yes")
@@ -90,14 +90,14 @@ def test_board_that_has_missed_a_rebuild_is_erased_whole(owner):
     late.flash.data[hidden] = b"thief"
     late.plug_in()
     time.sleep(3)
-    with SerialBoard(bench.port("board3")) as board:
+    with SerialBoard(usb_host.port("board3")) as board:
         board.write("/app.py", b"# a thief's")
 
     owner.run("flash", "--yes", names=["board3"])
 
     assert late.flash.data[hidden] == b"\xff" * 5
     assert 3 in owner.state()["members"]
-    with SerialBoard(bench.port("board3")) as board:
+    with SerialBoard(usb_host.port("board3")) as board:
         assert "/app.py" not in board.files()
 
 
@@ -105,7 +105,7 @@ def test_board_that_has_missed_a_rebuild_is_erased_whole(owner):
 def test_store_is_restored_while_the_collector_still_has_the_old_secret(owner):
     owner.set_up([UsbBoard])
     replace(owner.cluster, port=free_udp_port()).save(owner.file)
-    owner.bench.add()
+    owner.usb_host.add()
     owner.run("flash", "--yes", "--role", "collector", names=["board2"])
 
     output = owner.run("cluster", "rebuild", "--yes")
@@ -116,10 +116,10 @@ def test_store_is_restored_while_the_collector_still_has_the_old_secret(owner):
 
 
 def test_commands_work_on_a_board_whose_app_has_filled_its_flash(owner, app_file):
-    bench = owner.bench
-    bench.add(program_us=0, erase_us=0)
+    usb_host = owner.usb_host
+    usb_host.add(program_us=0, erase_us=0)
     owner.run("flash", "--yes", "--app", app_file(LOGGER))
-    bench.boards.wait_for("board1", "the flash is full", 300)
+    usb_host.boards.wait_for("board1", "the flash is full", 300)
     owner.run("set", "total", 4711)
 
     owner.run("flash", "--yes", "--name", "hall", "--app", app_file(LOGGER + "VERSION = 2\n"))
@@ -130,9 +130,9 @@ def test_commands_work_on_a_board_whose_app_has_filled_its_flash(owner, app_file
 
 
 def test_new_cluster_starts_after_a_destroy_that_has_missed_a_board(owner):
-    bench = owner.bench
+    usb_host = owner.usb_host
     owner.set_up([UsbBoard] * 2)
-    bench.usb["board2"].unplug()
+    usb_host.usb["board2"].unplug()
 
     output = owner.run("cluster", "destroy", "--yes")
 
@@ -142,17 +142,17 @@ def test_new_cluster_starts_after_a_destroy_that_has_missed_a_board(owner):
 
 
 def test_rebuild_replaces_a_pushed_app_that_has_deafened_all_nodes(owner, app_file):
-    bench = owner.bench
+    usb_host = owner.usb_host
     owner.set_up([UsbBoard] * 3)
     owner.run("cluster", "set-channel", 6)  # The new cluster starts on another channel.
     owner.run("app", "push", app_file(DEAFENING))
-    for name in bench.usb:
-        bench.boards.wait_for(name, "the radio is deaf", WAIT_S)
+    for name in usb_host.usb:
+        usb_host.boards.wait_for(name, "the radio is deaf", WAIT_S)
     time.sleep(3)
     assert owner.status()["leader"] is None
 
     owner.run("cluster", "rebuild", "--yes", "--app", owner.app("fixed"))
 
     assert owner.state()["values"] == VALUES
-    for name in bench.usb:
-        bench.boards.wait_for(name, "fixed sees", WAIT_S)
+    for name in usb_host.usb:
+        usb_host.boards.wait_for(name, "fixed sees", WAIT_S)

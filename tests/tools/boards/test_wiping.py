@@ -12,8 +12,8 @@ from raftnow.tools.boards import wiping
 from raftnow.tools.boards.reporter import ConsoleReporter
 from raftnow.tools.boards.serial import SerialBoard
 from raftnow.tools.cli import usb
-from tests.rigs.fuzz.household.workshop import Workshop, WorkshopHost
-from tests.support.desk import desk_with
+from tests.rigs.fuzz.deployment.provisioning import BoardPool, ProvisioningHost
+from tests.support.usb_testbed import usb_testbed
 
 NAMES = {value for name, value in vars(nvs).items() if name.isupper()}
 SET_ALL = f"""
@@ -41,12 +41,12 @@ def test_table_has_every_integer_that_the_firmware_names():
 @pytest.mark.slow
 @pytest.mark.needs("virtual boards")
 def test_wipe_leaves_nothing_but_the_firmware(tmp_path):
-    with desk_with(1, tmp_path) as desk:
-        desk.run("flash", "--all", "--yes")
-        desk.run("cluster", "set-channel", 6)
+    with usb_testbed(1, tmp_path) as testbed:
+        testbed.run("flash", "--all", "--yes")
+        testbed.run("cluster", "set-channel", 6)
         time.sleep(3)
 
-        with SerialBoard(desk.port(1)) as board:
+        with SerialBoard(testbed.port(1)) as board:
             board.run(SET_ALL)
             wiping.wipe(board)
 
@@ -57,11 +57,11 @@ def test_board_that_was_lent_to_an_experiment_does_not_bring_its_store_back(tmp_
     """In both clusters, the board is node 1."""
     questions = []
     monkeypatch.setattr(ConsoleReporter, "confirm", lambda _, question: questions.append(question))
-    shop = Workshop(seed=1, voters=3)
-    host = WorkshopHost(shop)
-    world = shop.world
-    house, lab = tmp_path / "house.toml", tmp_path / "lab.toml"
-    shop.first_file.save(house)
+    pool = BoardPool(seed=1, voters=3)
+    host = ProvisioningHost(pool)
+    world = pool.world
+    main, lab = tmp_path / "house.toml", tmp_path / "lab.toml"
+    pool.first_file.save(main)
     ClusterConfig.create("lab", [], host="").save(lab)
     lent = world.nodes[1]
 
@@ -76,7 +76,7 @@ def test_board_that_was_lent_to_an_experiment_does_not_bring_its_store_back(tmp_
     for _ in range(3):  # Each restart raises the experiment's term.
         lent.reset()
         world.run(2000)
-    flash_and_set(house, "door")
+    flash_and_set(main, "door")
 
     assert "belongs to another cluster, lab. Should it forget that" in questions[-1]
     assert list(world.stores().values()) == [{"door": 1}] * 3

@@ -20,7 +20,7 @@ from serial.tools.list_ports_common import ListPortInfo
 from tests.rigs.simulated_time.clock import NEVER, Clock
 from tests.support.harness.foreign_device import STICK
 
-_PREFIX = "/dev/ttyBENCH"
+_PREFIX = "/dev/ttyFAKE"
 _FIRST_DESCRIPTOR = 100_000
 _POLL_S = 0.002
 

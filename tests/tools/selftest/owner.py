@@ -1,4 +1,4 @@
-"""The owner of some boards on the USB bench, who runs `raftnow selftest` on a cluster in use."""
+"""The owner of some boards on a UsbHost, who runs `raftnow selftest` on a cluster in use."""
 
 import contextlib
 import json
@@ -16,7 +16,7 @@ from raftnow.tools.selftest import selftest
 from raftnow.tools.selftest.results import FAILED, NOT_TESTED, PASSED
 from tests.rigs.virtual.boards import VirtualBoards
 from tests.support.harness.waiting import WAIT_S
-from tests.tools.boards.flash_bench import Bench
+from tests.tools.boards.fake_host import UsbHost
 from tests.tools.boards.usb_boards import WithoutAutoReset
 
 PIN = 4
@@ -41,10 +41,10 @@ FLASH = {"program_us": 2000, "erase_us": 20_000}
 
 
 class Owner:
-    """A person with a cluster file, and a `bench`."""
+    """A person with a cluster file, and a `usb_host`."""
 
-    def __init__(self, bench: Bench, folder: Path) -> None:
-        self.bench = bench
+    def __init__(self, usb_host: UsbHost, folder: Path) -> None:
+        self.usb_host = usb_host
         self.folder = folder
         self.file = folder / "cluster.toml"
 
@@ -53,7 +53,7 @@ class Owner:
         return ClusterConfig.load(self.file)
 
     def run(self, *words, **options) -> str:
-        return self.bench.run(*words, "--cluster", self.file, **options)
+        return self.usb_host.run(*words, "--cluster", self.file, **options)
 
     def app(self, name: str) -> Path:
         """Write an app with a data file, and return its folder."""
@@ -66,8 +66,8 @@ class Owner:
     def set_up(self, kinds, *words) -> None:
         """Flash a board of each of `kinds` with the app "flashed". Set VALUES and the time."""
         for kind in kinds:
-            self.bench.add(kind, **FLASH)
-        names = list(self.bench.usb) if WithoutAutoReset in kinds else ()
+            self.usb_host.add(kind, **FLASH)
+        names = list(self.usb_host.usb) if WithoutAutoReset in kinds else ()
         self.run("flash", "--all", "--yes", "--app", self.app("flashed"), *words, names=names)
         with Link.to(self.cluster) as link:
             for key, value in VALUES.items():
@@ -81,7 +81,7 @@ class Owner:
         time.sleep(TRIAL_S)
 
     def selftest(self, minutes: float = 1, **options) -> str:
-        seed = self.bench.random.randrange(1_000_000)
+        seed = self.usb_host.random.randrange(1_000_000)
         return self.run("selftest", "--yes", "--minutes", minutes, "--seed", seed, **options)
 
     def state(self) -> dict:
@@ -103,11 +103,13 @@ class Owner:
         assert status["state"] == health
         # Each time that the time is set, it is rounded to seconds.
         assert abs(status["time"].get("ahead_s", 0) - AHEAD_S) < 15, status["time"]
-        for name in self.bench.usb:
-            console = self.bench.boards.log(name).read_text(errors="replace")
+        for name in self.usb_host.usb:
+            console = self.usb_host.boards.log(name).read_text(errors="replace")
             seen = [line for line in console.splitlines() if " sees " in line]
             assert not [line for line in seen if "raftnow-test" in line]
-            assert self.bench.boards.level(name, PIN) == 1, "the app runs, and has found its file"
+            assert self.usb_host.boards.level(name, PIN) == 1, (
+                "the app runs, and has found its file"
+            )
 
     @property
     def saved(self) -> Path:
@@ -133,5 +135,5 @@ class Owner:
 
 @contextlib.contextmanager
 def owner_in(folder: Path) -> Iterator[Owner]:
-    with VirtualBoards(folder / "boards") as boards, Bench(boards) as bench:
-        yield Owner(bench, folder)
+    with VirtualBoards(folder / "boards") as boards, UsbHost(boards) as usb_host:
+        yield Owner(usb_host, folder)

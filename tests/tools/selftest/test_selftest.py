@@ -1,4 +1,4 @@
-"""`raftnow selftest` on the USB bench."""
+"""`raftnow selftest` on the simulated USB host."""
 
 import itertools
 import re
@@ -43,7 +43,7 @@ from tests.support.broken import mutated_firmware
 from tests.support.cli import DEGRADED
 from tests.support.harness.marks import nightly_except
 from tests.support.harness.waiting import WAIT_S, wait_until
-from tests.tools.boards import flash_bench
+from tests.tools.boards import fake_host
 from tests.tools.boards.usb_boards import (
     KINDS,
     Esp32Cam,
@@ -71,7 +71,7 @@ GUARANTEES = (
 INTERRUPTED = 130
 THREE = [UsbBoard] * 3
 # {the kinds of three boards: the nodes that have no reset line}. Together they are all KINDS.
-DESKS = {
+BOARD_SETS = {
     (UsbBoard, Esp32Cam, JtagC3): "",
     (WithoutAutoReset, JtagC6, UsbBoard): "node 1",
     (NativeS3, NativeS2, NativeS3): "nodes 1, 2, 3",
@@ -121,7 +121,7 @@ def at_step(owner, monkeypatch, step, after_s, call):
     def announce_and_arrange(test, text):
         announce(test, text)
         if text.startswith(step) and calls:
-            owner.bench.bus.after(after_s, calls.pop())
+            owner.usb_host.bus.after(after_s, calls.pop())
 
     monkeypatch.setattr(selftest._Test, "_announce", announce_and_arrange)
 
@@ -130,22 +130,22 @@ def raise_at_next_use(owner, error):
     """Make the command's next use of a port raise `error`, as a signal would."""
 
     def raise_once(_):
-        owner.bench.bus.on_use = lambda board: None
+        owner.usb_host.bus.on_use = lambda board: None
         raise error
 
-    owner.bench.bus.on_use = raise_once
+    owner.usb_host.bus.on_use = raise_once
 
 
 @pytest.mark.parametrize(
-    "kinds", nightly_except(list(DESKS)[-1:], DESKS), ids=lambda kinds: kinds[0].__name__
+    "kinds", nightly_except(list(BOARD_SETS)[-1:], BOARD_SETS), ids=lambda kinds: kinds[0].__name__
 )
 def test_healthy_boards_pass_and_are_left_as_they_were(owner, kinds, skip):
     """The seed chooses the faults, and whether the owner's app is flashed or pushed."""
-    assert set().union(*DESKS) == set(KINDS)
+    assert set().union(*BOARD_SETS) == set(KINDS)
     if kinds[0] is not UsbBoard:
         skip("throughput", "most requests")
     owner.set_up(kinds)
-    if owner.bench.random.random() < 0.5:
+    if owner.usb_host.random.random() < 0.5:
         owner.push("older", "pushed")
     before = owner.state()
 
@@ -158,7 +158,9 @@ def test_healthy_boards_pass_and_are_left_as_they_were(owner, kinds, skip):
     assert "flash erase" not in output + owner.report.partition("<details>")[0]
     assert "left out" not in owner.report
     assert owner.row("radio links").endswith(" 0 % lost")
-    assert "".join(re.findall(r"stopped by Ctrl-C and then reset: (.*)", output)) == DESKS[kinds]
+    assert (
+        "".join(re.findall(r"stopped by Ctrl-C and then reset: (.*)", output)) == BOARD_SETS[kinds]
+    )
     owner.assert_as_before(before)
 
 
@@ -171,14 +173,14 @@ def test_long_test_injects_faults_for_its_minutes_and_then_only_counts_frames(
     owner.set_up(THREE)
     owner.push("older", "pushed")
     before = owner.state()
-    boards = [board.virtual for board in owner.bench.usb.values()]
+    boards = [board.virtual for board in owner.usb_host.usb.values()]
     boots = []
     at_step(owner, monkeypatch, "watching", 0, lambda: boots.extend(b.boots for b in boards))
     sent = count_frames_since_boot(owner, monkeypatch)
     totals = []
     at_step(owner, monkeypatch, "checking", 0, lambda: totals.extend(sent[b.mac] for b in boards))
 
-    air = owner.bench.boards.air
+    air = owner.usb_host.boards.air
     at_step(owner, monkeypatch, "watching", 1, partial(air.call, "jam", 8))
     times_s = [time.monotonic()]
     at_step(owner, monkeypatch, "watching", 0, lambda: times_s.append(time.monotonic()))
@@ -201,7 +203,7 @@ def test_long_test_injects_faults_for_its_minutes_and_then_only_counts_frames(
 
 def count_frames_since_boot(owner, monkeypatch):
     """Return {MAC address: the frames that the radio has sent since it was switched on}."""
-    air = owner.bench.boards.air
+    air = owner.usb_host.boards.air
     sent = Counter()
     submit = air._air.submit
     switch_off = air.switch_off
@@ -228,7 +230,7 @@ def test_broken_firmware_fails_with_the_name_of_the_guarantee(
     if guarantee in (lock.GUARANTEE, duplicates.GUARANTEE):
         skip("faults")
     modules = build.modules(mutated_firmware(bug, tmp_path / "broken"))
-    monkeypatch.setattr(flash_bench, "firmware", lambda version: modules)
+    monkeypatch.setattr(fake_host, "firmware", lambda version: modules)
     owner.set_up(THREE)
 
     output = owner.selftest(code=GUARANTEE_FAILED)
@@ -244,14 +246,14 @@ def test_lossy_radio_passes_and_is_pointed_at(owner, skip):
     skip("boards")
     owner.set_up(THREE)
     before = owner.state()
-    owner.bench.boards.air.call("set_loss", 0.3)
+    owner.usb_host.boards.air.call("set_loss", 0.3)
 
     output = owner.selftest()
 
     assert set(results(owner).values()) == {PASSED}, output
     assert "radio: strong frames are lost" in output
     assert 20 < int(re.search(r"(\d+) % lost", owner.row("radio links"))[1]) < 50
-    owner.bench.boards.air.call("set_loss", 0)
+    owner.usb_host.boards.air.call("set_loss", 0)
     owner.assert_as_before(before)
 
 
@@ -259,7 +261,7 @@ def test_lossy_radio_passes_and_is_pointed_at(owner, skip):
 def test_board_that_loses_power_fails_the_test_with_its_frames(owner, monkeypatch, skip):
     skip("boards", "speed", "faults")
     owner.set_up(THREE)
-    at_step(owner, monkeypatch, "listening", 1, owner.bench.usb["board2"].press_reset)
+    at_step(owner, monkeypatch, "listening", 1, owner.usb_host.usb["board2"].press_reset)
 
     output = owner.selftest(code=GUARANTEE_FAILED)
 
@@ -274,7 +276,7 @@ def test_board_that_never_returns_fails_the_test_and_the_others_get_their_app(
 ):
     skip("boards", "speed", "most requests")
     owner.set_up(THREE)
-    dead = owner.bench.usb["board2"].virtual
+    dead = owner.usb_host.usb["board2"].virtual
     at_step(owner, monkeypatch, "injecting", 0, lambda: setattr(dead, "start", lambda *_: None))
     # The checks wait for less time, because waiting is all that they would do.
     for module in takeover, harness:
@@ -301,7 +303,7 @@ def test_report_begins_with_the_missing_leader(owner, monkeypatch, skip, is_from
     for module in takeover, harness:
         monkeypatch.setattr(module, "PATIENCE_S", 15)
     owner.set_up([UsbBoard] * 2)
-    freeze = partial(owner.bench.boards.air.call, "jam", 3600)
+    freeze = partial(owner.usb_host.boards.air.call, "jam", 3600)
     if is_from_the_start:
         freeze()
         time.sleep(5)
@@ -331,7 +333,7 @@ def test_bug_in_the_test_still_leaves_a_report(owner, monkeypatch, skip):
 def test_node_without_a_vote_keeps_its_app_and_may_vanish(owner, monkeypatch, skip):
     skip("boards", "throughput", "most requests")
     owner.set_up([UsbBoard])
-    sleeper = owner.bench.add(JtagC3)
+    sleeper = owner.usb_host.add(JtagC3)
     owner.run("flash", "--no-vote", "--app", owner.folder / "flashed", names=["board2"])
     at_step(owner, monkeypatch, "measuring", 0, sleeper.unplug)
 
@@ -391,7 +393,7 @@ def test_boards_without_a_cable_take_part_by_radio(owner, skip):
 
 def test_ctrl_c_at_any_early_moment_leaves_the_board_as_it_was(owner, monkeypatch):
     """The moments cover the opening of the port, the takeover and the board's measurement."""
-    random = owner.bench.random
+    random = owner.usb_host.random
     owner.set_up([random.choice(KINDS)])
     before = owner.state()
     resync = SerialBoard._resync
@@ -406,7 +408,7 @@ def test_ctrl_c_at_any_early_moment_leaves_the_board_as_it_was(owner, monkeypatc
 
     for second in range(8):
         interrupt = partial(raise_at_next_use, owner, KeyboardInterrupt)
-        owner.bench.bus.after(second + random.random(), interrupt)
+        owner.usb_host.bus.after(second + random.random(), interrupt)
         owner.selftest(code=INTERRUPTED)
         owner.assert_as_before(before)
 
@@ -414,7 +416,7 @@ def test_ctrl_c_at_any_early_moment_leaves_the_board_as_it_was(owner, monkeypatc
 @pytest.mark.parametrize("step", nightly_except(["hanging"], ["timing", "hanging", "injecting"]))
 def test_ctrl_c_leaves_the_cluster_as_it_was(owner, step, monkeypatch, skip):
     skip("boards", "throughput" if step == "timing" else "speed", "most requests")
-    random = owner.bench.random
+    random = owner.usb_host.random
     owner.set_up(random.choices(KINDS, k=3))
     before = owner.state()
     interrupt = partial(raise_at_next_use, owner, KeyboardInterrupt)
@@ -433,8 +435,8 @@ def test_status_says_how_to_end_the_test_after_a_pulled_cable(owner, monkeypatch
     owner.set_up(THREE)
     owner.push("older", "pushed")
     before = owner.state()
-    pulled = owner.bench.usb["board3"]
-    at_step(owner, monkeypatch, "injecting", owner.bench.random.uniform(0, 10), pulled.unplug)
+    pulled = owner.usb_host.usb["board3"]
+    at_step(owner, monkeypatch, "injecting", owner.usb_host.random.uniform(0, 10), pulled.unplug)
 
     assert "raftnow selftest --end" in owner.selftest(code=1)
     pulled.plug_in()
@@ -461,10 +463,10 @@ def test_host_that_has_slept_for_ten_minutes_stops_and_blames_no_node(owner, mon
 
 
 def test_takeover_releases_the_pins_and_is_renewed_until_somebody_ends_it(owner, app_file):
-    owner.bench.add(UsbBoard)
+    owner.usb_host.add(UsbBoard)
     heater = f"from machine import Pin\nasync def main(cluster): Pin({PIN}, Pin.OUT, value=1)\n"
     owner.run("flash", "--all", "--yes", "--app", app_file(heater))
-    level = partial(owner.bench.boards.level, "board1", PIN)
+    level = partial(owner.usb_host.boards.level, "board1", PIN)
     wait_until(level)
 
     with Link.to(owner.cluster) as link:
@@ -485,7 +487,7 @@ def test_takeover_releases_the_pins_and_is_renewed_until_somebody_ends_it(owner,
 
 
 def test_takeover_releases_the_pins_of_an_app_that_resets_when_it_ends(owner, app_file):
-    owner.bench.add(UsbBoard)
+    owner.usb_host.add(UsbBoard)
     heater = f"""
 import asyncio, machine
 async def main(cluster):
@@ -496,7 +498,7 @@ async def main(cluster):
         machine.reset()
 """
     owner.run("flash", "--all", "--yes", "--app", app_file(heater))
-    level = partial(owner.bench.boards.level, "board1", PIN)
+    level = partial(owner.usb_host.boards.level, "board1", PIN)
     wait_until(level)
 
     with Link.to(owner.cluster) as link:
@@ -511,10 +513,10 @@ def test_nothing_is_changed_without_consent_or_during_a_trial(owner):
 
     owner.run("app", "push", owner.app("pushed"))
     before = owner.state()
-    boots = owner.bench.boards.boots("board1")
+    boots = owner.usb_host.boards.boots("board1")
     assert "still on trial" in owner.selftest(code=1)
     assert owner.state() == before
-    assert owner.bench.boards.boots("board1") == boots
+    assert owner.usb_host.boards.boots("board1") == boots
     assert not list(owner.folder.glob("saved/selftest-*"))
 
 

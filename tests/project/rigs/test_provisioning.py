@@ -1,4 +1,4 @@
-"""A careless owner does no harm, and the workshop's checks find commands that would do some."""
+"""An error-prone operator does no harm, and provisioning runs find commands that would do some."""
 
 import random
 from functools import partial
@@ -16,22 +16,24 @@ pytestmark = pytest.mark.slow
 
 
 @pytest.mark.parametrize("nodes", [1, 2, 3])
-def test_careless_owner_does_no_harm(nodes):
-    result = campaign.run(random.randrange(1_000_000), nodes, profile="workshop")
+def test_error_prone_operator_does_no_harm(nodes):
+    result = campaign.run(random.randrange(1_000_000), nodes, profile="provisioning")
 
-    assert result["ok"], "\n".join([*result["diary"], str(result["violation"])])
+    assert result["ok"], "\n".join([*result["event_log"], str(result["violation"])])
 
 
 def first_violation(actions, nodes=1):
     """Play short runs that have only these `actions`, until one fails."""
-    results = (campaign.run(seed, nodes, 9, only=actions, profile="workshop") for seed in range(60))
+    results = (
+        campaign.run(seed, nodes, 9, only=actions, profile="provisioning") for seed in range(60)
+    )
     return next(result["violation"] for result in results if not result["ok"])
 
 
 def test_board_that_brings_the_journal_of_another_cluster_is_detected(monkeypatch):
     # All clusters have the same id, and no check but that of the keys notices.
     monkeypatch.setattr(ClusterConfig, "create", partial(ClusterConfig.create, cluster_id=1))
-    monkeypatch.setattr("tests.rigs.fuzz.household.workshop.aspects_of", lambda _: {})
+    monkeypatch.setattr("tests.rigs.fuzz.deployment.provisioning.aspects_of", lambda _: {})
 
     assert first_violation("lend")["property"] in ("foreign key", "lost write")
 

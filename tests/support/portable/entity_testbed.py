@@ -20,7 +20,7 @@ from tests.support.portable.network import new_core, voters_of
 BASE = "raftnow/demo/"
 
 
-class Home:
+class EntityTestbed:
     """A store and its gateway's connection to a broker, without a cluster.
 
     Attributes:
@@ -30,7 +30,7 @@ class Home:
 
     poll_ms = 10
     round_trip_ms = 0
-    # `result` and `write` let a Home also act as the connection's GatewayWriter.
+    # `result` and `write` let an EntityTestbed also act as the connection's GatewayWriter.
     result = COMMITTED
 
     def __init__(self, entities: dict) -> None:
@@ -117,8 +117,8 @@ class Home:
         return announced
 
 
-def expire(home):
+def expire(testbed):
     """Delete the first key that has a timer, as the leader does."""
-    key, timer = home.store.timer(0)
-    assert home.store.apply(swap_command(key, timer, None)) == COMMITTED
-    home.run(500)
+    key, timer = testbed.store.timer(0)
+    assert testbed.store.apply(swap_command(key, timer, None)) == COMMITTED
+    testbed.run(500)

@@ -1,32 +1,33 @@
-"""The checks of a household's run. `make mutants` covers checks that need a firmware bug."""
+"""The checks of a deployment run. `make mutants` covers checks that need a firmware bug."""
 
 import pytest
 
 from raftnow.firmware.home_assistant import entities
 from raftnow.firmware.wifi import station
+from raftnow.host_ui.client.status import home_assistant as gateway_status
 from raftnow.tools.boards import BoardError, flash, provision
 from raftnow.tools.cli import store
 from raftnow.tools.cluster import status
 from raftnow.tools.sim.workloads.liveness import settle
 from raftnow.tools.sim.world import World
 from tests.rigs.fuzz import campaign
-from tests.rigs.fuzz.household import healthy, run
-from tests.rigs.fuzz.household.house import Board
+from tests.rigs.fuzz.deployment import healthy, run
+from tests.rigs.fuzz.deployment.deployment import Board
 from tests.rigs.fuzz.shrink import shrink
 
 
-def play_household(only, seed=1, seconds=5):
-    """Play a household run that is limited to the names in `only`, and return its result."""
-    return campaign.run(seed, nodes=1, seconds=seconds, only=only, profile="household")
+def play_deployment(only, seed=1, seconds=5):
+    """Play a deployment run that is limited to the names in `only`, and return its result."""
+    return campaign.run(seed, nodes=1, seconds=seconds, only=only, profile="deployment")
 
 
 @pytest.mark.slow
 def test_run_is_reproducible():
-    first = play_household("locks,add,push_app", seconds=15)
-    again = play_household("locks,add,push_app", seconds=15)
+    first = play_deployment("locks,add,push_app", seconds=15)
+    again = play_deployment("locks,add,push_app", seconds=15)
 
     assert first["ok"]
-    assert (first["hash"], first["diary"]) == (again["hash"], again["diary"])
+    assert (first["hash"], first["event_log"]) == (again["hash"], again["event_log"])
 
 
 @pytest.mark.slow
@@ -42,19 +43,19 @@ def test_rejected_command_with_an_effect_is_detected_and_shrunk(monkeypatch):
 
     # Find a seed that triggers the bug.
     for seed in range(20):
-        result = play_household(only="", seed=seed, seconds=15)
+        result = play_deployment(only="", seed=seed, seconds=15)
         if not result["ok"]:
             break
     assert result["violation"]["property"] == "rejected command"
 
-    shrunk = shrink(seed, nodes=1, seconds=15, profile="household")
-    house, command, failure, _, replay = shrunk.splitlines()
-    assert house.endswith("features: none")
+    shrunk = shrink(seed, nodes=1, seconds=15, profile="deployment")
+    heading, command, failure, _, replay = shrunk.splitlines()
+    assert heading.endswith("features: none")
     assert "raftnow backup" in command
 
     # The last line says how to replay the shrunk run.
     _, _, only = replay.partition("ONLY=")
-    assert play_household(only, seed, seconds=15)["diary"] == [house, command, failure]
+    assert play_deployment(only, seed, seconds=15)["event_log"] == [heading, command, failure]
 
 
 @pytest.mark.slow
@@ -64,11 +65,11 @@ def test_command_that_deletes_files_is_detected(monkeypatch):
 
     monkeypatch.setattr(store, "backup", delete_a_file)
 
-    assert play_household("back_up")["violation"]["property"] == "data loss"
+    assert play_deployment("back_up")["violation"]["property"] == "data loss"
 
 
 def first_violation(features):
-    results = (play_household(features, seed) for seed in range(1, 20))
+    results = (play_deployment(features, seed) for seed in range(1, 20))
     return next(result["violation"] for result in results if not result["ok"])
 
 
@@ -86,7 +87,7 @@ def test_node_that_never_tries_other_channels_is_detected(monkeypatch):
 @pytest.mark.slow
 def test_status_that_promises_too_many_failures_is_detected(monkeypatch):
     monkeypatch.setattr(status, "pairs_out_of_range", lambda *_: [])
-    results = (campaign.run(seed, 3, 5, only="row", profile="household") for seed in range(1, 30))
+    results = (campaign.run(seed, 3, 5, only="row", profile="deployment") for seed in range(1, 30))
 
     violation = next(result["violation"] for result in results if not result["ok"])
     assert violation["property"] == "healthy"
@@ -97,11 +98,11 @@ def test_status_that_promises_too_many_failures_is_detected(monkeypatch):
 def test_campaign_fails_if_an_action_never_succeeds(worker_thread, monkeypatch):
     # Every run returns this made-up result, in which each action but "erase" succeeded once.
     actions = dict.fromkeys(run.ACTIONS, 1) | {"erase": 0}
-    result = {"ok": True, "expired": [], "profile": "household", "nodes": 3, "actions": actions}
+    result = {"ok": True, "expired": [], "profile": "deployment", "nodes": 3, "actions": actions}
     result |= dict.fromkeys(["seconds", *campaign._SUMS], 1)
     monkeypatch.setattr(campaign, "run", lambda seed, **options: result)
 
-    report = campaign.fuzz(200, profile="household")
+    report = campaign.fuzz(200, profile="deployment")
 
     assert not report["ok"]
     assert report["rare"] == ["erase"]
@@ -132,7 +133,7 @@ def test_final_write_is_repeated_if_its_node_restarts():
 def test_status_that_hides_wrong_access_rules_is_detected(monkeypatch):
     monkeypatch.setattr(gateway_status, "describe", lambda *_: None)
 
-    violation = play_household("gateway,access_rules")["violation"]
+    violation = play_deployment("gateway,access_rules")["violation"]
 
     assert "access rules" in violation["facts"]
 
@@ -148,14 +149,14 @@ def test_node_that_stays_with_a_useless_access_point_is_detected(monkeypatch):
 def test_healthy_cluster_that_gets_no_commands_is_detected(monkeypatch):
     check_all = healthy.check_all
 
-    def deny_commands_and_check(house, *others):
-        house.wifi.broker.readable = ()
-        check_all(house, *others)
+    def deny_commands_and_check(deployment, *others):
+        deployment.wifi.broker.readable = ()
+        check_all(deployment, *others)
 
     monkeypatch.setattr(healthy, "check_all", deny_commands_and_check)
     monkeypatch.setattr(entities, "_PROBE_MS", 1 << 29)  # The gateway never probes again.
 
-    violation = play_household("gateway")["violation"]
+    violation = play_deployment("gateway")["violation"]
 
     assert violation["property"] == "healthy"
     assert "the broker's command" in violation["facts"]

@@ -1,4 +1,4 @@
-"""What must hold throughout a household's run, in addition to the invariants of every run:
+"""What must hold throughout a deployment run, in addition to the invariants of every run:
 
     trial rule         The app and the settings change only as the host asks, or by a rollback to
                        the previous ones before they are proven.
@@ -21,17 +21,17 @@ from raftnow.tools.sim.checks.invariants import Checks
 from raftnow.tools.sim.checks.safety import Seen
 from raftnow.tools.sim.observer import Observer
 from raftnow.tools.sim.workloads.histories import check_linearizability, recording_replica
-from tests.rigs.fuzz.household import apps
-from tests.rigs.fuzz.household.house import House, HouseNode
+from tests.rigs.fuzz.deployment import apps
+from tests.rigs.fuzz.deployment.deployment import Deployment, DeploymentNode
 
-# The value of this key is always 1, except in a damaged store, which the owner must repair.
+# The value of this key is always 1, except in a damaged store, which the operator must repair.
 SERIAL = "serial"
 DAMAGED = 2  # the value of SERIAL in a damaged store
 _FIELDS = {ADMIN_RUN: APP, ADMIN_CONFIGURE: SETTINGS}
 
 
-class _HouseChecks(Checks):
-    """The usual checks, adapted to a house. They replace the world's present ones."""
+class _DeploymentChecks(Checks):
+    """The usual checks, adapted to a deployment. They replace the world's present ones."""
 
     def __init__(self, invariants: "Invariants") -> None:
         world = invariants.world
@@ -44,7 +44,7 @@ class _HouseChecks(Checks):
         world.observers[world.observers.index(world.checks)] = self
         world.checks = self
 
-    def have_majority(self, nodes: list[HouseNode]) -> bool:
+    def have_majority(self, nodes: list[DeploymentNode]) -> bool:
         """Return True if `nodes` include a majority of the voters.
 
         That must hold for the committed configuration, and for any that is not yet committed.
@@ -84,8 +84,8 @@ class _HouseChecks(Checks):
         super().fail(name, template, *facts)
 
 
-class Invariants(Observer[HouseNode]):
-    """The checker of `house`, which has not begun to run.
+class Invariants(Observer[DeploymentNode]):
+    """The checker of `deployment`, which has not begun to run.
 
     Attributes:
         requests: (APP or SETTINGS, number) of each change that the host has asked for.
@@ -96,15 +96,15 @@ class Invariants(Observer[HouseNode]):
         repairing: The ids of the nodes that were told to discard their store, damaged or not.
     """
 
-    def __init__(self, house: House) -> None:
-        self.world = house.world
+    def __init__(self, deployment: Deployment) -> None:
+        self.world = deployment.world
         self.requests: list[tuple[int, int]] = []
         self.changes: list[tuple[int, int]] = []
         self.permitted: set[tuple[int, int]] = set()
         self.damaged: set[int] = set()
         self.exposed: set[int] = set()
         self.repairing: set[int] = set()
-        self.checks = _HouseChecks(self)
+        self.checks = _DeploymentChecks(self)
         # This observer comes first, because it tells `checks` what the run itself has caused.
         self.world.observers.insert(0, self)
 
@@ -135,22 +135,22 @@ class Invariants(Observer[HouseNode]):
         ]
         check_linearizability(self.world)
 
-    def booted(self, node: HouseNode) -> None:
+    def booted(self, node: DeploymentNode) -> None:
         """If `node` has a gateway, record its requests."""
         if gateway := node.running.replica.find(Gateway):
             gateway.replica = recording_replica(self.world, node)
             gateway.writer.replica = gateway.replica
 
-    def stepped(self, node: HouseNode) -> None:
+    def stepped(self, node: DeploymentNode) -> None:
         if node.config.gateway and node.service(Gateway).own_report == gateway_appointer.FAILED:
             raise self.world.violation("no node fails", f"the gateway of node {node.id} raises")
 
-    def wiping(self, node: HouseNode) -> None:
+    def wiping(self, node: DeploymentNode) -> None:
         self.damaged.discard(node.id)
         self.exposed.discard(node.id)
         self.repairing.discard(node.id)
 
-    def accepted(self, node: HouseNode, frame: bytes, message: Message) -> None:
+    def accepted(self, node: DeploymentNode, frame: bytes, message: Message) -> None:
         """Record the frames that permit damage, a repair, or a change of the app or settings."""
         if message.type == SNAPSHOT:
             self.exposed.discard(node.id)
@@ -167,11 +167,11 @@ class Invariants(Observer[HouseNode]):
             if message.argument != self.checks.metadata[field]:
                 self.permitted.add(request)
 
-    def holders(self, lock: str) -> list[HouseNode]:
+    def holders(self, lock: str) -> list[DeploymentNode]:
         """Return the nodes that have the output of `lock` on."""
         return [node for node in self.world.nodes.values() if node.output_level(apps.LOCKS[lock])]
 
-    def output_changed(self, node: HouseNode) -> None:
+    def output_changed(self, node: DeploymentNode) -> None:
         """For each lock, check that at most one node has the lock's output switched on."""
         for lock in apps.LOCKS:
             holders = [holder.id for holder in self.holders(lock)]

@@ -1,4 +1,4 @@
-"""A last phase in which some links stay missing, as in a real house, and every node must write.
+"""A last phase in which some links stay missing, as in a real building, and every node must write.
 
 All other checks of liveness first heal the links. Here the nodes stand at random places, and their
 two-way links alone meet the limits of docs/how-to/extend-the-range.md. Some of the other links work
@@ -33,7 +33,7 @@ Links = set[tuple[int, int]]  # (sender, receiver)
 
 
 def random_links(random: Random, nodes: Collection[int], voters: Collection[int]) -> Links:
-    """Return the (sender, receiver) pairs that are in range of each other in a random house.
+    """Return the (sender, receiver) pairs that are in range of each other in a random layout.
 
     Layouts are generated until one is within the documented limits. Then some one-way links are
     added.
@@ -74,7 +74,7 @@ def _reachable_nodes(links: Links, origin: int, hops: int) -> set[int]:
     return reached
 
 
-class FixedHouse:
+class PartialMesh:
     """The last phase of `world`, which must have settled.
 
     Attributes:
@@ -87,7 +87,7 @@ class FixedHouse:
         self._random = Random(f"{world.seed}/house")
 
     def play(self) -> None:
-        """Limit the radio links to those of a random house, and check that all nodes can write.
+        """Limit the radio links to those of a random layout, and check that all nodes can write.
 
         The check is repeated after a power cut. Finally, all links are restored.
 
@@ -161,6 +161,6 @@ def _format_links(links: Links) -> str:
     return " ".join(two_way + one_way)
 
 
-def last_phase(world: World, seconds: float) -> AbstractContextManager[FixedHouse]:
+def last_phase(world: World, seconds: float) -> AbstractContextManager[PartialMesh]:
     """Return the last phase of a run, as `Setup` describes it."""
-    return nullcontext(FixedHouse(world))
+    return nullcontext(PartialMesh(world))

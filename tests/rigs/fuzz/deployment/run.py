@@ -1,4 +1,4 @@
-"""The steps of a household's run, which its seed determines."""
+"""The steps of a deployment run, which its seed determines."""
 
 import contextlib
 import io
@@ -15,14 +15,14 @@ from raftnow.firmware.home_assistant import gateway, gateway_appointer
 from raftnow.firmware.store.kvstore import update_command
 from raftnow.firmware.wifi import station
 from raftnow.tools.sim.workloads.liveness import demand
-from tests.rigs.fuzz.household.ending import Ending
-from tests.rigs.fuzz.household.house import FEATURES, IMPLIED, ROOMS, House
-from tests.rigs.fuzz.household.invariants import SERIAL, Invariants
-from tests.rigs.fuzz.household.owner import Owner
+from tests.rigs.fuzz.deployment.actions import Operator
+from tests.rigs.fuzz.deployment.deployment import FEATURES, IMPLIED, ROOMS, Deployment
+from tests.rigs.fuzz.deployment.ending import Ending
+from tests.rigs.fuzz.deployment.invariants import SERIAL, Invariants
 from tests.rigs.fuzz.runs import Plan
 
-ACTIONS = [name.removeprefix("do_") for name in vars(Owner) if name.startswith("do_")]
-FAULTS = [name.removeprefix("fault_") for name in vars(House) if name.startswith("fault_")]
+ACTIONS = [name.removeprefix("do_") for name in vars(Operator) if name.startswith("do_")]
+FAULTS = [name.removeprefix("fault_") for name in vars(Deployment) if name.startswith("fault_")]
 # Most runs shorten the firmware's long timers, because the simulator cannot skip over idle time.
 SHORT_TIMERS: dict[object, dict] = {
     trial_and_rollback: {"_APP_TRIAL_MS": 8000, "_APP_TRIAL_MAX_MS": 16_000},
@@ -35,7 +35,7 @@ SHORT_TIMERS: dict[object, dict] = {
 }
 _STAND_IN_MS = 40_000  # With the short timers, a dead voter is replaced within this time.
 _STEP_S = 6  # The number of steps in a run is its `seconds` divided by this.
-_FAULT_SHARE = 0.4  # The share of steps that are faults. The owner does the rest.
+_FAULT_SHARE = 0.4  # The share of steps that are faults. The operator does the rest.
 
 
 def _choose_steps(random: Random, seconds: float, words: list[str]) -> dict[int, str]:
@@ -61,8 +61,8 @@ def _choose_steps(random: Random, seconds: float, words: list[str]) -> dict[int,
     return steps
 
 
-class HouseholdRun:
-    """The Run of a household.
+class DeploymentRun:
+    """The Run of the profile "deployment".
 
     In its `plan`, `nodes` is the number of voters, and `seconds` determines the number of steps.
     `only` has the features, kinds of steps, and numbers of steps to keep. If it is empty, the seed
@@ -71,7 +71,7 @@ class HouseholdRun:
     Attributes:
         steps: {number: the name of a fault or of an action}.
         succeeded: How often each action has succeeded.
-        diary: What has happened so far, as lines for a person to read.
+        event_log: What has happened so far, as lines for a person to read.
 
     Raises:
         ValueError: `only` has an unknown word.
@@ -95,51 +95,56 @@ class HouseholdRun:
         self.kinds = features
         self.succeeded = Counter(dict.fromkeys(ACTIONS, 0))
         listed = ", ".join(features) if features else "none"
-        self.diary = [f"{plan.nodes} voters; features: {listed}"]
-        self._house = House(
+        self.event_log = [f"{plan.nodes} voters; features: {listed}"]
+        self._deployment = Deployment(
             plan.seed, plan.nodes, features, drift_ppm=plan.drift_ppm(), replay=plan.replay
         )
-        self.world = self._house.world
-        self._invariants = Invariants(self._house)
+        self.world = self._deployment.world
+        self._invariants = Invariants(self._deployment)
 
     def report(self) -> dict:
-        return {"expired": [], "actions": self.succeeded, "steps": self.steps, "diary": self.diary}
+        return {
+            "expired": [],
+            "actions": self.succeeded,
+            "steps": self.steps,
+            "event_log": self.event_log,
+        }
 
     def _note(self, text: str) -> None:
-        self.diary.append(f"{self.world.now_ms / 1000:6.1f} s  {text}")
+        self.event_log.append(f"{self.world.now_ms / 1000:6.1f} s  {text}")
 
     def play(self) -> None:
         """Play the steps and the ending. Raises Violation."""
         world = self.world
-        house = self._house
+        deployment = self._deployment
         with contextlib.ExitStack() as stack:
             # Discard what the firmware prints.
             stack.enter_context(contextlib.redirect_stdout(io.StringIO()))
-            if "real_timers" not in house.features:
+            if "real_timers" not in deployment.features:
                 for module, timers in SHORT_TIMERS.items():
                     stack.enter_context(patch.multiple(module, **timers))
             folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-            owner = Owner(house, self._invariants, folder, self._note)
+            operator = Operator(deployment, self._invariants, folder, self._note)
 
             demand(world, world.leader, "a first leader", limit_ms=30_000)
             world.propose(world.leader() or 1, update_command({SERIAL: 1, "goal": 0}, {}))
-            if "time" in house.features:
-                world.admin.set_time(round(owner.host.unix_s()))
+            if "time" in deployment.features:
+                world.admin.set_time(round(operator.host.unix_s()))
             world.run(1000)
-            if "far_spare" in house.features:
+            if "far_spare" in deployment.features:
                 self._let_spare_stand_in()
 
             for number, name in self.steps.items():
-                self._play_step(owner, number, name)
-            Ending(house, self._invariants, owner, self._note).play()
+                self._play_step(operator, number, name)
+            Ending(deployment, self._invariants, operator, self._note).play()
 
     def _let_spare_stand_in(self) -> None:
-        """Unplug a voter until the far spare has its vote, if the house has both to spare."""
-        house = self._house
-        nodes = house.nodes()
+        """Unplug a voter until the far spare has its vote, if the deployment has both to spare."""
+        deployment = self._deployment
+        nodes = deployment.nodes()
         near = [node for node in nodes if node.board.room == 0]
         spares = [node for node in nodes if node.board.room == ROOMS - 1]
-        if len(near) < 2 or not spares or "real_timers" in house.features:
+        if len(near) < 2 or not spares or "real_timers" in deployment.features:
             return
 
         def has_spare_a_vote() -> bool:
@@ -151,15 +156,15 @@ class HouseholdRun:
         self._note(f"node {near[0].id} returns")
         near[0].start()
 
-    def _play_step(self, owner: Owner, number: int, name: str) -> None:
+    def _play_step(self, operator: Operator, number: int, name: str) -> None:
         # Each step has its own random stream, so that shrinking can leave out other steps.
         random = Random(f"{self.world.seed}/step {number}")
-        owner.random = random
+        operator.random = random
         if name in FAULTS:
             self._begin_fault(name, random)
             return
 
-        action = getattr(owner, "do_" + name)
+        action = getattr(operator, "do_" + name)
         has_succeeded = action()
         if has_succeeded:
             self.succeeded[name] += 1
@@ -173,7 +178,7 @@ class HouseholdRun:
         Otherwise, run until the fault has ended.
         """
         seconds = random.uniform(1, 8)
-        fault = getattr(self._house, "fault_" + name)
+        fault = getattr(self._deployment, "fault_" + name)
 
         def begin() -> None:
             description = fault(random, seconds)
@@ -182,7 +187,7 @@ class HouseholdRun:
 
         if random.random() < 0.5:
             delay_s = random.uniform(0, 3)
-            self._house.schedule_fault(begin, delay_s, seconds)
+            self._deployment.schedule_fault(begin, delay_s, seconds)
         else:
-            self._house.schedule_fault(begin, 0, seconds)
-            self._house.await_calm()
+            self._deployment.schedule_fault(begin, 0, seconds)
+            self._deployment.await_calm()

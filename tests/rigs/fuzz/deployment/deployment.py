@@ -1,4 +1,4 @@
-"""A house: its features, its boards, and the faults that befall them."""
+"""A deployment: its features, its boards, and the faults that befall them."""
 
 from collections.abc import Callable
 from random import Random
@@ -21,7 +21,7 @@ from raftnow.tools.sim.medium.air import Frame, Station
 from raftnow.tools.sim.medium.wifi_driver import AccessPoint
 from raftnow.tools.sim.observer import Observer
 from raftnow.tools.sim.world import CLUSTER, SECRET_HEX, World
-from tests.rigs.fuzz.household import apps
+from tests.rigs.fuzz.deployment import apps
 from tests.rigs.network.second_cluster import add_second_cluster
 from tests.rigs.network.wifi import GATEWAY_SETTINGS, Wifi
 
@@ -29,9 +29,9 @@ from tests.rigs.network.wifi import GATEWAY_SETTINGS, Wifi
 FEATURES = {
     "row": 0.4,  # A board's radio reaches only its own room and the adjacent rooms.
     "weak_links": 0.3,  # Every link is lossy, especially for long frames.
-    # The house has an extra board that sleeps.
+    # The deployment has an extra board that sleeps.
     "battery": 0.4,
-    # The house has an extra board that may become a voter.
+    # The deployment has an extra board that may become a voter.
     "spare": 0.2,
     "gateway": 0.35,
     "locks": 0.6,
@@ -42,9 +42,9 @@ FEATURES = {
     "files": 0.4,  # The apps have files, and write to them.
     "wifi": 0.3,  # The apps join the router's network.
     "useless_access_point": 0.3,  # It has the router's name, and stays on while the router is off.
-    "access_rules": 0.3,  # The broker denies some topics, until `status` tells the owner.
+    "access_rules": 0.3,  # The broker denies some topics, until `status` tells the operator.
     "real_timers": 0.03,  # see run.SHORT_TIMERS
-    "careless": 0.5,  # The owner names a wrong node, repeats a command, or swaps two steps.
+    "mistakes": 0.5,  # The operator names a wrong node, repeats a command, or swaps two steps.
     "stuck_standby": 0.15,  # At times, the tasks of an app that waits for a lock stand still.
     "second_cluster": 0.15,  # Another cluster uses the same channel.
     "far_spare": 0.12,  # The spare hears only one voter, and stands in for another for a while.
@@ -59,7 +59,7 @@ _SMALL_STORE = 450
 # The time between two turns of an app. At 10 ms, a run would take twice as long.
 _TURN_US = 50_000
 _WEAK_LOSS = 0.3  # The weakest link loses this share of the longest frames.
-_REPEATER_SHARE = 0.3  # The share of houses with a second access point.
+_REPEATER_SHARE = 0.3  # The share of deployments with a second access point.
 _MISSED_PROBES = 0.3
 _ADDRESS_MAX_MS = 10_000
 _NEVER_MS = 10**9
@@ -74,14 +74,14 @@ _WRONG_RULES = (
 
 
 class BadSetting(NamedTuple):
-    """A setting that is valid, but that breaks the boards of a house."""
+    """A setting that is valid, but that breaks the boards of a deployment."""
 
     name: str
     value: int
 
 
-# HouseNode simulates the effects: with CRASHING a node crashes at boot, and with UNHEARD no other
-# node receives its frames.
+# DeploymentNode simulates the effects: with CRASHING a node crashes at boot, and with UNHEARD no
+# other node receives its frames.
 CRASHING = BadSetting("led", 6)
 UNHEARD = BadSetting("txpower", 2)
 
@@ -98,7 +98,7 @@ class Board:
         self.mac = f"{number:012x}"
         self.room = room
         self.is_on_battery = is_on_battery
-        self.node: HouseNode | None = None
+        self.node: DeploymentNode | None = None
         self.erase()
 
     def erase(self) -> None:
@@ -109,10 +109,10 @@ class Board:
             self.node.wipe()
 
 
-class HouseNode(AppNode):
+class DeploymentNode(AppNode):
     """The node on a `board`. It does not boot while it `is_halted`: lost, or stopped by USB."""
 
-    house: "House"
+    deployment: "Deployment"
     board: Board
     read: Callable[[bytes], Message | None]
     is_halted = False
@@ -130,11 +130,11 @@ class HouseNode(AppNode):
         self.files = board.files
         self.identity = board.identity
         self.crashes = Crashes(board.identity.numbers)
-        if "real_timers" not in self.house.features:
+        if "real_timers" not in self.deployment.features:
             settings = settings | _SHORT_SETTINGS
         self.flash(settings)
         self.set_input(apps.ON_BATTERY, board.is_on_battery)
-        self.set_input(apps.IS_LOGGING, self.house.is_logging)
+        self.set_input(apps.IS_LOGGING, self.deployment.is_logging)
 
     def stop(self) -> None:
         self.is_halted = True
@@ -164,8 +164,8 @@ class HouseNode(AppNode):
             self.reset("by a crash", is_crash=True)
 
     def restart(self, reason: str) -> None:
-        """Restart at the firmware's request. Only the house's `restart_reasons` justify that."""
-        if not any(word in reason for word in self.house.restart_reasons):
+        """Restart at the firmware's request. Only `Deployment.restart_reasons` justify that."""
+        if not any(word in reason for word in self.deployment.restart_reasons):
             facts = f"node {self.id} restarts, because {reason}"
             raise self.world.violation("needless restart", facts)
         super().restart(reason)
@@ -186,12 +186,12 @@ class HouseNode(AppNode):
         return Codec.decode(self.running.transport.codec, frame, length, message)
 
 
-class House(Observer[HouseNode]):
+class Deployment(Observer[DeploymentNode]):
     """A new cluster with these `features`, and this many `voters`. `options` are those of World.
 
     Attributes:
         first_file: The cluster file with which the boards were flashed.
-        boards: The nodes' boards that the owner has.
+        boards: The nodes' boards that the operator has.
         boards_ever: All boards so far, including the collector and the lost ones.
         is_logging: True while the apps fill the store.
         has_weak_links: True while the links lose frames.
@@ -208,7 +208,7 @@ class House(Observer[HouseNode]):
         self.boards_ever: list[Board] = []
         self._length_max = FRAME_MAX  # Longer frames are lost.
         self._calm_ms = 0.0  # the time at which the last fault ends
-        self._nodes: dict[bytes, HouseNode] = {}  # MAC -> node
+        self._nodes: dict[bytes, DeploymentNode] = {}  # MAC -> node
         self._link_losses: dict[frozenset[bytes], float] = {}
         self._readers: dict[tuple[int, bytes], Callable[[bytes], Message | None]] = {}
 
@@ -222,7 +222,7 @@ class House(Observer[HouseNode]):
         self.world = World(
             seed,
             voters,
-            kind=HouseNode,
+            kind=DeploymentNode,
             own_settings=configs,
             observers=[self, self.wifi],
             joined=False,
@@ -320,7 +320,7 @@ class House(Observer[HouseNode]):
         self.boards_ever.append(board)
         return board
 
-    def new_node(self, settings: dict) -> HouseNode:
+    def new_node(self, settings: dict) -> DeploymentNode:
         """Return a node for a board that boots as one for the first time, with `settings`."""
         return self.world.add_node(settings["id"], voters=[])
 
@@ -331,13 +331,13 @@ class House(Observer[HouseNode]):
     def has_space(self) -> bool:
         """Return True if another board may be added.
 
-        A house with rooms in a row is limited to five boards, because six may need minutes to elect
-        a leader.
+        A deployment with rooms in a row is limited to five boards, because six may need minutes to
+        elect a leader.
         """
         return len(self.boards) < (5 if "row" in self.features else 6)
 
-    def nodes(self, with_battery: bool = False) -> list[HouseNode]:
-        """Return the nodes in the house. Nodes on a battery are left out, unless `with_battery`."""
+    def nodes(self, with_battery: bool = False) -> list[DeploymentNode]:
+        """Return the deployment's nodes. Those on a battery are left out, unless `with_battery`."""
         boards = [board for board in self.boards if with_battery or not board.is_on_battery]
         return [board.node for board in boards if board.node]
 
@@ -355,7 +355,7 @@ class House(Observer[HouseNode]):
             else:
                 board.room = rooms.index(board.room)
 
-    def are_in_range(self, one: HouseNode, other: HouseNode) -> bool:
+    def are_in_range(self, one: DeploymentNode, other: DeploymentNode) -> bool:
         return "row" not in self.features or abs(one.board.room - other.board.room) <= 1
 
     def _receivers_of(self, frame: Frame, stations: list[Station]) -> list[Station]:
@@ -368,7 +368,7 @@ class House(Observer[HouseNode]):
         ]
 
     def _is_received(
-        self, sender: HouseNode | None, receiver: HouseNode | None, frame: Frame
+        self, sender: DeploymentNode | None, receiver: DeploymentNode | None, frame: Frame
     ) -> bool:
         """Decide whether `frame` gets from `sender` to `receiver`. None means the collector."""
         if sender is None or receiver is None:  # The collector is in range of every node.
@@ -385,11 +385,11 @@ class House(Observer[HouseNode]):
 
     # The world's events
 
-    def added(self, node: HouseNode) -> None:
-        node.house = self
+    def added(self, node: DeploymentNode) -> None:
+        node.deployment = self
         self._nodes[node.mac] = node
 
-    def booted(self, node: HouseNode) -> None:
+    def booted(self, node: DeploymentNode) -> None:
         """Give `node` the decoder for its cluster hash and secret, which other nodes may share."""
         cluster = node.running.transport.codec.cluster
         secret = node.config.secret
@@ -404,7 +404,7 @@ class House(Observer[HouseNode]):
         messages = (read(frame) for read in reversed(self._readers.values()))
         return next(filter(None, messages), None)
 
-    def printed(self, node: HouseNode, text: str) -> None:
+    def printed(self, node: DeploymentNode, text: str) -> None:
         if text == apps.CRASH:
             node.crash_soon()
         elif text == apps.WRONG_FILES:
@@ -412,7 +412,7 @@ class House(Observer[HouseNode]):
             self.world.after(0, self.world.checks.fail, "own files", f"node {node.id} {text}")
 
     def repaired(self) -> None:
-        """End the house's own faults. The world calls this when it ends all faults."""
+        """End the deployment's own faults. The world calls this when it ends all faults."""
         self._length_max = FRAME_MAX
         broker = self.wifi.broker
         broker.reason = 0  # the MQTT reason code for an accepted connection
@@ -424,7 +424,7 @@ class House(Observer[HouseNode]):
             node.set_input(apps.IS_BROKEN, False)
             node.set_input(apps.IS_STUCK, False)
 
-    # Faults. Each `fault_` method returns a description, or "" if it does not apply to this house.
+    # Faults. Each `fault_` method returns a description, or "" if it does not apply here.
 
     def schedule_fault(self, fault: Callable[[], object], delay_s: float, seconds: float) -> None:
         """Call `fault()` after `delay_s`, and end all faults `seconds` later."""
@@ -437,7 +437,7 @@ class House(Observer[HouseNode]):
         """Run until the last fault has ended."""
         self.world.run_until(max(self._calm_ms, self.world.now_ms))
 
-    def _choose_victim(self, random: Random) -> HouseNode:
+    def _choose_victim(self, random: Random) -> DeploymentNode:
         """Choose a node for a fault. Half of the time, choose the leader if there is one."""
         nodes = self.nodes(with_battery=True)
         leaders = [node for node in nodes if node.id == self.world.leader()]
@@ -484,7 +484,7 @@ class House(Observer[HouseNode]):
     def fault_router(self, random: Random, seconds: float) -> str:
         """Switch the router off, or restart it, possibly on another channel.
 
-        Returns a description, or "" if this house does not use Wi-Fi.
+        Returns a description, or "" if this deployment does not use Wi-Fi.
         """
         if "gateway" not in self.features and "wifi" not in self.features:
             return ""

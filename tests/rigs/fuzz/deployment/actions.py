@@ -1,11 +1,11 @@
-"""The owner of a house, who follows docs/how-to/manage-a-cluster.md and the guides beside it.
+"""The operator, who follows docs/how-to/manage-a-cluster.md and the guides beside it.
 
 Each `do_` method is an action, and returns whether it has succeeded. Faults may make a command
-fail, so a recipe (a procedure from a guide) can stay unfinished. The owner resumes it in
+fail, so a recipe (a procedure from a guide) can stay unfinished. The operator resumes it in
 `next_chore`.
 
-A careless owner sometimes names a wrong node, repeats a command, or swaps two steps of a recipe,
-but reads a question before answering it.
+An error-prone operator sometimes names a wrong node, repeats a command, or swaps two steps of a
+recipe, but reads a question before answering it.
 """
 
 import re
@@ -32,16 +32,23 @@ from raftnow.tools.cli import store as store_commands
 from raftnow.tools.cli.common import connect
 from raftnow.tools.cluster.removal import remove_node
 from raftnow.tools.sim.workloads.liveness import demand
-from tests.rigs.fuzz.household import apps
-from tests.rigs.fuzz.household.host import Host
-from tests.rigs.fuzz.household.house import CRASHING, ROOMS, UNHEARD, Board, House, HouseNode
-from tests.rigs.fuzz.household.invariants import DAMAGED, SERIAL, Invariants
+from tests.rigs.fuzz.deployment import apps
+from tests.rigs.fuzz.deployment.deployment import (
+    CRASHING,
+    ROOMS,
+    UNHEARD,
+    Board,
+    Deployment,
+    DeploymentNode,
+)
+from tests.rigs.fuzz.deployment.host import Host
+from tests.rigs.fuzz.deployment.invariants import DAMAGED, SERIAL, Invariants
 
 _REJECTED = re.compile("nothing (has|was) changed|no previous app", re.IGNORECASE)
 # The leader needs `_SILENT_MS` to notice that a node is gone. Until then, a membership change may
 # still rely on that node.
 _SILENT_MS = 1000
-_MISTAKE_SHARE = 0.3  # the probability that a careless owner makes a possible mistake
+_MISTAKE_SHARE = 0.3  # the probability that an error-prone operator makes a possible mistake
 _UNKNOWN_NODE = 44
 # Put on each board before a command runs, so that data loss can be detected.
 _USER_FILE = "meter.csv"
@@ -51,8 +58,8 @@ _ELECTION_MS = 3000
 _DETECTION_MS = 2 * CHECK_ENTRIES * 1000
 
 
-class Owner:
-    """The owner of `house`, whose files are in `folder`. It calls `note(text)` for each command.
+class Operator:
+    """The operator of `deployment`, with files in `folder`. It calls `note(text)` for each command.
 
     Attributes:
         file: The path of the cluster file.
@@ -60,17 +67,21 @@ class Owner:
     """
 
     def __init__(
-        self, house: House, invariants: Invariants, folder: Path, note: Callable[[str], object]
+        self,
+        deployment: Deployment,
+        invariants: Invariants,
+        folder: Path,
+        note: Callable[[str], object],
     ) -> None:
-        self.host = Host(house)
+        self.host = Host(deployment)
         self.random = Random(0)
         self.file = str(folder / "cluster.toml")
-        self._house = house
-        self._world = house.world
+        self._deployment = deployment
+        self._world = deployment.world
         self._invariants = invariants
         self._old_file = folder / "old.toml"
         self._note = note
-        house.first_file.save(self.file)
+        deployment.first_file.save(self.file)
         # Every version of the cluster file so far.
         self._file_versions = [Path(self.file).read_bytes()]
         self._backup = folder / "backup.json"
@@ -83,8 +94,8 @@ class Owner:
     def command(self, text: str, function: Callable[[], object]) -> bool:
         """Run a command by calling `function`, and return whether it has succeeded.
 
-        `text` is the command line for the diary. A careless owner sometimes runs the command twice,
-        and then one success is enough.
+        `text` is the command line for the event log. An error-prone operator sometimes runs the
+        command twice, and then one success is enough.
         """
         has_succeeded = self._run(text, function)
         if self._makes_mistake() and self._run(text + " (again)", function):
@@ -92,20 +103,20 @@ class Owner:
         return has_succeeded
 
     def _makes_mistake(self) -> bool:
-        """Decide at random whether the owner makes a mistake now."""
-        return "careless" in self._house.features and self.random.random() < _MISTAKE_SHARE
+        """Decide at random whether the operator makes a mistake now."""
+        return "mistakes" in self._deployment.features and self.random.random() < _MISTAKE_SHARE
 
     def _wrong_node(self, intended_id: int) -> int:
-        """Return an id that the owner might type by mistake: unused, or another node's."""
+        """Return an id that the operator might type by mistake: unused, or another node's."""
         others = [
-            node.id for node in self._house.nodes(with_battery=True) if node.id != intended_id
+            node.id for node in self._deployment.nodes(with_battery=True) if node.id != intended_id
         ]
         return self.random.choice([_UNKNOWN_NODE, *others])
 
     def _follow_recipe(self, *steps: Callable[[], bool]) -> bool:
         """Take the steps of a recipe, and return whether all succeed.
 
-        A careless owner sometimes swaps two consecutive steps.
+        An error-prone operator sometimes swaps two consecutive steps.
         """
         order = list(steps)
         if self._makes_mistake():
@@ -148,9 +159,9 @@ class Owner:
     def _guarding_data(self) -> Iterator[None]:
         """Check that the command in this block causes no "data loss".
 
-        As long as the owner has a board, it must keep its files, and stay in the cluster file.
+        As long as the operator has a board, it must keep its files, and stay in the cluster file.
         """
-        boards = {board.mac: board for board in self._house.boards}
+        boards = {board.mac: board for board in self._deployment.boards}
         entries = [entry for entry in ClusterConfig.load(self.file).boards if entry.chip in boards]
         # Put a file on each board, to see afterwards whose files the command has deleted.
         for board in boards.values():
@@ -166,7 +177,7 @@ class Owner:
                 raise self._world.violation("data loss", f"{entry.label} loses its files")
 
     def _board_configs(self) -> list[dict]:
-        return [provision.config_of(self.host.usb(board.mac)) for board in self._house.boards]
+        return [provision.config_of(self.host.usb(board.mac)) for board in self._deployment.boards]
 
     @contextmanager
     def _editing(self) -> Iterator[ClusterConfig]:
@@ -184,7 +195,7 @@ class Owner:
         """Push a new version of a random app from `kinds`. Return whether the push succeeds."""
         name = self.random.choice(list(kinds))
         self._app_version += 1
-        app = pack(apps.modules(name, self._app_version, self._house.features))
+        app = pack(apps.modules(name, self._app_version, self._deployment.features))
         if name in apps.BAD:
             self._bad_apps.add(app.number)
 
@@ -217,7 +228,7 @@ class Owner:
         return self.command("app rollback", partial(app_commands.rollback, self.file))
 
     def _push_settings(self, remark: str = "") -> bool:
-        """Run `config push`, and return whether it succeeds. `remark` is for the diary."""
+        """Run `config push`, and return whether it succeeds. `remark` is for the event log."""
         self._settings = None  # The settings count as not pushed until the command succeeds.
         push = partial(config_commands.push, yes=True, cluster=self.file)
         if self.command("config push " + remark, push):
@@ -236,7 +247,7 @@ class Owner:
     def do_push_bad_settings(self) -> bool:
         """Push a bad setting, then correct the file. Return True if the cluster rolls back."""
         name, value = self.random.choice((CRASHING, CRASHING, CRASHING, UNHEARD))
-        board = self.random.choice(self._house.boards)
+        board = self.random.choice(self._deployment.boards)
         earlier_changes = len(self._invariants.changes)
         with self._editing() as cluster:
             entry = self._entry(cluster, board)
@@ -273,20 +284,20 @@ class Owner:
 
     def _add(self, room: int, is_on_battery: bool) -> bool:
         """Flash a new board and put it into `room`. Return whether it has become a node."""
-        board = self._house.new_board(room, is_on_battery)
-        self._house.boards.append(board)
+        board = self._deployment.new_board(room, is_on_battery)
+        self._deployment.boards.append(board)
         if not self._flash(board, vote=False if is_on_battery else None):
-            self._house.boards.remove(board)
-        self._house.close_gaps()
+            self._deployment.boards.remove(board)
+        self._deployment.close_gaps()
         return board.node is not None
 
     def do_add(self) -> bool:
-        is_on_battery = "battery" in self._house.features and self.random.random() < 0.3
-        if not self._house.has_space():
+        is_on_battery = "battery" in self._deployment.features and self.random.random() < 0.3
+        if not self._deployment.has_space():
             return False
         return self._add(self.random.randrange(ROOMS), is_on_battery)
 
-    def _choose_dispensable_node(self, only_voters: bool = False) -> HouseNode | None:
+    def _choose_dispensable_node(self, only_voters: bool = False) -> DeploymentNode | None:
         """Choose a node without which the cluster keeps its majority, or return None.
 
         With `only_voters`, choose any voter, for an action that leaves it running. In both cases,
@@ -295,9 +306,9 @@ class Owner:
         checks = self._invariants.checks
         members = checks.configuration
         cluster = ClusterConfig.load(self.file)
-        nodes = self._house.nodes(with_battery=True)
+        nodes = self._deployment.nodes(with_battery=True)
 
-        def could_carry_on(node: HouseNode) -> bool:
+        def could_carry_on(node: DeploymentNode) -> bool:
             return (
                 members.contains(node.durable.identity)
                 and node.durable.last_index > 0
@@ -305,12 +316,12 @@ class Owner:
                 and node.id not in self._invariants.damaged
             )
 
-        def is_dispensable(node: HouseNode) -> bool:
+        def is_dispensable(node: DeploymentNode) -> bool:
             if only_voters:
                 return node.durable.identity in members.voters
             return checks.have_majority([other for other in nodes if other is not node])
 
-        keepers = [node for node in self._house.nodes() if could_carry_on(node)]
+        keepers = [node for node in self._deployment.nodes() if could_carry_on(node)]
         if not keepers:
             return None
         keeper = self.random.choice(keepers)
@@ -329,15 +340,15 @@ class Owner:
             self._entry(cluster, node.board).vote = False
         return self._push_settings(f"(vote = false on node {node.id})")
 
-    def _lose(self, node: HouseNode) -> None:
+    def _lose(self, node: DeploymentNode) -> None:
         """Let `node` break down for good, and wait until the cluster regards it as silent."""
         self._note(f"node {node.id} breaks")
         node.stop()
-        self._house.boards.remove(node.board)
+        self._deployment.boards.remove(node.board)
         self._world.run(_SILENT_MS)
 
     def _remove(self, node_id: int) -> bool:
-        """Run `cluster remove`. A careless owner sometimes types a wrong id first."""
+        """Run `cluster remove`. An error-prone operator sometimes types a wrong id first."""
 
         def confirm(question: str) -> None:
             """Agree if the question names the intended node. Otherwise, let the host decide."""
@@ -361,7 +372,7 @@ class Owner:
             return False
 
         self._lose(node)
-        self._house.close_gaps()
+        self._deployment.close_gaps()
         return self._follow_recipe(self._await_leader, partial(self._remove, node.id))
 
     def do_replace(self) -> bool:
@@ -394,11 +405,11 @@ class Owner:
         old = self._old_file
         old.write_bytes(self.random.choice(self._file_versions))
         if self.random.random() < 0.7:
-            board = self.random.choice(self._house.boards)
+            board = self.random.choice(self._deployment.boards)
             is_accepted = self._flash(board, str(old))
         else:
             # If this push succeeds, a later `flash` with the current file may find "newer settings"
-            # on a board, and ask whether to continue. The owner will answer yes.
+            # on a board, and ask whether to continue. The operator will answer yes.
             self.host.agreed.append(r"cluster\.toml .* has newer settings")
             push = partial(config_commands.push, yes=True, cluster=str(old))
             is_accepted = self.command("config push --cluster old.toml", push)
@@ -410,7 +421,7 @@ class Owner:
     # Repairs
 
     def _repair(self, node_id: int) -> bool:
-        """Run `cluster repair`. A careless owner sometimes types a wrong id first."""
+        """Run `cluster repair`. An error-prone operator sometimes types a wrong id first."""
 
         def repair(typed_id: int) -> bool:
             function = partial(cluster_commands.repair, str(typed_id), yes=True, cluster=self.file)
@@ -429,11 +440,11 @@ class Owner:
         Nothing is done unless the cluster could detect the damage. Detection needs at least three
         nodes that are up to date, and all voters must be among them.
         """
-        self._house.await_calm()
+        self._deployment.await_calm()
         world = self._world
         damaged = self._invariants.damaged
         voters = world.checks.configuration.voters
-        nodes = [node for node in self._house.nodes() if node.alive]
+        nodes = [node for node in self._deployment.nodes() if node.alive]
         nodes = [node for node in nodes if node.running.replica.is_current()]
         identities = {node.raft.identity for node in nodes}
         is_detectable = len(nodes) >= 3 and identities.issuperset(voters)
@@ -469,13 +480,15 @@ class Owner:
             return False
         path = str(self._backup)
         goal = self.random.randrange(1, 100)
-        self._world.propose(self.random.choice(self._house.nodes()).id, set_command("goal", goal))
+        self._world.propose(
+            self.random.choice(self._deployment.nodes()).id, set_command("goal", goal)
+        )
         self._world.run(500)  # time for the mistaken write to commit
         return self.command("restore", partial(store_commands.restore, path, self.file, yes=True))
 
     def do_set_time(self) -> bool:
         set_time = partial(cluster_commands.set_time, self.file)
-        return "time" in self._house.features and self.command("time set", set_time)
+        return "time" in self._deployment.features and self.command("time set", set_time)
 
     # Unfinished recipes
 
@@ -483,8 +496,8 @@ class Owner:
         """Return the next step of an unfinished recipe, or None if all recipes are finished."""
         cluster = ClusterConfig.load(self.file)
         checks = self._world.checks
-        nodes = self._house.nodes(with_battery=True)
-        # Remove the nodes that have left the house: first the members of the cluster, and then
+        nodes = self._deployment.nodes(with_battery=True)
+        # Remove the nodes that have left the deployment: first the members of the cluster, and then
         # those that only the cluster file still lists.
         for member, _, role, chip in checks.configuration.members:
             # `chip` is 0 if the configuration does not name the member's board.
@@ -502,7 +515,7 @@ class Owner:
         return self._push_settings if self.must_push_settings() else None
 
     def must_push_settings(self) -> bool:
-        """Return True if the owner has to run `config push` again.
+        """Return True if the operator has to run `config push` again.
 
         A push is needed if the cluster's settings differ from the file's. It is also needed if a
         node has given up the cluster's settings after three failed trials.
@@ -511,7 +524,7 @@ class Owner:
         if settings != self._settings:  # `_settings` is None while the file awaits a push.
             return True
 
-        for board in self._house.boards:
+        for board in self._deployment.boards:
             numbers = board.identity.numbers
             # If the settings with the number 7 fail their trial, a node stores -7 in nvs.TRIAL.
             has_failed = settings > 0 and numbers.get(nvs.TRIAL) == -settings

@@ -1,4 +1,4 @@
-"""The owner's host. It runs the real commands, in simulated time.
+"""The operator's host. It runs the real commands, in simulated time.
 
 By radio, the commands reach the real collector code over an in-memory cable. By USB, they read and
 write the files of a simulated board, and their MicroPython snippets run with a fake `os` and
@@ -36,7 +36,7 @@ from raftnow.tools.boards import BoardError, adoption, flash, provision, serial,
 from raftnow.tools.boards.serial import SerialBoard
 from raftnow.tools.boards.writer import ImageWriter
 from raftnow.tools.sim.collector_radio import CollectorRadio
-from tests.rigs.fuzz.household.house import Board, House
+from tests.rigs.fuzz.deployment.deployment import Board, Deployment
 from tests.rigs.network.pipe import pipe
 
 _POLL_MS = 10  # the time between two steps of the collector
@@ -53,10 +53,12 @@ class Usb:
     It calls `check_cable()` before it runs code, and before and after it writes a config.
     """
 
-    def __init__(self, house: House, board: Board, check_cable: Callable[[], None]) -> None:
+    def __init__(
+        self, deployment: Deployment, board: Board, check_cable: Callable[[], None]
+    ) -> None:
         self._check_cable = check_cable
         self.port = board.mac
-        self._house = house
+        self._deployment = deployment
         self._board = board
         self._is_stopped = False
 
@@ -112,7 +114,7 @@ class Usb:
 
         def find_journal(*_: object, **__: object) -> tuple[()]:
             """Stand in for `Partition.find`. A command calls it only to erase the journal."""
-            self._house.erase_journal(self._board)
+            self._deployment.erase_journal(self._board)
             return ()
 
         def erase_key(name: str) -> None:
@@ -141,11 +143,11 @@ class Usb:
     def restart(self) -> None:
         """Reset the board. If its config file makes it a node, that node boots with the file."""
         self._is_stopped = False
-        world = self._house.world
+        world = self._deployment.world
         world.run(_USB_MS)
         settings = provision.config_of(cast(SerialBoard, self))
         if settings.get("role") == flash.NODE:
-            node = self._board.node or self._house.new_node(settings)
+            node = self._board.node or self._deployment.new_node(settings)
             node.install(self._board, settings)
             node.is_halted = False
             # Simulate the reset as a power cut that lasts as long as a boot.
@@ -153,12 +155,12 @@ class Usb:
 
     def wait_for(self, text: str, timeout_s: float) -> str:
         """Give the board time to boot, and pretend that it has printed `text`."""
-        self._house.world.run(BOOT_MS)
+        self._deployment.world.run(BOOT_MS)
         return text
 
 
 class Host:
-    """The host of `house`. It is also the Reporter of its USB commands, and declines questions.
+    """The host of `deployment`. It is also its USB commands' Reporter, and declines questions.
 
     Attributes:
         agreed: Patterns for the questions that it accepts instead.
@@ -167,24 +169,24 @@ class Host:
             to the store make such checks. With 0, no cable is pulled.
     """
 
-    def __init__(self, house: House) -> None:
-        self._house = house
-        self._world = house.world
+    def __init__(self, deployment: Deployment) -> None:
+        self._deployment = deployment
+        self._world = deployment.world
         self.agreed: list[str] = []
         self.printed = ""
         self.cable_lasts = 0
-        self._radio = CollectorRadio(house.world)
-        self._random = Random(f"{house.world.seed}/host")
+        self._radio = CollectorRadio(deployment.world)
+        self._random = Random(f"{deployment.world.seed}/host")
         self._collector: Collector
-        config = json.dumps(house.first_file.collector_config()).encode()
-        self.usb(house.collector.mac).write(provision.CONFIG, config)
+        config = json.dumps(deployment.first_file.collector_config()).encode()
+        self.usb(deployment.collector.mac).write(provision.CONFIG, config)
 
     def usb(self, mac: str) -> Any:
         """Return a fake SerialBoard for the board with the address `mac`."""
-        return Usb(self._house, self._board_at(mac), self._check_cable)
+        return Usb(self._deployment, self._board_at(mac), self._check_cable)
 
     def _board_at(self, mac: str) -> Board:
-        return next(board for board in self._house.boards_ever if board.mac == mac)
+        return next(board for board in self._deployment.boards_ever if board.mac == mac)
 
     def erase(self, board: Board) -> None:
         """Erase `board` as its bootloader does. The firmware, which is not simulated, stays."""
@@ -285,10 +287,10 @@ class Host:
         return cast(socket.socket, host_end)
 
     def _new_collector(self, udp: object, cluster: ClusterConfig) -> Collector:
-        """Return the house's collector, which has its own config."""
+        """Return the deployment's collector, which has its own config."""
         radio = self._radio
         random_bytes = self._random.randbytes
-        config = Config(provision.config_of(self.usb(self._house.collector.mac))).collector
+        config = Config(provision.config_of(self.usb(self._deployment.collector.mac))).collector
 
         def skip_tuning(channel: int) -> None:
             """Do nothing, because the simulated radio is always on the cluster's channel."""

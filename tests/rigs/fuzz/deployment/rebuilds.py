@@ -1,14 +1,14 @@
-"""The workshop's checks "saved store" and "rebuild", around one `raftnow cluster rebuild`."""
+"""The provisioning checks "saved store" and "rebuild", around one `raftnow cluster rebuild`."""
 
 from pathlib import Path
 
 from raftnow.firmware.apps import app_files
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.tools.cluster import backup
-from tests.rigs.fuzz.household.house import Board
-from tests.rigs.fuzz.household.workshop import (
+from tests.rigs.fuzz.deployment.deployment import Board
+from tests.rigs.fuzz.deployment.provisioning import (
     SAVED,
-    Workshop,
+    BoardPool,
     cluster_in,
     cluster_of,
     config_of,
@@ -17,23 +17,23 @@ from tests.rigs.fuzz.household.workshop import (
 
 
 class WatchedRebuild:
-    """The state of `shop` just before a rebuild with `file`, and with the boards `plugged` in."""
+    """The state of `pool` just before a rebuild with `file`, and with the boards `plugged` in."""
 
     def __init__(
-        self, shop: Workshop, file: Path, plugged: list[Board], ignores_others: bool
+        self, pool: BoardPool, file: Path, plugged: list[Board], ignores_others: bool
     ) -> None:
-        self._shop = shop
+        self._pool = pool
         self._file = file
         self._plugged = plugged
         self._old = ClusterConfig.load(file)
         self._old_backups = self._backups()
         name = cluster_in(self._old)
-        nodes = shop.running(name)
+        nodes = pool.running(name)
         newest = max(nodes, key=lambda node: node.raft.applied_index, default=None)
         self._keys = keys_of(newest) if newest else set()
-        self._knew_the_time = bool(shop.knowing_the_time(name))
+        self._knew_the_time = bool(pool.knowing_the_time(name))
 
-        leader = shop.leader_of(name)
+        leader = pool.leader_of(name)
         others = {node.raft.identity for node in nodes if node.board not in plugged}
         self._must_refuse = False
         if leader and not (ignores_others or self._old.restore_from):
@@ -47,7 +47,7 @@ class WatchedRebuild:
 
     def _require(self, holds: object, facts: str, name: str = "rebuild") -> None:
         if not holds:
-            raise self._shop.world.violation(name, facts)
+            raise self._pool.world.violation(name, facts)
 
     def check_backup(self) -> set[str]:
         """Check "saved store", and return the keys in the backup."""
@@ -73,12 +73,12 @@ class WatchedRebuild:
             self._require(not is_finished, "the secret stays")
             return
         name = cluster_in(new)
-        self._shop.inherit(name, self.check_backup(), is_restored=not new.restore_from)
+        self._pool.inherit(name, self.check_backup(), is_restored=not new.restore_from)
         self._require(not self._must_refuse, "an old majority goes on running")
         self._require(new.cluster_id != old.cluster_id, "the cluster id stays")
         self._require(_kept_part(new, old) == _kept_part(old, old), "the settings change")
 
-        members = [board for board in self._shop.boards if cluster_of(board) == name]
+        members = [board for board in self._pool.boards if cluster_of(board) == name]
         for board in members:
             self._require(board in self._plugged, f"board {board.mac} has the secret")
             self._require(SAVED not in board.files.contents, f"board {board.mac} keeps a file")
@@ -88,7 +88,7 @@ class WatchedRebuild:
             )
         if is_finished:
             self._require(len(members) == len(self._plugged), "a board lacks the secret")
-            has_time = self._shop.knowing_the_time(name) or warns_of_the_time
+            has_time = self._pool.knowing_the_time(name) or warns_of_the_time
             self._require(has_time or not self._knew_the_time, "the time of day is lost")
 
 

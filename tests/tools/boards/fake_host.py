@@ -1,6 +1,6 @@
 """Blank boards on USB, and a person who presses the buttons that `raftnow flash` asks for.
 
-When a board starts, the bench inspects its flash, and boots the virtual board with the partition
+When a board starts, UsbHost inspects its flash, and boots the virtual board with the partition
 table and the frozen modules that it finds there. The images are short ones (small_freeze.py).
 """
 
@@ -54,7 +54,7 @@ def small_image(kind: images.Kind) -> bytes:
     return before_application + small_freeze.application(version_and_machine, kind.number)
 
 
-class Bench(contextlib.ExitStack):
+class UsbHost(contextlib.ExitStack):
     """A host whose USB bus has the virtual `boards` that are added here.
 
     Attributes:

@@ -1,6 +1,6 @@
-"""The end of a household's run. All boards have power, and the router works.
+"""The end of a deployment run. All boards have power, and the router works.
 
-Once the owner has finished each recipe, the cluster must elect, run what was last pushed and
+Once the operator has finished each recipe, the cluster must elect, run what was last pushed and
 proven, and hand every lock on. It must do so again after a restart of all nodes. Then `raftnow
 status` may name only sleeping nodes and weak links. Otherwise the run violates *liveness*. Finally,
 `healthy` checks what a report of "healthy" promises.
@@ -27,10 +27,10 @@ from raftnow.raft.wire.message import COMMITTED
 from raftnow.tools.cluster import status
 from raftnow.tools.sim.workloads.liveness import demand
 from raftnow.tools.sim.world import CLUSTER
-from tests.rigs.fuzz.household import apps, healthy
-from tests.rigs.fuzz.household.house import ALL_TOPICS, House, HouseNode
-from tests.rigs.fuzz.household.invariants import Invariants
-from tests.rigs.fuzz.household.owner import Owner
+from tests.rigs.fuzz.deployment import apps, healthy
+from tests.rigs.fuzz.deployment.actions import Operator
+from tests.rigs.fuzz.deployment.deployment import ALL_TOPICS, Deployment, DeploymentNode
+from tests.rigs.fuzz.deployment.invariants import Invariants
 
 # When the nodes stand in a row, an election takes about 10 s, and may need several attempts.
 _LIMIT_MS = 40_000
@@ -50,25 +50,29 @@ _WEAK_LINK = "has a weak signal", "do not reach the collector"
 
 
 class Ending:
-    """The ending of the run in `house`. It calls `note(text)` for each thing that it does."""
+    """The ending of the run in `deployment`. It calls `note(text)` for each thing that it does."""
 
     def __init__(
-        self, house: House, invariants: Invariants, owner: Owner, note: Callable[[str], object]
+        self,
+        deployment: Deployment,
+        invariants: Invariants,
+        operator: Operator,
+        note: Callable[[str], object],
     ) -> None:
-        self._house = house
-        self._world = house.world
+        self._deployment = deployment
+        self._world = deployment.world
         self._invariants = invariants
-        self._owner = owner
+        self._operator = operator
         self._note = note
-        self._router_ms = _ROUTER_MS if "real_timers" in house.features else _PATIENT_MS
+        self._router_ms = _ROUTER_MS if "real_timers" in deployment.features else _PATIENT_MS
 
     def play(self) -> None:
         """End the faults, and check that every feature recovers. Raises Violation otherwise."""
-        self._house.await_calm()
+        self._deployment.await_calm()
         self._world.repair()
         self._note("the faults are over")
-        if not self._invariants.checks.have_majority(self._house.nodes(with_battery=True)):
-            # A node broke just as it became a voter. Only a rebuild helps: see careless.py.
+        if not self._invariants.checks.have_majority(self._deployment.nodes(with_battery=True)):
+            # A node broke just as it became a voter. Only a rebuild helps: see provisioning_run.py.
             self._invariants.check_history()
             return
         self._finish_recipes()
@@ -80,7 +84,7 @@ class Ending:
         self._demand_gateway()
         # The features must also recover after all nodes have lost power together.
         self._note("all nodes restart")
-        for node in self._house.nodes(with_battery=True):
+        for node in self._deployment.nodes(with_battery=True):
             node.kill(lasts_s=0.5)
 
         self._demand_write()
@@ -89,7 +93,7 @@ class Ending:
         self._demand_gateway()
         self._demand_wifi()
         self._check_status()
-        healthy.check_all(self._house, self._invariants, self._ask_status, self._note)
+        healthy.check_all(self._deployment, self._invariants, self._ask_status, self._note)
         self._invariants.check_history()
 
     def _demand(self, what: str, is_done: Callable[[], object], limit_ms: int = _LIMIT_MS) -> None:
@@ -104,22 +108,22 @@ class Ending:
         demand(self._world, is_done, f"{what}, after {limit_ms // 1000} s", limit_ms=0)
 
     def _finish_recipes(self) -> None:
-        """Let the owner complete every procedure that is still unfinished."""
+        """Let the operator complete every procedure that is still unfinished."""
         for _ in range(_CHORES_MAX):
             # Even if nothing is left to do, a new chore may come up while the cluster settles.
-            if not self._owner.next_chore():
+            if not self._operator.next_chore():
                 self._demand_write()
                 self._demand(
                     "the cluster's app and settings on all nodes, and the end of their trials",
-                    lambda: self._is_settled() or self._owner.must_push_settings(),
+                    lambda: self._is_settled() or self._operator.must_push_settings(),
                     _PATIENT_MS,
                 )
-            chore = self._owner.next_chore()
+            chore = self._operator.next_chore()
             if chore is None:
                 return
             chore()
             self._world.run(1000)
-        raise self._world.violation("liveness", "the owner cannot finish a recipe")
+        raise self._world.violation("liveness", "the operator cannot finish a recipe")
 
     def _is_settled(self) -> bool:
         """Return True if no trial or restart is pending, and all nodes run what was committed."""
@@ -130,7 +134,7 @@ class Ending:
         if is_on_trial or restarting_node:
             return False
 
-        for node in self._house.nodes(with_battery=True):
+        for node in self._deployment.nodes(with_battery=True):
             if node.apps.running_app != metadata[APP] or node.config.pushed != metadata[SETTINGS]:
                 return False
             has_own_trial = node.identity.numbers.get(nvs.TRIAL) > 0
@@ -142,10 +146,10 @@ class Ending:
 
     def _demand_write(self) -> None:
         """Demand that each node can commit a write. Nodes on a battery are exempt."""
-        for node in self._house.nodes():
+        for node in self._deployment.nodes():
             self._demand_write_of(node)
 
-    def _demand_write_of(self, node: HouseNode) -> None:
+    def _demand_write_of(self, node: DeploymentNode) -> None:
         """Demand that `node` commits a write. Use a delete, which works even in a full store."""
         boots = node.boots
         write = self._world.propose(node.id, delete_command("nothing"))
@@ -184,18 +188,18 @@ class Ending:
         """If any node knows the time of day, demand that all nodes have the right time."""
 
         def has_spread() -> bool:
-            nodes = self._house.nodes()
+            nodes = self._deployment.nodes()
             times_ms = [node.time_of_day.unix_ms() if node.alive else None for node in nodes]
             is_time_known = any(times_ms)
             if not is_time_known:
                 return True
-            true_s = self._owner.host.unix_s()
+            true_s = self._operator.host.unix_s()
             return all(ms and abs(ms / 1000 - true_s) < _TIME_ERROR_S for ms in times_ms)
 
         self._demand("the right time of day on all nodes, if one knows it", has_spread)
 
     def _locks(self) -> list[str]:
-        return list(apps.LOCKS) if "locks" in self._house.features else []
+        return list(apps.LOCKS) if "locks" in self._deployment.features else []
 
     def _demand_holders(self) -> None:
         for lock in self._locks():
@@ -219,18 +223,18 @@ class Ending:
                 self._demand_holders()
                 holder.start()  # in case it is still off
 
-    def _can_spare(self, holder: HouseNode) -> bool:
+    def _can_spare(self, holder: DeploymentNode) -> bool:
         """Return True if the other nodes are connected, and include a majority of the voters."""
-        others = [node for node in self._house.nodes() if node is not holder]
+        others = [node for node in self._deployment.nodes() if node is not holder]
         rooms = {node.board.room for node in others}
         # Without a node in the middle room, the two outer rooms cannot reach each other.
-        is_split = "row" in self._house.features and rooms == {0, 2}
+        is_split = "row" in self._deployment.features and rooms == {0, 2}
         return self._invariants.checks.have_majority(others) and not is_split
 
     def _free_store_space(self) -> None:
         """Stop the apps from filling the store with "log/" keys, and delete those keys."""
-        self._house.is_logging = False
-        for node in self._house.nodes(with_battery=True):
+        self._deployment.is_logging = False
+        for node in self._deployment.nodes(with_battery=True):
             node.set_input(apps.IS_LOGGING, False)
 
         def delete_log() -> bool:
@@ -248,8 +252,8 @@ class Ending:
 
         A node on a battery may have such keys too, but a node that is gone must have none.
         """
-        awake = {node.id for node in self._house.nodes()}
-        present = {node.id for node in self._house.nodes(with_battery=True)}
+        awake = {node.id for node in self._deployment.nodes()}
+        present = {node.id for node in self._deployment.nodes(with_battery=True)}
 
         def are_keys_right(prefix: str) -> bool:
             pairs = self._world.checks.store.items(prefix)
@@ -257,13 +261,13 @@ class Ending:
             return writers.issuperset(awake) and writers.issubset(present)
 
         for feature, prefix in ("ephemeral", "here/"), ("expiring", "seen/"):
-            if feature in self._house.features:
+            if feature in self._deployment.features:
                 self._demand(f"the right {feature} keys", partial(are_keys_right, prefix))
 
     def _correct_access_rules(self) -> None:
         """Demand that `raftnow status` points at the broker's wrong rules, and correct them."""
-        house = self._house
-        if "gateway" not in house.features or "access_rules" not in house.features:
+        deployment = self._deployment
+        if "gateway" not in deployment.features or "access_rules" not in deployment.features:
             return
         # While a gateway is replaced, `status` names another problem. So all its answers count.
         problems: list[dict] = []
@@ -278,12 +282,12 @@ class Ending:
 
         self._demand("a word from 'raftnow status' on the access rules", is_told, self._router_ms)
         self._note("the broker's access rules are corrected")
-        house.wifi.broker.readable = ALL_TOPICS
-        house.wifi.broker.writable = ALL_TOPICS
+        deployment.wifi.broker.readable = ALL_TOPICS
+        deployment.wifi.broker.writable = ALL_TOPICS
 
     def _demand_gateway(self) -> None:
         """Demand that a change from the broker is committed, and published."""
-        broker = self._house.wifi.broker
+        broker = self._deployment.wifi.broker
         topic = f"raftnow/{CLUSTER}/store/goal"
         goal = str(int(self._world.now_ms))
 
@@ -294,25 +298,25 @@ class Ending:
                 broker.publish_qos_1(topic + "/set", goal)
             return broker.retained.get(topic) == goal
 
-        if "gateway" in self._house.features:
+        if "gateway" in self._deployment.features:
             self._demand("a change from the broker", is_published, self._router_ms)
 
-    def _router_channels(self, node: HouseNode) -> list[int]:
+    def _router_channels(self, node: DeploymentNode) -> list[int]:
         """Return the channels of the working access points that reach `node`."""
-        network = self._house.wifi.broker
+        network = self._deployment.wifi.broker
         in_range = network.in_range_of(node.id)
         return [each.channel for each in in_range if each not in network.neighbours]
 
     def _follow_router_advice(self) -> None:
         """Follow the advice of `status` if no follower is in range of the router."""
-        near = [node for node in self._house.nodes() if self._router_channels(node)]
+        near = [node for node in self._deployment.nodes() if self._router_channels(node)]
         if not near:
             self._note("the router is moved nearer")
-            self._house.wifi.broker.out_of_range.clear()
+            self._deployment.wifi.broker.out_of_range.clear()
         elif [node.id for node in near] == [self._world.leader()]:
             (leader,) = near
             channels = self._router_channels(leader)
-            if leader.channels.home not in channels and len(self._house.boards) > 1:
+            if leader.channels.home not in channels and len(self._deployment.boards) > 1:
                 # Move the cluster to the router's channel.
                 leader.call(
                     lambda driver: driver.replica.send_admin(leader.id, ADMIN_MOVE, channels[0])
@@ -324,24 +328,24 @@ class Ending:
         The cluster must be on the channel of an access point, and every node in range of that
         access point must be connected.
         """
-        house = self._house
+        deployment = self._deployment
 
         def have_joined() -> bool:
             self._follow_router_advice()
-            if not all(node.alive for node in house.nodes()):
+            if not all(node.alive for node in deployment.nodes()):
                 return False
-            near = [n for n in house.nodes() if n.channels.home in self._router_channels(n)]
+            near = [n for n in deployment.nodes() if n.channels.home in self._router_channels(n)]
             stations = [node.apps.station for node in near]
             return bool(near) and all(station and station.is_connected() for station in stations)
 
-        if "wifi" in house.features:
+        if "wifi" in deployment.features:
             self._demand("Wi-Fi for the apps", have_joined, self._router_ms)
 
     def _ask_status(self) -> dict | None:
         """Return the report of `raftnow status`, or None if the command fails."""
         reports = []
-        file = ClusterConfig.load(self._owner.file)
-        self._owner.command("status", lambda: reports.append(status.collect(file)))
+        file = ClusterConfig.load(self._operator.file)
+        self._operator.command("status", lambda: reports.append(status.collect(file)))
         return reports[-1] if reports else None
 
     def _check_status(self) -> None:
@@ -362,16 +366,16 @@ class Ending:
         raise self._world.violation("liveness", "'raftnow status' says: " + facts)
 
     def _is_excused(self, problem: dict, report: dict) -> bool:
-        """Return True if `raftnow status` may report this `problem` in a healthy house."""
+        """Return True if `raftnow status` may report this `problem` in a healthy deployment."""
         what = problem["what"]
         if "everything depends on it" in what:
             return self._may_be_only_voter(self._world.nodes[report["leader"]])
         if what.startswith(healthy.STORE_IS_FULL):
-            return "full" in self._house.features
+            return "full" in self._deployment.features
         if any(text in what for text in _WEAK_LINK):
             return True
 
-        nodes = self._house.nodes(with_battery=True)
+        nodes = self._deployment.nodes(with_battery=True)
         if "restarts often" in what:
             # This warning stays for minutes after a bad push has crashed a node.
             excused = [node for node in nodes if node.has_crashed]
@@ -382,14 +386,14 @@ class Ending:
         labels = tuple(node_label(node.id, node.config.name) + " " for node in excused)
         return what.startswith(labels)
 
-    def _may_be_only_voter(self, leader: HouseNode) -> bool:
+    def _may_be_only_voter(self, leader: DeploymentNode) -> bool:
         """Return True if `leader` has a good reason for still being the only voter."""
-        house = self._house
-        followers = [node for node in house.nodes() if node is not leader]
+        deployment = self._deployment
+        followers = [node for node in deployment.nodes() if node is not leader]
         eligible = [node for node in followers if node.config.settings.vote]
-        is_one_in_range = any(house.are_in_range(node, leader) for node in eligible)
+        is_one_in_range = any(deployment.are_in_range(node, leader) for node in eligible)
         wants_voters = leader.config.settings.planned_voters > 1
         # The number of voters is kept odd, so the leader must promote two followers or none.
         could_promote = wants_voters and is_one_in_range and len(eligible) >= 2
         # With the real timers, the promotions may not be due yet.
-        return not could_promote or "real_timers" in house.features
+        return not could_promote or "real_timers" in deployment.features

@@ -1,7 +1,7 @@
-"""The owner of a workshop, who runs the real commands in any order and with any boards plugged in.
+"""An error-prone operator, who runs the real commands in any order, with any boards plugged in.
 
-There are two cluster files, and an old copy of either. The owner agrees to most questions without
-thinking, and sometimes pulls a cable. workshop.py lists what must hold all the same.
+There are two cluster files, and an old copy of either. The operator agrees to most questions
+without thinking, and sometimes pulls a cable. provisioning.py lists what must hold all the same.
 """
 
 import contextlib
@@ -26,20 +26,20 @@ from raftnow.tools.cli import apps, cluster, config, usb
 from raftnow.tools.cli.common import connect
 from raftnow.tools.selftest import takeover
 from raftnow.tools.sim.workloads.liveness import demand
-from tests.rigs.fuzz.household import workshop
-from tests.rigs.fuzz.household.house import Board
-from tests.rigs.fuzz.household.rebuilds import WatchedRebuild
-from tests.rigs.fuzz.household.run import SHORT_TIMERS
-from tests.rigs.fuzz.household.workshop import (
-    Workshop,
-    WorkshopHost,
+from tests.rigs.fuzz.deployment import provisioning
+from tests.rigs.fuzz.deployment.deployment import Board
+from tests.rigs.fuzz.deployment.provisioning import (
+    BoardPool,
+    ProvisioningHost,
     cluster_in,
     cluster_of,
     config_of,
 )
+from tests.rigs.fuzz.deployment.rebuilds import WatchedRebuild
+from tests.rigs.fuzz.deployment.run import SHORT_TIMERS
 from tests.rigs.fuzz.runs import Plan
 
-# How often the owner chooses each action.
+# How often the operator chooses each action.
 _WEIGHTS = {
     "flash": 4,
     "lend": 2,
@@ -76,8 +76,8 @@ _REBUILDS = "Rebuild cluster"
 _FOREIGN = " (which belongs to another cluster"
 
 
-class CarelessOwner:
-    """The owner of `shop`, whose files are in `folder`. It calls `note(text)` for each command.
+class ErrorProneOperator:
+    """The operator of `pool`, whose files are in `folder`. It calls `note(text)` for each command.
 
     Each `do_` method is an action, and returns whether it has succeeded.
 
@@ -85,31 +85,31 @@ class CarelessOwner:
         random: The source of the present action's choices.
     """
 
-    def __init__(self, shop: Workshop, folder: Path, note: Callable[[str], object]) -> None:
+    def __init__(self, pool: BoardPool, folder: Path, note: Callable[[str], object]) -> None:
         self.random = Random(0)
-        self.host = WorkshopHost(shop)
-        self._shop = shop
-        self._world = shop.world
+        self.host = ProvisioningHost(pool)
+        self._pool = pool
+        self._world = pool.world
         self._note = note
-        self._house = folder / "house.toml"
+        self._main = folder / "house.toml"
         self._lab = folder / "lab.toml"
         self._copy = folder / "old.toml"
         self._app = folder / "app.py"
         self._accepted: list[str] = []
         self._may_adopt = True
-        shop.first_file.save(self._house)
-        shutil.copy(self._house, self._copy)
+        pool.first_file.save(self._main)
+        shutil.copy(self._main, self._copy)
 
     # Choices
 
     def _some_file(self) -> Path:
         """Choose a cluster file, which need not exist."""
-        existing = [path for path in (self._house, self._lab, self._copy) if path.exists()]
-        return self.random.choice([self._house, *existing])
+        existing = [path for path in (self._main, self._lab, self._copy) if path.exists()]
+        return self.random.choice([self._main, *existing])
 
     def _some_boards(self, file: Path) -> list[Board]:
         """Choose the boards to plug in: often those that `file` lists, and otherwise any."""
-        boards = self._shop.boards
+        boards = self._pool.boards
         listed = {entry.chip for entry in ClusterConfig.load(file).boards} if file.exists() else ()
         if listed and self.random.random() < 0.5:
             return [board for board in boards if board.mac in listed] or boards
@@ -128,7 +128,7 @@ class CarelessOwner:
         return is_yes
 
     def _has_agreed(self, *phrases: str) -> bool:
-        """Return True if the owner has accepted a question with all these `phrases`."""
+        """Return True if the operator has accepted a question with all these `phrases`."""
         return any(all(phrase in text for phrase in phrases) for text in self._accepted)
 
     # Commands, and their checks
@@ -144,11 +144,11 @@ class CarelessOwner:
         """Run `command`, check that it does nothing "unannounced", and return whether it succeeds.
 
         Args:
-            words: The command line, for the diary.
+            words: The command line, for the event log.
             command: Takes the options `cluster` and, if boards are `plugged` in, `port`.
             announced: The aspects of those boards that the command is meant to change.
         """
-        shop = self._shop
+        pool = self._pool
         options: dict = {"cluster": str(file)}
         if plugged:
             options["port"] = [board.mac for board in plugged]
@@ -157,11 +157,11 @@ class CarelessOwner:
                 self.host.cable_lasts = self.random.randint(1, _CABLE_CHECKS_MAX)
         listed = ClusterConfig.load(file) if file.exists() else None
         name = cluster_in(listed) if listed else ""
-        clusters = {board: cluster_of(board) for board in shop.boards}
-        agreed_before = {each: shop.agreed_state(each) for each in sorted({*clusters.values()})}
-        knew_the_time = shop.knowing_the_time(name)
-        for board in shop.boards:
-            board.files.put(workshop.SAVED, b"")
+        clusters = {board: cluster_of(board) for board in pool.boards}
+        agreed_before = {each: pool.agreed_state(each) for each in sorted({*clusters.values()})}
+        knew_the_time = pool.knowing_the_time(name)
+        for board in pool.boards:
+            board.files.put(provisioning.SAVED, b"")
 
         self._note(f"raftnow {words} --cluster {file.name} {' '.join(options.get('port', ()))}")
         self._accepted = []
@@ -178,13 +178,13 @@ class CarelessOwner:
             if changed := self.host.changed[board.mac] - permitted:
                 self._fail(f"changes the {' and '.join(sorted(changed))} of board {board.mac}")
         if any(map(self._has_agreed, (_LEAVES, _LOSES_DATA, _DESTROYS, _REBUILDS))):
-            shop.excuse_lost_copies()
+            pool.excuse_lost_copies()
 
         for each, before in agreed_before.items():
             self._check_agreed_state(each, before, may_change_app=words == _PUSH_APP)
         has_stayed = any(cluster_of(node.board) == name for node in knew_the_time)
         has_ended = self._has_agreed(_DESTROYS) or self._has_agreed(_REBUILDS)
-        if has_stayed and not (shop.knowing_the_time(name) or has_ended):
+        if has_stayed and not (pool.knowing_the_time(name) or has_ended):
             if NOT_KEPT not in self.host.printed + error:
                 self._fail(f"makes {name} forget the time of day")
         return not error
@@ -192,7 +192,7 @@ class CarelessOwner:
     def _permitted(
         self, board: Board, old_cluster: str, file: ClusterConfig | None
     ) -> frozenset[str]:
-        """Return the aspects of `board` that the owner's answers let the command change."""
+        """Return the aspects of `board` that the operator's answers let the command change."""
         is_ours = old_cluster in ("", cluster_in(file) if file else "")
         is_destroyed = self._has_agreed(_DESTROYS) and is_ours
         # An interrupted rebuild cannot tell the boards of its earlier clusters from others.
@@ -200,16 +200,16 @@ class CarelessOwner:
         is_described = is_ours or is_resumed or self._has_agreed(board.mac + _FOREIGN)
         is_rebuilt = self._has_agreed(_REBUILDS, board.mac) and is_described
         if is_destroyed or is_rebuilt or self._has_agreed(board.mac, _LEAVES):
-            return workshop.EVERYTHING
+            return provisioning.EVERYTHING
         if not old_cluster or self._has_agreed(board.mac, _LOSES_DATA):
-            return workshop.EVERYTHING - {workshop.FILES}
+            return provisioning.EVERYTHING - {provisioning.FILES}
         return frozenset()
 
     def _check_agreed_state(
         self, name: str, before: tuple[set[int], int] | None, may_change_app: bool
     ) -> None:
         """Check that the cluster `name` has kept its members and its app. Nodes may have joined."""
-        after = self._shop.agreed_state(name)
+        after = self._pool.agreed_state(name)
         if before is None or after is None:
             return
         (members_before, app_before), (members, app) = before, after
@@ -234,7 +234,9 @@ class CarelessOwner:
 
     def _flash(self, file: Path, plugged: list[Board]) -> bool:
         app = self._new_app() if self.random.random() < 0.2 else None
-        announced = [workshop.SETTINGS, workshop.FLASHED_APP] if app else [workshop.SETTINGS]
+        announced = (
+            [provisioning.SETTINGS, provisioning.FLASHED_APP] if app else [provisioning.SETTINGS]
+        )
         words = "flash --app" if app else "flash"
         return self._run(words, partial(usb.flash, app=app), file, plugged, announced)
 
@@ -244,12 +246,12 @@ class CarelessOwner:
 
     def do_lend(self) -> bool:
         """Use a board for an experiment, and often flash it back at once."""
-        board = self.random.choice(self._shop.boards)
+        board = self.random.choice(self._pool.boards)
         self._may_adopt = False
         is_lent = self._flash(self._lab, [board])
         self._may_adopt = True
-        self._shop.write_and_check()
-        return self._flash(self._house, [board]) if self.random.random() < 0.5 else is_lent
+        self._pool.write_and_check()
+        return self._flash(self._main, [board]) if self.random.random() < 0.5 else is_lent
 
     def do_adopt(self) -> bool:
         """Lose a cluster file, and flash some boards. Return True if that adopts their cluster."""
@@ -269,14 +271,14 @@ class CarelessOwner:
         """Run `cluster rebuild`, often until it is finished. Then often add the other boards."""
         is_rebuilt = self._rebuild_once(file, plugged, **options)
         while ClusterConfig.load(file).restore_from and self.random.random() < 0.7:
-            # The owner may come back with other boards.
+            # The operator may come back with other boards.
             plugged = self.random.choice((plugged, plugged, self._some_boards(file)))
             is_rebuilt = self._rebuild_once(file, plugged)
 
         listed = {entry.chip for entry in ClusterConfig.load(file).boards if not entry.is_ready}
-        others = [board for board in self._shop.boards if board.mac in listed]
+        others = [board for board in self._pool.boards if board.mac in listed]
         if others and self.random.random() < 0.5:
-            self._shop.write_and_check()
+            self._pool.write_and_check()
             self._flash(file, others)
         return is_rebuilt
 
@@ -288,7 +290,7 @@ class CarelessOwner:
         given = [name for name, value in options.items() if value]
         words = " --".join(["cluster rebuild", *given]).replace("_", "-")
 
-        watched = WatchedRebuild(self._shop, file, plugged, "ignore_others" in given)
+        watched = WatchedRebuild(self._pool, file, plugged, "ignore_others" in given)
         with patch.object(self.host, "before_erase", watched.check_backup):
             is_rebuilt = self._run(words, partial(cluster.rebuild, **options), file, plugged)
         watched.check_result(is_rebuilt, warns_of_the_time=NOT_KEPT in self.host.printed)
@@ -298,7 +300,7 @@ class CarelessOwner:
         """Choose a cluster file, and return it with the boards of its running nodes."""
         file = self._some_file()
         name = cluster_in(ClusterConfig.load(file)) if file.exists() else ""
-        return file, [node.board for node in self._shop.running(name)]
+        return file, [node.board for node in self._pool.running(name)]
 
     def do_lose_majority(self) -> bool:
         """Switch off all nodes but one, and rebuild through its cable, at times with new boards."""
@@ -307,7 +309,7 @@ class CarelessOwner:
             return False
         survivor = self.random.choice(boards)
         self._switch_off([board for board in boards if board is not survivor])
-        blank = [board for board in self._shop.boards if not config_of(board)]
+        blank = [board for board in self._pool.boards if not config_of(board)]
         return self._rebuild(file, [survivor, *self.random.choice(([], blank))])
 
     def do_theft(self) -> bool:
@@ -331,7 +333,7 @@ class CarelessOwner:
         bytes_max = ClusterConfig.load(file).bytes_max + 200
         if not self._rebuild(file, self._some_boards(file), bytes_max=bytes_max):
             return False
-        for node in self._shop.running(cluster_in(ClusterConfig.load(file))):
+        for node in self._pool.running(cluster_in(ClusterConfig.load(file))):
             if node.running.state_machine.bytes_max != bytes_max:
                 raise self._world.violation("rebuild", f"board {node.board.mac} has a small store")
         return True
@@ -349,7 +351,7 @@ class CarelessOwner:
         for board in members:
             is_cable_pulled = f"{board.mac}: the cable is pulled" in self.host.printed
             if self._has_agreed(_DESTROYS) and not is_cable_pulled:
-                if leftovers := workshop.leftovers_on(board):
+                if leftovers := provisioning.leftovers_on(board):
                     facts = f"board {board.mac} still has {leftovers}"
                     raise self._world.violation("destroyed board", facts)
         if self._has_agreed(_DESTROYS) and file.exists():
@@ -379,13 +381,13 @@ class CarelessOwner:
         if not self._run("selftest --end", end, file):
             return False
         listed = ClusterConfig.load(file)
-        for node in self._shop.running(cluster_in(listed)):
+        for node in self._pool.running(cluster_in(listed)):
             if node.running.replica.is_current() and node.identity.numbers.get(nvs.TEST_APP):
                 self._fail(f"leaves board {node.board.mac} in the test")
         return True
 
     def do_copy_file(self) -> bool:
-        file = self.random.choice((self._house, self._house, self._lab))
+        file = self.random.choice((self._main, self._main, self._lab))
         if file.exists():
             self._note(f"{file.name} is copied")
             shutil.copy(file, self._copy)
@@ -418,12 +420,12 @@ class CarelessOwner:
 
     def do_switch_off(self) -> bool:
         """Switch off a board, until it is next plugged in."""
-        self._switch_off([self.random.choice(self._shop.boards)])
+        self._switch_off([self.random.choice(self._pool.boards)])
         return True
 
 
-class WorkshopRun:
-    """The Run of a workshop.
+class ProvisioningRun:
+    """The Run of the profile "provisioning".
 
     In its `plan`, `nodes` is the size of the first cluster, and `seconds` determines the number of
     steps. `only` has the actions from which the steps are drawn, or the numbers of steps to keep.
@@ -444,22 +446,24 @@ class WorkshopRun:
         self._steps = {number: name for number, name in enumerate(drawn, 1) if number in kept}
 
         random = Random(f"{plan.seed}/features")
-        self.kinds = [name for name, share in workshop.FEATURES.items() if random.random() < share]
+        self.kinds = [
+            name for name, share in provisioning.FEATURES.items() if random.random() < share
+        ]
         self._succeeded = Counter(dict.fromkeys(names, 0))
-        self._diary = [f"{plan.nodes} voters; features: {', '.join(self.kinds) or 'none'}"]
-        self._shop = Workshop(plan.seed, plan.nodes, self.kinds, replay=plan.replay)
-        self.world = self._shop.world
+        self._event_log = [f"{plan.nodes} voters; features: {', '.join(self.kinds) or 'none'}"]
+        self._pool = BoardPool(plan.seed, plan.nodes, self.kinds, replay=plan.replay)
+        self.world = self._pool.world
 
     def report(self) -> dict:
         return {
             "expired": [],
             "actions": self._succeeded,
             "steps": self._steps,
-            "diary": self._diary,
+            "event_log": self._event_log,
         }
 
     def _note(self, text: str) -> None:
-        self._diary.append(f"{self.world.now_ms / 1000:6.1f} s  {text}")
+        self._event_log.append(f"{self.world.now_ms / 1000:6.1f} s  {text}")
 
     def play(self) -> None:
         """Play the steps. Raises Violation."""
@@ -470,14 +474,14 @@ class WorkshopRun:
             for module, timers in SHORT_TIMERS.items():
                 stack.enter_context(patch.multiple(module, **timers))
             folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-            owner = CarelessOwner(self._shop, folder, self._note)
+            operator = ErrorProneOperator(self._pool, folder, self._note)
 
             demand(world, world.leader, "a first leader", limit_ms=30_000)
-            world.admin.set_time(round(owner.host.unix_s()))
-            self._shop.write_and_check()
+            world.admin.set_time(round(operator.host.unix_s()))
+            self._pool.write_and_check()
             for number, name in self._steps.items():
                 # Each step has its own random stream, so that other steps can be left out.
-                owner.random = Random(f"{world.seed}/step {number}")
-                if getattr(owner, "do_" + name)():
+                operator.random = Random(f"{world.seed}/step {number}")
+                if getattr(operator, "do_" + name)():
                     self._succeeded[name] += 1
-                self._shop.write_and_check()
+                self._pool.write_and_check()

@@ -1,4 +1,4 @@
-"""A simulated house in which a test runs the real commands, by radio and by USB."""
+"""A simulated deployment in which a test runs the real commands, by radio and by USB."""
 
 import shlex
 from collections.abc import Sequence
@@ -10,8 +10,8 @@ from unittest.mock import patch
 
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.tools.boards import ports, reporter
-from tests.rigs.fuzz.household.host import Host
-from tests.rigs.fuzz.household.house import Board, House, HouseNode
+from tests.rigs.fuzz.deployment.deployment import Board, Deployment, DeploymentNode
+from tests.rigs.fuzz.deployment.host import Host
 from tests.support.cli import output_of
 
 NAMES = "hall", "attic", "cellar", "shed"
@@ -25,10 +25,10 @@ def terminal() -> AbstractContextManager:
     )
 
 
-class Home(House):
+class CliDeployment(Deployment):
     """Three voters and a spare, which have the NAMES. An app has saved a file on each.
 
-    The house also has the `features`, and its nodes run `app`, which is source code.
+    The deployment also has the `features`, and its nodes run `app`, which is source code.
     """
 
     def __init__(self, folder: Path, features: Sequence[str] = (), app: bytes = b"") -> None:
@@ -65,14 +65,14 @@ class Home(House):
             self.boards.remove(self.world.nodes[node_id].board)
         self.world.run(2000)
 
-    def bring_back(self, node: HouseNode) -> None:
+    def bring_back(self, node: DeploymentNode) -> None:
         """Switch on a node that was lost."""
         self.boards.append(node.board)
         node.is_halted = False
         node.start()
 
     def buy(self) -> Board:
-        """Add a new board to the house, and return it."""
+        """Add a new board to the deployment, and return it."""
         self.boards.append(self.new_board())
         return self.boards[-1]
 

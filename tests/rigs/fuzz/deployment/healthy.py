@@ -1,4 +1,4 @@
-"""What must hold at the end of a household's run, on links without loss:
+"""What must hold at the end of a deployment run, on links without loss:
 
     healthy   If `raftnow status` says "healthy", the cluster does its job within 30 s.
 
@@ -12,9 +12,9 @@ from typing import NamedTuple
 from raftnow.firmware.store.kvstore import delete_command
 from raftnow.raft.wire.message import COMMITTED
 from raftnow.tools.sim.world import CLUSTER
-from tests.rigs.fuzz.household import apps
-from tests.rigs.fuzz.household.house import House
-from tests.rigs.fuzz.household.invariants import Invariants
+from tests.rigs.fuzz.deployment import apps
+from tests.rigs.fuzz.deployment.deployment import Deployment
+from tests.rigs.fuzz.deployment.invariants import Invariants
 
 STORE_IS_FULL = "the store is full"
 _LIMIT_MS = 30_000
@@ -23,16 +23,16 @@ _RETRY_MS = 1000
 
 
 class Claim(NamedTuple):
-    """A `report` of `status.collect` that calls `house` healthy. `note(text)` adds to the diary."""
+    """A `report` of `status.collect` that calls `deployment` healthy. `note` logs an event."""
 
-    house: House
+    deployment: Deployment
     invariants: Invariants
     report: dict
     note: Callable[[str], object]
 
     def demand(self, what: str, is_done: Callable[[], object], poll_ms: int = _POLL_MS) -> None:
         """Run until `is_done()` is true, or raise Violation after 30 s."""
-        world = self.house.world
+        world = self.deployment.world
         end_ms = world.now_ms + _LIMIT_MS
         while not is_done():
             if world.now_ms >= end_ms:
@@ -43,27 +43,27 @@ class Claim(NamedTuple):
 
 def free_lock_is_entered(claim: Claim) -> None:
     """Let the holder of each lock leave it, and then wait for it again. Others may be stuck."""
-    if "locks" not in claim.house.features:
+    if "locks" not in claim.deployment.features:
         return
     for lock in apps.LOCKS:
         _pass_on(claim, lock)
 
 
 def _pass_on(claim: Claim, lock: str) -> None:
-    house = claim.house
+    deployment = claim.deployment
     claim.demand(f"holder of the {lock}", lambda: claim.invariants.holders(lock))
     [holder] = claim.invariants.holders(lock)
     # An app gets stuck only while it holds no lock.
-    standbys = [node for node in house.nodes() if node is not holder]
-    stuck = standbys if "stuck_standby" in house.features else []
+    standbys = [node for node in deployment.nodes() if node is not holder]
+    stuck = standbys if "stuck_standby" in deployment.features else []
     for node in stuck:
         node.set_input(apps.IS_STUCK, True)
-    house.world.run(apps.STUCK_WITHIN_MS if stuck else 0)
+    deployment.world.run(apps.STUCK_WITHIN_MS if stuck else 0)
 
     claim.note(f"node {holder.id} leaves the {lock}")
     holder.set_input(apps.MUST_LEAVE, True)
     claim.demand("end of the holder's body", lambda: not holder.output_level(apps.LOCKS[lock]))
-    house.world.run(_RETRY_MS)  # The standbys get the first try.
+    deployment.world.run(_RETRY_MS)  # The standbys get the first try.
     holder.set_input(apps.MUST_LEAVE, False)
     claim.demand(f"holder of the free {lock}", lambda: claim.invariants.holders(lock))
 
@@ -73,18 +73,18 @@ def _pass_on(claim: Claim, lock: str) -> None:
 
 def command_reaches_the_store(claim: Claim) -> None:
     """If there is a gateway, send it one valid command through the broker."""
-    if "gateway" not in claim.house.features:
+    if "gateway" not in claim.deployment.features:
         return
-    world = claim.house.world
+    world = claim.deployment.world
     goal = int(world.now_ms)
-    claim.house.wifi.broker.publish_qos_1(f"raftnow/{CLUSTER}/store/goal/set", str(goal))
+    claim.deployment.wifi.broker.publish_qos_1(f"raftnow/{CLUSTER}/store/goal/set", str(goal))
     claim.demand("write of the broker's command", lambda: world.checks.store.get("goal") == goal)
 
 
 def write_survives_the_promised_failures(claim: Claim) -> None:
     """Cut the power of as many random nodes as may fail. They stay off, so this check is last."""
-    world = claim.house.world
-    nodes = claim.house.nodes()
+    world = claim.deployment.world
+    nodes = claim.deployment.nodes()
     victims = Random(f"{world.seed}/victims").sample(nodes, claim.report["may_fail"])
     claim.note(f"nodes {[node.id for node in victims]} lose power, as many as may fail")
     for node in victims:
@@ -109,17 +109,17 @@ def _claims_to_work(report: dict) -> bool:
 
 
 def check_all(
-    house: House,
+    deployment: Deployment,
     invariants: Invariants,
     ask_status: Callable[[], dict | None],
     note: Callable[[str], object],
 ) -> None:
     """Run each of CHECKS for which a new report from `ask_status()` says "healthy"."""
-    house.has_weak_links = False
+    deployment.has_weak_links = False
     for check in CHECKS:
         voters = invariants.checks.configuration.voters
         report = ask_status()
         # A report says nothing about voters that the leader has chosen meanwhile.
         is_outdated = invariants.checks.configuration.voters != voters
         if report and _claims_to_work(report) and not is_outdated:
-            check(Claim(house, invariants, report, note))
+            check(Claim(deployment, invariants, report, note))

@@ -1,4 +1,4 @@
-"""The apps of a household. All use the features of their house, and differ in a few statements."""
+"""The apps of a deployment. All use its features, and differ in a few statements."""
 
 from collections.abc import Sequence
 from textwrap import indent

@@ -1,4 +1,4 @@
-"""A workshop: boards that may serve any cluster, and what must hold whatever the owner does.
+"""A pool of boards that may serve any cluster, and what must hold whatever the operator does.
 
     lost write       A committed write is lost only after a yes to a question that said so.
     foreign key      No key of one cluster appears in another.
@@ -31,8 +31,8 @@ from raftnow.tools import build
 from raftnow.tools.app import packing
 from raftnow.tools.boards import provision
 from raftnow.tools.cli import apps
-from tests.rigs.fuzz.household.host import Host, Usb
-from tests.rigs.fuzz.household.house import Board, House, HouseNode
+from tests.rigs.fuzz.deployment.deployment import Board, Deployment, DeploymentNode
+from tests.rigs.fuzz.deployment.host import Host, Usb
 
 SAVED = "meter.csv"  # A file that an app has saved.
 # The aspects of a board that a command can change by USB.
@@ -65,7 +65,7 @@ def cluster_in(file: ClusterConfig) -> str:
     return fingerprint(file.discovery_key)
 
 
-def keys_of(node: HouseNode) -> set[str]:
+def keys_of(node: DeploymentNode) -> set[str]:
     """Return the keys that the checks have written, in the store of `node`."""
     return {key for key, _ in node.running.state_machine.items() if key.startswith(_WRITTEN)}
 
@@ -99,7 +99,7 @@ def _journal_of(board: Board) -> bytes:
     return bytes(board.node.storage.image) if board.node else b""
 
 
-class Workshop(House):
+class BoardPool(Deployment):
     """A cluster of `voters` nodes with some FEATURES, and a blank board. All are in one room.
 
     A board keeps its place in the world for good, so `node.id` need not be its node id.
@@ -132,18 +132,18 @@ class Workshop(House):
         """Put a flawless router on the first channel, where the host hears all clusters."""
         self.wifi.broker.channel = self.first_file.channel
 
-    def new_node(self, settings: dict) -> HouseNode:
+    def new_node(self, settings: dict) -> DeploymentNode:
         return self.world.add_node(len(self.world.nodes) + 1, voters=[])
 
     def erase_journal(self, board: Board) -> None:
         if board.node:
             board.node.wipe()
 
-    def running(self, cluster: str) -> list[HouseNode]:
+    def running(self, cluster: str) -> list[DeploymentNode]:
         """Return the running nodes of `cluster`."""
         return [node for node in self.world.alive() if cluster_of(node.board) == cluster]
 
-    def leader_of(self, cluster: str) -> HouseNode | None:
+    def leader_of(self, cluster: str) -> DeploymentNode | None:
         leaders = [node for node in self.running(cluster) if node.raft.role == LEADER]
         return max(leaders, key=lambda node: node.raft.term, default=None)
 
@@ -156,7 +156,7 @@ class Workshop(House):
         ids = {member for member, _, role, _ in members if role != REMOVED}
         return ids, leader.running.replica.metadata()[APP]
 
-    def knowing_the_time(self, cluster: str) -> list[HouseNode]:
+    def knowing_the_time(self, cluster: str) -> list[DeploymentNode]:
         return [node for node in self.running(cluster) if node.time_of_day.unix_ms()]
 
     def write_and_check(self) -> None:
@@ -191,7 +191,7 @@ class Workshop(House):
             self._committed[cluster] |= keys
 
     def excuse_lost_copies(self) -> None:
-        """The owner has agreed to lose copies. So forget the writes of which no copy is left."""
+        """The operator has agreed to lose copies. So forget the writes of which no copy is left."""
         for cluster, keys in self._committed.items():
             journals = [_journal_of(each) for each in self.boards if cluster_of(each) == cluster]
             keys -= {key for key in keys if all(key.encode() not in each for each in journals)}
@@ -213,7 +213,7 @@ class WatchedUsb(Usb):
         super().restart()
 
 
-class WorkshopHost(Host):
+class ProvisioningHost(Host):
     """A host that reaches each cluster as through a node's cable.
 
     Attributes:
@@ -221,13 +221,13 @@ class WorkshopHost(Host):
         before_erase: Is called before a command erases a board through its bootloader.
     """
 
-    def __init__(self, workshop: Workshop) -> None:
+    def __init__(self, pool: BoardPool) -> None:
         self.changed: dict[str, set[str]] = defaultdict(set)
         self.before_erase: Callable[[], object] = lambda: None
-        super().__init__(workshop)
+        super().__init__(pool)
 
     def usb(self, mac: str) -> Any:
-        usb = WatchedUsb(self._house, self._board_at(mac), self._check_cable)
+        usb = WatchedUsb(self._deployment, self._board_at(mac), self._check_cable)
         usb.changed = self.changed[mac]
         return usb
 

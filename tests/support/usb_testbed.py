@@ -1,4 +1,4 @@
-"""A user's desk: virtual boards on USB, and the real commands, in simulated time."""
+"""A testbed of virtual boards on USB, and the real commands, in simulated time."""
 
 import contextlib
 import time
@@ -17,10 +17,10 @@ from tests.rigs.virtual.boards import VirtualBoards
 from tests.support.cli import output_of
 from tests.support.harness.foreign_device import STICK
 from tests.support.harness.waiting import WAIT_S
-from tests.tools.boards.flash_bench import parallel_map
+from tests.tools.boards.fake_host import parallel_map
 
 
-class Desk:
+class UsbTestbed:
     """Boards with the firmware but no config. Board n is called str(n), and becomes node n.
 
     Attributes:
@@ -91,18 +91,20 @@ class Desk:
 
 
 @contextlib.contextmanager
-def desk_with(count: int, folder: Path, **settings: object) -> Iterator[Desk]:
-    """Provide a Desk with `count` boards. Its cluster file has `settings`, but no boards yet."""
+def usb_testbed(count: int, folder: Path, **settings: object) -> Iterator[UsbTestbed]:
+    """Provide a UsbTestbed with `count` boards. Its cluster file has `settings`, but no boards."""
     with VirtualBoards(folder / "boards") as boards, pytest.MonkeyPatch.context() as patch:
-        desk = Desk(boards, folder / "cluster.toml")
-        ClusterConfig.create("desk", [], host="", port=free_udp_port(), **settings).save(desk.file)
+        testbed = UsbTestbed(boards, folder / "cluster.toml")
+        ClusterConfig.create("test", [], host="", port=free_udp_port(), **settings).save(
+            testbed.file
+        )
 
-        patch.setattr("serial.tools.list_ports.comports", desk.comports)
+        patch.setattr("serial.tools.list_ports.comports", testbed.comports)
         patch.setattr("raftnow.tools.boards.flash.parallel_map", parallel_map)
 
         for _ in range(count):
-            desk.add()
-        yield desk
+            testbed.add()
+        yield testbed
 
 
 def timed_write(link: Link, value: int) -> float:
