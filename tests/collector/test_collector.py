@@ -68,7 +68,7 @@ def test_nodes_follow_a_collector_whose_router_changes_channel(demo, link):
         assert routed.client.subscription.channel == 1
 
         # After 2 s more on channel 1, the router moves to channel 6.
-        routed.run(lambda: False, 2)
+        routed.wait(2)
         demo.boards.move_router(6)
         client = routed.client
         assert routed.run(lambda: client.subscription.channel == 6, WAIT_S)

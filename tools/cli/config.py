@@ -4,13 +4,13 @@ import typer
 
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.host_ui.client.connection.link import Link
-from raftnow.host_ui.client.operations.saved_time import keeping_the_time
 from raftnow.host_ui.client.status import home_assistant
 from raftnow.host_ui.client.text.printing import echo
 from raftnow.tools.app.budget import WARNING
 from raftnow.tools.boards.reporter import ConsoleReporter
 from raftnow.tools.cli.common import ClusterFile, Yes, fail, progress
 from raftnow.tools.cluster import settings
+from raftnow.tools.cluster.saved_time import keeping_the_time
 from raftnow.tools.cluster.status import DEGRADED, EXIT_CODES
 
 group = typer.Typer()

@@ -70,7 +70,7 @@ def fault(
                 link.wait_node(WAIT_S)
                 # Discover the other nodes. A muted node shows itself only in a handshake.
                 link.call_nodes()
-                link.run(lambda: False, DISCOVER_S)
+                link.wait(DISCOVER_S)
             # A demo identifies itself to each new subscriber at once, so it has done that by now.
             if wanted.needs_consent and not simulated:
                 ConsoleReporter(yes).confirm(REAL_BOARDS_QUESTION)

@@ -1,12 +1,15 @@
-"""Operations on a running cluster by radio, through a client's `Link`.
+"""The commands' procedures on a running cluster. They block, and the viewer uses none of them.
 
-status.py    reports cluster health, with advice
-fault_tolerance.py   finds how many voters may fail, for status.py
-radio.py     reports link quality between the nodes
-backup.py    backs up and restores the store
-removal.py   removes a dead node from the cluster and its file
-push.py      sends an app or settings to the nodes
-settings.py  compares the nodes' settings with the cluster file, and changes them
+The single requests that they are made of are in host_ui/client/operations/.
+
+status/             reports cluster health, with advice
+fault_tolerance.py  finds how many voters may fail, for status/
+radio.py            reports link quality between the nodes
+backup.py           backs up and restores the store
+removal.py          removes a dead node from the cluster and its file
+upload.py           sends an app or settings to the nodes, and waits until they have it
+settings.py         compares the nodes' settings with the cluster file, and changes them
+saved_time.py       carries the time of day over a restart of all nodes
 """
 
 from collections.abc import Iterator

@@ -1,1 +1,4 @@
-"""Operations of several requests: membership changes, faults, logs and pushes."""
+"""Single operations on a cluster, for the viewer and the commands: admin, faults, logs and pushes.
+
+A command's procedure, which combines them or uses the cluster file, is in tools/cluster/.
+"""

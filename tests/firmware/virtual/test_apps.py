@@ -388,7 +388,7 @@ def test_examples_run_on_micropython(name):
     with ClusterWithApp(EXAMPLES / (name + ".py")) as running, running.link() as link:
         link.wait_leader(WAIT_S)
         # Let the example run for 2.5 s.
-        link.run(lambda: False, 2.5)
+        link.wait(2.5)
         console = running.console(1)
 
     assert ", up" in console

@@ -13,7 +13,7 @@ from raftnow.raft.wire.message import VOTER
 from raftnow.tools import build
 from raftnow.tools.app import packing
 from raftnow.tools.boards import provision
-from raftnow.tools.cluster.push import send
+from raftnow.tools.cluster.upload import send
 from raftnow.tools.image import firmware
 from tests.rigs.virtual.cluster import VirtualCluster
 from tests.support.app_folder import MODULES, module_sources, random_app, write

@@ -13,7 +13,7 @@ from raftnow.host_ui.client.operations import admin
 from raftnow.host_ui.client.protocol.client import Client
 from raftnow.tools.app.packing import PackedApp
 from raftnow.tools.cli import apps
-from raftnow.tools.cluster.push import send
+from raftnow.tools.cluster.upload import send
 from tests.rigs.simulated_time.clock import call_later
 from tests.rigs.virtual.cluster import COLLECTOR, VirtualCluster
 from tests.support.app_folder import write

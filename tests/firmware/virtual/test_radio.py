@@ -218,7 +218,7 @@ def test_a_foreign_board_at_full_rate_does_no_harm():
         with Link.to(demo.cluster, received.append) as link:
             link.wait_leader(WAIT_S)
             # Collect frames in `received` for 1 s.
-            link.run(lambda: False, 1)
+            link.wait(1)
             term, leader = link.client.leader
 
             broadcasts = [

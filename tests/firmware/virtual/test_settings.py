@@ -86,7 +86,7 @@ def test_pushed_name_takes_effect_and_a_push_with_an_invalid_led_pin_is_rolled_b
         assert "failed on barn" in push(running, 'name = "shed"', 'name = "barn"\nled = 48', code=1)
 
         # The app reports its name every second, so a wrong name would appear within 2 s.
-        link.run(lambda: False, 2)
+        link.wait(2)
         assert names() == named
 
         # The node's crash log says why the settings failed.

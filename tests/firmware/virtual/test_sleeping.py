@@ -28,7 +28,7 @@ def test_sleeping_apps_cause_no_election_and_keep_their_locks():
             link.wait_leader(WAIT_S)
             term_and_leader = link.client.leader
             # Watch the cluster for 3 s.
-            link.run(lambda: False, 3)
+            link.wait(3)
 
             assert link.client.leader == term_and_leader
 

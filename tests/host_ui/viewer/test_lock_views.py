@@ -42,7 +42,7 @@ def pumping_node(demo: DemoCluster) -> int:
 
 def listen(link: Link, *, seconds: float) -> None:
     """Receive frames for this long, so that the model catches up with the cluster."""
-    link.run(lambda: False, seconds)
+    link.wait(seconds)
 
 
 def test_status_names_the_holder_and_the_owners(demo):

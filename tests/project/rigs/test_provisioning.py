@@ -7,9 +7,9 @@ import pytest
 
 from raftnow.firmware.flash import nvs
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
-from raftnow.host_ui.client.operations.saved_time import SavedTime
 from raftnow.tools.boards import rebuild, wiping
 from raftnow.tools.cluster import backup
+from raftnow.tools.cluster.saved_time import SavedTime
 from tests.rigs.fuzz import campaign
 
 pytestmark = pytest.mark.slow

@@ -39,6 +39,7 @@ def verdict(capsys, answers, current=NEW, holders=(1, 2, 3)):
 
     link = SimpleNamespace(
         run=lambda *until: None,
+        wait=lambda seconds: None,
         now_ms=lambda: 0,
         read=read,
         client=SimpleNamespace(read=read, names={}),

@@ -34,7 +34,7 @@ def test_status_radio_and_the_views_show_names():
 
         with Link.to(demo.cluster, lambda received: observe.apply_frame(model, received)) as link:
             # Collect frames for two seconds, then build the scene that the viewer draws.
-            link.run(lambda: False, 2)
+            link.wait(2)
             scene = scene_of(Moment(model, link.now_ms()))
 
     assert [node.title.split(" (")[0] for node in scene.nodes.values()] == NAMES

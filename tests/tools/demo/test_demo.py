@@ -30,7 +30,7 @@ def test_action_is_not_lost_because_another_client_has_just_left(demo):
         with Link.to(demo.cluster) as other:
             other.wait_leader(WAIT_S)
         SimulationControl(link).kill(2)
-        link.run(lambda: False, 0.2)  # Give the action 0.2 s to arrive.
+        link.wait(0.2)  # Give the action 0.2 s to arrive.
 
         assert not demo.world.nodes[2].has_power
 

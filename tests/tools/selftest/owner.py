@@ -11,7 +11,7 @@ from raftnow.host_ui.client.connection.link import Link
 from raftnow.host_ui.client.operations import admin
 from raftnow.host_ui.client.protocol.requests import DONE
 from raftnow.tools.cluster import backup
-from raftnow.tools.cluster.push import read_app_statuses
+from raftnow.tools.cluster.upload import read_app_statuses
 from raftnow.tools.selftest import selftest
 from raftnow.tools.selftest.results import FAILED, NOT_TESTED, PASSED
 from tests.rigs.virtual.boards import VirtualBoards

@@ -23,7 +23,7 @@ from raftnow.tools import build
 from raftnow.tools.boards.serial import SerialBoard
 from raftnow.tools.cli.usb import GUARANTEE_FAILED
 from raftnow.tools.cluster import backup
-from raftnow.tools.cluster.push import read_app_statuses
+from raftnow.tools.cluster.upload import read_app_statuses
 from raftnow.tools.selftest import (
     duplicates,
     guarantees,

@@ -19,11 +19,11 @@ from unittest.mock import patch
 
 from raftnow.firmware.flash import nvs
 from raftnow.host_ui.client.config.cluster_config import NODE, ClusterConfig
-from raftnow.host_ui.client.operations.saved_time import NOT_KEPT
 from raftnow.tools.board_sim.app_node import BOOT_MS
 from raftnow.tools.boards.reporter import ConsoleReporter
 from raftnow.tools.cli import apps, cluster, config, usb
 from raftnow.tools.cli.common import connect
+from raftnow.tools.cluster.saved_time import NOT_KEPT
 from raftnow.tools.selftest import takeover
 from raftnow.tools.sim.workloads.liveness import demand
 from tests.rigs.fuzz.deployment import provisioning

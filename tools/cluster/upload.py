@@ -1,4 +1,4 @@
-"""The transfer of an app, or of settings, to the nodes by radio."""
+"""Uploads an app, or settings, to the nodes: runs a `Push` to its end."""
 
 from collections.abc import Mapping
 

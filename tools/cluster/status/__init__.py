@@ -1,0 +1,68 @@
+"""The `raftnow status` report: the leader, each node's state, and problems with advice.
+
+facts.py     gathers the facts from the nodes
+checks.py    finds the problems in them, and so says why a cluster is "degraded"
+printing.py  formats the report as text
+"""
+
+from raftnow.host_ui.client.config.cluster_config import ClusterConfig
+from raftnow.tools.cluster.fault_tolerance import fewest_fatal_failures
+from raftnow.tools.cluster.status import checks
+from raftnow.tools.cluster.status.facts import LISTEN_S, Facts, gather
+from raftnow.tools.cluster.status.printing import lines as lines
+
+HEALTHY = "healthy"
+DEGRADED = "degraded"
+DOWN = "down"
+EXIT_CODES = {HEALTHY: 0, DOWN: 1, DEGRADED: 3}
+
+
+def collect(cluster: ClusterConfig, seconds: float = LISTEN_S) -> dict:
+    """Collect the status of a cluster.
+
+    Args:
+        cluster: Its cluster file.
+        seconds: How long to wait for every node to report.
+
+    Returns:
+        A JSON-serializable dict. `state` is HEALTHY, DEGRADED (available, but with problems) or
+        DOWN (no leader, so no writes). `problems` lists each problem with advice. `locks` and
+        `ephemeral_keys` map each name to the id of the node that holds it. `time` is the result
+        of `ask_time`. Any `may_fail` nodes may fail. If that is fewer than the number of voters
+        suggests, because of their range, `bottleneck` lists nodes whose failure would be too much.
+
+    Raises:
+        LinkError: The cluster is unreachable from this host.
+    """
+    return summarize(gather(cluster, seconds))
+
+
+def summarize(facts: Facts) -> dict:
+    """Run the checks on `facts`, and return the report that `collect` describes."""
+    model, leader, voters = facts.model, facts.leader, facts.voters
+    problems = list(checks.problems(facts))
+    if leader is None:
+        state = DOWN
+    elif problems:
+        state = DEGRADED
+    else:
+        state = HEALTHY
+    following = [node.id for node in voters.following] if leader else []
+    fatal = fewest_fatal_failures(following, voters.majority, facts.found.get("out_of_range", ()))
+    is_limited_by_range = len(fatal) <= len(following) - voters.majority
+    return {
+        "state": state,
+        "leader": leader,
+        "term": model.term,
+        "commit_index": model.commit_index,
+        "voters": len(voters.all),
+        "voters_reachable": len(voters.reachable),
+        "voters_following": len(following),
+        "may_fail": max(0, len(fatal) - 1),
+        "bottleneck": list(fatal) if is_limited_by_range else [],
+        "nodes": [node.as_json() for node in facts.nodes],
+        "locks": model.lock_holders(),
+        "ephemeral_keys": model.ephemeral_owners(),
+        "problems": [{"what": what, "do": do} for what, do in problems],
+        **facts.found,
+    }

@@ -1,0 +1,358 @@
+"""Why a cluster is not healthy: one function for each check of docs/reference/health.md.
+
+The functions have the names and the order of that page. Each yields the problems that it finds.
+`problems`, at the end, runs them all.
+"""
+
+from collections.abc import Iterator
+
+from raftnow.firmware.services.restarts import STABLE_MS
+from raftnow.firmware.store.kvstore import BYTES_PER_KEY
+from raftnow.host_ui.client.status.app_status import IN_TEST, app_error_texts
+from raftnow.host_ui.client.text.node_names import node_names
+from raftnow.host_ui.client.text.printing import node_label, printable
+from raftnow.host_ui.model.state import node_state
+from raftnow.host_ui.model.state.alarms import STATE_MACHINE_SAFETY
+from raftnow.tools.cluster.status.facts import Facts, Node
+
+# How many restarts in a row are reported as a problem. Fewer may just be manual resets.
+RESTARTS_HIGH = 5
+WEAK_DBM = -85  # Slightly below this RSSI, most of the leader's frames are lost.
+LOSS_HIGH = 0.2  # Above this loss rate, a node starts spurious elections.
+LOSS_FRAMES = 40  # With fewer frames than this, the loss rate is not assessed.
+LAG_MAX_ENTRIES = 16  # In a busy cluster, a healthy node may lag by this many entries.
+FULL_PERCENT = 95  # Above this share of its capacity, the store is about to reject writes.
+
+END_TEST_ADVICE = "to end the test, plug in the boards, and run 'raftnow selftest --end'"
+
+# A problem is two strings: what is wrong, and what to do about it.
+Problems = Iterator[tuple[str, str]]
+
+
+# The cluster
+
+
+def leader(facts: Facts) -> Problems:
+    heard, count, needed = len(facts.voters.reachable), len(facts.voters.all), facts.voters.majority
+    if facts.leader:
+        return
+    what = f"no leader: {heard} of {count} voters are reachable, {needed} are needed"
+    if not count:
+        yield "no node answers", facts.found.get("advice", "switch the nodes on")
+    elif heard >= needed:
+        yield what, "wait a moment; if that does not help, move the nodes closer together"
+    else:
+        yield what, "switch the others on; if they are permanently lost: 'raftnow cluster rebuild'"
+
+
+def membership(facts: Facts) -> Problems:
+    if facts.leader and not facts.voters.all:
+        what = f"{facts.label(facts.leader)} is the leader, but did not report the membership"
+        yield what, "run this again in a moment"
+
+
+def second_voter(facts: Facts) -> Problems:
+    if facts.leader and len(facts.voters.all) == 1 and len(facts.nodes) > 1:
+        what = f"only {facts.label(facts.leader)} can vote, so everything depends on it"
+        advice = "wait: after a minute, two more nodes become voters if they may vote"
+        if len(facts.nodes) == 2:
+            advice = "flash a third board: nodes become voters two at a time"
+        yield what, advice
+
+
+def spare_voter(facts: Facts) -> Problems:
+    count = len(facts.voters.all)
+    following = len(facts.voters.following)
+    if facts.leader and following == facts.voters.majority and following < count:
+        what = (
+            f"only {following} of {count} voters follow the leader:"
+            " one more failure loses the quorum"
+        )
+        # If this host hears a voter that does not follow the leader, that one is on already.
+        are_others_off = facts.voters.following == facts.voters.reachable
+        yield what, "switch the others on" if are_others_off else "bring the others into its range"
+
+
+def free_space(facts: Facts) -> Problems:
+    bytes_max = facts.agreed["bytes_max"] if facts.agreed else facts.found.get("bytes_max")
+    store = facts.model.newest_store()
+    if store is None or bytes_max is None:
+        return
+    usage = (
+        (store.size_bytes, bytes_max, "bytes"),
+        (store.key_count, bytes_max // BYTES_PER_KEY, "keys"),
+    )
+    for used, capacity, unit in usage:
+        if 100 * used > FULL_PERCENT * capacity:
+            what = f"the store is full, or nearly: it has {used} of at most {capacity} {unit}"
+            yield what, "'raftnow delete' the keys that you no longer need, or let them expire"
+            return
+
+
+def store_report(facts: Facts) -> Problems:
+    if facts.found.get("is_store_unknown"):
+        yield "the leader has not said how full the store is", "try again"
+
+
+def equal_stores(facts: Facts) -> Problems:
+    for node_id in facts.found.get("diverged", ()):
+        is_only_voter = [node.id for node in facts.voters.all] == [node_id]
+        effect = "makes them the cluster's" if is_only_voter else "replaces them with the leader's"
+        label = facts.label(node_id)
+        yield (
+            f"the store of {label} differs from that of most nodes, so it runs no app",
+            f"'raftnow get --stale --node {node_id}' shows its data,"
+            f" and 'raftnow cluster repair {node_id}' {effect}",
+        )
+
+
+def invariants(facts: Facts) -> Problems:
+    # If a store is known to have diverged, `equal_stores` reports that instead.
+    if facts.model.alarms and not facts.found.get("diverged"):
+        alarms = [event.text for event in facts.model.events if event.kind == "alarm"]
+        advice = "this is a bug: please record it with 'raftnow watch --record', and report it"
+        if alarms[-1].startswith(STATE_MACHINE_SAFETY):
+            # The cluster can tell which node has diverged only if a majority agrees on the data.
+            # Otherwise the user must pick the node to repair.
+            advice += "; then run 'raftnow cluster repair' for the node whose data are wrong"
+        yield alarms[-1], advice
+
+
+def gateway(facts: Facts) -> Problems:
+    report = facts.found.get("gateway")
+    if report and report["what"]:
+        yield report["what"], report["do"]
+
+
+def gateway_report(facts: Facts) -> Problems:
+    if facts.found.get("is_gateway_unknown"):
+        yield "the leader has not said whether the gateway works", "try again"
+
+
+# Each node
+
+
+def power(facts: Facts, node: Node) -> Problems:
+    if node.id in facts.found.get("switched_off", ()):
+        yield f"{node.label} is switched off", f"'raftnow fault start {node.id}' switches it on"
+
+
+def reachable(facts: Facts, node: Node) -> Problems:
+    if node.silent and node.member in ("voter", "learner"):
+        remedy = "check its power, or move it closer"
+        if facts.leader:
+            remedy += f"; if it is permanently lost: 'raftnow cluster remove {node.id}'"
+        yield f"{node.label}, a {node.member}, is silent", remedy
+
+
+def in_range(facts: Facts, node: Node) -> Problems:
+    if node.id in facts.found.get("distant", ()):
+        what = f"{node.label} works, but is out of this host's range"
+        yield what, "to see its details, watch through a board nearer to it"
+
+
+def following(facts: Facts, node: Node) -> Problems:
+    if facts.leader and not node.is_led:
+        # A node follows a leader only after a two-way handshake (firmware.node.peers).
+        what = f"{node.label} follows no leader: its frames do not reach the others"
+        yield what, "move it closer, or restart it"
+
+
+def up_to_date(facts: Facts, node: Node) -> Problems:
+    if node.behind is not None and node.behind > LAG_MAX_ENTRIES:
+        yield f"{node.label} is {node.behind} entries behind", "if that persists, move it closer"
+
+
+def signal(facts: Facts, node: Node) -> Problems:
+    is_relayed = node.via is not None
+    if not is_relayed and node.leader_rssi and node.leader_rssi < WEAK_DBM:
+        what = f"{node.label} has a weak signal from the leader ({node.leader_rssi} dBm)"
+        yield what, "move it closer, or make a central node the leader: 'raftnow transfer'"
+
+
+def frame_loss(facts: Facts, node: Node) -> Problems:
+    has_enough_samples = node.frames >= LOSS_FRAMES
+    if has_enough_samples and node.loss and node.loss > LOSS_HIGH:
+        what = f"{int(100 * node.loss)} % of the frames of {node.label} do not reach this host"
+        yield what, "'raftnow radio' shows whether they reach the other nodes"
+
+
+def restarts(facts: Facts, node: Node) -> Problems:
+    if (node.restarts or 0) >= RESTARTS_HIGH:
+        what = (
+            f"{node.label} restarts often: {node.restarts} times in a row, it lost power or crashed"
+            f" within {STABLE_MS // 60_000} minutes"
+        )
+        remedy = (
+            "switching it off yourself counts too. If that was not you, and 'raftnow logs' shows no"
+            " crashes, use another cable or supply, or a lower txpower"
+        )
+        yield what, remedy
+
+
+def memory(facts: Facts, node: Node) -> Problems:
+    if node.is_low_on_memory:
+        advice = "use fewer tasks or less data, or move code into flash with 'raftnow flash --app'"
+        yield node_state.LOW_MEMORY % (node.label, node.lowest_free_kb), advice
+
+
+def flash_wear(facts: Facts, node: Node) -> Problems:
+    # "years" is the flash's expected life, or 0 if that is unknown or over 1000 years.
+    if node.flash and 0 < node.flash["years"] <= node_state.YEARS_LOW:
+        yield node_state.WEARS_OUT % node.label, node_state.WEARS_OUT_ADVICE
+
+
+def flash_sectors(facts: Facts, node: Node) -> Problems:
+    if node.flash and (bad := node.flash["bad"]):
+        what = f"{bad} of {node.flash['sectors']} flash sectors of {node.label} are bad"
+        yield what, "replace the board while it still works"
+
+
+# The app
+
+
+def app_error(facts: Facts) -> Problems:
+    """Also the check "standby", whose failure a node reports as an error of its app."""
+    diverged = facts.found.get("diverged", ())
+    running = [node for node in facts.nodes if not node.silent and node.id not in diverged]
+    app_errors = {node.id: node.app if node in running else None for node in facts.nodes}
+    advice = "see 'raftnow logs'; then 'raftnow app push' a fix, or the last app that worked"
+    for what in app_error_texts(app_errors, facts.names):
+        yield printable(what), END_TEST_ADVICE if what.endswith(IN_TEST) else advice
+
+
+def app_everywhere(facts: Facts) -> Problems:
+    seen = [facts.model.nodes.get(node.id) for node in facts.nodes]
+    awake = [node for node in seen if node and not node.silent]
+    # A node with an error has been reported already.
+    idle = [node.node_id for node in awake if node.app == "" and not node.app_error]
+    apps = [node.app for node in awake if node.app]
+    if idle and apps:
+        labels = node_names(idle, len(facts.nodes), facts.names)
+        what = f"{labels}: no app, although other nodes run {printable(apps[0])}"
+        yield what, "'raftnow app push' gives an app to all nodes, also to those that join later"
+
+
+# The configuration
+
+
+def boards(facts: Facts) -> Problems:
+    if not facts.leader or not facts.voters.all:
+        return
+    expected = set(facts.found.get("flashed", ())) - set(facts.found.get("may_sleep", ()))
+    for node_id in sorted(expected - {node.id for node in facts.nodes}):
+        label = node_label(node_id, facts.names_in_file.get(node_id))
+        yield (
+            f"{label} is in the cluster file, but is silent and no member",
+            f"bring it into range; if it is permanently lost: 'raftnow cluster remove {node_id}'",
+        )
+
+
+def joining(facts: Facts) -> Problems:
+    # `shared_settings` has already explained why a refused node cannot join.
+    refused = [node.id for node in facts.nodes if node.is_refused(facts.agreed)]
+    for waiting in facts.found.get("waiting", ()):
+        if waiting["id"] not in refused:
+            yield f"{facts.label(waiting['id'])} {waiting['what']}", waiting["do"]
+
+
+def names(facts: Facts) -> Problems:
+    owners: dict[str, int] = {}
+    for node in facts.nodes:
+        if node.name and (owner := owners.setdefault(node.name, node.id)) != node.id:
+            what = f"nodes {owner} and {node.id} have the same name, {printable(node.name)}"
+            yield what, "switch off the board that was replaced, or flash it with another name"
+
+
+def shared_settings(facts: Facts, node: Node) -> Problems:
+    if not facts.agreed or not node.settings or not node.is_refused(facts.agreed):
+        return
+    differences = [
+        f"{key} = {value} instead of {facts.agreed[key]}"
+        for key, value in node.settings.items()
+        if value != facts.agreed[key]
+    ]
+    yield (
+        f"the others refuse {node.label}, because it has {' and '.join(differences)}",
+        "give it the same bytes_max, rate and long_timeouts as they have, with 'raftnow flash'",
+    )
+
+
+def capacity(facts: Facts) -> Problems:
+    wanted = facts.found.get("bytes_max")
+    if facts.agreed and wanted is not None and wanted != (actual := facts.agreed["bytes_max"]):
+        what = f"the cluster file has bytes_max = {wanted}, but the store was created with {actual}"
+        yield what, "it cannot be changed: correct the file, or no new node can join"
+
+
+def settings(facts: Facts) -> Problems:
+    if any(capacity(facts)):
+        return  # The list of differences would report bytes_max again.
+    for difference in facts.found.get("differences", ()):
+        yield difference["what"], difference["do"]
+
+
+def secret(facts: Facts) -> Problems:
+    if count := facts.found.get("wrong_secret_frames"):
+        advice = (
+            "if they are from before a rebuild, they may hold locks of their own. Switch them off,"
+            " and add them with 'raftnow flash --app'"
+        )
+        yield f"boards with another secret are running ({count} frames fail authentication)", advice
+
+
+def rebuild(facts: Facts) -> Problems:
+    if facts.found.get("restore_from"):
+        yield "a rebuild is unfinished", "run 'raftnow cluster rebuild' again"
+
+
+def _each_node(facts: Facts) -> Problems:
+    for node in facts.nodes:
+        # Each of these explains whatever else is wrong with the node.
+        causes = [*power(facts, node), *shared_settings(facts, node), *in_range(facts, node)]
+        if causes:
+            yield causes[0]
+        elif node.role != node_state.ASLEEP:
+            for check in (reachable,) if node.silent else _CHECKS_OF_A_HEARD_NODE:
+                yield from check(facts, node)
+
+
+# Both lists are in the order in which the problems are reported.
+_CHECKS_OF_A_HEARD_NODE = (
+    following,
+    up_to_date,
+    signal,
+    restarts,
+    memory,
+    flash_wear,
+    flash_sectors,
+    frame_loss,
+)
+_CHECKS = (
+    leader,
+    membership,
+    _each_node,
+    boards,
+    joining,
+    names,
+    capacity,
+    settings,
+    equal_stores,
+    app_error,
+    free_space,
+    app_everywhere,
+    second_voter,
+    spare_voter,
+    invariants,
+    secret,
+    rebuild,
+    gateway,
+    store_report,
+    gateway_report,
+)
+
+
+def problems(facts: Facts) -> Problems:
+    """Yield the problems that the checks find. A single one makes the cluster "degraded"."""
+    for check in _CHECKS:
+        yield from check(facts)

@@ -1,0 +1,452 @@
+"""Gathers the facts about a running cluster. checks.py judges them."""
+
+import time
+from collections.abc import Collection
+from dataclasses import asdict, dataclass
+from datetime import UTC, datetime
+from typing import NamedTuple, TypedDict
+
+from raftnow.firmware.frame_types import HELLO, LOST
+from raftnow.firmware.node import admin
+from raftnow.host_ui.client.config.cluster_config import ClusterConfig
+from raftnow.host_ui.client.config.time_of_day import NodeTime, zone_named
+from raftnow.host_ui.client.connection.link import Link, LinkError
+from raftnow.host_ui.client.protocol.client import ReceivedFrame
+from raftnow.host_ui.client.protocol.requests import DONE
+from raftnow.host_ui.client.status import home_assistant
+from raftnow.host_ui.client.text.names import MEMBER_NAMES
+from raftnow.host_ui.client.text.printing import node_label
+from raftnow.host_ui.model.state import observe
+from raftnow.host_ui.model.state.model import Model
+from raftnow.host_ui.model.state.node_state import (
+    ASLEEP,
+)
+from raftnow.raft.wire.configuration import NODES_MAX
+from raftnow.raft.wire.message import LEADER, LINEARIZABLE, NOBODY, REMOVED, STALE, VOTER
+from raftnow.tools.cluster.fault_tolerance import pairs_out_of_range
+from raftnow.tools.cluster.settings import problems as settings_problems
+from raftnow.tools.cluster.settings import read_reports
+
+LISTEN_S = 3  # Each node sends a status report within this time.
+COLLECTOR_S = 6  # timeout for the collector's response
+READ_S = 3
+STORE_S = 10  # The largest store takes several seconds through a cable.
+# The timeout for reading one small report from a node, such as its flash wear.
+PART_S = 1
+RELAYS_S = 1.3  # Each far node sends two relay requests within this time.
+
+
+class Findings(TypedDict, total=False):
+    """What the cluster file, the link and the reads tell. The JSON report has these fields too."""
+
+    lost_datagrams: int
+    wrong_secret_frames: int
+    restore_from: str | None  # the backup that an unfinished rebuild must restore
+    bytes_max: int  # according to the cluster file
+    may_sleep: Collection[int]
+    flashed: list[int]
+    via: str | None
+    advice: str  # what to do if no node answers
+    switched_off: list[int]  # simulated nodes
+    gateway: dict | None
+    is_gateway_unknown: bool
+    time: dict | None  # the result of `ask_time`
+    diverged: list[int]
+    is_store_unknown: bool
+    distant: Collection[int]  # The leader hears these members, but this host does not.
+    out_of_range: list[tuple[int, int]]  # pairs of voters
+    differences: list[dict]  # between the nodes' settings and the cluster file
+    waiting: list[dict]  # boards that ask to join
+    dropped_frames: int
+
+
+@dataclass
+class Node:
+    """The facts about one node. None means unknown."""
+
+    id: int
+    member: str | None
+    silent: bool = True
+    role: str | None = "silent"
+    is_led: bool = False
+    applied_index: int | None = None
+    behind: int | None = None  # in log entries
+    uptime_s: int | None = None
+    free_kb: int | None = None
+    lowest_free_kb: int | None = None
+    is_low_on_memory: bool = False
+    settings: dict | None = None  # those that all nodes must share
+    app: str | None = None  # the app's error
+    flash: dict | None = None
+    leader_rssi: int | None = None
+    via: int | None = None  # its relay node
+    frames: int = 0
+    loss: float | None = None
+    last_seen_ms: int | None = None
+    restarts: int | None = None  # in a row, each soon after a boot
+    name: str | None = None
+
+    @property
+    def label(self) -> str:
+        return node_label(self.id, self.name)
+
+    def is_refused(self, agreed: dict | None) -> bool:
+        """Return whether the others refuse it, because its settings are not the `agreed` ones."""
+        return bool(self.settings) and self.settings != agreed
+
+    def as_json(self) -> dict:
+        """Return the fields. A node that this host has never heard has no measurements."""
+        fields = asdict(self)
+        if self.last_seen_ms is not None:
+            return fields
+        return {key: fields[key] for key in ("id", "member", "silent", "role", "restarts", "name")}
+
+
+class Voters(NamedTuple):
+    """The voters, in three lists. Each is a subset of the list before."""
+
+    all: list[Node]
+    reachable: list[Node]
+    following: list[Node]  # the leader and its followers
+
+    @property
+    def majority(self) -> int:
+        return len(self.all) // 2 + 1
+
+
+class Facts(NamedTuple):
+    """Everything that the checks look at."""
+
+    model: Model  # what this host has overheard
+    leader: int | None
+    nodes: list[Node]
+    voters: Voters  # empty if no node has reported the membership
+    agreed: dict | None  # the shared settings of the leader, or else of most nodes
+    found: Findings
+    names_in_file: dict[int, str]
+
+    @property
+    def names(self) -> dict[int, str]:
+        return {node.id: node.name or "" for node in self.nodes}
+
+    def label(self, node_id: int) -> str:
+        return node_label(node_id, self.names.get(node_id))
+
+
+def gather(cluster: ClusterConfig, seconds: float) -> Facts:
+    """Listen to the nodes for about `seconds`, and then query them. Raises LinkError."""
+    model = Model()
+    # Maps the (node id, chip id) of each board to its latest join state.
+    hellos: dict[tuple[int, int], int] = {}
+
+    # The callback feeds each frame to the model, and notes the join state in each HELLO.
+    def on_frame(received: ReceivedFrame) -> None:
+        observe.apply_frame(model, received)
+        if received.message is not None and received.message.type == HELLO:
+            hellos[received.message.src, received.message.chip] = received.message.state
+
+    with Link.to(cluster, on_frame) as link:
+        _wait_for_reports(link, model, seconds)
+        leader = _leader(link, model)
+        members = _read_members(link, leader)
+        if _leader(link, model) != leader:
+            # The leader has stepped down while its members were being read.
+            leader = _leader(link, model)
+            members = _read_members(link, leader)
+        found = _general_findings(link, cluster, leader, members)
+
+        reachable = [node_id for node_id, node in sorted(model.nodes.items()) if not node.silent]
+        for node_id in reachable:
+            for part in (admin.WEAR, admin.APP_STATUS):
+                link.read(node_id, PART_S, STALE, part)  # The responses update the model.
+        restarts = {
+            node_id: link.read(node_id, PART_S, STALE, admin.RESTARTS).values_as(int)
+            for node_id in reachable
+        }
+        # A push does not reach a removed node, so its settings do not matter.
+        pushed_to = [node_id for node_id in reachable if members.get(node_id) != REMOVED]
+        differences = settings_problems(cluster, read_reports(link, pushed_to, PART_S))
+
+        # Ask the leader for the time of day. If there is no leader, ask any reachable node.
+        asked_id = leader or min(reachable, default=None)
+        found["time"] = ask_time(link, asked_id, cluster.timezone) if asked_id else None
+        found["diverged"] = [node_id for node_id in reachable if link.is_diverged(node_id)]
+        if leader:
+            # The model learns the store's size, its locks and its ephemeral keys.
+            if link.read(leader, STORE_S, STALE).state != DONE:
+                found["is_store_unknown"] = True
+            # If the leader still hears a missing member, that member is just out of our range.
+            missing = _missing_members(members, reachable, found)
+            if distant := link.heard_by_leader(missing):
+                found["distant"] = distant
+            found["out_of_range"] = _voters_out_of_range(link, members, reachable, found)
+        found["differences"] = [{"what": what, "do": do} for what, do in differences]
+        found["waiting"] = _waiting_to_join(link, leader, hellos)
+        found["dropped_frames"] = _dropped_frames(link, model)
+        now_ms = link.now_ms()
+
+    model.tick(now_ms)
+    # The leader may have gone silent during the reads above.
+    if leader is not None and model.nodes[leader].silent:
+        leader = None
+    return combine(model, leader, members, found, now_ms, cluster.names, restarts)
+
+
+def _wait_for_reports(link: Link, model: Model, seconds: float) -> None:
+    """Wait for a leader and for each member's status report, but only for about `seconds`."""
+    link.wait_connected()
+    end_ms = link.now_ms() + 1000 * seconds
+    link.run(link.leader, seconds)
+    expected = link.known_members()
+
+    def have_all_reported() -> bool:
+        # A node's uptime is known once its status report has arrived.
+        reported = {node.node_id for node in model.nodes.values() if node.uptime_s is not None}
+        return all(node in reported or role == REMOVED for node, role in expected.items())
+
+    link.run(have_all_reported, (end_ms - link.now_ms()) / 1000)
+    if not link.client.nodes and link.connection_error():
+        raise LinkError(link.connection_error())
+    if model.copies:
+        # Some frames are relayed. Listen a little longer, to see which node relays for which.
+        link.wait(RELAYS_S)
+
+
+def _general_findings(
+    link: Link, cluster: ClusterConfig, leader: int | None, members: dict[int, int]
+) -> Findings:
+    """Return the findings that describe the link, the cluster file and the gateway."""
+    found: Findings = {
+        "lost_datagrams": link.client.subscription.lost,
+        "wrong_secret_frames": link.client.wrong_secret_frames,
+        "restore_from": cluster.restore_from,
+        "bytes_max": cluster.bytes_max,
+        "may_sleep": cluster.sleepers,
+        "flashed": [board.id for board in cluster.boards if board.id and board.is_ready],
+        "via": link.via(),
+    }
+    if not members:
+        found["advice"] = link.advice_without_nodes()
+    if simulation := link.client.subscription.state:
+        found["switched_off"] = [node for node, is_on in simulation.power.items() if not is_on]
+    if cluster.gateway and leader:
+        reading = link.read(leader, PART_S, STALE, admin.GATEWAY_STATUS)
+        found["gateway"] = home_assistant.describe(cluster, reading.values_as(tuple))
+        found["is_gateway_unknown"] = reading.state != DONE
+    return found
+
+
+def _missing_members(members: dict[int, int], reachable: list[int], found: Findings) -> list[int]:
+    """Return the members that are silent without a known reason."""
+    # Leave out the nodes that may sleep. If one woke up briefly and only the leader heard it, the
+    # caller would wrongly conclude that it is out of the host's range.
+    explained = {*reachable, *found.get("switched_off", ()), *found.get("may_sleep", ())}
+    present = {node_id for node_id, role in members.items() if role != REMOVED}
+    return sorted(present - explained)
+
+
+def _voters_out_of_range(
+    link: Link, members: dict[int, int], reachable: list[int], found: Findings
+) -> list[tuple[int, int]]:
+    """Return the pairs of working voters that do not hear each other, if any voter may fail."""
+    voters = [node_id for node_id, role in members.items() if role == VOTER]
+    working = [node_id for node_id in voters if node_id in (*reachable, *found.get("distant", ()))]
+    majority = len(voters) // 2 + 1
+    return pairs_out_of_range(link, working, reachable) if len(working) > majority else []
+
+
+def ask_time(link: Link, node_id: int, zone: str) -> dict | None:
+    """Return the time of day of a node as a JSON-serializable dict, or None if it does not answer.
+
+    `unix_s` is None if the time is unknown. Otherwise there are also the fields of NodeTime,
+    `local` (the time as text in `zone`), and `ahead_s` (the node's time minus this host's time).
+    """
+    reading = link.read(node_id, READ_S, STALE, admin.TIME)
+    node_time = reading.values_as(NodeTime)
+    if node_time is None:
+        has_answered = reading.state == DONE
+        return {"unix_s": None} if has_answered else None
+
+    moment = datetime.fromtimestamp(node_time.unix_s, UTC).astimezone(zone_named(zone))
+    local = moment.strftime("%Y-%m-%d %H:%M:%S %Z")
+    return node_time._asdict() | {"local": local, "ahead_s": round(node_time.unix_s - time.time())}
+
+
+def _leader(link: Link, model: Model) -> int | None:
+    """Return the last known leader, or None if it is now silent or has another role."""
+    leader = link.leader()
+    # The role is None if the model has not learned it yet.
+    if leader and model.nodes[leader].role in (LEADER, None):
+        return leader
+    return None
+
+
+def _waiting_to_join(
+    link: Link, leader: int | None, hellos: dict[tuple[int, int], int]
+) -> list[dict]:
+    """Return the id, the problem and the remedy for each node that is waiting to join.
+
+    `hellos` is {(node id, chip id): join state}. A node in the state LOST is asking to join.
+    """
+    if leader is None or LOST not in hellos.values():
+        return []
+    members = link.read(leader, READ_S, STALE, admin.MEMBERS).values_as(tuple) or ()
+    chips = {member: chip for member, _, role, chip in members if role != REMOVED}
+
+    waiting = []
+    for node_id, chip in sorted(board for board, state in hellos.items() if state == LOST):
+        members_chip = chips.get(node_id, 0)  # 0 if unknown
+        if members_chip and members_chip != chip:
+            what = "cannot join, because another board has its id"
+            remedy = (
+                f"if that one is gone, run 'raftnow cluster remove {node_id}';"
+                " otherwise flash the new one again, with the newest cluster file"
+            )
+        elif node_id not in chips and len(chips) >= NODES_MAX:
+            what = f"cannot join, because the cluster has {NODES_MAX} nodes already"
+            remedy = (
+                "switch off one that you can spare, and remove it with 'raftnow cluster remove'"
+            )
+        else:
+            what = "is waiting to join"
+            remedy = (
+                "wait a moment; if it goes on, switch on all voters, and move it closer to the"
+                " leader"
+            )
+        waiting.append({"id": node_id, "what": what, "do": remedy})
+    return waiting
+
+
+def _dropped_frames(link: Link, model: Model) -> int:
+    """Return how many frames the USB link has dropped.
+
+    The link reports its count only once per second. If frames are missing although the count is
+    still 0, this function waits for the next report.
+    """
+    subscription = link.client.subscription
+    if not subscription.dropped and any(node.missed for node in model.nodes.values()):
+        seen_ms = subscription.last_seen_ms
+        link.run(lambda: subscription.last_seen_ms != seen_ms, COLLECTOR_S)
+    return subscription.dropped
+
+
+def _read_members(link: Link, leader: int | None) -> dict[int, int]:
+    """Return {id: role} from the leader or, without a leader, from any node that responds."""
+    if not leader:
+        return link.known_members()
+    members = link.read(leader, READ_S, LINEARIZABLE, admin.MEMBERS).values_as(tuple) or ()
+    return {member: role for member, _, role, _ in members}
+
+
+def combine(
+    model: Model,
+    leader: int | None,
+    members: dict[int, int],
+    found: Findings,
+    now_ms: int,
+    names: dict[int, str] | None = None,
+    restarts: dict[int, int | None] | None = None,
+) -> Facts:
+    """Combine the observations of `gather`. The dicts are by node id, and `members` has the roles.
+
+    `now_ms` is the time on the link's clock. `names` are those in the cluster file.
+    """
+    names = names or {}
+    nodes = []
+    for node_id in sorted({*model.nodes, *members, *found.get("switched_off", ())}):
+        node = _node(model, members, node_id, now_ms)
+        seen = model.nodes.get(node_id)
+        node.name = (seen.name if seen else names.get(node_id)) or None
+        node.restarts = (restarts or {}).get(node_id)
+        if found.get("dropped_frames"):
+            # The host's own link has dropped frames, so the radio's loss rate cannot be known.
+            node.loss = None
+        nodes.append(node)
+
+    agreed = _agreed_settings(nodes, leader)
+    # Hide former members, unless the report must explain that they are refused for their settings.
+    gone = [node for node in nodes if node.member == "removed" and node.silent]
+    nodes = [node for node in nodes if node not in gone or node.is_refused(agreed)]
+    _explain_silence(nodes, found)
+    voters = _classify_voters(model, nodes, leader, agreed, found)
+    return Facts(model, leader, nodes, voters, agreed, found, names)
+
+
+def _node(model: Model, members: dict[int, int], node_id: int, now_ms: int) -> Node:
+    node = model.nodes.get(node_id)
+    role = members.get(node_id, REMOVED)
+    member = MEMBER_NAMES[role] if members else None  # Empty `members` means they are unknown.
+    if node is None:
+        return Node(node_id, member)  # This host has received no frame from the node.
+
+    applied = node.last_applied
+    behind = None
+    if applied is not None and model.commit_index is not None:
+        behind = max(0, model.commit_index - applied)
+    sent = node.frames + node.missed
+    return Node(
+        id=node_id,
+        member=member,
+        silent=node.silent,
+        role="silent" if node.silent else node.role_name,
+        is_led=node.leader != NOBODY,
+        applied_index=applied,
+        behind=behind,
+        uptime_s=node.uptime_s,
+        free_kb=node.free_kb,
+        lowest_free_kb=node.lowest_free_kb,
+        is_low_on_memory=node.is_low_on_memory,
+        settings=node.settings,
+        app=node.app_error,
+        flash=node.wear,
+        leader_rssi=node.leader_rssi if node.role != LEADER else None,
+        via=None if node.silent else node.via,
+        frames=sent,
+        loss=round(node.missed / sent, 3) if sent else None,
+        last_seen_ms=now_ms - node.last_seen_ms,
+    )
+
+
+def _explain_silence(nodes: list[Node], found: Findings) -> None:
+    """Show a node beyond this host's range as a follower, and one that may sleep as asleep."""
+    for node in nodes:
+        if node.id in found.get("distant", ()):
+            node.silent = False
+            node.role = "follower"
+
+        may_sleep = node.id in found.get("may_sleep", ()) and node.member == "learner"
+        is_off = node.id in found.get("switched_off", ())
+        if may_sleep and node.silent and not is_off:
+            # A guess, because a node with a flat battery looks the same.
+            node.role = ASLEEP
+
+
+def _classify_voters(
+    model: Model, nodes: list[Node], leader: int | None, agreed: dict | None, found: Findings
+) -> Voters:
+    """Return the voters among `nodes`, and which of them are reachable and follow `leader`."""
+
+    def is_following(node: Node) -> bool:
+        if node.id in found.get("distant", ()):
+            # This host cannot hear the node, but the leader does.
+            return True
+        # None means that the node has not yet reported whom it follows.
+        reported_leader = model.nodes[node.id].leader
+        return reported_leader in (leader, None) and not node.is_refused(agreed)
+
+    voters = [node for node in nodes if node.member == "voter"]
+    # Incarnation 0 means that a node has no identity yet, for example because it was erased. Such a
+    # node cannot vote, so it does not count as reachable.
+    unidentified = {node.node_id for node in model.nodes.values() if node.incarnation == 0}
+    reachable = [node for node in voters if not node.silent and node.id not in unidentified]
+    return Voters(voters, reachable, [node for node in reachable if is_following(node)])
+
+
+def _agreed_settings(nodes: list[Node], leader: int | None) -> dict | None:
+    """Return the leader's settings if known, else the most common settings, else None."""
+    known = [node for node in nodes if node.settings]
+    for node in known:
+        if node.id == leader:
+            return node.settings
+    settings = [node.settings for node in known]
+    return max(settings, key=settings.count, default=None)
