@@ -1,21 +1,21 @@
 """The firmware of a node. The folder of a file says what the file may touch.
 
-Each row may import only the rows above it, and the core (`raft`). `make lint` enforces that.
+Each row may import only the rows below it, and the core (`raft`). `make lint` enforces that.
 
-    interfaces.py      what a node needs from its hardware and from a service; not on boards
-    frame_types.py     the frames that it adds to those of the core
-    auth.py            the encryption and authentication of all frames
-    store/, flash/     the state machine; the journal and the names in NVS
-    config/            the board's settings
-    node/              what a node needs to elect and commit; the only code that changes the core
-    services/          leases, expiry, channels, the time of day, fault injection, restarts
-    wifi/              joining a router without disturbing the cluster
-    home_assistant/    the MQTT gateway
-    api/               what an app calls
-    apps/              delivering, running and supervising an app; pushed settings
-    assemble.py        the one function that builds a node, on a board and in the simulator
-    board/             the only code that touches the chip
     main.py            the board's /main.py, which calls board/start.py
+    board/             the only code that touches the chip
+    assemble.py        the one function that builds a node, on a board and in the simulator
+    apps/              delivering, running and supervising an app; pushed settings
+    api/               what an app calls
+    home_assistant/    the MQTT gateway
+    wifi/              joining a router without disturbing the cluster
+    services/          leases, expiry, channels, the time of day, fault injection, restarts
+    node/              what a node needs to elect and commit; the only code that changes the core
+    config/            the board's settings
+    store/, flash/     the state machine; the journal and the names in NVS
+    auth.py            the encryption and authentication of all frames
+    frame_types.py     the frames that it adds to those of the core
+    interfaces.py      what a node needs from its hardware and from a service; not on boards
 """
 
 import sys

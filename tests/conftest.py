@@ -97,7 +97,7 @@ def short_waits(request, monkeypatch):
 
 @pytest.fixture
 def simulated_time():
-    """Run the test, and each Demo that it starts, in simulated time (tests/rigs/simulated_time/)."""
+    """Run the test, and each Demo that it starts, in simulated time."""
     # The import is local, so that other tests do not load the demo.
     from tests.rigs.simulated_time.demo_clock import demos_in_simulated_time
 

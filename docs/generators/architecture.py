@@ -1,69 +1,252 @@
 """The sizes in ARCHITECTURE.md."""
 
 import re
+from collections import Counter
 from collections.abc import Iterable
 from pathlib import Path
+from typing import NamedTuple
 
 from docs.generators.markup import table
 from raftnow.tools.build import ROOT, firmware_files
 
 DOCUMENT = ROOT / "ARCHITECTURE.md"
-# (name, purpose, paths)
-_OPTIONAL_PARTS = (
-    (
-        "Apps",
-        "Run the user's code beside Raft, deliver it and the settings by radio, and roll them back",
-        ("firmware/api/", "firmware/apps/", "firmware/board/board_runner.py"),
+_FOLDERS = ("raft", "firmware", "collector", "host_ui", "tools", "tests")
+_COLUMNS = ("board", "host", "tests")
+
+# How much a part is needed, and how far it has been tried. The document explains these words.
+ESSENTIAL = "**essential**"
+BUILT_IN = "built in"
+OPTIONAL = "optional"
+_EMULATOR = "emulator"
+_VIRTUAL = "virtual boards"
+_HOST = "host"
+
+
+class Part(NamedTuple):
+    """A row of the table. `paths` are files and folders, separated by white space."""
+
+    name: str
+    need: str
+    tried: str
+    paths: str
+
+
+PARTS = (
+    Part("Raft", ESSENTIAL, _EMULATOR, "raft tests/raft"),
+    Part(
+        "The node: store, journal, radio, main loop",
+        ESSENTIAL,
+        _EMULATOR,
+        """
+        boot.py raftnow/__init__.py firmware/__init__.py firmware/assemble.py firmware/auth.py
+        firmware/frame_types.py firmware/interfaces.py firmware/main.py
+        firmware/board firmware/config firmware/flash firmware/node firmware/store
+        tests/firmware
+        """,
     ),
-    (
-        "Wi-Fi",
-        "Join a router without disturbing the cluster, and be the MQTT gateway to Home Assistant",
-        ("firmware/wifi/",),
+    Part("The collector", ESSENTIAL, _EMULATOR, "collector tests/collector"),
+    Part(
+        "The client",
+        ESSENTIAL,
+        _EMULATOR,
+        """
+        host_ui/__init__.py host_ui/client raftnow/_cryptolib.py tools/connect.py
+        tests/host_ui
+        """,
     ),
-    (
+    Part(
+        "The viewer and its model",
+        ESSENTIAL,
+        _EMULATOR,
+        "host_ui/model host_ui/viewer host_ui/watch.py tests/host_ui/model tests/host_ui/viewer",
+    ),
+    Part(
+        "Building and flashing",
+        ESSENTIAL,
+        _EMULATOR,
+        """
+        tools/build.py tools/rates.py tools/image tools/boards
+        tests/tools/image tests/tools/boards
+        """,
+    ),
+    Part(
+        "Commands, status and backups",
+        BUILT_IN,
+        _VIRTUAL,
+        """
+        raftnow/__main__.py tools/__init__.py tools/cli tools/cluster
+        tests/tools/cli tests/tools/cluster
+        """,
+    ),
+    Part(
+        "The USB link",
+        BUILT_IN,
+        _EMULATOR,
+        """
+        firmware/board/usb_tap.py host_ui/client/usb
+        tests/firmware/test_usb_tap.py tests/firmware/virtual/test_usb_link.py
+        tests/host_ui/client/test_usb_line.py
+        """,
+    ),
+    Part(
         "Relaying",
-        "Repeat frames for a node that is out of the leader's range",
-        ("firmware/node/relay.py", "firmware/node/uplink.py"),
+        BUILT_IN,
+        _VIRTUAL,
+        """
+        firmware/node/relay.py firmware/node/uplink.py
+        tests/firmware/node/test_relay.py tests/firmware/simulated/test_relay.py
+        tests/firmware/virtual/test_relay.py
+        """,
     ),
-    (
-        "Services",
-        "Leases for locks, keys that expire, channel changes, the time of day, fault injection",
-        ("firmware/services/",),
+    Part(
+        "Services: locks, expiry, channels, time of day, faults",
+        BUILT_IN,
+        _VIRTUAL,
+        """
+        firmware/services host_ui/client/config/time_of_day.py
+        host_ui/client/operations/faults.py host_ui/client/operations/saved_time.py
+        tests/firmware/services tests/host_ui/client/test_faults.py
+        tests/host_ui/client/test_time_of_day.py
+        """,
     ),
+    Part(
+        "Apps: their API, delivery and rollback",
+        BUILT_IN,
+        _EMULATOR,
+        """
+        firmware/api firmware/apps firmware/board/board_runner.py firmware/board/app_espnow.py
+        firmware/board/app_mount.py firmware/board/app_time.py firmware/board/stopper.py
+        tools/app host_ui/client/status/app_status.py
+        tests/firmware/api tests/firmware/apps tests/tools/app tests/examples
+        """,
+    ),
+    Part(
+        "Pushed settings",
+        BUILT_IN,
+        _EMULATOR,
+        """
+        firmware/apps/settings.py
+        firmware/apps/settings_files.py
+        firmware/apps/settings_rollout.py
+        tools/cluster/settings.py
+        tests/firmware/simulated/test_settings.py tests/firmware/virtual/test_settings.py
+        tests/tools/cluster/test_settings.py
+        """,
+    ),
+    Part(
+        "Wi-Fi, and an app's sockets",
+        OPTIONAL,
+        _EMULATOR,
+        """
+        firmware/wifi firmware/apps/wlan.py firmware/board/wifi.py firmware/board/app_network.py
+        firmware/board/app_server.py firmware/board/app_socket.py firmware/board/app_tls.py
+        firmware/board/tls_context.py firmware/board/waiting_socket.py
+        tests/firmware/simulated/test_router.py tests/firmware/virtual/test_sockets.py
+        tests/firmware/virtual/test_wifi_driver.py
+        """,
+    ),
+    Part(
+        "Home Assistant",
+        OPTIONAL,
+        _EMULATOR,
+        """
+        firmware/wifi/entities.py
+        firmware/wifi/gateway.py
+        firmware/wifi/gateway_appointer.py
+        firmware/wifi/mqtt.py
+        firmware/config/gateway.py
+        host_ui/client/config/entities.py
+        host_ui/client/status/gateway_status.py
+        tools/demo/gateway.py
+        tests/firmware/wifi
+        tests/firmware/simulated/test_mosquitto.py
+        tests/firmware/virtual/test_gateway.py
+        tests/host_ui/client/test_entities.py
+        tests/host_ui/client/test_gateway_status.py
+        tests/tools/cluster/test_gateway_status.py
+        tests/tools/demo/test_gateway.py
+        """,
+    ),
+    Part("The self-test", OPTIONAL, _EMULATOR, "tools/selftest tests/tools/selftest"),
+    Part(
+        "The simulator, the lessons and the demo",
+        OPTIONAL,
+        _HOST,
+        "tools/sim tools/demo tests/tools/sim tests/tools/demo",
+    ),
+    Part(
+        "Simulated boards for apps",
+        OPTIONAL,
+        _HOST,
+        "tools/sim/board raftnow/testing.py tests/tools/sim/board",
+    ),
+    Part("Test rigs, shared test code, checks of the docs", "not shipped", "", "tests"),
 )
 
 
 def parts() -> dict[str, str]:
     """Return {name: Markdown} for the generated parts of ARCHITECTURE.md."""
     heart = re.findall(r"^\d+\. \[`(.+?)`\]", DOCUMENT.read_text(), re.M)
-    # The sizes are rounded coarsely, so that an ordinary commit does not change them.
-    sizes = (
-        f"These twelve files have about {_size(_sources(heart), 1000)} lines of code, without"
-        f" comments. All code for boards has about {_size(firmware_files().values(), 5000)}.\n"
-    )
+    heart_lines = sum(_count_lines(ROOT / path) for path in heart)
+    sizes = f"These twelve files have about {_rounded(heart_lines)} lines.\n"
+
+    board_files = {file.resolve() for file in firmware_files().values()}
+    lines = {part: Counter[str]() for part in PARTS}
+    for file, part in assign(_python_files()).items():
+        lines[part][_column(file, board_files)] += _count_lines(file)
+
     rows = []
-    for name, purpose, paths in _OPTIONAL_PARTS:
-        places = ", ".join(f"`{path}`" for path in paths)
-        rows.append((name, purpose, places, _size(_sources(paths), 500)))
-    heads = "part", "what it is for", "mainly in", "lines there, about"
-    return {"sizes": sizes, "optional parts": table(heads, rows)}
+    for part, counts in lines.items():
+        cells = [_rounded(counts[column]) for column in _COLUMNS]
+        rows.append((part.name, part.need, *cells, part.tried))
+    totals = sum(lines.values(), Counter[str]())
+    rows.append(("**All**", "", *(_rounded(totals[column]) for column in _COLUMNS), ""))
+    heads = "part", "need", "on the board", "on the host", "in the tests", "tried on"
+    return {"sizes": sizes, "parts": table(heads, rows)}
 
 
-def _sources(paths: Iterable[str]) -> list[Path]:
-    """Return the files at `paths`. A path that ends in a slash stands for a folder's board code."""
-    files = []
-    for path in paths:
-        if path.endswith("/"):
-            files += [file for file in firmware_files().values() if ROOT / path in file.parents]
-        else:
-            files.append(ROOT / path)
+def assign(files: Iterable[Path]) -> dict[Path, Part]:
+    """Return {file: the part that lists it, or else the nearest folder above it}.
+
+    Raises ValueError if a file belongs to no part, or if a part lists a path that does not exist.
+    """
+    owners = {ROOT / path: part for part in PARTS for path in part.paths.split()}
+    for path in owners:
+        if not path.exists():
+            raise ValueError(f"{path} does not exist: correct PARTS in {__file__}")
+
+    assigned = {}
+    for file in files:
+        listed = [path for path in (file, *file.parents) if path in owners]
+        if not listed:
+            raise ValueError(f"{file} belongs to no part: add it to PARTS in {__file__}")
+        assigned[file] = owners[listed[0]]
+    return assigned
+
+
+def _python_files() -> list[Path]:
+    """Return all Python files that are shipped or test them, except the examples."""
+    files = [ROOT / "boot.py", *(ROOT / "raftnow").glob("*.py")]
+    for folder in _FOLDERS:
+        files += (ROOT / folder).rglob("*.py")
     return files
 
 
-def _size(files: Iterable[Path], step: int) -> str:
-    """Return the number of lines of code in `files`, rounded to a multiple of `step`."""
-    count = 0
-    for file in files:
-        code = re.sub(r'""".*?"""', "", file.read_text(), flags=re.S)
-        count += len(re.findall(r"^ *[^#\s]", code, re.M))
-    return f"{round(count / step) * step:,}"
+def _column(file: Path, board_files: set[Path]) -> str:
+    if file.is_relative_to(ROOT / "tests"):
+        return "tests"
+    return "board" if file.resolve() in board_files else "host"
+
+
+def _count_lines(file: Path) -> int:
+    return file.read_bytes().count(b"\n")
+
+
+def _rounded(count: int) -> str:
+    """Round coarsely, so that an ordinary commit does not change the document."""
+    if count == 0:
+        return ""
+    if count < 500:
+        return "under 500"
+    step = 1000 if count < 20_000 else 5000
+    return f"{(count + step // 2) // step * step:,}"

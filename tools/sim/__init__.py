@@ -3,22 +3,22 @@
 The seed determines the run. See docs/design/internals.md. No app's code runs here: tools.board_sim
 adds the kind of node that can do that.
 
-A World is composed of a kind of node, and of observers. From the bottom up:
-
-    medium/           the air, its frame loss, and a Wi-Fi router
-    observer          the events that can be observed
-    environment       virtual time, and the frames in flight
-    hardware/         the clock, radio and flash of a node
-    timing/           the execution times of an ESP32
-    node              the basic kind of node, with its power and its steps
-    checks/           the observers that check the invariants, and the history of requests
-    actions/          what can be done to a cluster, and how a line of text spells it
-    world             the cluster, with its `links`, `hardware`, `admin` and `history`
-
-These can be combined in any World:
+From the top down, these can be combined in any World:
 
     workloads/        clients and lock holders, and the checks at the end of a run
     faults/           random faults, an attacker, and mutants of the firmware
     scenario/         runs scenario files, such as the lessons, and records runs
     collector_radio   connects a collector
+
+A World is composed of a kind of node, and of observers:
+
+    world             the cluster, with its `links`, `hardware`, `admin` and `history`
+    actions/          what can be done to a cluster, and how a line of text spells it
+    checks/           the observers that check the invariants, and the history of requests
+    node              the basic kind of node, with its power and its steps
+    timing/           the execution times of an ESP32
+    hardware/         the clock, radio and flash of a node
+    environment       virtual time, and the frames in flight
+    observer          the events that can be observed
+    medium/           the air, its frame loss, and a Wi-Fi router
 """

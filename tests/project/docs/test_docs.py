@@ -92,13 +92,36 @@ def test_architecture_lists_all_layers_in_their_order():
     linter = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["importlinter"]
 
     layers = linter["contracts"][0]["layers"]
-    expected = [layer.removeprefix("raftnow.") for layer in reversed(layers)]
+    expected = [layer.removeprefix("raftnow.") for layer in layers]
     assert [module_at(path).removeprefix("raftnow.") for path in documented] == expected
 
 
 def module_at(path):
     """Return a name like "raft.core" for a path like "raft/core.py"."""
     return path.removesuffix(".py").removesuffix("/").replace("/", ".")
+
+
+def test_architecture_rejects_a_shipped_file_that_belongs_to_no_part():
+    with pytest.raises(ValueError, match="belongs to no part"):
+        architecture.assign([ROOT / "firmware" / "new_feature" / "service.py"])
+
+
+def test_architecture_calls_no_part_optional_that_every_node_imports():
+    """Follows the imports at the top level of each module, from the modules that start a node."""
+    start = ("assemble.py", "board/start.py", "board/hardware.py", "board/loop.py")
+    files = [ROOT / "firmware" / name for name in start]
+    for file in files:
+        for node in ast.parse(file.read_text()).body:
+            if isinstance(node, ast.ImportFrom) and node.module.startswith("raftnow."):
+                module = ROOT.joinpath(*node.module.split(".")[1:])
+                paths = [module.with_suffix(".py"), module / "__init__.py"]
+                paths += [module / f"{alias.name}.py" for alias in node.names]
+                files += [path for path in paths if path.exists() and path not in files]
+
+    parts = architecture.assign(files)
+
+    assert ROOT / "firmware" / "node" / "uplink.py" in parts
+    assert [file for file, part in parts.items() if part.need == architecture.OPTIONAL] == []
 
 
 def test_architecture_names_paths_that_exist():
