@@ -53,6 +53,8 @@ class Election:
         timeout is never below `election_min_ms`, the duration of a lease grant (leader lease rule).
         """
         settings = self._settings
+        # All voters share one range. With a range each, failover is a little faster, but the voter
+        # with the shortest timeouts deposes healthy leaders twice as often.
         spread = settings.election_max_ms - settings.election_min_ms + 1
         extension_ms = self._extension_left_ms(now_ms) if now_ms < self._extended_until_ms else 0
         self.due_ms = now_ms + settings.election_min_ms + self._random_below(spread) + extension_ms

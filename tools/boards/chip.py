@@ -56,7 +56,8 @@ _CHECK_FLASH = "take everything off the board's pins, check its power supply, an
 # esptool's errors for a flash chip that has not stored the data.
 _NOT_STORED = ("MD5 of file does not match", "Write failed")
 _USE_SUPPORTED = f"use one with {', '.join(images.KINDS)}"
-# With these words, esptool rejects an image that does not suit the chip's revision.
+# With these words, esptool rejects an image that does not suit the chip's revision. We never pass
+# `force`, so that this check runs before anything is written.
 _FORCE_HINT = ". Use --force"
 
 _Result = TypeVar("_Result")

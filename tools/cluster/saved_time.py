@@ -1,4 +1,7 @@
-"""Carrying the time of day over a command that may restart all nodes, which keep it only in RAM."""
+"""Carrying the time of day over a command that may restart all nodes, which keep it only in RAM.
+
+A node saves no time, because it cannot tell how long it was off.
+"""
 
 import contextlib
 from collections.abc import Callable, Iterator
