@@ -104,7 +104,7 @@ PARTS = (
         _VIRTUAL,
         """
         firmware/services host_ui/client/config/time_of_day.py
-        host_ui/client/operations/faults.py host_ui/client/operations/saved_time.py
+        host_ui/client/operations/faults.py tools/cluster/saved_time.py
         tests/firmware/services tests/host_ui/client/test_faults.py
         tests/host_ui/client/test_time_of_day.py
         """,
@@ -150,19 +150,16 @@ PARTS = (
         OPTIONAL,
         _EMULATOR,
         """
-        firmware/wifi/entities.py
-        firmware/wifi/gateway.py
-        firmware/wifi/gateway_appointer.py
-        firmware/wifi/mqtt.py
+        firmware/home_assistant
         firmware/config/gateway.py
-        host_ui/client/config/entities.py
-        host_ui/client/status/gateway_status.py
-        tools/demo/gateway.py
-        tests/firmware/wifi
+        host_ui/client/config/home_assistant.py
+        host_ui/client/status/home_assistant.py
+        tools/demo/home_assistant.py
+        tests/firmware/home_assistant
         tests/firmware/simulated/test_mosquitto.py
         tests/firmware/virtual/test_gateway.py
-        tests/host_ui/client/test_entities.py
-        tests/host_ui/client/test_gateway_status.py
+        tests/host_ui/client/test_home_assistant_config.py
+        tests/host_ui/client/test_home_assistant_status.py
         tests/tools/cluster/test_gateway_status.py
         tests/tools/demo/test_gateway.py
         """,
@@ -178,7 +175,7 @@ PARTS = (
         "Simulated boards for apps",
         OPTIONAL,
         _HOST,
-        "tools/sim/board raftnow/testing.py tests/tools/sim/board",
+        "tools/board_sim raftnow/testing.py tests/tools/board_sim",
     ),
     Part("Test rigs, shared test code, checks of the docs", "not shipped", "", "tests"),
 )

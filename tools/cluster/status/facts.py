@@ -7,6 +7,7 @@ from datetime import UTC, datetime
 from typing import NamedTuple, TypedDict
 
 from raftnow.firmware.frame_types import HELLO, LOST
+from raftnow.firmware.home_assistant.gateway_appointer import read_status
 from raftnow.firmware.node import admin
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.host_ui.client.config.time_of_day import NodeTime, zone_named
@@ -230,7 +231,7 @@ def _general_findings(
     if simulation := link.client.subscription.state:
         found["switched_off"] = [node for node, is_on in simulation.power.items() if not is_on]
     if cluster.gateway and leader:
-        reading = link.read(leader, PART_S, STALE, admin.GATEWAY_STATUS)
+        reading = link.read(leader, PART_S, STALE, admin.GATEWAY_STATUS, read_status)
         found["gateway"] = home_assistant.describe(cluster, reading.values_as(tuple))
         found["is_gateway_unknown"] = reading.state != DONE
     return found
