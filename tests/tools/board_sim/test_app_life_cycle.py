@@ -28,7 +28,7 @@ from tests.support.app_worlds import (
 from tests.support.portable.testbed import Testbed
 from tests.support.settings_pushes import push_settings, revision_of
 
-EXAMPLES = Path(__file__).parents[4] / "examples"
+EXAMPLES = Path(__file__).parents[3] / "examples"
 RESETS = "import machine\nasync def main(cluster):\n    machine.reset()\n"
 CRASHES_THE_NODE = "async def main(cluster):\n    cluster._replica.raft.tick = None\n"
 CRASHES_THE_RUNNER = """
