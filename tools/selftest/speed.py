@@ -8,7 +8,7 @@ from raftnow.host_ui.client.operations.faults import PAUSE_MAX_MS, Fault, FaultI
 from raftnow.tools.selftest.harness import Harness
 from raftnow.tools.selftest.raftnow_selftest import WRITERS
 from raftnow.tools.selftest.results import NO_ROOM, TOO_FEW_VOTERS, Row, left_out
-from raftnow.tools.sim.workloads.bench_cluster import BenchCluster
+from raftnow.tools.sim.workloads.timed_cluster import TimedCluster
 
 _NO_ANSWER = "the test's app has not answered"
 _WRITES = 20  # for one task, because its results must fit into a value
@@ -39,7 +39,7 @@ class Prediction(NamedTuple):
 @functools.cache
 def predict(nodes: int, voters: int, mhz: int, flash_mhz: int, **settings: Any) -> Prediction:
     """Simulate what the following functions measure, as `make bench` does but more briefly."""
-    cluster = BenchCluster(nodes, mhz=mhz, voters=voters, flash_mhz=flash_mhz, **settings)
+    cluster = TimedCluster(nodes, mhz=mhz, voters=voters, flash_mhz=flash_mhz, **settings)
     world = cluster.world
     cluster.warm_up()
     latencies = Latencies([], [])

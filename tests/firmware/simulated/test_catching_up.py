@@ -10,7 +10,7 @@ from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.snapshot import BURST
 from raftnow.raft.wire.framing import SNAPSHOT_DATA_MAX, TYPE_AT
 from raftnow.raft.wire.message import APPEND, COMMITTED, SNAPSHOT
-from raftnow.tools.sim.workloads.bench_cluster import BenchCluster
+from tests.rigs.bench.cluster import BenchCluster
 
 
 def write_until_compacted(cluster: BenchCluster) -> None:

@@ -9,7 +9,7 @@ from raftnow.firmware.node.admin import ADMIN_RUN
 from raftnow.host_ui.client.operations.push import Push
 from raftnow.raft.wire.message import COMMITTED
 from raftnow.tools.app.packing import pack
-from raftnow.tools.sim.workloads.bench_cluster import BenchCluster, longest_gap_ms
+from tests.rigs.bench.cluster import BenchCluster, longest_gap_ms
 from tests.rigs.bench.viewer import POLL_US, Viewer
 from tests.rigs.network.wifi import GATEWAY_SETTINGS, ROUTER_OFF, Wifi, keep_own_lock
 

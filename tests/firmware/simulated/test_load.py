@@ -9,8 +9,8 @@ from raftnow.firmware.config.values import FAR, FARTHEST
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.wire.configuration import NODES_MAX, VOTERS_MAX
 from raftnow.raft.wire.message import COMMITTED
-from raftnow.tools.sim.workloads.bench_cluster import BenchCluster
 from tests.rigs.bench import chip
+from tests.rigs.bench.cluster import BenchCluster
 from tests.support.portable.testbed import Testbed
 
 

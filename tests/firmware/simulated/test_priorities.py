@@ -7,8 +7,8 @@ from raftnow.firmware.node.pacing import Pacing
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.wire.framing import TYPE_AT
 from raftnow.raft.wire.message import COMMITTED
-from raftnow.tools.sim.workloads.bench_cluster import BenchCluster
 from raftnow.tools.sim.workloads.holders import Holder
+from tests.rigs.bench.cluster import BenchCluster
 from tests.support.worlds import settled_world
 
 

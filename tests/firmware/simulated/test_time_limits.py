@@ -9,7 +9,7 @@ from raftnow.firmware.api.cluster import Cluster
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.wire.configuration import NODES_MAX, VOTERS_MAX
 from raftnow.raft.wire.message import COMMITTED
-from raftnow.tools.sim.workloads.bench_cluster import BenchCluster
+from tests.rigs.bench.cluster import BenchCluster
 from tests.rigs.bench.locks import Contest
 
 pytestmark = pytest.mark.slow

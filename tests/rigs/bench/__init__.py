@@ -1,5 +1,5 @@
 """Benchmarks of the protocol in the simulator: `make bench`, docs/reference/benchmarks.md.
 
-report.py lists and runs them. They use tools.sim.workloads.bench_cluster. A benchmark
+report.py lists and runs them. They use the cluster in cluster.py. A benchmark
 returns the rows of a table, each {column: value}. Its docstring is the table's caption.
 """

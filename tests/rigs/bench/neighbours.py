@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 
 from raftnow.raft.wire.message import COMMITTED
-from raftnow.tools.sim.workloads.bench_cluster import BenchCluster, median_and_p99
+from tests.rigs.bench.cluster import BenchCluster, median_and_p99
 from tests.rigs.network.shared_channel import send_as_neighbour
 
 _WRITES_PER_S = 2

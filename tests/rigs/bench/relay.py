@@ -5,7 +5,7 @@ from statistics import median
 from typing import NamedTuple
 
 from raftnow.raft.wire.message import COMMITTED
-from raftnow.tools.sim.workloads.bench_cluster import BenchCluster
+from tests.rigs.bench.cluster import BenchCluster
 
 # After power-up, every node has `_START_MS` to become able to write.
 _START_MS = 5000

@@ -10,7 +10,7 @@ from raftnow.raft.settings import Settings
 from raftnow.tools.sim.medium.wifi_driver import LOSS_MS
 from raftnow.tools.sim.node import SimulatedNode
 from raftnow.tools.sim.observer import Observer
-from raftnow.tools.sim.workloads.bench_cluster import BenchCluster
+from tests.rigs.bench.cluster import BenchCluster
 from tests.rigs.network.wifi import GATEWAY_SETTINGS, ROUTER_OFF, Wifi, keep_own_lock
 
 LAYOUTS = ("three", "two of three", "three in a row", "nine")

@@ -1,7 +1,7 @@
 """The benchmark of apps that call time.sleep, which must not disturb the cluster."""
 
 from raftnow.tools.board_sim.app_node import AppNode, Output
-from raftnow.tools.sim.workloads.bench_cluster import BenchCluster, longest_gap_ms
+from tests.rigs.bench.cluster import BenchCluster, longest_gap_ms
 
 SLEEPS = (5, 750, 5000)
 APP = """

@@ -17,9 +17,9 @@ from raftnow.raft.wire.message import COMMITTED, FORWARD, INDETERMINATE, VOTE_RE
 from raftnow.tools.build import ROOT
 from raftnow.tools.sim.faults.random_faults import RandomFaults
 from raftnow.tools.sim.hardware.radio import RXBUF_BYTES
-from raftnow.tools.sim.workloads.bench_cluster import BenchCluster
 from raftnow.tools.sim.world import World
 from tests.rigs import __main__ as rigs
+from tests.rigs.bench.cluster import BenchCluster
 from tests.rigs.fuzz import campaign
 from tests.rigs.fuzz.campaign import fuzz, run
 from tests.rigs.fuzz.endurance import LONG_S

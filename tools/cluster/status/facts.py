@@ -1,4 +1,4 @@
-"""Gathers the facts about a running cluster. checks.py judges them."""
+"""Gathers the facts about a running cluster. checks.py finds the problems in them."""
 
 import time
 from collections.abc import Collection
@@ -19,9 +19,7 @@ from raftnow.host_ui.client.text.names import MEMBER_NAMES
 from raftnow.host_ui.client.text.printing import node_label
 from raftnow.host_ui.model.state import observe
 from raftnow.host_ui.model.state.model import Model
-from raftnow.host_ui.model.state.node_state import (
-    ASLEEP,
-)
+from raftnow.host_ui.model.state.node_state import ASLEEP
 from raftnow.raft.wire.configuration import NODES_MAX
 from raftnow.raft.wire.message import LEADER, LINEARIZABLE, NOBODY, REMOVED, STALE, VOTER
 from raftnow.tools.cluster.fault_tolerance import pairs_out_of_range

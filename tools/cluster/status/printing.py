@@ -5,9 +5,7 @@ from datetime import timedelta
 
 from raftnow.host_ui.client.status import home_assistant
 from raftnow.host_ui.client.text.printing import node_label, printable
-from raftnow.host_ui.model.state.node_state import (
-    APP_ERROR,
-)
+from raftnow.host_ui.model.state.node_state import APP_ERROR
 from raftnow.tools.cluster import table
 
 CLOCK_TOLERANCE_S = 3  # A smaller difference from this host's clock is not worth mentioning.

@@ -8,9 +8,9 @@ from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.wire.message import ACK, COMMITTED
 from raftnow.tools.sim.timing import probes
 from raftnow.tools.sim.timing.model import SECTORS, TICK_US, Costs, Processor, Timing, costs
-from raftnow.tools.sim.workloads.bench_cluster import BenchCluster
 from raftnow.tools.sim.workloads.holders import start_holder
 from tests.rigs.bench import chip
+from tests.rigs.bench.cluster import BenchCluster
 from tests.rigs.costs.staleness import python_calls
 from tests.support.listening import record_times_us
 from tests.support.worlds import world_with_leader

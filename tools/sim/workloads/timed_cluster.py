@@ -1,20 +1,15 @@
-"""The simulated cluster for benchmarks: nodes close together, on a radio medium with carrier sense
-and collisions.
-"""
+"""A simulated cluster whose times are measured, for the self-test's model and the benchmarks."""
 
 from collections.abc import Callable, Iterator, Sequence
-from itertools import pairwise
 from math import cos, pi, sin
-from statistics import median, quantiles
 from typing import Any, NamedTuple
 
 from raftnow.firmware.config.values import FAR
 from raftnow.firmware.store.kvstore import set_command
-from raftnow.firmware.store.results import FULL
 from raftnow.raft.settings import Settings
 from raftnow.raft.wire.configuration import VOTERS_MAX
-from raftnow.raft.wire.framing import SRC_AT, TYPE_AT
-from raftnow.raft.wire.message import APPEND, COMMITTED, id_of
+from raftnow.raft.wire.framing import SRC_AT
+from raftnow.raft.wire.message import COMMITTED, id_of
 from raftnow.tools.sim.node import SimulatedNode
 from raftnow.tools.sim.observer import Observer, Proposal
 from raftnow.tools.sim.timing.model import FLASH_MHZ, MHZ, Timing
@@ -22,9 +17,8 @@ from raftnow.tools.sim.world import World
 
 # The nodes stand on a circle that is small enough for all links to be strong.
 _RADIUS_M = 5.0
-_KEY = "sensor %03d"
-_VALUE = 1 << 20
-_KEYS_MAX = 1000
+KEY = "sensor %03d"
+VALUE = 1 << 20
 _LIMIT_MS = 60_000
 
 
@@ -36,8 +30,8 @@ class Failover(NamedTuple):
     terms: int
 
 
-class BenchCluster:
-    """A simulated cluster with all checkers enabled.
+class TimedCluster:
+    """Nodes close together, on a radio with carrier sense and collisions, and all checkers.
 
     Args:
         nodes: The number of nodes.
@@ -117,17 +111,6 @@ class BenchCluster:
         """Update `last_us` for the frame's sender."""
         self.last_us[frame[SRC_AT]] = self.world.now_us
 
-    def record_heartbeats(self) -> list[int]:
-        """Start to record the time of each heartbeat, in µs. Return the growing list."""
-        beats_us = []
-
-        def record(frame: bytes) -> None:
-            if frame[TYPE_AT] == APPEND:
-                beats_us.append(self.world.now_us)
-
-        self.world.add_listener(record)
-        return beats_us
-
     def elect(self) -> int:
         """Run until all voters follow one leader. Return how many leaders there were until then."""
         world = self.world
@@ -172,46 +155,15 @@ class BenchCluster:
     def followers(self) -> list[int]:
         return [node_id for node_id in self.world.nodes if node_id != self.world.leader()]
 
-    def load(self, node_id: int, time_ms: float) -> float:
-        """Run for `time_ms`, and return the node's processor load in that time, from 0 to 1."""
-        processor = self.world.nodes[node_id].processor
-        assert processor is not None
-        before_us = processor.busy_us
-        self.world.run(time_ms)
-        return (processor.busy_us - before_us) / (1000 * time_ms)
-
     def wait(self, predicate: Callable[[], object]) -> None:
         """Run until `predicate()` is true. Raises RuntimeError on a timeout."""
         if not self.world.run_until_true(predicate, _LIMIT_MS):
             raise RuntimeError("the simulated nodes took too long")
 
-    def busy_us(self) -> int:
-        """Return the total time for which the channel was busy. A collision counts once."""
-        return sum(channel["busy_us"] for channel in self.world.air.stats()["channels"].values())
-
     def warm_up(self) -> None:
         """Write once from each node, so that every session is open before any measurement."""
         for node_id in self.world.nodes:
             self.write(node_id)
-
-    def fill_up(self, at_once: int = 1) -> int:
-        """Fill the store with integers under ten-character keys. Return how many keys fit.
-
-        The keys are written in batches of `at_once`.
-        """
-        keys = 0
-        writer = next(n for n in self.followers() if self.world.nodes[n].alive)
-        while keys < _KEYS_MAX:
-            commands = [set_command(_KEY % (keys + n), _VALUE) for n in range(at_once)]
-            codes = [proposal.code for proposal in self.try_writes(writer, commands)]
-            # Count the keys up to the first failed write. The next batch begins at that key.
-            for code in codes:
-                if code != COMMITTED:
-                    break
-                keys += 1
-            if FULL in codes:
-                break
-        return keys
 
     def keep_writing(
         self,
@@ -250,8 +202,8 @@ class BenchCluster:
         """Propose `command` at a node, and return the Proposal without waiting for the result."""
         self._written += 1
         # Without a `command`, write a unique value to one of five keys.
-        key = _KEY % (self._written % 5)
-        default_command = set_command(key, _VALUE + self._written)
+        key = KEY % (self._written % 5)
+        default_command = set_command(key, VALUE + self._written)
         return self.world.propose(node_id, command or default_command)
 
     def write(self, node_id: int, command: bytes | None = None) -> Proposal:
@@ -271,17 +223,6 @@ class BenchCluster:
         self.wait(lambda: all(each.took_ms is not None for each in proposals))
         return proposals
 
-    def flood(self, rate: float, seconds: float) -> list[Proposal]:
-        """Propose `rate` writes per second, round-robin over the nodes, without waiting for
-        results. Return the Proposals.
-        """
-        proposals = []
-        nodes = list(self.world.nodes)
-        for number in range(int(rate * seconds)):
-            proposals.append(self.propose(nodes[number % len(nodes)]))
-            self.world.run(1000 / rate)
-        return proposals
-
     def proposers(self, count: int) -> Iterator[int]:
         """Yield `count` node ids: the leader, a follower, the leader, the next follower, etc."""
         for number in range(count):
@@ -294,14 +235,3 @@ class BenchCluster:
             else:
                 turn = number // 2
                 yield followers[turn % len(followers)]
-
-
-def longest_gap_ms(times_us: Sequence[int]) -> int:
-    """Return the longest time between two successive `times_us`."""
-    return round(max(later - earlier for earlier, later in pairwise(times_us)) / 1000)
-
-
-def median_and_p99(prefix: str, times_ms: Sequence[float]) -> dict[str, float]:
-    """Return the median and p99 of `times_ms` as table columns."""
-    p99 = quantiles(times_ms, n=100, method="inclusive")[98]
-    return {prefix + "_median": round(median(times_ms), 1), prefix + "_p99": round(p99, 1)}
