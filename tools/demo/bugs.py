@@ -30,7 +30,8 @@ KEY = 0  # All writes go to this key.
 WAIT_S = 10
 MUTANTS = Path(__file__).with_name("bugs.txt")
 # The buggy node imports its own copies of these packages.
-COPIED = ("raftnow.raft.", "raftnow.firmware.", "raftnow.tools.sim.", "raftnow.tools.demo.")
+COPIED = ("raftnow.raft.", "raftnow.firmware.", "raftnow.tools.sim.")
+COPIED += ("raftnow.tools.board_sim.", "raftnow.tools.demo.")
 # With these timeouts, the buggy node campaigns before the others.
 SHORT_TIMEOUTS = {"election_min_ms": 150, "election_max_ms": 160}
 
