@@ -66,7 +66,8 @@ ram: $(VENV)/test.installed images libraries ## measure how much of a board's me
 	@$(RIGS) ram $(NAME:%=--name %) $(ARGS)
 
 platforms: images ## follow the installation guide under Wine, and with Python 3.15; needs micromamba
-	@.ci/platforms python=3.15 & .ci/platforms windows; windows=$$?; wait $$! && exit $$windows
+	@.ci/platforms windows
+	@.ci/platforms python=3.15
 
 regen: $(VENV)/test.installed images ## update the generated parts of docs/ and the scenarios; read the diff
 	@$(RIGS) regen
