@@ -193,7 +193,7 @@ def test_app_that_prints_without_a_pause_costs_no_election_no_lock_and_no_flash_
     world.links.lose(0.05)
     world.run(5000)
 
-    assert len(printed) > 1000
+    assert len(printed) > 700  # The console's UART sets the pace.
     assert flash_state() == before
     assert len(world.checks.leaders) == terms
     assert "leaves" not in {text for _, text in printed}

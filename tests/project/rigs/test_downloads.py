@@ -58,7 +58,7 @@ def test_failed_download_of_a_driver_prints_one_line(index, capsys, file, conten
 
     [line] = capsys.readouterr().err.splitlines()
     assert reason in line
-    assert "make libraries" in line
+    assert "try again" in line
     assert not libraries.are_fetched()
 
 
