@@ -3,6 +3,7 @@
 import sys
 from asyncio.stream import start_server as _start_server  # type: ignore[not in the stubs]
 
+from raftnow.firmware.board.supervisor import print_app_error
 from raftnow.firmware.services import is_ip_address
 
 TYPE_CHECKING = False
@@ -26,7 +27,7 @@ def start_server(cb: "Callable", host: str, *arguments: "Any", **options: "Any")
         except Exception as error:
             # The error is only printed. If it were logged, clients could wear out the flash.
             print("raftnow: a connection is closed, because its handler has failed")
-            sys.print_exception(error)
+            print_app_error(error)
             await writer.wait_closed()
 
     app_socket: Any = sys.modules["socket"]

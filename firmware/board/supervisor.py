@@ -20,6 +20,7 @@ from raftnow.firmware.board.console import Console
 from raftnow.firmware.board.files import Files
 from raftnow.firmware.board.housekeeping import Watchdog
 from raftnow.firmware.board.nvs import NvsIntegers
+from raftnow.firmware.node.admin import REQUESTED
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -118,21 +119,29 @@ def log_error(error: BaseException) -> None:
     log(repr(error)[:_REPR_MAX], lambda stream: sys.print_exception(error, stream))
 
 
+def print_app_error(error: BaseException) -> str:
+    """Print an exception of the app, without the firmware's frames. Return that text."""
+    stream = io.StringIO()
+    sys.print_exception(error, stream)  # type: ignore[unknown to the stubs]
+    text = stream.getvalue()[: crashes.ENTRY_MAX]  # type: ignore[unknown to the stubs]
+    firmware = '  File "raftnow/', '  File "asyncio/'
+    text = "\n".join(line for line in text.split("\n") if not line.startswith(firmware))
+    print(text, end="")
+    return text
+
+
 def log_app_error(error: BaseException, prefix: str) -> "Iterator[None]":
     """Print an exception of the app, and return the steps that log it with `prefix` in front.
 
     The exception is formatted now, because those steps run later. The steps must not call the app's
     code or keep its objects alive.
     """
-    stream = io.StringIO()
-    sys.print_exception(error, stream)  # type: ignore[unknown to the stubs]
-    text = stream.getvalue()[: crashes.ENTRY_MAX]  # type: ignore[unknown to the stubs]
-    print(text, end="")
+    text = print_app_error(error)
     return _log_in_steps(prefix + repr(error)[:_REPR_MAX], lambda file: file.write(text.encode()))
 
 
 def restart(why: str, is_crash: bool = False) -> "NoReturn":
-    """End the firmware, log the reason and restart the board. This never returns.
+    """End the firmware, and restart the board. The reason is logged unless it is REQUESTED.
 
     It counts as a crash only if `is_crash` is set.
     """
@@ -141,7 +150,8 @@ def restart(why: str, is_crash: bool = False) -> "NoReturn":
 
 def _reset(why: str, is_crash: bool) -> None:
     try:
-        log("restarts: " + why)
+        if not why.startswith(REQUESTED):
+            log("restarts: " + why)
         if is_crash:
             get_crashes().crashed()
         else:

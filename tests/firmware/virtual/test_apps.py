@@ -67,19 +67,20 @@ def test_sleeping_node_sees_values_written_during_its_sleep():
 
 
 def test_app_that_raises_is_restarted():
-    """The traceback names files and lines, including those of the firmware."""
+    """The error arises inside the firmware, but the traceback has only the app's frame."""
     with ClusterWithApp("async def main(cluster):\n    await cluster.set('', 1)\n") as running:
         # By the time the node prints "restarts in 4 s", its crash log is on flash.
         console = running.wait_for(1, "restarts in 4 s")
         assert 'File "app.py", line 2, in main' in console
         assert "app.py line 2: ValueError: a key must have 1 to 32 bytes" in console
-        assert re.search(r'File "raftnow/firmware/api/cluster.py", line \d+, in set', console)
+        assert set(re.findall(r'File "(.*)"', console)) == {"app.py"}
 
         running.assert_write_commits(node=1, key=2, value=34)
         assert running.boots() == [1]
 
         log = running.crash_log(1)
-        assert "app.py: ValueError(" in log
+        assert "app.py (the flashed version): ValueError(" in log
+        assert set(re.findall(r'File "(.*)"', log)) == {"app.py"}
         assert 'File "app.py", line 2, in main' in log
         assert running.console(1).count(", up") == 2, "reading the log has restarted the node"
 

@@ -51,5 +51,5 @@ def test_owner_follows_the_output_sees_a_traceback_and_pushes_a_fix(tmp_path):
         assert running.boots() == [1, 1, 1]
 
         raftnow("restart", "2")
-        assert "restarts: requested by a client" in raftnow("logs", "2")
+        assert "restarts:" not in raftnow("logs", "2")
         assert running.boots() == [1, 2, 1]

@@ -369,7 +369,10 @@ def test_error_in_a_handler_closes_only_its_connection(network):
 
     # The app must not restart. Wait a little, so that a restart would show on the console.
     time.sleep(0.5)
-    assert "restarts" not in network.console(until="ValueError")
+    console = network.console(until="ValueError")
+    assert "restarts" not in console
+    assert 'File "app.py"' in console
+    assert 'File "raftnow/' not in console
 
     # The server still works. This request makes the handler start a task that fails. An error in a
     # task does restart the app, unlike an error in the handler.

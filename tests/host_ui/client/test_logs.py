@@ -361,6 +361,17 @@ def test_restart_restarts_one_node_once_and_needs_no_leader(demo):
     assert "fan does not answer" in str(run_cli("restart", "fan", on=demo).exception)
 
 
+def test_restarts_that_the_owner_requests_are_not_in_the_crash_log(demo):
+    demo.cluster.settings["ephemeral_s"] = 9
+    demo.cluster.save(demo.cluster.path)
+
+    output_of("config", "push", "--yes", on=demo)
+    output_of("restart", "shed", on=demo)
+
+    assert [node.boots for node in demo.nodes.values()] == [2, 3, 2]
+    assert "crash log:" not in output_of("logs", on=demo)
+
+
 @pytest.mark.costly
 def test_ended_app_is_a_problem_until_it_is_restarted(demo):
     # Each node counts the starts of its app in the store. The app exits only at its first start.

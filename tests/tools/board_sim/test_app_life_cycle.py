@@ -209,6 +209,7 @@ def test_tasks_and_calls_never_take_more_than_is_free(monkeypatch, seed):
 
     assert world.run_until_true(lambda: "restarts in 2 s" in str(texts(output)), 5000), output
     assert re.search(r"line \d+ ran out of memory and was stopped", app_statuses(world)[0].error)
+    assert "KB" not in app_statuses(world)[0].error, "the free heap at the start is not the budget"
     assert min(spare_bytes) >= -call_bytes, "the heap may be overdrawn by at most one call"
     assert boots(world) == [1]
     # Collect the refused task's coroutine now, while its warning is still filtered.
