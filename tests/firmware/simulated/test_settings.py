@@ -11,11 +11,11 @@ from raftnow.firmware.flash import nvs
 from raftnow.firmware.node.admin import ADMIN_CONFIGURE, ADMIN_TURN
 from raftnow.firmware.node.metadata import SETTINGS, TURN
 from raftnow.host_ui.client.config.node_settings import bundle_of
-from raftnow.tools.sim.faults.random_faults import RandomFaults
 from raftnow.tools.sim.hardware.journal import PowerCut
 from raftnow.tools.sim.node import SimulatedNode
 from raftnow.tools.sim.observer import Observer
 from raftnow.tools.sim.workloads.liveness import settle
+from tests.rigs.fuzz.faults import RandomFaults
 from tests.support.settings_pushes import (
     INVALID,
     demand_equal_settings,

@@ -3,6 +3,7 @@
 campaign       one run, and many runs on all cores
 profiles       the table of the five kinds of runs, and their traits
 runs           what a run is, and its usual form
+faults         the kinds of random faults, and how often each is drawn
 kept_journals  an invariant of all runs: no node resets its journal unasked
 endurance      a last phase that outlasts the firmware's timers
 partial_mesh   a last phase in which some links stay missing

@@ -53,13 +53,14 @@ from raftnow.host_ui.client.text.store_text import contents
 from raftnow.raft.wire import message as codes
 from raftnow.tools.board_sim.app_platform import Loop
 from raftnow.tools.sim.checks.linearizability import NotLinearizable, Read, Write, check
-from raftnow.tools.sim.faults.random_faults import RandomFaults, isolate
+from raftnow.tools.sim.faults.random_faults import isolate
 from raftnow.tools.sim.node import SimulatedNode
 from raftnow.tools.sim.observer import Observer
 from raftnow.tools.sim.workloads.histories import history_of, recording_replica
 from raftnow.tools.sim.workloads.holders import TTLS_MS, Holder, has_clock_jumped_recently
 from raftnow.tools.sim.workloads.liveness import LIVENESS_MS, demand, settle
 from raftnow.tools.sim.world import World
+from tests.rigs.fuzz.faults import RandomFaults
 from tests.rigs.fuzz.time_runs import TimeChecker
 
 # The time between two turns of an app's event loop. The node runs between the turns, so the store

@@ -17,12 +17,11 @@ from raftnow.firmware.node import peers
 from raftnow.firmware.services import channels
 from raftnow.raft.wire.configuration import NODES_MAX, Configuration
 from raftnow.raft.wire.message import COMMITTED, VOTER, id_of
-from raftnow.tools.sim.faults.attacker import flood
-from raftnow.tools.sim.faults.random_faults import jump_clock
 from raftnow.tools.sim.node import SimulatedNode
 from raftnow.tools.sim.workloads.liveness import demand, settle
 from raftnow.tools.sim.workloads.writes import unconditional_command
 from raftnow.tools.sim.world import World
+from tests.rigs.fuzz.faults import flood, jump_clock
 
 SHORT_S = 20
 LONG_S = 680  # The longest timers last 600 s, and some start only after the first minute.

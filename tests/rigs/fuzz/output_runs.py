@@ -14,12 +14,13 @@ from typing import Any
 
 from raftnow.tools.app.packing import pack
 from raftnow.tools.board_sim.app_node import AppNode
-from raftnow.tools.sim.faults.random_faults import AssumedFaults, RandomFaults, isolate
+from raftnow.tools.sim.faults.random_faults import AssumedFaults, Faults, isolate
 from raftnow.tools.sim.observer import Observer
 from raftnow.tools.sim.workloads.holders import TTLS_MS
 from raftnow.tools.sim.workloads.liveness import demand, settle
 from raftnow.tools.sim.world import World
 from tests.rigs.common import lock_apps
+from tests.rigs.fuzz.faults import RandomFaults
 
 ONE_OUTPUT = "one output"
 
@@ -136,7 +137,7 @@ class OutputRun(Observer[AppNode]):
                 self.world.nodes[holder].reset("at random", is_crash=fault == "crash")
 
 
-def new_faults(world: World, seconds: float, only: str) -> RandomFaults:
+def new_faults(world: World, seconds: float, only: str) -> Faults:
     """Schedule the faults that a lock tolerates, unless `only` asks for others."""
     return RandomFaults(world, seconds, only) if only else AssumedFaults(world, seconds, 0)
 

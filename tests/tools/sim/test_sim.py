@@ -15,7 +15,6 @@ from raftnow.raft.membership import has_acked_recently
 from raftnow.raft.wire.framing import TYPE_AT
 from raftnow.raft.wire.message import COMMITTED, FORWARD, INDETERMINATE, VOTE_REQUEST
 from raftnow.tools.build import ROOT
-from raftnow.tools.sim.faults.random_faults import RandomFaults
 from raftnow.tools.sim.hardware.radio import RXBUF_BYTES
 from raftnow.tools.sim.world import World
 from tests.rigs import __main__ as rigs
@@ -23,6 +22,7 @@ from tests.rigs.bench.cluster import BenchCluster
 from tests.rigs.fuzz import campaign
 from tests.rigs.fuzz.campaign import fuzz, run
 from tests.rigs.fuzz.endurance import LONG_S
+from tests.rigs.fuzz.faults import SHARES, RandomFaults
 from tests.rigs.fuzz.profiles import PROFILES, plan_run, profile_of
 from tests.rigs.fuzz.runs import FaultRun
 from tests.support.listening import record_frames
@@ -334,3 +334,9 @@ def test_random_wipe_waits_until_a_slow_leader_has_noticed_the_silence(group, se
     assert is_erased
     assert not leader.raft.is_recently_active(identity)
     assert not has_acked_recently(leader.raft, identity)
+
+
+def test_fuzzer_draws_every_kind_of_fault():
+    methods = {name for name in dir(RandomFaults) if name.startswith("kind_")}
+
+    assert methods == {"kind_" + name for name in SHARES}
