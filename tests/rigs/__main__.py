@@ -4,6 +4,7 @@ import contextlib
 import json
 import os
 import signal
+import sys
 import time
 from pathlib import Path
 from typing import Annotated, NoReturn
@@ -11,7 +12,7 @@ from typing import Annotated, NoReturn
 import typer
 
 from raftnow.host_ui.client.errors import UserError
-from raftnow.host_ui.client.text.printing import echo
+from raftnow.host_ui.client.text.printing import echo, shell_words
 from raftnow.tools.cli.common import fail, has_screen, progress
 
 group = typer.Typer(
@@ -220,9 +221,12 @@ def boards(
     from tests.rigs.virtual.cluster import VirtualCluster
 
     with VirtualCluster("by-hand", nodes, app=app, real_time=True) as running:
-        echo(f"raftnow status --cluster {running.cluster.path}")
         for node in running.cluster.nodes:
             echo(f"node {node}: {running.boards.port(running.board(node))}")
+        option = shell_words("--cluster", str(running.cluster.path))
+        echo("The boards run until you press Ctrl-C here. In another terminal, try:")
+        echo(f'  make viewer ARGS="{option}"')
+        echo(f"  build/venv/bin/raftnow status {option}", sys.stdout)
         with contextlib.suppress(KeyboardInterrupt):
             signal.pause()
 
