@@ -25,6 +25,8 @@ class Circuit:
     Attributes:
         chip: A key of MODELS.
         user_inputs: Maps a pin to the input value set by the user; 1 while a button is pressed.
+        presets: Such values by name, for inputs that the app has not created yet.
+        app_inputs: Maps a pin to the last input that an app has created there, as a part.
         controls: The user's own buttons and sliders, as parts. Their pins are negative.
         drivers: Maps a pin to the user's function that returns its value, or None.
         i2c: The user's I2C devices, by address.
@@ -44,6 +46,8 @@ class Circuit:
     def __init__(self) -> None:
         self.chip = "ESP32"
         self.user_inputs: dict[int, float] = {}
+        self.presets: dict[str, float] = {}
+        self.app_inputs: dict[int, dict] = {}
         self.controls: dict[int, dict] = {}
         self.drivers: dict[int, Callable[[], float | None]] = {}
         self.i2c: dict[int, Any] = {}
@@ -60,6 +64,15 @@ class Circuit:
         self._watchers: dict[int, tuple[int, Callable[[int], object]]] = {}
 
     # Pins
+
+    def inputs(self) -> list[dict]:
+        """Return the parts that a user can set, whether or not the app is running."""
+        # A pin can be read without the mode IN, as an open drain is.
+        undriven = [pin for pin in self.pads if self.output(pin) is None]
+        pins = *undriven, *self._watchers, *self.wake_pins()
+        parts = {pin: {"kind": "button", "pin": pin, "name": ""} for pin in pins}
+        parts |= self.app_inputs | self.controls
+        return [part for pin, part in parts.items() if pin not in self.drivers]
 
     def output(self, pin: int) -> float | None:
         """Return the level or duty cycle with which the chip drives `pin`, or None."""

@@ -190,10 +190,14 @@ class FakeChip:
             value = self.circuit.read_driver(pin)
             return default if value is None else value
 
+        self._update_part(kind, pin)
+        part = self.parts[pin]
+        self.circuit.app_inputs[pin] = part
+        if part["name"] in self.circuit.presets:
+            self.circuit.user_inputs[pin] = self.circuit.presets.pop(part["name"])
         number_type = type(default)  # int or float
-        value = number_type(self.circuit.user_inputs.get(pin, default))
-        self._update_part(kind, pin, value=value)
-        return value
+        part["value"] = number_type(self.circuit.user_inputs.get(pin, default))
+        return part["value"]
 
     def set_pad(self, pin: int, output: float | None, pull: int) -> None:
         """Set the output of `pin` (None if it is not driven) and the level of its pull resistor.

@@ -5,6 +5,7 @@ import hmac
 import re
 import runpy
 import shutil
+from pathlib import Path
 
 import pytest
 from cryptography.hazmat.primitives import cmac, padding
@@ -65,10 +66,11 @@ def run_host_script(file):
 
 
 def run_untested_app(file):
-    """Simulate the app `file`, press its button, and wait until it sets one of EXPECTED_KEYS."""
+    """Simulate the app `file`, press any button, and wait until it sets one of EXPECTED_KEYS."""
     with Simulation(file, nodes=1) as sim:
         sim.run_until(lambda: sim.leader)
-        sim.nodes[0].press(0)
+        if "Pin(0" in Path(file).read_text():
+            sim.nodes[0].press(0)
         sim.run_until(lambda: any(sim.get(key) for key in EXPECTED_KEYS), timeout=2)
 
 

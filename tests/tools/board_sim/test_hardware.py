@@ -256,10 +256,10 @@ def test_slider_drives_an_adc_and_unknown_controls_are_rejected(simulate):
         app, lambda board: board.drive(34, board.slider("light", value=0, low=0, high=1))
     ) as sim:
         sim.nodes[0].set_sensor("light", 1)
-        sim.run(0.5)
+        sim.run(1)
         assert sim.nodes[0].output == ["65535"]
         for wrong in "dark", 34:
-            with pytest.raises(ValueError, match="controls are: 'light'"):
+            with pytest.raises(ValueError, match="It has: 'light'"):
                 sim.nodes[0].press(wrong)
 
 

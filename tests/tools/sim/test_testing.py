@@ -1,5 +1,6 @@
 """raftnow.testing, used as its users do."""
 
+import re
 import traceback
 
 import pytest
@@ -150,6 +151,18 @@ def test_partition_takes_a_single_node_as_a_group(app):
         sim.set("x", 1)
         sim.run(0.5)
         assert [node.get("x") for node in sim.nodes] == [None, 1, 1]
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_rule_that_chaos_breaks_is_reported_with_the_last_faults(app, seed):
+    with pytest.raises(SimulationFailure) as failure, Simulation(app("pass"), seed=seed) as sim:
+        sim.run(1)
+        sim.always(lambda: sim.node(2).alive)
+        sim.chaos(60)
+
+    faults = str(failure.value).partition("the last faults")[2]
+    assert re.search(r"\n +\d+\.\d+ s crash 2", faults)
+    assert not re.search("play back|hear|read", faults)
 
 
 def test_adc_input_outside_its_range_fails(app):

@@ -1,0 +1,84 @@
+"""A test sets an input by the name that the viewer shows, and its mistakes are refused."""
+
+import pytest
+
+from raftnow.testing import Simulation
+
+APP = """
+import asyncio, ds18x20, onewire
+from machine import ADC, Pin
+
+async def main(cluster):
+    motor = Pin(2, Pin.OUT)
+    current = ADC(Pin(34))
+    start = Pin(0, Pin.IN, Pin.PULL_UP)
+    keys = [Pin(12, Pin.IN), Pin(13, Pin.IN)]
+    probe = ds18x20.DS18X20(onewire.OneWire(Pin(5)))
+    while True:
+        print(current.read_u16(), start.value())
+        await asyncio.sleep(0.2)
+"""
+MISTAKES = [
+    ("curent", 0.5, "no input 'curent'.*'current' at pin 34"),
+    (35, 0.5, "no input 35"),
+    ("motor", 1, "no input 'motor'"),
+    (2, 1, "no input 2"),
+    ("keys", 1, "several inputs .* 12, 13"),
+    ("start", 0.5, "0 or 1, not 0.5"),
+    ("probe", 500, "from -55 to 125, not 500"),
+    ("rain", 11, "from 0 to 10, not 11"),
+    ("rain", float("nan"), "not nan"),
+]
+
+
+@pytest.fixture
+def sim(app_file):
+    return Simulation(app_file(APP), 1, hardware=lambda board: board.slider("rain", 0, 0, 10))
+
+
+@pytest.mark.parametrize("seconds", [0, 1], ids=["before the app starts", "later"])
+def test_inputs_are_set_by_their_names(sim, seconds):
+    with sim:
+        node = sim.node(1)
+        sim.run(seconds)
+        node.output.clear()
+
+        node.set_sensor("current", 1)
+        node.press("start")
+        sim.run(1)
+
+        assert set(node.output) == {"65535 0"}
+
+
+def test_name_works_while_the_node_is_off(sim):
+    with sim:
+        sim.run(1)
+        sim.kill(1)
+
+        sim.node(1).set_sensor("current", 0)
+        sim.restart(1)
+        sim.run(1)
+
+        assert sim.node(1).output[-1] == "0 1"
+
+
+@pytest.mark.parametrize("which, value, why", [*MISTAKES, (34, 50_000, "from 0 to 1, not 50000")])
+def test_mistake_is_refused_at_once(sim, which, value, why):
+    with sim:
+        sim.run(1)
+
+        with pytest.raises(ValueError, match=why):
+            sim.node(1).set_sensor(which, value)
+
+
+@pytest.mark.parametrize("which, value, why", MISTAKES)
+def test_mistake_before_the_app_starts_is_refused_by_the_end(sim, which, value, why):
+    with pytest.raises(ValueError, match=why), sim:
+        sim.node(1).set_sensor(which, value)
+        sim.run(1)
+
+
+def test_failing_test_mentions_the_misspelt_input(sim):
+    with pytest.raises(AssertionError, match="(?s)still false.*no input 'strat'"), sim:
+        sim.node(1).press("strat")
+        sim.run_until(lambda: sim.node(1).pin(2), timeout=1)
