@@ -7,6 +7,7 @@ This package never runs the app's code, and contacts no node.
     modules.py      finds the modules that the app imports
     files.py        finds the other files that are sent with the modules
     portability.py  finds the names in the modules that MicroPython lacks
+    undefined.py    finds the names that nothing defines
     unused.py       finds the functions that nothing calls
     hazards.py      finds the calls that can harm the node, or break a lock
     subset.py       the names that MicroPython has; `make regen` writes subset.txt

@@ -10,8 +10,8 @@ from typing import NamedTuple
 
 from raftnow.firmware.apps.app_files import loaded_bytes
 from raftnow.firmware.apps.lock_guard import NO_TIMER
+from raftnow.firmware.apps.run import OUT_OF_MEMORY
 from raftnow.firmware.apps.wlan import NEEDS_APP_WIFI, NO_SCAN
-from raftnow.firmware.config.values import FARTHEST
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.host_ui.client.text.node_names import node_names
 from raftnow.tools.app import chips, files, hazards, modules, mpy, packing
@@ -36,6 +36,8 @@ _HTTP = ("requests", "urequests", "aiohttp")
 _WLAN_SCAN = r"(?i)[\w.()]*(wlan|wifi|sta|net|nic)[\w.()]*\.scan\(\)"
 # The warning about an oversized app lists this many of its largest modules.
 _LARGEST = 3
+# The heap is mentioned only if the code takes more than this share of the worst case's budget.
+_NEAR_LIMIT = 0.75
 
 
 class Target(NamedTuple):
@@ -62,14 +64,22 @@ class Target(NamedTuple):
         model = board.model if board else ""
         frozen = board.frozen.split() if board else ()
         app_wifi = cluster.settings.get("app_wifi", False)
-        long_timeouts = cluster.settings.get("long_timeouts", False) or cluster.rate == FARTHEST
         may_be_gateway = cluster.may_be_gateway(node)
-        return cls(model or chips.ESP32, may_be_gateway, frozen, app_wifi, long_timeouts)
+        return cls(
+            model or chips.ESP32, may_be_gateway, frozen, app_wifi, cluster.has_long_timeouts
+        )
 
     @property
     def app_kb(self) -> chips.Heap:
         """The heap that an app may hold."""
         return chips.model(self.model).app_kb(self.may_be_gateway, self.app_wifi)
+
+    @property
+    def budget(self) -> str:
+        return f"an app may hold {self.app_kb} on {self}"
+
+    def is_near_limit(self, code_bytes: int) -> bool:
+        return code_bytes > _NEAR_LIMIT * 1024 * self.app_kb.worst
 
     def __str__(self) -> str:
         if self.may_be_gateway:
@@ -77,6 +87,13 @@ class Target(NamedTuple):
         if self.app_wifi:
             return f"an {self.model} with app_wifi"
         return f"an {self.model}"
+
+
+def with_budget(error: str | None, cluster: ClusterConfig | None, node: int) -> str | None:
+    """Return the `error` of the app on `node`. If it ran out of memory, add the node's budget."""
+    if error and cluster and OUT_OF_MEMORY in error:
+        return f"{error}; {Target.of(cluster, node).budget}"
+    return error
 
 
 class Footprint:
@@ -160,29 +177,28 @@ class Footprint:
             yield from (f"{whose}: {line}" for line in lines)
 
     def describe(self, target: Target) -> Iterator[str]:
-        """Yield a line about the heap that the app's code takes on `target`, then any warnings."""
+        """Yield the code's heap if that is near the limit of `target`, then any warnings."""
         sizes = self.module_bytes(target.frozen)
-        size = _kb_text(sum(sizes.values()))
-        yield (
-            f"the code of {self._name} takes about {size} of heap, and an app"
-            f" may hold {target.app_kb} on {target}"
-        )
+        if target.is_near_limit(code_bytes := sum(sizes.values())):
+            size = _kb_text(code_bytes)
+            yield f"the code of {self._name} takes about {size} of heap, and {target.budget}"
         yield from self._warnings(target, sizes)
 
     def forecast(self, may_be_gateway: bool = False, long_timeouts: bool = False) -> Iterator[str]:
-        """Yield lines that say how much heap the app's code would take on a plain ESP32.
+        """Yield what a user should know before the app runs on a plain ESP32.
 
-        The first line compares flashing the app with pushing it. The warnings that follow assume a
-        flashed app, which takes the least heap.
+        Near the heap's limit, the first line compares flashing the app with pushing it. The
+        warnings that follow assume a flashed app, which takes the least heap.
         """
         app_wifi = bool(self.wifi_import)
         frozen = self._digests.values()
         target = Target(chips.ESP32, may_be_gateway, frozen, app_wifi, long_timeouts)
-        yield (
-            f"the code of {self._name} takes about {_kb_text(self.flashed_bytes)} of heap if it is"
-            f" flashed, and up to {_kb_text(self.pushed_bytes)} if it is pushed;"
-            f" an app may hold {target.app_kb} on {target}"
-        )
+        if target.is_near_limit(max(self.flashed_bytes, self.pushed_bytes)):
+            yield (
+                f"the code of {self._name} takes about {_kb_text(self.flashed_bytes)} of heap if it"
+                f" is flashed, and up to {_kb_text(self.pushed_bytes)} if it is pushed;"
+                f" {target.budget}"
+            )
         if app_wifi and not may_be_gateway:
             yield "on boards, " + NEEDS_APP_WIFI
         limit_bytes = 1024 * target.app_kb.worst

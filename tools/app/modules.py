@@ -17,7 +17,7 @@ from raftnow.firmware.apps.run import NO_ESPNOW
 from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.text.printing import shell_words
 from raftnow.tools import build
-from raftnow.tools.app import mpy, portability, source, subset, unused
+from raftnow.tools.app import mpy, portability, source, subset, undefined, unused
 from raftnow.tools.app.portability import Reach
 
 LIB = "lib"
@@ -203,7 +203,12 @@ def _check_names(
         {file: source.parse_file(file) for file in reach_by_file}, compiled_names
     )
 
-    # A failing import is an error. If it is optional or in unused code, it is just a warning.
+    for module in app_modules:
+        if not module.is_compiled:
+            for line, why in undefined.names(module.file):
+                failing[module.file, line, why] = not module.is_library
+
+    # A failing line is an error. If it may never run, it is just a warning.
     warnings = []
     for (file, line, why), is_required in failing.items():
         error = source.error_at(file, line, why)

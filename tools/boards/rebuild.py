@@ -23,7 +23,7 @@ from raftnow.firmware.store.kvstore import KeyValueStore
 from raftnow.host_ui.client.config.cluster_config import COLLECTOR, NODE, ClusterConfig
 from raftnow.host_ui.client.connection.link import Link, LinkError
 from raftnow.host_ui.client.errors import UserError
-from raftnow.host_ui.client.text.printing import node_label
+from raftnow.host_ui.client.text.printing import node_label, shell_words
 from raftnow.host_ui.client.usb.ports import Port
 from raftnow.raft.wire.message import VOTER
 from raftnow.tools.app.budget import Footprint, Target
@@ -244,7 +244,7 @@ def _on_failure(advice: str) -> Iterator[None]:
 
 
 def _command(words: str, app: Path | None) -> str:
-    return f"'raftnow {words} --app {app}'" if app else f"'raftnow {words}'"
+    return f"'raftnow {words} --app {shell_words(str(app))}'" if app else f"'raftnow {words}'"
 
 
 def _report(old: ClusterConfig, new: ClusterConfig, keys: int, app: Path | None) -> Iterator[str]:

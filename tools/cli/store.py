@@ -99,10 +99,7 @@ def get(
     if key:
         value = read(lambda store: store.get(key, stale=stale))
         if value is None:
-            # Fetch the existing keys only to suggest some of them. A stale read is enough for that.
-            items = run(cluster, node, lambda store: store.items(stale=True))
-            keys = [name for name, _ in items]
-            fail(f"there is no key {value_text(key)}: {_suggest_keys(key, keys)}")
+            fail(run(cluster, node, lambda store: _no_such_key(store, key)))
         echo(json.dumps(value, default=to_json) if as_json else format_text(value))
         return
 
@@ -118,14 +115,22 @@ def get(
         progress("the store is empty")
 
 
+async def _no_such_key(store: Connection, key: str) -> str:
+    """Return the error for a missing `key`. A stale read is enough to suggest others."""
+    keys = [name for name, _ in await store.items(stale=True)]
+    return f"there is no key {value_text(key)}: {_suggest_keys(key, keys)}"
+
+
 def _suggest_keys(missing: str, keys: list[str]) -> str:
     """Return a hint for a key that is `missing`. It suggests some of the existing `keys`."""
     keys = sorted((key for key in keys if key != missing), key=natural_order)
-    if with_prefix := [printable(key) for key in keys if key.startswith(missing)]:
+    prefix = missing.removesuffix("*")
+    if with_prefix := [printable(key) for key in keys if key.startswith(prefix)]:
         listed = ", ".join(with_prefix[:SHOWN])
         if len(with_prefix) > SHOWN:
             listed += ", ..."
-        return f"these begin with it: {listed}"
+        hint = "these begin with it" if prefix == missing else "* is no wildcard, so name each key"
+        return f"{hint}: {listed}"
     if close := difflib.get_close_matches(missing, keys, n=1):
         return f"did you mean {value_text(close[0])}?"
     return "'raftnow get' shows all keys"
@@ -190,8 +195,14 @@ def add(
 
 @group.command()
 def delete(key: Key, node: Through = None, cluster: ClusterFile = "") -> None:
-    """Delete a key and its value."""
-    change(cluster, node, lambda store: store.delete(key))
+    """Delete a key and its value. It is an error if there is no such key."""
+
+    async def write(store: Connection) -> None:
+        if await store.get(key) is None:
+            raise ValueError(await _no_such_key(store, key))
+        await store.delete(key)
+
+    change(cluster, node, write)
 
 
 def change(cluster: str, node: str | None, write: Callable[[Connection], Awaitable]) -> None:

@@ -99,7 +99,7 @@ def _ask(link: Link, nodes: set[int]) -> float | None:
     readings = [link.client.read(node, link.now_ms(), STALE, TIME) for node in sorted(nodes)]
 
     def first_time() -> NodeTime | None:
-        return next(filter(None, (reading.values_as(NodeTime) for reading in readings)), None)
+        return next((each.values for each in readings if isinstance(each.values, NodeTime)), None)
 
     link.run(lambda: first_time() or all(reading.finished for reading in readings), _ANSWER_S)
     if not any(reading.state == DONE for reading in readings):

@@ -8,6 +8,7 @@ from hashlib import sha256
 from struct import calcsize, unpack_from
 
 from raftnow.firmware.apps.app_files import STAMP_DIGITS, AppFile, AppFileSystem, count_chunks
+from raftnow.firmware.apps.restart_policy import version_text
 from raftnow.firmware.apps.trial_and_rollback import HEAD
 from raftnow.firmware.frame_types import APP_CHUNK_MAX
 from raftnow.firmware.node.metadata import ON_TRIAL
@@ -15,6 +16,11 @@ from raftnow.host_ui.client.text.node_names import node_names
 
 TEST_APP = "raftnow_selftest.py"
 IN_TEST = "runs the self-test instead of its app"
+
+
+def app_label(name: str, number: int) -> str:
+    """Return the file `name` of app `number` with its version, or "" if there is no app."""
+    return name and f"{name} ({version_text(number)})"
 
 
 def app_error_texts(app_errors: Mapping[int, str | None], names: Mapping[int, str]) -> list[str]:
@@ -91,6 +97,10 @@ class AppStatus:
     is_on_trial: bool = False
 
     @property
+    def label(self) -> str:
+        return app_label(self.name, self.running_app)
+
+    @property
     def app_error(self) -> str:
         """The error to show to the user; empty if there is none."""
         if self.name == TEST_APP:
@@ -101,7 +111,7 @@ class AppStatus:
             return self.error
 
         # `failed` says why the new app was given up. `name` and `error` describe the older app.
-        older_app = self.name or "none"
+        older_app = self.label or "none"
         text = f"the new app failed ({self.failed}), so the nodes went back to {older_app}"
         return f"{text}, which fails too ({self.error})" if self.error else text
 

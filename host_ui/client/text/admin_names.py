@@ -58,7 +58,7 @@ PART_TEXTS = {
     admin.APP_STATUS: "app status",
     admin.GATEWAY_STATUS: "MQTT gateway status",
     admin.CORRUPTION: "one byte: 1 if the store has diverged",
-    admin.TIME: "the time of day; empty if it is unknown",
+    admin.TIME: "the time of day; if it is unknown, one byte: 1 if an app has asked for it",
     admin.LOGS: "a piece of the node's output or crash log",
     admin.SETTINGS_STATUS: "the numbers and digests of the node's settings",
     admin.SETTINGS_VALUES: "those settings, encrypted once more; empty if they cannot be read",

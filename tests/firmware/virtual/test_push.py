@@ -92,15 +92,16 @@ def site(tmp_path):
 
 def test_pushed_app_runs_and_is_rolled_back_if_it_fails(site):
     output = site.push(GOOD_APP)
+    good = re.search(r"version \w+", output)[0]
     # The output has one such line for each node that runs the app.
-    assert len(re.findall(r"node \d  example\.py  for", output)) == 3
+    assert len(re.findall(r"node \d  example\.py \(version \w+\)  for", output)) == 3
 
     for bad, error in (
         ("async def main(cluster):\n    await cluster.set('', 1)\n", "line 2: ValueError: a key"),
         (HOARDS, r"line \d ran out of memory and was stopped"),
     ):
         output = site.push(bad, code=1)
-        assert "went back to the previous app" in output
+        assert f"went back to {good}" in output
         # Once the app has failed on two nodes, the third may roll back before the app fails there.
         failed = " ".join(re.findall(r"(.*nodes?.*): example\.py " + error, output))
         failed_ids = re.findall(r"\d", failed)
@@ -116,13 +117,13 @@ def test_pushed_app_runs_and_is_rolled_back_if_it_fails(site):
 
     # An app that fails on only one node is reported, but is not rolled back.
     output = output_of("app", "push", write(site.folder / "house", BLOCKS_ON_ONE), on=site, code=1)
-    assert len(re.findall(r"node \d  house\.py  for", output)) == 3, output
+    assert len(re.findall(r"node \d  house\.py \(version \w+\)  for", output)) == 3, output
     assert re.search(r"rooms\.py line \d blocked this node for too long and was stopped", output)
 
     # That app survives a restart, and can be rolled back by hand.
     site.boards.restart(site.board(3))
     wait_until(lambda: site.consoles()[2].count("WARM") == 2)
-    assert output_of("app", "rollback", on=site).count("example.py  for") == 3
+    assert output_of("app", "rollback", on=site).count(f"example.py ({good})  for") == 3
     assert site.boots() == [1, 1, 2]
 
     # The flash command warns that the pushed app will keep running instead of the flashed one.
@@ -144,7 +145,7 @@ def test_an_app_that_fills_the_flash_and_nvs_can_be_replaced(site):
 
     # Although the flash is full, an app of over 8,000 bytes reaches all three nodes.
     output = site.push(f"TEXT = {'long' * 2000!r}\n" + GOOD_APP)
-    assert len(re.findall(r"node \d  example\.py  for", output)) == 3
+    assert len(re.findall(r"node \d  example\.py \(version \w+\)  for", output)) == 3
     wait_until(lambda: all("BEGINS" in console for console in site.consoles()))
 
 
@@ -224,4 +225,4 @@ def test_push_succeeds_although_an_earlier_one_has_died(site, monkeypatch, victi
             site.push(source, code=killed_exit_code if victim == "client" else 0)
         # The countdown has run out, so the victim did die. The next push reaches all three nodes.
         assert not sends_until_death
-        assert site.push(f"NUMBER = {count}\n" + GOOD_APP).count("example.py  for") == 3
+        assert site.push(f"NUMBER = {count}\n" + GOOD_APP).count("  example.py (version") == 3

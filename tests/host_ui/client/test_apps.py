@@ -423,6 +423,7 @@ def test_rollback_reason_is_reported_until_the_next_push(testbed):
 
     testbed[1].apps.started("door")
     why = "the new app failed (t.py line 8: NameError: x), so the nodes went back to door.py"
+    why += f" (version {number_of(OLD) & 0xFFFFFF:06x})"
     # The reason is still reported when the old app has run for over a minute.
     testbed.run(70_000)
     assert app_error() == why

@@ -21,7 +21,10 @@ FONT = f"DATA = b'{'x' * 1024 * APP_BUDGET_KB}'"
 FUNCTIONS = "".join(f"def f{number}(): pass\n" for number in range(30 * APP_BUDGET_KB))
 
 
-def test_heap_estimate_depends_on_the_chip_and_the_frozen_modules_of_each_node(tmp_path):
+def test_heap_estimate_depends_on_the_chip_and_the_frozen_modules_of_each_node(
+    tmp_path, monkeypatch
+):
+    monkeypatch.setattr(Target, "is_near_limit", lambda *_: True)
     write(tmp_path, {"lamp.py": "import font\n" + MAIN, "lib/font.py": FONT})
     flashed_modules = provision.modules_of(provision.compiled_app(tmp_path))
     digests = " ".join(packing.digests(flashed_modules).values())
@@ -54,6 +57,17 @@ def test_heap_estimate_depends_on_the_chip_and_the_frozen_modules_of_each_node(t
     ordinary_kb, worst_kb = chips.MODELS["ESP32-C6"].app_kb()
     assert f"hold {ordinary_kb} KB ({worst_kb} KB in the worst case) on an ESP32-C6" in c6_line
     assert f"{GATEWAY_BUDGET_KB} on an ESP32 that may be the gateway" in gateway_line
+
+
+def test_heap_is_mentioned_only_near_the_limit(tmp_path):
+    small = Footprint(write(tmp_path, {"lamp.py": MAIN}))
+    # Pushed data takes 1.5 times its size.
+    data = "x" * int(0.9 * 1024 * chips.APP_KB.worst / 1.5)
+    large = Footprint(write(tmp_path, {"lamp.py": f"DATA = b'{data}'\n" + MAIN}))
+
+    assert [*small.forecast(), *small.describe(Target())] == []
+    lines = [*large.forecast(), *large.describe(Target())]
+    assert ["KB of heap" in line for line in lines] == [True, True]
 
 
 def test_app_that_exceeds_only_the_worst_case_budget_gets_a_note(tmp_path):
@@ -109,7 +123,7 @@ def test_use_of_tls_gets_a_warning_on_a_chip_with_too_little_memory(
     tmp_path, main, library, location
 ):
     footprint = Footprint(write(tmp_path, {"lamp.py": main + MAIN, "lib/web.py": library}))
-    _estimate, *warnings = footprint.describe(Target("ESP32-C3"))
+    warnings = list(footprint.describe(Target("ESP32-C3")))
     expected = f"{location}: an ESP32-C3 has too little memory for TLS: use an ESP32-S3"
     # `location` is where the app uses TLS. A case without a location expects no warning.
     if location:
@@ -118,7 +132,7 @@ def test_use_of_tls_gets_a_warning_on_a_chip_with_too_little_memory(
     else:
         assert warnings == []
 
-    _estimate, *warnings_with_psram = footprint.describe(Target("ESP32-S2 with PSRAM"))
+    warnings_with_psram = list(footprint.describe(Target("ESP32-S2 with PSRAM")))
     assert warnings_with_psram == []
 
 
@@ -143,7 +157,7 @@ def test_watchdog_scan_and_wifi_without_app_wifi_each_get_a_warning(tmp_path):
         "network.WLAN().connect(network.WLAN().scan())  # line 3\n"
     )
     footprint = Footprint(write(tmp_path, {"lamp.py": code + MAIN}))
-    _estimate, watchdog, scan, wifi = footprint.describe(Target())
+    watchdog, scan, wifi = footprint.describe(Target())
 
     assert "line 2: the chip has one watchdog" in watchdog
     assert "app_wifi = true" in wifi
@@ -151,5 +165,5 @@ def test_watchdog_scan_and_wifi_without_app_wifi_each_get_a_warning(tmp_path):
 
     # These nodes may use Wi-Fi, so only the other two warnings remain.
     for target in Target(app_wifi=True), Target(may_be_gateway=True):
-        _estimate, *warnings = footprint.describe(target)
+        warnings = list(footprint.describe(target))
         assert warnings == [watchdog, scan]

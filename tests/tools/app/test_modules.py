@@ -129,7 +129,7 @@ def test_header_of_an_mpy_file_is_checked(tmp_path, header, why):
         (MAIN + "try:\n    loop.run_forever()\nfinally:\n    pass\n", "", "line 4: remove `loop"),
         ("async def main():\n    pass\n", "", r"line 1: write `async def main\(cluster\):`"),
         (
-            MAIN + "    from _thread import start_new_thread as go; go(f, ())\n",
+            MAIN + "    from _thread import start_new_thread as go; go(print, ())\n",
             "",
             "main.py, line 3: a thread",
         ),

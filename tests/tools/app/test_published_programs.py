@@ -69,13 +69,13 @@ def outer():
 @pytest.mark.parametrize(
     "line, why",
     [
-        ("MQTTClient('a', 'b', ssl=True)", "too little memory for TLS"),
+        ("import umqtt.simple as m; m.MQTTClient('a', 'b', ssl=True)", "too little memory for TLS"),
         ("open('main.py', 'w')", "start the node"),
         ("os.rename('new.txt', '/boot.py')", "start the node"),
         (LOCKED + "machine.UART(1, timeout=5000)", "an output may stay on"),
-        (LOCKED + "machine.time_pulse_us(echo, 1)", "an output may stay on"),
+        (LOCKED + "machine.time_pulse_us(machine.Pin(4), 1)", "an output may stay on"),
         (LOCKED + "machine.I2S(0)", "an output may stay on"),
-        ("ble.gap_scan(0, 30000, 30000)", "a Bluetooth scan"),
+        ("import bluetooth; bluetooth.BLE().gap_scan(0, 30000, 30000)", "a Bluetooth scan"),
     ],
 )
 def test_hazard_gets_a_warning_with_its_line(tmp_path, line, why):
@@ -86,9 +86,11 @@ def test_hazard_gets_a_warning_with_its_line(tmp_path, line, why):
 
 
 def test_tls_beside_a_lock_gets_a_warning_even_on_a_chip_with_the_memory(tmp_path):
-    footprint = Footprint(write_app(tmp_path, LOCKED + "MQTTClient('a', 'b', ssl=True)"))
+    footprint = Footprint(
+        write_app(tmp_path, LOCKED + "import umqtt.simple as m; m.MQTTClient('a', 'b', ssl=True)")
+    )
 
-    _estimate, warning = footprint.describe(Target(model="ESP32-S3"))
+    [warning] = footprint.describe(Target(model="ESP32-S3"))
 
     assert "a.py, line 3: a TLS handshake" in warning
 

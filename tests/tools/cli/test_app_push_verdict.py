@@ -42,6 +42,7 @@ def verdict(capsys, answers, current=NEW, holders=(1, 2, 3)):
         wait=lambda seconds: None,
         now_ms=lambda: 0,
         read=read,
+        config=None,
         client=SimpleNamespace(read=read, names={}),
     )
     with pytest.raises((typer.Exit, SystemExit)) as ended:

@@ -218,6 +218,16 @@ def test_unreachable_cluster_is_diagnosed(garden, monkeypatch, words, why):
     assert "down: no leader" not in output
 
 
+def test_delete_says_that_there_is_no_such_key(garden):
+    output_of("set", "temp/a", "1")
+
+    output = output_of("delete", "temp/*", code=1)
+
+    assert 'there is no key "temp/*"' in output
+    assert "temp/a" in output
+    assert "committed" not in output
+
+
 def test_an_integer_that_becomes_a_string_is_explained(garden):
     """After 'set light dim', 'set light 0' stores the string "0", which is truthy in an app."""
     assert "holds a string" not in output_of("set", "light", "dim")
@@ -585,7 +595,7 @@ def test_time_is_unknown_after_a_power_cut_until_the_host_sets_it(garden, monkey
             action(node)
     # Setting the time needs no quorum.
     garden.kill(2, 3)
-    assert "the time of day is unknown: 'raftnow time set'" in output_of("status", code=1)
+    assert "the time is" not in output_of("status", code=1)
 
     garden.cluster.timezone = "Europe/Berlin"
     garden.cluster.save("cluster.toml")

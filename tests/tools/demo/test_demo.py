@@ -194,14 +194,14 @@ def test_app_is_deployed_by_radio_and_a_faulty_one_is_rolled_back(demo, tmp_path
     lamp = tmp_path / "lamp.py"
     bad = tmp_path / "bad.py"
     lamp.write_text("from machine import Pin\nasync def main(c):\n  Pin(4, Pin.OUT).on()\n")
-    bad.write_text("async def main(cluster):\n  nix\n")
+    bad.write_text("async def main(cluster):\n  1 / 0\n")
     assert "node 3  lamp.py" in output_of("app", "push", str(lamp), on=demo)
 
     lit = [{"kind": "lamp", "pin": 4, "name": "", "level": 1}]
     assert [node.parts() for node in demo.world.nodes.values()] == [lit] * 3
 
     # The faulty app fails, so the nodes go back to lamp.py.
-    assert "bad.py line 2: NameError" in output_of("app", "push", bad, on=demo, code=1)
+    assert "bad.py line 2: ZeroDivisionError" in output_of("app", "push", bad, on=demo, code=1)
     assert "node 3  lamp.py" in output_of("app", on=demo)
 
 
@@ -226,11 +226,11 @@ def test_partition_with_a_dead_node_reports_each_node(demo):
 def test_a_push_over_a_faulty_app_prints_the_error_of_the_new_one(demo, tmp_path):
     demo.world.own_app = {"old": b"async def main(cluster):\n  old_name\n"}
     new = tmp_path / "new.py"
-    new.write_text("async def main(cluster):\n  new_name\n")
+    new.write_text("async def main(cluster):\n  1 / 0\n")
 
     done = run_cli("app", "push", new, on=demo)
 
     assert done.exit_code == 1
     assert "went back" in done.output
-    assert "new.py line 2: NameError" in done.output
+    assert "new.py line 2: ZeroDivisionError" in done.output
     assert "old_name" not in done.output

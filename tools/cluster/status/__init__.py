@@ -30,6 +30,7 @@ def collect(cluster: ClusterConfig, seconds: float = LISTEN_S) -> dict:
         `ephemeral_keys` map each name to the id of the node that holds it. `time` is the result
         of `ask_time`. Any `may_fail` nodes may fail. If that is fewer than the number of voters
         suggests, because of their range, `bottleneck` lists nodes whose failure would be too much.
+        One of the learners in `next_voters` is about to get a vote.
 
     Raises:
         LinkError: The cluster is unreachable from this host.
@@ -60,9 +61,19 @@ def summarize(facts: Facts) -> dict:
         "voters_following": len(following),
         "may_fail": max(0, len(fatal) - 1),
         "bottleneck": list(fatal) if is_limited_by_range else [],
+        "next_voters": _next_voters(facts),
         "nodes": [node.as_json() for node in facts.nodes],
         "locks": model.lock_holders(),
         "ephemeral_keys": model.ephemeral_owners(),
         "problems": [{"what": what, "do": do} for what, do in problems],
         **facts.found,
     }
+
+
+def _next_voters(facts: Facts) -> list[int]:
+    """Return the learners that can complete an even number of voters (firmware.node.voters)."""
+    if facts.leader is None or len(facts.voters.all) % 2:
+        return []
+    learners = [node for node in facts.nodes if node.member == "learner" and not node.silent]
+    never_vote = facts.found.get("may_sleep", ())
+    return [node.id for node in learners if node.is_led and node.id not in never_vote]

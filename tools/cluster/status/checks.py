@@ -282,7 +282,7 @@ def capacity(facts: Facts) -> Problems:
     wanted = facts.found.get("bytes_max")
     if facts.agreed and wanted is not None and wanted != (actual := facts.agreed["bytes_max"]):
         what = f"the cluster file has bytes_max = {wanted}, but the store was created with {actual}"
-        yield what, "it cannot be changed: correct the file, or no new node can join"
+        yield what, "correct the file, or no new node can join. Only a rebuild can change it"
 
 
 def settings(facts: Facts) -> Problems:

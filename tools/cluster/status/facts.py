@@ -22,6 +22,7 @@ from raftnow.host_ui.model.state.model import Model
 from raftnow.host_ui.model.state.node_state import ASLEEP
 from raftnow.raft.wire.configuration import NODES_MAX
 from raftnow.raft.wire.message import LEADER, LINEARIZABLE, NOBODY, REMOVED, STALE, VOTER
+from raftnow.tools.app.budget import with_budget
 from raftnow.tools.cluster.fault_tolerance import pairs_out_of_range
 from raftnow.tools.cluster.settings import problems as settings_problems
 from raftnow.tools.cluster.settings import read_reports
@@ -49,7 +50,7 @@ class Findings(TypedDict, total=False):
     switched_off: list[int]  # simulated nodes
     gateway: dict | None
     is_gateway_unknown: bool
-    time: dict | None  # the result of `ask_time`
+    time: dict | None  # the result of `ask_time`, if a node has the time or needs it
     diverged: list[int]
     is_store_unknown: bool
     distant: Collection[int]  # The leader hears these members, but this host does not.
@@ -166,9 +167,10 @@ def gather(cluster: ClusterConfig, seconds: float) -> Facts:
         pushed_to = [node_id for node_id in reachable if members.get(node_id) != REMOVED]
         differences = settings_problems(cluster, read_reports(link, pushed_to, PART_S))
 
-        # Ask the leader for the time of day. If there is no leader, ask any reachable node.
-        asked_id = leader or min(reachable, default=None)
-        found["time"] = ask_time(link, asked_id, cluster.timezone) if asked_id else None
+        # Take the first node that has the time of day or needs it, beginning with the leader.
+        leader_first = sorted(reachable, key=lambda node_id: node_id != leader)
+        times = filter(None, (ask_time(link, node, cluster.timezone) for node in leader_first))
+        found["time"] = next((each for each in times if each["unix_s"] or each["is_needed"]), None)
         found["diverged"] = [node_id for node_id in reachable if link.is_diverged(node_id)]
         if leader:
             # The model learns the store's size, its locks and its ephemeral keys.
@@ -188,7 +190,10 @@ def gather(cluster: ClusterConfig, seconds: float) -> Facts:
     # The leader may have gone silent during the reads above.
     if leader is not None and model.nodes[leader].silent:
         leader = None
-    return combine(model, leader, members, found, now_ms, cluster.names, restarts)
+    facts = combine(model, leader, members, found, now_ms, cluster.names, restarts)
+    for node in facts.nodes:
+        node.app = with_budget(node.app, cluster, node.id)
+    return facts
 
 
 def _wait_for_reports(link: Link, model: Model, seconds: float) -> None:
@@ -257,14 +262,15 @@ def _voters_out_of_range(
 def ask_time(link: Link, node_id: int, zone: str) -> dict | None:
     """Return the time of day of a node as a JSON-serializable dict, or None if it does not answer.
 
-    `unix_s` is None if the time is unknown. Otherwise there are also the fields of NodeTime,
-    `local` (the time as text in `zone`), and `ahead_s` (the node's time minus this host's time).
+    If the time is unknown, `unix_s` is None, and `is_needed` says whether an app has asked for it.
+    Otherwise there are the fields of NodeTime, `local` (the time as text in `zone`), and `ahead_s`
+    (the node's time minus this host's time).
     """
     reading = link.read(node_id, READ_S, STALE, admin.TIME)
-    node_time = reading.values_as(NodeTime)
-    if node_time is None:
+    node_time = reading.values
+    if not isinstance(node_time, NodeTime):
         has_answered = reading.state == DONE
-        return {"unix_s": None} if has_answered else None
+        return {"unix_s": None, "is_needed": node_time} if has_answered else None
 
     moment = datetime.fromtimestamp(node_time.unix_s, UTC).astimezone(zone_named(zone))
     local = moment.strftime("%Y-%m-%d %H:%M:%S %Z")

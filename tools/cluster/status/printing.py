@@ -14,6 +14,9 @@ CLOCK_TOLERANCE_S = 3  # A smaller difference from this host's clock is not wort
 def lines(status: dict) -> Iterator[str]:
     """Format the result of `collect` as lines of text."""
     yield _headline(status)
+    if status["next_voters"]:
+        labels = " or ".join(_label(status["nodes"], node_id) for node_id in status["next_voters"])
+        yield f"a learner is about to get its vote: {labels}, once it has kept up for a minute"
     if status["bottleneck"]:
         labels = ", ".join(_label(status["nodes"], node_id) for node_id in status["bottleneck"])
         yield f"without {labels}, no voter would have a majority in its range"

@@ -1,0 +1,88 @@
+"""What the commands say about an app: its version, its budget, and its need for the time."""
+
+import json
+import re
+
+import pytest
+
+from raftnow.tools.app import chips
+from raftnow.tools.board_sim.app_platform import SimulatedPlatform
+from raftnow.tools.demo.demo import Demo
+from tests.support.app_folder import MAIN
+from tests.support.cli import DEGRADED, output_of
+from tests.support.demo_cluster import DemoCluster
+
+
+@pytest.fixture
+def demo(simulated_time, tmp_path):
+    with Demo(3, seed=1, file=tmp_path / "cluster.toml") as running:
+        yield running
+
+
+@pytest.fixture
+def cluster():
+    with DemoCluster(3) as running:
+        yield running
+
+
+@pytest.fixture
+def push(demo, app_file):
+    """Provide `push(line)`, which pushes an app.py that runs `line`, and returns its version."""
+
+    def push(line, code=0):
+        output = output_of("app", "push", app_file(f"{MAIN}    {line}\n"), on=demo, code=code)
+        return re.search(r"sending app.py \((version \w{6})\)", output)[1]
+
+    return push
+
+
+def test_rollback_names_both_versions_before_it_acts(demo, push):
+    first = push("print(1)")
+    second = push("print(2)")
+
+    announcement, *nodes = output_of("app", "rollback", on=demo).splitlines()
+
+    assert first != second
+    assert announcement == f"going back from app.py ({second}) to {first}"
+    assert [f"app.py ({first})" in line for line in nodes] == [True] * 3
+    assert json.loads(output_of("app", "--json", on=demo))["1"]["version"] == first
+
+
+@pytest.mark.costly
+def test_failed_version_and_its_predecessor_are_told_apart(demo, push):
+    good = push("print(1)")
+    broken = push("1 / 0", code=1)
+
+    assert f"went back to app.py ({good})" in output_of("status", on=demo, code=DEGRADED)
+    assert f"crash log: app.py ({broken}): ZeroDivisionError" in output_of("logs", on=demo)
+
+
+def test_app_that_runs_out_of_memory_is_told_its_budget(cluster, monkeypatch):
+    monkeypatch.setattr(SimulatedPlatform, "free_memory", lambda platform: -1)
+    cluster.world.own_app = {"app": (MAIN + "    await cluster.set('x', 1)").encode()}
+    cluster.sleep(5)
+
+    budget = f"an app may hold {chips.APP_KB} on an ESP32"
+    assert budget in output_of("app", on=cluster)
+    assert budget in output_of("status", on=cluster, code=DEGRADED)
+
+
+def test_push_does_not_ask_for_long_timeouts_that_the_demo_has(simulated_time, tmp_path, app_file):
+    with Demo(3, seed=1, file=tmp_path / "cluster.toml", settings={"long_timeouts": True}) as demo:
+        output = output_of("app", "push", app_file("import dht\n" + MAIN), on=demo)
+
+    assert "long_timeouts" not in output
+
+
+@pytest.mark.parametrize("asking_node", [None, 1, 3])
+def test_unknown_time_is_mentioned_only_if_an_app_has_asked_for_it(cluster, asking_node):
+    app = f"{MAIN}    if cluster.node.id == {asking_node}: cluster.localtime()"
+    cluster.world.own_app = {"app": app.encode()}
+    cluster.kill(*cluster.nodes)
+    for node in cluster.nodes:
+        cluster.revive(node)
+    cluster.sleep(2)
+
+    output = output_of("status", on=cluster)
+
+    assert ("the time of day is unknown: 'raftnow time set'" in output) == bool(asking_node)
