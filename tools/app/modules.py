@@ -205,8 +205,8 @@ def _check_names(
 
     for module in app_modules:
         if not module.is_compiled:
-            for line, why in undefined.names(module.file):
-                failing[module.file, line, why] = not module.is_library
+            for line, why, is_certain in undefined.names(module.file):
+                failing[module.file, line, why] = is_certain and not module.is_library
 
     # A failing line is an error. If it may never run, it is just a warning.
     warnings = []

@@ -1,6 +1,7 @@
 """Finds the undefined names of a module, with Pyflakes."""
 
 import ast
+import re
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -18,12 +19,23 @@ _TEXTS = {
 }
 
 
-def names(file: Path) -> Iterator[tuple[int, str]]:
-    """Yield (line, message) for each name in `file` that would raise NameError on a board.
+def names(file: Path) -> Iterator[tuple[int, str, bool]]:
+    """Yield (line, message, whether it is certain) for each name that may raise NameError.
 
     Nothing is found after `from module import *`, or where the code catches NameError.
     """
     tree = source.parse_file(file)
+    messages = Checker(tree, str(file), builtins=_adapt(tree)).messages
+    for message in sorted(messages, key=lambda message: message.lineno):
+        if text := _TEXTS.get(type(message)):
+            # Each of these messages quotes the name first.
+            name = (message.message % message.message_args).split("'")[1]
+            is_excused = any(_excuses(node, name, message.lineno) for node in ast.walk(tree))
+            yield message.lineno, text.format(name), not is_excused
+
+
+def _adapt(tree: ast.Module) -> set[str]:
+    """Remove from `tree` what would mislead Pyflakes. Return the names that need no definition."""
     known = {*subset.names_in(subset.BUILTINS), *_COMPILER_NAMES}
     for node in ast.walk(tree):
         match node:
@@ -37,12 +49,26 @@ def names(file: Path) -> Iterator[tuple[int, str]]:
                     for decorator in node.decorator_list
                     if not ast.unparse(decorator).startswith("micropython.")
                 ]
-            # It substitutes a constant in the whole file, even one that a class defines.
-            case ast.Assign(targets=[ast.Name(id=name)], value=ast.Call(func=ast.Name(id="const"))):
+            # Apps free heap with `del`. Pyflakes assumes that all functions run after it.
+            case ast.Delete():
+                node.targets = [each for each in node.targets if not isinstance(each, ast.Name)]
+            case ast.Attribute(value=ast.Name(id="builtins"), attr=name):
                 known.add(name)
+        match node:
+            # MicroPython substitutes a constant in the whole file, even one that a class defines.
+            case ast.Assign([target], value) | ast.AnnAssign(target, _, ast.Call() as value):
+                if ast.unparse(value).startswith("const("):
+                    known.add(ast.unparse(target))
+    return known
 
-    for message in Checker(tree, str(file), known).messages:
-        if text := _TEXTS.get(type(message)):
-            # Each of these messages quotes the name first.
-            name = (message.message % message.message_args).split("'")[1]
-            yield message.lineno, text.format(name)
+
+def _excuses(node: ast.AST, name: str, line: int) -> bool:
+    """Return True if `line` is in a test of the platform, or in a loop that assigns `name`."""
+    if not isinstance(node, ast.If | ast.While | ast.For | ast.AsyncFor):
+        return False
+    if not node.lineno <= line <= (node.end_lineno or 0):
+        return False
+    if isinstance(node, ast.If):
+        return bool(re.search("platform|implementation", ast.unparse(node.test)))
+    later = (each for each in ast.walk(node) if isinstance(each, ast.Name) and each.lineno > line)
+    return any(each.id == name and isinstance(each.ctx, ast.Store) for each in later)

@@ -25,7 +25,7 @@ class Circuit:
     Attributes:
         chip: A key of MODELS.
         user_inputs: Maps a pin to the input value set by the user; 1 while a button is pressed.
-        presets: Such values by name, for inputs that the app has not created yet.
+        presets: A test's values by pin or name, in their order, until the app reads that input.
         app_inputs: Maps a pin to the last input that an app has created there, as a part.
         controls: The user's own buttons and sliders, as parts. Their pins are negative.
         drivers: Maps a pin to the user's function that returns its value, or None.
@@ -46,7 +46,7 @@ class Circuit:
     def __init__(self) -> None:
         self.chip = "ESP32"
         self.user_inputs: dict[int, float] = {}
-        self.presets: dict[str, float] = {}
+        self.presets: dict[int | str, float] = {}
         self.app_inputs: dict[int, dict] = {}
         self.controls: dict[int, dict] = {}
         self.drivers: dict[int, Callable[[], float | None]] = {}

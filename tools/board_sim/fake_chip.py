@@ -193,8 +193,9 @@ class FakeChip:
         self._update_part(kind, pin)
         part = self.parts[pin]
         self.circuit.app_inputs[pin] = part
-        if part["name"] in self.circuit.presets:
-            self.circuit.user_inputs[pin] = self.circuit.presets.pop(part["name"])
+        for which in list(self.circuit.presets):
+            if which in (pin, part["name"]):
+                self.circuit.user_inputs[pin] = self.circuit.presets.pop(which)
         number_type = type(default)  # int or float
         part["value"] = number_type(self.circuit.user_inputs.get(pin, default))
         return part["value"]

@@ -20,17 +20,19 @@ class Inputs:
 
     def set(self, node: AppNode, which: int | str, value: float) -> None:
         """Set the input with the pin or name `which`. Raises ValueError if that is a mistake."""
-        if self._world.now_ms < _STARTED_MS and not _find(node, which):
+        presets = node.circuit.presets
+        is_expected = self._world.now_ms < _STARTED_MS or which in presets
+        if is_expected and not _find(node, which):
             self._unchecked.append((node, which, value))
         elif mistake := self._mistake(node, which, value):
             raise ValueError(mistake)
 
+        presets.pop(which, None)  # The latest value must come last.
+        presets[which] = float(value)
         if not isinstance(which, str):
             node.set_input(which, value)
         elif parts := _find(node, which):
             node.set_input(parts[0]["pin"], value)
-        else:
-            node.circuit.presets[which] = float(value)
 
     def early_mistakes(self) -> Iterator[str]:
         """Yield the mistakes that `set` could not see, because the apps had not started."""
@@ -45,7 +47,8 @@ class Inputs:
             inputs = ", ".join(map(_label, node.circuit.inputs())) or "none"
             return (
                 f"node {node.id} has no input {which!r} that a test can set. It has: {inputs}."
-                " If the app creates that input later, set it before the simulation runs"
+                " If the app creates that input later, set it before the simulation runs."
+                " If it never does in this test, use `board.drive`"
             )
         if len(parts) > 1:
             pins = ", ".join(str(part["pin"]) for part in parts)

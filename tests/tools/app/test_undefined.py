@@ -23,6 +23,8 @@ def warnings_about(folder, code, library=""):
         "try:\n    motr.on()\nexcept:\n    pass",
         "def start(self):\n    self.motr = motr\nstart(None)",
         "\nprint(f'{motr}')",
+        "while input():\n    motr += 1",
+        "def f():\n    motr.on()\nf(later)",
         "\nspeed: int = motr",
     ],
 )
@@ -46,6 +48,9 @@ def test_forgotten_global_is_refused(tmp_path):
         "try:\n    unicode\nexcept NameError:\n    pass",
         "def f():\n    global motor\n    motor = 1\nf()\nprint(motor)",
         "from machine import *\nPin(2)",
+        "class Chip:\n    _REG: int = const(3)\nprint(_REG)",
+        "TABLE = [1]\ndef f():\n    return TABLE[0]\nf()\ndel TABLE",
+        "import builtins\nbuiltins.log = print\nlog(1)",
         "print(execfile, __name__, __file__)",
     ],
 )
@@ -55,9 +60,15 @@ def test_name_that_works_on_a_board_is_accepted(tmp_path, code):
 
 @pytest.mark.parametrize(
     "code, library",
-    [("def f():\n    motr.on()", ""), ("import driver\ndriver.f()", "def f():\n    motr.on()")],
+    [
+        ("def f():\n    motr.on()", ""),
+        ("import driver\ndriver.f()", "def f():\n    motr.on()"),
+        ("for n in range(3):\n    print(n and motr)\n    motr = n", ""),
+        ("import sys\nif sys.platform == 'pyboard': motr.on()", ""),
+    ],
+    ids=["unused", "library", "from the last iteration", "another platform"],
 )
-def test_undefined_name_in_unused_code_or_a_library_is_a_warning(tmp_path, code, library):
+def test_undefined_name_that_may_do_no_harm_is_a_warning(tmp_path, code, library):
     (warning,) = warnings_about(tmp_path, code, library)
 
     assert "line 2: `motr` is not defined" in warning

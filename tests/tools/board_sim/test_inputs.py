@@ -82,3 +82,18 @@ def test_failing_test_mentions_the_misspelt_input(sim):
     with pytest.raises(AssertionError, match="(?s)still false.*no input 'strat'"), sim:
         sim.node(1).press("strat")
         sim.run_until(lambda: sim.node(1).pin(2), timeout=1)
+
+
+@pytest.mark.parametrize("first, last", [("current", 34), (34, "current")])
+def test_last_value_counts_for_an_input_that_the_app_creates_late(app_file, first, last):
+    late_app = APP.replace("    motor", "    await asyncio.sleep(3)\n    motor")
+    with Simulation(app_file(late_app), 1) as sim:
+        node = sim.node(1)
+        node.set_sensor(last, 0.5)
+        node.set_sensor(first, 0)
+        sim.run(2)
+
+        node.set_sensor(last, 1)
+        sim.run(2)
+
+        assert set(node.output) == {"65535 1"}

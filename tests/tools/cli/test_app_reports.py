@@ -45,7 +45,7 @@ def test_rollback_names_both_versions_before_it_acts(demo, push):
     assert first != second
     assert announcement == f"going back from app.py ({second}) to {first}"
     assert [f"app.py ({first})" in line for line in nodes] == [True] * 3
-    assert json.loads(output_of("app", "--json", on=demo))["1"]["version"] == first
+    assert json.loads(output_of("app", "--json", on=demo))["1"]["version"] == first[-6:]
 
 
 @pytest.mark.costly

@@ -161,8 +161,22 @@ def test_rule_that_chaos_breaks_is_reported_with_the_last_faults(app, seed):
         sim.chaos(60)
 
     faults = str(failure.value).partition("the last faults")[2]
-    assert re.search(r"\n +\d+\.\d+ s crash 2", faults)
+    assert re.search(r"\n +\d+\.\d+ s node 2 stops: .*$", faults)
     assert not re.search("play back|hear|read", faults)
+
+
+@pytest.mark.parametrize("seed", range(2))
+def test_failed_assertion_after_chaos_says_when_each_node_last_went_off(app, seed):
+    with pytest.raises(AssertionError) as failure, Simulation(app("pass"), seed=seed) as sim:
+        sim.chaos(0.5)
+        sim.kill(3)
+        off_s = sim.now
+        sim.run(0.5)
+        sim.kill(3)
+        assert sim.node(3).alive
+
+    (note,) = failure.value.__notes__
+    assert note.endswith(f"{off_s:.3f} s node 3 stops: power off")
 
 
 def test_adc_input_outside_its_range_fails(app):

@@ -1,37 +1,46 @@
 """The faults of a run, for the report of a failed test."""
 
+from collections import defaultdict, deque
+from itertools import chain, count
+
 from raftnow.tools.sim.actions.forms import format_command
+from raftnow.tools.sim.node import SimulatedNode
 from raftnow.tools.sim.observer import Observer
 from raftnow.tools.sim.world import World
 
-_SHOWN = 12
-# Reads, replays and noise come many times a second, and an app cannot notice them or a torn write.
-_OMITTED = ("read", "play back", "hear", "tear")
+# So many are kept of each kind, so that frequent faults do not displace one that still lasts.
+_KEPT = 3
+# An app cannot notice the first four. The last two may act later or never, so their effect is kept.
+_OMITTED = ("read", "play", "hear", "tear", "crash", "restart")
+_UNDOES = {"heal": "partition", "mend": "cut"}
 
 
 class FaultLog(Observer):
-    """Observes `world` from now on, and keeps its faults as scenario commands."""
+    """Observes `world` from now on, and keeps its last faults."""
 
     def __init__(self, world: World) -> None:
         self._world = world
-        self._began_us = world.now_us
-        self._lasting: list[str] = []  # such as a rate of frame loss
-        self._faults: list[tuple[int, str]] = []  # (time in us, command)
-        world.observers.append(self)
+        self._numbers = count()
+        self._kinds: dict[object, deque[tuple[int, str]]] = defaultdict(lambda: deque((), _KEPT))
+        world.observers.insert(0, self)  # A later observer may report a fault's effect at once.
 
     def acted(self, forms: tuple[str, ...], arguments: tuple) -> None:
-        if forms[0].startswith(_OMITTED):
-            return
-        command = format_command(forms, arguments)
-        is_repeated = bool(self._faults) and self._faults[-1][1] == command
-        if self._world.now_us == self._began_us:
-            self._lasting.append(command)
-        elif not is_repeated:
-            self._faults.append((self._world.now_us, command))
+        verb = forms[0].split()[0]
+        if verb not in _OMITTED:
+            self._keep(_UNDOES.get(verb, verb), format_command(forms, arguments))
 
-    def describe(self) -> list[str]:
-        """Return lines of text with the lasting faults and the latest ones."""
-        lines = ["the last faults of chaos, with node ids ('raftnow play' explains each):"]
-        if self._lasting:
-            lines.append("  all the time: " + ", ".join(self._lasting))
-        return lines + [f"  {at_us / 1e6:.3f} s {text}" for at_us, text in self._faults[-_SHOWN:]]
+    def died(self, node: SimulatedNode, how: str) -> None:
+        self._keep(node.id, f"node {node.id} stops: {how}")
+
+    def booted(self, node: SimulatedNode) -> None:
+        self._keep(node.id, f"node {node.id} starts")
+
+    def repaired(self) -> None:
+        self._keep("end", "all faults end")
+
+    def _keep(self, kind: object, text: str) -> None:
+        self._kinds[kind].append((next(self._numbers), f"{self._world.now_us / 1e6:.3f} s {text}"))
+
+    def __str__(self) -> str:
+        head = "the last faults of each kind, with node ids ('raftnow play' explains the words):"
+        return "\n    ".join([head, *(line for _, line in sorted(chain(*self._kinds.values())))])
