@@ -23,6 +23,11 @@ def app_label(name: str, number: int) -> str:
     return name and f"{name} ({version_text(number)})"
 
 
+def short_version(number: int) -> str:
+    """Return the version of app `number` as one word, for a table or a script."""
+    return version_text(number).removeprefix("version ") if number else "flashed"
+
+
 def app_error_texts(app_errors: Mapping[int, str | None], names: Mapping[int, str]) -> list[str]:
     """Format the app errors of nodes as lines, grouping the nodes that report the same error."""
     nodes_by_error: dict[str, list[int]] = {}

@@ -211,7 +211,7 @@ def test_repeated_app_error_is_one_event(source):
     # A status without an error clears the earlier error.
     source.says(1, STATUS, part=APP_STATUS, data=app_status(b"app\n"))
     assert source.model.nodes[1].app_error == ""
-    assert source.model.nodes[1].app == "app.py (version 000001)"
+    assert source.model.nodes[1].app == "app.py"
 
 
 def test_app_progress_is_known_only_during_a_transfer(source):
@@ -223,7 +223,7 @@ def test_app_progress_is_known_only_during_a_transfer(source):
     for missing, percent in ((b"\xff" * 20, 0), (b"\xff\x00", 50), (b"", None), (b"\0\x0f", 75)):
         source.says(1, STATUS, part=APP_STATUS, data=app_status(b"lamp\n", missing))
         node = source.model.nodes[1]
-        assert (node.app, node.percent) == ("lamp.py (version 000001)", percent)
+        assert (node.app, node.percent) == ("lamp.py", percent)
 
     # After PUSH_MS without a chunk, the transfer counts as over.
     source.now_ms += PUSH_MS

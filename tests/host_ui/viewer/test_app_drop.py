@@ -5,6 +5,7 @@ from PyQt6.QtCore import QMimeData, QPointF, Qt, QUrl
 from PyQt6.QtGui import QDropEvent
 from PyQt6.QtWidgets import QToolTip
 
+from raftnow.host_ui.client.status.app_status import app_label
 from raftnow.host_ui.model.history.watch import Watch
 from raftnow.host_ui.viewer.source.app_drop import AppDrop
 from raftnow.tools.cli.view import load
@@ -50,7 +51,8 @@ def test_dropped_app_runs_until_an_example_is_chosen(open_window, qtbot, tmp_pat
         qtbot.mouseMove(window.topology, window.topology.boxes[1].center().toPoint())
         qtbot.waitUntil(lambda: "node 1 runs count.py" in QToolTip.text())
         texts = [event.text for event in window.model.events]
-        assert "sending count.py to 3 nodes" in texts
+        version = node_fact(window, 1, "version")
+        assert f"sending count.py (version {version}) to 3 nodes" in texts
 
         # While the dropped app runs, no example in the menu has a check mark. Choosing an example
         # replaces the app.
@@ -113,4 +115,5 @@ def test_dropped_app_is_deployed_although_the_learners_fall_asleep(tmp_path):
         cluster.kill(2, 3)
         run(seconds=20)
 
-        assert texts == ["sending a.py to 3 nodes", "starting a.py on all nodes"]
+        label = app_label("a.py", load(str(app), is_source=False).number)
+        assert texts == [f"sending {label} to 3 nodes", f"starting {label} on all nodes"]

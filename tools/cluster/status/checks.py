@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 from raftnow.firmware.services.restarts import STABLE_MS
 from raftnow.firmware.store.kvstore import BYTES_PER_KEY
-from raftnow.host_ui.client.status.app_status import IN_TEST, app_error_texts
+from raftnow.host_ui.client.status.app_status import IN_TEST, app_error_texts, app_label
 from raftnow.host_ui.client.text.node_names import node_names
 from raftnow.host_ui.client.text.printing import node_label, printable
 from raftnow.host_ui.model.state import node_state
@@ -226,7 +226,7 @@ def app_everywhere(facts: Facts) -> Problems:
     awake = [node for node in seen if node and not node.silent]
     # A node with an error has been reported already.
     idle = [node.node_id for node in awake if node.app == "" and not node.app_error]
-    apps = [node.app for node in awake if node.app]
+    apps = [app_label(node.app, node.app_number) for node in awake if node.app]
     if idle and apps:
         labels = node_names(idle, len(facts.nodes), facts.names)
         what = f"{labels}: no app, although other nodes run {printable(apps[0])}"
