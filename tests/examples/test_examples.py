@@ -323,3 +323,24 @@ def test_all_nodes_blink_in_sync_including_a_restarted_one():
             sim.run_until(lambda level=level: levels(sim)[0] == level, timeout=1)
             sim.run(0.1)
             assert levels(sim) == 3 * [level]
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_lamps_agree_after_two_presses_a_power_cut_and_the_loss_of_a_board(seed):
+    """The README opens with these claims."""
+    with Simulation(EXAMPLES / "lamp.py", nodes=3, seed=seed) as sim:
+        sim.run(2)
+        sim.node(1).press("button")
+        sim.node(2).click("button")
+        sim.node(1).release("button")
+        sim.run(1)
+        (level,) = {node.pin(2) for node in sim.nodes}
+        if not level:  # The second press has undone the first.
+            sim.node(1).click("button")
+            sim.run(1)
+
+        sim.kill(1)
+        sim.restart(2)
+        sim.restart(3)
+
+        sim.run_until(lambda: sim.node(2).pin(2) and sim.node(3).pin(2))
