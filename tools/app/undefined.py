@@ -56,8 +56,8 @@ def _adapt(tree: ast.Module) -> set[str]:
                 known.add(name)
         match node:
             # MicroPython substitutes a constant in the whole file, even one that a class defines.
-            case ast.Assign([target], value) | ast.AnnAssign(target, _, ast.Call() as value):
-                if ast.unparse(value).startswith("const("):
+            case ast.Assign([target], ast.Call(func)) | ast.AnnAssign(target, _, ast.Call(func)):
+                if ast.unparse(func) == "const":
                     known.add(ast.unparse(target))
     return known
 
