@@ -14,8 +14,8 @@ _LIB = "lib/"
 _CODE = (".py", ".mpy", ".pyc")
 # Finds the secret in a cluster file, so that even a renamed copy is never sent.
 _SECRET = re.compile(rb"""(?m)^[ \t]*secret\s*=\s*["'][0-9a-fA-F]{32}""")
-# Matches the folder in which `raftnow flash` saves a board's old files.
-_BOARD_COPY = re.compile(r"/saved/[0-9a-f]{12}$")
+# The commands keep their backups, which may hold passwords, in this folder beside the cluster file.
+_SAVED = "saved"
 _LISTED = 8  # A message lists at most this many files that are left out.
 _PATH_MAX = 255  # A longer string is not taken for a path.
 
@@ -28,14 +28,16 @@ class AppFiles(NamedTuple):
         left_out: The other files of the folder, except for code and hidden files.
         missed: Files that the app's code mentions, but that are not sent because the app is a
             single file.
+        backups: The folders of backups, which are never sent.
     """
 
     sent: dict[str, bytes]
     left_out: list[str]
     missed: list[str]
+    backups: list[str]
 
     def describe(self) -> Iterator[str]:
-        """Yield a line that lists the files sent, and a line for the files left out, if any."""
+        """Yield a line that lists the files sent, and lines for what is left out, if anything."""
         if self.sent:
             size_kb = sum(map(len, self.sent.values())) / 1024
             yield f"its files ({max(0.1, size_kb):.1f} KB): {', '.join(self.sent)}"
@@ -45,6 +47,8 @@ class AppFiles(NamedTuple):
             if more > 0:
                 listed += f" and {more} more"
             yield f"left out: {listed}. To send a file, name it in a string, or put it in data/"
+        for folder in self.backups:
+            yield f"left out: {folder}, because raftnow keeps its backups in a folder of that name"
 
 
 def find(path: Path, app_modules: list[modules.AppModule]) -> AppFiles:
@@ -56,10 +60,13 @@ def find(path: Path, app_modules: list[modules.AppModule]) -> AppFiles:
         # report them, because they will be missing on the board.
         names = [name.removesuffix("/") for name in named_paths]
         missed = [name for name in names if _may_send(name) and os.path.isfile(path.parent / name)]
-        return AppFiles(sent={}, left_out=[], missed=sorted(missed))
+        return AppFiles(sent={}, left_out=[], missed=sorted(missed), backups=[])
 
-    files = AppFiles(sent={}, left_out=[], missed=[])
+    files = AppFiles(sent={}, left_out=[], missed=[], backups=[])
     for name in sorted(_walk(path, named_paths)):
+        if name.endswith("/"):
+            files.backups.append(name)
+            continue
         # Every path in `named_paths` ends with a slash. One prefix test thus covers both cases: the
         # code mentions this file, or a folder that contains it.
         is_wanted = (name + "/").startswith((_DATA, *named_paths))
@@ -92,8 +99,8 @@ def _may_send(name: str) -> bool:
 
 
 def _may_enter(folder: Path) -> bool:
-    """Return False for a hidden folder, a board's backup, and a link to an enclosing folder."""
-    if folder.name.startswith(".") or _BOARD_COPY.search(folder.absolute().as_posix()):
+    """Return False for a hidden folder, the backups, and a link to an enclosing folder."""
+    if folder.name.startswith(".") or folder.name == _SAVED:
         return False
     links_to_ancestor = folder.parent.resolve().is_relative_to(folder.resolve())
     return not links_to_ancestor
@@ -102,7 +109,8 @@ def _may_enter(folder: Path) -> bool:
 def _walk(folder: Path, named_paths: Collection[str]) -> Iterator[str]:
     """Yield the relative paths of the files in `folder` and its subfolders.
 
-    Code files are skipped. So are hidden files, unless they are in `named_paths`.
+    Code files are skipped. So are hidden files, unless they are in `named_paths`. For a folder
+    of backups, only its own path is yielded, with a final slash.
     """
     for root, folders, names in os.walk(folder, followlinks=True):
         prefix = "".join(name + "/" for name in Path(root).relative_to(folder).parts)
@@ -111,6 +119,8 @@ def _walk(folder: Path, named_paths: Collection[str]) -> Iterator[str]:
             folders.clear()
             continue
 
+        if _SAVED in folders:
+            yield f"{prefix}{_SAVED}/"
         folders[:] = [name for name in folders if _may_enter(Path(root, name))]
         for name in names:
             is_hidden = name.startswith(".") and f"{prefix}{name}/" not in named_paths

@@ -52,16 +52,17 @@ def test_linked_folder_is_sent_once_even_if_it_links_back(tmp_path):
     assert sent_files(tmp_path / "app") == {"www/a.html"}
 
 
-def test_board_backup_is_never_sent_whatever_the_name_of_the_cluster_file(tmp_path):
-    backup = "saved/a0b1c2d3e4f5/2026-01-01-120000/wifi.dat"
-    names = "garden.toml", backup, "saved/goal"
-    # The app mentions the folder "saved". Normally, all files in a mentioned folder are sent.
+@pytest.mark.parametrize("folder", ["", "data/"])
+def test_backups_are_never_sent_whatever_the_name_of_the_cluster_file(tmp_path, folder):
+    backups = "a0b1c2d3e4f5/2026-01-01-120000/wifi.dat", "rebuild/1/store.json", "selftest-1/log"
+    names = "garden.toml", *(f"{folder}saved/{backup}" for backup in backups)
+    # Normally, all files in a folder that the app mentions are sent.
     write(tmp_path, dict.fromkeys(names, "x") | {"main.py": "print('saved')\n" + MAIN})
-    assert sent_files(tmp_path) == {"saved/goal"}
 
-    # The user is told what is sent and what is left out. The backup is in neither list.
     forecast = "\n".join(Footprint(tmp_path).forecast())
-    assert "(0.1 KB): saved/goal\nleft out: garden.toml." in forecast
+
+    assert sent_files(tmp_path) == set()
+    assert f"left out: {folder}saved/, because raftnow keeps its backups" in forecast
 
 
 FOLDERS = st.lists(st.sampled_from(["data/", "www/", "raftnow-logs/", "raftnow/"]), max_size=2)
