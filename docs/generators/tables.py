@@ -159,16 +159,17 @@ def _heap_details() -> str:
 def differences_parts() -> dict[str, str]:
     """Return {name: Markdown} for the known differences in docs/reference/app-environment.md."""
     rows = [
-        (what, f"`{expression}`", f"`{board}`", f"`{simulated}`")
-        for what, expression, board, simulated in snippets.DIFFERENCES
+        (what, "`" + example.replace("\n", "`<br>`") + "`", f"`{board}`", f"`{simulated}`")
+        for what, example, board, simulated in snippets.DIFFERENCES
     ]
     count = sum(map(len, snippets.load().values()))
     text = (
         "Simulated nodes run your app on CPython, which differs from MicroPython."
         f" To find the differences, raftnow's own tests run {count} snippets of code on a simulated"
         " node and on the official MicroPython image."
-        " Each snippet must behave the same on both, or be rejected before it runs."
-        "\nThe following differences remain:\n\n"
+        " Each snippet must behave the same on both, or get an error or a warning from the check."
+        "\nThe following differences remain. MicroPython's own documentation [lists rarer ones]"
+        "(https://docs.micropython.org/en/v1.27.0/genrst/index.html).\n\n"
     )
     heads = "on a board", "example", "board", "simulated node"
     return {"differences": text + table(heads, rows)}

@@ -175,6 +175,7 @@ class _Scope:
         # The names that are not reported as missing.
         self._exempt = set(assigned)
         self._defined = defined
+        self._names = {node.id for node in ast.walk(tree) if isinstance(node, ast.Name)}
         for node in ast.walk(tree):
             for name, meaning in _bindings(node):
                 self._meanings[name].add(meaning)
@@ -203,6 +204,19 @@ class _Scope:
                 yield from self._useless_guards(node)
             case ast.Call():
                 yield from self._call_problems(node)
+                yield from _codec_problems(node)
+            case ast.ImportFrom(module=str(name), names=[ast.alias(name="*")], level=0):
+                yield from self._star_problems(name)
+
+    def _star_problems(self, module: str) -> Iterator[tuple[str, Reach]]:
+        """Yield a problem if `from module import *` may not give the names that the file uses."""
+        if not subset.is_lazy(module):
+            return
+        unbound = self._names - self._meanings.keys() - {"const"}  # The compiler knows `const`.
+        needed = unbound & subset.names_in(subset.module_named(module) or "").keys()
+        if needed:
+            advice = f"write `from {module} import {', '.join(sorted(needed))}`"
+            yield f"on a board, `from {module} import *` leaves names out: {advice}", Reach.POSSIBLE
 
     def _call_problems(self, node: ast.Call) -> Iterator[tuple[str, Reach]]:
         """Yield the problems of a call, such as arguments that MicroPython rejects."""
@@ -299,6 +313,20 @@ class _Scope:
         reference = self._resolve(node)
         # The owner of a top-level module is "", so its path begins with a dot. Strip the dot.
         return subset.path_of(*reference).lstrip(".") if reference else None
+
+
+def _codec_problems(call: ast.Call) -> Iterator[tuple[str, Reach]]:
+    """Yield a problem if `call` converts between text and bytes in a way that boards do not."""
+    match call.func:
+        case ast.Attribute(attr="encode" | "decode"):
+            arguments = call.args[:2]
+        case ast.Name(id="str" | "bytes" | "bytearray"):
+            arguments = call.args[1:3]
+        case _:
+            return
+    values = [each.value if isinstance(each, ast.Constant) else None for each in arguments]
+    if why := subset.why_codec_differs(*values):
+        yield why, Reach.POSSIBLE
 
 
 def _bindings(node: ast.AST) -> Iterator[tuple[str, str | None]]:

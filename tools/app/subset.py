@@ -7,6 +7,7 @@ node (tools.board_sim.stdlib). A name counts if any chip has it.
 
 import array
 import asyncio
+import codecs
 import collections
 import hashlib
 import io
@@ -58,6 +59,8 @@ HOST_TYPES: dict[type, str] = {
     re.Match: "re.Match",
     re.Pattern: "re.Pattern",
 }
+# In Viper code, MicroPython's compiler knows these functions without an import.
+VIPER_CASTS = ("ptr", "ptr8", "ptr16", "ptr32", "uint")
 DEQUE = "collections.deque"
 STRUCT_FUNCTIONS = ("calcsize", "pack", "pack_into", "unpack", "unpack_from")
 _STRUCT_FORMAT = re.compile(r"[@<>!]?[\dbBhHiIlLqQefdsxPOS]*")
@@ -67,9 +70,14 @@ _KEYWORDS = {
     "print": ("sep", "end", "file"),
     "json.dump": ("separators",),
     "json.dumps": ("separators",),
+    "bytearray": (),
+    "bytes": (),
     "int": (),
+    "str": (),
     "zip": (),
 }
+# The values of the argument `errors` with which CPython goes on after a bad byte or character.
+_LENIENT = ("ignore", "replace", "backslashreplace", "surrogateescape", "xmlcharrefreplace")
 _FOR_HINTS = "import it under `if TYPE_CHECKING:`, after `TYPE_CHECKING = False`"
 # Boards lack these modules and names. Each value says what to write instead.
 REPLACEMENTS = {
@@ -176,6 +184,12 @@ def raises_attribute_error(module: str, name: str) -> bool:
     return lacks(module, name) and "__getattr__" in names_in(module)
 
 
+def is_lazy(name: str) -> bool:
+    """Return True if the module `name` gets names from `__getattr__`, which `import *` ignores."""
+    # `urequests` has nothing but a `__getattr__`, which forwards to `requests`.
+    return name == "urequests" or "__getattr__" in names_in(module_named(name) or "")
+
+
 @cache
 def methods_of_boards() -> dict[str, set[str]]:
     """Return {name: the classes and modules that have it on a board}."""
@@ -259,3 +273,19 @@ def why_bad_struct_format(layout: str) -> str | None:
         return None
     advice = {"?": "use `B`", "c": "use `s`", "=": "use `<`", " ": "remove it"}.get(rest[0])
     return _with_advice(f"MicroPython's `struct` has no format {rest[0]!r}", advice)
+
+
+def why_codec_differs(encoding: object = None, errors: object = None) -> str | None:
+    """Return why a board encodes or decodes differently with these arguments, or None."""
+    if errors in _LENIENT:
+        return (
+            f"MicroPython ignores {errors!r}: it drops or replaces nothing, and a bad byte raises"
+            " `UnicodeError`. Catch that, or filter the bytes first"
+        )
+    try:
+        codec = codecs.lookup(encoding).name if isinstance(encoding, str) else None
+    except (LookupError, ValueError):
+        return None  # The call is probably that of another `encode` or `decode`.
+    if codec in (None, "utf-8", "ascii"):
+        return None
+    return f"MicroPython ignores {encoding!r}, and always uses UTF-8: convert with `chr` or `ord`"

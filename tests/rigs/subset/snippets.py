@@ -29,16 +29,20 @@ async def main(cluster):
 
 
 class Difference(NamedTuple):
-    """An expression whose value or exception differs between a board and a simulated node."""
+    """An example whose value or exception differs between a board and a simulated node.
+
+    The last line of `example` is the expression. Any lines before it are statements.
+    """
 
     on_a_board: str
-    expression: str
+    example: str
     board: str
     simulated: str
 
     @property
     def snippet(self) -> str:
-        return f"print({self.expression})"
+        *statements, expression = self.example.splitlines()
+        return "\n".join([*statements, f"print({expression})"])
 
 
 DIFFERENCES = [
@@ -54,6 +58,10 @@ DIFFERENCES = [
     Difference("`re` has no counted repetitions", "bool(re.match('a{2}', 'aa'))", "False", "True"),
     Difference("`re` has no named groups", "bool(re.match('(?P<x>a)', 'a'))", "ValueError", "True"),
     Difference("Only UTF-8 is decoded", "b'\\xe9'.decode('latin-1')", "ValueError", "é"),
+    Difference(
+        "A bad byte cannot be ignored", "b'a\\xff'.decode('utf-8', 'ignore')", "ValueError", "a"
+    ),
+    Difference("Only ASCII letters have a case", "'É'.lower()", "É", "é"),
     Difference("An error's first argument is its `errno`", "OSError(5).errno", "5", "None"),
     Difference("Error messages are worded differently", "OSError(19)", "[Errno 19] ENODEV", "19"),
     Difference(
@@ -97,6 +105,109 @@ DIFFERENCES = [
         "True",
     ),
     Difference("JSON takes bytes", "json.dumps(b'a')", '"a"', "TypeError"),
+    # MicroPython lists the following ones itself, in its tests/cpydiff.
+    Difference(
+        "`struct.pack` does not count its values",
+        "struct.pack('BB', 1)",
+        "b'\\x01\\x00'",
+        "ValueError",
+    ),
+    Difference(
+        "`to_bytes` takes a negative number", "(-1).to_bytes(1, 'big')", "b'\\xff'", "OverflowError"
+    ),
+    Difference(
+        "`in` finds no number in a `bytearray` or an `array`",
+        "1 in bytearray([1])",
+        "NotImplementedError",
+        "True",
+    ),
+    Difference(
+        "Nothing can be deleted from a `bytearray` or an `array`",
+        "A = bytearray(2)\ndel A[0]\nlen(A)",
+        "TypeError",
+        "1",
+    ),
+    Difference(
+        "A slice of a `bytearray` takes no list",
+        "A = bytearray(2)\nA[:1] = [7]\nA[0]",
+        "NotImplementedError",
+        "7",
+    ),
+    Difference(
+        "A slice of a list takes no `range` or generator",
+        "A = [7]\nA[:] = range(2)\nA",
+        "TypeError",
+        "[0, 1]",
+    ),
+    Difference(
+        "A slice with a step cannot be assigned or deleted",
+        "A = [1, 2, 3]\ndel A[::2]\nA",
+        "NotImplementedError",
+        "[2]",
+    ),
+    Difference(
+        "`rsplit` needs a separator", "'a b'.rsplit(None, 1)", "NotImplementedError", "['a', 'b']"
+    ),
+    Difference(
+        "`format` does not group a float's digits", "'{:,.1f}'.format(1234.5)", "1234.5", "1,234.5"
+    ),
+    Difference(
+        "`format` looks up no item or attribute",
+        "'{a[0]}'.format(a=[7])",
+        "NotImplementedError",
+        "7",
+    ),
+    Difference(
+        "Braces in a string next to an f-string are fields", "'{}' f'{7}'", "IndexError", "{}7"
+    ),
+    Difference("`eval` and `locals` see no local variable", "X = 7\neval('X')", "NameError", "7"),
+    Difference(
+        "`__del__` is never called",
+        "LOG = []\nclass A: __del__ = lambda self: LOG.append(7)\nA()\ngc.collect()\nLOG",
+        "[]",
+        "[7]",
+    ),
+    Difference(
+        "`__init_subclass__` is never called",
+        "LOG = []\nclass A: __init_subclass__ = lambda cls: LOG.append(7)\nclass B(A): pass\nLOG",
+        "[]",
+        "[7]",
+    ),
+    Difference(
+        "A name like `__x` is not private to its class",
+        "class A: __x = 7\nhasattr(A, '__x')",
+        "True",
+        "False",
+    ),
+    Difference(
+        "`super()` does not evaluate a property",
+        "class A: x = property(lambda self: 7)\nclass B(A): pass\nsuper(B, B()).x == 7",
+        "False",
+        "True",
+    ),
+    Difference(
+        "A subclass of `int` cannot compute", "class A(int): pass\nA(1) + A(1)", "TypeError", "2"
+    ),
+    Difference(
+        "A built-in exception takes no attributes",
+        "setattr(ValueError(), 'code', 7)",
+        "AttributeError",
+        "None",
+    ),
+    Difference(
+        "`sys.stdout` cannot be replaced",
+        "setattr(sys, 'stdout', sys.stdout)",
+        "AttributeError",
+        "None",
+    ),
+]
+
+# For these (module, name), `from module import *` does not give the name on a board.
+NOT_IN_STAR_IMPORT = [
+    ("machine", "Pin"),
+    ("asyncio", "wait_for"),
+    ("uasyncio", "sleep"),
+    ("urequests", "get"),
 ]
 
 

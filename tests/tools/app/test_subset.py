@@ -65,7 +65,8 @@ class TestOnBoth:
     @pytest.mark.costly
     def test_snippets_have_the_same_outcome(self, on_board, simulated):
         # Skip the section "rejected", because the app check keeps those snippets from running.
-        compared = [text for name in SECTIONS.keys() - {"rejected"} for text in SECTIONS[name]]
+        sections = SECTIONS.keys() - {"rejected", "differs"}
+        compared = [text for name in sections for text in SECTIONS[name]]
 
         assert len(compared) >= 100
         mismatches = {
@@ -75,7 +76,11 @@ class TestOnBoth:
         }
         assert mismatches == {}
 
-    @pytest.mark.parametrize("section", SECTIONS)
+    @pytest.mark.costly
+    def test_snippets_of_the_section_differs_have_different_outcomes(self, on_board, simulated):
+        assert [text for text in SECTIONS["differs"] if on_board[text] == simulated[text]] == []
+
+    @pytest.mark.parametrize("section", [name for name in SECTIONS if name != "differs"])
     @pytest.mark.costly
     def test_snippets_raise_on_a_board_unless_they_are_in_the_section_works(
         self, section, on_board
@@ -107,7 +112,7 @@ class TestOnBoth:
 
 @pytest.mark.parametrize("section", SECTIONS)
 def test_app_check_gives_each_snippet_the_verdict_of_its_section(section, tmp_path):
-    severities = {"error": "error", "rejected": "error", "warning": "warning"}
+    severities = {"error": "error", "rejected": "error", "warning": "warning", "differs": "warning"}
     # The snippets of the other sections get no message.
     expected = severities.get(section, "")
 
@@ -115,6 +120,25 @@ def test_app_check_gives_each_snippet_the_verdict_of_its_section(section, tmp_pa
         message = verdict(tmp_path, {"a.py": snippets.module([snippet])})
         severity, _, _ = message.partition(":")
         assert severity == expected, (snippet, message)
+
+
+@pytest.mark.needs("images")
+@pytest.mark.costly
+def test_star_imports_lack_their_names_on_the_official_image():
+    emulator = subset_table.Emulator()
+
+    for module, name in snippets.NOT_IN_STAR_IMPORT:
+        assert emulator.run(f"from {module} import *\nprint({name!r} in dir())").strip() == "False"
+
+
+# On a node, `umachine` is the same module as `machine`.
+@pytest.mark.parametrize("module, name", [*snippets.NOT_IN_STAR_IMPORT, ("umachine", "Pin")])
+def test_star_import_that_lacks_names_on_a_board_gets_a_warning(tmp_path, module, name):
+    message = verdict(tmp_path, {"a.py": f"\nfrom {module} import *\n{MAIN}    {name}()\n"})
+
+    assert message.startswith("warning: ")
+    assert "a.py, line 2: " in message
+    assert message.endswith(f"write `from {module} import {name}`")
 
 
 @pytest.mark.slow
@@ -263,6 +287,9 @@ def test_suspected_method_is_a_warning_until_it_fails(tmp_path):
         },
         {"a.py": "import b\nb.Text().title()\n", "b.py": "class Text:\n    def title(s): pass"},
         {"a.py": "import esp, sys\nESP8266 = sys.platform == 'x'\nif ESP8266: esp.sleep_type(0)\n"},
+        {"a.py": "from time import *\nsleep_ms(1)\n"},
+        {"a.py": "from machine import *\nfrom machine import Pin\nPin(const(2))\n"},
+        {"a.py": "import b\nb.decode('token', 'key')\n", "b.py": "def decode(a, b): pass"},
         {"a.py": "import time\ndef f(time):\n    time.hour\n"},
         {"a.py": "from b import *\nTimeoutError\n", "b.py": "TimeoutError = OSError"},
         {"a.py": "try:\n    import orjson as json\nexcept ImportError:\n    import json\njson.X\n"},
