@@ -26,6 +26,8 @@ def warnings_about(folder, code, library=""):
         "while input():\n    motr += 1",
         "def f():\n    motr.on()\nf(later)",
         "\nspeed: int = motr",
+        "while input():\n    motr = motr + 1",
+        "import time; time.speed = 1\nmotr.on()",
     ],
 )
 def test_undefined_name_is_refused_with_its_line(tmp_path, code):
@@ -47,7 +49,7 @@ def test_forgotten_global_is_refused(tmp_path):
         "@micropython.bytecode\ndef f():\n    pass",
         "try:\n    unicode\nexcept NameError:\n    pass",
         "def f():\n    global motor\n    motor = 1\nf()\nprint(motor)",
-        "from machine import *\nPin(2)",
+        "from time import *\nsleep_ms(2)",
         "class Chip:\n    _REG: int = const(3)\nprint(_REG)",
         "TABLE = [1]\ndef f():\n    return TABLE[0]\nf()\ndel TABLE",
         "import builtins\nbuiltins.log = print\nlog(1)",
@@ -65,8 +67,29 @@ def test_name_that_works_on_a_board_is_accepted(tmp_path, code):
         ("import driver\ndriver.f()", "def f():\n    motr.on()"),
         ("for n in range(3):\n    print(n and motr)\n    motr = n", ""),
         ("import sys\nif sys.platform == 'pyboard': motr.on()", ""),
+        ("for n in range(3):\n    motr = motr + n if n else 0", ""),
+        ("for n in range(3):\n    motr = n and motr", ""),
+        ("try: pass\nexcept OSError as motr: (lambda: motr)()", ""),
+        ("globals().update(motr=1)\nprint(motr)", ""),
+        ("exec('motr = 1')\nprint(motr)", ""),
+        ("import driver\nprint(motr)", "import builtins\nbuiltins.motr = 1"),
+        ("import driver\nprint(motr)", "import builtins\nsetattr(builtins, 'motr', 1)"),
+        ("import driver\nprint(motr)", "import dust\ndust.motr = 1"),
     ],
-    ids=["unused", "library", "from the last iteration", "another platform"],
+    ids=[
+        "unused",
+        "library",
+        "from the last iteration",
+        "another platform",
+        "conditional in a loop",
+        "`and` in a loop",
+        "closure in except",
+        "globals",
+        "exec",
+        "another module's built-in",
+        "setattr",
+        "set by another module",
+    ],
 )
 def test_undefined_name_that_may_do_no_harm_is_a_warning(tmp_path, code, library):
     (warning,) = warnings_about(tmp_path, code, library)
