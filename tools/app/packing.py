@@ -55,17 +55,23 @@ def load(path: Path, is_source: bool = False) -> PackedApp:
 def sources(path: Path) -> dict[str, bytes]:
     """Run the same checks as `load`, and return the app's sources and files, ready for `pack`."""
     app_modules = modules.find(path)
-    for module in app_modules:
-        if module.is_compiled:
-            raise UserError(
-                f"{module.file}: simulated nodes cannot run .mpy files: get its source with"
-                " 'raftnow app add', or put its .py file next to it"
-            )
-
     sent = _files_to_send(path, app_modules)
     # The result is not needed, but compiling rejects an app that boards could not run.
     _compile(app_modules, sent)
-    return {module.name: source.read(module.file) for module in app_modules} | sent
+    return {module.name: _source_of(module) for module in app_modules} | sent
+
+
+def _source_of(module: modules.AppModule) -> bytes:
+    """Return what a simulated node runs when it imports `module`, unless that has a fake."""
+    if not module.is_compiled:
+        return source.read(module.file)
+    why = (
+        f"{module.name}.mpy: simulated nodes cannot run .mpy files: get its source with 'raftnow"
+        " app add', put its .py file next to it, or supply a fake: see"
+        " docs/how-to/simulate-hardware.md"
+    )
+    # An app could mistake an ImportError for a module that boards lack too.
+    return f"raise NotImplementedError({why!r})".encode()
 
 
 def _files_to_send(path: Path, app_modules: list[modules.AppModule]) -> dict[str, bytes]:

@@ -25,6 +25,10 @@ _HINTS = {
     "propose": "use `await cluster.update({key: value})`",
     "on_change": "use `async for key, value in cluster.watch()`",
 }
+_COMPILE_NATIVE_CODE = (
+    "native code depends on the chip: compile this file with `mpy-cross -march=xtensawin` (ESP32,"
+    " S2, S3) or `-march=rv32imc` (C3, C5, C6), and keep both files"
+)
 _FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef)
 # The groups of this pattern are an f-string's prefix, its quote and its contents. The contents are
 # an atomic group, because Debian 12's Python 3.11.2 does not match the equivalent `++` here.
@@ -32,6 +36,10 @@ _F_STRING = re.compile(
     rb"""(?ix) \b(f|fr|rf) (['"])
     ( (?> (?: \{\{ | \\. | \{ (?: [^{}] | \{[^{}]*\} )* \} | (?!\2)[^\\{] )+ ) ) \2"""
 )
+
+
+class NativeCodeError(UserError):
+    """A module has native code, which only the user can compile, for the right chip."""
 
 
 def read(path: Path) -> bytes:
@@ -58,6 +66,7 @@ def compile_file(path: Path, name: str) -> bytes:
 
     Raises:
         UserError: The file is unreadable or has an error. The message names the line.
+        NativeCodeError: The module has native code.
     """
     try:
         return build.compiled(name, read(path))
@@ -66,7 +75,7 @@ def compile_file(path: Path, name: str) -> bytes:
         line = int(line_match[1]) if line_match else None
         what = str(error).splitlines()[-1]
         if "invalid arch" in what:
-            what = "native code depends on the chip: compile it to .mpy with `mpy-cross -march=...`"
+            raise NativeCodeError(str(error_at(path, line, _COMPILE_NATIVE_CODE))) from None
         raise error_at(path, line, what) from None
 
 
@@ -126,6 +135,12 @@ def _parenthesize_generator(lines: list[bytes], error: SyntaxError) -> bool:
     for row, column, text in places:
         lines[row] = lines[row][:column] + text + lines[row][column:]
     return True
+
+
+def evaluated_decorators(function: ast.FunctionDef | ast.AsyncFunctionDef) -> list[ast.expr]:
+    """Return the decorators of `function`, without those for the compiler, like `native`."""
+    decorators = function.decorator_list
+    return [each for each in decorators if not ast.unparse(each).startswith("micropython.")]
 
 
 def error_at(path: Path, line: int | None, what: str) -> UserError:

@@ -56,7 +56,7 @@ def names(file: Path, set_elsewhere: Collection[str]) -> Iterator[tuple[int, str
 
 def _adapt(tree: ast.Module) -> set[str]:
     """Remove from `tree` what would mislead Pyflakes. Return the names that need no definition."""
-    known = {*subset.names_in(subset.BUILTINS), *_COMPILER_NAMES}
+    known = {*subset.names_in(subset.BUILTINS), "const", *subset.VIPER_CASTS}
     for node in ast.walk(tree):
         match node:
             # MicroPython evaluates neither type hints nor its own decorators.
@@ -64,11 +64,7 @@ def _adapt(tree: ast.Module) -> set[str]:
                 node.annotation = ast.Constant(None)
             case ast.FunctionDef() | ast.AsyncFunctionDef():
                 node.returns = None
-                node.decorator_list = [
-                    decorator
-                    for decorator in node.decorator_list
-                    if not ast.unparse(decorator).startswith("micropython.")
-                ]
+                node.decorator_list = source.evaluated_decorators(node)
             # Apps free heap with `del`. Pyflakes assumes that all functions run after it.
             case ast.Delete():
                 node.targets = [each for each in node.targets if not isinstance(each, ast.Name)]

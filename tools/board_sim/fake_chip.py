@@ -26,7 +26,7 @@ from raftnow.firmware.apps.lock_guard import LOCK_OVERDUE, WATCH_MS
 from raftnow.firmware.apps.run import BLOCKED, NO_ESPNOW
 from raftnow.firmware.apps.runner import INTERRUPTS_MAX, Runner
 from raftnow.tools.app import subset
-from raftnow.tools.app.source import parse
+from raftnow.tools.app.source import evaluated_decorators, parse
 from raftnow.tools.board_sim import framebuf, stdlib
 from raftnow.tools.board_sim.circuit import Circuit
 from raftnow.tools.board_sim.dropped_coroutines import WATCH, DroppedCoroutines, WatchCalls
@@ -582,9 +582,13 @@ def _compile_app(source: bytes, file: str) -> CodeType:
     """Compile an app's module, with the simulator's checks inserted.
 
     `FakeChip.checkpoint` goes at the start of each `except` block, `finally` block and one-line
-    `while` body.
+    `while` body. A native function becomes a plain one.
     """
-    tree = WatchCalls(file).visit(parse(source, file))
+    tree = parse(source, file)
+    for node in ast.walk(tree):
+        if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
+            node.decorator_list = evaluated_decorators(node)
+    tree = WatchCalls(file).visit(tree)
     tree = stdlib.Checks().visit(tree)
     for node in ast.walk(tree):
         blocks = []

@@ -129,7 +129,9 @@ def why_no_module(name: str) -> str:
 def explain(error: BaseException | None) -> None:
     """If `error` is about a missing name, reword it to say whether a real board has that name."""
     why = None
-    if isinstance(error, NameError) and hasattr(builtins, error.name or ""):
+    if isinstance(error, NameError) and error.name in subset.VIPER_CASTS:
+        why = f"only boards can run `{error.name}`: supply a fake of this module {HOW_TO_SUPPLY}"
+    elif isinstance(error, NameError) and hasattr(builtins, error.name or ""):
         why = why_absent(subset.BUILTINS, error.name or "")
     elif isinstance(error, AttributeError) and error.name:
         value = error.obj

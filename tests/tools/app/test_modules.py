@@ -3,6 +3,7 @@
 import re
 import stat
 import sys
+from types import SimpleNamespace
 
 import pytest
 
@@ -12,6 +13,7 @@ from raftnow.firmware.board.files import Files
 from raftnow.firmware.frame_types import APP_CHUNK_MAX
 from raftnow.host_ui.client.errors import UserError
 from raftnow.testing import Simulation, SimulationFailure
+from raftnow.tools import build
 from raftnow.tools.app import modules
 from raftnow.tools.app.packing import load
 from raftnow.tools.boards import provision
@@ -79,16 +81,72 @@ def test_commands_check_all_modules_of_a_folder(tmp_path, command):
     assert "crc.py, line 2: boards have no module zlib" in str(done.exception)
 
 
-def test_simulated_nodes_reject_an_mpy_file_unless_it_has_its_source(tmp_path):
+@pytest.mark.filterwarnings("ignore:.*`dht` blocks")
+def test_simulated_nodes_cannot_import_an_mpy_file_unless_it_has_its_source(tmp_path):
     write(tmp_path, FILES, compiled="lib/crc")
 
     # Boards accept the app.
     assert load(tmp_path).name == "main.py"
-    with pytest.raises(UserError, match=r"crc\.mpy: simulated nodes .* app add"):
-        Simulation(tmp_path)
+    with pytest.raises(SimulationFailure, match=r"crc\.mpy: simulated nodes .* app add.* fake"):
+        output_of_app(tmp_path)
 
     write(tmp_path, FILES)  # Adds crc.py beside crc.mpy.
-    assert load(tmp_path, is_source=True).name == "main.py"
+    assert output_of_app(tmp_path) == [PRINTS]
+
+
+def output_of_app(folder, hardware=None):
+    with Simulation(folder, nodes=1, hardware=hardware) as sim:
+        sim.run(0.5)
+    return sim.nodes[0].output
+
+
+def write_native_driver(folder, emitter="native", result="2 * n"):
+    """Write an app that prints `quick.double(2)`. Return the driver's .mpy data for an ESP32."""
+    driver = f"@micropython.{emitter}\ndef double(n: int) -> int:\n    return {result}\n"
+    app = f"import quick\n{MAIN}    print(quick.double(2))\n"
+    write(folder, {"a.py": app, "lib/quick.py": driver})
+    return build.compiled("quick.py", driver.encode(), "-march=xtensawin")
+
+
+@pytest.mark.parametrize("emitter", ["native", "viper"])
+def test_native_driver_is_simulated_from_its_source_and_sent_compiled(tmp_path, emitter):
+    compiled = write_native_driver(tmp_path, emitter)
+    with pytest.raises(UserError, match="quick.py, line 1: .*mpy-cross.* keep both files"):
+        load(tmp_path)
+
+    (tmp_path / "lib/quick.mpy").write_bytes(compiled)
+
+    assert load(tmp_path).bundle.endswith(compiled)
+    assert output_of_app(tmp_path) == ["4"]
+
+
+def test_mpy_file_is_ignored_beside_a_source_without_native_code(tmp_path):
+    bundle = load(write(tmp_path, FILES)).bundle
+
+    write(tmp_path, {"lib/crc.py": "ONE = 'out of date'"}, compiled="lib/crc")
+
+    assert load(tmp_path).bundle == bundle
+
+
+def test_pointer_of_viper_asks_for_a_fake(tmp_path):
+    compiled = write_native_driver(tmp_path, "viper", "ptr8(bytes(3))[n]")
+    (tmp_path / "lib/quick.mpy").write_bytes(compiled)
+
+    with pytest.raises(SimulationFailure, match="only boards can run `ptr8`: supply a fake"):
+        output_of_app(tmp_path)
+
+
+@pytest.mark.parametrize("has_source", [True, False])
+def test_fake_replaces_a_native_driver(tmp_path, has_source):
+    compiled = write_native_driver(tmp_path)
+    (tmp_path / "lib/quick.mpy").write_bytes(compiled)
+    if not has_source:
+        (tmp_path / "lib/quick.py").unlink()
+
+    def attach(board):
+        board.modules["quick"] = SimpleNamespace(double=lambda n: "fake")
+
+    assert output_of_app(tmp_path, attach) == ["fake"]
 
 
 @pytest.mark.parametrize(
