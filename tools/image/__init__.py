@@ -2,11 +2,12 @@
 
 This package may download and cache an image, but it touches no board.
 
-    images.py       loads an official image from a file, the cache or micropython.org
-    partitions.py   encodes and decodes the partition table
-    application.py  reads and patches the ESP-IDF application in an image
-    freeze.py       freezes modules into that application
-    firmware.py     builds the image that a board gets
+    images.py        loads an official image from a file, the cache or micropython.org
+    partitions.py    encodes and decodes the partition table
+    application.py   reads and patches the ESP-IDF application in an image
+    timer_repair.py  repairs a bug of MicroPython's timers in that application
+    freeze.py        freezes modules into that application
+    firmware.py      builds the image that a board gets
 """
 
 from raftnow.host_ui.client.errors import UserError

@@ -14,7 +14,7 @@ from collections.abc import Collection, Iterator
 from typing import TypeVar
 
 from raftnow.tools.app.mpy import Constant, Module
-from raftnow.tools.image import ImageError
+from raftnow.tools.image import ImageError, timer_repair
 from raftnow.tools.image.application import Application
 
 # Flash is mapped into memory in pages of this many bytes.
@@ -49,7 +49,7 @@ _Found = TypeVar("_Found")
 
 
 def freeze(application: bytes, modules: dict[str, bytes]) -> bytes:
-    """Return a copy of an official application with `modules` frozen in.
+    """Return a copy of an official application with `modules` frozen in, and its timers repaired.
 
     Args:
         application: The application part of an official image.
@@ -66,6 +66,9 @@ def freeze(application: bytes, modules: dict[str, bytes]) -> bytes:
 
     image = Application(application)
     interpreter = Interpreter(image)
+    if timer_repair.is_needed(image):
+        image.write(*_only(timer_repair.find(image), "timers"))
+
     parsed = [Module(path, data) for path, data in modules.items()]
     tables = Tables(image.end, interpreter.strings, interpreter.types)
 

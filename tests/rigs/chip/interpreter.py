@@ -221,6 +221,14 @@ class OfficialInterpreter:
         at = functions.ALLOCATED_BLOCKS
         self._cpu.hook_add(unicorn.UC_HOOK_MEM_WRITE, on_write, begin=at, end=at)
 
+    def watch_register(self, address: int, on_write: Callable[[int], object]) -> None:
+        """Call `on_write(value)` for every write to the peripheral's register at `address`."""
+
+        def on_access(cpu: Uc, access: int, address: int, size: int, value: int, _: object) -> None:
+            on_write(value)
+
+        self._cpu.hook_add(unicorn.UC_HOOK_MEM_WRITE, on_access, begin=address, end=address)
+
     def spare_stack_bytes(self) -> int:
         """Return how many bytes of MicroPython's stack were still free at its peak usage."""
         stack = bytes(self._cpu.mem_read(_STACK - _STACK_SIZE, _STACK_SIZE))

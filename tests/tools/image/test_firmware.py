@@ -65,11 +65,13 @@ def check_freezing(release, modules=None):
         )
         changed_words += sum(1 for before, after in words if before != after)
 
-    # Only the last qstr pool, the memory map and the code that loads the module lists may change.
+    # Only the last qstr pool, the memory map, the code that loads the module lists, and one
+    # instruction of `machine.Timer` may change.
     pool_words = 4
     memory_map_words = 2
     code_words = 2 if release.kind.name in XTENSA else 8
-    assert changed_words <= pool_words + memory_map_words + code_words
+    timer_words = 1
+    assert changed_words <= pool_words + memory_map_words + code_words + timer_words
 
     interpreter = Interpreter(old)
     pool_capacity_address = interpreter.pool + 8
