@@ -97,3 +97,28 @@ def test_last_value_counts_for_an_input_that_the_app_creates_late(app_file, firs
         sim.run(2)
 
         assert set(node.output) == {"65535 1"}
+
+
+COUNTS_PRESSES = """
+import asyncio
+from machine import Pin
+
+async def main(cluster):
+    button = Pin(0, Pin.IN, Pin.PULL_UP)
+    while True:
+        while button.value():
+            await asyncio.sleep_ms(20)
+        print("pressed")
+        while not button.value():
+            await asyncio.sleep_ms(20)
+"""
+
+
+def test_app_that_polls_its_button_sees_each_click(app_file):
+    with Simulation(app_file(COUNTS_PRESSES), 1) as sim:
+        sim.run(1)
+
+        for _ in range(3):
+            sim.node(1).click("button")
+
+        assert sim.node(1).output == ["pressed"] * 3
