@@ -232,9 +232,8 @@ class SimulatedPlatform:
                 stdlib.explain(run.error)
                 self._report_failure(run.error)
 
-            if self._chip.held_us:
-                self._node.stall(self._chip.held_us / 1000)
-                self._chip.held_us = 0
+            if held_us := self._chip.take_held_us():
+                self._node.stall(held_us / 1000)
 
     def halt(self, crash: Exception | None) -> None:
         """Stop the app, as Runner.halt does.

@@ -136,6 +136,8 @@ class FakeChip:
         self.parts: dict[int, dict] = {}
         # How long the current step has blocked the node.
         self.held_us = 0
+        # How long the app's lines have taken in this step without blocking the node.
+        self._unheld_us = 0
         # Counts the Blocked exceptions raised during the current step.
         self.times_blocked = 0
         self.is_in_handler = False  # True while a pin or timer handler runs
@@ -246,6 +248,23 @@ class FakeChip:
     def ticks_us(self) -> int:
         return self.node.now_us() + self.held_us
 
+    def catch_up(self, resolution_us: int = 1) -> None:
+        """Advance the clock by the time of the app's lines, if `resolution_us` would show that.
+
+        The first lines of a step leave the clock alone until someone reads it. Their time then
+        blocks the node, so that the next step cannot begin before the time that was read.
+        """
+        if self._unheld_us >= resolution_us:
+            self.held_us += self._unheld_us
+            self._unheld_us = 0
+
+    def take_held_us(self) -> int:
+        """Return for how long the step has blocked the node, which must now stall for that time."""
+        held_us = self.held_us
+        self.held_us = 0
+        self._unheld_us = 0
+        return held_us
+
     def sleep_us(self, us: int) -> None:
         """Block the entire node for `us` microseconds."""
         # Sleep in parts, so that each periodic check of the app happens on time.
@@ -267,6 +286,7 @@ class FakeChip:
         self._app_files = app_files
         self._began_ms = now_ms
         self.held_us = 0
+        self._unheld_us = 0
         self.times_blocked = 0
         self.busy_us = 0
         self._slice_began_us = 0
@@ -302,13 +322,15 @@ class FakeChip:
     def _on_line(self, frame: FrameType, event: str, argument: Any) -> Callable:
         """Count the time that one line of the app takes.
 
-        The first _FREE_US of a step do not delay the node. Any further time does.
+        The first _FREE_US of a step delay the node only after `catch_up`. Any further time does.
         """
         # Each `await` and each `async for` ends with one of these two exceptions.
         if event == "exception" and argument[0] not in (StopIteration, StopAsyncIteration):
             self.coroutines.excuse()
         if self.busy_us >= _FREE_US:
             self.held_us += _LINE_US
+        else:
+            self._unheld_us += _LINE_US
         self._spend(_LINE_US)
         return self._on_line
 
@@ -429,8 +451,22 @@ class Modules:
         # Replace the functions that behave differently for an app.
         app_time = self._execute_module(_new_module("_app_time"), _compile(_APP_TIME))
         fake_time.sleep_ms = chip.sleep_ms
+        fake_time.ticks_ms = self._running_clock(fake_time.ticks_ms, resolution_us=1000)
+        fake_time.ticks_us = self._running_clock(fake_time.ticks_us, resolution_us=1)
+        fake_time.time_ns = self._running_clock(fake_time.time_ns, resolution_us=1)
         fake_time.gmtime = app_time.gmtime
         fake_time.localtime = app_time.gmtime
+
+    def _running_clock(self, read: Callable[[], int], resolution_us: int) -> Callable[[], int]:
+        """Return the clock `read`, made to count the time that the app's own code takes."""
+
+        def read_running() -> int:
+            self._chip.catch_up(resolution_us)
+            if resolution_us == 1:
+                self._chip.sleep_us(1)  # On a board, even two readings in one line differ.
+            return read()
+
+        return read_running
 
     def load(self, name: str) -> Any:
         """Import and return the module `name`. Exceptions from its code propagate."""

@@ -41,8 +41,10 @@ class Board:
 
     @property
     def now_us(self) -> int:
-        """The simulated time in microseconds. It also advances while the app blocks."""
+        """The simulated time in microseconds. It also advances while the app runs or blocks."""
         chip = self._node.platform.chip
+        if chip:
+            chip.catch_up()
         chip_us = chip.ticks_us() if chip else 0
         # `max` includes the previous result, so that the time never goes backwards.
         self._now_us = max(self._now_us, self._node.world.now_us, chip_us)

@@ -290,6 +290,57 @@ def test_call_fails_only_on_a_chip_that_lacks_the_feature(output, call, has_it, 
         output(call, on_chip(lacks_it))
 
 
+@pytest.mark.parametrize("clock", ["time.ticks_us", "time.time_ns"])
+def test_clock_advances_between_any_two_readings(output, clock):
+    assert output(f"print({clock}() < {clock}())") == ["True"]
+
+
+@pytest.mark.parametrize("clock, per_ms", [("time.ticks_us", 1000), ("time.ticks_ms", 1)])
+def test_clock_counts_the_time_that_code_takes_and_never_goes_back(output, clock, per_ms):
+    body = f"""
+    for rounds in (200, 700, 200):
+        print({clock}())
+        for _ in range(rounds):
+            pass
+        print({clock}())
+        await asyncio.sleep(0)
+    """
+
+    readings = [int(line) / per_ms for line in output(body)]
+
+    assert readings == sorted(readings)
+    # A line takes 0.01 ms.
+    took_ms = [end - began for began, end in zip(readings[::2], readings[1::2], strict=True)]
+    assert took_ms == pytest.approx([4, 14, 4], abs=1)
+
+
+def test_driver_that_polls_a_pulse_measures_it_with_ticks_us(output):
+    def attach(board):
+        began_us = []
+
+        def echo():
+            if board.output(5) and not began_us:
+                began_us.append(board.now_us)
+            return bool(began_us) and 500 <= board.now_us - began_us[0] < 2500
+
+        board.drive(4, echo)
+
+    body = """
+    echo = Pin(4, Pin.IN)
+    Pin(5, Pin.OUT).on()
+    while not echo.value():
+        pass
+    began = time.ticks_us()
+    while echo.value():
+        pass
+    print(time.ticks_diff(time.ticks_us(), began))
+    """
+
+    (length_us,) = output(body, attach)
+
+    assert int(length_us) == pytest.approx(2000, abs=50)
+
+
 @pytest.mark.parametrize(
     "chip, pull, call, presses, reason",
     [

@@ -71,13 +71,17 @@ def sleep_us(us: int) -> None:
 
 
 def time() -> int:
-    return time_ns() // 1000000000
+    return _rtc_us() // 1000000
 
 
 def time_ns() -> int:
+    return _rtc_us() * 1000
+
+
+def _rtc_us() -> int:
     # An RTC that has not been set counts from the boot.
     offset_us = _chip.rtc_time.get("offset_us", -_start_us)
-    return (_host.ticks_us() + offset_us) * 1000
+    return _host.ticks_us() + offset_us
 
 
 def gmtime(seconds: int | None = None) -> tuple[int, ...]:
