@@ -270,14 +270,15 @@ def hardware_parts() -> dict[str, str]:
     """Return {name: Markdown} for the generated parts of docs/how-to/simulate-hardware.md."""
     rows = []
     for name, model in SIMULATED_CHIPS.items():
-        pins = model.pins, model.input_only, model.analog, model.ext0, model.ext1, model.gpio
+        flash = sorted(model.flash + model.usually_flash)
+        pins = model.pins, flash, model.input_only, model.analog, model.ext0, model.ext1, model.gpio
         rows.append((name, *map(_format_ranges, pins), model.timers))
     wakes = ("`wake_on_ext0`", "`wake_on_ext1`", "`wake_on_gpio`")
     example = (ROOT / "examples" / "host" / "weather_hardware.py").read_text()
     return {
         # tests/examples/test_weather.py runs this example.
         "bme280": f"```py\n{example}```\n",
-        "chips": table(("chip", "pins", "input only", "`ADC`", *wakes, "timers"), rows),
+        "chips": table(("chip", "pins", "flash", "input only", "`ADC`", *wakes, "timers"), rows),
     }
 
 

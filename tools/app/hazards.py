@@ -17,6 +17,8 @@ _CALLS = {
     " guard this app, and a short timeout can restart the node: remove the WDT",
     r".*\.gap_scan\((?!None\)).*": "a Bluetooth scan shares the radio with the cluster, and a"
     " continuous one can leave the node deaf: scan briefly, with a window far below the interval",
+    r"(u?machine\.)?freq\([24]0000000\)": "the radio needs a CPU frequency of 80 MHz or more, and"
+    " only USB can reach a node without it: use the setting cpu_mhz",
     _CHANGES_START_FILE: "main.py and boot.py start the node, which needs USB if they change:"
     " update the app with 'raftnow app push'",
 }

@@ -128,6 +128,7 @@ class SimulatedPlatform:
         self._seen_node_state: tuple = ()
         self._idle_until_us = 0
         self._has_warned_of_stack = False  # Each run of an app gets one warning.
+        self._warnings: set[str] = set()  # those that `_warn` has given
         # The buttons that can wake the node, by pin number. They remain after the app has ended.
         self._wake_buttons: dict[int, dict] = {}
         # open() sets these two for each run of an app.
@@ -421,6 +422,15 @@ class SimulatedPlatform:
             self.print_line(f"{self._current_line()} {stack.TOO_DEEP}")
         return False
 
+    def _warn(self, problem: str) -> None:
+        """Print `problem` with the app's current line, unless this node has done so before."""
+        text = f"{self._current_line()}: {problem}"
+        if text not in self._warnings:
+            self._warnings.add(text)
+            self.print_line(text)
+            for observer in self._world.observers:
+                observer.app_warned(self._node, text)
+
     def _current_line(self) -> str:
         """Return the file and line that the app is executing, as text for a warning."""
         frames = self._chip.frames()
@@ -541,6 +551,7 @@ class SimulatedPlatform:
             run_handlers=lambda: self._run_handlers(run),
             sleep_ms=self.sleep_ms,
             on_output=self._set_output,
+            warn=self._warn,
             channel=lambda: node.radio.channel,
             router=node.radio.router,
             runner=self._runner,

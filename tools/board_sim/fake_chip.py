@@ -75,6 +75,7 @@ class Surroundings:
         run_handlers: Runs the pin and timer handlers that are due, unless one is running.
         sleep_ms: The app's time.sleep_ms, as in Networking. With None, a sleep blocks the node.
         on_output: Called with the message of `tell` after an output has changed.
+        warn: Tells the user of something in the app's current line that may not work on a board.
         channel: Returns the channel of the node's radio.
         router: The node's connection to the router, or None if it may not have one.
         runner: The supervisor of the app, if there is one.
@@ -91,6 +92,7 @@ class Surroundings:
     run_handlers: Callable[[], object] = lambda: None
     sleep_ms: Callable[..., object] | None = None
     on_output: Callable[[dict], object] = lambda message: None
+    warn: Callable[[str], object] = lambda text: None
     channel: Callable[[], int] = lambda: 1
     router: MemoryRouter | None = None
     runner: Runner | None = None
@@ -116,6 +118,7 @@ class FakeChip:
         self.wake_sources = circuit.wake_sources
         self.read_pin = circuit.level
         self.watch = circuit.watch
+        self.warn = node.warn
         self.runner = node.runner
         self.unix_offset_us = node.unix_offset_us
         self.sleep_ms = node.sleep_ms or self._block_ms

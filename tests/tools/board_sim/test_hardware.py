@@ -278,16 +278,63 @@ def test_every_supported_chip_is_simulated():
         ("Pin(48, Pin.OUT)", "ESP32-S3", "ESP32", "invalid pin: .*set_chip"),
         ("Pin(22)", "ESP32", "ESP32-S3", "invalid pin"),
         ("Pin(35, Pin.OUT)", "ESP32-S3", "ESP32", "can only be input"),
+        ("Pin(6, Pin.OUT)", "ESP32-C3", "ESP32", "pin 6 is wired to the flash"),
+        ("Pin(11).init(Pin.IN)", "ESP32-C6", "ESP32", "pin 11 is wired to the flash"),
+        ("machine.PWM(Pin(7))", "ESP32-S3", "ESP32", "wired to the flash"),
+        ("machine.I2C(0, scl=9, sda=8)", "ESP32-C3", "ESP32", "wired to the flash"),
+        ("machine.SPI(1, miso=Pin(7))", "ESP32-C5", "ESP32", "wired to the flash"),
+        ("machine.UART(1, rx=6)", "ESP32-S2", "ESP32", "wired to the flash"),
+        ("import neopixel; neopixel.NeoPixel(Pin(34), 8)", "ESP32-S2", "ESP32", "only be input"),
+        ("import neopixel; neopixel.NeoPixel(Pin(46), 8)", "ESP32-S3", "ESP32-S2", "only be input"),
+        ("import onewire; onewire.OneWire(Pin(35))", "ESP32-S3", "ESP32", "only be input"),
+        ("import dht; dht.DHT22(Pin(35))", "ESP32-S3", "ESP32", "only be input"),
+        ("machine.SoftI2C(Pin(34), Pin(4))", "ESP32-S3", "ESP32", "only be input"),
+        ("machine.SoftSPI(sck=Pin(34))", "ESP32-S3", "ESP32", "only be input"),
+        ("machine.UART(1, tx=34)", "ESP32-S3", "ESP32", "only be input"),
+        ("machine.freq(240_000_000)", "ESP32", "ESP32-C3", "frequency must be"),
+        ("machine.freq(240_000_000)", "ESP32-C5", "ESP32-C6", "frequency must be"),
         ("machine.ADC(4)", "ESP32-C3", "ESP32", "has no ADC"),
         ("machine.Timer(2)", "ESP32", "ESP32-C6", "invalid Timer"),
         ("esp32.wake_on_ext0(Pin(5), 1)", "ESP32-S2", "ESP32", "no wake-up pin"),
         ("esp32.wake_on_ext0(Pin(4), 1)", "ESP32", "ESP32-C3", "wake_on_ext0"),
     ],
 )
+@pytest.mark.filterwarnings("ignore:.*`dht` blocks")
 def test_call_fails_only_on_a_chip_that_lacks_the_feature(output, call, has_it, lacks_it, error):
     output(call, on_chip(has_it))  # Must not raise.
     with pytest.raises(SimulationFailure, match=error):
         output(call, on_chip(lacks_it))
+
+
+@pytest.mark.parametrize("chip", MODELS)
+@pytest.mark.parametrize("hz", ["20_000_000", "40_000_000"])
+def test_cpu_frequency_that_stops_the_radio_gets_a_warning_and_fails(output, chip, hz):
+    output("machine.freq(80_000_000)", on_chip(chip))  # Must not raise.
+
+    with pytest.warns(UserWarning, match="app.py, line 4: the radio needs"):
+        with pytest.raises(SimulationFailure, match="the radio needs"):
+            output(f"machine.freq({hz})", on_chip(chip))
+
+
+@pytest.mark.parametrize(
+    "call, has_it, lacks_it, warning",
+    [
+        ("Pin(34, Pin.IN, Pin.PULL_UP)", "ESP32-S3", "ESP32", "pin 34 has no pull-up"),
+        ("Pin(39, Pin.IN, Pin.PULL_DOWN)", "ESP32-S2", "ESP32", "pin 39 has no pull-down"),
+        ("Pin(46, Pin.IN, Pin.PULL_UP)", "ESP32-S3", "ESP32-S2", "pin 46 has no pull-up"),
+        ("Pin(9, Pin.OUT)", "ESP32-C3", "ESP32", "pin 9 is wired to the flash on most boards"),
+        ("Pin(12, Pin.OUT)", "ESP32", "ESP32-C3", "pin 12 is wired to the flash on most boards"),
+    ],
+)
+def test_doubtful_use_of_a_pin_gets_one_warning(output, call, has_it, lacks_it, warning):
+    twice = f"for _ in range(2): {call}"
+    assert output(twice, on_chip(has_it)) == []
+
+    with pytest.warns(UserWarning) as issued:
+        (line,) = output(twice, on_chip(lacks_it))
+
+    assert f"app.py line 4: on an {lacks_it}, {warning}" in line
+    assert [str(each.message) for each in issued] == [line]
 
 
 @pytest.mark.parametrize("clock", ["time.ticks_us", "time.time_ns"])

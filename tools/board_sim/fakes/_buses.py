@@ -9,20 +9,25 @@ import errno
 import time
 
 import _chip
-from _pin import MODEL, Pin, number_of
+from _pin import MODEL, Pin, claim
 from _ssd1306 import SSD1306
 
 _DISPLAY_ADDRESS = 0x3C
 _SCANNED = range(0x08, 0x78)
 _I2C_BYTE_BITS = 9  # Each byte is followed by an ack bit.
 _UART_FIFO = 128  # bytes
+_OUTPUT_LINES = ("sck", "mosi", "tx", "rts")
+_INPUT_LINES = ("miso", "rx", "cts")
 
 # Maps the SDA pin of a bus to the display on that bus.
 _displays = {}
 
 
-def _pin_number(pin: Pin | int) -> int:
-    return number_of(pin if isinstance(pin, Pin) else Pin(pin))
+def _claim_pins(options: dict) -> None:
+    """Check the pins among the `options` of an SPI bus or a UART. None and -1 mean no pin."""
+    for name in _OUTPUT_LINES + _INPUT_LINES:
+        if options.get(name) not in (None, -1):
+            claim(options[name], is_output=name in _OUTPUT_LINES)
 
 
 def _block(bits: int, hz: int) -> None:
@@ -47,9 +52,9 @@ class SoftI2C:
     def init(
         self, scl: Pin | int, sda: Pin | int, *, freq: int = 400000, timeout: int = 50000
     ) -> None:
-        _pin_number(scl)  # Raises ValueError if the pin does not exist.
+        claim(scl, is_output=True)
         self._hz = min(freq, self._HZ_MAX)
-        pin = _pin_number(sda)
+        pin = claim(sda, is_output=True)
         self._display = _displays.setdefault(pin, SSD1306(pin))
 
     def _transfer(self, address: int, count: int) -> object:
@@ -145,6 +150,7 @@ class SoftSPI:
         self.init(baudrate, **options)
 
     def init(self, baudrate: int | None = None, **options: object) -> None:
+        _claim_pins(options)
         if baudrate:
             self._hz = min(baudrate, self._HZ_MAX)
 
@@ -206,6 +212,7 @@ class UART:
         txbuf: int | None = None,
         **options: object,
     ) -> None:
+        _claim_pins(options)
         # ports/esp32/machine_uart.c first waits up to a second for the unsent bytes.
         time.sleep_us(min(self._backlog_us(), 1_000_000))
         if baudrate:

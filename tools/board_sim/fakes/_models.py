@@ -20,11 +20,16 @@ class Peripherals:
     Attributes:
         pins: The pins that exist (machine_pin.h).
         input_only: The pins without an output driver (machine_pin.c).
+        pulled_down: Those of `input_only` that are always pulled down. The others have no resistor.
+        flash: The pins that the flash needs (ESP-IDF's guide to the GPIOs).
+        usually_flash: The pins that the flash takes on most boards. They are free if it has only
+            two data lines, or its own supply.
         analog: The pins with an ADC that works while the radio is on (machine_adc.c).
         ext0: The pins that `esp32.wake_on_ext0` takes; none if the chip lacks it (modesp32.h).
         ext1: The same for `wake_on_ext1`.
         gpio: The pins with which `wake_on_gpio` can end a deep sleep.
         timers: The number of hardware timers.
+        max_mhz: The highest CPU frequency (modmachine.c).
         i2c: The default (SCL, SDA) of each hardware I2C bus (machine_i2c.h).
     """
 
@@ -38,14 +43,22 @@ class Peripherals:
         ext0: str = "",
         ext1: str = "",
         gpio: str = "",
+        pulled_down: str = "",
+        flash: str = "",
+        usually_flash: str = "",
+        max_mhz: int = 240,
     ) -> None:
         self.pins = _pins(pins)
         self.input_only = _pins(input_only)
+        self.pulled_down = _pins(pulled_down)
+        self.flash = _pins(flash)
+        self.usually_flash = _pins(usually_flash)
         self.analog = _pins(analog)
         self.ext0 = _pins(ext0)
         self.ext1 = _pins(ext1)
         self.gpio = _pins(gpio)
         self.timers = timers
+        self.max_mhz = max_mhz
         self.i2c = i2c
 
 
@@ -63,6 +76,8 @@ MODELS = {
         timers=4,
         i2c=(_BUS, (25, 26)),
         input_only="34-39",
+        flash="6-8 11",
+        usually_flash="9-10",
         ext0=_RTC,
         ext1=_RTC,
     ),
@@ -72,6 +87,7 @@ MODELS = {
         timers=4,
         i2c=(_BUS, _NEWER_BUS),
         input_only="46",
+        pulled_down="46",
         ext0="0-21",
         ext1="0-21",
     ),
@@ -84,12 +100,24 @@ MODELS = {
         ext1="0-21",
     ),
     "ESP32-C3": Peripherals(
-        pins="0-13 20-21", analog="0-4", timers=2, i2c=(_NEWER_BUS,), gpio="0-5"
+        pins="0-13 20-21",
+        analog="0-4",
+        timers=2,
+        i2c=(_NEWER_BUS,),
+        gpio="0-5",
+        usually_flash="11-13",
+        max_mhz=160,
     ),
     "ESP32-C5": Peripherals(
         pins="0-12 23-28", analog="1-6", timers=2, i2c=(_BUS,), ext1=_SHARED_RTC, gpio="0-6"
     ),
     "ESP32-C6": Peripherals(
-        pins="0-11 14-23", analog="0-6", timers=2, i2c=(_BUS,), ext1=_SHARED_RTC, gpio="0-7"
+        pins="0-11 14-23",
+        analog="0-6",
+        timers=2,
+        i2c=(_BUS,),
+        ext1=_SHARED_RTC,
+        gpio="0-7",
+        max_mhz=160,
     ),
 }

@@ -20,6 +20,37 @@ def pin_error(text: str, pin: object, problem: str) -> ValueError:
     return ValueError(_chip.explain(text, advice))
 
 
+def claim(pin: "Pin | int", is_output: bool) -> int:
+    """Check that the app may configure `pin`, and return its GPIO number.
+
+    Raises:
+        ValueError: The pin does not exist, or cannot be an output. Or the flash needs it, so that a
+            real chip would crash.
+    """
+    number = number_of(pin if isinstance(pin, Pin) else Pin(pin))
+    if number in MODEL.flash:
+        raise pin_error("a board would crash", number, "is wired to the flash")
+    if is_output and number in MODEL.input_only:
+        raise ValueError("pin can only be input")
+    if number in MODEL.usually_flash:
+        _warn(number, "is wired to the flash on most boards, which then crash: use another pin")
+    return number
+
+
+def _check_pull(pin: int, pull: int | None) -> None:
+    """Warn if `pin` lacks the resistor `pull`. A board ignores such a request."""
+    if pin not in MODEL.input_only:
+        return
+    if pull == Pin.PULL_UP:
+        _warn(pin, "has no pull-up: add a resistor, or use another pin")
+    elif pull == Pin.PULL_DOWN and pin not in MODEL.pulled_down:
+        _warn(pin, "has no pull-down: add a resistor, or use another pin")
+
+
+def _warn(pin: int, problem: str) -> None:
+    _chip.warn("on an %s, pin %d %s" % (_CHIP, pin, problem))
+
+
 class Pin:
     """A GPIO pin. An output remembers its level, also through a reset."""
 
@@ -74,10 +105,10 @@ class Pin:
         # A `mode` of None or -1 leaves the mode unchanged. For `pull`, only -1 means unchanged:
         # None switches the resistor off.
         mode = None if mode == -1 else mode
-        if mode in _OUTPUTS and self._id in MODEL.input_only:
-            raise ValueError("pin can only be input")
         if mode is None and pull == -1 and value is None:
             return
+        claim(self, is_output=mode in _OUTPUTS)
+        _check_pull(self._id, pull)
 
         if mode == Pin.IN and self._mode in _OUTPUTS:
             # The simulator shows an output pin as a lamp. Switch that lamp off, because the pin is

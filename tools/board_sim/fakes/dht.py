@@ -14,6 +14,7 @@ class DHTBase:
     """A sensor at `pin`. The user sets its temperature, and its humidity is always 50 %."""
 
     def __init__(self, pin: Pin) -> None:
+        _pin.claim(pin, is_output=True)  # The chip begins each measurement.
         self.pin = pin
         self._celsius = 0
         self._percent = 0

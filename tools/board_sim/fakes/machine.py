@@ -31,6 +31,7 @@ PIN_WAKE = EXT0_WAKE
 SLEEP = 2
 
 _CPU_MHZ = (20, 40, 80, 160, 240)
+_RADIO_MHZ = 80  # Below this CPU frequency, the bus is too slow for the radio.
 _cpu_hz = 160_000_000
 _PWM_HZ = 5000
 _PWM_HZ_MAX = 40000000
@@ -53,8 +54,12 @@ def freq(hz: int | None = None) -> int | None:
     global _cpu_hz
     if hz is None:
         return _cpu_hz
-    if hz // 1_000_000 not in _CPU_MHZ:
-        raise ValueError("frequency must be 20MHz, 40MHz, 80Mhz, 160MHz or 240MHz")
+    mhz = hz // 1_000_000
+    if mhz not in _CPU_MHZ or mhz > _pin.MODEL.max_mhz:
+        fastest = ", 160MHz or 240MHz" if _pin.MODEL.max_mhz == 240 else " or 160MHz"
+        raise ValueError("frequency must be 20MHz, 40MHz, 80Mhz" + fastest)
+    if mhz < _RADIO_MHZ:
+        raise ValueError("the radio needs %d MHz or more: a board would be cut off" % _RADIO_MHZ)
     _cpu_hz = hz
 
 
@@ -292,6 +297,7 @@ class PWM:
         self._pin = _pin.number_of(dest if isinstance(dest, Pin) else Pin(dest, Pin.OUT))
         if self._pin in _pin.MODEL.input_only:
             raise ValueError("invalid pin")
+        _pin.claim(self._pin, is_output=True)
         self._duty = _U16_MAX // 2 + 1  # The default is 50 %.
         self._hz = 0
         self.init(freq, **duty)

@@ -11,6 +11,7 @@ class NeoPixel:
     """A strip of `n` LEDs at `pin`. `bpp` is 3 (RGB) or 4 (RGBW)."""
 
     def __init__(self, pin: Pin, n: int, bpp: int = 3, timing: int = 1) -> None:
+        _pin.claim(pin, is_output=True)
         self.pin = pin
         self.n = n
         self.bpp = bpp

@@ -2,6 +2,7 @@
 
 import time
 
+import _pin
 from machine import Pin
 
 ROM = b"\x28raft01\x00"
@@ -23,6 +24,7 @@ class OneWire:
     """The bus at `pin`."""
 
     def __init__(self, pin: Pin) -> None:
+        _pin.claim(pin, is_output=True)
         self.pin = pin
 
     def scan(self) -> list[bytearray]:

@@ -115,6 +115,10 @@ def explain(text: str, advice: str) -> str:
     return text
 
 
+def warn(text: str) -> None:
+    """Do nothing, because a real chip gives no warning."""
+
+
 def start_timer(
     number: int, period_ms: int, is_periodic: bool, callback: object, timer: object
 ) -> None:
