@@ -14,15 +14,13 @@ PUSH_S = 120
 _ANSWER_S = 10
 
 
-def send(
-    link: Link, app: PackedApp, members: Mapping[int, int], what: str = "the app"
-) -> list[int]:
+def send(link: Link, app: PackedApp, members: Mapping[int, int], what: str = "the app") -> Push:
     """Send `app` to `members`, {id: role}, without activating it.
 
     `what` names the thing being sent, for use in error messages.
 
     Returns:
-        The ids of the nodes that now have the app.
+        The finished transfer, whose `holds` are the nodes that now have the app.
 
     Raises:
         UserError: The push timed out, or did not reach a majority.
@@ -35,7 +33,7 @@ def send(
         )
     if transfer.problem:
         raise UserError("nothing has changed: " + transfer.problem)
-    return transfer.holds
+    return transfer
 
 
 def read_app_statuses(link: Link, members: list[int]) -> dict[int, AppStatus | None]:

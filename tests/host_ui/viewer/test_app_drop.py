@@ -9,6 +9,7 @@ from raftnow.host_ui.client.status.app_status import app_label
 from raftnow.host_ui.model.history.watch import Watch
 from raftnow.host_ui.viewer.source.app_drop import AppDrop
 from raftnow.tools.cli.view import load
+from raftnow.tools.cluster.upload import read_app_statuses
 from raftnow.tools.demo.demo import Demo
 from tests.host_ui.viewer.user import message_boxes, node_fact
 from tests.support.demo_cluster import DemoCluster
@@ -117,3 +118,30 @@ def test_dropped_app_is_deployed_although_the_learners_fall_asleep(tmp_path):
 
         label = app_label("a.py", load(str(app), is_source=False).number)
         assert texts == [f"sending {label} to 3 nodes", f"starting {label} on all nodes"]
+
+
+@pytest.mark.costly
+def test_drops_that_fail_on_one_follower_keep_the_last_good_app(tmp_path):
+    app = tmp_path / "a.py"
+    with DemoCluster(nodes=3) as cluster, Watch(cluster.cluster) as watching:
+        app_drop = AppDrop(watching.link, lambda path, _: load(path, True), lambda text: None)
+
+        def run(seconds):
+            for _ in range(round(seconds / STEP_S)):
+                watching.poll()
+                app_drop.tick(watching.link.now_ms())
+                cluster.sleep(STEP_S)
+
+        def drop(line):
+            app.write_text(f"async def main(cluster):\n    {line}\n")
+            app_drop.take(str(app), watching.live.model)
+            run(seconds=2)
+            return load(str(app), is_source=True).number
+
+        run(seconds=1)
+        good = drop("pass")
+        drop("assert cluster.node.id != 3, 1")
+        broken = drop("assert cluster.node.id != 3, 2")
+
+        status = read_app_statuses(watching.link, [1])[1]
+        assert (status.running_app, status.before) == (broken, good)

@@ -5,6 +5,7 @@ import re
 
 import pytest
 
+from raftnow.firmware.apps.restart_policy import version_text
 from raftnow.tools.app import chips
 from raftnow.tools.board_sim.app_platform import SimulatedPlatform
 from raftnow.tools.demo.demo import Demo
@@ -55,6 +56,19 @@ def test_failed_version_and_its_predecessor_are_told_apart(demo, push):
 
     assert f"went back to app.py ({good})" in output_of("status", on=demo, code=DEGRADED)
     assert f"crash log: app.py ({broken}): ZeroDivisionError" in output_of("logs", on=demo)
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize("has_good_push", [True, False])
+def test_pushes_that_fail_on_one_follower_keep_the_last_good_app(demo, push, has_good_push):
+    good = push("print(1)") if has_good_push else version_text(0)
+    follower = next(node for node in demo.world.nodes if node != demo.world.leader())
+    push(f"assert cluster.node.id != {follower}, 1", code=1)
+    broken = push(f"assert cluster.node.id != {follower}, 2", code=1)
+
+    announcement, *_ = output_of("app", "rollback", on=demo).splitlines()
+
+    assert announcement == f"going back from app.py ({broken}) to {good}"
 
 
 def test_app_that_runs_out_of_memory_is_told_its_budget(cluster, monkeypatch):
