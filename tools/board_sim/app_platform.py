@@ -19,7 +19,8 @@ from raftnow.firmware.apps import app_files
 from raftnow.firmware.apps.lock_guard import guarded_timer
 from raftnow.firmware.apps.run import BLOCKED, SLOW_MS, Run, must_serve
 from raftnow.firmware.apps.runner import IDLE_APP_MS, Runner
-from raftnow.host_ui.client.status.app_status import split_app
+from raftnow.host_ui.client.status.app_status import split_app, with_blocking_advice
+from raftnow.raft.settings import Settings
 from raftnow.tools.board_sim import stack, stdlib
 from raftnow.tools.board_sim.app_thread import PausableCall
 from raftnow.tools.board_sim.circuit import Circuit
@@ -32,6 +33,7 @@ from raftnow.tools.sim.world import World
 STEP_MS = 10
 _ITERATIONS_MAX = 8  # maximum number of asyncio loop iterations per step
 _Coroutine = Coroutine | Generator[Any, None, Any]
+_DEFAULTS = Settings()
 _OUTPUT_KINDS = ("lamp", "lights", "display")
 # An app can block in a sleep only if its source contains one of these names, or awaits `items`.
 _MAY_SLEEP = re.compile(
@@ -640,6 +642,8 @@ class SimulatedPlatform:
         return frames
 
     def print_line(self, text: str) -> None:
+        has_long_timeouts = self._node.config.settings.heartbeat_ms > _DEFAULTS.heartbeat_ms
+        text = with_blocking_advice(text, has_long_timeouts)
         self._node.print(text)
         self.report(text)
 

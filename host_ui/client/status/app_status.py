@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from dataclasses import dataclass
 from hashlib import sha256
@@ -16,6 +17,8 @@ from raftnow.host_ui.client.text.node_names import node_names
 
 TEST_APP = "raftnow_selftest.py"
 IN_TEST = "runs the self-test instead of its app"
+# The warning of firmware.apps.runner.Runner.note_blocking.
+_BLOCKING = re.compile(r" blocked this node for \d+ ms: ")
 
 
 def app_label(name: str, number: int) -> str:
@@ -26,6 +29,13 @@ def app_label(name: str, number: int) -> str:
 def short_version(number: int) -> str:
     """Return the version of app `number` as one word, for a table or a script."""
     return version_text(number).removeprefix("version ") if number else "flashed"
+
+
+def with_blocking_advice(text: str, has_long_timeouts: bool) -> str:
+    """Return a node's `text`. If it warns that the app blocks, add the setting that may help."""
+    if has_long_timeouts or not _BLOCKING.search(text):
+        return text
+    return f"{text}. If a driver has to block, try the setting long_timeouts"
 
 
 def app_error_texts(app_errors: Mapping[int, str | None], names: Mapping[int, str]) -> list[str]:

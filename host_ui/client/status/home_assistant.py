@@ -20,6 +20,10 @@ from raftnow.host_ui.client.text.printing import node_label
 _BAD_CREDENTIALS = (0x86, 0x87)  # MQTT reason codes for a wrong user name or password
 # The MQTT reason code for "another client has connected with the same id".
 _SESSION_TAKEN_OVER = 0x8E
+# The WLAN statuses for a network that is there, but whose security is of another kind than the
+# settings imply, or too weak (ESP-IDF's esp_wifi_types_generic.h).
+_UNSUITABLE_SECURITY = (210, 211)
+_WEAK_SIGNAL = 212  # another WLAN status
 
 _CORRECT_AND_PUSH = "correct it in cluster.toml, then run 'raftnow config push'"
 
@@ -98,7 +102,12 @@ def _diagnose_wifi(status: int, wifi: str) -> tuple[str, str]:
         return f"the router rejects the password of the Wi-Fi {wifi}", _CORRECT_AND_PUSH
     if status == NO_ADDRESS:
         return "the router gives the nodes no address", "is its DHCP server on, or is it full?"
-    if status not in (0, LOST, NOT_FOUND):
+    if status in _UNSUITABLE_SECURITY:
+        return (
+            f"the security of the Wi-Fi {wifi} does not suit the nodes",
+            "set the router to WPA2 Personal, and check that cluster.toml has its password",
+        )
+    if status not in (0, LOST, NOT_FOUND, _WEAK_SIGNAL):
         return f"the router rejects the nodes: Wi-Fi's reason {status}", "is it full? Restart it"
     return (
         f"no node finds the Wi-Fi {wifi}",

@@ -7,6 +7,7 @@ import pytest
 
 from raftnow.firmware.apps.restart_policy import version_text
 from raftnow.tools.app import chips
+from raftnow.tools.board_sim.app_node import Output
 from raftnow.tools.board_sim.app_platform import SimulatedPlatform
 from raftnow.tools.demo.demo import Demo
 from tests.support.app_folder import MAIN
@@ -69,6 +70,35 @@ def test_pushes_that_fail_on_one_follower_keep_the_last_good_app(demo, push, has
     announcement, *_ = output_of("app", "rollback", on=demo).splitlines()
 
     assert announcement == f"going back from app.py ({broken}) to {good}"
+
+
+@pytest.mark.parametrize("has_long_timeouts", [False, True])
+def test_app_that_keeps_blocking_is_told_of_long_timeouts_unless_it_has_them(has_long_timeouts):
+    app = """
+import asyncio, time
+async def main(cluster):
+    while cluster.node.id == 3:
+        await asyncio.sleep(1)
+        time.sleep_us(500_000)
+"""
+    with DemoCluster(3, long_timeouts=has_long_timeouts) as cluster:
+        cluster.world.observers.append(console := Output())
+        cluster.world.own_app = {"app": app.encode()}
+        cluster.sleep(5)
+
+        status = output_of("status", on=cluster, code=DEGRADED)
+        texts = str(console.lines), status, output_of("app", on=cluster)
+
+    assert ["blocked this node" in text for text in texts] == [True] * 3
+    assert ["long_timeouts" in text for text in texts] == [not has_long_timeouts] * 3
+
+
+def test_get_without_a_quorum_names_the_option_that_works(cluster):
+    cluster.kill(1, 2)
+    cluster.sleep(1)
+
+    assert "'raftnow get --stale'" in output_of("get", on=cluster, code=1)
+    assert output_of("get", "--stale", on=cluster)
 
 
 def test_app_that_runs_out_of_memory_is_told_its_budget(cluster, monkeypatch):
