@@ -279,8 +279,8 @@ def why_codec_differs(encoding: object = None, errors: object = None) -> str | N
     """Return why a board encodes or decodes differently with these arguments, or None."""
     if errors in _LENIENT:
         return (
-            f"MicroPython ignores {errors!r}: it drops or replaces nothing, and a bad byte raises"
-            " `UnicodeError`. Catch that, or filter the bytes first"
+            f"{errors!r} has no effect in MicroPython, whose `decode` raises `UnicodeError` at a"
+            " bad byte: catch that, or filter the bytes first"
         )
     try:
         codec = codecs.lookup(encoding).name if isinstance(encoding, str) else None
