@@ -124,6 +124,7 @@ def test_app_check_gives_each_snippet_the_verdict_of_its_section(section, tmp_pa
 
 @pytest.mark.needs("images")
 @pytest.mark.costly
+@pytest.mark.real_time
 def test_star_imports_lack_their_names_on_the_official_image():
     emulator = subset_table.Emulator()
 
