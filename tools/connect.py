@@ -10,14 +10,20 @@ from raftnow.host_ui.client.config.cluster_config import PATH, ClusterConfig
 from raftnow.host_ui.client.connection.connection import Connection
 from raftnow.host_ui.client.connection.link import Link
 from raftnow.host_ui.client.errors import UserError
+from raftnow.host_ui.client.files import belongs_to_another_user
 from raftnow.tools.demo.running_demo import CLUSTER_FILE, is_running
 
 
 def nearest_cluster_file() -> Path:
-    """Return cluster.toml in the current folder or its nearest ancestor. It may not exist."""
+    """Return cluster.toml in the current folder or its nearest ancestor. It may not exist.
+
+    Like git, the search skips what another user has put into an ancestor, such as /tmp.
+    """
     here = Path.cwd()
-    for folder in (here, *here.parents):
-        if (folder / PATH).exists():
+    if (here / PATH).exists():
+        return here / PATH
+    for folder in here.parents:
+        if (folder / PATH).exists() and not belongs_to_another_user(folder / PATH):
             return folder / PATH
     return PATH
 

@@ -3,6 +3,8 @@
 import contextlib
 import os
 import pathlib
+import shlex
+import sys
 import time
 from functools import partial
 
@@ -28,6 +30,30 @@ def read_text(path: str | os.PathLike, bytes_max: int = TEXT_MAX) -> str:
         return data.decode("utf-8-sig").replace("\r\n", "\n")
     except UnicodeDecodeError:
         raise ValueError("it is not UTF-8 text: save it as UTF-8") from None
+
+
+def belongs_to_another_user(path: str | os.PathLike) -> bool:
+    """Return whether a file is neither this user's, nor of the one who has run sudo.
+
+    Windows has no such owners. Raises OSError.
+    """
+    if sys.platform == "win32":
+        return False
+    user = os.geteuid()
+    caller = os.environ.get("SUDO_UID") if user == 0 else None
+    owner = os.stat(path).st_uid
+    return owner != user and str(owner) != caller
+
+
+def explain_denial(path: str | os.PathLike, error: PermissionError) -> str:
+    """Say why `path` cannot be opened. If it is another user's, as after sudo, give the remedy."""
+    with contextlib.suppress(OSError, KeyError):
+        if belongs_to_another_user(path):
+            return (
+                f"it belongs to the user {pathlib.Path(path).owner()}. If you have made it with"
+                f" sudo, run 'sudo chown $USER {shlex.quote(str(path))}'"
+            )
+    return str(error)
 
 
 # Like `open`, but creates a new file that only its owner can read. Raises FileExistsError.

@@ -8,15 +8,19 @@ from raftnow.tools.cli.main import app
 DEGRADED = 3  # the exit code for a cluster that works, but has a problem
 
 
-def run_cli(*words: object, on=None, typed: str = "") -> Result:
-    """Run `raftnow WORDS`. If `on` is a demo or a virtual cluster, use its cluster file."""
+def run_cli(*words: object, on=None, typed: str = "", usb=None) -> Result:
+    """Run `raftnow WORDS`. If `on` is a demo or a virtual cluster, use its cluster file.
+
+    `usb` replaces the real boards.
+    """
     options = ["--cluster", on.cluster.path] if on else []
-    return CliRunner().invoke(app, [str(word) for word in (*words, *options)], input=typed)
+    arguments = [str(word) for word in (*words, *options)]
+    return CliRunner().invoke(app, arguments, input=typed, obj=usb)
 
 
-def output_of(*words: object, on=None, code: int = 0, typed: str = "") -> str:
+def output_of(*words: object, on=None, code: int = 0, typed: str = "", usb=None) -> str:
     """Like `run_cli`, for a command that must exit with `code`. Return its output and error."""
-    done = run_cli(*words, on=on, typed=typed)
+    done = run_cli(*words, on=on, typed=typed, usb=usb)
     assert done.exit_code == code, done.output + str(done.exception)
     if isinstance(done.exception, UserError):
         return done.output + str(done.exception)

@@ -36,7 +36,7 @@ class CliDeployment(Deployment):
         self.world.own_app = {"app": app} if app else {}
         self.file = folder / "cluster.toml"
         self.first_file.save(self.file)
-        self._host = Host(self)
+        self.host = Host(self)
         for board in self.boards:
             # This file stands for data that the app has saved.
             board.files.put(_SAVED, b"1")
@@ -87,11 +87,10 @@ class CliDeployment(Deployment):
             usb = [*self.boards, self.collector]
         plugged = [ports.Port(board.mac) for board in usb]
         with (
-            self._host.in_simulation(),
+            self.host.in_simulation(),
             patch.object(ports, "choose", return_value=plugged),
             patch.object(ports, "choose_if_any", return_value=plugged),
             terminal(),
         ):
-            return output_of(
-                *shlex.split(words), "--cluster", self.file, code=code, typed="\n".join(answers)
-            )
+            arguments = *shlex.split(words), "--cluster", self.file
+            return output_of(*arguments, code=code, typed="\n".join(answers), usb=self.host.usb)

@@ -11,6 +11,7 @@ from serial.tools.list_ports_common import ListPortInfo
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.host_ui.client.connection.link import Link
 from raftnow.host_ui.client.protocol.requests import DONE
+from raftnow.tools.boards.usb import SerialUsb
 from raftnow.tools.build import modules
 from tests.rigs.network.ports import free_udp_port
 from tests.rigs.virtual.boards import VirtualBoards
@@ -100,7 +101,7 @@ def usb_testbed(count: int, folder: Path, **settings: object) -> Iterator[UsbTes
         )
 
         patch.setattr("serial.tools.list_ports.comports", testbed.comports)
-        patch.setattr("raftnow.tools.boards.flash.parallel_map", parallel_map)
+        patch.setattr(SerialUsb, "map", staticmethod(parallel_map))
 
         for _ in range(count):
             testbed.add()

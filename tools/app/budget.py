@@ -4,6 +4,7 @@ The estimates cover the imported modules, not the data that the app creates when
 A test compares them with the official MicroPython image.
 """
 
+import math
 from collections.abc import Collection, Iterator
 from pathlib import Path
 from typing import NamedTuple
@@ -12,6 +13,7 @@ from raftnow.firmware.apps.app_files import loaded_bytes
 from raftnow.firmware.apps.lock_guard import NO_TIMER
 from raftnow.firmware.apps.run import OUT_OF_MEMORY
 from raftnow.firmware.apps.wlan import NEEDS_APP_WIFI, NO_SCAN
+from raftnow.firmware.store import kvstore
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.host_ui.client.text.node_names import node_names
 from raftnow.tools.app import chips, files, hazards, modules, mpy, packing
@@ -25,6 +27,9 @@ _FUNCTION_BYTES = 37
 _TOP_LEVEL_FACTOR = 2
 # Importing a module that is not frozen adds about this many bytes to the pool of interned strings.
 _POOL_BYTES = 100
+# A store takes this much heap for each byte of its capacity: each possible key adds a size byte,
+# and two bytes for every eight keys in the index (KeyValueStore.reserve).
+_STORE_FACTOR = 1 + (1 + 2 / 8) / kvstore.BYTES_PER_KEY
 _DHT_BLOCKS = (
     "`dht` blocks its node for over 0.25 s, which causes elections: write long_timeouts = true"
     " under [settings] in cluster.toml, and flash all nodes. To try that, give the demo"
@@ -49,6 +54,7 @@ class Target(NamedTuple):
         frozen: The digests of the code that is frozen on its board.
         app_wifi: The node's setting of that name.
         long_timeouts: Whether the node has that setting, or a rate that implies it.
+        bytes_max: The capacity of the store.
     """
 
     model: str = chips.ESP32
@@ -56,6 +62,7 @@ class Target(NamedTuple):
     frozen: Collection[str] = ()
     app_wifi: bool = False
     long_timeouts: bool = False
+    bytes_max: int = kvstore.BYTES_MAX
 
     @classmethod
     def of(cls, cluster: ClusterConfig, node: int) -> "Target":
@@ -65,14 +72,41 @@ class Target(NamedTuple):
         frozen = board.frozen.split() if board else ()
         app_wifi = cluster.settings.get("app_wifi", False)
         may_be_gateway = cluster.may_be_gateway(node)
+        timeouts = cluster.has_long_timeouts
         return cls(
-            model or chips.ESP32, may_be_gateway, frozen, app_wifi, cluster.has_long_timeouts
+            model or chips.ESP32, may_be_gateway, frozen, app_wifi, timeouts, cluster.bytes_max
         )
 
     @property
     def app_kb(self) -> chips.Heap:
         """The heap that an app may hold."""
-        return chips.model(self.model).app_kb(self.may_be_gateway, self.app_wifi)
+        ordinary, worst = chips.model(self.model).app_kb(self.may_be_gateway, self.app_wifi)
+        # The figures are for the default store. A node reserves a store's whole capacity at boot,
+        # with its index. In the worst case the store is full, and a snapshot or a read copies it.
+        extra_bytes = max(0, self.bytes_max - kvstore.BYTES_MAX)
+        reserved_bytes = extra_bytes * _STORE_FACTOR
+        return chips.Heap(
+            max(0, ordinary - math.ceil(reserved_bytes / 1024)),
+            max(0, worst - math.ceil((reserved_bytes + extra_bytes) / 1024)),
+        )
+
+    @property
+    def store_warning(self) -> str:
+        """A message if the store is so large that it takes heap from the app, or ""."""
+        usual_kb = self._replace(bytes_max=kvstore.BYTES_MAX).app_kb
+        if self.app_kb == usual_kb:
+            return ""
+        return f"with bytes_max = {self.bytes_max}, {self.budget}, instead of {usual_kb}"
+
+    @property
+    def store_problem(self) -> str:
+        """An error message if the store leaves an app no heap at all, or ""."""
+        if self.app_kb.ordinary or not self.store_warning:
+            return ""
+        return (
+            f"a store of {self.bytes_max} bytes leaves no heap for an app on {self}: choose a"
+            " smaller --bytes-max, or a chip with more memory"
+        )
 
     @property
     def budget(self) -> str:
@@ -156,6 +190,10 @@ class Footprint:
             else:
                 sizes[name] = loaded_bytes(len(data)) + _POOL_BYTES
         return sizes
+
+    def flashed_on(self, target: Target) -> Target:
+        """Return `target` as it is after `raftnow flash --app`."""
+        return target._replace(frozen=self._digests.values())
 
     def problem_on(self, target: Target) -> str | None:
         """Return an error message if the app asks for the timer that the node takes on `target`."""

@@ -19,6 +19,7 @@ from esptool.util import flash_size_bytes
 
 from raftnow.host_ui.client.usb.ports import PORT_ERRORS, Port, gone_text, serial_of
 from raftnow.tools.boards import BUTTON_S, BoardError
+from raftnow.tools.boards.interfaces import Contents
 from raftnow.tools.boards.serial import NotRunning
 from raftnow.tools.image import images, partitions
 from raftnow.tools.image.partitions import TABLE_ADDRESS
@@ -251,18 +252,21 @@ class Chip:
         digest = self._call_with_retry(lambda esp: esp.flash_md5sum(address, len(data)))
         return digest == hashlib.md5(data).hexdigest()
 
-    def is_free(self) -> bool:
-        """Return True if the flash may be overwritten without asking the user.
+    def contents(self) -> Contents:
+        """Return what the flash holds."""
+        if self.holds(TABLE_ADDRESS, partitions.pack(partitions.RAFTNOW)):
+            return Contents.RAFTNOW if self._can_mount() else Contents.DAMAGED
+        return Contents.NOTHING if self._is_free() else Contents.OTHER
 
-        Either the flash is blank, or it has the _IN_PROGRESS_MARK of an interrupted run.
-        """
+    def _is_free(self) -> bool:
+        """Return True if the flash is blank, or has the _IN_PROGRESS_MARK of an interrupted run."""
         # The flash counts as blank if the first bytes of both the bootloader and the partition
         # table are erased.
         starts = (self.kind.offset, TABLE_ADDRESS)
         is_blank = all(self.read(at, 64) == b"\xff" * 64 for at in starts)
         return is_blank or self.read(TABLE_ADDRESS, len(_IN_PROGRESS_MARK)) == _IN_PROGRESS_MARK
 
-    def can_mount(self) -> bool:
+    def _can_mount(self) -> bool:
         """Return whether MicroPython can mount the file system under the raftnow partition table.
 
         Mounting works if one of the first two sectors has a littlefs superblock. It also works if

@@ -1,7 +1,7 @@
 """The `raftnow cluster rebuild` command: makes a new cluster from a backup of the old one.
 
 The new cluster has another id and secret, so the old members are strangers to it, as after etcd's
-`snapshot restore`. After its checks and its question, the command takes five steps:
+`snapshot restore`. The confirmed plan is applied in five phases:
 
 1. Save a backup, and the old cluster file.
 2. Write the new cluster file, whose `restore_from` names the backup.
@@ -9,228 +9,187 @@ The new cluster has another id and secret, so the old members are strangers to i
 4. Restore the store, and delete `restore_from`.
 5. Flash the nodes with the app and the gateway, and then the collector.
 
-If the file has `restore_from`, an earlier run was interrupted, and this one begins at step 2.
+If the file has `restore_from`, an earlier run was interrupted, and this one uses its backup.
 """
 
 import contextlib
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
-from pathlib import Path
-from typing import NamedTuple
+from functools import partial
 
-from raftnow.firmware.config import ConfigError
 from raftnow.firmware.store.kvstore import KeyValueStore
-from raftnow.host_ui.client.config.cluster_config import COLLECTOR, NODE, ClusterConfig
+from raftnow.host_ui.client.config.cluster_config import (
+    COLLECTOR,
+    NODE,
+    ClusterConfig,
+    ClusterError,
+)
 from raftnow.host_ui.client.connection.link import Link, LinkError
 from raftnow.host_ui.client.errors import UserError
-from raftnow.host_ui.client.text.printing import node_label, shell_words
 from raftnow.host_ui.client.usb.ports import Port
-from raftnow.raft.wire.message import VOTER
-from raftnow.tools.app.budget import Footprint, Target
-from raftnow.tools.boards import BoardError, Reporter, flash, writer
+from raftnow.tools.boards import BoardError, Refusal, plan, saved, survey
+from raftnow.tools.boards.actions import Plan, Row
+from raftnow.tools.boards.facts import Board, Options, Succession, Survey
+from raftnow.tools.boards.session import Session
+from raftnow.tools.boards.steps import Steps, changing_nothing
 from raftnow.tools.cluster import backup
-from raftnow.tools.cluster.settings import labels
 
-_ELECTION_S = 5  # A majority of the voters elects a leader within this time.
-_BACKUP = "store.json"
-
-
-class _Board(NamedTuple):
-    """A board on USB, with the config that it has now, and the role that it will have."""
-
-    port: Port
-    config: dict
-    role: str
-    may_vote: bool
+_FOLDER = "rebuild"
+_PURPOSE = survey.Purpose(erases_unread=True)
 
 
-class _OldCluster(NamedTuple):
-    """What the host has heard of the old cluster. `running` are the nodes known to run."""
-
-    backup: dict
-    has_leader: bool = False
-    voters: frozenset[int] = frozenset()
-    running: frozenset[int] = frozenset()
-
-
-def rebuild(
-    path: Path,
-    ports: Sequence[Port],
-    reporter: Reporter,
-    app: Path | None = None,
-    bytes_max: int | None = None,
-    ignores_others: bool = False,
-) -> list[str]:
-    """Make a new cluster of the boards at `ports`, with the store of the old one.
-
-    Args:
-        path: The cluster file, which is replaced.
-        ports: The boards on USB. All are erased.
-        reporter: Shows the progress, and asks the user.
-        app: The file or folder of the new cluster's app.
-        bytes_max: The capacity of the new store. With None, it stays as it is.
-        ignores_others: Go on although a majority of the old voters runs, and is not plugged in.
+def rebuild(session: Session, ports: Sequence[Port], options: Options) -> list[str]:
+    """Make a new cluster of the boards at `ports`, which are erased, with the old one's store.
 
     Returns:
         The lines that tell the user the result.
 
     Raises:
-        UserError: A check or a step has failed. The message says how to go on.
+        UserError: The run is refused or declined, or a phase has failed. The message says how to
+            go on.
     """
-    flasher = flash.Flasher(path, reporter, app=app)  # This checks the app.
-    # Listen first, because identifying a board restarts it. Without a leader, a node that restarts
-    # may not apply its last entries again.
-    heard = _listen(ClusterConfig.load(path), path)
-    boards = _identify(ports, flasher, path)
-    old = ClusterConfig.load(path)  # An adopted cluster's file may have learned addresses.
-    new = old.successor()
-    if bytes_max is not None:
-        new.settings["bytes_max"] = bytes_max
-    _check_new_cluster(new, boards, app)
-    if not ignores_others:
-        _check_others(old, heard, boards)
-    contents = heard.backup
-    backup.try_restore(KeyValueStore(new.bytes_max), contents["values"])
-    reporter.confirm(" ".join(_question(old, heard, boards, app)))
+    steps = Steps(session, options)
+    with changing_nothing():
+        facts, succession = _survey(session, ports, options)
+        rebuilding = steps.plan(partial(plan.rebuild, succession=succession), facts)
+        bare_nodes = _without_app(steps, rebuilding)
+        backup.try_restore(KeyValueStore(rebuilding.cluster.bytes_max), succession.values)
+        steps.confirm(rebuilding, facts)
+        contents = _fresh_backup(facts, succession)
+        values = contents["values"]
+        backup.try_restore(KeyValueStore(rebuilding.cluster.bytes_max), values)
 
-    if heard.has_leader:
-        # The apps have gone on writing while the user read the question.
-        with contextlib.suppress(LinkError), Link.to(old) as link:
-            contents = backup.take(link, old)
-        backup.try_restore(KeyValueStore(new.bytes_max), contents["values"])
-    new.restore_from = old.restore_from or _save(path, contents)
-    reporter.info(str(path), f"the store is saved in {path.parent / new.restore_from}")
-    new.save(path)
+    _replace_file(session, facts, rebuilding.cluster, contents, options)
+    again = ["cluster", "rebuild", *(["--ignore-others"] if options.ignores_others else [])]
+    command = session.command(*again, app=options.app_path, same_boards=True)
+    with _on_failure(f"run {command} again, which restores the backup"):
+        nodes = _install(session, steps, bare_nodes, Options())
+        with Link.to(session.load(())) as link:
+            backup.restore(link, values, on_progress=lambda: None)
+        with session.locked():
+            replace(session.load(()), restore_from="").save(session.path)
 
-    nodes = [board.port for board in boards if board.role == NODE]
-    with _on_failure(f"run {_command('cluster rebuild', app)} again, which restores the backup"):
-        _flash(flash.Flasher(path, reporter, erased=[port.mac for port in nodes]), nodes)
-        with Link.to(ClusterConfig.load(path)) as link:
-            backup.restore(link, contents["values"], on_progress=lambda: None)
-    replace(ClusterConfig.load(path), restore_from="").save(path)
-
-    with _on_failure(f"the store is restored, so finish with {_command('flash --all', app)}"):
-        _flash(flasher, nodes)
-        for port in [board.port for board in boards if board.role == COLLECTOR]:
-            _flash(flash.Flasher(path, reporter, role=COLLECTOR, erased=[port.mac]), [port])
-    return list(_report(old, ClusterConfig.load(path), len(contents["values"]), app))
+    command = session.command("flash", app=options.app_path, same_boards=True)
+    with _on_failure(f"the store is restored, so finish with {command}"):
+        _add_app(session, steps, nodes, Options(app=options.app))
+        _install(session, steps, _rows_of(rebuilding, COLLECTOR), Options())
+    return list(_report(session, facts.cluster, len(values), options))
 
 
-def _listen(cluster: ClusterConfig, path: Path) -> _OldCluster:
-    """Read the old cluster's store and voters. After an interruption, read the backup instead."""
-    if cluster.restore_from:
-        try:
-            return _OldCluster({"values": backup.load(path.parent / cluster.restore_from)})
-        except UserError as error:
-            raise BoardError(
-                f"{error}. Put the backup back, or correct restore_from in {path}"
-            ) from None
-    try:
-        with Link.to(cluster) as link:
-            link.wait_connected()
-            has_leader = link.run(link.leader, _ELECTION_S)
-            contents = backup.take(link, cluster, stale=not has_leader)
-            voters = frozenset(node for node, role in link.known_members().items() if role == VOTER)
-            distant = link.heard_by_leader(voters - link.client.nodes.keys())
-            running = frozenset([*link.client.nodes, *distant])
-    except UserError as error:
-        raise BoardError(f"nothing was changed, because the store is not saved: {error}") from None
-    return _OldCluster(contents, has_leader, voters, running)
+# Before the question
 
 
-def _identify(ports: Sequence[Port], flasher: flash.Flasher, path: Path) -> list[_Board]:
-    """Return the boards at `ports`. A board that has two ports appears once."""
-    configs = flash.parallel_map(flasher.config_at, ports)
-    cluster = ClusterConfig.load(path)
-    boards = {}
-    for port, config in zip(ports, configs, strict=True):
-        entry = cluster.entry_of(port.mac)
-        role = entry.role if entry else config.get("role")
-        role = COLLECTOR if role == COLLECTOR else NODE
-        may_vote = role == NODE and (entry is None or entry.vote)
-        boards[port.mac] = _Board(port, config, role, may_vote)
-    return list(boards.values())
+def _survey(session: Session, ports: Sequence[Port], options: Options) -> tuple[Survey, Succession]:
+    cluster = session.load(())
+    source = str(options.backup or cluster.restore_from)
+    values = _load_backup(session, cluster, options) if source else None
+    earlier = None
+    if cluster.restore_from and (predecessor := _find_predecessor(session, cluster)):
+        earlier = Survey(session.path, predecessor, survey.listen(session, predecessor, True))
+    heard = survey.listen(session, cluster, for_rebuild=True)
 
-
-def _check_new_cluster(new: ClusterConfig, boards: list[_Board], app: Path | None) -> None:
-    """Raise BoardError unless `boards` can start the cluster `new`, and its nodes can run `app`."""
-    if not any(board.may_vote for board in boards):
-        raise BoardError("nothing was changed: plug in a node that may vote")
-    try:
-        new.validate()
-    except ConfigError as error:
-        raise BoardError(f"nothing was changed: {error}") from None
-    if app:
-        footprint = Footprint(app)
-        plugged = {board.port.mac for board in boards if board.role == NODE}
-        for node in [entry.id for entry in new.boards if entry.chip in plugged]:
-            if problem := footprint.problem_on(Target.of(new, node)):
-                raise BoardError(f"nothing was changed: {problem}")
-
-
-def _check_others(old: ClusterConfig, heard: _OldCluster, boards: list[_Board]) -> None:
-    """Raise BoardError if the old cluster would go on without `boards`."""
-    others = (heard.running & heard.voters) - _old_ids(old, boards)
-    if len(others) > len(heard.voters) // 2:
-        raise BoardError(
-            "nothing was changed, because a majority is running, and would go on as a second"
-            f" cluster: {labels(old, others)}. Plug those boards in, or switch them off. If you"
-            " cannot, add --ignore-others"
+    if values is None and heard.store:
+        values = heard.store["values"]
+    if values is None:
+        raise Refusal(
+            f"the store is not saved: {heard.error}. If no node has it any more, name a backup"
+            " with --from"
         )
+    boards = survey.examine(session, ports, _PURPOSE)
+    facts = survey.with_boards(session, Survey(session.path, cluster, heard), boards)
+    return facts, Succession(facts.cluster.successor(), values, source, earlier)
 
 
-def _old_ids(old: ClusterConfig, boards: list[_Board]) -> set[int]:
-    """Return the ids of the old cluster's nodes among `boards`."""
-    configs = [board.config for board in boards if old.owns(board.config)]
-    return {config["id"] for config in configs if config.get("id")}
+def _load_backup(session: Session, cluster: ClusterConfig, options: Options) -> backup.Values:
+    if options.backup:
+        return backup.load(options.backup)
+    try:
+        return backup.load(session.path.parent / cluster.restore_from)
+    except UserError as error:
+        raise Refusal(
+            f"{error}. Put the backup back, or correct restore_from in {session.path}"
+        ) from None
 
 
-def _question(
-    old: ClusterConfig, heard: _OldCluster, boards: list[_Board], app: Path | None
-) -> Iterator[str]:
-    """Yield the sentences of the question that the user must confirm."""
-    yield f"This erases {', '.join(_describe(board, old) for board in boards)}."
-    count = len(heard.backup["values"])
-    if old.restore_from:
-        yield f"A rebuild was interrupted, so the {count} keys come from {old.restore_from}."
-    else:
-        yield f"The new cluster gets {count} keys from the old one."
-        if not heard.has_leader:
-            yield "The old one has no leader, so its last acknowledged writes may be missing."
-            if silent := _old_ids(old, boards) - heard.running:
-                yield f"These did not answer, and may have a newer copy: {labels(old, silent)}."
-    yield "You lose all later writes, the locks, ephemeral and expiring keys, and the apps' files."
-    yield "Fencing tokens begin again at a low number."
-    if app is None:
-        yield "No app will run, because there is no --app."
-
-    plugged = {board.port.mac for board in boards}
-    absent = [entry.label for entry in old.boards if entry.chip not in plugged]
-    absent += [node_label(node, None) for node in sorted(heard.voters - old.node_ids)]
-    if absent:
-        yield f"These are not plugged in, and must stay off until flashed: {', '.join(absent)}."
-    yield f"Rebuild cluster {old.name}?"
+def _find_predecessor(session: Session, cluster: ClusterConfig) -> ClusterConfig | None:
+    """Return the file that the interrupted rebuild of `cluster` has saved, if it is still there."""
+    beside_backup = (session.path.parent / cluster.restore_from).with_name(saved.CLUSTER_FILE)
+    # The backup may have been moved, or named with --from in a later attempt.
+    others = session.archive.folder.glob(f"{_FOLDER}/*/{saved.CLUSTER_FILE}")
+    for path in beside_backup, *sorted(others, reverse=True):
+        with contextlib.suppress(ClusterError):
+            candidate = ClusterConfig.load(path)
+            if candidate.name == cluster.name and not candidate.restore_from:
+                return candidate
+    return None
 
 
-def _describe(board: _Board, old: ClusterConfig) -> str:
-    entry = old.entry_of(board.port.mac)
-    text = f"{entry.label if entry else 'the board'} at {board.port.name}"
-    name = board.config.get("cluster")
-    # After an interruption, the file no longer has the id of the old cluster.
-    is_ours = name == old.name if old.restore_from else old.owns(board.config)
-    return text if is_ours or not name else f"{text} (which belongs to another cluster, {name})"
+def _rows_of(rebuilding: Plan, role: str) -> list[Row]:
+    return [row for row in rebuilding.rows if row.entry and row.entry.role == role]
 
 
-def _save(path: Path, contents: dict) -> str:
-    """Save the backup `contents` and the cluster file. Return the backup's path for the file."""
-    files = {_BACKUP: backup.encode(contents), path.name: path.read_bytes()}
-    folder = writer.archive(path, "rebuild", files)
-    return (folder / _BACKUP).relative_to(path.absolute().parent).as_posix()
+def _without_app(steps: Steps, rebuilding: Plan) -> list[Row]:
+    """Return the nodes' rows for phase 3, with their images. An app must not see half a store."""
+    rows = []
+    for row in _rows_of(rebuilding, NODE):
+        assert row.board.kind is not None
+        assert row.entry is not None
+        image = steps.preparer.image(row.board.kind, {}, row.entry, rebuilding.cluster)
+        rows.append(replace(row, app={}, image=image))
+    return rows
 
 
-def _flash(flasher: flash.Flasher, ports: Sequence[Port]) -> None:
-    if not flasher.run(ports):
-        raise BoardError(f"not flashed: {', '.join(sorted(flasher.failed_ports))}")
+def _fresh_backup(facts: Survey, succession: Succession) -> dict:
+    """Return the backup to restore. The apps have gone on writing while the user was asked."""
+    if succession.source or not facts.heard.store:
+        return backup.new(facts.cluster.name, 0, succession.values)
+    if facts.heard.has_leader:
+        with contextlib.suppress(LinkError), Link.to(facts.cluster) as link:
+            return backup.take(link, facts.cluster)
+    return facts.heard.store
+
+
+# The phases
+
+
+def _replace_file(
+    session: Session, facts: Survey, new: ClusterConfig, contents: dict, options: Options
+) -> None:
+    """Save the backup `contents` and the cluster file, and then replace that file by `new`."""
+    path, old = session.path, facts.cluster
+    with session.locked():
+        if session.load(board.mac for board in facts.boards) != old:
+            raise BoardError(f"nothing was changed: {path} was edited meanwhile. Run this again")
+        files = {saved.CLUSTER_FILE: path.read_bytes()}
+        restore_from = old.restore_from
+        if options.backup or not restore_from:
+            files[saved.STORE] = backup.encode(contents)
+        folder = session.archive.save(_FOLDER, files)
+        if saved.STORE in files:
+            restore_from = (folder / saved.STORE).relative_to(path.absolute().parent).as_posix()
+        session.say(f"the store is saved in {path.parent / restore_from}")
+        replace(new, restore_from=restore_from).save(path)
+
+
+def _install(session: Session, steps: Steps, rows: list[Row], options: Options) -> list[Board]:
+    """Apply `rows`, which erase their boards. From then on, these are flashed like any others."""
+    facts = Survey(session.path, session.load(()))
+    return _finish(steps, facts, Plan(facts.cluster, tuple(rows)), options)
+
+
+def _add_app(session: Session, steps: Steps, nodes: list[Board], options: Options) -> None:
+    boards = survey.examine(session, [board.port for board in nodes], survey.Purpose())
+    facts = survey.with_boards(session, survey.read_file(session), boards)
+    flashing = steps.plan(plan.flash, facts, options)
+    steps.confirm(flashing, facts)
+    _finish(steps, facts, flashing, options)
+
+
+def _finish(steps: Steps, facts: Survey, flashing: Plan, options: Options) -> list[Board]:
+    outcome = steps.install(plan.flash, facts, flashing, options)
+    if outcome.failed:
+        raise BoardError(f"not flashed: {', '.join(board.port.name for board in outcome.failed)}")
+    return outcome.finished
 
 
 @contextlib.contextmanager
@@ -243,15 +202,13 @@ def _on_failure(advice: str) -> Iterator[None]:
         raise BoardError(f"{why}. The rebuild is unfinished: {advice}") from None
 
 
-def _command(words: str, app: Path | None) -> str:
-    return f"'raftnow {words} --app {shell_words(str(app))}'" if app else f"'raftnow {words}'"
-
-
-def _report(old: ClusterConfig, new: ClusterConfig, keys: int, app: Path | None) -> Iterator[str]:
+def _report(session: Session, old: ClusterConfig, keys: int, options: Options) -> Iterator[str]:
+    new = session.load(())
     yield f"Rebuilt cluster {new.name}, with {keys} keys. Replace your other copies of {new.path}."
     if absent := [entry.label for entry in new.boards if not entry.is_ready]:
-        yield f"Add these with {_command('flash', app)}: {', '.join(absent)}."
-        yield "For a node that is gone for good, run 'raftnow cluster remove'."
+        command = session.command("flash", app=options.app_path)
+        yield f"Add these with {command}: {', '.join(absent)}."
+        yield f"For a node that is gone for good, run {session.command('cluster', 'remove')}."
     is_collector_flashed = any(entry.role == COLLECTOR and entry.is_ready for entry in new.boards)
     if is_collector_flashed and new.password != old.password:
         yield f"The collector's network {new.ssid!r} has a new password: {new.password}"

@@ -38,8 +38,11 @@ class ConsoleReporter:
         self._bars.stop()
 
     def info(self, port: str, text: str) -> None:
+        self.show(f"{port}: {text}")
+
+    def show(self, line: str) -> None:
         with self._lock:
-            self._bars.console.print(printable(f"{port}: {text}"), markup=False)
+            self._bars.console.print(printable(line), markup=False)
 
     def progress(self, port: str, done: int, of: int) -> None:
         """Update the progress bar of `port`, and hide it when it is complete.

@@ -8,28 +8,27 @@ from raftnow.firmware.config.collector import ACCESS_POINT
 from raftnow.host_ui.client.config.cluster_config import NODE, PATH, ClusterConfig
 from raftnow.host_ui.client.connection.link import Link, LinkError
 from raftnow.host_ui.client.text.printing import node_label, shell_words
+from raftnow.tools.boards.steps import Outcome
 from raftnow.tools.cluster import status
 
 _FORM_S = 15  # A node that has to search all channels finds its cluster within this time.
 
 
-def report(
-    path: Path, chips: Collection[str], failed_ports: Collection[str], say: Callable[[str], object]
-) -> bool:
+def report(path: Path, outcome: Outcome, say: Callable[[str], object]) -> bool:
     """Describe the result of a run.
 
     Args:
-        path: The cluster file, which exists unless `chips` is empty.
-        chips: The MAC addresses of the boards that were flashed.
-        failed_ports: The names of the ports at which flashing has failed.
+        path: The cluster file, which exists if any board was flashed.
+        outcome: What has become of the boards.
         say: Prints a line.
 
     Returns:
         False if this run has flashed every node, but no leader was elected. Otherwise True.
     """
     say("")
-    if failed_ports:
+    if failed_ports := [board.port.name for board in outcome.failed]:
         say(f"Not flashed: {', '.join(sorted(failed_ports))}. The lines above say why.")
+    chips = [board.mac for board in outcome.finished]
     return not chips or _describe_cluster(ClusterConfig.load(path), chips, say)
 
 

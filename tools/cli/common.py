@@ -1,12 +1,13 @@
 """Shared by all commands: output, errors, common options, and locating the cluster file."""
 
+import contextlib
 import importlib
 import os
 import pathlib
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from types import ModuleType
-from typing import Annotated, NoReturn
+from typing import TYPE_CHECKING, Annotated, NoReturn
 
 import typer
 
@@ -15,6 +16,10 @@ from raftnow.host_ui.client.connection.link import Link
 from raftnow.host_ui.client.text.printing import echo
 from raftnow.tools.connect import nearest_cluster_file
 from raftnow.tools.demo.running_demo import CLUSTER_FILE, is_running
+
+if TYPE_CHECKING:
+    from raftnow.tools.boards import Reporter
+    from raftnow.tools.boards.session import Session
 
 
 def find_cluster(named: str) -> str:
@@ -41,6 +46,29 @@ def find_cluster(named: str) -> str:
     return str(CLUSTER_FILE)
 
 
+def own_cluster_file(named: str) -> pathlib.Path:
+    """Return the cluster file for a command on USB: `named`, or else the nearest.
+
+    It is never the demo's, whose nodes are simulated.
+    """
+    path = pathlib.Path(named or nearest_cluster_file())
+    if path.resolve() == CLUSTER_FILE.resolve():
+        fail(f"{path} belongs to the demo, which has no boards: name another file with --cluster")
+    return path
+
+
+@contextlib.contextmanager
+def usb_session(
+    context: typer.Context, named: str, ports: list[str] | None, reporter: "Reporter"
+) -> Iterator["Session"]:
+    """Provide the Session of a command on USB. The context's `obj` may replace the real boards."""
+    usb = context.obj or import_extra("raftnow.tools.boards.usb").SerialUsb()
+    from raftnow.tools.boards.session import Session
+
+    with Session(own_cluster_file(named), reporter, usb, ports or (), bool(named)) as session:
+        yield session
+
+
 def _cluster_option(callback: Callable[[str], str] | None) -> typer.models.OptionInfo:
     default = f"the running demo's, otherwise the nearest {PATH}"
     return typer.Option(
@@ -51,6 +79,10 @@ def _cluster_option(callback: Callable[[str], str] | None) -> typer.models.Optio
 ClusterFile = Annotated[str, _cluster_option(find_cluster)]
 # Leaves the path as the user typed it. The command calls `find_cluster` itself.
 ClusterName = Annotated[str, _cluster_option(None)]
+# For a command on USB, which calls `own_cluster_file` itself.
+OwnClusterFile = Annotated[
+    str, typer.Option("--cluster", show_default=f"the nearest {PATH}", help="The cluster file.")
+]
 Nodes = Annotated[
     list[str] | None, typer.Argument(show_default="all", help="The ids or names of nodes.")
 ]

@@ -18,6 +18,7 @@ from raftnow.host_ui.client.protocol.requests import DONE
 from raftnow.raft.wire.message import REMOVED, STALE
 
 NOT_KEPT = "the time of day may be lost: if your app needs it, run 'raftnow time set' afterwards"
+NO_ANSWER = f"no node answers, so {NOT_KEPT}"
 _ANSWER_S = 3
 _BOOT_S = 15  # A node that has to search all channels finds its cluster within this time.
 
@@ -54,28 +55,44 @@ def keeping_the_time(path: str | PathLike, say: Callable[[str], object]) -> Iter
     """
     saved = None
     cluster = ClusterConfig.load(path) if Path(path).exists() else None
-    if cluster and _may_run(cluster):
+    if cluster and may_run(cluster):
         try:
             with Link.to(cluster) as link:
-                saved = SavedTime(link)
-            # A silent node may run with another secret, and be the only one that knows the time.
-            silent = cluster.node_ids - link.client.nodes.keys() - set(cluster.sleepers)
-            if silent and saved.offset_s is None:
-                say(f"not every node answers, so {NOT_KEPT}")
+                saved = take(link, cluster, say)
         except LinkError:
-            say(f"no node answers, so {NOT_KEPT}")
+            say(NO_ANSWER)
     try:
         yield
     finally:
-        if saved and saved.offset_s is not None:
-            try:
-                with Link.to(ClusterConfig.load(path)) as link:
-                    saved.restore(link)
-            except UserError:
-                say(NOT_KEPT)
+        if saved:
+            give_back(saved, path, say)
 
 
-def _may_run(cluster: ClusterConfig) -> bool:
+def take(link: Link, cluster: ClusterConfig, say: Callable[[str], object]) -> SavedTime | None:
+    """Return the cluster's time of day, or None. If it may have one that is lost, `say` so."""
+    try:
+        saved = SavedTime(link)
+    except LinkError:
+        say(NO_ANSWER)
+        return None
+    if saved.offset_s is not None:
+        return saved
+    # A silent node may run with another secret, and be the only one that knows the time.
+    if cluster.node_ids - link.client.nodes.keys() - set(cluster.sleepers):
+        say(f"not every node answers, so {NOT_KEPT}")
+    return None
+
+
+def give_back(saved: SavedTime, path: str | PathLike, say: Callable[[str], object]) -> None:
+    """Restore the time of day of the cluster whose file is at `path`, or `say` that it is lost."""
+    try:
+        with Link.to(ClusterConfig.load(path)) as link:
+            saved.restore(link)
+    except UserError:
+        say(NOT_KEPT)
+
+
+def may_run(cluster: ClusterConfig) -> bool:
     """Return False if the file shows that no node has been flashed yet."""
     return bool(cluster.nodes) or any(b.role == NODE and b.is_ready for b in cluster.boards)
 

@@ -84,7 +84,6 @@ class Port:
         product: Its USB product name, or "" if the OS reports none.
         is_unknown: True if neither the user nor the cluster file names it, and no board has
             answered there yet.
-        is_silent: True if this command has already waited for MicroPython there, in vain.
     """
 
     name: str
@@ -93,7 +92,6 @@ class Port:
     mac: str = ""
     product: str = ""
     is_unknown: bool = False
-    is_silent: bool = False
 
     @property
     def is_other_product(self) -> bool:

@@ -5,7 +5,8 @@ import pytest
 from raftnow.firmware.home_assistant import entities
 from raftnow.firmware.wifi import station
 from raftnow.host_ui.client.status import home_assistant as gateway_status
-from raftnow.tools.boards import BoardError, flash, provision
+from raftnow.host_ui.client.usb.ports import Port
+from raftnow.tools.boards import BoardError, provision
 from raftnow.tools.cli import store
 from raftnow.tools.cluster import status
 from raftnow.tools.sim.workloads.liveness import settle
@@ -13,12 +14,26 @@ from raftnow.tools.sim.world import World
 from tests.rigs.fuzz import campaign
 from tests.rigs.fuzz.deployment import healthy, run
 from tests.rigs.fuzz.deployment.deployment import Board
+from tests.rigs.fuzz.deployment.usb import SimulatedUsb
 from tests.rigs.fuzz.shrink import shrink
 
 
 def play_deployment(only, seed=1, seconds=5):
     """Play a deployment run that is limited to the names in `only`, and return its result."""
     return campaign.run(seed, nodes=1, seconds=seconds, only=only, profile="deployment")
+
+
+@pytest.fixture
+def first_node(monkeypatch):
+    """Provide a function that returns the REPL of node 1 in the present run."""
+    created = []
+
+    def new_usb(deployment):
+        created.append(SimulatedUsb(deployment))
+        return created[-1]
+
+    monkeypatch.setattr("tests.rigs.fuzz.deployment.host.SimulatedUsb", new_usb)
+    return lambda: created[-1].repl(Port(Board(2).mac))
 
 
 @pytest.mark.slow
@@ -31,10 +46,10 @@ def test_run_is_reproducible():
 
 
 @pytest.mark.slow
-def test_rejected_command_with_an_effect_is_detected_and_shrunk(monkeypatch):
+def test_rejected_command_with_an_effect_is_detected_and_shrunk(monkeypatch, first_node):
     def write_and_deny(*_):
         """Act as a faulty command, which changes a board and then claims that it did not."""
-        flash.SerialBoard(flash.Port(Board(2).mac)).write(provision.CONFIG, b"{}")
+        first_node().write(provision.CONFIG, b"{}")
         raise BoardError("nothing was changed")
 
     monkeypatch.setattr(store, "backup", write_and_deny)
@@ -59,9 +74,9 @@ def test_rejected_command_with_an_effect_is_detected_and_shrunk(monkeypatch):
 
 
 @pytest.mark.slow
-def test_command_that_deletes_files_is_detected(monkeypatch):
+def test_command_that_deletes_files_is_detected(monkeypatch, first_node):
     def delete_a_file(*_):
-        flash.SerialBoard(flash.Port(Board(2).mac)).run("import os; os.remove('/meter.csv')")
+        first_node().run("import os; os.remove('/meter.csv')")
 
     monkeypatch.setattr(store, "backup", delete_a_file)
 

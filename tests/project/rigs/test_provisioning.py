@@ -5,9 +5,8 @@ from functools import partial
 
 import pytest
 
-from raftnow.firmware.flash import nvs
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
-from raftnow.tools.boards import rebuild, wiping
+from raftnow.tools.boards import plan, writer
 from raftnow.tools.cluster import backup
 from raftnow.tools.cluster.saved_time import SavedTime
 from tests.rigs.fuzz import campaign
@@ -38,12 +37,22 @@ def test_board_that_brings_the_journal_of_another_cluster_is_detected(monkeypatc
     assert first_violation("lend")["property"] in ("foreign key", "lost write")
 
 
-def test_flag_that_survives_a_destroy_is_detected(monkeypatch):
-    apps = wiping.KEPT["apps"]
-    integers = tuple(name for name in apps.integers if name != nvs.TEST_APP)
-    monkeypatch.setitem(wiping.KEPT, "apps", apps._replace(integers=integers))
+def test_board_that_survives_a_destroy_is_detected(monkeypatch):
+    monkeypatch.setattr(writer, "destroy", lambda *_: None)
 
-    assert nvs.TEST_APP in first_violation("begin_test,destroy")["facts"]
+    assert first_violation("destroy")["property"] == "destroyed board"
+
+
+def test_store_that_is_erased_without_a_copy_is_detected(monkeypatch):
+    monkeypatch.setattr(writer, "_save_journal", lambda *_: None)
+
+    assert first_violation("destroy")["property"] == "saved store"
+
+
+def test_rebuild_that_forgets_the_channel_is_detected(monkeypatch):
+    monkeypatch.setattr(plan, "_channel_of", lambda surveys: surveys[0].cluster.channel)
+
+    assert "channel" in first_violation("set_channel,renew_secret")["facts"]
 
 
 def test_lost_time_of_day_is_detected(monkeypatch):
@@ -65,6 +74,6 @@ def test_rebuild_that_restores_nothing_is_detected(monkeypatch):
 
 
 def test_rebuild_beside_a_running_majority_is_detected(monkeypatch):
-    monkeypatch.setattr(rebuild, "_check_others", lambda *_: None)
+    monkeypatch.setattr(plan, "_require_no_other_cluster", lambda *_: None)
 
     assert "old majority" in first_violation("renew_secret", nodes=3)["facts"]

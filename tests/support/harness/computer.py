@@ -106,7 +106,7 @@ def own_clusters(tmp_path_factory):
         return connect.PATH if nearest.absolute().parent in users_folders else nearest
 
     with pytest.MonkeyPatch.context() as patch:
-        for module in ("cli.common", "cli.usb", "connect"):
+        for module in ("cli.common", "connect"):
             patch.setattr(f"raftnow.tools.{module}.nearest_cluster_file", nearest_file_of_a_test)
         for module in ("demo.running_demo", "cli.common", "connect"):
             patch.setattr(f"raftnow.tools.{module}.CLUSTER_FILE", folder / "demo" / "cluster.toml")

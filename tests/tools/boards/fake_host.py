@@ -19,7 +19,7 @@ from raftnow.tools import build
 from raftnow.tools.boards.chip import Chip
 from raftnow.tools.boards.reporter import ConsoleReporter
 from raftnow.tools.boards.serial import SerialBoard
-from raftnow.tools.boards.writer import ImageWriter
+from raftnow.tools.boards.usb import SerialUsb
 from raftnow.tools.image import images, partitions
 from tests.rigs.simulated_time import clock
 from tests.rigs.virtual.boards import VirtualBoards
@@ -99,10 +99,10 @@ class UsbHost(contextlib.ExitStack):
         self.bus.install(patch)
         patch.setattr(images, "_load_official", small_image)
         patch.setattr("raftnow.tools.image.firmware.freeze", small_freeze.freeze)
-        patch.setattr("raftnow.tools.boards.flash.parallel_map", parallel_map)
+        patch.setattr(SerialUsb, "map", staticmethod(parallel_map))
         patch.setattr("raftnow.host_ui.client.connection.link.NEAR", ("127.0.0.1",))
         patch.setattr("raftnow.host_ui.client.connection.link._subnet_broadcasts", list)
-        patch.setattr(ImageWriter, "firmware", lambda _: firmware(self._versions[-1]))
+        patch.setattr(SerialUsb, "firmware", lambda _: firmware(self._versions[-1]))
         # The mock is of revision 0.0, and MicroPython needs a C3 of at least revision 0.3.
         patch.setattr(ESP32C3ROM, "get_minor_chip_version", lambda _: 4)
         # All mock bootloaders have the same MAC address, so report the virtual board's address
@@ -133,6 +133,7 @@ class UsbHost(contextlib.ExitStack):
         had_micropython = bool(options)
         load = functools.partial(self._load, name, had_firmware, had_micropython)
         board = kind(self.bus, virtual, load)
+        board.before_bootloader = functools.partial(self._copy_journal, name, board)
         self.usb[name] = board
 
         if used:
@@ -215,6 +216,12 @@ class UsbHost(contextlib.ExitStack):
                     reaction_s = self.random.uniform(1, 10)
                     self.bus.after(reaction_s, press)
 
+    def _copy_journal(self, name: str, board: UsbBoard) -> None:
+        """Let the bootloader of `board` find the journal that the virtual board has written."""
+        if board.flash.data.endswith(_HAS_DATA):
+            journal = slice(partitions.JOURNAL.address, partitions.JOURNAL.end)
+            board.flash.data[journal] = self.boards.image(name).read_bytes()[journal]
+
     def _load(self, name: str, had_firmware: bool, had_micropython: bool, board: UsbBoard):
         """Make the virtual board `name` run the firmware that was flashed to `board`.
 
@@ -271,7 +278,7 @@ def _kind_of(board: UsbBoard) -> images.Kind:
 
 
 def parallel_map(function, items):
-    """Like tools.boards.flash.parallel_map, with threads that take part in simulated time."""
+    """Like SerialUsb.map, with threads that take part in simulated time."""
     results = {}
     errors = []
 

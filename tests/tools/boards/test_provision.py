@@ -33,10 +33,6 @@ class FakeBoard:
         self._step()
         self.content[path] = data
 
-    def delete(self, path):
-        self._step()
-        del self.content[path]
-
     def _step(self):
         """Use up one of the remaining steps. If none is left, fail as with a pulled cable."""
         if self.steps == 0:
@@ -49,15 +45,15 @@ def test_config_is_written_only_after_all_other_files(app_file):
 
     # Pull the cable one step later each time, until provisioning succeeds.
     for steps in range(10):
-        board = FakeBoard({"/app.py": b"older", "/notes.txt": b"mine"}, steps)
+        board = FakeBoard({"/notes.txt": b"mine"}, steps)
         try:
             provision(board, files, {"id": 1})
             break
         except BoardError:
             if CONFIG in board.content:
                 assert board.content.keys() >= files.keys()
-    # The steps write two start files, the app and the config, and delete the old app.py.
-    assert steps == 5
+    # The steps write two start files, the app and the config.
+    assert steps == 4
     assert board.content.keys() == {*files, CONFIG, "/notes.txt"}
 
     board.steps = UNLIMITED

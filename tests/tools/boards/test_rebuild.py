@@ -1,6 +1,7 @@
 """`raftnow cluster rebuild`, on simulated boards. The provisioning fuzz runs add any order."""
 
 import shlex
+from dataclasses import replace
 from pathlib import Path
 from unittest.mock import patch
 
@@ -8,8 +9,7 @@ import pytest
 
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
-from raftnow.tools.boards import ports
-from raftnow.tools.boards.flash import Flasher
+from raftnow.tools.boards import BoardError, ports, rebuild
 from raftnow.tools.cluster import backup
 from tests.rigs.fuzz.deployment.deployment import Board
 from tests.rigs.fuzz.deployment.provisioning import BoardPool, ProvisioningHost, config_of
@@ -53,7 +53,7 @@ class RebuildPool(BoardPool):
         with self.host.in_simulation(), patch.object(ports, "choose", return_value=plugged):
             with terminal():
                 words = *shlex.split(words), "--cluster", self.file
-                return output_of(*words, code=code, typed="\n".join(answers))
+                return output_of(*words, code=code, typed="\n".join(answers), usb=self.host.usb)
 
     def switch_off(self, *boards: Board) -> None:
         for board in boards:
@@ -94,7 +94,7 @@ def test_one_survivor_is_enough_and_the_old_boards_join_under_their_names(pool):
     assert backup.load(saved) == VALUES
     assert ClusterConfig.load(saved.with_name("cluster.toml")) == old
 
-    pool.run("flash", pool.attic, pool.cellar, answers="yy")
+    pool.run("flash", pool.attic, pool.cellar)
     assert pool.store_on(pool.cellar) == VALUES
     assert pool.cluster.names == old.names
 
@@ -102,7 +102,9 @@ def test_one_survivor_is_enough_and_the_old_boards_join_under_their_names(pool):
 def test_status_reports_an_old_majority_that_returns(pool):
     pool.switch_off(pool.attic, pool.cellar)
     pool.run("cluster rebuild", pool.hall)
-    pool.run("status")
+    report = pool.run("status", code=DEGRADED)
+    assert "not flashed for it: attic, cellar" in report
+    assert "another secret" not in report
 
     pool.switch_on(pool.attic, pool.cellar)
 
@@ -177,11 +179,12 @@ def test_password_that_the_user_has_chosen_stays():
 
 
 def test_interrupted_rebuild_begins_again_from_its_backup(pool):
+    advice = f"run 'raftnow cluster rebuild --cluster {pool.file}' again"
     boards = pool.boards[:3]
     with patch.object(backup, "restore", side_effect=KeyboardInterrupt):
-        assert "run 'raftnow cluster rebuild' again" in pool.run("cluster rebuild", *boards, code=1)
+        assert advice in pool.run("cluster rebuild", *boards, code=1)
     half_built = pool.cluster
-    assert "run 'raftnow cluster rebuild' again" in pool.run("flash", *boards, code=1)
+    assert advice in pool.run("flash", *boards, code=1)
     assert "a rebuild is unfinished" in pool.run("status", code=DEGRADED)
 
     output = pool.run("cluster rebuild", *boards)
@@ -196,28 +199,24 @@ def test_interrupted_rebuild_begins_again_from_its_backup(pool):
 def test_rebuild_that_is_interrupted_after_the_restore_is_finished_by_flash(pool, app_file):
     boards = pool.boards[:3]
     app = app_file("async def main(cluster):\n    pass\n")
-    run = Flasher.run
 
-    def run_only_before_the_restore(flasher, chosen):
-        if not pool.cluster.restore_from:
-            raise KeyboardInterrupt
-        return run(flasher, chosen)
-
-    with patch.object(Flasher, "run", run_only_before_the_restore):
+    with patch.object(rebuild, "_add_app", side_effect=KeyboardInterrupt):
         output = pool.run(f"cluster rebuild --app '{app}'", *boards, code=1)
 
-    assert f"finish with 'raftnow flash --all --app {app}'" in output
+    assert f"finish with 'raftnow flash --all --app {app} --cluster {pool.file}'" in output
     pool.run(f"flash --app '{app}'", *boards, answers="")
     assert pool.store_on(pool.hall) == VALUES
 
 
-def test_advice_after_an_interruption_keeps_the_app(pool, app_file):
+def test_advice_after_an_interruption_keeps_the_options(pool, app_file):
     app = app_file("async def main(cluster):\n    pass\n")
 
     with patch.object(backup, "restore", side_effect=KeyboardInterrupt):
-        output = pool.run(f"cluster rebuild --app '{app}'", *pool.boards[:3], code=1)
+        words = f"cluster rebuild --port {pool.hall.mac} --ignore-others --app '{app}'"
+        output = pool.run(words, pool.hall, code=1)
 
-    assert f"run 'raftnow cluster rebuild --app {app}' again" in output
+    options = f"--ignore-others --app {app} --port {pool.hall.mac} --cluster {pool.file}"
+    assert f"run 'raftnow cluster rebuild {options}' again" in output
 
 
 def test_backup_that_was_moved_is_named_in_the_cluster_file(pool):
@@ -252,3 +251,130 @@ def test_collector_that_is_not_plugged_in_is_not_said_to_have_a_new_password(tmp
     output = pool.run("cluster rebuild", *pool.boards[:3])
 
     assert "new password" not in output
+
+
+def old_copy_after_a_rebuild(pool):
+    """Rebuild with all three boards, and put the old file back. Return the file's bytes."""
+    old = pool.file.read_bytes()
+    pool.run("cluster rebuild", *pool.boards[:3])
+    pool.file.write_bytes(old)
+    return old
+
+
+def test_flash_with_the_file_from_before_a_rebuild_is_refused(pool):
+    old = old_copy_after_a_rebuild(pool)
+
+    output = pool.run("flash --yes", *pool.boards, code=1)
+
+    assert "may be from before a rebuild" in output
+    assert pool.file.read_bytes() == old
+    assert not config_of(pool.boards[3])
+    assert pool.store_on(pool.hall) == VALUES
+
+
+def test_rebuild_is_refused_while_its_name_is_heard_with_another_secret(pool):
+    old_copy_after_a_rebuild(pool)
+    (saved,) = pool.backups()
+    words = f"cluster rebuild --from '{saved}'"
+
+    assert "running with another secret" in pool.run(words, pool.boards[3], code=1)
+    pool.run(words + " --ignore-others", pool.boards[3])
+
+
+def test_rebuild_without_the_internet_changes_nothing(pool):
+    before = pool.file.read_bytes()
+    pool.host.usb.is_online = False
+
+    assert "go online" in pool.run("cluster rebuild", *pool.boards[:3], code=1)
+
+    assert pool.file.read_bytes() == before
+    assert pool.store_on(pool.hall) == VALUES
+
+
+def test_second_attempt_listens_for_the_majority_of_the_old_cluster(pool):
+    with patch.object(pool.host.usb, "before_erase", side_effect=BoardError("it is gone")):
+        assert "is unfinished" in pool.run("cluster rebuild", *pool.boards[:3], code=1)
+    pool.world.run(3000)
+
+    assert "second cluster: attic, cellar" in pool.run("cluster rebuild", pool.hall, code=1)
+    assert "still has a leader" in pool.run("cluster rebuild", *pool.boards[:3])
+
+
+@pytest.mark.parametrize("has_leader", [True, False])
+def test_new_cluster_stays_on_the_channel_of_the_old_one(pool, has_leader):
+    pool.run("cluster set-channel 6")
+    pool.world.run(5000)
+    pool.switch_off(*([pool.cellar] if has_leader else [pool.attic, pool.cellar]))
+
+    output = pool.run("cluster rebuild", *([pool.hall, pool.attic] if has_leader else [pool.hall]))
+
+    assert "moved to channel 6" in output
+    assert pool.hall.node.channels.home == 6
+    assert pool.store_on(pool.hall) == VALUES
+
+
+def test_rebuild_with_an_old_copy_names_what_it_would_undo(pool):
+    old = pool.file.read_bytes()
+    cluster = pool.cluster
+    cluster.boards[0].name = "porch"
+    cluster.save(pool.file)
+    pool.run("config push --yes")
+    mailbox = pool.boards[3]
+    pool.run("flash --no-vote --name mailbox", mailbox)
+    pool.file.write_bytes(old)
+
+    output = pool.run("cluster rebuild", *pool.boards, answers="n", code=1)
+
+    assert f"may be an old copy: the board at {pool.hall.mac} has newer settings" in output
+    assert "the cluster file lacks node 4" in output
+    assert f'name: "porch" -> "hall"  ({pool.hall.mac})' in output
+    assert f"vote: false -> (not set)  ({mailbox.mac})" in output
+
+
+def test_cluster_without_survivors_is_rebuilt_from_a_backup(tmp_path):
+    pool = RebuildPool(tmp_path, "gateway")
+    old = pool.cluster
+    new_board = pool.boards[3]
+    pool.run(f"backup '{tmp_path}/monday.json'")
+    pool.switch_off(*pool.boards[:3])
+    assert "name a backup with --from" in pool.run("cluster rebuild", new_board, code=1)
+
+    pool.run(f"cluster rebuild --from '{tmp_path}/monday.json'", new_board)
+
+    assert pool.store_on(new_board) == VALUES
+    assert (pool.cluster.name, pool.cluster.gateway) == (old.name, old.gateway)
+
+
+def test_learner_that_has_outlived_all_voters_gives_the_store(pool):
+    learner = pool.boards[3]
+    pool.run("flash", learner)
+    pool.switch_off(*pool.boards[:3])
+
+    pool.run("cluster rebuild", learner)
+
+    assert pool.store_on(learner) == VALUES
+
+
+def test_store_that_leaves_a_gateway_no_heap_is_refused_and_a_smaller_one_gets_a_warning(tmp_path):
+    pool = RebuildPool(tmp_path, "gateway")
+    before = pool.file.read_bytes()
+
+    refusal = pool.run("cluster rebuild --bytes-max 16384", *pool.boards[:3], code=1)
+    question = pool.run("cluster rebuild --bytes-max 6000", *pool.boards[:3], answers="n", code=1)
+
+    assert "leaves no heap for an app on an ESP32 that may be the gateway" in refusal
+    assert "warning: with bytes_max = 6000, an app may hold" in question
+    assert pool.file.read_bytes() == before
+
+
+def test_file_from_before_the_founding_does_not_found_the_running_cluster_again(pool):
+    replace(pool.cluster, nodes=[], created_with={}, boards=[]).save(pool.file)
+
+    assert "found it a second time" in pool.run("flash --yes", pool.boards[3], code=1)
+    assert not config_of(pool.boards[3])
+
+
+def test_flash_warns_if_only_silent_nodes_may_know_the_time(pool):
+    pool.switch_off(pool.cellar)
+
+    assert "not every node answers, so the time of day may be lost" in pool.run("flash", pool.hall)

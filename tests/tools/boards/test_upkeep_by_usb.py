@@ -1,14 +1,19 @@
 """The upkeep of a cluster on virtual boards, with the real esptool and mpremote."""
 
+import re
 import time
 from dataclasses import replace
+from pathlib import Path
 
 import pytest
 
 from raftnow.tools.boards.serial import SerialBoard
+from raftnow.tools.boards.usb import SerialUsb
+from raftnow.tools.cluster import backup
+from raftnow.tools.image import ImageError
 from tests.rigs.network.ports import free_udp_port
 from tests.support.harness.waiting import WAIT_S
-from tests.tools.boards.usb_boards import UsbBoard
+from tests.tools.boards.usb_boards import Mode, UsbBoard
 from tests.tools.selftest.owner import AHEAD_S, PIN, TIME_SPREADS_S, VALUES, owner_in
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards", "images")]
@@ -29,6 +34,12 @@ async def main(cluster):
                 pass
     print("the flash is full")
     await asyncio.Event().wait()
+"""
+SLEEPER = """
+import asyncio, machine
+async def main(cluster):
+    await asyncio.sleep(3)
+    machine.deepsleep(3_600_000)
 """
 # Makes the fake radio drop all frames that arrive, as a Bluetooth scan can. Sending still works.
 DEAFENING = """
@@ -139,6 +150,80 @@ def test_new_cluster_starts_after_a_destroy_that_has_missed_a_board(owner):
     assert "not erased: node 2." in output
     assert not owner.file.exists()
     assert "The leader is node 1" in owner.run("flash", "--yes")
+
+
+def test_destroyed_cluster_is_restored_from_the_copy_that_destroy_has_saved(owner):
+    usb_host = owner.usb_host
+    owner.set_up([UsbBoard] * 3)
+    secret = owner.cluster.secret.hex()
+
+    output = owner.run("cluster", "destroy", "--yes")
+
+    assert "not erased" not in output
+    assert not owner.file.exists()
+    for board in usb_host.usb.values():
+        assert set(board.flash.data) == {0xFF}, "no secret is left in the raw flash"
+    folder = Path(re.search("Its copy in (.*) still holds the secret", output)[1])
+    assert secret in (folder / "cluster.toml").read_text()
+
+    owner.run("flash", "--all", "--yes")
+    owner.run(
+        "restore", "--yes", re.search(r"newest copy of the erased store is (.*)\. It", output)[1]
+    )
+
+    assert str(VALUES["door code"]) in owner.run("get", "door code")
+    assert owner.state()["values"] == VALUES
+
+
+def test_sleeping_node_is_destroyed_too(owner, app_file):
+    owner.set_up([UsbBoard])
+    sleeper = owner.usb_host.add()
+    app = app_file(SLEEPER)
+    owner.run("flash", "--yes", "--no-vote", "--app", app, names=["board2"])
+    time.sleep(10)
+
+    owner.run("cluster", "destroy", "--yes")
+
+    assert set(sleeper.flash.data) == {0xFF}
+
+
+def test_node_that_becomes_the_collector_leaves_a_copy_of_its_store(owner):
+    owner.set_up([UsbBoard] * 2)
+    replace(owner.cluster, port=free_udp_port()).save(owner.file)
+
+    owner.run("flash", "--yes", "--role", "collector", names=["board2"])
+
+    (copy,) = owner.folder.glob("saved/*/*/store.json")
+    assert backup.load(copy) == VALUES
+    assert "unknown device" not in owner.run("flash", "--all")
+
+
+@pytest.mark.parametrize("command", ["flash --all", "update --all", "cluster rebuild"])
+def test_command_without_the_internet_changes_nothing(owner, monkeypatch, command):
+    def fail_to_download(*_):
+        raise ImageError("MicroPython cannot be downloaded", "go online")
+
+    owner.set_up([UsbBoard])
+    board = owner.usb_host.usb["board1"]
+    before = owner.state(), owner.file.read_bytes(), bytes(board.flash.data)
+    monkeypatch.setattr(SerialUsb, "image", fail_to_download)
+
+    assert "go online" in owner.run(*command.split(), "--yes", version=2, code=1)
+
+    assert (owner.state(), owner.file.read_bytes(), bytes(board.flash.data)) == before
+    assert not (owner.folder / "saved").exists()
+
+
+def test_no_restarts_the_boards_and_keeps_the_time_of_day(owner):
+    owner.set_up([UsbBoard])
+    before = owner.state(), owner.file.read_bytes()
+    waiting = owner.usb_host.add(used=b"factory")
+
+    assert "pass --yes" in owner.run("flash", names=["board1", "board2"], code=1)
+
+    assert waiting.mode == Mode.OTHER
+    assert (owner.state(), owner.file.read_bytes()) == before
+    assert abs(owner.status()["time"]["ahead_s"] - AHEAD_S) < 15
 
 
 def test_rebuild_replaces_a_pushed_app_that_has_deafened_all_nodes(owner, app_file):

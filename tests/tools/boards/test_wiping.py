@@ -2,6 +2,7 @@
 
 import time
 from functools import partial
+from types import SimpleNamespace
 
 import pytest
 
@@ -9,7 +10,6 @@ from raftnow.firmware.flash import nvs
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.tools.boards import wiping
-from raftnow.tools.boards.reporter import ConsoleReporter
 from raftnow.tools.boards.serial import SerialBoard
 from raftnow.tools.cli import usb
 from tests.rigs.fuzz.deployment.provisioning import BoardPool, ProvisioningHost
@@ -40,7 +40,7 @@ def test_table_has_every_integer_that_the_firmware_names():
 
 @pytest.mark.slow
 @pytest.mark.needs("virtual boards")
-def test_wipe_leaves_nothing_but_the_firmware(tmp_path):
+def test_forget_leaves_nothing_but_the_firmware(tmp_path):
     with usb_testbed(1, tmp_path) as testbed:
         testbed.run("flash", "--all", "--yes")
         testbed.run("cluster", "set-channel", 6)
@@ -48,17 +48,17 @@ def test_wipe_leaves_nothing_but_the_firmware(tmp_path):
 
         with SerialBoard(testbed.port(1)) as board:
             board.run(SET_ALL)
-            wiping.wipe(board)
+            wiping.forget(board)
 
             assert board.run(PRINT_ALL).strip() == "['boot.py', 'main.py'] [] b'' {}"
 
 
-def test_board_that_was_lent_to_an_experiment_does_not_bring_its_store_back(tmp_path, monkeypatch):
+def test_board_that_was_lent_to_an_experiment_does_not_bring_its_store_back(tmp_path):
     """In both clusters, the board is node 1."""
     questions = []
-    monkeypatch.setattr(ConsoleReporter, "confirm", lambda _, question: questions.append(question))
     pool = BoardPool(seed=1, voters=3)
     host = ProvisioningHost(pool)
+    host.answer = lambda question: questions.append(question) or True
     world = pool.world
     main, lab = tmp_path / "house.toml", tmp_path / "lab.toml"
     pool.first_file.save(main)
@@ -66,7 +66,8 @@ def test_board_that_was_lent_to_an_experiment_does_not_bring_its_store_back(tmp_
     lent = world.nodes[1]
 
     def flash_and_set(file, key):
-        assert not host.run(partial(usb.flash, port=[lent.board.mac], cluster=str(file)))
+        context = SimpleNamespace(obj=host.usb)
+        assert not host.run(partial(usb.flash, context, port=[lent.board.mac], cluster=str(file)))
         world.run(2000)
         world.propose(lent.id, set_command(key, 1))
         world.run(500)
@@ -78,5 +79,5 @@ def test_board_that_was_lent_to_an_experiment_does_not_bring_its_store_back(tmp_
         world.run(2000)
     flash_and_set(main, "door")
 
-    assert "belongs to another cluster, lab. Should it forget that" in questions[-1]
+    assert "belongs to another cluster, lab." in questions[-1]
     assert list(world.stores().values()) == [{"door": 1}] * 3

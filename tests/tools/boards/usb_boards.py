@@ -94,6 +94,7 @@ class UsbBoard:
     Attributes:
         flash: The flash that the bootloader reads and writes.
         device: Its port, or None while it has none.
+        before_bootloader: Is called before the bootloader starts, to bring `flash` up to date.
     """
 
     chip = "esp32"
@@ -106,6 +107,7 @@ class UsbBoard:
         self.mode = Mode.OFF
         self.dtr = False
         self.rts = False
+        self.before_bootloader: Callable[[], object] = lambda: None
         self._bus = bus
         self._load = load
         self._bootloader: Bootloader | None = None
@@ -170,6 +172,7 @@ class UsbBoard:
         self._send(b"rst:0x1 (POWERON_RESET)\r\n")
 
         if into_bootloader:
+            self.before_bootloader()
             self.mode = Mode.BOOTLOADER
             self._bootloader = Bootloader(self.chip, self.flash)
             return

@@ -6,15 +6,21 @@ import struct
 
 import pytest
 
-from raftnow.host_ui.client.config.cluster_config import ClusterConfig
+from raftnow.host_ui.client.config.cluster_config import BoardEntry, ClusterConfig
+from raftnow.host_ui.client.usb.ports import Port
 from raftnow.tools import build
-from raftnow.tools.boards import writer
+from raftnow.tools.boards import provision, usb
+from raftnow.tools.boards.facts import Options
+from raftnow.tools.boards.prepare import Preparer
+from raftnow.tools.boards.session import Session
 from raftnow.tools.image import ImageError, firmware, images, partitions
 from raftnow.tools.image.application import Application
 from raftnow.tools.image.firmware import firmware_image
 from raftnow.tools.image.freeze import Interpreter, freeze
 from raftnow.tools.selftest import inspection
 from tests.rigs.downloads.official_images import OTHERS, OTHERS_FOLDER
+from tests.rigs.fuzz.deployment.deployment import Deployment
+from tests.rigs.fuzz.deployment.usb import SimulatedUsb
 from tests.support.cli import run_cli
 from tests.support.harness.marks import slow_except
 
@@ -96,17 +102,18 @@ def test_only_the_plain_esp32_has_slow_flash():
 
 def test_fast_flash_in_the_cluster_file_changes_only_the_flash_clock(tmp_path, monkeypatch):
     # Leave our firmware out, so that the image can be compared with the official one.
-    monkeypatch.setattr(writer.ImageWriter, "firmware", lambda self: {})
-    monkeypatch.setattr(writer, "firmware_image", lambda official_image, modules: official_image)
-    path = tmp_path / "cluster.toml"
+    monkeypatch.setattr(usb.SerialUsb, "firmware", lambda self: {})
+    monkeypatch.setattr(usb, "firmware_image", lambda official_image, modules: official_image)
+    preparer = Preparer(Session(tmp_path / "cluster.toml", None, usb.SerialUsb()), Options())
+    cluster = ClusterConfig.create("garden", [1])
 
     def image_to_flash(chip):
-        return writer.ImageWriter(path, None).image(images.KINDS[chip], {})
+        return preparer.image(images.KINDS[chip], {}, BoardEntry("aa", "node", 1), cluster)
 
     old = image_to_flash("ESP32")
     assert old.data == official_image("ESP32").data
 
-    ClusterConfig.create("garden", [1], fast_flash=True).save(path)
+    cluster.fast_flash = True
     new = image_to_flash("ESP32")
     assert inspection.flash_mhz(new.application[1]) == 80
     assert new.bootloader == old.bootloader
@@ -217,3 +224,20 @@ def test_a_module_that_cannot_be_frozen_is_rejected():
     ):
         with pytest.raises(ValueError, match=why):
             freeze(official_image("ESP32").application[1], {path: data})
+
+
+@pytest.mark.parametrize("chip", slow_except(["ESP32"], images.KINDS))
+def test_board_finds_the_digest_of_the_image_that_it_runs(chip):
+    """Otherwise each `raftnow flash` would write the image again."""
+    image = firmware_image(official_image(chip), {})
+    _, application = image.application
+    deployment = Deployment(1, 1, [])
+    boards = SimulatedUsb(deployment)
+    mac = deployment.boards[0].mac
+    boards.applications[mac] = application
+
+    identity = provision.identify(boards.repl(Port(mac)))
+
+    assert identity.kind == image.kind
+    assert identity.runs(image)
+    assert not identity.runs(official_image(chip))

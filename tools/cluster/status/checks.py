@@ -248,6 +248,15 @@ def boards(facts: Facts) -> Problems:
         )
 
 
+def unflashed(facts: Facts) -> Problems:
+    labels = facts.found.get("unflashed")
+    if labels and not facts.found.get("restore_from"):
+        yield (
+            f"these boards are in the cluster file, but not flashed for it: {', '.join(labels)}",
+            "add them with 'raftnow flash --app'; for a lost node: 'raftnow cluster remove'",
+        )
+
+
 def joining(facts: Facts) -> Problems:
     # `shared_settings` has already explained why a refused node cannot join.
     refused = [node.id for node in facts.nodes if node.is_refused(facts.agreed)]
@@ -333,6 +342,7 @@ _CHECKS = (
     membership,
     _each_node,
     boards,
+    unflashed,
     joining,
     names,
     capacity,

@@ -45,6 +45,7 @@ class Findings(TypedDict, total=False):
     bytes_max: int  # according to the cluster file
     may_sleep: Collection[int]
     flashed: list[int]
+    unflashed: list[str]  # the labels of the boards that the file lists as not ready
     via: str | None
     advice: str  # what to do if no node answers
     switched_off: list[int]  # simulated nodes
@@ -227,6 +228,7 @@ def _general_findings(
         "bytes_max": cluster.bytes_max,
         "may_sleep": cluster.sleepers,
         "flashed": [board.id for board in cluster.boards if board.id and board.is_ready],
+        "unflashed": [board.label for board in cluster.boards if not board.is_ready],
         "via": link.via(),
     }
     if not members:

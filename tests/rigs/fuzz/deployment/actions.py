@@ -23,8 +23,10 @@ from raftnow.host_ui.client.config.cluster_config import BoardEntry, ClusterConf
 from raftnow.host_ui.client.usb.ports import Port
 from raftnow.raft.wire.message import REMOVED
 from raftnow.tools.app.packing import pack
-from raftnow.tools.boards import provision
-from raftnow.tools.boards.flash import Flasher
+from raftnow.tools.boards import flash as flashing
+from raftnow.tools.boards.facts import Options
+from raftnow.tools.boards.reporter import ConsoleReporter
+from raftnow.tools.boards.session import Session
 from raftnow.tools.cli import apps as app_commands
 from raftnow.tools.cli import cluster as cluster_commands
 from raftnow.tools.cli import config as config_commands
@@ -177,7 +179,7 @@ class Operator:
                 raise self._world.violation("data loss", f"{entry.label} loses its files")
 
     def _board_configs(self) -> list[dict]:
-        return [provision.config_of(self.host.usb(board.mac)) for board in self._deployment.boards]
+        return [self.host.config_of(board.mac) for board in self._deployment.boards]
 
     @contextmanager
     def _editing(self) -> Iterator[ClusterConfig]:
@@ -271,7 +273,10 @@ class Operator:
         """
 
         def flash() -> None:
-            if not Flasher(old_file or self.file, self.host, vote=vote).run([Port(board.mac)]):
+            path = Path(old_file or self.file)
+            with Session(path, ConsoleReporter(), self.host.usb) as session:
+                outcome = flashing.flash(session, [Port(board.mac)], Options(vote=vote), print)
+            if outcome is None or outcome.failed:
                 raise SystemExit(1)
 
         command_line = "flash"

@@ -2,22 +2,25 @@
 
     lost write       A committed write is lost only after a yes to a question that said so.
     foreign key      No key of one cluster appears in another.
-    destroyed board  A destroyed board equals a new one, in all that raftnow keeps.
+    destroyed board  A destroyed board is blank.
     unannounced      What a command did not announce is as before.
-    saved store      Before a rebuild erases a board, the store is in its backup.
-    rebuild          A rebuild keeps the boards' sections, the settings and the time of day. It
-                     gives the new secret to the boards on USB alone, and leaves none of their
-                     files. It runs no app or gateway on a store that is not restored, and leaves no
-                     old majority running unless it is told to.
+                     A command that says "nothing was changed" has changed no board and no file.
+    saved store      After each command, finished or not, every committed write is on a board or in
+                     the folder `saved`. Before a rebuild erases a board, they are in its backup.
+    rebuild          A rebuild keeps the boards' sections, the settings, the channel and the time
+                     of day. It gives the new secret to the boards on USB alone, and leaves none of
+                     their files. It runs no app or gateway on a store that is not restored, and
+                     leaves no old majority running unless it is told to.
 
 The checks tell clusters apart by their secrets, because the commands go by their ids.
 """
 
 import json
 from collections import defaultdict
-from collections.abc import Callable, Collection
+from collections.abc import Collection
+from pathlib import Path
 from random import Random
-from typing import Any, Self
+from typing import Any
 
 from raftnow.collector.bridge import Collector
 from raftnow.firmware.apps import app_files, settings_files
@@ -25,14 +28,16 @@ from raftnow.firmware.flash import nvs
 from raftnow.firmware.node.metadata import APP
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig, fingerprint
-from raftnow.host_ui.client.usb import cable, ports
+from raftnow.host_ui.client.usb import ports
 from raftnow.raft.wire.message import COMMITTED, LEADER, REMOVED
-from raftnow.tools import build
 from raftnow.tools.app import packing
 from raftnow.tools.boards import provision
+from raftnow.tools.boards.saved import decode_journal
 from raftnow.tools.cli import apps
+from raftnow.tools.sim.collector_radio import CollectorRadio
 from tests.rigs.fuzz.deployment.deployment import Board, Deployment, DeploymentNode
-from tests.rigs.fuzz.deployment.host import Host, Usb
+from tests.rigs.fuzz.deployment.host import Host
+from tests.rigs.fuzz.deployment.usb import journal_partition
 
 SAVED = "meter.csv"  # A file that an app has saved.
 # The aspects of a board that a command can change by USB.
@@ -88,8 +93,8 @@ def aspects_of(board: Board) -> dict[str, object]:
 
 
 def leftovers_on(board: Board) -> list[str]:
-    """Return what tells `board` from a new one that has only the firmware."""
-    files = [name for name in board.files.contents if "/" + name not in build.start_files()]
+    """Return what tells `board` from a blank one."""
+    files = list(board.files.contents)
     integers = [name for name, value in vars(board.identity.numbers)["_numbers"].items() if value]
     flags = {"joined": board.identity.joined, JOURNAL: _journal_of(board)}
     return files + integers + [name for name, is_set in flags.items() if is_set]
@@ -97,6 +102,11 @@ def leftovers_on(board: Board) -> list[str]:
 
 def _journal_of(board: Board) -> bytes:
     return bytes(board.node.storage.image) if board.node else b""
+
+
+def _keys_on(board: Board) -> set[str]:
+    """Return the keys in the journal of `board`, even if a snapshot's records split them."""
+    return set(decode_journal(journal_partition(board)).values)
 
 
 class BoardPool(Deployment):
@@ -119,6 +129,7 @@ class BoardPool(Deployment):
         self._committed: dict[str, set[str]] = defaultdict(set)
         # {cluster: the keys of the backup from which it was rebuilt}
         self._inherited: dict[str, set[str]] = defaultdict(set)
+        self._ever_committed: set[str] = set()
         self._writes = 0
 
     def _new_file(self, voters: int) -> ClusterConfig:
@@ -177,12 +188,23 @@ class BoardPool(Deployment):
                     facts = f"the leader on board {node.board.mac} lacks {sorted(lost)}"
                     raise world.violation("lost write", facts)
                 committed.add(key)
+                self._ever_committed.add(key)
         for node in world.alive():
             cluster = cluster_of(node.board)
             written = keys_of(node) - self._inherited[cluster]
             if foreign := [key for key in written if not key.startswith(_WRITTEN + cluster)]:
                 facts = f"board {node.board.mac} of {cluster} has {sorted(foreign)}"
                 raise world.violation("foreign key", facts)
+
+    def check_saved(self, saved: Path) -> None:
+        """Check "saved store": each committed key is on a board, or in a backup under `saved`."""
+        copies = [path.read_bytes() for path in saved.glob("**/*.json")]
+        copies += map(_journal_of, self.boards)
+        lost = {key for key in self._ever_committed if all(key.encode() not in c for c in copies)}
+        for board in self.boards if lost else ():
+            lost -= _keys_on(board)
+        if lost:
+            raise self.world.violation("saved store", f"no copy is left of {sorted(lost)}")
 
     def inherit(self, cluster: str, keys: set[str], is_restored: bool) -> None:
         """Allow the rebuilt `cluster` the `keys` of its backup. If `is_restored`, demand them."""
@@ -197,46 +219,61 @@ class BoardPool(Deployment):
             keys -= {key for key in keys if all(key.encode() not in each for each in journals)}
 
 
-class WatchedUsb(Usb):
-    """A Usb that notes in `changed` which aspects of its board change while it is stopped."""
+class _CableRadio(CollectorRadio):
+    """The radio of a node on USB: it is on the channel of its cluster, and hears no other."""
 
-    changed: set[str]
+    def __init__(self, pool: BoardPool) -> None:
+        super().__init__(pool.world)
+        self._pool = pool
+        self._nodes: list[DeploymentNode] = []
 
-    def __enter__(self) -> Self:
-        super().__enter__()
-        self._before = aspects_of(self._board)
-        return self
+    def follow(self, cluster: ClusterConfig) -> None:
+        name = cluster_in(cluster)
+        boards = [board for board in self._pool.boards if cluster_of(board) == name]
+        self._nodes = [board.node for board in boards if board.node]
+        self._channel = cluster.channel
 
-    def restart(self) -> None:
-        after = aspects_of(self._board)
-        self.changed |= {name for name in after if after[name] != self._before[name]}
-        super().restart()
+    @property
+    def channel(self) -> int:
+        if nodes := [node for node in self._nodes if node.alive]:
+            self._channel = max(nodes, key=lambda node: node.raft.commit_index).channels.home
+        return self._channel
+
+    def transmitted(self, node_id: int, frame: bytes) -> None:
+        if node_id and self._pool.world.nodes[node_id].radio.channel == self.channel:
+            super().transmitted(node_id, frame)
 
 
 class ProvisioningHost(Host):
-    """A host that reaches each cluster as through a node's cable.
+    """A host that reaches each cluster as through a node's cable. The spare boards are blank.
 
     Attributes:
         changed: {MAC address: the aspects of that board that commands have changed}.
-        before_erase: Is called before a command erases a board through its bootloader.
     """
 
+    _radio: _CableRadio
+
     def __init__(self, pool: BoardPool) -> None:
-        self.changed: dict[str, set[str]] = defaultdict(set)
-        self.before_erase: Callable[[], object] = lambda: None
+        self._pool = pool
         super().__init__(pool)
+        self.changed: dict[str, set[str]] = defaultdict(set)
+        self._when_stopped: dict[str, dict[str, object]] = {}
+        self.usb.on_stop = self._note_aspects
+        self.usb.on_restart = self._note_changes
+        self.usb.applications = {board.mac: None for board in pool.boards if not config_of(board)}
 
-    def usb(self, mac: str) -> Any:
-        usb = WatchedUsb(self._deployment, self._board_at(mac), self._check_cable)
-        usb.changed = self.changed[mac]
-        return usb
+    def _note_aspects(self, board: Board) -> None:
+        self._when_stopped[board.mac] = aspects_of(board)
 
-    def erase(self, board: Board) -> None:
-        self.before_erase()
-        self.changed[board.mac] |= EVERYTHING
-        super().erase(board)
+    def _note_changes(self, board: Board) -> None:
+        before, after = self._when_stopped[board.mac], aspects_of(board)
+        self.changed[board.mac] |= {name for name in after if after[name] != before[name]}
+
+    def _new_radio(self) -> CollectorRadio:
+        return _CableRadio(self._pool)
 
     def _new_collector(self, udp: object, cluster: ClusterConfig) -> Collector:
+        self._radio.follow(cluster)
         return Collector(self._radio, udp, cluster.discovery_key, None, self._random.randbytes)
 
     def _replacements(self) -> list[tuple[object, dict[str, Any]]]:
@@ -249,7 +286,6 @@ class ProvisioningHost(Host):
         return [
             *super()._replacements(),
             (ports, {"_system_ports": list}),
-            (cable, {"find_nodes": lambda *_: {}}),
             (packing, {"load": load_source}),
             (apps, {"load": load_source}),
         ]

@@ -1,27 +1,28 @@
 """An error-prone operator, who runs the real commands in any order, with any boards plugged in.
 
-There are two cluster files, and an old copy of either. The operator agrees to most questions
-without thinking, and sometimes pulls a cable. provisioning.py lists what must hold all the same.
+There are two cluster files, and an earlier copy of either. The operator agrees to most questions
+without thinking, or to all, sometimes pulls a cable, and sometimes has no Internet. provisioning.py
+lists what must hold all the same.
 """
 
 import contextlib
 import io
 import math
-import shutil
+import re
 import tempfile
 from collections import Counter
 from collections.abc import Callable, Collection
 from functools import partial
 from pathlib import Path
 from random import Random
+from types import SimpleNamespace
 from typing import Any
 from unittest.mock import patch
 
 from raftnow.firmware.flash import nvs
 from raftnow.host_ui.client.config.cluster_config import NODE, ClusterConfig
 from raftnow.tools.board_sim.app_node import BOOT_MS
-from raftnow.tools.boards.reporter import ConsoleReporter
-from raftnow.tools.cli import apps, cluster, config, usb
+from raftnow.tools.cli import apps, cluster, config, store, usb
 from raftnow.tools.cli.common import connect
 from raftnow.tools.cluster.saved_time import NOT_KEPT
 from raftnow.tools.selftest import takeover
@@ -48,11 +49,13 @@ _WEIGHTS = {
     "renew_secret": 1,
     "theft": 1,
     "enlarge_store": 1,
+    "lose_all": 1,
+    "set_channel": 1,
     "destroy": 2,
     "adopt": 1,
     "begin_test": 1,
     "end_test": 1,
-    "copy_file": 2,
+    "copy_file": 3,
     "edit_settings": 2,
     "push_settings": 1,
     "push_app": 1,
@@ -60,20 +63,41 @@ _WEIGHTS = {
 }
 _STEP_S = 3  # The number of steps in a run is its `seconds` divided by this.
 _YES_SHARE = 0.85
+_ALWAYS_YES_SHARE = 0.4  # In this share of the runs, the operator says yes to everything.
+_OFFLINE_SHARE = 0.08
+_CHANNELS = 1, 6, 11
 _PULLED_SHARE = 0.2  # A cable is pulled in this share of the commands.
-_CABLE_CHECKS_MAX = 8
+_CABLE_CHECKS = 8  # Other commands make about this many checks of the cable for each board.
 _REBUILD_PULLED_SHARE = 0.4
-_REBUILD_CHECKS = 12  # A rebuild makes at most about this many checks of the cable for each board.
+_REBUILD_CHECKS = 20  # A rebuild makes at most about this many checks of the cable for each board.
 _SETTLE_MS = BOOT_MS + 800  # After a command, the boards get this long to boot and elect.
 _PUSH_APP = "app push"
 _APP = "async def main(cluster):\n    return {}\n"
-# Words of the questions and warnings, and what a yes permits for the boards that they concern.
-_LEAVES = "its copy of that store"
-_LOSES_DATA = "would lose its data"
+# Words of the questions, and of the lines before them.
 _ADOPTS = "Adopt it?"
 _DESTROYS = "Delete cluster"
 _REBUILDS = "Rebuild cluster"
-_FOREIGN = " (which belongs to another cluster"
+_LOSES_STORE = "its copy of the store"
+_IS_STRANGER = "of another cluster|left over from a rebuild"
+_UNCHANGED = "nothing was changed"
+# {words in a board's row of the table: the aspects of that board that a yes lets change}
+_PERMITS = {
+    "erase": {provisioning.IDENTITY, provisioning.SETTINGS},
+    _LOSES_STORE: {provisioning.JOURNAL},
+    "its apps": {provisioning.FLASHED_APP, provisioning.PUSHED_APP},
+    "its files": {provisioning.FILES},
+}
+
+
+def _content_of(file: Path) -> bytes:
+    return file.read_bytes() if file.exists() else b""
+
+
+def _may_succeed(board: Board, file: ClusterConfig) -> bool:
+    """Return True if `board` may serve a cluster that was rebuilt from that of `file`."""
+    is_awaited = any(entry.chip == board.mac and not entry.is_ready for entry in file.boards)
+    has_its_name = config_of(board).get("cluster") == file.name
+    return has_its_name and cluster_of(board) != cluster_in(file) and not is_awaited
 
 
 class ErrorProneOperator:
@@ -97,8 +121,13 @@ class ErrorProneOperator:
         self._app = folder / "app.py"
         self._accepted: list[str] = []
         self._may_adopt = True
+        self._always_agrees = Random(f"{pool.world.seed}/yes").random() < _ALWAYS_YES_SHARE
+        self.host.answer = self._answer
+        self._saved = folder / "saved"
         pool.first_file.save(self._main)
-        shutil.copy(self._main, self._copy)
+        # Every version of a cluster file so far.
+        self._versions = [self._main.read_bytes()]
+        self._copy.write_bytes(self._versions[0])
 
     # Choices
 
@@ -121,15 +150,15 @@ class ErrorProneOperator:
 
     def _answer(self, question: str) -> bool:
         is_unwanted = _ADOPTS in question and not self._may_adopt
-        is_yes = self.random.random() < _YES_SHARE and not is_unwanted
-        self._note(f"  {'yes' if is_yes else 'no'} to: {question}")
+        is_yes = (self._always_agrees or self.random.random() < _YES_SHARE) and not is_unwanted
+        self._note(f"  {'yes' if is_yes else 'no'} to: " + question.replace("\n", "\n" + 14 * " "))
         if is_yes:
             self._accepted.append(question)
         return is_yes
 
-    def _has_agreed(self, *phrases: str) -> bool:
-        """Return True if the operator has accepted a question with all these `phrases`."""
-        return any(all(phrase in text for phrase in phrases) for text in self._accepted)
+    def _has_agreed(self, phrase: str) -> bool:
+        """Return True if the operator has accepted a question with `phrase` in or before it."""
+        return any(phrase in text for text in self._accepted)
 
     # Commands, and their checks
 
@@ -145,39 +174,51 @@ class ErrorProneOperator:
 
         Args:
             words: The command line, for the event log.
-            command: Takes the options `cluster` and, if boards are `plugged` in, `port`.
+            command: Takes the option `cluster` and, if boards are `plugged` in, those for USB.
             announced: The aspects of those boards that the command is meant to change.
         """
         pool = self._pool
+        boards = self.host.usb
         options: dict = {"cluster": str(file)}
         if plugged:
             options["port"] = [board.mac for board in plugged]
+            options["context"] = SimpleNamespace(obj=boards)
             self._switch_on(plugged)
-            if not self.host.cable_lasts and self.random.random() < _PULLED_SHARE:
-                self.host.cable_lasts = self.random.randint(1, _CABLE_CHECKS_MAX)
+            if not boards.cable_lasts and self.random.random() < _PULLED_SHARE:
+                boards.cable_lasts = self.random.randint(1, _CABLE_CHECKS * len(plugged))
+            boards.is_online = self.random.random() >= _OFFLINE_SHARE
         listed = ClusterConfig.load(file) if file.exists() else None
+        content = _content_of(file)
         name = cluster_in(listed) if listed else ""
         clusters = {board: cluster_of(board) for board in pool.boards}
+        successors = [board for board in pool.boards if listed and _may_succeed(board, listed)]
         agreed_before = {each: pool.agreed_state(each) for each in sorted({*clusters.values()})}
         knew_the_time = pool.knowing_the_time(name)
         for board in pool.boards:
-            board.files.put(provisioning.SAVED, b"")
+            if boards.application_on(board):
+                board.files.put(provisioning.SAVED, b"")
 
         self._note(f"raftnow {words} --cluster {file.name} {' '.join(options.get('port', ()))}")
         self._accepted = []
         self.host.changed.clear()
-        with patch.object(ConsoleReporter, "decide", lambda _, question: self._answer(question)):
-            error = self.host.run(partial(command, **options))
-        self.host.cable_lasts = 0
+        error = self.host.run(partial(command, **options))
+        boards.cable_lasts = 0
         if error:
             self._note("  fails: " + error)
         self._world.run(_SETTLE_MS)
 
+        pool.check_saved(self._saved)
+        if _UNCHANGED in error and _content_of(file) != content:
+            self._fail(f"changes {file.name}")
+        if (content := _content_of(file)) and content not in self._versions:
+            self._versions.append(content)
         for board, old_cluster in clusters.items():
-            permitted = self._permitted(board, old_cluster, listed) | set(announced)
+            permitted = self._permitted(board, old_cluster, name) | set(announced)
+            if _UNCHANGED in error or board in successors:
+                permitted = set()
             if changed := self.host.changed[board.mac] - permitted:
                 self._fail(f"changes the {' and '.join(sorted(changed))} of board {board.mac}")
-        if any(map(self._has_agreed, (_LEAVES, _LOSES_DATA, _DESTROYS, _REBUILDS))):
+        if self._has_agreed(_LOSES_STORE):
             pool.excuse_lost_copies()
 
         for each, before in agreed_before.items():
@@ -189,21 +230,17 @@ class ErrorProneOperator:
                 self._fail(f"makes {name} forget the time of day")
         return not error
 
-    def _permitted(
-        self, board: Board, old_cluster: str, file: ClusterConfig | None
-    ) -> frozenset[str]:
+    def _permitted(self, board: Board, old_cluster: str, files_cluster: str) -> set[str]:
         """Return the aspects of `board` that the operator's answers let the command change."""
-        is_ours = old_cluster in ("", cluster_in(file) if file else "")
-        is_destroyed = self._has_agreed(_DESTROYS) and is_ours
-        # An interrupted rebuild cannot tell the boards of its earlier clusters from others.
-        is_resumed = bool(file and file.restore_from)
-        is_described = is_ours or is_resumed or self._has_agreed(board.mac + _FOREIGN)
-        is_rebuilt = self._has_agreed(_REBUILDS, board.mac) and is_described
-        if is_destroyed or is_rebuilt or self._has_agreed(board.mac, _LEAVES):
-            return provisioning.EVERYTHING
-        if not old_cluster or self._has_agreed(board.mac, _LOSES_DATA):
-            return provisioning.EVERYTHING - {provisioning.FILES}
-        return frozenset()
+        lines = "\n".join(self._accepted).splitlines()
+        row = " ".join(line for line in lines if line.startswith(board.mac + "  "))
+        permitted = {each for words in _PERMITS if words in row for each in _PERMITS[words]}
+        if not old_cluster:
+            return permitted | (provisioning.EVERYTHING - {provisioning.FILES})
+        if old_cluster != files_cluster:
+            is_named = re.search(_IS_STRANGER, row) and not self._has_agreed(_DESTROYS)
+            return permitted if is_named else set()
+        return permitted
 
     def _check_agreed_state(
         self, name: str, before: tuple[set[int], int] | None, may_change_app: bool
@@ -286,12 +323,14 @@ class ErrorProneOperator:
         options["app"] = self._new_app() if self.random.random() < 0.5 else None
         self._switch_on(plugged)
         if self.random.random() < _REBUILD_PULLED_SHARE:
-            self.host.cable_lasts = self.random.randint(1, _REBUILD_CHECKS * len(plugged))
+            self.host.usb.cable_lasts = self.random.randint(1, _REBUILD_CHECKS * len(plugged))
         given = [name for name, value in options.items() if value]
         words = " --".join(["cluster rebuild", *given]).replace("_", "-")
 
-        watched = WatchedRebuild(self._pool, file, plugged, "ignore_others" in given)
-        with patch.object(self.host, "before_erase", watched.check_backup):
+        watched = WatchedRebuild(
+            self._pool, file, plugged, "ignore_others" in given, options.get("backup")
+        )
+        with patch.object(self.host.usb, "before_erase", watched.check_backup):
             is_rebuilt = self._run(words, partial(cluster.rebuild, **options), file, plugged)
         watched.check_result(is_rebuilt, warns_of_the_time=NOT_KEPT in self.host.printed)
         return is_rebuilt
@@ -311,6 +350,24 @@ class ErrorProneOperator:
         self._switch_off([board for board in boards if board is not survivor])
         blank = [board for board in self._pool.boards if not config_of(board)]
         return self._rebuild(file, [survivor, *self.random.choice(([], blank))])
+
+    def do_lose_all(self) -> bool:
+        """Take a backup, switch off all nodes, and rebuild from the backup with other boards."""
+        file, boards = self._running_boards()
+        backup = file.with_name("backup.json")
+        backup.unlink(missing_ok=True)
+        others = [board for board in self._pool.boards if board not in boards]
+        if not (
+            boards and others and self._run("backup", partial(store.backup, str(backup)), file)
+        ):
+            return False
+        self._switch_off(boards)
+        return self._rebuild(file, others, backup=backup)
+
+    def do_set_channel(self) -> bool:
+        channel = self.random.choice(_CHANNELS)
+        command = partial(cluster.set_channel, channel)
+        return self._run(f"cluster set-channel {channel}", command, self._some_file())
 
     def do_theft(self) -> bool:
         """Rebuild without one board, which goes on running in range."""
@@ -346,16 +403,18 @@ class ErrorProneOperator:
         plugged = self._some_boards(file)
         name = cluster_in(ClusterConfig.load(file))
         members = [board for board in plugged if cluster_of(board) == name]
+        content = file.read_bytes()
 
         is_destroyed = self._run("cluster destroy", cluster.destroy, file, plugged)
-        for board in members:
-            is_cable_pulled = f"{board.mac}: the cable is pulled" in self.host.printed
-            if self._has_agreed(_DESTROYS) and not is_cable_pulled:
+        if is_destroyed and file.exists():
+            raise self._world.violation("destroyed board", f"{file.name} still exists")
+        if not file.exists():
+            if content not in map(Path.read_bytes, self._saved.glob("destroy/*/*")):
+                raise self._world.violation("saved store", f"{file.name} is not saved")
+            for board in members:
                 if leftovers := provisioning.leftovers_on(board):
                     facts = f"board {board.mac} still has {leftovers}"
                     raise self._world.violation("destroyed board", facts)
-        if self._has_agreed(_DESTROYS) and file.exists():
-            raise self._world.violation("destroyed board", f"{file.name} still exists")
         return is_destroyed
 
     def do_begin_test(self) -> bool:
@@ -387,11 +446,13 @@ class ErrorProneOperator:
         return True
 
     def do_copy_file(self) -> bool:
-        file = self.random.choice((self._main, self._main, self._lab))
-        if file.exists():
-            self._note(f"{file.name} is copied")
-            shutil.copy(file, self._copy)
-        return file.exists()
+        """Let the old copy be any version of a cluster file so far, and often flash with it."""
+        number = self.random.randrange(len(self._versions))
+        self._note(f"{self._copy.name} is version {number + 1} of {len(self._versions)}")
+        self._copy.write_bytes(self._versions[number])
+        if self.random.random() < 0.4:
+            self._flash(self._copy, self._some_boards(self._copy))
+        return True
 
     def _edit_settings(self, file: Path) -> bool:
         if file.exists():

@@ -17,10 +17,18 @@ from tests.rigs.fuzz.deployment.provisioning import (
 
 
 class WatchedRebuild:
-    """The state of `pool` just before a rebuild with `file`, and with the boards `plugged` in."""
+    """The state of `pool` just before a rebuild with `file`, and with the boards `plugged` in.
+
+    `source` is the backup that the command is given, if any.
+    """
 
     def __init__(
-        self, pool: BoardPool, file: Path, plugged: list[Board], ignores_others: bool
+        self,
+        pool: BoardPool,
+        file: Path,
+        plugged: list[Board],
+        ignores_others: bool,
+        source: Path | None,
     ) -> None:
         self._pool = pool
         self._file = file
@@ -31,19 +39,33 @@ class WatchedRebuild:
         nodes = pool.running(name)
         newest = max(nodes, key=lambda node: node.raft.applied_index, default=None)
         self._keys = keys_of(newest) if newest else set()
+        if source:
+            self._keys = set(backup.load(source))
+        self._is_resumed = bool(self._old.restore_from and not source)
         self._knew_the_time = bool(pool.knowing_the_time(name))
 
         leader = pool.leader_of(name)
-        others = {node.raft.identity for node in nodes if node.board not in plugged}
-        self._must_refuse = False
-        if leader and not (ignores_others or self._old.restore_from):
-            members = leader.raft.configuration
-            is_stable = leader.raft.commit_index >= leader.raft.configuration_index
-            has_majority = len(others.intersection(members.voters)) >= members.majority
-            self._must_refuse = is_stable and has_majority
+        self._channel = leader.channels.home if leader and not self._old.restore_from else 0
+        names = [name]
+        if self._old.restore_from:
+            earlier = (file.parent / self._old.restore_from).with_name("cluster.toml")
+            names.append(cluster_in(ClusterConfig.load(earlier)))
+        self._must_refuse = not ignores_others and any(map(self._would_go_on, names))
+
+    def _would_go_on(self, cluster: str) -> bool:
+        """Return True if a majority of `cluster` runs, and is not plugged in."""
+        leader = self._pool.leader_of(cluster)
+        if leader is None:
+            return False
+        nodes = self._pool.running(cluster)
+        others = {node.raft.identity for node in nodes if node.board not in self._plugged}
+        members = leader.raft.configuration
+        is_stable = leader.raft.commit_index >= leader.raft.configuration_index
+        return is_stable and len(others.intersection(members.voters)) >= members.majority
 
     def _backups(self) -> dict[Path, bytes]:
-        return {path: path.read_bytes() for path in self._file.parent.glob("saved/**/*.json")}
+        paths = self._file.parent.glob("saved/rebuild/*/*.json")
+        return {path: path.read_bytes() for path in paths}
 
     def _require(self, holds: object, facts: str, name: str = "rebuild") -> None:
         if not holds:
@@ -55,7 +77,7 @@ class WatchedRebuild:
         is_kept = backups.items() >= self._old_backups.items()
         self._require(is_kept, "an earlier backup is changed", "saved store")
         new_paths = backups.keys() - self._old_backups.keys()
-        if self._old.restore_from:
+        if self._is_resumed:
             self._require(not new_paths, "a half-built cluster is backed up", "saved store")
             return set(backup.load(self._file.parent / self._old.restore_from))
 
@@ -76,7 +98,10 @@ class WatchedRebuild:
         self._pool.inherit(name, self.check_backup(), is_restored=not new.restore_from)
         self._require(not self._must_refuse, "an old majority goes on running")
         self._require(new.cluster_id != old.cluster_id, "the cluster id stays")
-        self._require(_kept_part(new, old) == _kept_part(old, old), "the settings change")
+        kept = _kept_part(old, old)
+        self._require(_kept_part(new, old) == kept, f"{kept} become {_kept_part(new, old)}")
+        # A router takes the cluster to its own channel, which may happen at any moment.
+        self._require(self._channel in (0, new.channel) or old.gateway, "the channel changes")
 
         members = [board for board in self._pool.boards if cluster_of(board) == name]
         for board in members:
@@ -94,7 +119,7 @@ class WatchedRebuild:
 
 def _kept_part(file: ClusterConfig, old: ClusterConfig) -> object:
     """Return what a rebuild of `old` must keep, as it is in `file`."""
-    # An adopted cluster's file may learn a board's address, so go by the position.
-    boards = file.boards[: len(old.boards)]
-    sections = [(entry.role, entry.id, entry.name, entry.vote) for entry in boards]
+    # An adopted cluster's file may learn a board's address, which moves its section. So go by ids.
+    ids = {entry.id for entry in old.boards}
+    sections = {(e.role, e.id, e.name, e.vote) for e in file.boards if e.id in ids}
     return file.name, file.gateway, file.settings | {"bytes_max": 0}, sections

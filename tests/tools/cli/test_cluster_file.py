@@ -1,0 +1,71 @@
+"""Which cluster file a command uses, and what it says about another user's."""
+
+import os
+import sys
+
+import pytest
+
+from raftnow.host_ui.client import files
+from raftnow.host_ui.client.config import cluster_config
+from raftnow.host_ui.client.config.cluster_config import ClusterConfig, ClusterError
+from raftnow.tools import connect
+from raftnow.tools.cli import common
+from tests.support.cli import output_of
+
+COMMANDS_ON_USB = ["flash", "update", "cluster rebuild", "cluster destroy"]
+with_owners = pytest.mark.skipif(sys.platform == "win32", reason="Windows has no user ids")
+
+
+@pytest.fixture
+def demo_file(tmp_path, monkeypatch):
+    """The file of a demo that seems to run. The current folder has no cluster file."""
+    path = tmp_path / "demo.toml"
+    ClusterConfig.create("demo", [1]).save(path)
+    monkeypatch.setattr(common, "CLUSTER_FILE", path)
+    monkeypatch.setattr(common, "is_running", lambda _: True)
+    monkeypatch.chdir(tmp_path)
+    return path
+
+
+@pytest.mark.parametrize("command", COMMANDS_ON_USB)
+def test_command_on_usb_never_uses_the_file_of_the_demo(demo_file, command):
+    words = *command.split(), "--yes"
+
+    by_default = output_of(*words, code=1)
+    named = output_of(*words, "--cluster", demo_file, code=1)
+
+    assert "there is no cluster.toml" in by_default or "no board found" in by_default
+    assert "belongs to the demo" in named
+    assert demo_file.exists()
+
+
+@pytest.fixture
+def another_user(tmp_path, monkeypatch):
+    """Make all files seem to belong to another user."""
+    monkeypatch.setattr(os, "geteuid", lambda: tmp_path.stat().st_uid + 1)
+
+
+@with_owners
+def test_search_upward_skips_the_file_of_another_user(tmp_path, monkeypatch, request):
+    (tmp_path / "cluster.toml").touch()
+    (tmp_path / "app").mkdir()
+    monkeypatch.chdir(tmp_path / "app")
+    assert connect.nearest_cluster_file().exists()
+
+    request.getfixturevalue("another_user")
+
+    assert not connect.nearest_cluster_file().exists()
+
+
+@with_owners
+def test_file_that_sudo_has_made_gets_advice(tmp_path, monkeypatch, another_user):
+    def deny(*_):
+        raise PermissionError(13, "Permission denied")
+
+    path = tmp_path / "cluster.toml"
+    path.touch()
+    monkeypatch.setattr(cluster_config, "read_text", deny)
+
+    assert files.belongs_to_another_user(path)
+    with pytest.raises(ClusterError, match=f"belongs to the user {path.owner()}.*sudo chown"):
+        ClusterConfig.load(path)

@@ -1,0 +1,133 @@
+"""Step 5, Apply: the changes to the boards and to the cluster file.
+
+Each change is idempotent, so a new run completes one that was interrupted at any point:
+
+1. Write the image, unless the board has it.
+2. Add the boards to the cluster file, and save that before any board gets its config.
+3. Copy the board's files, restart it, and wait until it reports that it is up.
+"""
+
+from collections.abc import Callable, Collection, Sequence
+from dataclasses import replace
+
+from raftnow.host_ui.client.config.cluster_config import COLLECTOR, NODE, BoardEntry, ClusterConfig
+from raftnow.host_ui.client.connection.link import Link, LinkError
+from raftnow.host_ui.client.usb.ports import identity_of
+from raftnow.tools import build
+from raftnow.tools.boards import BoardError, membership, provision, writer
+from raftnow.tools.boards.actions import Action, Departure, Erasure, Loss, Plan, Row
+from raftnow.tools.boards.facts import Board
+from raftnow.tools.boards.prepare import Preparer
+from raftnow.tools.boards.serial import START_S
+from raftnow.tools.boards.session import Session
+from raftnow.tools.cluster.removal import remove_member
+from raftnow.tools.image import ImageError
+
+# A board prints one of these strings, depending on its role, once its firmware is running.
+_UP = {NODE: "raftnow: node ", COLLECTOR: "raftnow: collector"}
+
+
+def for_each(session: Session, rows: Sequence[Row], change: Callable[[Row], Board]) -> list[Board]:
+    """Return `change(row)` for all `rows`. A board for which that fails gets a `problem`."""
+
+    def attempt(row: Row) -> Board:
+        try:
+            return change(row)
+        except (BoardError, ImageError) as error:
+            return replace(row.board, problem=str(error))
+
+    return session.usb.map(attempt, rows)
+
+
+def write_images(session: Session, plan: Plan, preparer: Preparer) -> list[Board]:
+    """Write the images of `plan`. Return all its boards, as they are afterwards."""
+
+    def install(row: Row) -> Board:
+        if row.entry is None or row.image is None:
+            return row.board
+        file = preparer.image_file(row.entry)
+        return writer.install(session, row, file, plan.cluster.fast_flash)
+
+    return for_each(session, plan.rows, install)
+
+
+def provision_boards(session: Session, plan: Plan, image_file: str) -> list[Board]:
+    """Give the boards of `plan`, which are in the cluster file by now, their files and configs.
+
+    `image_file` is the --image to record for them, or "".
+    """
+    rows = plan.active_rows
+    booted = [row.board.mac for row in rows]
+    return for_each(session, rows, lambda row: _provision(session, row, booted, image_file))
+
+
+def _provision(session: Session, row: Row, booted: Collection[str], image_file: str) -> Board:
+    board, port = row.board, row.board.port
+    with writer.restoring_official_on_crash(session, port), session.repl(port) as repl:
+        identity = provision.identify(repl)
+        port.check_board(identity.chip)
+        config = provision.config_of(repl)
+        if config != (board.config.values if board.config else {}):
+            raise BoardError(f"the board at {port.name} has changed meanwhile: run this again")
+
+        if row.erasure == Erasure.STATE:
+            writer.forget(session, board, repl)
+        if row.action == Action.FLASH:
+            has_joined = identity.has_joined and row.erasure == Erasure.NONE
+            # The founders and `was_erased` must be in the file before any board acts on them.
+            with session.locked():
+                cluster, _ = _load_entry(session, board)
+                membership.found(cluster, booted)
+                config = membership.enroll(cluster, board, has_joined)
+                cluster.save(session.path)
+
+        files = {path: source.read_bytes() for path, source in build.start_files().items()}
+        count = provision.provision(repl, files | row.app, config)
+        if Loss.SOURCE in row.losses:
+            repl.delete(provision.APP_SOURCE)
+
+        # Only now is the entry saved as ready, because only now does the board have its files.
+        with session.locked():
+            cluster, entry = _load_entry(session, board)
+            entry.is_ready |= row.action == Action.FLASH
+            entry.model = identity.model
+            entry.frozen = identity.frozen
+            entry.image = image_file or entry.image
+            entry.usb = identity_of(port.name)
+            cluster.save(session.path)
+
+        repl.restart()
+        line = repl.wait_for(_UP[config["role"]], START_S)
+    session.reporter.info(port.name, f"{line} ({count} files sent)")
+    return board
+
+
+def _load_entry(session: Session, board: Board) -> tuple[ClusterConfig, BoardEntry]:
+    """Read the cluster file, which another run may have changed, and find `board` in it."""
+    cluster = session.load([board.mac])
+    entry = cluster.entry_of(board.mac)
+    if entry is None:
+        raise BoardError(f"{session.path} has changed meanwhile: run this again")
+    return cluster, entry
+
+
+def remove_before(departure: Departure, cluster: ClusterConfig) -> None:
+    """Remove a node that `must_leave_first`, while it still runs. Raises BoardError."""
+    try:
+        with Link.to(cluster) as link:
+            remove_member(link, departure.node)
+    except LinkError as error:
+        text = f"{departure.label} can leave only while the other voter is on: {error}"
+        raise BoardError(text) from None
+
+
+def remove_after(session: Session, departure: Departure) -> None:
+    """Remove a node whose board has become the collector, and tell the user the result."""
+    try:
+        with Link.to(session.load(())) as link:
+            remove_member(link, departure.node)
+    except LinkError:
+        command = session.command("cluster", "remove", str(departure.node))
+        session.say(f"once you reach the cluster, run {command}")
+    else:
+        session.say(f"node {departure.node} has left the cluster")

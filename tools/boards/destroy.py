@@ -1,0 +1,77 @@
+"""The `raftnow cluster destroy` command: erases the cluster's boards, and retires its file."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+
+from raftnow.host_ui.client.config.cluster_config import ClusterConfig
+from raftnow.host_ui.client.usb.ports import Port
+from raftnow.tools.boards import BoardError, apply, plan, saved, survey, writer
+from raftnow.tools.boards.actions import Action, Row
+from raftnow.tools.boards.facts import Board, Options, Survey
+from raftnow.tools.boards.relation import Relation
+from raftnow.tools.boards.session import Session
+from raftnow.tools.boards.steps import Steps, changing_nothing
+
+_PURPOSE = survey.Purpose(writes_firmware=False, erases_unread=True)
+
+
+@dataclass(frozen=True)
+class Destruction:
+    """The `lines` that tell the user the result. It `is_complete` unless a board was skipped."""
+
+    lines: list[str]
+    is_complete: bool
+
+
+def destroy(session: Session, ports: Sequence[Port]) -> Destruction:
+    """Erase those boards at `ports` that are in the cluster, and move its file to `saved`.
+
+    Raises:
+        UserError: The run is refused or declined, or a plugged board that may be a member is not
+            erased. The cluster file then stays.
+    """
+    steps = Steps(session, Options())
+    with changing_nothing():
+        facts = Survey(session.path, session.load(()))
+        if ports:
+            facts = replace(facts, heard=survey.listen(session, facts.cluster))
+        facts = survey.with_boards(session, facts, survey.examine(session, ports, _PURPOSE))
+        destruction = steps.plan(plan.destroy, facts)
+        steps.confirm(destruction, facts)
+
+    cluster = facts.cluster
+    erased = apply.for_each(session, destruction.active_rows, lambda row: _erase(session, row))
+    skipped = [row.board for row in destruction.rows if row.action == Action.SKIP]
+    failed = [board for board in erased if board.problem]
+    for board in failed:
+        session.reporter.info(board.port.name, board.problem)
+    if failed := failed + [board for board in skipped if _may_be_member(board, cluster)]:
+        command = session.command("cluster", "destroy", same_boards=True)
+        raise BoardError(
+            f"not erased: {', '.join(board.port.name for board in failed)}. So {session.path}"
+            f" stays: run {command} again, or unplug those boards first"
+        )
+
+    with session.locked():
+        folder = session.archive.save("destroy", {saved.CLUSTER_FILE: session.path.read_bytes()})
+        session.path.unlink()
+    lines = [f"{session.path} is deleted. Its copy in {folder} still holds the secret."]
+    # A board that has missed a rebuild is left as it is, and so keeps the earlier secret.
+    reached = {row.board.mac for row in destruction.rows if row.relation != Relation.LEFT_OVER}
+    if missed := [entry.label for entry in cluster.boards if entry.chip not in reached]:
+        lines.append(
+            f"! not erased: {', '.join(missed)}. They keep the secret, the data and the app, until"
+            " you flash them for another cluster or run 'esptool erase-flash'"
+        )
+    return Destruction(lines, is_complete=not skipped)
+
+
+def _erase(session: Session, row: Row) -> Board:
+    writer.destroy(session, row.board)
+    session.reporter.info(row.board.port.name, "is erased")
+    return row.board
+
+
+def _may_be_member(board: Board, cluster: ClusterConfig) -> bool:
+    """Judge a skipped board by its address or, if it has told none, by who has named its port."""
+    return cluster.entry_of(board.mac) is not None if board.mac else not board.port.is_unknown

@@ -1,0 +1,207 @@
+"""The records from which a plan is made: what the user wants, and what the survey has found."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
+from raftnow.host_ui.client.config.cluster_config import COLLECTOR, NODE, ClusterConfig
+from raftnow.host_ui.client.usb.ports import Port
+from raftnow.tools.boards import provision
+from raftnow.tools.boards.interfaces import Contents
+from raftnow.tools.boards.provision import BoardIdentity, Files
+from raftnow.tools.cluster.backup import Values
+from raftnow.tools.image.images import Kind
+
+
+@dataclass(frozen=True)
+class App:
+    """The app in the file or folder `path`, compiled into the `files` that a node gets."""
+
+    path: Path
+    files: Files
+
+    @classmethod
+    def load(cls, path: Path | None) -> "App | None":
+        """Compile the app at `path`, if there is one. Raises UserError if it has an error."""
+        return cls(path, provision.compiled_app(path)) if path else None
+
+
+@dataclass(frozen=True)
+class Options:
+    """The user's options. None leaves a thing as it is.
+
+    Attributes:
+        role: NODE or COLLECTOR. With None, a new board becomes a node.
+        name: A name for the node, if the run has only one. "" restores the default name.
+        vote: Whether the nodes may be voters.
+        bytes_max: The capacity of the store of a new or rebuilt cluster.
+        image: A MicroPython image file, which the cluster file then remembers for these boards.
+        app: The app to install on the nodes.
+        backup: The file from which a rebuild takes the store.
+        ignores_others: Rebuild although other boards would go on as a second cluster.
+    """
+
+    role: str | None = None
+    name: str | None = None
+    vote: bool | None = None
+    bytes_max: int | None = None
+    image: Path | None = None
+    app: App | None = None
+    backup: Path | None = None
+    ignores_others: bool = False
+
+    @property
+    def app_path(self) -> Path | None:
+        return self.app.path if self.app else None
+
+
+@dataclass(frozen=True)
+class BoardConfig:
+    """The config on a board, which may be old, damaged or forged.
+
+    Attributes:
+        values: What the board was flashed with.
+        pushed: The pushed settings that it has confirmed, or {}.
+        pushed_revision: The highest revision that was pushed to it, confirmed or not.
+    """
+
+    values: Mapping[str, Any]
+    pushed: Mapping[str, Any] = field(default_factory=dict)
+    pushed_revision: int = 0
+
+    @property
+    def cluster_name(self) -> str:
+        return self.values.get("cluster", "")
+
+    @property
+    def role(self) -> str:
+        return COLLECTOR if self.values.get("role") == COLLECTOR else NODE
+
+    @property
+    def node_id(self) -> int:
+        """Its node id, or 0 for a collector."""
+        return self.values.get("id", 0)
+
+    @property
+    def is_founder(self) -> bool:
+        return bool(self.values.get("voters"))
+
+    @property
+    def revision(self) -> int:
+        return max(self.values.get("revision", 0), self.pushed_revision)
+
+
+@dataclass(frozen=True)
+class Board:
+    """A plugged board.
+
+    Attributes:
+        port: Its port.
+        mac: Its Wi-Fi MAC address in hex, or "" if it has not answered.
+        problem: Why the command cannot use it, and what to do; or "".
+        kind: Its chip model, or None if we have no image for it.
+        contents: What its flash holds.
+        identity: What MicroPython reports, or None if only the bootloader has answered. In that
+            case, the fields below are unknown.
+        config: Its config, or None if it has none.
+        app: Its flashed app.
+        has_app_source: Whether it has a file provision.APP_SOURCE.
+        pushed_app: {module: digest} of its pushed app, beginning with the main module.
+        files: All its files, if it runs other firmware than ours. They are saved before it is
+            written.
+    """
+
+    port: Port
+    mac: str = ""
+    problem: str = ""
+    kind: Kind | None = None
+    contents: Contents = Contents.RAFTNOW
+    identity: BoardIdentity | None = None
+    config: BoardConfig | None = None
+    app: Files = field(default_factory=dict)
+    has_app_source: bool = False
+    pushed_app: Mapping[str, str] = field(default_factory=dict)
+    files: Files = field(default_factory=dict)
+
+    @property
+    def model(self) -> str:
+        """The name of its chip for `chips.model`, or "". Only MicroPython can tell its PSRAM."""
+        if self.identity and self.identity.model:
+            return self.identity.model
+        return self.kind.name if self.kind else ""
+
+    @property
+    def has_joined(self) -> bool:
+        """Whether it is known to have been a member of a cluster since its flash was erased."""
+        return self.identity is not None and self.identity.has_joined
+
+    @property
+    def is_unread(self) -> bool:
+        """Whether it has raftnow's files, which will show only once MicroPython runs."""
+        return self.identity is None and self.contents == Contents.RAFTNOW
+
+
+@dataclass(frozen=True)
+class Heard:
+    """What the host has heard of a cluster, before it restarted any board.
+
+    Attributes:
+        error: Why the link has failed, or "".
+        link_ports: The ports through which the link may have gone.
+        has_leader: Whether the cluster has a leader.
+        members: The ids of its voters and learners, according to any node.
+        voters: The ids of its voters.
+        running: The ids of the nodes that this host or the leader hears.
+
+    Only a rebuild listens for the rest:
+        channel: The channel on which its nodes were heard, or 0.
+        revision: The highest revision of a node's settings.
+        has_other_secret: Whether frames with its name, but another secret, were heard.
+        store: The leader's backup or, without a leader, the newest copy of a node that answers.
+    """
+
+    error: str = ""
+    link_ports: frozenset[str] = frozenset()
+    has_leader: bool = False
+    members: frozenset[int] = frozenset()
+    voters: frozenset[int] = frozenset()
+    running: frozenset[int] = frozenset()
+    channel: int = 0
+    revision: int = 0
+    has_other_secret: bool = False
+    store: dict | None = None
+
+
+@dataclass(frozen=True)
+class Survey:
+    """The facts for a plan.
+
+    Attributes:
+        path: The cluster file, which need not exist.
+        cluster: Its contents or, if it does not exist, a new cluster without boards.
+        heard: What was heard of that cluster.
+        boards: The plugged boards. A board that has two ports appears once.
+    """
+
+    path: Path
+    cluster: ClusterConfig
+    heard: Heard = Heard()
+    boards: tuple[Board, ...] = ()
+
+
+@dataclass(frozen=True)
+class Succession:
+    """The further facts for the plan of a rebuild.
+
+    Attributes:
+        successor: The `successor` of the surveyed cluster.
+        values: The store to restore.
+        source: The file that `values` come from, or "" if a node has told them.
+        earlier: After an interruption, the survey of the cluster from before the first attempt.
+    """
+
+    successor: ClusterConfig
+    values: Values
+    source: str = ""
+    earlier: Survey | None = None

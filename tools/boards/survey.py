@@ -1,0 +1,208 @@
+"""Step 1, Survey: the facts about the cluster file, the radio and each plugged board.
+
+Reading a board restarts it, so `listen` must come first: the nodes keep the time of day only in
+RAM, and without a leader, a node that restarts may not apply its last entries again.
+"""
+
+import contextlib
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, replace
+
+from raftnow.host_ui.client.config.cluster_config import ClusterConfig
+from raftnow.host_ui.client.connection.link import NODES_SPEAK_MS, Link, LinkError
+from raftnow.host_ui.client.errors import UserError
+from raftnow.host_ui.client.usb.ports import Port
+from raftnow.raft.wire.message import REMOVED, VOTER
+from raftnow.tools.app import packing
+from raftnow.tools.boards import BoardError, provision
+from raftnow.tools.boards.facts import Board, BoardConfig, Heard, Survey
+from raftnow.tools.boards.interfaces import Contents, Repl
+from raftnow.tools.boards.serial import NotRunning
+from raftnow.tools.boards.session import Session
+from raftnow.tools.cluster import backup, saved_time, settings
+
+_ELECTION_S = 5  # A majority of the voters elects a leader within this time.
+_NO_LINK = "it has no collector, and no node is at a port that the cluster file names"
+
+
+@dataclass(frozen=True)
+class Purpose:
+    """What a command needs from the survey of a board.
+
+    Attributes:
+        writes_firmware: A board without our firmware is examined in its bootloader, and waits
+            there.
+        erases_unread: The command erases boards before their firmware has run. So a silent board
+            that has our files, and may only sleep, is restarted to have them read.
+        is_rolling: The board waits at its REPL, which saves it a restart.
+    """
+
+    writes_firmware: bool = True
+    erases_unread: bool = False
+    is_rolling: bool = False
+
+
+# The radio
+
+
+def listen(session: Session, cluster: ClusterConfig, for_rebuild: bool = False) -> Heard:
+    """Listen to `cluster`, and let `session` keep its time of day. Without a link, do not wait."""
+    link_ports = frozenset(session.usb.link_ports(cluster))
+    heard = Heard(_NO_LINK)
+    time_of_day = None
+    if link_ports or cluster.has_collector:
+        try:
+            with Link.to(cluster) as link:
+                heard = _ask_for_members(link)
+                if heard.running:
+                    time_of_day = saved_time.take(link, cluster, session.say)
+                if for_rebuild:
+                    heard = _ask_for_the_rest(link, cluster, heard)
+        except LinkError as error:
+            heard = replace(heard, error=str(error))
+
+    if not heard.running and saved_time.may_run(cluster):
+        session.say(saved_time.NO_ANSWER)
+    session.saved_time = session.saved_time or time_of_day
+    return replace(heard, link_ports=link_ports)
+
+
+def _ask_for_members(link: Link) -> Heard:
+    link.wait_connected()
+    has_leader = link.run(link.leader, _ELECTION_S)
+    roles = link.known_members()
+    return Heard(
+        has_leader=has_leader,
+        members=frozenset(node for node, role in roles.items() if role != REMOVED),
+        voters=frozenset(node for node, role in roles.items() if role == VOTER),
+        running=frozenset(link.client.nodes),
+    )
+
+
+def _ask_for_the_rest(link: Link, cluster: ClusterConfig, heard: Heard) -> Heard:
+    link.wait(NODES_SPEAK_MS / 1000)
+    try:
+        heard = replace(heard, store=backup.take(link, cluster, stale=not heard.has_leader))
+    except UserError as error:
+        heard = replace(heard, error=str(error))
+    nodes = set(link.client.nodes)
+    reports = settings.read_reports(link, sorted(nodes), settings.ANSWER_S)
+    return replace(
+        heard,
+        running=frozenset(nodes.union(link.heard_by_leader(heard.voters - nodes))),
+        channel=(link.client.subscription.channel or 0) if nodes else 0,
+        revision=max((report.revision for report in reports.values()), default=0),
+        has_other_secret=link.client.wrong_secret_frames > 0,
+    )
+
+
+# The file
+
+
+def read_file(session: Session) -> Survey:
+    """Return a survey that has only the cluster file, or a new cluster if there is no file."""
+    if session.path.exists():
+        return Survey(session.path, session.load(()))
+    # Without a `host`, commands search the local networks for the collector.
+    cluster = ClusterConfig.create("raftnow", [], host="", settings={"planned_voters": 5})
+    # A random name gives each cluster its own Wi-Fi network, in case a neighbour runs one too.
+    name = f"raftnow-{cluster.cluster_id & 0xFFFF:04x}"
+    return Survey(session.path, replace(cluster, name=name, ssid=""))
+
+
+def with_boards(session: Session, survey: Survey, boards: Iterable[Board]) -> Survey:
+    """Return `survey` with `boards`, and with the cluster file as it is now."""
+    boards = tuple(boards)
+    if session.path.exists():
+        cluster = session.load(board.mac for board in boards if board.mac)
+        return replace(survey, cluster=cluster, boards=boards)
+    return replace(survey, boards=boards)
+
+
+# The boards
+
+
+def examine(session: Session, ports: Sequence[Port], purpose: Purpose) -> list[Board]:
+    """Return the facts about the boards at `ports`. A board that has two ports appears once."""
+    found = session.usb.map(lambda port: _examine(session, port, purpose), ports)
+    boards: dict[object, Board] = {}
+    for board in sorted(found, key=lambda board: bool(board.problem)):
+        boards.setdefault(board.mac or board.port, board)
+    return [board for board in found if boards[board.mac or board.port] is board]
+
+
+def _examine(session: Session, port: Port, purpose: Purpose) -> Board:
+    session.reporter.info(port.name, "probing")
+    try:
+        board = _ask_micropython(session, port, purpose)
+        if board.identity and (board.identity.is_ours or not purpose.writes_firmware):
+            return board
+        board = _ask_bootloader(session, board)
+        if board.is_unread and purpose.erases_unread:
+            session.release(port)
+            with contextlib.suppress(NotRunning), session.usb.wait_for_repl(port, None) as repl:
+                return replace(read_board(repl, port), kind=board.kind)
+        return board
+    except BoardError as error:
+        return Board(port, port.mac, problem=str(error))
+
+
+def _ask_micropython(session: Session, port: Port, purpose: Purpose) -> Board:
+    """Return what MicroPython tells. Without MicroPython, the board has no `identity`."""
+    with contextlib.ExitStack() as stack:
+        repl = stack.enter_context(session.usb.repl(port))
+        try:
+            board = read_board(repl, port, purpose.writes_firmware)
+        except NotRunning as error:
+            if error.output:
+                port.is_unknown = False  # An ESP32 has reported that its flash is blank.
+            return Board(port)
+
+        if purpose.is_rolling:
+            stack.pop_all()
+            session.keep_repl(port, repl)
+        elif board.config and not session.path.exists():
+            provision.restart(repl)  # An adoption needs the node to be up.
+        return board
+
+
+def _ask_bootloader(session: Session, board: Board) -> Board:
+    """Add what the bootloader tells. The board waits there, so no button is needed twice."""
+    port = board.port
+    with contextlib.ExitStack() as on_failure:
+        bootloader = on_failure.enter_context(session.bootloader(port))
+        port.check_board(bootloader.mac())
+        board = replace(board, mac=port.mac, kind=bootloader.kind, contents=bootloader.contents())
+        on_failure.pop_all()
+    session.keep_bootloader(port, bootloader)
+    return board
+
+
+def read_board(repl: Repl, port: Port, reads_own_files: bool = True) -> Board:
+    """Return the facts about the board at `repl`.
+
+    Raises:
+        NotRunning: MicroPython does not answer.
+        BoardError: Reading fails, or another board is at `port` now.
+    """
+    identity = provision.identify(repl)
+    port.check_board(identity.chip)
+    board = Board(port, identity.chip, kind=identity.kind, identity=identity)
+    if values := provision.config_of(repl):
+        pushed = provision.pushed_settings(repl)
+        revision = max((each.get("revision", 0) for each in pushed.values()), default=0)
+        config = BoardConfig(values, pushed.get(identity.pushed_settings, {}), revision)
+        board = replace(board, config=config)
+
+    paths = repl.files()
+    if reads_own_files and not identity.is_ours:
+        board = replace(board, files={path: repl.read(path) for path in paths})
+    # The pushed app matters only if it may use frozen libraries.
+    modules = provision.pushed_modules(repl, identity.pushed_app) if identity.frozen else {}
+    return replace(
+        board,
+        contents=Contents.RAFTNOW if identity.is_ours else Contents.OTHER,
+        app=provision.app_on(repl),
+        has_app_source=provision.APP_SOURCE in paths,
+        pushed_app=packing.digests(modules),
+    )

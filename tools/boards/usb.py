@@ -1,0 +1,59 @@
+"""Real boards on serial ports, behind the interface `Usb`."""
+
+from collections.abc import Callable, Collection, Iterable
+from multiprocessing.pool import ThreadPool
+from pathlib import Path
+from typing import TypeVar
+
+from raftnow.host_ui.client.config.cluster_config import ClusterConfig
+from raftnow.host_ui.client.usb import cable
+from raftnow.host_ui.client.usb.ports import Port, locate
+from raftnow.tools import build
+from raftnow.tools.boards.chip import Chip
+from raftnow.tools.boards.interfaces import Say
+from raftnow.tools.boards.serial import SerialBoard, connect
+from raftnow.tools.image import images
+from raftnow.tools.image.firmware import app_modules, firmware_image, with_fast_flash
+
+_Item = TypeVar("_Item")
+_Result = TypeVar("_Result")
+
+
+class SerialUsb:
+    """An interfaces.Usb that works with esptool and mpremote, and has a thread for each board."""
+
+    def repl(self, port: Port) -> SerialBoard:
+        return SerialBoard(port)
+
+    def wait_for_repl(self, port: Port, say: Say | None) -> SerialBoard:
+        return connect(port, say)
+
+    def bootloader(self, port: Port, say: Say) -> Chip:
+        return Chip(port, say)
+
+    def image(
+        self, kind: images.Kind, app: dict[str, bytes], file: Path | None, is_fast: bool
+    ) -> images.Image:
+        image = firmware_image(images.get(kind, file), self.firmware() | app_modules(app))
+        return with_fast_flash(image) if is_fast else image
+
+    def firmware(self) -> dict[str, bytes]:
+        """Return the compiled modules of the raftnow firmware."""
+        return build.modules()
+
+    def link_ports(self, cluster: ClusterConfig) -> Collection[str]:
+        return locate([board.usb for board in cluster.usb_nodes]).keys()
+
+    def find_nodes(self, ports: Iterable[Port], cluster: ClusterConfig) -> dict[Port, int]:
+        return cable.find_nodes(ports, cluster)
+
+    def map(self, function: Callable[[_Item], _Result], items: Collection[_Item]) -> list[_Result]:
+        if len(items) < 2:
+            return [function(item) for item in items]
+        # Ctrl-C stops the threads of a ThreadPool, but not those of concurrent.futures.
+        with ThreadPool(len(items)) as pool:
+            job = pool.map_async(function, items)
+            while not job.ready():
+                # Without a timeout, Windows would defer Ctrl-C until the job is done.
+                job.wait(0.2)
+            return job.get()
