@@ -54,7 +54,7 @@ setup: $(FOR:%=$(VENV)/%.installed) ## only install what the commands need; FOR=
 test: $(VENV)/test.installed images libraries ## run the fast tests; SEED=n, MICROPYTHON=another interpreter
 	@$(PYTEST) -m "not slow" $(ARGS)
 
-test-all: test lint ## also run the linters and the slow tests
+test-all: test lint other-images ## also run the linters and the slow tests
 	@$(PYTEST) -m "slow and not nightly" $(ARGS)
 
 lint: $(VENV)/lint.installed $(VENV)/test.installed $(VENV)/docs.installed $(VENV)/home-assistant.installed $(VENV)/stubs.installed ## check format, style, layers and types

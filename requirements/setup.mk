@@ -1,10 +1,13 @@
 # Installs what the Makefile's targets need into build/. A stamp file is written only after its step
 # has succeeded, so it is safe to interrupt.
 
-.PHONY: images libraries qt
+.PHONY: images other-images libraries qt broken-venv
 
 # Most installed modules are never imported, so each is compiled only at its first use.
-PIP := $(BIN)/python -m pip install --quiet --disable-pip-version-check --no-deps --no-compile
+INSTALL := install --quiet --disable-pip-version-check --no-deps --no-compile --no-user
+PIP := $(BIN)/python -m pip $(INSTALL)
+# Like PIP_USER, which --no-user overrules, these would send the packages elsewhere.
+unexport PIP_PREFIX PIP_ROOT PIP_TARGET
 
 # Follows a failure of pip, whose own messages may be about a compiler.
 COMPUTER := import platform as p; print("Python", p.python_version(), "on", p.system(), p.machine())
@@ -18,11 +21,16 @@ unexport PYTHONDONTWRITEBYTECODE
 PROGRESS = printf '%s ' "$(1)" >&2; \
 	(while kill -0 $$$$ 2>/dev/null; do printf . >&2; sleep 1; done) & trap "kill $$!; echo >&2" EXIT;
 
-# A venv contains absolute paths, so it is created again when the clone has been moved.
+# A venv contains absolute paths, so it is created again when the clone has been moved. After an
+# upgrade of Python, it no longer finds its packages, and is created again too.
 CREATED := $(VENV)/created-$(firstword $(shell pwd -P | cksum))
-$(CREATED):
+BROKEN := $(shell $(BIN)/python -I -c 'import pip' 2>/dev/null || echo broken-venv)
+# The computer's own pip fetches a new one, which is faster. Where it cannot, venv brings an old one.
+$(CREATED): $(BROKEN)
 	@$(PYTHON) -c 'import sys; sys.version_info < (3, 11) and sys.exit("raftnow needs Python 3.11 or later")'
-	@$(call PROGRESS,first run: creating $(VENV)) $(PYTHON) -m venv --clear $(VENV)
+	@$(call PROGRESS,first run: creating $(VENV)) $(PYTHON) -m venv --clear --without-pip $(VENV) \
+		&& $(PYTHON) -m pip --python $(BIN)/python $(INSTALL) --retries 1 --requirement requirements/pip.txt 2>/dev/null \
+		|| $(PYTHON) -m venv --clear $(VENV)
 	@touch $@
 
 $(VENV)/base.installed: requirements/base.txt $(CREATED) pyproject.toml
@@ -49,6 +57,9 @@ libraries: $(VENV)/base.installed
 
 images: $(VENV)/base.installed
 	@$(BIN)/python -m tests.rigs.downloads.official_images
+
+other-images: images
+	@$(BIN)/python -m tests.rigs.downloads.other_images
 
 # As root on Debian, install those of Qt's system libraries that are missing. For other users, or if
 # that fails, the viewer says what to install. A package that Debian has renamed provides its old name.

@@ -20,7 +20,7 @@ export PATH := $(PATH):/usr/sbin
 .PHONY: nightly flaky bare sim fuzz shrink spec powercuts mutants boards soak home-assistant bench costs ram \
 	platforms regen screenshots lock
 
-nightly: $(VENV)/test.installed images libraries ## run the tests that are too slow for test-all, such as those of the published figures
+nightly: $(VENV)/test.installed other-images libraries ## run the tests that are too slow for test-all, such as those of the published figures
 	@$(PYTEST) -m nightly $(ARGS)
 
 flaky: $(VENV)/test.installed images libraries ## run the fast and costly tests with RUNS=n other seeds, in shuffled order
@@ -79,5 +79,5 @@ EXPORT := uv export --quiet --no-header --no-annotate --no-emit-project --no-def
 lock: ## update requirements/ from pyproject.toml; needs uv
 	$(EXPORT) --group build --output-file requirements/base.txt
 	for extra in viewer flash; do $(EXPORT) --extra $$extra --output-file requirements/$$extra.txt; done
-	for group in test docs home-assistant lint stubs; do $(EXPORT) --only-group $$group --output-file requirements/$$group.txt; done
+	for group in pip test docs home-assistant lint stubs; do $(EXPORT) --only-group $$group --output-file requirements/$$group.txt; done
 	$(BIN)/python .ci/wheels

@@ -50,7 +50,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - run: .ci/release "${GITHUB_REF_NAME#v}" "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY"
-      - run: gh release create "$GITHUB_REF_NAME" --notes-file build/release/notes.md build/release/*.{whl,bin}
+      - run: gh release create "$GITHUB_REF_NAME" --notes-file build/release/notes.md build/release/*.{whl,tar.gz,bin}
         env:
           GH_TOKEN: ${{ github.token }}
 

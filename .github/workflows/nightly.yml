@@ -34,6 +34,13 @@ jobs:
       # A campaign counts up from its first seed, so each night gets a range of 10,000.
       - run: make ${{ matrix.target }} SEED=${{ github.run_number }}0000
 
+  oldest-dependencies:
+    runs-on: ubuntu-latest
+    container: python:3.11-bookworm
+    steps:
+      - uses: actions/checkout@v4
+      - run: make images qt && .ci/wheel oldest
+
   newest-python:
     runs-on: ubuntu-latest
     steps:

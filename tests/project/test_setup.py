@@ -6,10 +6,14 @@ import re
 import shutil
 import subprocess
 import sys
+import tarfile
 import tomllib
+import zipfile
 from importlib import metadata
 
 import pytest
+from hatchling.builders.sdist import SdistBuilder
+from hatchling.builders.wheel import WheelBuilder
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
@@ -90,6 +94,35 @@ def test_clone_without_symbolic_links_can_be_imported(tmp_path):
     assert run_python("-c", code, cwd=tmp_path).strip() == str(tmp_path / "raft" / "core.py")
 
 
+@pytest.mark.costly
+def test_wheel_from_the_sdist_has_all_shipped_files(tmp_path):
+    """`python -m build` makes its wheel that way, and so does pip where it finds no wheel."""
+
+    def build(builder, source):
+        return next(builder(str(source)).build(directory=str(tmp_path), versions=["standard"]))
+
+    def files_in_wheel(source):
+        with zipfile.ZipFile(build(WheelBuilder, source)) as wheel:
+            return set(wheel.namelist())
+
+    with tarfile.open(build(SdistBuilder, ROOT)) as sdist:
+        for member in sdist:
+            path = tmp_path / "source" / member.name.partition("/")[2]
+            path.parent.mkdir(parents=True, exist_ok=True)
+            path.write_bytes(sdist.extractfile(member).read())
+
+    shipped = files_in_wheel(tmp_path / "source")
+    assert shipped == files_in_wheel(ROOT)
+    assert {"raftnow/py.typed", "raftnow/tools/build.py", "raftnow/boot.py"} <= shipped
+
+
+def test_every_dependency_of_the_package_has_a_lower_bound():
+    lines = PROJECT["project"]["dependencies"] + DECLARED["viewer"] + DECLARED["flash"]
+    unconditional = [each for each in map(Requirement, lines) if each.marker is None]
+
+    assert [each.name for each in unconditional if ">=" not in str(each.specifier)] == []
+
+
 @pytest.mark.parametrize("name", DECLARED)
 def test_lock_file_pins_every_declared_dependency(name):
     declared = {canonicalize_name(Requirement(line).name) for line in DECLARED[name]}
@@ -132,6 +165,33 @@ def test_failed_installation_ends_with_a_line_that_names_the_computer(tmp_path):
     assert f"Python {platform.python_version()} on" in done.stderr.decode()
     assert "docs/how-to/install.md" in done.stderr.decode()
     assert not os.path.exists(stamp)
+
+
+@pytest.mark.parametrize("has_its_packages", [True, False])
+@pytest.mark.needs("make", "executable files", "coreutils")
+def test_venv_is_created_again_if_python_was_upgraded(tmp_path, has_its_packages):
+    """The venv's `python` then looks for its packages in the folder of another version."""
+    (tmp_path / "bin").mkdir()
+    write_program(tmp_path / "bin" / "python", "true" if has_its_packages else "false")
+    stamp = tmp_path / "created"
+    stamp.touch()
+
+    recipe = make("--dry-run", f"VENV={tmp_path}", f"CREATED={stamp}", str(stamp))
+
+    assert ("-m venv --clear" in recipe) != has_its_packages
+
+
+@pytest.mark.costly
+@pytest.mark.needs("make", "executable files", "coreutils")
+def test_settings_of_pip_do_not_send_the_packages_elsewhere(tmp_path, monkeypatch):
+    """The real pip "installs" a requirement that is already satisfied, which needs no index."""
+    (tmp_path / "bin").mkdir()
+    write_program(tmp_path / "bin" / "python", f'exec "{sys.executable}" "$@"')
+    monkeypatch.setenv("PIP_USER", "yes")
+    monkeypatch.setenv("PIP_TARGET", str(tmp_path / "elsewhere"))
+    monkeypatch.setenv("PIP_NO_INDEX", "yes")
+
+    make(f"VENV={tmp_path}", "--eval=try: ; $(PIP) pip", "try")
 
 
 @pytest.mark.slow
@@ -198,6 +258,18 @@ def test_root_installs_only_the_missing_debian_packages_and_goes_on_if_that_fail
 
     assert [word for word in words if word in needed] == missing
     assert ("install" in words) == bool(missing)
+
+
+@pytest.mark.needs("executable files", "coreutils")
+def test_ci_fails_at_once_if_it_cannot_try_the_other_platforms(tmp_path):
+    for program in "bash", "dirname":
+        (tmp_path / program).symlink_to(shutil.which(program))
+
+    environment = {"CI": "true", "PATH": str(tmp_path)}
+    done = subprocess.run([ROOT / ".ci/run"], env=environment, capture_output=True, text=True)
+
+    assert done.returncode == 1
+    assert "install micromamba" in done.stderr
 
 
 @pytest.mark.needs("executable files")

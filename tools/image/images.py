@@ -163,12 +163,18 @@ def cache_path(kind: Kind) -> pathlib.Path:
 
 def _load_official(kind: Kind) -> bytes:
     """Return the official image, from the cache or by downloading it. Raises ImageError."""
-    path = cache_path(kind)
-    if is_cached(kind):
-        return path.read_bytes()
+    return cache_path(kind).read_bytes() if is_cached(kind) else download(kind)
 
+
+def download(kind: Kind, timeout_s: float = 30) -> bytes:
+    """Download, verify, cache and return the official image.
+
+    Raises:
+        ImageError: The download has failed, or has made no progress for `timeout_s`.
+    """
+    path = cache_path(kind)
     try:
-        with urllib.request.urlopen(URL + path.name, timeout=30) as answer:
+        with urllib.request.urlopen(URL + path.name, timeout=timeout_s) as answer:
             data = answer.read()
     except (OSError, http.client.HTTPException) as error:
         data = b""  # Fails the check below, which reports the error.

@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from raftnow.tools.build import ROOT
-from tests.rigs.downloads import libraries, official_images
+from tests.rigs.downloads import libraries, official_images, other_images
 from tests.rigs.unix_port.interpreter import InterpreterMissing, library, micropython
 
 _INSTALL_QT = "install the packages in host_ui/viewer/debian-packages.txt"
@@ -128,6 +128,9 @@ _CHECKS = SYSTEM | {
     "virtual boards": _check_virtual_boards,
     "images": lambda: _check(
         not official_images.missing_images(), "MicroPython's images: make images"
+    ),
+    "other images": lambda: _check(
+        not other_images.missing_images(), "other builds of MicroPython: make other-images"
     ),
     "libraries": lambda: _check(libraries.are_fetched(), "MicroPython libraries: make libraries"),
     "website": lambda: _check_package("zensical"),

@@ -1,6 +1,8 @@
 """The command line, for users who have not read the docs."""
 
+import builtins
 import contextlib
+import ctypes
 import json
 import os
 import re
@@ -431,21 +433,56 @@ def test_unresponsive_display_is_not_used(monkeypatch, is_listening):
         assert "the screen does not answer" in output_of("lesson", "one_write", code=1)
 
 
-@pytest.mark.needs("x11")
-def test_missing_library_of_qt_is_named_with_the_line_that_installs_it(monkeypatch, tmp_path):
-    # The dynamic loader finds this empty file first, and rejects it.
-    (tmp_path / "libxcb-cursor.so.0").touch()
-    monkeypatch.setenv("LD_LIBRARY_PATH", str(tmp_path), prepend=os.pathsep)
+def loaded_library(name):
+    """Return the contents of the system's shared library `name`."""
+    ctypes.CDLL(name)
+    path = re.search(rf"/\S*/{re.escape(name)}\S*", Path("/proc/self/maps").read_text())[0]
+    return Path(path).read_bytes()
+
+
+def viewer_error_with(xcb_cursor, monkeypatch, folder):
+    """Return the error of the viewer, if the first libxcb-cursor that it finds has these bytes."""
+    (folder / "libxcb-cursor.so.0").write_bytes(xcb_cursor)
+    monkeypatch.setenv("LD_LIBRARY_PATH", str(folder), prepend=os.pathsep)
     monkeypatch.setattr(view, "SCREEN_S", REAL_WAIT_S)
     monkeypatch.setenv("QT_QPA_PLATFORM", "xcb")
     monkeypatch.setenv("DISPLAY", ":0")
+    return output_of("lesson", "one_write", code=1)
 
-    output = output_of("lesson", "one_write", code=1)
 
-    assert "a library is missing (libxcb-cursor.so.0)" in output
+@pytest.mark.needs("x11")
+def test_missing_library_of_qt_is_named_with_the_line_that_installs_it(monkeypatch, tmp_path):
+    needs_more = loaded_library("libxcb-cursor.so.0").replace(b"libxcb-image", b"libxcb-gone0")
+
+    output = viewer_error_with(needs_more, monkeypatch, tmp_path)
+
+    assert "a library is missing (libxcb-gone0.so.0)" in output
     assert re.search("sudo apt install .*libxcb-cursor0", output)
     assert "DISPLAY" not in output
     assert "screen" not in output
+
+
+@pytest.mark.needs("x11")
+def test_library_of_the_wrong_version_is_not_called_missing(monkeypatch, tmp_path):
+    """Another library lacks the symbols that Qt needs, as conda's older Qt does."""
+    output = viewer_error_with(loaded_library("libxcb-image.so.0"), monkeypatch, tmp_path)
+
+    assert "undefined symbol: xcb_cursor" in output
+    assert "conda" in output
+    assert "apt install" not in output
+
+
+def test_clash_of_qt_versions_at_the_import_is_not_called_a_missing_library(monkeypatch):
+    def import_with_conda(name, *arguments, real_import=builtins.__import__):
+        if name == "raftnow.host_ui.viewer":
+            raise ImportError("/conda/lib/libQt6Core.so.6: version `Qt_6.11' not found")
+        return real_import(name, *arguments)
+
+    monkeypatch.setattr(view, "has_screen", lambda: True)
+    monkeypatch.setattr(builtins, "__import__", import_with_conda)
+
+    with pytest.raises(view.NoWindow, match="Qt_6.11' not found.*pip install --force-reinstall"):
+        view.import_viewer()
 
 
 @pytest.mark.parametrize("platform", ["win32", "darwin"])

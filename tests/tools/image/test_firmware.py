@@ -18,7 +18,7 @@ from raftnow.tools.image.application import Application
 from raftnow.tools.image.firmware import firmware_image
 from raftnow.tools.image.freeze import Interpreter, freeze
 from raftnow.tools.selftest import inspection
-from tests.rigs.downloads.official_images import OTHERS, OTHERS_FOLDER
+from tests.rigs.downloads.other_images import OTHERS, OTHERS_FOLDER
 from tests.rigs.fuzz.deployment.deployment import Deployment
 from tests.rigs.fuzz.deployment.usb import SimulatedUsb
 from tests.support.cli import run_cli
@@ -50,6 +50,7 @@ def test_freezing_patches_only_a_few_words_of_the_official_application(chip):
 
 @pytest.mark.slow
 @pytest.mark.nightly
+@pytest.mark.needs("other images")
 def test_builds_for_psram_and_of_the_next_release_are_frozen_alike():
     modules = build.modules()
     for name, chip in OTHERS.items():

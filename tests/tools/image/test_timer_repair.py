@@ -6,7 +6,7 @@ from raftnow.tools.image import ImageError, images, timer_repair
 from raftnow.tools.image.application import Application
 from raftnow.tools.image.freeze import freeze
 from tests.rigs.chip.interpreter import OfficialInterpreter, with_firmware
-from tests.rigs.downloads.official_images import OTHERS, OTHERS_FOLDER
+from tests.rigs.downloads.other_images import OTHERS, OTHERS_FOLDER
 
 pytestmark = pytest.mark.needs("images")
 
@@ -63,7 +63,10 @@ def test_only_the_first_of_70000_starts_of_a_timer_resets_its_group():
         assert len(resets) == 1
 
 
-@pytest.mark.parametrize("name", [*images.KINDS, *OTHERS])
+OTHER_BUILDS = [pytest.param(name, marks=pytest.mark.needs("other images")) for name in OTHERS]
+
+
+@pytest.mark.parametrize("name", [*images.KINDS, *OTHER_BUILDS])
 @pytest.mark.costly(fast_cases=1)
 def test_the_faulty_code_is_found_exactly_once_and_is_gone_after_freezing(name):
     file = OTHERS_FOLDER / name if name in OTHERS else None
