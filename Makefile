@@ -25,7 +25,7 @@ PYTEST = PYTHONHASHSEED=$(or $(SEED),1) $(BIN)/python -X utf8 -m pytest -n auto 
 LIST := awk -F ':.*\#\# ' '/^[a-z-]+:.*\#\# / { printf "  %-16s%s\n", $$1, $$2 }'
 
 .DEFAULT_GOAL := help
-.PHONY: help demo flash selftest collector viewer setup test test-all lint docs clean more
+.PHONY: help demo boards flash selftest collector viewer setup test test-all lint docs clean more
 
 help:
 	@$(LIST) Makefile
@@ -37,8 +37,16 @@ DEMO_alarm := --app build/alarm --hardware examples/host/alarm_hardware.py --nod
 demo: $(VENV)/base.installed $(if $(SCREEN),qt) $(if $(DEMO_$(EXAMPLE)),libraries) ## try it without hardware; APP=file runs your app, EXAMPLE=weather one of ours
 	@$(RAFTNOW) demo $(if $(APP),--app "$(APP)") $(or $(DEMO_$(EXAMPLE)),$(EXAMPLE:%=--example %)) $(NODES:%=--nodes %) $(SECONDS:%=--seconds %) $(ARGS)
 
+boards: $(VENV)/test.installed images $(if $(SCREEN),qt) ## open a shell with blank virtual boards, to try the next targets on Linux; NODES=n
+	@$(RIGS) boards $(NODES:%=--nodes %)
+
+# Follows a failure of `raftnow flash`, which knows nothing of virtual boards.
+SUGGEST_BOARDS := import sys; from raftnow.host_ui.client.usb import ports; \
+	sys.platform != "linux" or ports.find() or print("to try this without hardware: make boards", file=sys.stderr)
+
 flash: $(VENV)/flash.installed ## make a cluster of the boards on USB; APP=file, PORT=one serial port
-	@$(RAFTNOW) flash $(if $(PORT),--port "$(PORT)",--all) $(if $(APP),--app "$(APP)") $(ARGS)
+	@$(RAFTNOW) flash $(if $(PORT),--port "$(PORT)",--all) $(if $(APP),--app "$(APP)") $(ARGS) \
+		|| { code=$$?; $(BIN)/python -c '$(SUGGEST_BOARDS)'; exit $$code; }
 
 viewer: qt ## show your cluster in the desktop viewer
 	@$(RAFTNOW) viewer $(ARGS)

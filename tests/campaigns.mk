@@ -17,7 +17,7 @@ export RAFTNOW_MICROPYTHON := $(MICROPYTHON)
 # Debian installs Mosquitto in this folder, which is only on root's PATH.
 export PATH := $(PATH):/usr/sbin
 
-.PHONY: nightly flaky bare sim fuzz shrink spec powercuts mutants boards soak home-assistant bench costs ram \
+.PHONY: nightly flaky bare sim fuzz shrink spec powercuts mutants soak home-assistant bench costs ram \
 	platforms regen screenshots lock
 
 nightly: $(VENV)/test.installed other-images libraries ## run the tests that are too slow for test-all, such as those of the published figures
@@ -46,9 +46,6 @@ powercuts: $(VENV)/base.installed ## cut the power before and during every flash
 
 mutants: $(VENV)/test.installed ## put known bugs into the firmware: the tests must detect each
 	@$(RIGS) mutants $(if $(ONLY),--only "$(ONLY)") $(ARGS)
-
-boards: $(VENV)/test.installed ## start virtual boards, until Ctrl-C; NODES=n, APP=file
-	@$(RIGS) boards $(NODES:%=--nodes %) $(if $(APP),--app "$(APP)") $(ARGS)
 
 soak: $(VENV)/test.installed ## run virtual boards with faults for MINUTES=n
 	@$(RIGS) soak $(MINUTES:%=--minutes %) $(SEED:%=--seed %) $(NODES:%=--nodes %) $(ARGS)

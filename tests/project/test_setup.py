@@ -260,7 +260,7 @@ def test_root_installs_only_the_missing_debian_packages_and_goes_on_if_that_fail
     assert ("install" in words) == bool(missing)
 
 
-@pytest.mark.needs("executable files", "coreutils")
+@pytest.mark.needs("executable files", "coreutils", "bash")
 def test_ci_fails_at_once_if_it_cannot_try_the_other_platforms(tmp_path):
     for program in "bash", "dirname":
         (tmp_path / program).symlink_to(shutil.which(program))

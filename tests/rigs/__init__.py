@@ -21,6 +21,7 @@ Measurements:
 What they and the tests run on:
 
     virtual/          virtual boards: the firmware in MicroPython processes, and soak tests on them
+    blank/            blank virtual boards, and the shell of `make boards`
     chip/             an emulated chip that runs the official MicroPython image
     unix_port/        runs the tests of board code on MicroPython's Unix port
     simulated_time/   one clock for the host's code, virtual boards and the demo

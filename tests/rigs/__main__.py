@@ -1,18 +1,14 @@
 """The command line of the test rigs: `python -m tests.rigs --help`."""
 
-import contextlib
 import json
 import os
-import signal
-import sys
 import time
-from pathlib import Path
 from typing import Annotated, NoReturn
 
 import typer
 
 from raftnow.host_ui.client.errors import UserError
-from raftnow.host_ui.client.text.printing import echo, shell_words
+from raftnow.host_ui.client.text.printing import echo
 from raftnow.tools.cli.common import fail, has_screen, progress
 
 group = typer.Typer(
@@ -214,21 +210,12 @@ def ram(
 
 @group.command()
 def boards(
-    nodes: Annotated[int, typer.Option(min=1, max=20, help="The number of nodes.")] = 3,
-    app: Annotated[Path | None, typer.Option(exists=True, help="An app of one file.")] = None,
+    nodes: Annotated[int, typer.Option(min=1, max=20, help="The boards for the cluster.")] = 3,
 ) -> None:
-    """Run virtual boards and their collector in real time, until Ctrl-C."""
-    from tests.rigs.virtual.cluster import VirtualCluster
+    """Open a shell in which blank virtual boards take the place of those on USB."""
+    from tests.rigs.blank.shell import run_shell
 
-    with VirtualCluster("by-hand", nodes, app=app, real_time=True) as running:
-        for node in running.cluster.nodes:
-            echo(f"node {node}: {running.boards.port(running.board(node))}")
-        option = shell_words("--cluster", str(running.cluster.path))
-        echo("The boards run until you press Ctrl-C here. In another terminal, try:")
-        echo(f'  make viewer ARGS="{option}"')
-        echo(f"  build/venv/bin/raftnow status {option}", sys.stdout)
-        with contextlib.suppress(KeyboardInterrupt):
-            signal.pause()
+    run_shell(nodes)
 
 
 @group.command()

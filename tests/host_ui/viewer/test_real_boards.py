@@ -1,13 +1,21 @@
 """`raftnow flash`, and then the viewer: on virtual boards, by USB and through a collector."""
 
+from types import SimpleNamespace
+
 import pytest
 from PyQt6.QtCore import Qt
 from PyQt6.QtWidgets import QMessageBox
 
+from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.host_ui.model.state.report import UDP, USB
 from raftnow.host_ui.viewer.panels.empty_store import ADD
+from raftnow.tools.boards.usb import SerialUsb
 from tests.host_ui.viewer.user import click_wall, cut_off, injected_faults
+from tests.rigs.blank.boards import BlankBoards
+from tests.rigs.blank.redirect import redirect
+from tests.support.cli import output_of
 from tests.support.usb_testbed import usb_testbed
+from tests.tools.boards.fake_host import parallel_map
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 
@@ -118,3 +126,23 @@ def test_dragged_line_partitions_real_boards_and_a_click_heals_them(
     click_wall(window, qtbot)
     qtbot.waitUntil(lambda: not window.topology.scene.groups)
     qtbot.waitUntil(lambda: window.model.nodes[leader].leader == window.model.leader())
+
+
+@pytest.mark.needs("images")
+def test_blank_boards_are_flashed_and_the_viewer_shows_what_their_app_writes(
+    open_window, qtbot, tmp_path, monkeypatch
+):
+    """These are the boards of `make boards`, with the whole image, but in simulated time."""
+    app = tmp_path / "app.py"
+    app.write_text("async def main(cluster):\n    await cluster.set(0, 34)\n")
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(SerialUsb, "map", staticmethod(parallel_map))
+
+    with BlankBoards(tmp_path, 3):
+        for options in ("--all", "--app", app), ("--role", "collector"):
+            redirect(tmp_path, monkeypatch.setattr)
+            output_of("flash", "--yes", *options)
+        window = open_window(SimpleNamespace(cluster=ClusterConfig.load("cluster.toml")))
+
+        qtbot.waitUntil(lambda: row_of(window, 0) == ["34"] * 3)
+        qtbot.waitUntil(lambda: window.topology.scene.way.way == UDP)

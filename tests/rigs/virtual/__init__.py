@@ -8,6 +8,7 @@ The boards, their air and the host's code share the clock of tests/rigs/simulate
     process.py      the supervisor of one board's process
     run_board.py    starts that process's MicroPython, with board_clock.py as its clock
     port.py         a board's serial port
+    bootloader.py   a mock of the chip's bootloader
     startup.py      a board's boot sequence, which runs before the MicroPython REPL
     fakes/          replacements for the ESP32's built-in modules
     image.py        creates and edits flash images, by running installer.py in MicroPython

@@ -69,11 +69,14 @@ class SerialPort:
 
     def write(self, data: bytes) -> None:
         """Send the board's output. Passing b"" only tries to flush the buffer."""
+        self.write_raw(data.replace(b"\r", b"").replace(b"\n", b"\r\n"))
+
+    def write_raw(self, data: bytes) -> None:
+        """Like `write`, but leave the ends of lines as they are."""
         if not self.is_open():
             # No program on the host has the port open, so the output is lost.
             self._unread = b""
             return
-        data = data.replace(b"\r", b"").replace(b"\n", b"\r\n")
         self._unread = (self._unread + data)[-_UNREAD_MAX:]
         try:
             written = os.write(self._master, self._unread)

@@ -109,6 +109,7 @@ def _check_git() -> str | None:
 
 # Each check returns an installation hint, or None if the dependency is available.
 PROGRAMS = {
+    "bash": lambda: _check_program("bash"),
     "broker": lambda: _check_program("mosquitto"),
     "compiler": _check_compiler,
     "coreutils": lambda: _check_program("cp", "coreutils"),

@@ -1,0 +1,7 @@
+"""Blank virtual boards, on which to try flashing without hardware: `make boards`.
+
+boards.py                 the boards, each with a bootloader at its serial port
+redirect.py               makes raftnow use these boards, and a cluster file beside them
+shell.py                  runs a shell in which that holds for every command
+startup/sitecustomize.py  what each Python in that shell does first
+"""

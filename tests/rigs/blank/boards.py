@@ -1,0 +1,107 @@
+"""Virtual boards with an erased flash, and a mock bootloader for the real esptool.
+
+The image that esptool writes is stored and verified, but not executed. Once a board's flash has
+raftnow's partition table, the board runs this clone's firmware on MicroPython's Unix port.
+"""
+
+import struct
+from pathlib import Path
+
+from esp32_mock_bootloader import protocol, server
+from esptool.targets import ESP32ROM
+
+from raftnow.tools import build
+from raftnow.tools.image import partitions
+from tests.rigs.blank.redirect import SPARE
+from tests.rigs.virtual.boards import VirtualBoards
+from tests.rigs.virtual.bootloader import Bootloader
+from tests.rigs.virtual.port import SerialPort
+from tests.rigs.virtual.process import VirtualBoard
+
+_SYNC = b"\x07\x07\x12\x20" + 32 * b"\x55"  # The payload of esptool's first command.
+_ERASED = b"\xff" * partitions.MIN_FLASH_BYTES
+
+
+class BlankBoards(VirtualBoards):
+    """The boards "board1" to "board`nodes`", and SPARE. Each has its port at `folder`/NAME/port."""
+
+    def __init__(self, folder: Path, nodes: int, real_time: bool = False) -> None:
+        super().__init__(folder, real_time=real_time)
+        modules = build.modules()
+        for name in *(f"board{number}" for number in range(1, nodes + 1)), SPARE:
+            with self._lock:
+                board = self.add(name, modules=modules)
+                board.image.write_bytes(_ERASED)
+                board.port.close()
+                board.port = _BootloaderPort(board)
+
+
+class _BootloaderPort(SerialPort):
+    """The serial port of `board`, at which its bootloader answers too.
+
+    A pseudo-terminal has no reset lines. So esptool's SYNC starts the bootloader, and closing the
+    port resets the chip.
+    """
+
+    def __init__(self, board: VirtualBoard) -> None:
+        super().__init__(board.image.with_name("port"))
+        self._board = board
+        self._flash = server.FlashImage()
+        self._bootloader: Bootloader | None = None
+        self._is_in_packet = False
+
+    def close(self) -> None:
+        self._leave_bootloader()
+        super().close()
+
+    def may_have_input(self) -> bool:
+        # The bootloader must also notice that the port has been closed.
+        return self._bootloader is not None or super().may_have_input()
+
+    def read(self) -> bytes:
+        """Serve the bootloader, and return only the input that is meant for MicroPython."""
+        data = super().read()
+        if _SYNC in data:
+            self._enter_bootloader()
+        if self._bootloader is None:
+            return data
+
+        # The host may close and open the port unnoticed, and then talk to MicroPython.
+        is_text = data and not self._is_in_packet and data[0] != protocol.SLIP_END
+        if is_text or not self.is_open():
+            self._leave_bootloader()
+            self._boot()
+        elif data:
+            # The byte SLIP_END both begins and ends a packet.
+            if data.count(protocol.SLIP_END) % 2:
+                self._is_in_packet = not self._is_in_packet
+            self.write_raw(self._mac_response(data) or self._bootloader.exchange(data))
+        return b""
+
+    def _enter_bootloader(self) -> None:
+        self._leave_bootloader()
+        self._board.end()
+        self._flash.data[:] = self._board.image.read_bytes()
+        self._bootloader = Bootloader("esp32", self._flash)
+
+    def _leave_bootloader(self) -> None:
+        if self._bootloader is not None:
+            self._bootloader.end()
+            self._board.image.write_bytes(self._flash.data)
+        self._bootloader = None
+        self._is_in_packet = False
+
+    def _boot(self) -> None:
+        table = partitions.pack(partitions.RAFTNOW)
+        if self._flash.data.startswith(table, partitions.TABLE_ADDRESS):
+            self._board.start()
+
+    def _mac_response(self, packet: bytes) -> bytes:
+        """Answer `packet` if it reads an eFuse of the MAC address. All mocks have the same one."""
+        high, low = struct.unpack(">HI", self._board.mac)
+        for efuse, word in (1, low), (2, high):
+            address = ESP32ROM.EFUSE_RD_REG_BASE + 4 * efuse
+            request = struct.pack("<BBHII", 0, protocol.CMD_READ_REG, 4, 0, address)
+            if packet[1:-1] == request:
+                return server.make_response(protocol.CMD_READ_REG, word)
+        return b""

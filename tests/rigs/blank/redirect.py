@@ -1,0 +1,41 @@
+"""Make raftnow use the blank boards in a folder, instead of those on USB."""
+
+from collections.abc import Callable
+from pathlib import Path
+
+from serial.tools import list_ports
+from serial.tools.list_ports_common import ListPortInfo
+
+from raftnow.host_ui.client.config import cluster_config
+from raftnow.host_ui.client.connection import link
+from raftnow.tools.demo import running_demo
+
+# The name of the board that is left for the collector.
+SPARE = "spare"
+_CP2102 = 0x10C4, 0xEA60  # The USB vendor and product of a common serial adapter.
+
+
+def redirect(folder: Path, replace: Callable[[object, str, object], None] = setattr) -> None:
+    """Redirect one command, with `replace(module, name, value)`, before its modules are imported.
+
+    The command gets the cluster file in `folder`, and looks for a collector only on this computer.
+    It sees the board SPARE only if that file exists already, so the first `flash` leaves it blank.
+    """
+    cluster_file = folder / "cluster.toml"
+    ports = sorted(folder.glob("*/port"))
+    if not cluster_file.exists():
+        ports.remove(folder / SPARE / "port")
+
+    replace(list_ports, "comports", lambda: [_describe(port) for port in ports])
+    replace(cluster_config, "PATH", cluster_file)
+    replace(running_demo, "CLUSTER_FILE", folder / "demo" / "cluster.toml")
+    replace(link, "NEAR", ("127.0.0.1",))
+    replace(link, "_subnet_broadcasts", list)
+
+
+def _describe(port: Path) -> ListPortInfo:
+    info = ListPortInfo(str(port.resolve()))
+    info.vid, info.pid = _CP2102
+    info.location = port.parent.name
+    info.product = f"virtual {port.parent.name}"
+    return info
