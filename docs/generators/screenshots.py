@@ -14,7 +14,10 @@ from raftnow.host_ui.client.connection.link import Link
 from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.model.history import marks
 from raftnow.host_ui.model.presentation.examples import FIRST
+from raftnow.host_ui.model.presentation.lessons import LESSONS
 from raftnow.host_ui.model.presentation.player import LOOKAHEAD_MS
+from raftnow.host_ui.model.presentation.scene import TIME_OUT
+from raftnow.host_ui.model.state.rules import VOTE_BLINDLY
 from raftnow.host_ui.viewer.controls.header import FREE_PLAY_BUTTON
 from raftnow.host_ui.viewer.widgets import qt, theme
 from raftnow.host_ui.viewer.window import Window
@@ -66,6 +69,8 @@ def take(folder: pathlib.Path) -> None:
 
     take_lesson(folder / "lesson.png")
     take_free_play(folder / "free-play.png")
+    take_figure_8(folder / "figure-8.png")
+    take_broken_guarantee(folder / "broken.png")
 
 
 @functools.cache
@@ -99,9 +104,37 @@ def take_free_play(path: pathlib.Path) -> None:
         window.topology.divided.emit([1, 5], [2, 3, 4])
         pause(window, 600)
         press_button(window, 1)
-        wait(window, lambda: window.model.commit_index == 3, "the next leader")
+        wait(window, lambda: window.model.leader() not in (None, 1), "the next leader")
+        pause(window, STEP_MS)
         press_button(window, qt.not_null(window.model.leader()))
-        wait_for_mark(window, marks.ENTRY)
+        wait(window, lambda: window.model.commit_index == 3, "the commit")
+        wait_for_mark(window, marks.COMMIT)
+        save(window, path)
+
+
+def take_figure_8(path: pathlib.Path) -> None:
+    """Save a screenshot of free play that has taken over Figure 8 at (c)."""
+    with window_of() as (_, window):
+        window.lessons.actions()[list(LESSONS).index("figure_8_e")].trigger()
+        qt.not_null(window.lesson).buttons["&Take over"].click()
+        pause(window, 600)
+        save(window, path)
+
+
+def take_broken_guarantee(path: pathlib.Path) -> None:
+    """Save a screenshot of a game in which a blind vote has broken Leader Completeness."""
+    with window_of() as (_, window):
+        window.header.buttons[FREE_PLAY_BUTTON].click()
+        qt.not_null(window.free_play).switches[VOTE_BLINDLY].trigger()
+        window.topology.divided.emit([5], [1, 2, 3, 4])
+        pause(window, 600)
+        press_button(window, 1)
+        wait(window, lambda: window.model.nodes[2].commit_index == 3, "the commit")
+        window.topology.touched.emit(5, TIME_OUT["pin"], 1)
+        pause(window, 100)
+        window.topology.wall_clicked.emit()
+        wait(window, lambda: window.model.violation, "the violation")
+        pause(window, 600)
         save(window, path)
 
 

@@ -40,12 +40,17 @@ class ScenarioRun(Protocol):
     def history(self) -> History: ...
 
     @property
+    def is_stopped(self) -> bool:
+        """True if a broken guarantee has ended the history. Only a fork can go on."""
+        ...
+
+    @property
     def text(self) -> str:
         """The commands, as a scenario file."""
         ...
 
     def run_to(self, at_ms: int) -> None:
-        """Let the nodes run to the end of `at_ms`. Raises ValueError if an invariant breaks."""
+        """Let the nodes run to the end of `at_ms`, or until they break a guarantee."""
 
     def act(self, command: str) -> None:
         """Run a scenario command now. Raises ValueError if that is not possible."""
@@ -92,14 +97,18 @@ class ScenarioPlayer(Player):
             self.step(number - self.number)
         else:
             self._run_to(to_ms)
-            self.playing = self.run.is_free or self.lag_ms > 0
+            self.playing = self._can_run or self.lag_ms > 0
+
+    @property
+    def _can_run(self) -> bool:
+        return self.run.is_free and not self.run.is_stopped
 
     def _run_to(self, at_ms: float) -> None:
         """Seek to `at_ms`, which in free play may be in the future."""
         if self.run.is_free:
             self.run.run_to(int(at_ms))
         self._seek(at_ms)
-        if self.run.is_free:
+        if self._can_run:
             self._at_ms = max(self._at_ms, at_ms)  # The history ends at a whole millisecond.
 
     def set_paced(self, is_paced: bool) -> None:

@@ -1,25 +1,51 @@
 """Free play: turns each click into a scenario command, at the moment that is shown."""
 
 from collections.abc import Callable
+from functools import partial
+from html import escape
 
-from PyQt6.QtWidgets import QMessageBox
+from PyQt6.QtWidgets import QMenu, QMessageBox
 
 from raftnow.host_ui.model.history.recording import RecordingError
 from raftnow.host_ui.model.presentation.scenario_player import ScenarioPlayer
 from raftnow.host_ui.model.presentation.scene import WRITE, Flight
+from raftnow.host_ui.model.state.alarms import PROPERTIES
+from raftnow.host_ui.model.state.rules import ON_BOARDS, RULES
 from raftnow.host_ui.viewer.source.recordings import ask_to_save_scenario
 from raftnow.host_ui.viewer.stage.topology import TopologyView
 from raftnow.host_ui.viewer.widgets.banner import Banner
+from raftnow.host_ui.viewer.widgets.qt import not_null
 
 HINT = (
-    "<b>Press a button or a switch, drag a wall, or click a frame to drop it.</b>"
+    "<b>Press a button or a switch, drag a wall, or click a frame.</b>"
     "<br>Space pauses. ← goes back, and lets you try something else."
 )
 DISCARD = "Discard this game? To keep it, choose Cancel and then Save."
 
 
+class ViolationBanner(Banner):
+    """Explains the broken guarantee that has stopped the game, while that moment is shown."""
+
+    def __init__(self, player: ScenarioPlayer) -> None:
+        super().__init__("alarm", {"← Go back": lambda: player.nudge(-1)})
+        self._player = player
+
+    def refresh(self) -> None:
+        violation = self._player.model.violation
+        name, _, _ = violation.partition(":")
+        text = f"<b>{escape(violation)}.</b>" if violation else ""
+        if guarantee := PROPERTIES.get(name.lower()):
+            text += f"<br>Raft guarantees that {guarantee}."
+        self.show_text(text)
+
+
 class FreePlayBanner(Banner):
-    """Says how to play, and carries out the user's clicks in `topology`."""
+    """Says how to play, and carries out the user's clicks in `topology`.
+
+    Attributes:
+        menu: The Rules menu.
+        switches: {key of RULES: its action in that menu}.
+    """
 
     def __init__(
         self, player: ScenarioPlayer, topology: TopologyView, show_error: Callable[[str], None]
@@ -33,10 +59,27 @@ class FreePlayBanner(Banner):
         topology.switched.connect(self._switch)
         topology.divided.connect(self._partition)
         topology.wall_clicked.connect(lambda: self._act("heal"))
-        topology.flight_dropped.connect(self._drop)
+
+        self.menu = QMenu("Rules", self)
+        self.menu.aboutToShow.connect(self.refresh)
+        self.switches = {}
+        for name, rule in RULES.items():
+            warning = "Unsafe · " if rule.is_unsafe else ""
+            text = f"{warning}{rule.title}: {rule.purpose} ({rule.source})"
+            action = not_null(self.menu.addAction(text))
+            action.setCheckable(True)
+            action.triggered.connect(partial(self._switch_rule, name))
+            self.switches[name] = action
+
+    @property
+    def _rules(self) -> frozenset[str]:
+        rules = self._player.model.rules
+        return ON_BOARDS if rules is None else rules
 
     def refresh(self) -> None:
         self.show_text(HINT)
+        for name, action in self.switches.items():
+            action.setChecked(name in self._rules)
 
     def may_discard(self) -> bool:
         """Return True if the game may end. If the user has acted since it was saved, ask."""
@@ -60,15 +103,19 @@ class FreePlayBanner(Banner):
             value = self._player.run.text.count("\nappend ")
             self._act(f"append {node} x={value}")
         elif is_down:
-            self._act(f"campaign {node}")
+            self._act(f"timeout {node}")
 
     def _switch(self, node: int, on: bool) -> None:
         self._act(f"{'restart' if on else 'crash'} {node}")
 
+    def _switch_rule(self, name: str, on: bool) -> None:
+        rules = self._rules | {name} if on else self._rules - {name}
+        self._act(" ".join(["rules", *sorted(rules)]))
+
     def _partition(self, *sides: list[int]) -> None:
         self._act("partition " + " | ".join(" ".join(map(str, side)) for side in sides))
 
-    def _drop(self, flight: Flight) -> None:
+    def drop(self, flight: Flight) -> None:
         self._act(f"catch {flight.mark.seq} {flight.mark.src} -> {flight.dst}")
 
     def _save(self) -> None:

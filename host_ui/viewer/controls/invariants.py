@@ -36,19 +36,27 @@ class InvariantBanner(Banner):
     def refresh(self) -> None:
         """Update the banner and the summary button for the displayed time."""
         checker = self._player.model.checker
-        if checker.broken:
-            text = f"✘ violated: {', '.join(checker.broken)}"
+        if broken := self._broken():
+            text = f"✘ violated: {', '.join(broken)}"
         elif checker.frames:
             text = "✔ invariants hold"
         else:
             text = "– nothing checked"
         self.summary.setText(text)
+        if self._player.model.is_scenario:
+            return  # The simulator's checker knows more, and stops the run.
 
         # `alarm_count` counts every alarm, but `alarms` keeps only the newest ones.
         undismissed = min(checker.alarm_count - self._dismissed, len(checker.alarms))
         # The oldest undismissed alarm is shown, because it is usually the cause of the others.
         self._alarm = checker.alarms[-undismissed] if undismissed > 0 else None
         self.show_text(self._alarm_html(self._alarm) if self._alarm else "")
+
+    def _broken(self) -> dict[str, str]:
+        """Return {invariant: how it is violated}, by either checker."""
+        model = self._player.model
+        name, _, facts = model.violation.partition(": ")
+        return model.checker.broken | ({name.lower(): facts} if name else {})
 
     def _alarm_html(self, alarm: Alarm) -> str:
         """Return HTML with the violated invariant and the two claims that contradict each other."""
@@ -72,13 +80,14 @@ class InvariantBanner(Banner):
     def table(self) -> str:
         """Return an HTML table of all invariants and whether each holds."""
         checker = self._player.model.checker
+        broken = self._broken()
         rows = ""
         has_checked_frames = checker.frames > 0
         sign_if_unbroken = "✔" if has_checked_frames else "–"
         for name, invariant in PROPERTIES.items():
-            sign = "✘" if name in checker.broken else sign_if_unbroken
+            sign = "✘" if name in broken else sign_if_unbroken
             # If the invariant is violated, the row describes the violation instead.
-            text = checker.broken.get(name, invariant)
+            text = broken.get(name, invariant)
             rows += f"<tr><td>{sign}</td><td><b>{name}</b>&nbsp;</td><td>{escape(text)}</td></tr>"
         summary = f"This host has checked {checker.frames} frames, and missed {checker.missed}."
         return f"<table cellpadding='2'>{rows}</table><p>{summary}</p>"

@@ -1,14 +1,7 @@
 """Where a click in one panel leads in the others."""
 
 from collections.abc import Callable
-from html import escape
 
-from PyQt6.QtCore import QPoint, Qt
-from PyQt6.QtWidgets import QLabel, QMenu, QWidgetAction
-
-from raftnow.host_ui.client.protocol.client import ReceivedFrame
-from raftnow.host_ui.model.history.frames import in_papers_words, member_name
-from raftnow.host_ui.model.history.marks import Mark
 from raftnow.host_ui.model.presentation.player import Player
 from raftnow.host_ui.model.presentation.scene import GONE, UNKNOWN, SceneNode
 from raftnow.host_ui.model.state.events import Event
@@ -16,11 +9,8 @@ from raftnow.host_ui.viewer.controls.demo_panels import DemoBanner
 from raftnow.host_ui.viewer.controls.faults import IN_THE_PAST
 from raftnow.host_ui.viewer.panels.panels import Panels
 from raftnow.host_ui.viewer.stage.topology import TopologyView
-from raftnow.host_ui.viewer.widgets import theme
 from raftnow.host_ui.viewer.widgets.actions import Actions
 from raftnow.host_ui.viewer.widgets.keys import VIEW, Row
-from raftnow.host_ui.viewer.widgets.qt import not_null
-from raftnow.raft.wire.message import EVERYONE
 
 
 class Navigation:
@@ -55,7 +45,6 @@ class Navigation:
         actions.add_digits(self.select)
 
         topology.picked.connect(self.select)
-        topology.mark_picked.connect(self._on_mark_click)
         panels.nodes.chosen.connect(lambda _, column: self.select(self._card_of(column).node_id))
         panels.store.chosen.connect(self._on_store_click)
         panels.logs.chosen.connect(self._on_log_click)
@@ -123,25 +112,6 @@ class Navigation:
         if self._details.isChecked():
             self._panels.show("frames")
             self._panels.frames.show_only(f"entry:{index}", self._player.number)
-
-    def _on_mark_click(self, mark: Mark, at: QPoint) -> None:
-        """Show the fields of the frame that `mark` stands for, in a pop-up near `at`."""
-        received = self._player.history.item(mark.number)
-        assert isinstance(received, ReceivedFrame)
-        name, values = in_papers_words(not_null(received.message))
-        rows = "".join(
-            f"<tr><td>{field}</td><td><b>{escape(str(value))}</b></td></tr>"
-            for field, value in values.items()
-        )
-        way = f"from {member_name(mark.src)} to {member_name(mark.dst or EVERYONE)}"
-        label = QLabel(f"<b>{escape(name)}</b> {way}<table cellpadding='2'>{rows}</table>")
-        label.setMargin(theme.GAP)
-        popup = QMenu(self._topology)
-        popup.setAttribute(Qt.WidgetAttribute.WA_DeleteOnClose)
-        action = QWidgetAction(popup)
-        action.setDefaultWidget(label)
-        popup.addAction(action)
-        popup.popup(at)
 
     def _on_event_click(self, event: Event) -> None:
         self._player.hold_at(event.at_ms)

@@ -24,6 +24,7 @@ from raftnow.host_ui.viewer.widgets.drawing import (
     RIGHT,
     Canvas,
     draw_box,
+    draw_circle,
     draw_count,
     draw_line,
     draw_text,
@@ -36,6 +37,7 @@ ENTRIES_MAX = 12
 WIDE_MIN = 2  # So many of the newest entries always show what they write.
 TWO_LINES_EMS = 2.15  # A lower row has one line of text.
 TERM_ON_TOP_EMS = 2.6  # the same for a scenario, whose terms are large
+LARGE_ROW_EMS = 5
 _LEADING = 1.1  # the height of a line, relative to its font
 GAP = 4
 NAME_LETTERS_MAX = 12
@@ -73,6 +75,7 @@ class LogView(Canvas):
     """Shows as many entries as fit. Emits `chosen(index)` when the user clicks one.
 
     `shows` has the topics of a scenario. A lesson shows all its entries, which fill the panel.
+    With `is_large`, the cells are as large as in a lesson.
 
     Attributes:
         table: What is shown.
@@ -81,10 +84,13 @@ class LogView(Canvas):
 
     chosen = pyqtSignal(int)
 
-    def __init__(self, shows: Collection[str] = (), is_lesson: bool = False) -> None:
+    def __init__(
+        self, shows: Collection[str] = (), is_lesson: bool = False, is_large: bool = False
+    ) -> None:
         super().__init__()
         self._shows = shows
         self._is_lesson = is_lesson
+        self._is_large = is_large
         self.table = log_table(Model(), 0)
         self.highlighted: frozenset[int] = frozenset()
         self._heads: list[tuple[str, str]] = []  # the name and colour of each row
@@ -118,7 +124,7 @@ class LogView(Canvas):
     @property
     def _px(self) -> float:
         """The size of the font."""
-        return self.fontInfo().pixelSize() * (1.15 if self._is_lesson else 1)
+        return self.fontInfo().pixelSize() * (1.15 if self._is_large else 1)
 
     @property
     def _margin(self) -> float:
@@ -129,12 +135,14 @@ class LogView(Canvas):
     def _row_ems(self) -> float:
         if len(self._heads) > 6:
             return 1.8
+        if self._is_large:
+            return LARGE_ROW_EMS
         return 3.2 if self._shows else 2.7
 
     @property
     def _row_height(self) -> float:
         height = (self.height() - 2 * self._margin) / max(1, len(self._heads))
-        return min(height, (5 if self._is_lesson else self._row_ems) * self.fontInfo().pixelSize())
+        return min(height, self._row_ems * self.fontInfo().pixelSize())
 
     def _height_for(self, row_ems: float) -> int:
         return round(2 * self._margin + len(self._heads) * row_ems * self.fontInfo().pixelSize())
@@ -201,7 +209,7 @@ class LogView(Canvas):
 
     def _columns(self) -> list[_Column]:
         fitted = self._fitted()
-        scale = min(1.8 if self._is_lesson else 1, self._room / max(1, self._total(fitted)))
+        scale = min(1.8 if self._is_large else 1, self._room / max(1, self._total(fitted)))
         columns = []
         left = self._left
         for column in fitted:
@@ -231,6 +239,22 @@ class LogView(Canvas):
             self._paint_commit_line(painter, columns)
         if columns and self._shows:
             self._paint_legend(painter, columns)
+        for at in self.match_marks().values():
+            draw_circle(painter, at, 0.42 * self._px, "crown", pen_of("text", 1.2))
+
+    def match_marks(self) -> dict[int, QPointF]:
+        """Return {node id: the point in its row that follows the entry at its match index}."""
+        columns = self._columns()
+        marks = {}
+        for row, node_id in enumerate(self.table.rows):
+            match = self.table.matches.get(node_id)
+            if match is None or not columns:
+                continue
+            matched = [column for column in columns if (column.index or 1) <= match]
+            box = self._cell_box(matched[-1] if matched else columns[0], row)
+            x = box.right() + GAP / 2 if matched else box.left() - GAP / 2
+            marks[node_id] = QPointF(x, box.center().y())
+        return marks
 
     def _paint_legend(self, painter: QPainter, columns: list[_Column]) -> None:
         """Explain the outlines that are shown, as far as there is space beside the columns."""

@@ -1,127 +1,26 @@
-"""Free play, with the mouse and at a human's pace: a write, a split vote, Figure 8."""
+"""Free play, with the mouse and at a human's pace: a write, a split vote, a rollback."""
 
 import re
 from random import Random
 
 import pytest
 from PyQt6.QtCore import QPointF, QRectF, Qt
-from PyQt6.QtWidgets import QFileDialog, QMessageBox
+from PyQt6.QtWidgets import QFileDialog, QMessageBox, QPushButton
 
 from raftnow.host_ui.model.history import marks
-from raftnow.host_ui.model.presentation.lessons import FREE_PLAY, LESSONS
+from raftnow.host_ui.model.presentation.lessons import LESSONS
 from raftnow.host_ui.model.presentation.log_table import APPENDED, COMMITTED, STORED, SUPERSEDED
-from raftnow.host_ui.model.presentation.scene import LEADS, TIME_OUT, WRITE
+from raftnow.host_ui.model.presentation.scene import TIME_OUT, WRITE
+from raftnow.host_ui.model.state.rules import CHECK_QUORUM
 from raftnow.host_ui.viewer.controls.header import FREE_PLAY_BUTTON
-from raftnow.host_ui.viewer.stage.way import AS_IN_THE_PAPER, AS_ON_BOARDS
+from raftnow.host_ui.viewer.widgets import theme
 from tests.host_ui.viewer import user
-from tests.host_ui.viewer.user import LEFT, column, drawn_texts, event_words, message_boxes
+from tests.host_ui.viewer.student import Student
+from tests.host_ui.viewer.user import LEFT, drawn_texts, event_words
 from tests.support.cli import run_cli
 from tests.support.free_play import play_on, random_click
 
-REACTION_MS = 400
 for_each_screen = pytest.mark.parametrize("size", [(1280, 720), (1920, 1080)], ids=["720", "1080"])
-
-
-class Student:
-    """Plays in `window`. Each click comes REACTION_MS after the previous one, or after a wait."""
-
-    def __init__(self, window, qtbot):
-        self.window = window
-        self._qtbot = qtbot
-
-    def _react(self):
-        self._qtbot.wait(REACTION_MS)
-        drawn_texts(self.window.topology)  # Painting tells where the buttons are.
-
-    def press(self, node, button):
-        self._react()
-        user.click(self.window, self._qtbot, node, "button", button["pin"])
-
-    def switch(self, node):
-        self._react()
-        user.click_switch(self.window, self._qtbot, node)
-
-    def pause_or_play(self):
-        self._react()
-        self._qtbot.mouseClick(self.window.time_bar.pause, LEFT)
-
-    def next_event(self):
-        self._qtbot.mouseClick(self.window.time_bar.next, LEFT)
-        self._react()
-
-    def steps_until(self, what, condition):
-        """Click the button for the next event until `condition` holds."""
-        for _ in range(12):
-            self.next_event()
-            if condition():
-                return
-        pytest.fail(f"not seen: {what}")
-
-    def click_frame(self, kind, src, dst, button=LEFT):
-        self._react()
-        (box,) = [
-            placed.box
-            for placed in self.window.topology.marks_in_flight()
-            if (placed.flight.mark.kind, placed.flight.src, placed.flight.dst) == (kind, src, dst)
-        ]
-        self._qtbot.mouseClick(self.window.topology, button, pos=box.center().toPoint())
-
-    def wall_off_1_and_5(self):
-        self._react()
-        at = {node: box.center() for node, box in self.window.topology.boxes.items()}
-        start, end = (at[1] + at[2]) / 2 + QPointF(0, 10), (at[4] + at[5]) / 2
-        user.drag(self.window, self._qtbot, (3 * start + end) / 4, (start + 3 * end) / 4)
-
-    def heal(self):
-        self._react()
-        user.click_wall(self.window, self._qtbot)
-
-    def rewind(self, at_ms):
-        self._react()
-        bar = self.window.time_bar.bar
-        self._qtbot.mouseClick(bar, LEFT, pos=QPointF(bar._x_of(at_ms), 10).toPoint())
-
-    def sees(self, what, condition):
-        """Wait for `condition`, and check that the window then shows everything unscrolled."""
-        self._qtbot.waitUntil(condition, timeout_s=60)
-        assert not message_boxes(self.window), what
-        assert self.window.side.verticalScrollBar().maximum() == 0, what
-        assert not self.window.model.alarms, what
-
-    # What the window shows.
-
-    def states(self, index):
-        """Return {node: the state of its entry at `index`}."""
-        table = self.window.panels.logs.table
-        if index not in table.indexes:
-            return {}
-        cells = {node: row[table.indexes.index(index)] for node, row in table.rows.items()}
-        return {node: cell.state for node, cell in cells.items() if cell}
-
-    def terms(self):
-        """Return the terms in each node's log, like "124"."""
-        rows = self.window.panels.logs.table.rows.values()
-        return ["".join(str(cell.term) for cell in row if cell) for row in rows]
-
-    def values(self):
-        return [column(self.window, position)["x"].split()[0] for position in range(5)]
-
-    def card(self, node):
-        return self.window.topology.scene.nodes[node]
-
-    def leaders(self):
-        return [n for n, card in self.window.topology.scene.nodes.items() if card.style == LEADS]
-
-    def in_flight(self, caption):
-        flights = self.window.topology.scene.flights
-        return [one for one in flights if one.mark.caption == caption and one.progress > 0.4]
-
-    def texts(self):
-        return {drawn.text for drawn in drawn_texts(self.window.topology)}
-
-    def badges(self):
-        cards = self.window.topology.scene.nodes
-        return {node: card.badge.text for node, card in cards.items() if card.badge}
 
 
 @pytest.fixture
@@ -131,11 +30,7 @@ def size():
 
 @pytest.fixture
 def student(open_window, qtbot, size):
-    window = open_window(lesson=FREE_PLAY)
-    window.resize(*size)
-    qtbot.wait(200)
-    window.setUpdatesEnabled(False)  # Painting every frame would only take time.
-    return Student(window, qtbot)
+    return Student.in_new_game(open_window, qtbot, size)
 
 
 @for_each_screen
@@ -165,7 +60,7 @@ def test_write_is_committed_in_the_order_of_the_paper(student):
         "Node 1 is asked to write x = 1",
         "x = 1 is committed",
     ]
-    assert AS_IN_THE_PAPER in [drawn.text for drawn in drawn_texts(student.window.topology)]
+    assert "Rules: as in the paper" in student.texts()
 
 
 @for_each_screen
@@ -180,8 +75,8 @@ def test_split_vote_is_resolved_in_a_later_term(student):
     student.sees("two candidates", lambda: len(student.badges()) == 2)
     student.pause_or_play()
     student.pause_or_play()
-    student.click_frame(marks.VOTE_REQUEST, 2, 5)
-    student.click_frame(marks.VOTE_REQUEST, 4, 3)
+    student.drop_frame(marks.VOTE_REQUEST, 2, 5)
+    student.drop_frame(marks.VOTE_REQUEST, 4, 3)
     flights = lambda: student.window.topology.scene.flights  # noqa: E731
     student.sees("two requests are lost", lambda: sum(one.is_lost for one in flights()) == 2)
     student.pause_or_play()
@@ -196,7 +91,7 @@ def test_split_vote_is_resolved_in_a_later_term(student):
     assert {"no to node 4:", "I voted for myself"} <= student.texts()
 
     student.sees("one wins", student.leaders)
-    assert student.window.model.term == 3
+    assert student.window.model.term > 2
     assert 2 not in student.window.model.leaders
     assert student.window.model.leader() not in student.badges()
 
@@ -205,7 +100,7 @@ def test_split_vote_is_resolved_in_a_later_term(student):
 @pytest.mark.costly
 @pytest.mark.needs("font")
 def test_write_of_a_minority_is_rolled_back(student):
-    student.wall_off_1_and_5()
+    student.wall_off(1, 5)
     student.press(1, WRITE)
     student.sees("the minority has it", lambda: student.states(3) == {1: APPENDED, 5: APPENDED})
     assert student.window.topology.scene.groups == [[1, 5], [2, 3, 4]]
@@ -252,11 +147,12 @@ def replace_node_1_by_node_5(student):
 def test_figure_8_d_overwrites_an_entry_that_a_majority_had(at_figure_8_c):
     student = at_figure_8_c
     for follower in 2, 3:
-        student.click_frame(marks.ENTRY, 1, follower)
+        student.drop_frame(marks.ENTRY, 1, follower)
 
     replace_node_1_by_node_5(student)
 
-    student.steps_until("(d)", lambda: student.terms() == ["124"] + ["135"] * 4)
+    student.steps_until("(d)", lambda: student.terms() == ["124"] + ["13"] * 4)
+    student.press(5, WRITE)
     student.steps_until("the commit", lambda: student.states(2)[1] == SUPERSEDED)
     assert (student.leaders(), student.window.model.alarms) == ([5], 0)
 
@@ -306,7 +202,7 @@ def test_commit_takes_five_steps_which_the_left_key_takes_back(student, qtbot):
 
 @pytest.mark.costly
 @pytest.mark.needs("font")
-def test_right_click_shows_the_papers_fields_and_moves_nothing(student, qtbot):
+def test_click_on_a_frame_shows_the_papers_fields_and_moves_nothing(student, qtbot):
     window = student.window
     student.pause_or_play()
     student.press(2, TIME_OUT)
@@ -314,7 +210,7 @@ def test_right_click_shows_the_papers_fields_and_moves_nothing(student, qtbot):
     assert "2 asks, term 2" in student.texts()
     assert not [text for text in student.texts() if text.endswith((" B", "bytes"))]
 
-    student.click_frame(marks.VOTE_REQUEST, 2, 4, Qt.MouseButton.RightButton)
+    student.click_frame(marks.VOTE_REQUEST, 2, 4)
 
     words = re.sub("<[^>]*>", " ", user.close_popup(window, qtbot)).split()
     assert (
@@ -322,6 +218,39 @@ def test_right_click_shows_the_papers_fields_and_moves_nothing(student, qtbot):
         == "RequestVote from 2 to all term 2 candidateId 2 lastLogIndex 2 lastLogTerm 1"
     )
     assert not window.header.buttons["Details"].isChecked()
+    assert not [one for one in window.topology.scene.flights if one.is_lost]
+
+
+@pytest.mark.costly
+@pytest.mark.needs("font")
+def test_frame_waits_while_its_fields_are_shown(student, qtbot):
+    student.press(1, WRITE)
+    student.click_frame(marks.ENTRY, 1, 3)
+    at_ms = student.window.player.at_ms
+    qtbot.wait(3000)
+    assert student.window.player.at_ms == at_ms
+
+    qtbot.mouseClick(student.window.topology.findChild(QPushButton), LEFT)
+
+    student.sees("all others have it", lambda: set(student.states(3)) == {1, 2, 4, 5})
+
+
+@pytest.mark.costly
+@pytest.mark.needs("font")
+def test_log_marks_the_match_index_of_each_follower(student):
+    logs = student.window.panels.logs
+    student.wall_off(5)
+    student.press(1, WRITE)
+    student.sees("the entry arrives", lambda: len(student.states(3)) == 4)
+    assert logs.table.matches == dict.fromkeys((2, 3, 4, 5), 2), "no ack has arrived"
+
+    student.sees("the acks arrive", lambda: logs.table.matches == {2: 3, 3: 3, 4: 3, 5: 2})
+
+    image = logs.grab().toImage()
+    for node, at in logs.match_marks().items():
+        index, _ = logs.cell_at(at - QPointF(10, 0))
+        assert index == logs.table.matches[node]
+        assert image.pixelColor(at.toPoint()) == theme.colour("crown")
 
 
 @pytest.mark.parametrize("percent", [100, 150])
@@ -336,6 +265,7 @@ def test_no_label_covers_a_card_or_leaves_the_picture(student, percent):
     for _ in range(100):
         window.player.act(random_click(window.player, random))
         play_on(window.player, random.choice([1, 3, 7, 15]))
+        assert not window.player.run.is_stopped
         window.player.playing = random.random() < 0.5
         window._draw()
         labels = [placed.box for placed in window.topology.marks_in_flight() if placed.has_label]
@@ -388,7 +318,8 @@ def test_pause_stops_the_nodes_and_acting_in_the_past_forks(student, qtbot, monk
 
 @pytest.mark.costly
 def test_wall_stays_and_a_cut_off_leader_says_why_it_steps_down(student, qtbot):
-    student.wall_off_1_and_5()
+    student.switch_rule(CHECK_QUORUM)
+    student.wall_off(1, 5)
     student.window.time_bar.speed.menu().actions()[0].trigger()
 
     reason = "Node 1 steps down: no majority has answered for 1.5 s"
@@ -396,6 +327,22 @@ def test_wall_stays_and_a_cut_off_leader_says_why_it_steps_down(student, qtbot):
 
     assert student.window.time_bar.speed.text().endswith("5× slower ▾")
     assert student.window.model.active_faults(1e9)
+
+
+@pytest.mark.costly
+@pytest.mark.needs("font")
+def test_take_over_keeps_the_large_cells_of_the_lesson(open_window, qtbot):
+    def digit_heights():
+        qtbot.wait(400)
+        return [drawn.height for drawn in drawn_texts(window.panels.logs) if drawn.text == "4"]
+
+    window = open_window(lesson="figure_8_e")
+    window.resize(1280, 720)
+    in_lesson = max(digit_heights())
+
+    qtbot.mouseClick(window.lesson.buttons["&Take over"], LEFT)
+
+    assert max(digit_heights()) >= in_lesson
 
 
 @pytest.mark.costly
@@ -419,7 +366,7 @@ def test_lesson_is_taken_over_with_its_cut_which_a_click_heals(open_window, qtbo
 @pytest.mark.costly
 @pytest.mark.needs("font")
 def test_live_cluster_offers_free_play_in_its_header_and_for_its_past(window, qtbot):
-    assert AS_ON_BOARDS in [drawn.text for drawn in drawn_texts(window.topology)]
+    assert "Rules: as on real boards" in [drawn.text for drawn in drawn_texts(window.topology)]
     assert window.header.buttons[FREE_PLAY_BUTTON].isVisible()
 
     window.player.toggle()

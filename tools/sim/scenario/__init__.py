@@ -5,6 +5,7 @@ They drive a World from outside. Nothing else in the simulator imports this fold
     scenario.py      reads, plays and rewrites a file
     recorded_run.py  a run for the viewer, which the user can continue and fork
     runner.py        executes the commands
+    textbook.py      nodes that follow the paper, with rules to switch
     output.py        the commands that print the state of nodes
     recorder.py      records a world's frames and actions
     rejections.py    why a node rejects a request

@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from raftnow.host_ui.model.history.timeline import Live
 from raftnow.host_ui.model.presentation.scenario_player import FLIGHT_MS
-from raftnow.host_ui.model.state.model import TEXTBOOK_NOTE
+from raftnow.host_ui.model.state.model import RULES_NOTE, VIOLATION_NOTE
 from raftnow.host_ui.model.state.report import ENTRIES, Loss
 from raftnow.raft.wire.message import Message
 from raftnow.tools.sim.actions.forms import CommandError, milliseconds
@@ -26,13 +26,14 @@ _NARRATION = ("explain", "guess", "answer", "check")
 _SET_UP = ("nodes", "flash")  # The nodes boot at the first other command.
 # The event for each command that is not an action of the world. `{0}` is its first argument.
 _NOTES = {
-    "textbook": TEXTBOOK_NOTE,
+    "rules": RULES_NOTE + "{all}",
     "append": "node {0} is asked to write {rest}",
     "propose": "the app on node {0} asks to {rest}",
     "write": "a client asks node {0} to write {rest}",
-    "campaign": "node {all} times out",
+    "timeout": "node {all} times out",
     "catch": "a frame from node {1} to node {3} is dropped",
 }
+_STOPPED = "A broken guarantee has stopped the game. Go back, and try something else."
 
 
 class _Line(NamedTuple):
@@ -48,12 +49,18 @@ class _Line(NamedTuple):
 
 
 class RecordedRun(Observer[SimulatedNode]):
-    """Implements host_ui.model.presentation.scenario_player.ScenarioRun."""
+    """Implements host_ui.model.presentation.scenario_player.ScenarioRun.
+
+    Attributes:
+        violation: What has stopped the run, or None. It has interrupted a node's step, so the
+            nodes cannot go on.
+    """
 
     def __init__(self, title: str, shows: Collection[str]) -> None:
         self.title = title
         self.shows = shows
         self.is_free = False
+        self.violation: Violation | None = None
         self.runner = ScenarioRunner()
         self.runner.on_loss = self._note_loss
         self._lines: list[_Line] = []
@@ -67,6 +74,10 @@ class RecordedRun(Observer[SimulatedNode]):
             self.runner.world.observers.append(self)
             self._report_all()
         return self._recorder.live
+
+    @property
+    def is_stopped(self) -> bool:
+        return self.violation is not None
 
     @property
     def _now_ms(self) -> int:
@@ -101,8 +112,18 @@ class RecordedRun(Observer[SimulatedNode]):
         if self._recorder is not None:
             self.history.add(Loss(self._now_ms, message.src, message.seq, node_ids))
 
+    def _stop(self, violation: Violation) -> None:
+        self.violation = violation
+        self._report_all()
+        self.note(f"{VIOLATION_NOTE}{violation.property.title()}: {violation.facts}")
+
     def run_line(self, text: str) -> list[str]:
-        """Run and record a command, and return its output. Raises CommandError and Violation."""
+        """Run and record a command, and return its output. Raises CommandError.
+
+        A violation stops the run. From then on, commands are ignored.
+        """
+        if self.is_stopped:
+            return []
         command, *words = text.split()
         if command in _SET_UP and self._recorder is None:
             self._lines.append(_Line(text, -1, 0, [text]))
@@ -113,7 +134,11 @@ class RecordedRun(Observer[SimulatedNode]):
             rest = " ".join(words[1:]).replace("=", " = ")
             with suppress(IndexError):  # `run_line` says which argument is missing.
                 self.note(_NOTES[command].format(*words, rest=rest, all=", ".join(words)))
-        output = run_line(self.runner, text)
+        try:
+            output = run_line(self.runner, text)
+        except Violation as violation:
+            output = []
+            self._stop(violation)
         if command not in _NARRATION:
             self._lines.append(line)
         self._report_all()
@@ -150,15 +175,15 @@ class RecordedRun(Observer[SimulatedNode]):
         """Let the user go on from here. Nothing may then happen to a frame that is not drawn."""
         self.is_free = True
         texts = [line.text for line in self._lines]
-        rules = [text for text in texts if text.startswith(("drop ", "hold ", "let pass"))]
-        if rules and rules[-1] != "let pass":
+        filters = [text for text in texts if text.startswith(("drop ", "hold ", "let pass"))]
+        if filters and filters[-1] != "let pass":
             self.run_line("let pass")
         if (latency := f"latency {FLIGHT_MS}ms") not in texts:
             self.run_line(latency)
 
     def run_to(self, at_ms: int) -> None:
         world = self.runner.world
-        if _end_us(at_ms) <= world.now_us:
+        if self.is_stopped or _end_us(at_ms) <= world.now_us:
             return
         if not self._lines[-1].text.startswith("run "):
             self._lines.append(_Line("", self.history.count, world.now_us, []))
@@ -167,14 +192,17 @@ class RecordedRun(Observer[SimulatedNode]):
         self._lines[-1] = last._replace(text=f"run {duration}")
         try:
             world.run_until(_end_us(at_ms) / 1000)
-        except Violation as error:
-            raise ValueError(f"broken: {error}") from error
-        self.history.tick(at_ms)
+        except Violation as violation:
+            self._stop(violation)
+        else:
+            self.history.tick(at_ms)
 
     def act(self, command: str) -> None:
+        if self.is_stopped:
+            raise ValueError(_STOPPED)
         try:
             output = self.run_line(command)
-        except (CommandError, Violation) as error:
+        except CommandError as error:
             raise ValueError(str(error)) from error
         if REJECTED in output:
             raise ValueError(f"the node has rejected '{command}': its role or its log forbids that")

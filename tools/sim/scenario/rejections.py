@@ -1,12 +1,11 @@
 """Why a node rejects a RequestVote or an AppendEntries, which no frame tells.
 
-Most vote requests are rejected without a reply. So the reason is read from the node's state, just
-before its handler runs.
+The reason is read from the node's state, just before its handler runs.
 """
 
 from raftnow.host_ui.model.state.report import ENTRIES, NEWER_LOG, PRE_VOTES, VOTES, Verdict
 from raftnow.raft.core import Raft
-from raftnow.raft.election import may_campaign, must_withhold_vote
+from raftnow.raft.election import may_campaign
 from raftnow.raft.wire.message import (
     APPEND,
     GRANTED,
@@ -18,6 +17,7 @@ from raftnow.raft.wire.message import (
     id_of,
 )
 from raftnow.tools.sim.node import SimulatedNode
+from raftnow.tools.sim.scenario.textbook import withholds_vote
 
 _HIGHER_TERM = "my term is higher"
 
@@ -38,7 +38,7 @@ def verdict_on(node: SimulatedNode, message: Message) -> Verdict | None:
 
 def _why_no_vote(raft: Raft, message: Message) -> str:
     """Return the first reason that raft.election finds, or "" if it grants the vote."""
-    if must_withhold_vote(raft, message):
+    if withholds_vote(raft, message):
         if raft.now_ms < raft.election.no_vote_until_ms:
             return "I have just restarted"
         return "I am the leader" if raft.role == LEADER else "I still hear a leader"

@@ -9,7 +9,7 @@ from raftnow.host_ui.model.presentation.lessons import FREE_PLAY, LESSONS, Lesso
 from raftnow.host_ui.model.presentation.scenario_player import ScenarioPlayer
 from raftnow.raft.wire.message import LEADER
 from raftnow.tools.sim.scenario.scenario import run_scenario
-from tests.support.free_play import play_on, random_click
+from tests.support.free_play import play_on, random_click, random_rules
 from tests.support.scenario_files import write_scenario
 
 
@@ -42,10 +42,11 @@ def test_random_clicks_and_forks_keep_the_past_and_can_be_saved(name, tmp_path):
             fork = ScenarioPlayer(player.fork())
             fork.go_live()
             assert (frames_until(fork, fork.number), nodes_of(fork)) == past
-        # This raises if an invariant breaks, or if a frame that is drawn cannot be dropped.
-        player.act(random_click(player, random))
+        # This raises if a frame that is drawn cannot be dropped.
+        player.act(random_rules(random) if random.random() < 0.1 else random_click(player, random))
         assert player.number == player.history.count
         assert not player.model.alarms
+        assert not player.run.violation
 
     saved = write_scenario(tmp_path, player.run.text).record()  # It ends with `check`.
     assert saved.is_free
@@ -71,7 +72,7 @@ def test_each_step_is_taken_over_as_it_is_shown(name):
 
 
 @pytest.mark.parametrize("count", [3, 5])
-@pytest.mark.parametrize("mode", ["textbook", "# as on boards"])
+@pytest.mark.parametrize("mode", ["rules", "# as on boards"])
 def test_only_boards_let_a_follower_commit_before_its_leader(tmp_path, count, mode):
     lines = [f"nodes {count}", mode, "elect 1", "until equal", "latency 20ms", "check", "----"]
     run = write_scenario(tmp_path, "\n".join(lines)).record()
@@ -82,17 +83,17 @@ def test_only_boards_let_a_follower_commit_before_its_leader(tmp_path, count, mo
     run.run_to(run.history.last_ms + 100)
 
     committed = [node.id for node in world.alive() if node.raft.commit_index == 2]
-    assert committed == ([] if mode == "textbook" else list(range(2, count + 1)))
+    assert committed == ([] if mode == "rules" else list(range(2, count + 1)))
     assert world.nodes[1].raft.role == LEADER
 
 
-@pytest.mark.parametrize("command", ["append 2 x=1", "campaign 1", "catch 1 1 -> 2", "append"])
+@pytest.mark.parametrize("command", ["append 2 x=1", "rules none", "catch 1 1 -> 2", "append"])
 def test_impossible_command_in_the_past_discards_nothing(command):
     player = ScenarioPlayer(run_scenario(FREE_PLAY))
     run = player.run
     player.go(player.history.last_ms - 10)
 
-    with pytest.raises(ValueError, match="rejected|not in flight|cannot parse"):
+    with pytest.raises(ValueError, match="rejected|unknown rule|not in flight|cannot parse"):
         player.act(command)
 
     assert player.run is run

@@ -5,30 +5,18 @@ from random import Random
 import pytest
 
 from raftnow.host_ui.model.history import marks
-from raftnow.host_ui.model.presentation.lessons import FREE_PLAY, FREE_TOPICS
-from raftnow.host_ui.model.presentation.scenario_player import FLIGHT_MS, ScenarioPlayer
+from raftnow.host_ui.model.presentation.lessons import FREE_TOPICS
+from raftnow.host_ui.model.presentation.scenario_player import FLIGHT_MS
 from raftnow.host_ui.model.presentation.scene import scene_of
 from raftnow.host_ui.model.state.report import PRE_VOTES, VOTES, Verdict
 from raftnow.raft.settings import Settings
 from raftnow.raft.wire.message import GRANTED, LEADER, PRE_VOTE
-from raftnow.tools.sim.scenario.scenario import run_scenario
-from tests.support.free_play import play_on, random_click
+from tests.support.free_play import play, play_on, random_click, random_rules
+from tests.support.scenario_files import write_scenario
 
 AIRTIME_MS = 5  # A frame may wait this long for the channel, and is then on the air.
-REPLY_MS = 20  # the last voter's time slot
+REPLY_MS = 10  # All voters reply at once, so the last one waits for the channel.
 PROMISE_MS = Settings().election_min_ms
-
-
-def play(*steps):
-    """Return the player of free play after `steps`: commands, and times to wait in ms."""
-    player = ScenarioPlayer(run_scenario(FREE_PLAY))
-    player.go_live()
-    for step in steps:
-        if isinstance(step, str):
-            player.act(step)
-        else:
-            play_on(player, step)
-    return player
 
 
 def scene(player):
@@ -48,18 +36,17 @@ def event_texts(player):
 @pytest.mark.parametrize(
     "steps, voter, shown",
     [
-        (["campaign 2", "campaign 4", 25], 2, "no to node 4: I voted for myself"),
-        (["campaign 2", 5, "campaign 4", 25], 3, "no to node 4: I voted for node 2"),
-        (["crash 3", "restart 3", "campaign 2", 25], 3, "no to node 2: I have just restarted"),
-        (["timeout 2", 25], 3, "no to node 2: I still hear a leader"),
-        (["timeout 2", 25], 1, "no to node 2: I am the leader"),
+        (["timeout 2", "timeout 4", 25], 2, "no to node 4: I voted for myself"),
+        (["timeout 2", 5, "timeout 4", 25], 3, "no to node 4: I voted for node 2"),
+        (["rules pre_vote", "timeout 2", 25], 3, "no to node 2: I still hear a leader"),
+        (["rules pre_vote", "timeout 2", 25], 1, "no to node 2: I am the leader"),
         (
-            ["partition 5 | 1 2 3 4", "append 1 x=1", 50, "heal", "campaign 5", 25],
+            ["partition 5 | 1 2 3 4", "append 1 x=1", 50, "heal", "timeout 5", 25],
             2,
             "no to node 5: my log is newer",
         ),
         (
-            ["partition 1 | 2 3 4 5", "campaign 2", 70, "crash 2", "heal", "append 1 x=1", 25],
+            ["partition 1 | 2 3 4 5", "timeout 2", 70, "crash 2", "heal", "append 1 x=1", 25],
             3,
             "no to node 1: my term is higher",
         ),
@@ -69,7 +56,7 @@ def event_texts(player):
             "no to node 1: I have no entry 3",
         ),
         (
-            ["partition 1 | 2 3 4 5", "append 1 x=1", "campaign 2", 60, "heal", 80],
+            ["partition 1 | 2 3 4 5", "append 1 x=1", "rules no_op", "timeout 2", 60, "heal", 80],
             1,
             "no to node 2: my entry 3 has term 1, not 2",
         ),
@@ -84,6 +71,13 @@ def test_card_and_events_say_why_a_node_rejects(steps, voter, shown):
     assert sum(line.endswith(f"of {sender}: “{why}”") for line in lines) == 1
 
 
+def test_board_says_that_it_has_just_restarted(tmp_path):
+    lines = ["nodes 3", "elect 1", "until equal", "crash 1 3", "restart 3", "run 100ms"]
+    run = write_scenario(tmp_path, "\n".join([*lines, "timeout 2", "run 40ms", "----"])).record()
+
+    assert run.history.model.nodes[3].verdicts[2].why == "I have just restarted"
+
+
 def test_rejection_disappears_once_the_follower_accepts_entries_again():
     player = play("partition 5 | 1 2 3 4", "append 1 x=1", 10, "heal", 70)
     assert rejections(player)
@@ -95,7 +89,7 @@ def test_rejection_disappears_once_the_follower_accepts_entries_again():
 
 
 def test_restarted_candidate_is_heard_at_once():
-    player = play("crash 1", "restart 1", 24, "campaign 1", FLIGHT_MS + AIRTIME_MS)
+    player = play("crash 1", "restart 1", 24, "timeout 1", FLIGHT_MS + AIRTIME_MS)
 
     assert [node.vote for node in player.model.nodes.values()] == [1] * 5
     assert {node.term for node in player.model.nodes.values()} == {2}
@@ -115,7 +109,7 @@ def test_node_that_has_long_had_no_leader_stays_on_its_channel():
 
 def test_split_vote_is_named_as_soon_as_no_candidate_can_win():
     lost = "drop RequestVote 2 -> 5", "drop RequestVote 4 -> 3"
-    player = play("crash 1", 30, *lost, "campaign 2", 10, "campaign 4", 15)
+    player = play("crash 1", 30, *lost, "timeout 2", 10, "timeout 4", 15)
     assert scene(player).headline == "Election", "node 5 may still vote for node 2"
 
     play_on(player, 10)
@@ -128,7 +122,7 @@ def test_split_vote_is_named_as_soon_as_no_candidate_can_win():
 
 
 def test_candidates_without_a_majority_of_running_nodes_split_no_vote():
-    player = play("crash 1", "crash 3", "crash 5", "campaign 2", "campaign 4", 50)
+    player = play("crash 1", "crash 3", "crash 5", "timeout 2", "timeout 4", 50)
 
     assert scene(player).headline == "Election"
 
@@ -136,7 +130,7 @@ def test_candidates_without_a_majority_of_running_nodes_split_no_vote():
 # The randomized test reads only what the viewer has: the marks, and the model at each moment.
 
 
-def is_true(why, request, voter, player, restarts_ms):
+def is_true(why, request, voter, player):
     """Return True if the reason `why` fits what the viewer shows of `voter`."""
     now_ms = player.at_ms
     since_ms = now_ms - PROMISE_MS - FLIGHT_MS - AIRTIME_MS
@@ -148,7 +142,6 @@ def is_true(why, request, voter, player, restarts_ms):
     own_end = voter.log.term_at(voter.log.last), voter.log.last
     has_voted_in_term = voter.term == request.term and voter.vote != request.src
     return {
-        "I have just restarted": now_ms - restarts_ms.get(voter.node_id, -1e9) <= PROMISE_MS + 1,
         "I am the leader": voter.role == LEADER,
         "I still hear a leader": any(voter.node_id not in mark.lost_ms for mark in appends),
         "my term is higher": voter.term > request.term,
@@ -159,38 +152,13 @@ def is_true(why, request, voter, player, restarts_ms):
 
 
 def random_game(random):
-    """Return the player after a random game, and (node, ms) of each of its restarts."""
-    player = play()
-    restarts = []
+    player = play(random_rules(random))
     for _ in range(60):
         play_on(player, random.choice([0, 1, 3, 15, 60, 200]))
-        command = random_click(player, random)
-        verb, node, *_ = *command.split(), ""
-        if verb == "restart":
-            restarts.append((int(node), player.at_ms))
-        player.act(command)
+        player.act(random_click(player, random))
     play_on(player, 2 * FLIGHT_MS + REPLY_MS)
-    return player, restarts
-
-
-def is_reply_cancelled(player, mark, voter):
-    """Return True if something has come between the request `mark` and the voter's time slot."""
-    arrival_ms = mark.at_ms + FLIGHT_MS
-    end_ms = arrival_ms + AIRTIME_MS + REPLY_MS
-    others = player.history.marks.between(mark.at_ms - REPLY_MS, end_ms)
-    if any(other.kind == marks.VOTE_REQUEST and other is not mark for other in others):
-        return True
-    return is_overtaken(player, mark, voter, end_ms)
-
-
-def is_overtaken(player, mark, voter, end_ms):
-    """Return True if `voter` stops, or meets a new leader or term, before `end_ms`."""
-    for at_ms in range(mark.at_ms, end_ms):
-        player.go(at_ms)
-        node = player.model.nodes[voter]
-        if node.is_off or node.term > mark.term or (node.term == mark.term and node.leader):
-            return True
-    return False
+    assert not player.run.violation
+    return player
 
 
 def is_yes_sent(history, mark, voter):
@@ -203,7 +171,13 @@ def is_yes_sent(history, mark, voter):
     return any(history.item(reply.number).message.flags == flags for reply in replies)
 
 
-def check_answer(player, mark, voter, verdicts, restarts):
+def is_switched_off(history, mark, voter):
+    """Return True if `voter` loses power before it can answer the request `mark`."""
+    times_ms = [event.at_ms for event in history.events if event.text == f"fault: kill {voter}"]
+    return any(0 <= ms - mark.at_ms <= FLIGHT_MS + AIRTIME_MS for ms in times_ms)
+
+
+def check_answer(player, mark, voter, verdicts):
     """Check what the viewer shows once the request `mark` has reached `voter`."""
     history = player.history
     request = history.item(mark.number).message
@@ -216,33 +190,24 @@ def check_answer(player, mark, voter, verdicts, restarts):
         and 0 <= verdict.at_ms - mark.at_ms - FLIGHT_MS <= AIRTIME_MS
     ]
     if not numbers:
-        switched_off = f"fault: kill {voter}"
-        times_ms = [event.at_ms for event in history.events if event.text == switched_off]
-        assert any(0 <= ms - mark.at_ms <= FLIGHT_MS + AIRTIME_MS for ms in times_ms)
+        assert is_switched_off(history, mark, voter)
         return
 
     why = verdicts[numbers[0]].why
     player.step(numbers[0] - player.number)
     if why:
-        restarts_ms = {node: ms for node, ms in restarts if ms < player.at_ms + 1}
-        assert is_true(why, request, player.model.nodes[voter], player, restarts_ms)
+        assert is_true(why, request, player.model.nodes[voter], player)
         assert rejections(player)[voter] == f"no to node {mark.src}: {why}"
         assert f"node {voter} rejects {kind} of node {mark.src}: “{why}”" in event_texts(player)
         assert not is_yes_sent(history, mark, voter)
-    elif not is_yes_sent(history, mark, voter):
-        yes = f"would vote for node {mark.src}"
-        if kind == VOTES:
-            yes = f"votes for node {mark.src} in term {mark.term}"
-        player.go(player.at_ms + 1)
-        is_listed = f"node {voter} {yes}" in event_texts(player)
-        assert is_listed or is_overtaken(player, mark, voter, player.at_ms + 1)
-        assert is_reply_cancelled(player, mark, voter)
+    else:
+        assert is_yes_sent(history, mark, voter) or is_switched_off(history, mark, voter)
 
 
 @pytest.mark.parametrize("game", range(6))
 @pytest.mark.costly(fast_cases=1)
 def test_each_vote_request_gets_a_visible_yes_or_a_true_no(game):
-    player, restarts = random_game(Random())
+    player = random_game(Random())
     history = player.history
     verdicts = {n: item for n, item in enumerate(history.items(), 1) if isinstance(item, Verdict)}
     sent = history.marks.between(0, history.last_ms - 2 * FLIGHT_MS - REPLY_MS)
@@ -251,4 +216,4 @@ def test_each_vote_request_gets_a_visible_yes_or_a_true_no(game):
 
     for mark in requests:
         for voter in history.model.nodes.keys() - {mark.src, *mark.lost_ms}:
-            check_answer(player, mark, voter, verdicts, restarts)
+            check_answer(player, mark, voter, verdicts)

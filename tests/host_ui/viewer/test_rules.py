@@ -1,0 +1,169 @@
+"""The Rules menu, Figure 8 by mouse from a new game, and what each unsafe rule breaks.
+
+A new game has two entries of term 1, so each entry is one index later than in the paper.
+"""
+
+import pytest
+
+from raftnow.host_ui.model.presentation.log_table import APPENDED, COMMITTED
+from raftnow.host_ui.model.presentation.scene import TIME_OUT, WRITE
+from raftnow.host_ui.model.state.rules import COMMIT_OLD, NO_OP, PRE_VOTE_RULE, RULES, VOTE_BLINDLY
+from tests.host_ui.viewer.student import Student
+from tests.host_ui.viewer.user import LEFT, message_boxes
+
+pytestmark = [pytest.mark.costly, pytest.mark.needs("font")]
+
+
+@pytest.fixture
+def student(open_window, qtbot):
+    student = Student.in_new_game(open_window, qtbot)
+    student.pause_or_play()
+    return student
+
+
+def shows_logs(student, *logs):
+    """Return True if the logs are those of the paper's figure."""
+    return student.terms() == ["1" + log for log in logs]
+
+
+def campaign(student, node, term):
+    while student.card(node).term < term:
+        student.press(node, TIME_OUT)
+        student.next_event()
+
+
+def elect(student, node, term):
+    campaign(student, node, term)
+    student.steps_until(f"node {node} leads", lambda: node in student.leaders())
+    assert student.card(node).term == term
+
+
+def play_to_c(student):
+    """Play (a), (b), and (c) up to the write of term 4."""
+    student.switch(1)
+    student.switch(1)
+    elect(student, 1, term=2)
+    student.wall_off(1, 2)
+    student.press(1, WRITE)
+    student.steps_until("(a)", lambda: shows_logs(student, "12", "12", "1", "1", "1"))
+
+    student.switch(1)
+    student.heal()
+    elect(student, 5, term=3)
+    student.wall_off(5)
+    student.press(5, WRITE)
+    student.steps_until("(b)", lambda: shows_logs(student, "12", "12", "1", "1", "13"))
+
+    student.switch(5)
+    student.switch(1)
+    student.wall_off(4, 5)
+    elect(student, 1, term=4)
+    matches = lambda: student.window.panels.logs.table.matches  # noqa: E731
+    student.steps_until("a majority has it", lambda: matches()[2] == matches()[3] == 3)
+
+
+def bring_back_node_5(student):
+    student.switch(1)
+    student.switch(5)
+    student.heal()
+    campaign(student, 5, term=5)
+
+
+def test_figure_8_from_a_new_game_to_d(student):
+    play_to_c(student)
+    student.wall_off(1)
+    student.press(1, WRITE)
+    student.sees("(c)", lambda: shows_logs(student, "124", "12", "12", "1", "13"))
+    assert student.states(3)[1] == APPENDED
+    note = student.window.panels.log_note
+    assert note.isVisible()
+    assert note.label.text().startswith("Entry 3 of term 2 is on 3 of 5 nodes, but is not")
+
+    bring_back_node_5(student)
+    student.steps_until("node 5 leads", lambda: student.leaders() == [5])
+    assert "The leader of term 5 lacks it" in note.label.text()
+    student.switch(1)
+    student.pause_or_play()
+
+    student.sees("(d)", lambda: shows_logs(student, *["13"] * 5))
+
+
+def test_figure_8_from_a_new_game_to_e(student):
+    play_to_c(student)
+    student.press(1, WRITE)
+    student.steps_until("the commit", lambda: student.states(4).get(1) == COMMITTED)
+    student.sees("(e)", lambda: shows_logs(student, "124", "124", "124", "1", "13"))
+    assert not student.window.panels.log_note.isVisible()
+
+    bring_back_node_5(student)
+    student.steps_until("a no", lambda: "my log is newer" in student.texts())
+    student.pause_or_play()
+
+    student.sees("another leader", student.leaders)
+    assert student.leaders() in ([2], [3])
+
+
+def assert_game_stops(student, qtbot, explanation):
+    window = student.window
+    student.pause_or_play()
+    qtbot.waitUntil(window.violation.isVisible)
+    qtbot.wait(200)
+
+    assert explanation in window.violation.label.text()
+    assert window.header.label.text().startswith("Leader Completeness is broken")
+    assert "leader completeness" in window.invariants.summary.text()
+    assert not window.player.playing
+    assert not message_boxes(window)
+    assert window.side.verticalScrollBar().maximum() == 0
+
+
+def test_counting_old_entries_loses_a_committed_one_in_figure_8(student, qtbot):
+    student.switch_rule(COMMIT_OLD)
+    play_to_c(student)
+    assert student.states(3)[1] == COMMITTED
+
+    bring_back_node_5(student)
+
+    explanation = "Leader Completeness: node 5 leads term 5, and lacks committed entry 3"
+    assert_game_stops(student, qtbot, explanation)
+
+
+def test_blind_vote_elects_a_node_without_a_committed_entry_until_the_user_goes_back(
+    student, qtbot
+):
+    student.switch_rule(VOTE_BLINDLY)
+    student.wall_off(5)
+    student.press(1, WRITE)
+    student.steps_until("the commit", lambda: student.states(3).get(1) == COMMITTED)
+    student.heal()
+    student.press(5, TIME_OUT)
+
+    explanation = "Leader Completeness: node 5 leads term 2, and lacks committed entry 3"
+    assert_game_stops(student, qtbot, explanation)
+
+    qtbot.mouseClick(student.window.violation.buttons["← Go back"], LEFT)
+    student.switch(5)
+    student.pause_or_play()
+    student.sees("the game goes on", student.leaders)
+    assert not student.window.violation.isVisible()
+
+
+def test_menu_and_footer_show_the_rules_of_the_displayed_moment(student):
+    switches = student.window.free_play.switches
+    before_ms = student.window.player.at_ms - 20
+    assert student.window.header.buttons["Rules"].menu().actions() == list(switches.values())
+    for name, rule in RULES.items():
+        assert "§" in switches[name].text()
+        assert switches[name].text().startswith("Unsafe") == rule.is_unsafe
+
+    for name in PRE_VOTE_RULE, NO_OP, VOTE_BLINDLY, NO_OP:
+        student.switch_rule(name)
+    student.next_event()
+    checked = {name for name, action in switches.items() if action.isChecked()}
+    assert checked == {PRE_VOTE_RULE, VOTE_BLINDLY}
+    footer = "Rules: as in the paper + PreVote + Vote without comparing logs (unsafe)"
+    assert footer in student.texts()
+
+    student.rewind(before_ms)
+    student.sees("the earlier rules", lambda: "Rules: as in the paper" in student.texts())
+    assert not any(action.isChecked() for action in switches.values())
