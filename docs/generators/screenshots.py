@@ -28,7 +28,6 @@ from tests.rigs.simulated_time.demo_clock import demos_in_simulated_time
 
 FOLDER = ROOT / "docs" / "screenshots"
 SIZE = 1366, 768  # the screen of a small laptop
-TALL_SIZE = 1366, 940  # with room for the plot
 HOUSE = ROOT / "examples" / "house.py"
 LESSON = "one_write"
 SEED = 7
@@ -56,14 +55,13 @@ def take(folder: pathlib.Path) -> None:
         partition_cluster(window)
         save(window, folder / "split.png")
 
-    with window_of(size=TALL_SIZE, app={HOUSE.stem: HOUSE.read_bytes()}) as (_, window):
-        window.commands.by_name["details"].trigger()
-        window.panels.show("plot")
+    with window_of(app={HOUSE.stem: HOUSE.read_bytes()}) as (_, window):
         write(window, "door", "open")
         write(window, "goal", 23)
         # Wait until all five nodes show that the coldest room has reached the goal.
         wait(window, lambda: cells_of(window, "room 3") == ["23"] * 5, "the coldest room")
-        window.panels.plot.choose("room 3")
+        window.commands.by_name["details"].trigger()
+        window.panels.show("store")
         pause(window, 500)
         save(window, folder / "map.png")
 

@@ -5,10 +5,9 @@ from typing import NamedTuple
 
 from raftnow.firmware.store.text import format_text
 from raftnow.host_ui.client.text.printing import printable
-from raftnow.host_ui.client.text.store_text import Key, key_text, shorten, value_text
+from raftnow.host_ui.client.text.store_text import Key, key_label, key_text, shorten, value_text
 from raftnow.host_ui.model.presentation.scenario_player import FLIGHT_MS
 from raftnow.host_ui.model.presentation.scene import GONE, Scene, SceneNode
-from raftnow.host_ui.model.state.entry_labels import key_label
 from raftnow.host_ui.model.state.model import Model
 from raftnow.host_ui.model.state.node_state import NodeState
 from raftnow.host_ui.model.state.stores import Store
@@ -90,7 +89,7 @@ def store_table(model: Model, now_ms: float, named: Collection[int] = ()) -> lis
 
 
 def _key_line(model: Model, key: Key, newest: Store, now_ms: float) -> Line:
-    name = key_label(shorten(printable(str(key))))
+    name = key_label(key)
     tip = f"{key_text(key)}; click a value to change it"
     if key in newest.ephemeral_owners:
         owner = model.label(newest.ephemeral_owners[key])
@@ -110,7 +109,7 @@ def _key_line(model: Model, key: Key, newest: Store, now_ms: float) -> Line:
 def _lock_line(model: Model, lock: str) -> Line:
     cells = [_lock_cell(model, model.nodes[node], lock) for node in model.node_ids()]
     tip = "The holder of this lock, according to each node."
-    return Line(f"lock {shorten(printable(lock))}", tip, cells)
+    return Line(f"lock {printable(lock)}", tip, cells)
 
 
 def _lock_cell(model: Model, node: NodeState, lock: str) -> Cell:

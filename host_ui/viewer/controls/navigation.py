@@ -79,6 +79,7 @@ class Navigation:
         if not self._player.live:
             self._show_error(IN_THE_PAST)
         elif form is not None:
+            self._panels.show("store")
             field = form.value if form.key.text() else form.key
             field.setFocus()
 

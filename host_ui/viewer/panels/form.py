@@ -18,7 +18,7 @@ from PyQt6.QtWidgets import (
 from raftnow.host_ui.client.connection.link import Link
 from raftnow.host_ui.client.protocol import requests
 from raftnow.host_ui.client.text.node_names import read_node
-from raftnow.host_ui.client.text.store_text import Key, read_key, read_values
+from raftnow.host_ui.client.text.store_text import Key, key_label, read_key, read_values
 from raftnow.host_ui.model.presentation.player import Player
 from raftnow.host_ui.viewer.widgets import theme
 from raftnow.host_ui.viewer.widgets.qt import not_null
@@ -148,7 +148,7 @@ class Form(QWidget):
     def fill(self, key: Key, node: int | None) -> None:
         """Fill in `key` and `node` (None for any), and move the focus to the value field."""
         self.node.setText("" if node is None else str(node))
-        self.key.setText(str(key))
+        self.key.setText(key_label(key))
         self.value.setFocus()
         self.value.selectAll()
 
@@ -196,6 +196,8 @@ class Form(QWidget):
         operation = "cas" if what == CAS else what
         newest = self._model.newest_store()
         present = newest.values.get(key) if newest else None
+        if what == DELETE and newest is not None and present is None:
+            raise ValueError(f"key {key_label(key)} does not exist")
         link = self._link
         values = read_values(operation, present, *operands, needs_string=link.needs_string(key))
         self.command = link.client.ask(operation, node, key, values, link.now_ms())

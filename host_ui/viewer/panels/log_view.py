@@ -41,6 +41,7 @@ LARGE_ROW_EMS = 5
 _LEADING = 1.1  # the height of a line, relative to its font
 GAP = 4
 NAME_LETTERS_MAX = 12
+NAME_GAP = 16  # with room for the dot of the match index 0
 # An entry has a dashed outline until its node knows that it is committed.
 _OUTLINES = {APPENDED: "text", STORED: "good", SUPERSEDED: "bad"}
 _LEGEND = {
@@ -156,7 +157,7 @@ class LogView(Canvas):
     @property
     def _left(self) -> float:
         widths = [text_width(name[:NAME_LETTERS_MAX], self._px) for name, _ in self._heads]
-        return theme.MARGIN + max(widths, default=0) + 10
+        return theme.MARGIN + max(widths, default=0) + NAME_GAP
 
     @property
     def _room(self) -> float:
@@ -227,14 +228,16 @@ class LogView(Canvas):
     def paint(self, painter: QPainter) -> None:
         for row, (name, shade) in enumerate(self._heads):
             top = self._margin + row * self._row_height
-            box = QRectF(theme.MARGIN, top, self._left - theme.MARGIN - 8, self._row_height - GAP)
+            box = QRectF(
+                theme.MARGIN, top, self._left - theme.MARGIN - NAME_GAP + 2, self._row_height - GAP
+            )
             draw_text(painter, box, name, shade, self._px, RIGHT)
 
         columns = self._columns()
         for column in columns:
             self._paint_column(painter, column)
         if columns:
-            corner = QRectF(0, 0, self._left - 8, self._margin)
+            corner = QRectF(0, 0, self._left - NAME_GAP + 2, self._margin)
             draw_text(painter, corner, "index", "dim", self.fontInfo().pixelSize(), RIGHT)
             self._paint_commit_line(painter, columns)
         if columns and self._shows:
@@ -311,7 +314,7 @@ class LogView(Canvas):
         footer_top = self._margin + len(self._heads) * self._row_height
         footer = QRectF(0, footer_top, x - 8, self._margin - 2)
         px = self.fontInfo().pixelSize() - 1
-        count, needed = table.copies or (0, 0)
+        _, count, needed = table.copies or (0, 0, 0)
         width = needed * DOT_PITCH + text_width(table.copies_text, px) + 4
         left = min(x + 8, self.width() - width - 4)
         # A count that is wider than its column takes the place of the line's end and of its label.

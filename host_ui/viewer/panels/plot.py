@@ -5,8 +5,7 @@ from PyQt6.QtGui import QColor, QPainter, QPainterPath, QPen
 from PyQt6.QtWidgets import QComboBox, QHBoxLayout, QWidget
 
 from raftnow.firmware.store.text import format_text
-from raftnow.host_ui.client.text.printing import printable
-from raftnow.host_ui.client.text.store_text import Key, natural_order, shorten
+from raftnow.host_ui.client.text.store_text import Key, key_label, natural_order
 from raftnow.host_ui.model.presentation.player import Player
 from raftnow.host_ui.viewer.panels.time_chart import TimeChart
 from raftnow.host_ui.viewer.widgets import theme
@@ -114,7 +113,7 @@ class PlotPanel(QWidget):
         if keys != self._keys:
             self._keys = keys
             self.choice.clear()
-            self.choice.addItems(shorten(printable(str(key))) for key in keys)
+            self.choice.addItems(map(key_label, keys))
 
         if self.curve.key not in keys:
             self.curve.key = max(keys, key=self._changed_ms, default=None)

@@ -30,11 +30,15 @@ class Area(NamedTuple):
 
 @lru_cache(maxsize=8)
 def arrange(
-    counts: tuple[int, ...], areas: tuple[Area, ...], card: tuple[float, float], boost: float
+    counts: tuple[int, ...],
+    areas: tuple[Area, ...],
+    card: tuple[float, float],
+    boost: float,
+    zoom_max: float,
 ) -> tuple[float, list[list[tuple[float, float]]]]:
     """Place `counts[i]` cards in `areas[i]`. `card` is their (width, height) at zoom 1.
 
-    `boost` is the user's zoom. The cards follow it until they nearly touch.
+    `boost` is the user's zoom. The cards follow it until they nearly touch, or reach `zoom_max`.
 
     Returns:
         The zoom, and the centres of the cards in each area.
@@ -42,7 +46,7 @@ def arrange(
     choices = [
         _best_places(count, area, card, boost) for count, area in zip(counts, areas, strict=True)
     ]
-    zoom = max(_ZOOM_MIN, min(its_zoom for its_zoom, _ in choices))
+    zoom = max(_ZOOM_MIN, min(zoom_max, *(its_zoom for its_zoom, _ in choices)))
     width, height = card[0] * zoom, card[1] * zoom
 
     centres = []

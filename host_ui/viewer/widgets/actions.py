@@ -55,7 +55,7 @@ class Actions:
             self._window.addAction(action)
 
     def menu_bar(self, corner: QWidget) -> QFrame:
-        """Return a bar with all menus, and with `corner` on its right."""
+        """Return a bar with all menus, and with `corner` after them."""
         bar = QFrame()
         bar.setObjectName("menus")
         menus = QMenuBar()
@@ -64,7 +64,9 @@ class Actions:
             if not menu.isEmpty():
                 menus.addMenu(menu)
         row = QHBoxLayout(bar)
-        row.setContentsMargins(theme.GAP, 4, theme.MARGIN, 4)
-        row.addWidget(menus, 1, Qt.AlignmentFlag.AlignVCenter)
+        row.setContentsMargins(theme.GAP, 0, theme.MARGIN, 0)
+        row.addWidget(menus, 0, Qt.AlignmentFlag.AlignVCenter)
         row.addWidget(corner)
+        # The bar appears where the button Details was, so a second click there must hit nothing.
+        row.addStretch(1)
         return bar

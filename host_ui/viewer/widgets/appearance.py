@@ -13,6 +13,7 @@ FONT_PERCENT_MAX = 200
 FONT_PERCENT_STEP = 10
 POINTS_MIN = 10  # at 100 %
 PLAIN_SIZE = 1366, 740  # In a window that is larger than this, in px, everything grows with it.
+_GROWTH = 0.8  # The text grows less than the window, so that more rows fit.
 
 
 class Appearance:
@@ -52,7 +53,8 @@ class Appearance:
     def fit(self, window: QSize) -> None:
         """Follow the size of the window, in steps of a tenth."""
         width, height = PLAIN_SIZE
-        zoom = max(10, min(10 * window.width() // width, 10 * window.height() // height)) / 10
+        excess = max(0, min(window.width() / width, window.height() / height) - 1)
+        zoom = 1 + int(10 * _GROWTH * excess) / 10
         if zoom != self._window_zoom:
             self._window_zoom = zoom
             self.scale(self.percent)

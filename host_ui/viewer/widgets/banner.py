@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Mapping
 
-from PyQt6.QtCore import Qt
+from PyQt6.QtCore import QSize, Qt
 from PyQt6.QtWidgets import QFrame, QHBoxLayout, QLabel, QPushButton, QSizePolicy, QVBoxLayout
 
 from raftnow.host_ui.viewer.widgets import theme
@@ -52,6 +52,9 @@ class Banner(QFrame):
         self._fitted: tuple = ()
         self.hide()
 
+    def sizeHint(self) -> QSize:
+        return self.minimumSizeHint()  # Qt would wrap the text at a width of its own choice.
+
     def show_text(self, text: str, lines: int = 1) -> None:
         """Show the HTML `text`, or hide the banner if it is empty.
 
@@ -63,8 +66,8 @@ class Banner(QFrame):
             self.label.setText(text)
         # Within a scroll area, Qt would not give wrapped text its whole height.
         size = self.label.width(), self.label.fontMetrics().lineSpacing()
-        if (text, size) != self._fitted:
-            self._fitted = text, size
+        if (text, size, self.isVisible()) != self._fitted:
+            self._fitted = text, size, self.isVisible()
             self.label.setMinimumHeight(0)
             needed = self.label.heightForWidth(self.label.width()) if self.isVisible() else 0
             self.label.setMinimumHeight(max(needed, lines * size[1]))

@@ -18,9 +18,15 @@ class Messages:
         self._window = window
 
     def show(self, title: str, html: str, offers: Offers = None) -> None:
-        """Show a formatted message. `offers` is {label: handler} of further buttons."""
+        """Show a formatted message. `offers` is {label: handler} of further buttons.
+
+        It replaces an open box with the same title.
+        """
+        for box in self._window.findChildren(QMessageBox, title):
+            box.close()
         box = QMessageBox(self._window)
         box.setAttribute(Qt.WidgetAttribute.WA_DeleteOnClose)
+        box.setObjectName(title)
         box.setWindowTitle(title)
         box.setText(html)
         box.setStandardButtons(QMessageBox.StandardButton.Ok)

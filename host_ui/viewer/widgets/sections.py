@@ -1,6 +1,8 @@
-"""The sections of the column beside the nodes. Each shows one of its panels at a time."""
+"""The sections of the column beside the nodes. Details shows one at a time, with tabs."""
 
-from PyQt6.QtCore import QSize, Qt
+from collections.abc import Iterable
+
+from PyQt6.QtCore import QSize, Qt, pyqtSignal
 from PyQt6.QtWidgets import (
     QFrame,
     QHBoxLayout,
@@ -16,10 +18,6 @@ from raftnow.host_ui.viewer.widgets import theme
 from raftnow.host_ui.viewer.widgets.qt import not_null
 
 TITLES = {"logs": "Log"}  # Any other panel's title is its name.
-SUBTITLES = {
-    "store": "each node's copy",
-    "output": "what the apps print",
-}
 
 
 class _Column(QVBoxLayout):
@@ -63,53 +61,57 @@ class Scroller(QScrollArea):
         return QSize(200, min(not_null(self.widget()).minimumSizeHint().height(), height_max))
 
 
-class Section(QFrame):
-    """A title above one of `panels`, which is {name: widget}. With Details, it has tabs."""
+def _title_of(name: str) -> str:
+    return TITLES.get(name, name.capitalize())
 
-    def __init__(self, panels: dict[str, QWidget]) -> None:
+
+class Section(QFrame):
+    """The `panel` with this `name`, below its title and its `subtitle`."""
+
+    def __init__(self, name: str, panel: QWidget) -> None:
         super().__init__()
         self.setObjectName("section")
-        self.panels = panels
-        self.tabs: dict[str, QToolButton] = {}
-        self._title = QLabel()
-        self._title.setObjectName("title")
-        self._subtitle = QLabel()
-        self._subtitle.setObjectName("dim")
-        self._subtitle.setSizePolicy(QSizePolicy.Policy.Ignored, QSizePolicy.Policy.Preferred)
+        self.panel = panel
+        title = QLabel(_title_of(name))
+        title.setObjectName("title")
+        self.subtitle = QLabel()
+        self.subtitle.setObjectName("dim")
+        self.subtitle.setSizePolicy(QSizePolicy.Policy.Ignored, QSizePolicy.Policy.Preferred)
 
         head = QHBoxLayout()
         head.setContentsMargins(theme.MARGIN, theme.GAP, theme.MARGIN, 0)
         head.setSpacing(theme.GAP)
-        head.addWidget(self._title)
-        head.addWidget(self._subtitle, 1)
-        for name in panels if len(panels) > 1 else ():
-            tab = QToolButton()
-            tab.setText(TITLES.get(name, name.capitalize()))
-            tab.setCheckable(True)
-            tab.clicked.connect(lambda _, name=name: self.show_panel(name))
-            head.addWidget(tab)
-            self.tabs[name] = tab
+        head.addWidget(title)
+        head.addWidget(self.subtitle, 1)
 
         layout = QVBoxLayout(self)
         layout.setContentsMargins(0, 0, 0, 4)
         layout.setSpacing(2)
         layout.addLayout(head)
-        for panel in panels.values():
-            layout.addWidget(panel, 1)
-        self.show_panel(next(iter(panels)))
+        layout.addWidget(panel, 1)
 
-    def show_panel(self, name: str) -> None:
-        """Show the panel `name` in place of the others."""
-        self._title.setText(TITLES.get(name, name.capitalize()))
-        self._subtitle.setText(SUBTITLES.get(name, ""))
-        for other, panel in self.panels.items():
-            panel.setHidden(other != name)
-        for other, tab in self.tabs.items():
-            tab.setChecked(other == name)
 
-    def show_details(self, on: bool) -> None:
-        """Show or hide the tabs. Without them, the first panel is shown."""
-        for tab in self.tabs.values():
-            tab.setVisible(on)
-        if not on:
-            self.show_panel(next(iter(self.panels)))
+class Tabs(QFrame):
+    """One row of `buttons`, by the `names` of the panels. A click emits `chosen(name)`."""
+
+    chosen = pyqtSignal(str)
+
+    def __init__(self, names: Iterable[str]) -> None:
+        super().__init__()
+        self.setObjectName("section")
+        self.setSizePolicy(QSizePolicy.Policy.Preferred, QSizePolicy.Policy.Fixed)
+        self.buttons: dict[str, QToolButton] = {}
+        row = QHBoxLayout(self)
+        row.setContentsMargins(theme.GAP, theme.GAP, theme.GAP, theme.GAP)
+        row.setSpacing(3)
+        for name in names:
+            button = QToolButton()
+            button.setText(_title_of(name))
+            button.setCheckable(True)
+            button.setAutoExclusive(True)
+            # In a narrow window, the labels are shortened.
+            button.setMinimumWidth(1)
+            button.setSizePolicy(QSizePolicy.Policy.Expanding, QSizePolicy.Policy.Fixed)
+            button.clicked.connect(lambda _, name=name: self.chosen.emit(name))
+            row.addWidget(button)
+            self.buttons[name] = button

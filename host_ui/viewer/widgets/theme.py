@@ -86,6 +86,7 @@ class Theme(SimpleNamespace):
             QFrame#head, QFrame#guide, QFrame#lesson, QFrame#alarm, QFrame#fault, QFrame#error,
                 QFrame#section, QFrame#menus {{ background: {self.panel};
                 border: none; border-bottom: 1px solid {self.line}; }}
+            QFrame#menus QPushButton {{ padding: 2px 10px; }}
             QFrame#foot {{ border-top: 1px solid {self.line}; }}
             QFrame#guide {{ background: {self.field}; }}
             QFrame#alarm, QFrame#fault, QFrame#error {{ border-left: 4px solid {self.bad}; }}
@@ -95,7 +96,7 @@ class Theme(SimpleNamespace):
             QLineEdit, QComboBox, QPushButton, QToolButton {{ background: {self.field};
                 border: 1px solid {self.line}; border-radius: 6px; padding: 5px 8px; }}
             QPushButton {{ padding: 6px 14px; }}
-            QToolButton {{ padding: 1px 4px; }}
+            QToolButton {{ padding: 3px 0; }}
             QLineEdit {{ background: {self.window}; }}
             QPushButton::menu-indicator {{ width: 0; }}
             QComboBox::drop-down {{ border: none; width: 0; }}

@@ -13,6 +13,7 @@ from raftnow.host_ui.client.text.store_text import (
     command_text,
     decode_command,
     entry_text,
+    key_label,
     key_text,
     read_key,
     read_values,
@@ -24,14 +25,14 @@ from raftnow.raft.wire.message import COMMAND, NOOP, SESSION_COMMAND
 TEXTS = st.text(st.characters(exclude_categories=["Cs"]), min_size=1, max_size=8)
 
 
-@given(st.one_of(st.integers(0, 65535), TEXTS))
+@given(st.one_of(st.integers(0, 65535), TEXTS, st.text('[]"\\ -2n\n', min_size=1, max_size=4)))
 def test_a_key_can_be_typed_as_it_is_shown(key):
     try:
         set_command(key, 0)
     except ValueError:
         return  # The key is too long.
 
-    assert read_key(str(key)) == str(key)
+    assert read_key(key_label(str(key))) == str(key)
 
 
 def test_text_of_the_wrong_type_is_rejected_with_advice():

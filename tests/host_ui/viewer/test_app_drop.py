@@ -5,13 +5,13 @@ from PyQt6.QtCore import QMimeData, QPointF, Qt, QUrl
 from PyQt6.QtGui import QDropEvent
 from PyQt6.QtWidgets import QToolTip
 
-from raftnow.host_ui.client.status.app_status import app_label
+from raftnow.host_ui.client.status.app_status import app_label, short_version
 from raftnow.host_ui.model.history.watch import Watch
 from raftnow.host_ui.viewer.source.app_drop import AppDrop
 from raftnow.tools.cli.view import load
 from raftnow.tools.cluster.upload import read_app_statuses
 from raftnow.tools.demo.demo import Demo
-from tests.host_ui.viewer.user import message_boxes, node_fact
+from tests.host_ui.viewer.user import event_words, message_boxes, node_fact
 from tests.support.demo_cluster import DemoCluster
 
 STEP_S = 0.05
@@ -145,3 +145,22 @@ def test_drops_that_fail_on_one_follower_keep_the_last_good_app(tmp_path):
 
         status = read_app_statuses(watching.link, [1])[1]
         assert (status.running_app, status.before) == (broken, good)
+
+
+@pytest.mark.slow
+def test_broken_push_is_named_and_degrades_the_header(open_window, qtbot, tmp_path):
+    app = tmp_path / "bad.py"
+    app.write_text("async def main(cluster):\n    print(1 // (3 - cluster.node.id))\n")
+    with Demo(3, file=tmp_path / "cluster.toml") as running:
+        window = open_window(running, load=load)
+        qtbot.waitUntil(lambda: "3 of 3 nodes are up" in window.header.label.text())
+
+        drop(window, app)
+        qtbot.waitUntil(lambda: window.model.nodes[3].app_error)
+        qtbot.wait(200)
+
+    assert window.topology.scene.colour == "bad"
+    assert "the app fails on node 3" in window.header.label.text()
+    assert window.panels.logs.table.rows[1][-1].text == "app pushed"
+    version = short_version(window.model.nodes[3].app_number)
+    assert f"The app is pushed (version {version})" in event_words(window)

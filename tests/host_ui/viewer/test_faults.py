@@ -105,7 +105,7 @@ def test_fault_needs_a_selected_node_if_there_is_no_leader(window, qtbot, cluste
 
     press(qtbot, window, "KP")  # These shortcuts switch a node off, and split it off.
     assert injected_faults(window) == []
-    assert len(message_boxes(window)) == 2
+    assert len(message_boxes(window)) == 1
     assert all("Select a node first" in text for text in message_boxes(window))
 
 

@@ -209,7 +209,7 @@ def stages_until_calm(window, qtbot):
         scene = window.topology.scene
         shown = {flight.mark.kind for flight in scene.flights}
         badges = [node.badge.text for node in scene.nodes.values() if node.badge]
-        shown |= {re.sub(r" 3 copies of #\d+", "", badge) for badge in badges}
+        shown |= {re.sub(r" that 3 nodes have #\d+", "", badge) for badge in badges}
         if any(flight.is_overheard for flight in scene.flights):
             shown.add("overheard")
         if any(0 < (node.timer or 0) < 0.5 for node in scene.nodes.values()):
@@ -236,7 +236,7 @@ def test_write_takes_three_seconds_at_most_and_an_election_six(open_demo, qtbot)
     click_switch(window, qtbot, leader)
     election = stages_until_calm(window, qtbot)
 
-    assert list(write) == ["write", "write is waiting", "entry", "ack", "overheard", "counted"]
+    assert list(write) == ["write", "write is waiting", "entry", "ack", "overheard", "knows"]
     assert write["ack"][1] - write["write"][0] <= 3000
     assert list(election) == [
         "no leader",
@@ -248,7 +248,7 @@ def test_write_takes_three_seconds_at_most_and_an_election_six(open_demo, qtbot)
         "entry",
         "ack",
         "overheard",
-        "counted",
+        "knows",
     ]
     assert election["1 vote, 3 needed"][0] - election["no leader"][0] >= 1000
     assert election["ack"][1] - election["no leader"][0] <= 6000

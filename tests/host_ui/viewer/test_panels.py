@@ -8,6 +8,7 @@ from PyQt6.QtCore import QPointF, QSettings, QSize, Qt
 from PyQt6.QtGui import QFontDatabase
 from PyQt6.QtWidgets import QApplication, QLabel, QPushButton, QToolButton
 
+from raftnow.firmware.store.kvstore import set_command
 from raftnow.host_ui.client.protocol.client import ReceivedFrame
 from raftnow.host_ui.model.history.output import clock_time
 from raftnow.host_ui.model.history.recording import RecordingWriter
@@ -19,7 +20,15 @@ from raftnow.host_ui.model.state.node_state import NodeState
 from raftnow.host_ui.viewer.panels import events, tables
 from raftnow.host_ui.viewer.widgets import theme
 from raftnow.host_ui.viewer.widgets.preferences import Preferences
-from tests.host_ui.viewer.user import close_popup, fill, log_texts, node_fact, submit
+from tests.host_ui.viewer.user import (
+    close_popup,
+    fill,
+    log_texts,
+    message_boxes,
+    node_fact,
+    show_panel,
+    submit,
+)
 from tests.support.random_recording import CLUSTER, RandomRecording
 
 LEFT = Qt.MouseButton.LeftButton
@@ -35,8 +44,7 @@ def load_preferences(tmp_path):
 
 
 def open_panels(window):
-    sections = window.panels.sections.values()
-    return {name for one in sections for name, panel in one.panels.items() if panel.isVisible()}
+    return {name for name, one in window.panels.sections.items() if one.panel.isVisible()}
 
 
 def test_the_window_remembers_its_settings(open_window, qtbot, cluster, load_preferences):
@@ -70,7 +78,7 @@ def test_corrupt_preferences_are_ignored(open_window, cluster, load_preferences)
 @pytest.mark.needs("font")
 def test_click_on_a_log_entry_shows_its_frame(window, qtbot):
     submit(window, qtbot, "set", 2, 34)
-    window.commands.by_name["details"].trigger()
+    show_panel(window, "logs")
     logs = window.panels.logs
     qtbot.waitUntil(lambda: log_texts(window)[4][-1:] == ["[2] = 34"])
     # The write is entry 5. Find the cell of the last node.
@@ -180,13 +188,13 @@ def test_mouse_and_keyboard_select_nodes_and_keys(window, qtbot):
 
     # The rows are the keys "0" to "4", and the columns 0 to 4 are the nodes 1 to 5.
     window.panels.store.cellClicked.emit(4, 2)
-    assert (window.topology.selected, window.panels.form.key.text()) == (3, "4")
+    assert (window.topology.selected, window.panels.form.key.text()) == (3, "[4]")
 
     window.panels.store.setFocus()
     window.panels.store.setCurrentCell(1, 0)
     qtbot.keyClick(window.panels.store, Qt.Key.Key_Right)
     qtbot.keyClick(window.panels.store, Qt.Key.Key_Return)
-    assert (window.topology.selected, window.panels.form.key.text()) == (2, "1")
+    assert (window.topology.selected, window.panels.form.key.text()) == (2, "[1]")
     assert window.player.live
     assert window.panels.form.node.text() == "2"
 
@@ -221,7 +229,7 @@ def luminance(colour):
 
 
 def assert_nothing_is_cut_off(window):
-    """Assert that all labels and buttons fit. Only lists and the Nodes panel may scroll."""
+    """Assert that all labels and buttons fit. Only lists may scroll."""
     assert (window.width(), window.height()) == (1366, 768), "the window must not have grown"
     tolerance_px = 2
     for widget in window.findChildren((QLabel, QPushButton, QToolButton)):
@@ -233,10 +241,10 @@ def assert_nothing_is_cut_off(window):
             assert shown.width() >= needed.width() - tolerance_px, (widget.text(), shown, needed)
             assert shown.height() >= needed.height() - tolerance_px, (widget.text(), shown, needed)
 
-    assert window.panels.store.verticalScrollBar().maximum() == 0
     for table in (window.panels.store, window.panels.nodes):
         if table.isVisible():
             assert table.rowCount()
+            assert table.verticalScrollBar().maximum() == 0
             assert table.horizontalScrollBar().maximum() == 0
 
     assert window.panels.events.view.minimumHeight() >= window.panels.events.view.sizeHintForRow(0)
@@ -263,7 +271,7 @@ def test_nothing_is_cut_off_on_a_small_laptop(open_window, cluster, qtbot):
 
     submit(window, qtbot, "set", 2, 34)
     window.commands.by_name["details"].trigger()
-    for panel in ("nodes", "timeline", "plot", "frames"):
+    for panel in window.panels.sections:
         window.panels.show(panel)
         settle(window, qtbot)
         assert_nothing_is_cut_off(window)
@@ -279,27 +287,27 @@ def test_a_new_window_fits_on_the_screen_with_its_title_bar(window):
 
 
 def test_tab_opens_its_panel_in_place_of_the_others_until_details_is_off(window):
-    sections = window.panels.sections
     window.header.buttons["Details"].click()
-    sections["logs"].tabs["nodes"].click()
-    sections["events"].tabs["plot"].click()
-    assert open_panels(window) == {"store", "nodes", "plot"}
+    assert open_panels(window) == {"events"}
+    for name, tab in window.panels.tabs.buttons.items():
+        tab.click()
+        assert open_panels(window) == {name}
 
     window.header.buttons["Details"].click()
     assert open_panels(window) == DEFAULT_PANELS
 
 
 def test_plot_shows_the_values_of_the_clicked_key_over_a_time_axis(window, qtbot):
-    window.panels.show("plot")
     curve = window.panels.plot.curve
     # Set key 3 to 7, and then key 2 to 34 and to -5. The plot shows only the key that was clicked
     # last. Each step of its curve is (start, end, value).
     for row, value in ((3, 7), (2, 34), (2, -5)):
         window.panels.store.cellClicked.emit(row, 0)
         submit(window, qtbot, "set", row, value)
+        show_panel(window, "plot")
         qtbot.waitUntil(lambda value=value: curve.steps()[-1][2] == value)
     assert [value for _, _, value in curve.steps()] == [0, 34, -5]
-    assert window.panels.plot.choice.currentText() == "2"
+    assert window.panels.plot.choice.currentText() == "[2]"
     qtbot.waitUntil(lambda: bool(curve.ticks()))
 
     # A tick's label is the time at its position, rounded to a second.
@@ -337,3 +345,37 @@ def test_theme_toggles_and_follows_the_system_unless_overridden(
     set_system_scheme(Qt.ColorScheme.Dark)
     window.appearance.follow_system()
     assert theme.look == theme.DARK, "the theme of the system is not saved as a choice"
+
+
+@pytest.mark.costly
+def test_each_key_is_typed_as_it_is_shown_and_no_two_look_the_same(window, cluster, qtbot):
+    store = window.panels.store
+    keys = "[2]", "2 ", "temperature/living room 1", "temperature/living room 2"
+    for key in keys:
+        cluster.world.propose(2, set_command(key, 0))
+    qtbot.waitUntil(lambda: len(store.lines) == 9)
+    heads = [line.head.strip() for line in store.lines]
+    assert len(set(heads)) == 9
+
+    for value, head in enumerate(heads):
+        submit(window, qtbot, "set", head, value)
+
+    qtbot.waitUntil(lambda: [line.cells[0].text for line in store.lines] == list("012345678"))
+
+
+def test_form_does_not_send_the_deletion_of_a_missing_key(window):
+    form = window.panels.form
+    form.what.setCurrentIndex(form.what.findData("delete"))
+    fill(window, 3, "ghost")
+
+    form.submit()
+
+    assert form.command is None
+    assert "key ghost does not exist" in form.result.text()
+
+
+def test_error_box_replaces_the_previous_one(window):
+    for text in "one", "two", "three":
+        window.messages.show_error(text)
+
+    assert message_boxes(window) == ["three"]

@@ -10,7 +10,7 @@ from raftnow.host_ui.model.history.timeline import load_history
 from raftnow.host_ui.viewer.controls.header import BACK
 from raftnow.raft.wire.message import CANDIDATE, FOLLOWER, LEADER
 from raftnow.tools.cli import view
-from tests.host_ui.viewer.user import column, message_boxes, submit
+from tests.host_ui.viewer.user import column, message_boxes, show_panel, submit
 from tests.support.cli import run_cli
 from tests.support.random_recording import state
 
@@ -75,7 +75,7 @@ def test_timeline_shows_leaders_and_click_seeks(recorded, qtbot, cluster):
     old_leader = recorded.model.nodes[1]
     qtbot.waitUntil(lambda: (old_leader.role, old_leader.term) == (FOLLOWER, 2))
 
-    recorded.panels.show("timeline")
+    show_panel(recorded, "timeline")
     lanes = recorded.panels.timeline
     qtbot.waitUntil(lambda: not lanes.visibleRegion().isEmpty())
 

@@ -19,7 +19,7 @@ from raftnow.host_ui.client.protocol import client as client_module
 from raftnow.host_ui.viewer.source.status import StatusMonitor
 from raftnow.host_ui.viewer.widgets import theme
 from raftnow.tools.build import ROOT
-from tests.host_ui.viewer.user import column, fill, node_fact, submit
+from tests.host_ui.viewer.user import column, fill, node_fact, show_panel, submit
 from tests.support.demo_cluster import DemoCluster, is_forward
 from tests.support.harness.waiting import REAL_WAIT_S
 
@@ -132,6 +132,7 @@ def test_dead_node_is_shown_as_silent_with_stale_values(window, qtbot, cluster):
     assert node_fact(window, 3, "term") == "2"
 
     # The dead node misses this write. Its column, the first, marks the value as old.
+    show_panel(window, "store")
     submit(window, qtbot, "set", 0, 9)
     qtbot.waitUntil(lambda: column(window, 0)["0"] == "0 (old)")
 

@@ -32,9 +32,15 @@ def event_words(window):
     return [events.texts_of(event)[1] for event in events.model.rows]
 
 
+def show_panel(window, name):
+    """Switch Details on, and click the tab of the panel `name`."""
+    window.commands.by_name["details"].setChecked(True)
+    window.panels.tabs.buttons[name].click()
+
+
 def node_fact(window, node, name):
     """Return the text in the row `name` of the Nodes panel for `node`."""
-    window.panels.show("nodes")
+    show_panel(window, "nodes")
     cells = {line.head: line.cells for line in window.panels.nodes.lines}.get(name, ())
     return cells[node - 1].text if node <= len(cells) else None
 

@@ -217,3 +217,34 @@ def test_each_vote_request_gets_a_visible_yes_or_a_true_no(game):
     for mark in requests:
         for voter in history.model.nodes.keys() - {mark.src, *mark.lost_ms}:
             check_answer(player, mark, voter, verdicts)
+
+
+@pytest.mark.parametrize("flown_ms, shown_ms", [(25, 0), (10, 3 * FLIGHT_MS)])
+def test_rejection_ends_with_its_crashed_candidate(flown_ms, shown_ms):
+    behind = "partition 5 | 1 2 3 4", "append 1 x=1", 50, "heal"
+
+    player = play(*behind, "timeout 5", flown_ms, "crash 5", shown_ms)
+
+    assert not rejections(player)
+
+
+def test_frame_names_the_term_of_each_of_its_entries():
+    behind = "partition 5 | 1 2 3 4", "append 1 x=1", 50
+    player = play(*behind, "rules no_op", "timeout 2", 60, "heal", 150)
+
+    captions = {mark.caption for mark in player.history.marks.after(0)}
+
+    assert {text for text in captions if "#3 to #4" in text} == {"#3 to #4 of terms 1 and 2"}
+
+
+@pytest.mark.parametrize("start_ms", range(0, 480, 60))
+def test_next_event_stops_at_the_tie_of_a_split_vote(start_ms):
+    lost = "drop RequestVote 2 -> 5", "drop RequestVote 4 -> 3"
+    player = play(start_ms, "crash 1", 25, *lost, "timeout 2", "timeout 4")
+    tallies = []
+
+    for _ in range(8):
+        player.nudge(1)
+        tallies.append([card.badge.count for card in scene(player).nodes.values() if card.badge])
+
+    assert [2, 2] in tallies

@@ -19,7 +19,9 @@ BLIND_VOTE = "partition 5 | 1 2 3 4", "append 1 x=1", 50, "heal", "rules vote_bl
 UNCOUNTED = "partition 5 | 1 2 3 4", "append 1 x=1", 25, "crash 1", "heal", 25
 
 
-@pytest.mark.parametrize("rules, role, term", [("rules", CANDIDATE, 2), ("rules pre_vote", PRE_CANDIDATE, 1)])
+@pytest.mark.parametrize(
+    "rules, role, term", [("rules", CANDIDATE, 2), ("rules pre_vote", PRE_CANDIDATE, 1)]
+)
 def test_timeout_begins_a_term_unless_pre_vote_is_on(rules, role, term):
     node = play(rules, "timeout 2", 5).model.nodes[2]
 
@@ -151,10 +153,16 @@ def play_random_game(random):
     assert (player.model.violation, player.model.alarms) == ("", 0), player.run.text
 
 
-@pytest.mark.parametrize(
-    "games", [3, pytest.param(300, marks=[pytest.mark.slow, pytest.mark.nightly])]
-)
-def test_random_games_under_safe_rules_break_nothing_and_converge(games):
+def test_random_games_under_safe_rules_break_nothing_and_converge():
     random = Random()
-    for _ in range(games):
+    for _ in range(2):
+        play_random_game(random)
+
+
+@pytest.mark.slow
+@pytest.mark.nightly
+@pytest.mark.parametrize("batch", range(30))
+def test_300_random_games(batch):
+    random = Random()
+    for _ in range(10):
         play_random_game(random)

@@ -1,0 +1,87 @@
+"""The layout of Details, and what a small window or a small cluster must still show."""
+
+import pytest
+from PyQt6.QtCore import QPoint, QRectF
+from PyQt6.QtWidgets import QMenuBar, QToolButton
+
+from raftnow.firmware.services.expiry import with_ttl
+from raftnow.firmware.store.kvstore import set_command
+from raftnow.host_ui.viewer.stage import way
+from raftnow.tools.demo.demo import Demo
+from tests.host_ui.viewer.user import drawn_texts, fill
+
+pytestmark = [pytest.mark.costly, pytest.mark.needs("font")]
+
+
+def test_details_has_one_row_of_tabs_and_more_events_in_a_larger_window(
+    open_window, qtbot, tmp_path
+):
+    demo = Demo(file=tmp_path / "cluster.toml", awaits_client=True)
+    demo.live.run_example("thermostat")
+    rows = []
+    with demo:
+        window = open_window(demo, offers_examples=True)
+        window.setUpdatesEnabled(False)
+        qtbot.waitUntil(lambda: len(window.model.keys()) == 7, timeout_s=20)
+        window.header.buttons["Details"].click()
+        view = window.panels.events.view
+        for size in (1280, 720), (1920, 1080):
+            window.resize(*size)
+            qtbot.wait(500)
+            rows.append(view.viewport().height() // view.sizeHintForRow(0))
+
+            tabs = [tab for tab in window.findChildren(QToolButton) if tab.isVisible()]
+            assert rows[-1] >= {720: 8, 1080: 16}[window.height()]
+            assert len({tab.mapTo(window, QPoint()).y() for tab in tabs}) == 1
+            assert all(tab.width() >= tab.sizeHint().width() for tab in tabs)
+
+    assert rows[1] > 1.15 * rows[0]
+    corner = window.findChild(QMenuBar).mapTo(window, QPoint())
+    assert corner.manhattanLength() < 20
+
+
+def test_long_key_cuts_no_heading(window, cluster, qtbot):
+    window.resize(1280, 720)
+    cluster.world.propose(2, with_ttl(set_command("temperature/living room", 1), 3600, bytes(8)))
+    store = window.panels.store
+    qtbot.waitUntil(lambda: [cell.text for cell in store.lines[-1].cells] == ["1"] * 5)
+    qtbot.wait(200)
+    header = store.horizontalHeader()
+
+    header.paint = lambda painter: [
+        header.paintSection(painter, QRectF(0, 0, header.sectionSize(at), 20).toRect(), at)
+        for at in range(5)
+    ]
+
+    assert [drawn.text[-1] for drawn in drawn_texts(header)] == list("12345")
+    assert store.horizontalScrollBar().maximum() == 0
+
+
+def test_radio_frames_keep_off_the_udp_line(window, qtbot):
+    window.resize(1280, 720)
+    window.commands.by_name["real time"].trigger()
+    topology = window.topology
+    boxes = []
+
+    for node in 2, 3:
+        fill(window, node, 2, node)
+        window.panels.form.submit()
+        for _ in range(80):
+            qtbot.wait(1)
+            boxes += [placed.box for placed in topology.marks_in_flight()]
+
+    wire = QRectF(way.COLLECTOR.topRight(), way.COMPUTER.bottomLeft())
+    assert boxes
+    assert not any(map(topology._way_transform().mapRect(wire).intersects, boxes))
+
+
+@pytest.mark.parametrize("size", [(1280, 720), (1920, 1080)], ids=["720", "1080"])
+def test_no_name_of_three_nodes_is_larger_than_the_headline(open_window, qtbot, tmp_path, size):
+    with Demo(3, file=tmp_path / "cluster.toml") as demo:
+        window = open_window(demo)
+        window.resize(*size)
+        qtbot.waitUntil(lambda: "3 of 3 nodes are up" in window.header.label.text())
+
+    headline, _ = drawn_texts(window.header.label)
+    name = next(drawn for drawn in drawn_texts(window.topology) if drawn.text == "node 1")
+    assert name.height <= headline.height
