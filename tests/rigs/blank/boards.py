@@ -19,6 +19,7 @@ from tests.rigs.virtual.port import SerialPort
 from tests.rigs.virtual.process import VirtualBoard
 
 _SYNC = b"\x07\x07\x12\x20" + 32 * b"\x55"  # The payload of esptool's first command.
+_READ_REG = ESP32ROM.ESP_CMDS["READ_REG"]
 _ERASED = b"\xff" * partitions.MIN_FLASH_BYTES
 
 
@@ -101,7 +102,7 @@ class _BootloaderPort(SerialPort):
         high, low = struct.unpack(">HI", self._board.mac)
         for efuse, word in (1, low), (2, high):
             address = ESP32ROM.EFUSE_RD_REG_BASE + 4 * efuse
-            request = struct.pack("<BBHII", 0, protocol.CMD_READ_REG, 4, 0, address)
+            request = struct.pack("<BBHII", 0, _READ_REG, 4, 0, address)
             if packet[1:-1] == request:
-                return server.make_response(protocol.CMD_READ_REG, word)
+                return server.make_response(_READ_REG, word)
         return b""

@@ -13,7 +13,8 @@ class Bootloader:
         self._requests = queue.SimpleQueue()
         self._replies = queue.SimpleQueue()
         self._output = b""
-        arguments = server.BootloaderConnection(sock=self), threading.Event(), chip
+        connection = server.BootloaderConnection(sock=self)  # pyright: ignore[reportArgumentType]
+        arguments = connection, threading.Event(), chip
         options = {"flash": flash, "exit_on_disconnect": True}
         self._thread = threading.Thread(target=server.handle_client, args=arguments, kwargs=options)
         self._thread.daemon = True
