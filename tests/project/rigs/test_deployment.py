@@ -12,7 +12,7 @@ from raftnow.tools.cluster import status
 from raftnow.tools.sim.workloads.liveness import settle
 from raftnow.tools.sim.world import World
 from tests.rigs.fuzz import campaign
-from tests.rigs.fuzz.deployment import healthy, run
+from tests.rigs.fuzz.deployment import healthy, invariants, run
 from tests.rigs.fuzz.deployment.deployment import Board
 from tests.rigs.fuzz.deployment.usb import SimulatedUsb
 from tests.rigs.fuzz.shrink import shrink
@@ -175,3 +175,26 @@ def test_healthy_cluster_that_gets_no_commands_is_detected(monkeypatch):
 
     assert violation["property"] == "healthy"
     assert "the broker's command" in violation["facts"]
+
+
+@pytest.mark.slow
+def test_run_that_ends_without_a_majority_says_that_it_was_cut_short(monkeypatch):
+    assert not play_deployment("locks")["is_cut_short"]
+
+    monkeypatch.setattr(invariants._DeploymentChecks, "have_majority", lambda self, nodes: False)
+    assert play_deployment("locks")["is_cut_short"]
+
+
+@pytest.mark.parametrize(
+    "runs, cut_short, is_ok", [(5, 1, True), (5, 2, False), (99, 2, True), (99, 3, False)]
+)
+def test_campaign_fails_if_more_than_a_few_runs_are_cut_short(monkeypatch, runs, cut_short, is_ok):
+    counts = dict.fromkeys(("events", "virtual_seconds", "operations", *campaign.KINDS), 1)
+    passed = counts | {"ok": True, "profile": "deployment", "nodes": 3, "seconds": 1, "expired": []}
+    results = [passed | {"seed": seed, "is_cut_short": seed < cut_short} for seed in range(runs)]
+    monkeypatch.setattr(campaign, "_run_until_violation", lambda run, seeds: results)
+
+    report = campaign.fuzz(runs, profile="deployment")
+
+    assert report["cut_short"] == list(range(cut_short))
+    assert report["ok"] == is_ok

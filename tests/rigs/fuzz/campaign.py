@@ -34,6 +34,9 @@ _COVERAGE_RUNS = 100  # Smaller campaigns skip the coverage check.
 _COVERAGE_TIMER_RUNS = 1000  # Campaigns of this size must see each timer expire.
 # In a campaign with this many deployment runs, each operator action must succeed at least once.
 _COVERAGE_DEPLOYMENTS = 200
+# A deployment run that ends without a majority skips its last checks. A campaign may have one such
+# run, and this share of its deployment runs.
+_CUT_SHORT_SHARE = 0.02
 _COVERAGE_NODES = 3  # Smaller clusters skip the coverage check: conflicts and snapshots are rare.
 _PROGRESS_S = 5
 _SUMS = ("events", "virtual_seconds", "operations", *KINDS)
@@ -138,7 +141,9 @@ def fuzz(
         - `actions`: for each action of the operator in deployment runs, how often it succeeded.
         - `rare`: the events, timers and actions that occurred too rarely to count as tested.
           Events and timers are checked only in a campaign with all profiles.
-        - `ok`: True unless the report has the key `violation` or `rare`.
+        - `cut_short`: the seeds of the deployment runs that ended without a majority.
+        - `ok`: True unless the report has the key `violation` or `rare`, or more than a few runs
+          were cut short.
 
     Raises:
         ValueError: There is no such profile.
@@ -170,14 +175,24 @@ def fuzz(
     if last["ok"] and len(deployments) >= _COVERAGE_DEPLOYMENTS:
         rare += [name for name, count in actions.items() if not count]
 
+    cut_short = [result["seed"] for result in results if result.get("is_cut_short")]
+    endings = sum(1 for result in results if "is_cut_short" in result)
+    are_endings_checked = len(cut_short) <= 1 + _CUT_SHORT_SHARE * endings
+    if not are_endings_checked:
+        _print_progress(
+            f"{len(cut_short)} of {endings} deployment runs ended without a majority, and skipped"
+            f" their last checks: see why with 'make sim SEED={cut_short[0]} PROFILE=deployment'"
+        )
+
     report = {
-        "ok": last["ok"] and not rare,
+        "ok": last["ok"] and not rare and are_endings_checked,
         "runs": len(results),
         "violations": 0 if last["ok"] else 1,
         "seconds": round(time.perf_counter() - began_s, 3),
         "present": present,
         "expired": expired,
         "actions": dict(actions),
+        "cut_short": cut_short,
         "profiles": Counter(result["profile"] for result in results),
         "profile_seconds": {
             name: round(sum(each["seconds"] for each in results if each["profile"] == name), 1)

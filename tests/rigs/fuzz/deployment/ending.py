@@ -66,15 +66,20 @@ class Ending:
         self._note = note
         self._router_ms = _ROUTER_MS if "real_timers" in deployment.features else _PATIENT_MS
 
-    def play(self) -> None:
-        """End the faults, and check that every feature recovers. Raises Violation otherwise."""
+    def play(self) -> bool:
+        """End the faults, and check that every feature recovers. Raises Violation otherwise.
+
+        Returns:
+            False if the recovery could not be checked, because no majority is left.
+        """
         self._deployment.await_calm()
         self._world.repair()
         self._note("the faults are over")
         if not self._invariants.checks.have_majority(self._deployment.nodes(with_battery=True)):
             # A node broke just as it became a voter. Only a rebuild helps: see provisioning_run.py.
+            self._note("no majority is left, so the run is cut short")
             self._invariants.check_history()
-            return
+            return False
         self._finish_recipes()
         self._report_late_failures()
         self._demand_time()
@@ -95,6 +100,7 @@ class Ending:
         self._check_status()
         healthy.check_all(self._deployment, self._invariants, self._ask_status, self._note)
         self._invariants.check_history()
+        return True
 
     def _demand(self, what: str, is_done: Callable[[], object], limit_ms: int = _LIMIT_MS) -> None:
         """Run until `is_done()` is true, or raise Violation after `limit_ms`.

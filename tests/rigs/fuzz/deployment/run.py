@@ -71,6 +71,7 @@ class DeploymentRun:
     Attributes:
         steps: {number: the name of a fault or of an action}.
         succeeded: How often each action has succeeded.
+        is_cut_short: Whether the run ended without a majority, and so skipped its last checks.
         event_log: What has happened so far, as lines for a person to read.
 
     Raises:
@@ -94,6 +95,7 @@ class DeploymentRun:
 
         self.kinds = features
         self.succeeded = Counter(dict.fromkeys(ACTIONS, 0))
+        self.is_cut_short = False
         listed = ", ".join(features) if features else "none"
         self.event_log = [f"{plan.nodes} voters; features: {listed}"]
         self._deployment = Deployment(
@@ -106,6 +108,7 @@ class DeploymentRun:
         return {
             "expired": [],
             "actions": self.succeeded,
+            "is_cut_short": self.is_cut_short,
             "steps": self.steps,
             "event_log": self.event_log,
         }
@@ -136,7 +139,8 @@ class DeploymentRun:
 
             for number, name in self.steps.items():
                 self._play_step(operator, number, name)
-            Ending(deployment, self._invariants, operator, self._note).play()
+            ending = Ending(deployment, self._invariants, operator, self._note)
+            self.is_cut_short = not ending.play()
 
     def _let_spare_stand_in(self) -> None:
         """Unplug a voter until the far spare has its vote, if the deployment has both to spare."""
