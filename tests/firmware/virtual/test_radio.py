@@ -105,6 +105,26 @@ def test_first_burst_on_a_busy_channel_is_not_taken_for_a_stall(boards):
     assert resets == 0
 
 
+BURST_OF_40 = "sum([radio.send(frame) for i in range(40)]), radio.failed, radio.is_silent"
+
+
+def test_a_c5_on_a_jammed_channel_queues_no_more_frames_than_it_has_buffers(boards):
+    """One frame more would block for 2 s and fail, and the node would then reset its chip."""
+    start(boards, "A", is_c5=True)
+    boards.air.call("jam", WAIT_S)
+
+    assert eval(answer(boards, "A", BURST_OF_40)) == (8, 0, False)
+
+
+def test_the_queue_stays_limited_when_the_count_of_sent_frames_wraps(boards):
+    """At 20 frames a second, that happens after 3.4 years."""
+    start(boards, "A")
+    boards.ask("A", "radio.espnow._sent = radio.espnow._answered = 2**31 - 10")
+    boards.air.call("jam", WAIT_S)
+
+    assert eval(answer(boards, "A", BURST_OF_40)) == (24, 0, False)
+
+
 def test_stalled_transmitter_is_detected_after_one_frame(boards):
     # This board's transmitter stalls after 30 frames.
     start(boards, "A", leak_after=30)

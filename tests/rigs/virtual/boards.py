@@ -43,6 +43,7 @@ OPTIONS = {
     "leak_after",
     "torn_every",
     "has_eui64",
+    "is_c5",
     "applied_log",
     "dns_port",
 }
@@ -136,6 +137,7 @@ class VirtualBoards:
             leak_after: The radio stops sending after this many broadcasts. Default: 0, never.
             torn_every: One frame in this many can be read while incomplete. Default: 700. 0: never.
             has_eui64: Whether the board is an ESP32-C5 or C6.
+            is_c5: Whether it has the name and the few transmit buffers of an ESP32-C5.
             applied_log: A host file to which the board appends each command that it applies.
         """
         unknown = set(options) - OPTIONS

@@ -18,6 +18,7 @@ after frames of more than 250 bytes. Five boards with the official image also sh
 Deliberate differences:
 
 - Given enough memory, 32 frames can be queued before send() blocks, which is ESP-IDF's default.
+  With `is_c5`, there are 12 (CONFIG_ESP_WIFI_DYNAMIC_TX_BUFFER_NUM in boards/sdkconfig.free_ram).
 - After `leak_after` broadcasts (0 means never), send() fails permanently, as reported in esp-idf
   #18682. A soft reset clears that here, but not on a chip.
 - errno.ETIMEDOUT has the host's value, not the chip's 116: the compiler inlines the host's value
@@ -59,7 +60,7 @@ _HEADER_AND_MAC = _HEADER + ADDR_LEN
 _MAX_V2 = const(1470)
 _RESPONSE_TIMEOUT_MS = const(100)
 _QUEUE_TIMEOUT_MS = const(2000)
-_QUEUE_MAX = const(32)
+_QUEUE_MAX = 12 if _chip.settings.get("is_c5") else 32
 _FRAME_OVERHEAD = const(186)  # bytes of memory overhead per queued frame
 _FOR_EVER_MS = const(300_000)  # effectively unlimited
 # Measuring the heap is slow, so the result is cached for this long.
@@ -220,9 +221,13 @@ class _ESPNow(io.IOBase):
             network.driver.publish()
 
     def stats(self) -> tuple:
-        """Return the numbers of frames sent, confirmed, failed, received and dropped."""
+        """Return the numbers of frames sent, confirmed, failed, received and dropped.
+
+        Like the real counters, they are read as signed 32-bit integers (modespnow.c).
+        """
         self._drain()
-        return self._sent, self._answered, 0, self._rx_packets, self._dropped
+        counts = self._sent, self._answered, 0, self._rx_packets, self._dropped
+        return tuple((count + 2**31) % 2**32 - 2**31 for count in counts)
 
     def _check_driver(self) -> None:
         """Crash the board if it has not created a WLAN interface yet."""
@@ -491,6 +496,8 @@ class _ESPNow(io.IOBase):
 _radio = _ESPNow()
 
 
-def ESPNow() -> _ESPNow:
-    """Return the singleton, because all ESPNow objects share one driver."""
-    return _radio
+class ESPNow:
+    """Creating one returns the singleton, because all ESPNow objects share one driver."""
+
+    def __new__(cls) -> _ESPNow:
+        return _radio

@@ -25,6 +25,8 @@ from uos import (  # noqa: F401
 )
 
 _Uname = namedtuple("", ("sysname", "nodename", "release", "version", "machine"))
+_IS_C5 = _chip.settings.get("is_c5")
+_MACHINE = "ESP32C5 module with ESP32C5" if _IS_C5 else "Generic ESP32 module with ESP32"
 
 
 def ilistdir(*path: str) -> object:
@@ -50,7 +52,7 @@ def uname() -> tuple:
         "esp32",
         "1.27.0",
         "v1.27.0 on 2025-12-09",
-        "Generic ESP32 module with ESP32",
+        _MACHINE,
     )
 
 
