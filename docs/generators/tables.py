@@ -145,8 +145,9 @@ def _heap_details() -> str:
     fewer_kb = chips.APP_KB.worst - chips.LARGE_APP_KB
     return (
         f"- A task takes {task_bytes} bytes, or {waiting_bytes} bytes while it waits in `set`.\n"
-        f"- On a gateway, the worst case is measured with {chips.GATEWAY_TASKS} writing tasks"
-        " instead of 8.\n"
+        "- A node that uses a router has no room for eight writing tasks. Its worst case has"
+        f" {chips.WIFI_TASKS} with `app_wifi`. A gateway's has {chips.GATEWAY_TASKS} on every node,"
+        " because an old gateway cannot keep up with eight on each.\n"
         f"- In a cluster of 15 nodes, the worst case leaves the app {fewer_kb} KB less.\n"
         "- An open [USB link](../how-to/manage-a-cluster.md#the-usb-link) borrows up to"
         f" {usb_tap.TAP_BYTES / 1024:g} KB, which the node still reports as free."
@@ -211,13 +212,17 @@ def internals_tables() -> dict[str, str]:
         heap_row("ordinary_wifi", "the same with `app_wifi`"),
         heap_row("ordinary_gateway", "the same, while it is the active gateway"),
         heap_row("node", "a node that uses no router"),
-        heap_row("wifi", "a node with `app_wifi`"),
+        heap_row("wifi", f"a node with `app_wifi`, and {chips.WIFI_TASKS} tasks"),
         heap_row(
-            "gateway", f"the active gateway, with five entities and {chips.GATEWAY_TASKS} tasks"
+            "gateway",
+            f"the active gateway, with five entities and {chips.GATEWAY_TASKS} task per node",
         ),
         heap_row("large", "one of 15 nodes, whose tasks pause"),
         heap_row("weather", "the weather station, on an ordinary cluster's gateway"),
-        heap_row("web", "two drivers and the web server microdot, with `app_wifi`"),
+        heap_row(
+            "web",
+            "two drivers and the web server microdot, with `app_wifi`, in an ordinary cluster",
+        ),
         heap_row("table", "a display driver and a loop over 300 keys, in an ordinary cluster"),
     ]
     head = "case", "node", "heap", "held by the app", "lowest free memory reported"

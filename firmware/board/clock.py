@@ -1,9 +1,9 @@
 """A millisecond clock that never wraps, built on ticks that wrap at 2**30 (12.4 days).
 
-After 2**30 ms, the time no longer fits in a small integer, so arithmetic on it allocates. That is
-garbage, not a leak: an idle follower allocates about 50% more. We accept this cost. With a wrapping
-time, every deadline in the core would need ticks arithmetic, and a single plain comparison could
-break a lease. Restarting the board every 12 days instead would interrupt the app.
+After 2**30 ms, the time no longer fits in a small integer, so each stored time takes 32 bytes of
+heap, and arithmetic on it allocates. `make ram` and `make bench` measure that cost, and we accept
+it. With a wrapping time, every deadline in the core would need ticks arithmetic, and a single plain
+comparison could break a lease. Restarting the board every 12 days instead would interrupt the app.
 """
 
 import time

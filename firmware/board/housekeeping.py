@@ -146,8 +146,11 @@ class IdleGc:
         return self._free
 
     def forget_lowest(self) -> None:
-        """Forget the measurements so far, because another app begins."""
+        """Forget the measurements so far, because another app begins. The next is due at once."""
         self._free = None
+        # On an old board, these two are objects, which may lie in a heap area that must be freed.
+        self._collect_at = 0
+        self._measure_at = 0
 
     def collect_if_quiet(self, frames: int, is_quiet: "Callable[[], bool]") -> bool:
         """Collect garbage if that is due and the node is quiet. Return True if it was collected.

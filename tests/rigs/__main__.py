@@ -188,7 +188,8 @@ def costs(
 ) -> None:
     """Measure the simulator's cost table with the official MicroPython. It needs a C compiler.
 
-    The table is written to tools/sim/timing/costs.json.
+    The table is written to tools/sim/timing/costs.json, and that of an old board to
+    tests/rigs/costs/old_board.json.
     """
     from tests.rigs.costs import table
 

@@ -1,8 +1,8 @@
 """The heap that an app may hold on each chip model. Tools, messages and docs all use this table.
 
-`make ram` checks the figures of the plain ESP32. On another chip, an app's limit differs by as much
-as the chip's heap differs from an ESP32's. The sizes of these other heaps are estimates from the
-memory map of each official image.
+`make ram` checks the figures of the plain ESP32, on a board that has been on for years. On another
+chip, an app's limit differs by as much as the chip's heap differs from an ESP32's. The sizes of
+these other heaps are estimates from the memory map of each official image.
 """
 
 from typing import NamedTuple
@@ -24,16 +24,17 @@ class Heap(NamedTuple):
 
 
 # All of the following budgets are for a plain ESP32.
-APP_KB = Heap(24, 12)
+APP_KB = Heap(21, 7)
 # The budget with the setting `app_wifi`.
-WIFI_APP_KB = Heap(17, 6)
+WIFI_APP_KB = Heap(14, 3)
 # The budget on a node that may be the MQTT gateway.
-GATEWAY_APP_KB = Heap(9, 1)
-# The worst case normally has eight tasks that write at once. Eight do not fit into a gateway's
-# heap, so its worst case has only `GATEWAY_TASKS` tasks.
-GATEWAY_TASKS = 4
+GATEWAY_APP_KB = Heap(7, 1)
+# The worst case normally has eight tasks that write at once. A node that uses a router has too
+# little heap for eight, so these two budgets are for fewer tasks.
+WIFI_TASKS = 4
+GATEWAY_TASKS = 1
 # The worst-case budget in a cluster of 15 nodes instead of five.
-LARGE_APP_KB = 8
+LARGE_APP_KB = 4
 
 ESP32 = "ESP32"
 # Follows the name of a chip whose image uses external RAM.

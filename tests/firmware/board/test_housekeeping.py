@@ -177,6 +177,17 @@ def test_lowest_free_heap_is_kept_until_another_app_begins():
     assert idle_gc.free() == (9000, 9000)
 
 
+def test_the_heap_is_measured_at_once_after_forgetting():
+    heap = Heap(9000)
+    idle_gc = IdleGc(lambda: None, lambda: heap.size)
+    idle_gc.measure(1000)
+
+    idle_gc.forget_lowest()
+
+    assert idle_gc.collect_if_quiet(1000, lambda: True)
+    assert idle_gc.free() == (9000, 9000)
+
+
 def test_no_garbage_is_collected_while_busy_or_if_there_is_little():
     """The first IdleGc is never quiet. The second is always quiet, but sees no frames."""
     heap = Heap(120_000)

@@ -17,6 +17,7 @@ from tests.rigs.bench import (
     plots,
     relay,
     report,
+    wear,
 )
 from tests.rigs.ram import measure
 
@@ -76,15 +77,19 @@ def test_results_reach_the_page_the_readme_and_reproducible_plots(tmp_path):
     columns = [column for plot in plots.PLOTS.values() for column in plot.columns]
     row = dict.fromkeys(columns, 777) | {"nodes": 5, "loss": 0.05, "tasks": 1, "ttl_ms": 2000}
     row |= {"flash_mhz": 40, "failover": 777, "clusters": 777, "borne": True}
+    row |= {"bytes_max": 777, "is_full": True, "sectors": 64, "erases": 100}
 
     for name in report.BENCHMARKS:
         (tmp_path / (name + ".json")).write_text(json.dumps([row]))
     page = Path(shutil.copy(tables.BENCHMARKS, tmp_path))
     readme = Path(shutil.copy(tables.README, tmp_path))
     guide = Path(shutil.copy(report.HOME_ASSISTANT, tmp_path))
+    reference = Path(shutil.copy(tables.APP_ENVIRONMENT, tmp_path))
 
-    report.write_documents(tmp_path, page, readme, guide)
+    report.write_documents(tmp_path, page, readme, guide, reference)
 
+    # 64 sectors of 100,000 erases last for 64 million writes.
+    assert "| full, with 777 bytes | 2.0 years |" in reference.read_text()
     assert "| 777 writes/s |" in readme.read_text()
     assert "777 clusters of 5 nodes" in guide.read_text()
     assert "](plots/latency.svg)" in page.read_text()
@@ -97,7 +102,15 @@ def test_results_reach_the_page_the_readme_and_reproducible_plots(tmp_path):
     # The documents are not updated if the results of any benchmark are missing.
     (tmp_path / "failover.json").unlink()
     with pytest.raises(UserError, match='not updated: first run .make bench NAME="failover"'):
-        report.write_documents(tmp_path, page, readme, guide)
+        report.write_documents(tmp_path, page, readme, guide, reference)
+
+
+@pytest.mark.slow
+def test_a_full_store_wears_the_flash_faster_and_a_router_faster_still():
+    stores = [wear.Store(4500, False, False), wear.Store(4500, True, False)]
+    empty, full, with_router = wear.flash_wear(300, [*stores, wear.Store(4500, True, True)])
+
+    assert 0 < 2 * empty["erases"] < full["erases"] < with_router["erases"]
 
 
 @pytest.mark.costly

@@ -8,8 +8,10 @@ import json
 import pytest
 
 from docs.generators.tables import BENCHMARKS
-from raftnow.tools.sim.timing.model import costs
-from tests.rigs.bench import chip
+from raftnow.tools.sim.timing.model import COSTS, costs
+from tests.rigs.bench import chip, wear
+from tests.rigs.chip.measured import OLD_MS
+from tests.rigs.costs import OLD_COSTS
 from tests.rigs.costs.store_times import store_times
 from tests.rigs.costs.workload import Everyday
 from tests.rigs.ram import measure
@@ -43,22 +45,37 @@ def test_store_operations_take_as_long_as_published():
 
 
 @pytest.mark.needs("images", "compiler")
-def test_idle_load_of_the_emulated_chip_is_that_of_the_cost_table():
-    table = costs().observed
-    measured = Everyday(table["mhz"], lambda text: None).observed
+@pytest.mark.parametrize("file, uptime_ms", [(COSTS, 0), (OLD_COSTS, OLD_MS)], ids=["young", "old"])
+def test_idle_load_of_the_emulated_chip_is_that_of_the_cost_table(file, uptime_ms):
+    table = costs(file).observed
+    measured = Everyday(table["mhz"], lambda text: None, uptime_ms).observed
 
     published = {name: table[name] for name in measured}
     assert measured == pytest.approx(published, rel=LOAD_SLACK), "run 'make costs'"
 
 
-def test_write_latency_is_as_published():
-    # Read the row for five nodes from the page's latency table, as {column: value}.
-    section = BENCHMARKS.read_text("utf-8").split("### latency\n")[1].split("###")[0]
-    table = [line for line in section.split("\n") if line.startswith("|")]
+def published_rows(benchmark):
+    """Return the rows of a benchmark's table on the page, each as {column: text}."""
+    section = BENCHMARKS.read_text("utf-8").split(f"### {benchmark}\n")[1].split("###")[0]
+    table = [line for line in section.split("\n## ")[0].split("\n") if line.startswith("|")]
     head, _separator, *rows = (line.strip("| ").split(" | ") for line in table)
-    five_nodes = next(row for row in rows if row[0] == "5")
-    published = dict(zip(head, map(float, five_nodes), strict=True))
+    return [dict(zip(head, row, strict=True)) for row in rows]
 
-    (measured,) = chip.latency(nodes=(5,))
-    for name in "leader_median", "follower_median", "leader_idle", "follower_idle":
-        assert measured[name] == pytest.approx(published[name], rel=0.03), "run 'make bench'"
+
+@pytest.mark.parametrize(
+    "name, costs_file", [("latency", COSTS), ("old_boards", OLD_COSTS)], ids=["young", "old"]
+)
+def test_write_latency_is_as_published(name, costs_file):
+    published = next(row for row in published_rows(name) if row["nodes"] == "5")
+
+    (measured,) = chip.latency(nodes=(5,), costs_file=costs_file)
+    for column in "leader_median", "follower_median", "leader_idle", "follower_idle":
+        expected = float(published[column])
+        assert measured[column] == pytest.approx(expected, rel=0.03), "run 'make bench'"
+
+
+def test_flash_wear_is_as_published():
+    published = [float(row["erases"]) for row in published_rows("flash_wear")]
+
+    measured = [row["erases"] for row in wear.flash_wear()]
+    assert measured == pytest.approx(published, rel=0.03), "run 'make bench'"

@@ -1,13 +1,20 @@
 """`make ram`: how much of a board's heap the firmware needs."""
 
+import faulthandler
 import re
 
 import pytest
 
 from tests.rigs.ram.board import FIRST_AREA_BYTES, second_area_bytes
+from tests.rigs.ram.leaks import Repetitions
 from tests.rigs.ram.life import Case, Overload
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("images", "compiler")]
+
+WARM_UP_ROUNDS = 5
+# A round takes up to 4 s of CPU time, so these fit into 15 minutes with a margin.
+ROUNDS = 150
+SAMPLES = 10
 
 
 def test_app_with_too_many_tasks_or_data_is_stopped_and_runs_again_without_a_node_restart():
@@ -23,3 +30,14 @@ def test_heap_of_an_esp32_is_smaller_if_the_node_may_use_a_router():
 
     assert round(without_router, -3) == 121_000
     assert round(with_router, -3) == 114_000
+
+
+@pytest.mark.nightly
+def test_an_old_board_leaks_nothing_through_pushes_failures_locks_elections_and_snapshots():
+    """One block of 16 bytes in each round would exceed the limit. Each round ends with a write."""
+    faulthandler.cancel_dump_traceback_later()  # This test is long, and the rig has its own limits.
+    free_bytes = Repetitions(WARM_UP_ROUNDS + ROUNDS, print).free_bytes[WARM_UP_ROUNDS:]
+
+    # A collection may come while a frame or a write is being handled, so take the best of a few.
+    grown_bytes = max(free_bytes[:SAMPLES]) - max(free_bytes[-SAMPLES:])
+    assert grown_bytes < 1024

@@ -46,7 +46,7 @@ class BenchCluster(TimedCluster):
         The keys are written in batches of `at_once`.
         """
         keys = 0
-        writer = next(n for n in self.followers() if self.world.nodes[n].alive)
+        writer = next((n for n in self.followers() if self.world.nodes[n].alive), self.leader())
         while keys < _KEYS_MAX:
             commands = [set_command(KEY % (keys + n), VALUE) for n in range(at_once)]
             codes = [proposal.code for proposal in self.try_writes(writer, commands)]

@@ -20,6 +20,7 @@ from tests.rigs.bench import (
     relay,
     router,
     sleeping,
+    wear,
 )
 
 # To add a benchmark, list its function here. `bench` passes it the options that it accepts.
@@ -29,6 +30,7 @@ BENCHMARKS: dict[str, Callable[..., list[dict]]] = {
         chip.latency,
         chip.throughput,
         chip.flash_speed,
+        chip.old_boards,
         chip.failover,
         relay.relaying,
         neighbours.shared_channel,
@@ -36,6 +38,7 @@ BENCHMARKS: dict[str, Callable[..., list[dict]]] = {
         locks.lock_retention,
         router.router_outage,
         sleeping.sleeping_apps,
+        wear.flash_wear,
     )
 }
 FOLDER = pathlib.Path("build/bench")
@@ -55,8 +58,9 @@ def write_documents(
     document: pathlib.Path = tables.BENCHMARKS,
     readme: pathlib.Path = tables.README,
     guide: pathlib.Path = HOME_ASSISTANT,
+    reference: pathlib.Path = tables.APP_ENVIRONMENT,
 ) -> None:
-    """Write the latest results, if there are any, into `document`, its plots, `readme` and `guide`.
+    """Write the latest results, if there are any, into `document`, its plots and the other pages.
 
     Raises:
         UserError: Only some benchmarks have results. A page must not mix old and new figures.
@@ -87,14 +91,20 @@ def write_documents(
     readme.write_text(markup.with_parts(readme, readme.read_text(), figures))
     clusters = {"clusters": neighbours.summary(rows["shared_channel"])}
     guide.write_text(markup.with_parts(guide, guide.read_text(), clusters))
+    lifetimes = {"wear": wear.lifetimes(rows["flash_wear"])}
+    reference.write_text(markup.with_parts(reference, reference.read_text(), lifetimes))
 
 
 def _key_figures(rows: dict[str, list[dict]]) -> str:
     """Return the README's table, from the `rows` of all benchmarks.
 
-    All its numbers come from the benchmark `flash_speed`, which has a row for each flash clock.
+    Its numbers come from `flash_speed` and `old_boards`, which have a row for each flash clock.
     """
-    speeds = rows["flash_speed"]
+    columns = {}
+    for young, old in zip(rows["flash_speed"], rows["old_boards"], strict=True):
+        name = "ESP32" if young["flash_mhz"] == FLASH_MHZ else "with `fast_flash`"
+        columns[name] = young
+        columns[name + ", after 12.4 days"] = old
     figures = (
         ("Write at a follower, median", "latency", "follower_median", "ms"),
         ("Peak throughput", "throughput", "committed", "writes/s"),
@@ -103,11 +113,8 @@ def _key_figures(rows: dict[str, list[dict]]) -> str:
     lines = []
     for text, linked_benchmark, column, unit in figures:
         link = f"[{text}](docs/reference/benchmarks.md#{linked_benchmark})"
-        lines.append([link, *(f"{speed[column]:.0f} {unit}" for speed in speeds)])
-    heads = [
-        "ESP32" if speed["flash_mhz"] == FLASH_MHZ else "with `fast_flash`" for speed in speeds
-    ]
-    return markup.table(["Five nodes", *heads], lines)
+        lines.append([link, *(f"{row[column]:.0f} {unit}" for row in columns.values())])
+    return markup.table(["Five nodes", *columns], lines)
 
 
 def _markdown_table(rows: list[dict]) -> str:

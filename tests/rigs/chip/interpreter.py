@@ -55,7 +55,7 @@ _CODE = 0x40000000
 _READ_WRITE = unicorn.UC_PROT_READ | unicorn.UC_PROT_WRITE
 
 # Each read of the clock advances the clock by this much.
-_CLOCK_READ_US = 10
+CLOCK_READ_US = 10
 _TICK_US = 10_000  # the length of a FreeRTOS tick
 
 _REPORTED_MHZ = 160
@@ -395,7 +395,7 @@ class OfficialInterpreter:
 
     def _now_us(self) -> int:
         """Return the time. Each reading advances the clock a little, so that busy waits end."""
-        return self._advance_clock(_CLOCK_READ_US)
+        return self._advance_clock(CLOCK_READ_US)
 
     def _sleep(self, argument: int) -> int:
         """Handle `time.sleep_ms(argument)`."""

@@ -34,6 +34,8 @@ _ON_CHIP = pathlib.Path(__file__).with_name("on_chip.py")
 _BLOCK_BYTES = 16
 _FLASH_DATA = 0x3C000000, 0x3C7FFFFF
 _LIMIT_S = 900  # CPU time
+# The uptime of an old board: five years. Any uptime from 2**30 ms (12.4 days) on costs the same.
+OLD_MS = 5 * 365 * 24 * 3600 * 1000
 
 # Must match on_chip.py, which explains them.
 _TRAP = 1 << 29
@@ -44,6 +46,7 @@ _IS_STEPPING = _SHARED_AT + 3
 _MAC = _SHARED_AT + 4
 _WANTS_LOCK = _SHARED_AT + 16
 _IS_INSIDE = _SHARED_AT + 17
+_UPTIME = _SHARED_AT + 24
 _INBOX = _SHARED_AT + 256
 _OUTBOX = _SHARED_AT + 512
 _CONFIG = _SHARED_AT + 1024
@@ -94,6 +97,7 @@ class MeasuredChip(OfficialInterpreter):
         heap_bytes: The size of the heap, which cannot grow.
         on_time: `on_time(now_us)` is called whenever the firmware could notice that time passed.
         on_send: `on_send(frame)` is called for each frame that the chip sends.
+        uptime_ms: The time at which the firmware's clock starts.
 
     Attributes:
         samples: {name in the cost table: [(size, instructions, misses, allocated bytes)]}.
@@ -102,6 +106,8 @@ class MeasuredChip(OfficialInterpreter):
 
     # Frozen into the image. The last one is run.
     scripts: tuple[pathlib.Path, ...] = (_ON_CHIP,)
+    # If False, computing takes no time, and the emulator runs several times as fast.
+    is_timed = True
 
     def __init__(
         self,
@@ -110,6 +116,7 @@ class MeasuredChip(OfficialInterpreter):
         heap_bytes: int,
         on_time: Callable[[int], object],
         on_send: Callable[[bytes], object],
+        uptime_ms: int,
     ) -> None:
         self.samples: dict[str, list[tuple]] = defaultdict(list)
         self.busy_us = 0.0
@@ -154,13 +161,15 @@ class MeasuredChip(OfficialInterpreter):
         )
 
         super().__init__(self._application(), heap_bytes)
-        self._hooks, self._counter = count_instructions(self._cpu)
+        if self.is_timed:
+            self._hooks, self._counter = count_instructions(self._cpu)
 
         journal = model.erased_partition()
         node.initialize_journal(RingStorage(journal))
         # The chip gets two flash partitions: the journal, and an empty one for its files.
         self.put(_SHARED_AT + len(journal.image), journal.image + ERASED * model.SECTORS)
         self.put(_MAC, node.mac)
+        self.put(_UPTIME, uptime_ms.to_bytes(8, "little"))
         self.put(_CONFIG, json.dumps(node.first_settings).encode().ljust(_ERASED - _CONFIG))
         self.put(_ERASED, ERASED)
 

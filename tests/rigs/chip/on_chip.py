@@ -37,6 +37,7 @@ _SECTOR = const(4096)
 _SECTORS = const(64)
 _FRAME = const(250)
 _LEADER = const(2)
+_FRAME_INTERVAL_MS = const(50)  # Even an idle cluster has a frame per heartbeat.
 # The offsets of the bytes in `shared`.
 _WAITING = const(0)  # the number of frames in the receive buffer
 _LENGTH = const(1)  # the length of the frame in `inbox`
@@ -47,6 +48,7 @@ shared = uctypes.bytearray_at(SHARED_AT, 4)
 mac = uctypes.bytes_at(SHARED_AT + 4, 6)
 # The host sets byte 0 to make the app take the lock. Byte 1 shows whether the app has the lock.
 locking = uctypes.bytearray_at(SHARED_AT + 16, 2)
+uptime = uctypes.bytearray_at(SHARED_AT + 24, 8)
 inbox = uctypes.bytearray_at(SHARED_AT + 256, _FRAME)
 outbox = uctypes.bytearray_at(SHARED_AT + 512, _FRAME)
 config = uctypes.bytearray_at(SHARED_AT + 1024, 3072)
@@ -208,6 +210,27 @@ def attach(driver: object) -> None:
     driver.replica.propose = propose_and_note
 
 
+def add_uptime() -> None:
+    """Give the firmware the clock and the frame counts of a board that has been on for `uptime`.
+
+    From 2**30 on, MicroPython keeps each of these numbers on the heap.
+    """
+    from raftnow.firmware.board import supervisor
+    from raftnow.firmware.board.espnow import EspNowRadio
+
+    def create_radio(radio: EspNowRadio, *arguments: object, **options: object) -> None:
+        EspNowRadio.__init__ = create
+        create(radio, *arguments, **options)
+        radio.received = radio.sent = frames
+
+    uptime_ms = int.from_bytes(uptime, "little")
+    supervisor.clock._total_ms += uptime_ms  # noqa: SLF001
+    # The radio compares its count with that of `ESPNow` modulo 2**30, so only multiples will do.
+    frames = uptime_ms // _FRAME_INTERVAL_MS >> 30 << 30
+    create = EspNowRadio.__init__
+    EspNowRadio.__init__ = create_radio
+
+
 def boot() -> None:
     """Start the firmware on stub hardware, with `main` as its app and with the marks attached."""
     put_files(
@@ -219,6 +242,7 @@ def boot() -> None:
     from raftnow.firmware.board import start
     from raftnow.firmware.node import driver
 
+    add_uptime()
     start_driver = driver.Driver.start
     driver.Driver.start = lambda self: (attach(self), start_driver(self))  # The tuple calls both.
     run, problem = start.start(None)

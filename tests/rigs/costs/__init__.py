@@ -1,8 +1,13 @@
 """Generate the simulator's cost table from the official MicroPython image: `make costs`.
 
-table.py      runs the workload, and writes tools/sim/timing/costs.json
+table.py      runs the workload, and writes tools/sim/timing/costs.json and old_board.json
 workload.py   the simulated peers of the measured node, and what they make it do
 staleness.py  notices that the table no longer fits the firmware
 
 store_times.py and store_on_chip.py time single operations on a full store, for `make ram`.
 """
+
+import pathlib
+
+# The cost table of a board whose clock has passed 2**30 ms. Only the benchmarks use it.
+OLD_COSTS = pathlib.Path(__file__).with_name("old_board.json")

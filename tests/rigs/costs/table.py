@@ -1,33 +1,45 @@
 """Condense the measurements of a chip into the simulator's cost table."""
 
 import json
+import pathlib
 from collections import defaultdict
 from collections.abc import Callable
 from statistics import fmean
 
 from raftnow.tools.sim.timing import model, probes
+from tests.rigs.chip.measured import OLD_MS
+from tests.rigs.costs import OLD_COSTS
 from tests.rigs.costs.staleness import python_calls
 from tests.rigs.costs.workload import Everyday, LocksAndRelaying, Snapshots
 
 
 def generate(mhz: int = model.MHZ, on_progress: Callable[[str], object] = print) -> dict:
-    """Measure the firmware on a chip at `mhz`, and write the cost table.
+    """Measure the firmware on a chip at `mhz`. Write the cost tables of a young and an old board.
 
     Returns:
-        The JSON report: overall figures of the emulated node, such as its idle load, and the
-        policies that it followed.
+        The JSON report. It has overall figures of each emulated node, such as its idle load, and
+        the policies that it followed.
 
-        If a kind of work never occurred, the table is not written. Then `ok` is False, and
+        If a kind of work never occurred, that table is not written. Then `ok` is False, and
         `missing` names that work. To fix this, adapt tools.sim.timing.probes to the firmware.
     """
-    workload = Everyday(mhz, on_progress)
+    young = _write_table(model.COSTS, mhz, 0, on_progress)
+    old = _write_table(OLD_COSTS, mhz, OLD_MS, lambda text: on_progress("old board: " + text))
+    return {"ok": young["ok"] and old["ok"], "young": young, "old": old}
+
+
+def _write_table(
+    file: pathlib.Path, mhz: int, uptime_ms: int, on_progress: Callable[[str], object]
+) -> dict:
+    """Measure a board that has been on for `uptime_ms`. Return its part of the report."""
+    workload = Everyday(mhz, on_progress, uptime_ms)
     samples = workload.chip.samples
     # Most samples come from the workload `Everyday`. The other two add some only for snapshots, for
     # relaying, and for any kind of work that has none yet.
-    for name, new_samples in Snapshots(mhz, on_progress).chip.samples.items():
+    for name, new_samples in Snapshots(mhz, on_progress, uptime_ms).chip.samples.items():
         if name in model.SNAPSHOT_KINDS or name not in samples:
             samples[name] += new_samples
-    for name, new_samples in LocksAndRelaying(mhz, on_progress).chip.samples.items():
+    for name, new_samples in LocksAndRelaying(mhz, on_progress, uptime_ms).chip.samples.items():
         if name == "relay" or name not in samples:
             samples[name] += new_samples
 
@@ -36,7 +48,7 @@ def generate(mhz: int = model.MHZ, on_progress: Callable[[str], object] = print)
         return {"ok": False, "missing": missing}
     observed = {"mhz": mhz, **workload.observed, "python_calls": python_calls()}
     head = {"policy": workload.policy, "observed": observed}
-    model.COSTS.write_text(_as_json(head, samples))
+    file.write_text(_as_json(head, samples))
     return {"ok": True, **observed, **workload.policy}
 
 

@@ -39,12 +39,16 @@ def world_of_peers(nodes: int, **options: Any) -> World:
 
 
 class Workload:
-    """The base of all workloads. Creating one boots `chip` at `mhz`, and runs `_play`."""
+    """The base of all workloads. Creating one boots `chip` at `mhz`, and runs `_play`.
+
+    The firmware's clock starts at `uptime_ms`.
+    """
 
     heap_bytes: int
 
-    def __init__(self, mhz: int, on_progress: Callable[[str], object]) -> None:
+    def __init__(self, mhz: int, on_progress: Callable[[str], object], uptime_ms: int = 0) -> None:
         """Build the cluster, and run the whole workload."""
+        self._uptime_ms = uptime_ms
         self._on_progress = on_progress
         self._world = self._new_world()
         self._is_connected = True
@@ -62,7 +66,9 @@ class Workload:
 
     def _new_chip(self, mhz: int) -> MeasuredChip:
         node = self._world.nodes[CHIP]
-        return MeasuredChip(node, mhz, self.heap_bytes, self._advance, self._from_chip)
+        return MeasuredChip(
+            node, mhz, self.heap_bytes, self._advance, self._from_chip, self._uptime_ms
+        )
 
     def _to_chip(self, frame: bytes) -> None:
         if self._is_connected:

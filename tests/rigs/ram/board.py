@@ -7,7 +7,7 @@ from collections.abc import Callable
 from raftnow.tools.sim.node import SimulatedNode
 from raftnow.tools.sim.timing.model import MHZ
 from tests.rigs.chip.interpreter import STUB_HARDWARE, OfficialInterpreter, with_firmware
-from tests.rigs.chip.measured import MeasuredChip
+from tests.rigs.chip.measured import OLD_MS, MeasuredChip
 
 # Observed on a completely emulated ESP32 with the official image.
 FIRST_AREA_BYTES = 56_000  # the first area of MicroPython's heap
@@ -43,7 +43,7 @@ def second_area_bytes(uses_router: bool) -> int:
 
 
 class EmulatedBoard(MeasuredChip):
-    """A board that takes the place of `node`.
+    """An old board, which needs more heap than a young one. It takes the place of `node`.
 
     Args:
         uses_router: Whether the node's settings allow it to use a router.
@@ -54,7 +54,6 @@ class EmulatedBoard(MeasuredChip):
         heap_bytes: The size of the two areas that its heap is meant to have.
         overflows: How often the heap has taken a further area, which leaves Wi-Fi nothing.
         collections: (free bytes, bytes of the largest free block) after each garbage collection.
-        allocations: The sizes that were allocated, in bytes.
     """
 
     scripts = (
@@ -75,14 +74,12 @@ class EmulatedBoard(MeasuredChip):
         # The fake hardware modules take heap. Enlarge the heap's first area by that amount, so that
         # the firmware has as much left as on a board.
         first_bytes = FIRST_AREA_BYTES + round(_FAKES_BYTES * _TABLES)
-        super().__init__(node, MHZ, first_bytes, on_time, on_send)
+        super().__init__(node, MHZ, first_bytes, on_time, on_send, OLD_MS)
         self._second_bytes = second_area_bytes(uses_router)
         self._lent_bytes = 0
         self.overflows = 0
         self.heap_bytes = FIRST_AREA_BYTES + self._second_bytes
         self.collections: list[tuple[int, int]] = []
-        self.allocations: set[int] = set()
-        self.watch_allocations(self.allocations.add)
         # Tell the chip how much memory ESP-IDF has free. The heap has borrowed none yet.
         self._on_lent(0)
         self.offer_memory(self._largest_block, self._on_lent)

@@ -70,7 +70,7 @@ _TRIES = 3
 _SAMPLES = 25
 # The peers advance in steps of this length, instead of at every read of the chip's clock. That
 # halves the run time.
-_STEP_US = 1000
+STEP_US = 1000
 _BOTH = """\
 import asyncio, load, other
 async def main(cluster):
@@ -91,6 +91,7 @@ class Case(NamedTuple):
         is_ordinary: Whether there are few keys and sessions, nobody locks, and peers write little.
         pause_ms: How long each of the app's tasks pauses after two writes.
         tasks: How many of the app's tasks write.
+        peer_tasks: How many tasks write on each of four peers, unless the cluster is ordinary.
         also_runs: An app that runs beside APP, or None. It may import the libraries of
             tests.rigs.downloads.libraries. Both apps are then frozen.
         prints: Text that `also_runs` must print, without ever blocking the node; or "".
@@ -104,6 +105,7 @@ class Case(NamedTuple):
     is_ordinary: bool = False
     pause_ms: int = 0
     tasks: int = TASKS
+    peer_tasks: int = TASKS
     also_runs: pathlib.Path | None = None
     prints: str = ""
     entities: dict | None = None
@@ -307,13 +309,13 @@ class _Life(Workload):
     def _advance(self, now_us: int) -> None:
         """Run the peers up to the chip's time, and start any writes that are due.
 
-        To save time, this is done at most once per `_STEP_US`.
+        To save time, this is done at most once per `STEP_US`.
         """
         # The chip's clock starts at 0, but the peers had already run until `_boot_us`.
         now_us += self._boot_us
         if now_us < self._next_advance_us:
             return
-        self._next_advance_us = now_us + _STEP_US
+        self._next_advance_us = now_us + STEP_US
         # `_next_write_ms` is None while the peers do not write.
         if self._next_write_ms is not None and self._world.now_ms >= self._next_write_ms:
             self._write_at_next_peer()
@@ -329,7 +331,7 @@ class _Life(Workload):
             burst_size = 1
         else:
             pause_ms = _LED_PEER_PAUSE_MS if peers[0].raft.leader == CHIP else _PEER_PAUSE_MS
-            burst_size = TASKS
+            burst_size = self._case.peer_tasks
 
         # `pause_ms` is the time between two bursts of the same peer.
         self._next_write_ms = world.now_ms + pause_ms / len(peers)
@@ -483,6 +485,12 @@ class BusyLife(_Life):
         ProgramError: The board restarted, the app was stopped, or the heap took Wi-Fi's memory.
     """
 
+    def _new_chip(self, mhz: int) -> EmulatedBoard:
+        chip = super()._new_chip(mhz)
+        self._allocations: set[int] = set()  # the sizes, in bytes
+        chip.watch_allocations(self._allocations.add)
+        return chip
+
     def _from_chip(self, frame: bytes) -> None:
         """Pass the board's frame on, or end the measurement if the board has run out of heap."""
         if self.chip.overflows or OUT_OF_MEMORY in self.chip.output():
@@ -497,7 +505,7 @@ class BusyLife(_Life):
         collections = self.chip.collections
         self.largest_block_bytes = median_low(block for _, block in collections[-_SAMPLES:])
         collections.clear()
-        self.chip.allocations.clear()
+        self._allocations.clear()
         yield from self._set("held", self._held_bytes)
         # Only a leader sends snapshots, and a gateway gives up the leadership at once.
         if not self._case.is_gateway:
@@ -507,7 +515,7 @@ class BusyLife(_Life):
         if self._case.prints:
             self._check_app_is_healthy()
         # The radio's receive buffer is not counted.
-        self.largest_allocation_bytes = max(self.chip.allocations - {RXBUF_BYTES})
+        self.largest_allocation_bytes = max(self._allocations - {RXBUF_BYTES})
         self.spare_kb = self._lowest_kb
         self.free_bytes = min(free for free, _ in collections)
 

@@ -1,6 +1,6 @@
 """Measure raftnow's heap usage on a board: `make ram`.
 
-Each of CASES runs an emulated board with an app in a cluster, and takes about half a minute.
+Each of CASES runs an old emulated board with an app in a cluster, and takes about a minute.
 """
 
 import functools
@@ -64,19 +64,21 @@ CASES = {
         chips.GATEWAY_APP_KB.ordinary * 1024, is_gateway=True, entities=_ENTITIES
     ),
     "node": Case(chips.APP_KB.worst * 1024),
-    "wifi": Case(chips.WIFI_APP_KB.worst * 1024, app_wifi=True),
+    "wifi": Case(chips.WIFI_APP_KB.worst * 1024, app_wifi=True, tasks=chips.WIFI_TASKS),
     "gateway": Case(
         chips.GATEWAY_APP_KB.worst * 1024,
         is_gateway=True,
         tasks=chips.GATEWAY_TASKS,
+        # With eight, an old gateway is so busy publishing that its own writes time out.
+        peer_tasks=chips.GATEWAY_TASKS,
         entities=_ENTITIES,
     ),
     # Without pauses, this leader is so overloaded that it never gets to send the snapshot.
     "large": Case(chips.LARGE_APP_KB * 1024, nodes=15, pause_ms=1500),
-    # Measured in an ordinary cluster. Under the worst-case load this app would fragment the heap,
-    # and the node would sometimes find no free block that is large enough.
+    # The last three apps run in an ordinary cluster. Under the worst-case load, the first would
+    # fragment the heap until the node finds no large enough block. The second would not fit.
     "weather": _ORDINARY(0, is_gateway=True, also_runs=_STATION),
-    "web": Case(0, app_wifi=True, tasks=1, also_runs=RESULTS.with_name("web_app.py")),
+    "web": _ORDINARY(0, app_wifi=True, also_runs=RESULTS.with_name("web_app.py")),
     "table": _ORDINARY(0, also_runs=TABLE_APP, prints="150000 parts in 300 bins"),
 }
 # The ways in which the gateway's app asks for too much. They are split over two runs, because each
@@ -99,8 +101,9 @@ _STORE_MS = 6.5
 _STORE_OPERATIONS = ("get", "next_key", "items", "records", "set", "add", "delete", "pack")
 # No figure may exceed its limit in these two tables.
 LIMITS = {
-    # An idle heartbeat's garbage comes mostly from encrypting its frames.
-    "heartbeat_garbage_bytes": 2500,
+    # An idle heartbeat's garbage comes from encrypting its frames and, on an old board, as much
+    # again from computing with times.
+    "heartbeat_garbage_bytes": 3700,
     "waiting_task_bytes": 608,
     **{f"{name}_ms": _STORE_MS for name in _STORE_OPERATIONS},
     # A follower is silent while it restores a snapshot, so a restore must take less than a

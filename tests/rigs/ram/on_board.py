@@ -7,6 +7,7 @@ import asyncio  # noqa: F401  asyncio must be imported before `select` is faked.
 import gc
 import os
 
+import espnow  # A real board keeps this module beside the firmware's own.
 import machine  # noqa: F401  A real board loads this module too.
 
 FAKES_BYTES = 10_240  # Must match board.py.
@@ -26,7 +27,11 @@ os.umount("/")
 # The header of the bytearray takes 16 bytes.
 padding = bytearray(FAKES_BYTES - (used() - board_bytes) - 16)
 os.mount(os.VfsLfs2(disk), "/")
+# Hand the real module's buffer to the fake, where the firmware can drop it.
+linked_hardware.ESPNow._data = espnow.ESPNow._data  # noqa: SLF001
+espnow.ESPNow._data = None  # noqa: SLF001
 
 from raftnow.firmware.board import start, supervisor  # noqa: E402
 
+linked_hardware.on_chip.add_uptime()
 supervisor.run(lambda: start.start(None))

@@ -10,9 +10,12 @@ from raftnow.tools.app import chips, packing
 from raftnow.tools.app.budget import Footprint, Target
 from raftnow.tools.board_sim.fakes import _models
 from raftnow.tools.boards import provision
+from raftnow.tools.build import ROOT
+from tests.rigs.downloads import libraries
 from tests.support.app_folder import MAIN, write
 from tests.support.cli import run_cli
 
+EXAMPLES = ROOT / "examples"
 ESP32 = chips.MODELS[chips.ESP32]
 APP_BUDGET_KB = ESP32.app_kb().ordinary
 GATEWAY_BUDGET_KB = ESP32.app_kb(may_be_gateway=True)
@@ -167,3 +170,17 @@ def test_watchdog_scan_and_wifi_without_app_wifi_each_get_a_warning(tmp_path):
     for target in Target(app_wifi=True), Target(may_be_gateway=True):
         warnings = list(footprint.describe(target))
         assert warnings == [watchdog, scan]
+
+
+@pytest.mark.parametrize(
+    "name", [*sorted(path.name for path in EXAMPLES.glob("*.py")), *libraries.EXAMPLES]
+)
+@pytest.mark.needs("libraries")
+@pytest.mark.costly(fast_cases=2)
+def test_flashed_example_fits_the_budget_of_a_plain_esp32(name, tmp_path):
+    """No example asks for a larger chip. Beside a gateway, an ordinary cluster is enough."""
+    is_folder = name in libraries.EXAMPLES
+    footprint = Footprint(libraries.copy_example(name, tmp_path) if is_folder else EXAMPLES / name)
+
+    assert footprint.flashed_bytes <= 1024 * chips.APP_KB.worst
+    assert footprint.flashed_bytes <= 1024 * chips.GATEWAY_APP_KB.ordinary

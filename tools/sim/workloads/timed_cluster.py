@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Iterator, Sequence
 from math import cos, pi, sin
+from pathlib import Path
 from typing import Any, NamedTuple
 
 from raftnow.firmware.config.values import FAR
@@ -12,7 +13,7 @@ from raftnow.raft.wire.framing import SRC_AT
 from raftnow.raft.wire.message import COMMITTED, id_of
 from raftnow.tools.sim.node import SimulatedNode
 from raftnow.tools.sim.observer import Observer, Proposal
-from raftnow.tools.sim.timing.model import FLASH_MHZ, MHZ, Timing
+from raftnow.tools.sim.timing.model import COSTS, FLASH_MHZ, MHZ, Timing
 from raftnow.tools.sim.world import World
 
 # The nodes stand on a circle that is small enough for all links to be strong.
@@ -41,6 +42,7 @@ class TimedCluster:
         voters: How many nodes vote. By default all, or as many as `raftnow flash` chooses if there
             are more nodes than can vote.
         flash_mhz: The clock of the nodes' flash.
+        costs_file: Their cost table.
         kind: The class of the nodes.
         observers: Further observers of the world.
         settings: Settings for the nodes' config.
@@ -55,6 +57,7 @@ class TimedCluster:
         slow: Sequence[int] = (),
         voters: int | None = None,
         flash_mhz: int = FLASH_MHZ,
+        costs_file: Path = COSTS,
         kind: type[SimulatedNode] = SimulatedNode,
         observers: Sequence[Observer] = (),
         **settings: Any,
@@ -69,7 +72,7 @@ class TimedCluster:
             boot_spread_ms=0,
             settings=settings,
             own_settings={node_id: {"rate": FAR} for node_id in slow},
-            timing=Timing(mhz, flash_mhz=flash_mhz) if mhz else None,
+            timing=Timing(mhz, flash_mhz=flash_mhz, costs_file=costs_file) if mhz else None,
             voters=voters,
         )
         self.world = world
