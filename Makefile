@@ -43,10 +43,10 @@ boards: $(VENV)/test.installed images $(if $(SCREEN),qt) ## open a shell with bl
 # Follows a failure of `raftnow flash`, which knows nothing of virtual boards.
 SUGGEST_BOARDS := import sys; from raftnow.host_ui.client.usb import ports; \
 	sys.platform != "linux" or ports.find() or print("to try this without hardware: make boards", file=sys.stderr)
+OR_SUGGEST_BOARDS := || { code=$$?; $(BIN)/python -c '$(SUGGEST_BOARDS)'; exit $$code; }
 
 flash: $(VENV)/flash.installed ## make a cluster of the boards on USB; APP=file, PORT=one serial port
-	@$(RAFTNOW) flash $(if $(PORT),--port "$(PORT)",--all) $(if $(APP),--app "$(APP)") $(ARGS) \
-		|| { code=$$?; $(BIN)/python -c '$(SUGGEST_BOARDS)'; exit $$code; }
+	@$(RAFTNOW) flash $(if $(PORT),--port "$(PORT)",--all) $(if $(APP),--app "$(APP)") $(ARGS) $(OR_SUGGEST_BOARDS)
 
 viewer: qt ## show your cluster in the desktop viewer
 	@$(RAFTNOW) viewer $(ARGS)

@@ -14,6 +14,7 @@ from tests.host_ui.viewer.user import click_wall, cut_off, injected_faults
 from tests.rigs.blank.boards import BlankBoards
 from tests.rigs.blank.redirect import redirect
 from tests.support.cli import output_of
+from tests.support.harness.marks import nightly_except
 from tests.support.usb_testbed import usb_testbed
 from tests.tools.boards.fake_host import parallel_map
 
@@ -129,8 +130,9 @@ def test_dragged_line_partitions_real_boards_and_a_click_heals_them(
 
 
 @pytest.mark.needs("images")
+@pytest.mark.parametrize("is_rebuilt", nightly_except([False], [False, True]))
 def test_blank_boards_are_flashed_and_the_viewer_shows_what_their_app_writes(
-    open_window, qtbot, tmp_path, monkeypatch
+    open_window, qtbot, tmp_path, monkeypatch, is_rebuilt
 ):
     """These are the boards of `make boards`, with the whole image, but in simulated time."""
     app = tmp_path / "app.py"
@@ -142,7 +144,12 @@ def test_blank_boards_are_flashed_and_the_viewer_shows_what_their_app_writes(
         for options in ("--all", "--app", app), ("--role", "collector"):
             redirect(tmp_path, monkeypatch.setattr)
             output_of("flash", "--yes", *options)
+        if is_rebuilt:  # without the app, so the key must come from the old store
+            output_of("cluster", "rebuild", "--yes")
         window = open_window(SimpleNamespace(cluster=ClusterConfig.load("cluster.toml")))
 
         qtbot.waitUntil(lambda: row_of(window, 0) == ["34"] * 3)
         qtbot.waitUntil(lambda: window.topology.scene.way.way == UDP)
+
+        # The bootloader sends each journal in one burst, which the port must not cut.
+        assert output_of("cluster", "destroy", "--yes").count("is erased") == 4

@@ -51,7 +51,8 @@ def check_command(words):
             ["make", "-n", *words[1:]], cwd=ROOT, capture_output=True, text=True, check=True
         )
         for line in re.findall(r"bin/(?:python -m tests.)?((?:raftnow|rigs) .*)", done.stdout):
-            check_command(shlex.split(line))
+            command, _, _on_failure = line.partition(" || ")
+            check_command(shlex.split(command))
     elif words[0] in ("raftnow", "rigs"):
         command = parser_of(cli.app if words[0] == "raftnow" else rigs.group)
         name, *words = words

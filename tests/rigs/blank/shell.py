@@ -13,10 +13,10 @@ _WELCOME = """\
 This shell has {nodes} blank virtual boards on USB. Once you have flashed them, one more is plugged
 in for the collector. Type:
 
-  make flash APP=examples/house.py   make a cluster of the boards
-  make collector                     make the last board the bridge to this computer
-  make viewer                        watch them
-  exit                               leave, and delete the boards and their cluster file
+  make flash APP=examples/standby.py   make a cluster of the boards
+  make collector                       make the last board the bridge; you need not join its Wi-Fi
+  make viewer                          watch them
+  exit                                 leave, and delete the boards and their cluster file
 
 The other commands work too, such as 'raftnow status', 'raftnow cluster rebuild' and 'mpremote'.
 Here, none of them can reach a real board, another computer or your own cluster.toml.

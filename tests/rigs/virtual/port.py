@@ -70,14 +70,16 @@ class SerialPort:
     def write(self, data: bytes) -> None:
         """Send the board's output. Passing b"" only tries to flush the buffer."""
         self.write_raw(data.replace(b"\r", b"").replace(b"\n", b"\r\n"))
+        if data:
+            self._unread = self._unread[-_UNREAD_MAX:]
 
     def write_raw(self, data: bytes) -> None:
-        """Like `write`, but leave the ends of lines as they are."""
+        """Like `write`, but leave the ends of lines as they are, and drop nothing."""
         if not self.is_open():
             # No program on the host has the port open, so the output is lost.
             self._unread = b""
             return
-        self._unread = (self._unread + data)[-_UNREAD_MAX:]
+        self._unread += data
         try:
             written = os.write(self._master, self._unread)
             self._unread = self._unread[written:]
