@@ -15,7 +15,7 @@ _CODE = (".py", ".mpy", ".pyc")
 # Finds the secret in a cluster file, so that even a renamed copy is never sent.
 _SECRET = re.compile(rb"""(?m)^[ \t]*secret\s*=\s*["'][0-9a-fA-F]{32}""")
 # The commands keep their backups, which may hold passwords, in this folder beside the cluster file.
-_SAVED = "saved"
+SAVED = "saved"
 _LISTED = 8  # A message lists at most this many files that are left out.
 _PATH_MAX = 255  # A longer string is not taken for a path.
 
@@ -100,7 +100,7 @@ def _may_send(name: str) -> bool:
 
 def _may_enter(folder: Path) -> bool:
     """Return False for a hidden folder, the backups, and a link to an enclosing folder."""
-    if folder.name.startswith(".") or folder.name == _SAVED:
+    if folder.name.startswith(".") or folder.name == SAVED:
         return False
     links_to_ancestor = folder.parent.resolve().is_relative_to(folder.resolve())
     return not links_to_ancestor
@@ -119,8 +119,8 @@ def _walk(folder: Path, named_paths: Collection[str]) -> Iterator[str]:
             folders.clear()
             continue
 
-        if _SAVED in folders:
-            yield f"{prefix}{_SAVED}/"
+        if SAVED in folders:
+            yield f"{prefix}{SAVED}/"
         folders[:] = [name for name in folders if _may_enter(Path(root, name))]
         for name in names:
             is_hidden = name.startswith(".") and f"{prefix}{name}/" not in named_paths

@@ -20,11 +20,11 @@ from raftnow.host_ui.client import files
 from raftnow.host_ui.client.config.cluster_config import PATH
 from raftnow.raft.state.sessions import Sessions
 from raftnow.raft.state.snapshot_data import unpack
+from raftnow.tools.app.files import SAVED
 from raftnow.tools.boards import BoardError
 from raftnow.tools.cluster import backup
 from raftnow.tools.sim.hardware.memory_flash import MemoryFlash
 
-SAVED = "saved"
 STORE = "store.json"
 JOURNAL = "journal.bin"
 CLUSTER_FILE = PATH.name
