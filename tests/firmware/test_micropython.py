@@ -35,9 +35,7 @@ def build_folder(tmp_path_factory):
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_bytes(source)
     (folder / "tests").symlink_to(ROOT / "tests")
-    # The tests need host_ui to decode a node's counters.
-    for name in ("tools", "host_ui"):
-        (folder / "raftnow" / name).symlink_to(ROOT / name)
+    (folder / "raftnow" / "tools").symlink_to(ROOT / "tools")
     return folder
 
 

@@ -8,12 +8,12 @@ from collections.abc import Callable, Iterator
 from os import PathLike
 from pathlib import Path
 
-from raftnow.firmware.node.admin import TIME
 from raftnow.host_ui.client.config.cluster_config import NODE, ClusterConfig
 from raftnow.host_ui.client.config.time_of_day import NodeTime
 from raftnow.host_ui.client.connection.link import Link, LinkError
 from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.operations import admin
+from raftnow.host_ui.client.protocol import queries
 from raftnow.host_ui.client.protocol.requests import DONE
 from raftnow.raft.wire.message import REMOVED, STALE
 
@@ -113,7 +113,9 @@ def _ask_nodes(link: Link) -> float | None:
 
 def _ask(link: Link, nodes: set[int]) -> float | None:
     """Like `_ask_nodes`, for these `nodes`."""
-    readings = [link.client.read(node, link.now_ms(), STALE, TIME) for node in sorted(nodes)]
+    readings = [
+        link.client.read(node, link.now_ms(), STALE, queries.TIME) for node in sorted(nodes)
+    ]
 
     def first_time() -> NodeTime | None:
         return next((each.values for each in readings if isinstance(each.values, NodeTime)), None)

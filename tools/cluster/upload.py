@@ -2,10 +2,10 @@
 
 from collections.abc import Mapping
 
-from raftnow.firmware.node.admin import APP_STATUS
 from raftnow.host_ui.client.connection.link import Link
 from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.operations.push import Push
+from raftnow.host_ui.client.protocol import queries
 from raftnow.host_ui.client.status.app_status import AppStatus
 from raftnow.raft.wire.message import LEARNER, STALE
 from raftnow.tools.app.packing import PackedApp
@@ -38,6 +38,8 @@ def send(link: Link, app: PackedApp, members: Mapping[int, int], what: str = "th
 
 def read_app_statuses(link: Link, members: list[int]) -> dict[int, AppStatus | None]:
     """Return {id: the node's AppStatus, or None if it does not respond}."""
-    readings = [link.client.read(node, link.now_ms(), STALE, APP_STATUS) for node in members]
+    readings = [
+        link.client.read(node, link.now_ms(), STALE, queries.APP_STATUS) for node in members
+    ]
     link.run(lambda: all(reading.finished for reading in readings), _ANSWER_S)
-    return {reading.node: reading.values_as(AppStatus) for reading in readings}
+    return {reading.node: reading.values for reading in readings}

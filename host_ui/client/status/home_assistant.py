@@ -1,6 +1,7 @@
 """The status of the MQTT gateway: which node is active, or why none is."""
 
 from datetime import timedelta
+from typing import NamedTuple, TypedDict
 
 from raftnow.firmware.home_assistant.gateway_appointer import (
     ACTIVE,
@@ -11,10 +12,13 @@ from raftnow.firmware.home_assistant.gateway_appointer import (
     NO_ROUTER,
     REJECTED,
     UNKNOWN_NAME,
+    read_status,
 )
 from raftnow.firmware.home_assistant.mqtt import DENIED, level
+from raftnow.firmware.node import admin
 from raftnow.firmware.wifi.wifi_reports import LOST, NO_ADDRESS, NOT_FOUND, WRONG_PASSWORD
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
+from raftnow.host_ui.client.status.query import Query
 from raftnow.host_ui.client.text.printing import node_label
 
 _BAD_CREDENTIALS = (0x86, 0x87)  # MQTT reason codes for a wrong user name or password
@@ -28,23 +32,40 @@ _WEAK_SIGNAL = 212  # another WLAN status
 _CORRECT_AND_PUSH = "correct it in cluster.toml, then run 'raftnow config push'"
 
 
-def describe(cluster: ClusterConfig, status: tuple | None) -> dict | None:
-    """Describe the gateway's status for the user.
+class GatewayReport(NamedTuple):
+    """What the leader reports about the gateway."""
 
-    Args:
-        cluster: The cluster config, for the names of the Wi-Fi and the broker.
-        status: The leader's report (firmware.home_assistant.gateway_appointer.read_status);
-            None if no gateway is configured.
+    active: int  # the gateway's node id
+    channel: int
+    kind: int  # ACTIVE, or the kind of error
+    number: int  # the seconds since the gateway became ACTIVE, or else an error code
 
-    Returns:
-        None if `status` is None. Otherwise a dict with "active", "channel", "broker", "since_s",
-        "what" (the error) and "do" (the remedy). The last two are None if there is no error.
-    """
-    if status is None:
+    @classmethod
+    def read(cls, data: bytes) -> "GatewayReport | None":
+        """Decode an answer. Return None if no gateway is configured. Raises ValueError."""
+        fields = read_status(data)
+        return cls(*fields) if fields else None
+
+
+GATEWAY_STATUS = Query(admin.GATEWAY_STATUS, GatewayReport.read)
+
+
+class GatewayStatus(TypedDict):
+    """The gateway's part of `raftnow status --json`."""
+
+    active: int
+    channel: int
+    broker: str
+    since_s: int | None  # None if there is an error
+    what: str | None  # the error
+    do: str | None  # its remedy
+
+
+def describe(cluster: ClusterConfig, report: GatewayReport | None) -> GatewayStatus | None:
+    """Describe the leader's `report` for the user. Return None if there is no report."""
+    if report is None:
         return None
-    # `active` is the gateway's node id. If `kind` is ACTIVE, `number` is the time in seconds since
-    # the gateway became active. Otherwise `number` is an error code.
-    active, channel, kind, number = status
+    active, channel, kind, number = report
     label = node_label(active, cluster.names.get(active))
     settings = {"wifi": "?", "broker": "?", "user": ""} | cluster.gateway
 
@@ -126,7 +147,7 @@ def _diagnose_rejection(code: int, broker: str, user: str) -> tuple[str, str]:
     return f"the broker rejects the nodes, with MQTT code {code}", "the log of the broker says why"
 
 
-def format_active(details: dict, name: str | None = None) -> str:
+def format_active(details: GatewayStatus, name: str | None = None) -> str:
     """Return a sentence that says which node is the gateway, and how long it has been active.
 
     Args:
@@ -136,5 +157,5 @@ def format_active(details: dict, name: str | None = None) -> str:
     label = node_label(details["active"], name)
     broker = details["broker"]
     channel = details["channel"]
-    since = timedelta(seconds=details["since_s"])
+    since = timedelta(seconds=details["since_s"] or 0)
     return f"{label} is the gateway to {broker}, on channel {channel}, since {since}"

@@ -1,15 +1,15 @@
 """The driver persists before it sends, and survives power cuts, replays and random frames."""
 
-from struct import calcsize
+from struct import calcsize, unpack
 
 from raftnow.firmware.apps.trial_and_rollback import HEAD, AppManager
 from raftnow.firmware.auth import FrameSealer
 from raftnow.firmware.frame_types import ADMIN_REQUEST, HELLO, POLL, STATUS, new_codec
+from raftnow.firmware.node import counts
 from raftnow.firmware.node.admin import ADMIN_TRANSFER, APP_STATUS, NEIGHBOURS, WEAR
 from raftnow.firmware.node.peers import echo
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.firmware.store.pages import PAGE_HEAD_SIZE
-from raftnow.host_ui.client.status.counters import decode_wear
 from raftnow.raft.state.sessions import commands_entry
 from raftnow.raft.wire.framing import TYPE_AT
 from raftnow.raft.wire.message import (
@@ -524,8 +524,10 @@ def test_a_poll_shows_the_wear_of_the_flash():
     testbed.run(1200)
     testbed.introduce(2)
 
-    wear = decode_wear(testbed.poll(2, request=9, part=WEAR)[0].data)
+    data = testbed.poll(2, request=9, part=WEAR)[0].data
 
+    numbers = unpack("<%dI" % len(counts.WEAR), data)
+    wear = {name: numbers[i] for i, name in enumerate(counts.WEAR)}
     storage = testbed[2].storage
     assert wear["records"] == storage.writes
     assert storage.writes > 2

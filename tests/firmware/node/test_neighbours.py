@@ -1,9 +1,16 @@
 """Link quality statistics: RSSI and frame loss per neighbour."""
 
-from raftnow.firmware.node.neighbours import LISTEN_MS, Neighbours
-from raftnow.host_ui.client.status.counters import decode_neighbours as decode
+from struct import calcsize, unpack_from
+
+from raftnow.firmware.node.neighbours import LINK, LISTEN_MS, Neighbours
 from raftnow.raft.wire.message import ACK, FIRST_CLIENT_ID
 from tests.support.portable.network import make_message
+
+
+def decode(data):
+    """Return {node id: (RSSI, frames received, frames missed)}."""
+    rows = [unpack_from(LINK, data, at) for at in range(0, len(data), calcsize(LINK))]
+    return {row[0]: row[1:] for row in rows}
 
 
 def receive(table, src, count, rssi=-50, epoch=1):
@@ -15,7 +22,7 @@ def test_gaps_in_the_count_are_missed_frames():
 
     for count in (253, 254, 1, 2):
         receive(table, src=3, count=count)
-    # Each neighbour has (RSSI, frames received, frames missed). Here, 255 and 0 were missed.
+    # 255 and 0 were missed.
     assert decode(table.encode()) == {3: (-50, 4, 2)}
 
     receive(table, src=3, count=1, epoch=2)

@@ -5,9 +5,9 @@ import re
 import pytest
 
 from raftnow.firmware.apps.run import BLOCKED_MS
-from raftnow.firmware.node.admin import WEAR
 from raftnow.host_ui.client.connection.link import Link, clock_ms
 from raftnow.host_ui.client.operations import admin
+from raftnow.host_ui.client.protocol import queries
 from raftnow.raft.wire.message import ACK, STALE
 from raftnow.tools.boards.provision import logs
 from raftnow.tools.build import ROOT, modules, start_files
@@ -107,7 +107,7 @@ async def main(cluster):
         running.wait_for(1, "restarts in 4 s")
         with running.link() as link:
             # To answer this read, the node must import a module.
-            assert link.read(1, 10, STALE, WEAR).values
+            assert link.read(1, 10, STALE, queries.WEAR).values
 
         assert running.boots()[0] == 1
         assert "lost" in running.crash_log(1)

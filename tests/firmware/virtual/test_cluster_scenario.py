@@ -9,9 +9,10 @@ import sys
 import pytest
 
 from raftnow.firmware.flash.ring_storage import RingStorage
-from raftnow.firmware.node.admin import ADMIN_PROMOTE, ADMIN_REMOVE, MEMBERS
+from raftnow.firmware.node.admin import ADMIN_PROMOTE, ADMIN_REMOVE
 from raftnow.host_ui.client.connection.link import LinkError
 from raftnow.host_ui.client.operations import admin
+from raftnow.host_ui.client.protocol import queries
 from raftnow.raft.wire.message import LEARNER, REMOVED, SNAPSHOT, VOTER
 from raftnow.tools.build import ROOT
 from raftnow.tools.image import partitions
@@ -79,7 +80,7 @@ def test_node_that_was_down_for_long_receives_a_snapshot(demo, link):
 
 def members(link, node):
     """Return {id: (incarnation, role)} according to `node`."""
-    reading = link.read(node, WAIT_S, part=MEMBERS)
+    reading = link.read(node, WAIT_S, query=queries.MEMBERS)
     assert reading.values is not None, reading.reason
     return {member: (incarnation, role) for member, incarnation, role, _ in reading.values}
 

@@ -4,10 +4,8 @@ from contextlib import closing
 
 import pytest
 
-from raftnow.firmware.home_assistant.gateway_appointer import read_status
-from raftnow.firmware.node.admin import GATEWAY_STATUS
 from raftnow.host_ui.client.connection.link import Link
-from raftnow.raft.wire.message import STALE
+from raftnow.host_ui.client.status.home_assistant import GATEWAY_STATUS
 from raftnow.tools.cluster import status
 from tests.rigs.virtual.cluster import VirtualCluster
 from tests.rigs.virtual.mqtt import MqttUser, until
@@ -34,7 +32,7 @@ def test_writes_flow_both_ways_and_survive_gateway_and_broker_failures(broker):
 
         # Another node takes over from a dead gateway.
         leader = link.wait_leader(REAL_WAIT_S)
-        active, *_ = link.read(leader, REAL_WAIT_S, STALE, GATEWAY_STATUS, read_status).values
+        active = link.query(leader, GATEWAY_STATUS, REAL_WAIT_S).active
         running.kill(active)
         user.request_write("lamp", "OFF")
         user.until(lambda: user.last("store/lamp") == "OFF")

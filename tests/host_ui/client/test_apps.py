@@ -13,6 +13,7 @@ from raftnow.firmware.node import metadata
 from raftnow.firmware.node.admin import ADMIN_RUN, APP_STATUS
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.host_ui.client.operations.push import Push
+from raftnow.host_ui.client.protocol import queries
 from raftnow.host_ui.client.protocol.client import Client
 from raftnow.host_ui.client.protocol.requests import DONE
 from raftnow.host_ui.client.status.app_status import AppStatus
@@ -410,7 +411,7 @@ def test_app_that_fails_on_a_majority_is_rolled_back_once(testbed):
 @pytest.mark.costly
 def test_rollback_reason_is_reported_until_the_next_push(testbed):
     def app_error():
-        reading = testbed.client.read(1, testbed.now_ms, STALE, APP_STATUS)
+        reading = testbed.client.read(1, testbed.now_ms, STALE, queries.APP_STATUS)
         assert testbed.run(1000, lambda: reading.finished)
         return reading.values.app_error
 

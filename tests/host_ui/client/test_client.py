@@ -522,7 +522,8 @@ def test_node_with_a_changed_store_is_polled_first():
         client.datagram(nodes[poll.dst].status(client.id, poll.request, [0] * 5), now_ms)
 
     assert {part for _, part in polled[:3]} == {STORE}
-    assert set(polled) == {(node_id, part) for node_id in nodes for part in (STORE, *TURNS)}
+    parts = [STORE, *(query.part for query in TURNS)]
+    assert set(polled) == {(node_id, part) for node_id in nodes for part in parts}
     assert poll_in(client, now_ms + 200) is None, "the next poll is not due yet"
 
     # Node 2 announces a new digest.

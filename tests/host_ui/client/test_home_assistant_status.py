@@ -15,6 +15,7 @@ from raftnow.firmware.home_assistant.gateway_appointer import (
 from raftnow.firmware.home_assistant.mqtt import DENIED
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.host_ui.client.status import home_assistant
+from raftnow.host_ui.client.status.home_assistant import GatewayReport
 
 NODE = 3
 CHANNEL = 6
@@ -24,7 +25,7 @@ CLUSTER = ClusterConfig(
 
 
 def test_status_names_the_active_gateway_and_its_uptime():
-    description = home_assistant.describe(CLUSTER, (NODE, CHANNEL, ACTIVE, 3723))
+    description = home_assistant.describe(CLUSTER, GatewayReport(NODE, CHANNEL, ACTIVE, 3723))
 
     assert description["what"] is None, "there is no problem to report"
     text = "node 3 is the gateway to 10.0.0.5, on channel 6, since 1:02:03"
@@ -56,7 +57,7 @@ def test_status_names_the_active_gateway_and_its_uptime():
     ],
 )
 def test_each_gateway_error_has_a_description_and_a_remedy(kind, number, what):
-    description = home_assistant.describe(CLUSTER, (NODE, CHANNEL, kind, number))
+    description = home_assistant.describe(CLUSTER, GatewayReport(NODE, CHANNEL, kind, number))
 
     assert what in description["what"]
     assert description["do"]

@@ -6,7 +6,6 @@ import random
 import pytest
 
 from raftnow.firmware.frame_types import POLL, STATUS, STATUS_DATA_MAX
-from raftnow.firmware.node.admin import MEMBERS
 from raftnow.firmware.store import pages
 from raftnow.firmware.store.kvstore import (
     KeyValueStore,
@@ -15,6 +14,7 @@ from raftnow.firmware.store.kvstore import (
     update_command,
 )
 from raftnow.firmware.store.results import FULL
+from raftnow.host_ui.client.protocol import queries
 from raftnow.host_ui.client.protocol.client import COMMAND_TIMEOUT_MS
 from raftnow.host_ui.client.protocol.mirror import key_range
 from raftnow.host_ui.client.protocol.reads import RESEND_MS
@@ -276,7 +276,7 @@ def test_backup_of_a_full_store_succeeds_while_three_apps_write():
                 break
 
         # Only the applied index is needed here, so read the members instead of the whole store.
-        index_before = link.read(node=1, timeout_s=10, part=MEMBERS).applied_index
+        index_before = link.read(node=1, timeout_s=10, query=queries.MEMBERS).applied_index
         taken = backup.take(link, demo.cluster)
 
     values = taken["values"]

@@ -10,6 +10,7 @@ from PyQt6.QtWidgets import QApplication, QLabel, QPushButton, QToolButton
 
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.host_ui.client.protocol.client import ReceivedFrame
+from raftnow.host_ui.client.status.counters import Wear
 from raftnow.host_ui.model.history.output import clock_time
 from raftnow.host_ui.model.history.recording import RecordingWriter
 from raftnow.host_ui.model.history.timeline import Live, load_history
@@ -138,7 +139,7 @@ def test_invalid_filter_shows_an_error_and_valid_filter_applies(window, qtbot):
 
 def test_flash_lifetime_is_unknown_until_a_node_has_an_estimate():
     """A node that has just started reports 0 years, however fast it wears its flash."""
-    node = NodeState(node_id=1, last_seen_ms=0, wear={"years": 0})
+    node = NodeState(node_id=1, last_seen_ms=0, wear=Wear(years=0))
 
     rows = {line.head: line.cells for line in tables.nodes_table(Model(nodes={1: node}))}
 
@@ -160,7 +161,7 @@ def test_node_health_is_shown_and_recorded(window, qtbot, cluster, tmp_path):
     assert node_fact(window, 3, "free heap, KB") == "8"
 
     RecordingWriter(tmp_path / "one.raftlog", window.history.encode_recording()).close()
-    assert load_history(tmp_path / "one.raftlog").model.nodes[3].wear["years"] == 1
+    assert load_history(tmp_path / "one.raftlog").model.nodes[3].wear.years == 1
 
 
 @pytest.mark.costly

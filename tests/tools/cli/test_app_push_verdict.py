@@ -32,16 +32,16 @@ def verdict(capsys, answers, current=NEW, holders=(1, 2, 3)):
         holders: The nodes that have received NEW.
     """
 
-    def read(node, time, level, part):
+    def read(node, time, level, query):
         # A linearizable read asks for the cluster's app, and any other read for one node's state.
         values = app_status(current, current) if level == LINEARIZABLE else answers[node - 1]
-        return Reading(0, node, 0, state=DONE, values=values)
+        return Reading(0, node, 0, query, state=DONE, values=values)
 
     link = SimpleNamespace(
         run=lambda *until: None,
         wait=lambda seconds: None,
         now_ms=lambda: 0,
-        read=read,
+        query=lambda node, query, timeout_s, level: read(node, 0, level, query).values,
         config=None,
         client=SimpleNamespace(read=read, names={}),
     )

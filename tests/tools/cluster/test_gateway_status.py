@@ -4,8 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from raftnow.firmware.node.admin import GATEWAY_STATUS
 from raftnow.host_ui.client.connection.link import Link
+from raftnow.host_ui.client.status.home_assistant import GATEWAY_STATUS
 from raftnow.tools.cluster import status
 from tests.support.demo_cluster import DemoCluster
 
@@ -14,9 +14,9 @@ from tests.support.demo_cluster import DemoCluster
 def test_cluster_is_not_healthy_while_the_state_of_its_gateway_is_unknown(monkeypatch):
     read = Link.read
 
-    def lose_the_gateways_status(link, node, timeout_s, *level_and_part):
-        is_lost = GATEWAY_STATUS in level_and_part[1:]
-        return read(link, 9 if is_lost else node, timeout_s, *level_and_part)
+    def lose_the_gateways_status(link, node, timeout_s, *level_and_query):
+        is_lost = GATEWAY_STATUS in level_and_query[1:]
+        return read(link, 9 if is_lost else node, timeout_s, *level_and_query)
 
     monkeypatch.setattr(Link, "read", lose_the_gateways_status)
     with DemoCluster(3) as demo:

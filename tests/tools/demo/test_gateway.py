@@ -60,7 +60,7 @@ def test_float_and_switch_flow_both_ways_without_configuration(broker, tmp_path)
             return link.set(None, key, value, REAL_WAIT_S).state == "committed"
 
         def is_stored(key: str, value: float) -> bool:
-            store = link.read(link.wait_leader(REAL_WAIT_S), REAL_WAIT_S).values_as(dict)
+            store = link.read(link.wait_leader(REAL_WAIT_S), REAL_WAIT_S).values
             return store is not None and is_same(store.get(key), value)
 
         # Values that are written to the store appear on MQTT.

@@ -121,7 +121,7 @@ def invariants(facts: Facts) -> Problems:
 def gateway(facts: Facts) -> Problems:
     report = facts.found.get("gateway")
     if report and report["what"]:
-        yield report["what"], report["do"]
+        yield report["what"], report["do"] or ""
 
 
 def gateway_report(facts: Facts) -> Problems:

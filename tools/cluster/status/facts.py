@@ -7,14 +7,14 @@ from datetime import UTC, datetime
 from typing import NamedTuple, TypedDict
 
 from raftnow.firmware.frame_types import HELLO, LOST
-from raftnow.firmware.home_assistant.gateway_appointer import read_status
-from raftnow.firmware.node import admin
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.host_ui.client.config.time_of_day import NodeTime, zone_named
 from raftnow.host_ui.client.connection.link import Link, LinkError
+from raftnow.host_ui.client.protocol import queries
 from raftnow.host_ui.client.protocol.client import ReceivedFrame
 from raftnow.host_ui.client.protocol.requests import DONE
 from raftnow.host_ui.client.status import home_assistant
+from raftnow.host_ui.client.status.members import roles_of
 from raftnow.host_ui.client.text.names import MEMBER_NAMES
 from raftnow.host_ui.client.text.printing import node_label
 from raftnow.host_ui.model.state import observe
@@ -49,7 +49,7 @@ class Findings(TypedDict, total=False):
     via: str | None
     advice: str  # what to do if no node answers
     switched_off: list[int]  # simulated nodes
-    gateway: dict | None
+    gateway: home_assistant.GatewayStatus | None
     is_gateway_unknown: bool
     time: dict | None  # the result of `ask_time`, if a node has the time or needs it
     diverged: list[int]
@@ -158,12 +158,9 @@ def gather(cluster: ClusterConfig, seconds: float) -> Facts:
 
         reachable = [node_id for node_id, node in sorted(model.nodes.items()) if not node.silent]
         for node_id in reachable:
-            for part in (admin.WEAR, admin.APP_STATUS):
-                link.read(node_id, PART_S, STALE, part)  # The responses update the model.
-        restarts = {
-            node_id: link.read(node_id, PART_S, STALE, admin.RESTARTS).values_as(int)
-            for node_id in reachable
-        }
+            for query in (queries.WEAR, queries.APP_STATUS):
+                link.query(node_id, query, PART_S)  # The responses update the model.
+        restarts = {node_id: link.query(node_id, queries.RESTARTS, PART_S) for node_id in reachable}
         # A push does not reach a removed node, so its settings do not matter.
         pushed_to = [node_id for node_id in reachable if members.get(node_id) != REMOVED]
         differences = settings_problems(cluster, read_reports(link, pushed_to, PART_S))
@@ -236,8 +233,8 @@ def _general_findings(
     if simulation := link.client.subscription.state:
         found["switched_off"] = [node for node, is_on in simulation.power.items() if not is_on]
     if cluster.gateway and leader:
-        reading = link.read(leader, PART_S, STALE, admin.GATEWAY_STATUS, read_status)
-        found["gateway"] = home_assistant.describe(cluster, reading.values_as(tuple))
+        reading = link.read(leader, PART_S, STALE, home_assistant.GATEWAY_STATUS)
+        found["gateway"] = home_assistant.describe(cluster, reading.values)
         found["is_gateway_unknown"] = reading.state != DONE
     return found
 
@@ -268,7 +265,7 @@ def ask_time(link: Link, node_id: int, zone: str) -> dict | None:
     Otherwise there are the fields of NodeTime, `local` (the time as text in `zone`), and `ahead_s`
     (the node's time minus this host's time).
     """
-    reading = link.read(node_id, READ_S, STALE, admin.TIME)
+    reading = link.read(node_id, READ_S, STALE, queries.TIME)
     node_time = reading.values
     if not isinstance(node_time, NodeTime):
         has_answered = reading.state == DONE
@@ -297,8 +294,8 @@ def _waiting_to_join(
     """
     if leader is None or LOST not in hellos.values():
         return []
-    members = link.read(leader, READ_S, STALE, admin.MEMBERS).values_as(tuple) or ()
-    chips = {member: chip for member, _, role, chip in members if role != REMOVED}
+    members = link.query(leader, queries.MEMBERS, READ_S) or ()
+    chips = {member.id: member.chip for member in members if member.role != REMOVED}
 
     waiting = []
     for node_id, chip in sorted(board for board, state in hellos.items() if state == LOST):
@@ -341,8 +338,8 @@ def _read_members(link: Link, leader: int | None) -> dict[int, int]:
     """Return {id: role} from the leader or, without a leader, from any node that responds."""
     if not leader:
         return link.known_members()
-    members = link.read(leader, READ_S, LINEARIZABLE, admin.MEMBERS).values_as(tuple) or ()
-    return {member: role for member, _, role, _ in members}
+    members = link.query(leader, queries.MEMBERS, READ_S, LINEARIZABLE) or ()
+    return roles_of(members)
 
 
 def combine(
@@ -405,7 +402,7 @@ def _node(model: Model, members: dict[int, int], node_id: int, now_ms: int) -> N
         is_low_on_memory=node.is_low_on_memory,
         settings=node.settings,
         app=node.app_error,
-        flash=node.wear,
+        flash=node.wear.as_json() if node.wear else None,
         leader_rssi=node.leader_rssi if node.role != LEADER else None,
         via=None if node.silent else node.via,
         frames=sent,

@@ -1,0 +1,20 @@
+"""A question to a node, which knows the type of its answer. protocol/queries.py lists them."""
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Generic, TypeVar
+
+Answer = TypeVar("Answer", covariant=True)
+
+
+@dataclass(frozen=True)
+class Query(Generic[Answer]):
+    """One part of a node's state, and how to decode it.
+
+    Attributes:
+        part: The number by which a POLL asks for it (firmware.node.admin).
+        decode: Turns the node's bytes into the answer. Raises ValueError if they are malformed.
+    """
+
+    part: int
+    decode: Callable[[bytes], Answer]
