@@ -170,7 +170,7 @@ def test_demo_can_put_a_node_out_of_the_leaders_range(option, monkeypatch):
     # `bugs` subclasses Demo, so import `bugs` before Demo is replaced.
     importlib.import_module("raftnow.tools.demo.bugs")
     monkeypatch.setattr("raftnow.tools.demo.demo.Demo", lambda **options: demo)
-    monkeypatch.setattr("raftnow.tools.cli.view.show", lambda *_, **__: demo.sleep(2))
+    monkeypatch.setattr("raftnow.tools.cli.demo.show", lambda *_, **__: demo.sleep(2))
 
     done = run_cli("demo", "--plain", "--nodes", "3", *option.split())
 

@@ -51,7 +51,7 @@ def test_advice_for_silent_nodes_suits_a_simulation(demo):
     ],
 )
 def test_demo_suggests_a_command_that_suits_its_app(option, command, monkeypatch):
-    monkeypatch.setattr("raftnow.tools.cli.view.show", lambda *_, **__: None)
+    monkeypatch.setattr("raftnow.tools.cli.demo.show", lambda *_, **__: None)
     # Without a `raftnow` on the PATH, the suggestion must use `python -m raftnow`.
     monkeypatch.setenv("PATH", "")
     monkeypatch.setattr("sys.argv", ["raftnow/__main__.py"])
@@ -66,7 +66,7 @@ def test_demo_suggests_a_command_that_suits_its_app(option, command, monkeypatch
 def test_demo_without_a_window_fails_if_its_app_has_crashed(app_file, monkeypatch, statement, code):
     monkeypatch.setattr(Demo, "__enter__", lambda demo: demo.world.run(1000))
     monkeypatch.setattr(Demo, "__exit__", lambda demo, *_: demo.close())
-    monkeypatch.setattr("raftnow.tools.cli.view.show", lambda *_, **__: None)
+    monkeypatch.setattr("raftnow.tools.cli.demo.show", lambda *_, **__: None)
     app = app_file(f"import raftnow\nasync def main(cluster):\n    {statement}\n")
 
     output = output_of("demo", "--plain", "--port=0", "--nodes=1", f"--app={app}", code=code)

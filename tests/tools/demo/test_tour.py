@@ -9,6 +9,7 @@ import pytest
 
 from raftnow.raft.wire.framing import TYPE_AT
 from raftnow.raft.wire.message import APPEND
+from raftnow.tools.cli import demo as demo_command
 from raftnow.tools.cli import view
 from raftnow.tools.demo.live import LiveCluster
 from tests.support.cli import output_of
@@ -76,7 +77,7 @@ def test_tour_fails_if_a_step_has_no_effect(ignored, error, no_screen, monkeypat
 
 @pytest.mark.parametrize("option", ["--plain", "--seconds=1", "--example=pump", "--nodes=3"])
 def test_other_options_keep_the_demo_running(option, no_screen, monkeypatch):
-    monkeypatch.setattr(view, "show", lambda *_, **__: None)
+    monkeypatch.setattr(demo_command, "show", lambda *_, **__: None)
 
     assert "simulated nodes are running" in output_of("demo", "--port=0", option)
     assert "cannot be combined" in output_of("demo", "--tour", option, code=1)
@@ -86,7 +87,7 @@ def test_other_options_keep_the_demo_running(option, no_screen, monkeypatch):
 def test_demo_in_a_pipe_ends_although_its_usual_port_is_taken():
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as taken:
         try:
-            taken.bind(("127.0.0.1", view.DEMO_PORT))
+            taken.bind(("127.0.0.1", demo_command.DEMO_PORT))
         except OSError:
             # Another program has taken the port already.
             pass

@@ -1,0 +1,381 @@
+"""`raftnow demo`: turns its options into a simulated cluster, and shows that cluster.
+
+The simulator is imported only inside functions, because `raftnow --help` loads this module.
+"""
+
+import contextlib
+import pathlib
+import re
+import shutil
+import sys
+from collections.abc import Iterator
+from functools import partial
+from types import ModuleType
+from typing import TYPE_CHECKING, Annotated, NamedTuple
+
+import typer
+
+from raftnow.firmware.store.kvstore import BYTES_MAX
+from raftnow.host_ui.client.config.cluster_config import ClusterConfig, check_names, check_size
+from raftnow.host_ui.client.errors import UserError
+from raftnow.host_ui.client.text.node_names import read_node
+from raftnow.host_ui.client.text.printing import echo
+from raftnow.host_ui.model.presentation.examples import EXAMPLES, FIRST, NO_APP
+from raftnow.host_ui.watch import watch as show
+from raftnow.tools.cli.common import fail, progress
+from raftnow.tools.cli.view import load, run_scenario, viewer_if_possible
+
+if TYPE_CHECKING:
+    from raftnow.tools.demo.demo import Demo
+
+group = typer.Typer()
+DEMO_PORT = 5310
+# The tour accepts only these options of the demo.
+TOUR_OPTIONS = {"tour", "port", "seed", "bug"}
+# The demo suggests a command that suits its example. For any other app, it suggests `status`.
+SUGGESTIONS = {"lamp": "set lamp false", "thermostat": "set goal 25", NO_APP: "set 2 34"}
+
+
+class _Software(NamedTuple):
+    """What the nodes run."""
+
+    modules: dict[str, bytes]  # the sources of the user's app
+    example: str  # "" if there is an app
+    bug: str  # "" for none
+
+
+class _Settings(NamedTuple):
+    """The cluster's settings, and what they mean for the app."""
+
+    cluster: dict[str, int]  # the cluster file's [settings] table
+    gateway: dict
+    forecast: list[str]  # lines that say how the app would fit on a real board
+
+
+class _Layout(NamedTuple):
+    """The nodes, and which of them are in each other's range."""
+
+    voters: list[str]  # their names, with "" for a node that has none
+    learners: list[str]
+    is_row: bool
+    cut_links: list[set[int]]
+
+
+@group.command()
+def demo(
+    context: typer.Context,
+    nodes: Annotated[
+        str, typer.Option(help="The number of nodes, or their names, like fan,shed,porch.")
+    ] = "5",
+    learners: Annotated[
+        str,
+        typer.Option(help="The number or names of further nodes that never vote, and may sleep."),
+    ] = "0",
+    port: Annotated[
+        int, typer.Option(help="The UDP port; 0 picks a free one, as the tour does by default.")
+    ] = DEMO_PORT,
+    seconds: Annotated[float, typer.Option(help="Exit after this many seconds; 0: never.")] = 0,
+    app: Annotated[
+        pathlib.Path | None,
+        typer.Option("--app", exists=True, help="An app to run on all nodes: a file or a folder."),
+    ] = None,
+    hardware: Annotated[
+        pathlib.Path | None,
+        typer.Option(
+            exists=True, dir_okay=False, help="A file whose attach(board) adds your own hardware."
+        ),
+    ] = None,
+    example: Annotated[
+        str,
+        typer.Option(help=f"The example to run if there is no --app: {', '.join(EXAMPLES)}."),
+    ] = FIRST,
+    seed: Annotated[
+        int,
+        typer.Option(min=0, help="The same seed elects the same leaders; 0 picks a random one."),
+    ] = 0,
+    bytes_max: Annotated[
+        int, typer.Option(help="The size of the store in bytes, as for 'raftnow flash'.")
+    ] = BYTES_MAX,
+    long_timeouts: Annotated[
+        bool, typer.Option("--long-timeouts", help="Use that setting, which a DHT22 needs.")
+    ] = False,
+    broker: Annotated[
+        str, typer.Option(help="Connect to this MQTT broker: user:password@address.")
+    ] = "",
+    row: Annotated[
+        bool, typer.Option("--row", help="Place the nodes in a row: each reaches only the next.")
+    ] = False,
+    cut: Annotated[
+        list[str] | None, typer.Option(help="Put two nodes out of each other's range, like 1-3.")
+    ] = None,
+    tour: Annotated[
+        bool,
+        typer.Option(
+            "--tour", help="Show an election, writes and failures as text, and then exit."
+        ),
+    ] = False,
+    plain: Annotated[
+        bool,
+        typer.Option(
+            "--plain", help="Open no window, but keep running, and print a line for each event."
+        ),
+    ] = False,
+    bug: Annotated[
+        str, typer.Option(help="For lessons: give node 3 this bug, for example double-vote.")
+    ] = "",
+) -> None:
+    """Run a cluster of simulated nodes, and show it in the viewer.
+
+    With --tour, the demo prints a short tour and exits. The exit code is 0 if all copies of the
+    store agree. The demo also prints the tour if it has no screen. With any option other than
+    --port or --seed, it keeps running instead, and prints the events and what the apps print.
+    The exit code is then 1 if an app has failed.
+    """
+    _check_choices(example, bug)
+    typed_options = _given_options(context)
+    if tour and (not_for_tour := typed_options - TOUR_OPTIONS):
+        fail(f"--tour cannot be combined with --{min(not_for_tour)}: leave one of them out")
+    software = _load_software(app, example, bug)
+
+    viewer = None if plain or tour else viewer_if_possible()
+    if tour or (viewer is None and typed_options <= {"port", "seed"}):
+        tour_port = port if "port" in typed_options else 0  # 0 picks a free port.
+        _play_tour(tour_port, seed, bug)
+        return
+
+    settings = _choose_settings(app, bytes_max, long_timeouts, broker)
+    layout = _parse_layout(nodes, learners, row, cut or [])
+    simulation = _create(software, settings, layout, port, seed, has_viewer=viewer is not None)
+    _set_up_world(simulation, software, layout, hardware)
+    hints = [*settings.forecast, *_hints(simulation.cluster, software)]
+    if viewer is None:
+        _run_as_text(simulation, hints, seconds)
+    else:
+        _run_in_viewer(simulation, hints, seconds, viewer)
+
+
+def _check_choices(example: str, bug: str) -> None:
+    """Exit unless `example` and `bug` exist."""
+    from raftnow.tools.demo.bugs import BUGS
+
+    if example not in EXAMPLES:
+        fail(f"there is no example '{example}': choose one of {', '.join(EXAMPLES)}")
+    if bug and bug not in BUGS:
+        fail(f"there is no bug '{bug}': choose one of {', '.join(BUGS)}")
+
+
+def _load_software(app: pathlib.Path | None, example: str, bug: str) -> _Software:
+    """Read the app, if there is one. Raises UserError if it is invalid."""
+    from raftnow.tools.app.packing import sources
+
+    if app:
+        return _Software(sources(app), "", bug)
+    # A demo with a bug runs no example. Its store is an array of five integers.
+    return _Software({}, NO_APP if bug else example, bug)
+
+
+def _choose_settings(
+    app: pathlib.Path | None, bytes_max: int, long_timeouts: bool, broker: str
+) -> _Settings:
+    """Return the settings that the options and the app ask for.
+
+    Call this before the nodes' thread starts, because Python 3.11 cannot parse source code in two
+    threads at once.
+    """
+    from raftnow.tools.app.budget import Footprint
+    from raftnow.tools.demo.home_assistant import gateway_settings_at
+
+    gateway = gateway_settings_at(broker) if broker else {}
+    table = {"bytes_max": bytes_max, "long_timeouts": long_timeouts}
+    if app is None:
+        return _Settings(table, gateway, forecast=[])
+
+    footprint = Footprint(app)
+    if footprint.wifi_import:
+        table["app_wifi"] = True
+    return _Settings(table, gateway, list(footprint.forecast(bool(gateway), long_timeouts)))
+
+
+def _parse_layout(nodes: str, learners: str, is_row: bool, cuts: list[str]) -> _Layout:
+    """Parse the options that describe the nodes, or exit."""
+    voter_names = _parse_names("--nodes", nodes, earlier=[])
+    learner_names = _parse_names("--learners", learners, earlier=voter_names)
+    cut_links = [_parse_link(text, voter_names + learner_names) for text in cuts]
+    return _Layout(voter_names, learner_names, is_row, cut_links)
+
+
+def _parse_names(option: str, text: str, earlier: list[str]) -> list[str]:
+    """Parse `text` into a list of node names. If it is invalid, exit with an error about `option`.
+
+    `text` is a list or a count: "fan,shed" gives ["fan", "shed"], and "2" gives ["", ""].
+    `earlier` has the names of the nodes that the cluster has so far.
+    """
+    try:
+        if re.fullmatch(r"-?[0-9]{1,9}", text):
+            count = int(text)
+            if count < 0:
+                # Reject a negative count now. The next check could miss it, because that check sees
+                # only the total.
+                check_size(count)
+            check_size(len(earlier) + count)
+            return [""] * count
+
+        names = [name.strip() for name in text.split(",")]
+        check_size(len(earlier) + len(names))
+        # Check the new names together with the earlier ones, to find duplicates.
+        by_id = {node_id: name for node_id, name in enumerate(earlier, 1) if name}
+        by_id.update(enumerate(names, len(earlier) + 1))
+        check_names(by_id)
+        return names
+    except ValueError as error:
+        fail(f"{option}: {error}")
+
+
+def _parse_link(text: str, names: list[str]) -> set[int]:
+    """Return the two node ids of a link such as `1-3` or `fan-shed`, or exit.
+
+    `names` has the names of all nodes, in the order of their ids.
+    """
+    count = len(names)
+    # A name may itself contain a hyphen, so try each hyphen as the separator.
+    for hyphen in re.finditer("-", text):
+        with contextlib.suppress(ValueError):
+            ends = text[: hyphen.start()], text[hyphen.end() :]
+            link = {read_node(end, dict(enumerate(names, 1))) for end in ends}
+            ends_differ = len(link) == 2
+            if ends_differ and max(link) <= count:
+                return link
+    fail(f"cannot cut '{text}': name two of the nodes 1 to {count}, like --cut 1-2")
+
+
+def _create(
+    software: _Software,
+    settings: _Settings,
+    layout: _Layout,
+    port: int,
+    seed: int,
+    has_viewer: bool,
+) -> "Demo":
+    """Return a demo whose nodes have not started yet. Raises DemoError."""
+    from raftnow.tools.demo.bugs import BrokenDemo
+    from raftnow.tools.demo.demo import Demo
+    from raftnow.tools.demo.running_demo import CLUSTER_FILE
+
+    make_demo = partial(BrokenDemo, software.bug) if software.bug else Demo
+    return make_demo(
+        nodes=len(layout.voters),
+        names=layout.voters,
+        learners=layout.learners,
+        port=port,
+        app=software.modules,
+        seed=seed or None,
+        file=CLUSTER_FILE,
+        awaits_client=has_viewer,
+        gateway=settings.gateway,
+        settings=settings.cluster,
+    )
+
+
+def _set_up_world(
+    simulation: "Demo", software: _Software, layout: _Layout, hardware: pathlib.Path | None
+) -> None:
+    """Give the nodes their hardware, their example and their places. Raises UserError."""
+    from raftnow.tools.board_sim.hardware import attach
+
+    if hardware:
+        try:
+            attach(hardware, simulation.world.nodes.values())
+        except UserError:
+            simulation.close()
+            raise
+    if software.example:
+        simulation.live.run_example(software.example)
+    if layout.is_row:
+        simulation.world.links.row()
+    for link in layout.cut_links:
+        simulation.world.links.cut_link(*link)
+
+
+def _run_as_text(simulation: "Demo", hints: list[str], seconds: float) -> None:
+    """Run the nodes, and print their events. Exit with an error if the app has failed."""
+    from raftnow.tools.demo.demo import AppFailures
+
+    failures = AppFailures()
+    simulation.world.observers.append(failures)
+    with simulation:
+        _announce(simulation, hints)
+        show(simulation.cluster, seconds, with_output=True)
+        if failures.node_ids:
+            count = len(simulation.world.nodes)
+            fail(f"the app has failed on {len(failures.node_ids)} of {count} nodes: see above")
+
+
+def _run_in_viewer(
+    simulation: "Demo", hints: list[str], seconds: float, viewer: ModuleType
+) -> None:
+    """Run the nodes until the viewer closes, and exit with its code."""
+    from raftnow.tools.demo.running_demo import RECORDINGS
+
+    with simulation:
+        _announce(simulation, hints)
+        exit_code = viewer.run(
+            simulation.cluster,
+            title="raftnow demo",
+            seconds=seconds,
+            offers_examples=True,
+            recordings=str(RECORDINGS),
+            run_scenario=run_scenario,
+            load=load,
+        )
+    raise typer.Exit(exit_code)
+
+
+def _announce(simulation: "Demo", hints: list[str]) -> None:
+    count = len(simulation.world.nodes)
+    progress(f"{count} simulated nodes are running, at UDP port {simulation.cluster.port}")
+    progress("\n".join(hints))
+
+
+def _hints(cluster: ClusterConfig, software: _Software) -> Iterator[str]:
+    """Yield a command to try on the demo, and what its bug does."""
+    from raftnow.tools.demo.bugs import BUGS
+    from raftnow.tools.demo.running_demo import CLUSTER_FILE
+
+    command = f"{_own_command()} {SUGGESTIONS.get(software.example, 'status')}"
+    if cluster.path != CLUSTER_FILE:
+        command += f" --cluster {cluster.path}"
+    yield f"try in another terminal: {command}"
+    if software.bug:
+        yield f"node 3 has a bug: it {BUGS[software.bug].says}"
+
+
+def _given_options(context: typer.Context) -> set[str]:
+    """Return the names of the options that the user has typed."""
+    sources = {name: context.get_parameter_source(name) for name in context.params}
+    return {name for name, source in sources.items() if source and source.name == "COMMANDLINE"}
+
+
+def _own_command() -> str:
+    """Return what the user has to type to run `raftnow`."""
+    if shutil.which("raftnow"):
+        return "raftnow"
+    if sys.argv[0].endswith("__main__.py"):
+        return f"{sys.executable} -m raftnow"
+    return sys.argv[0]
+
+
+def _play_tour(port: int, seed: int, bug: str) -> None:
+    """Play the tour, and say what to try next. Raises UserError if the tour fails."""
+    from raftnow.tools.demo import tour
+    from raftnow.tools.demo.bugs import BUGS
+
+    say = partial(echo, file=sys.stdout)
+    node_overrides = BUGS[bug].node_overrides() if bug else None
+    pause_s = tour.PAUSE_S if sys.stdout.isatty() else 0  # Nobody reads along in a pipe or a log.
+    tour.play(say, port, seed or None, node_overrides, pause_s)
+    command = _own_command()
+    say("\nTry next:")
+    say(f"   {command} demo          on a desktop: play with the nodes in a window")
+    say(f"   {command} demo --plain  keeps them running, for 'set', 'get' and scripts")
+    say(f"   {command} flash --all   makes a cluster of the real boards on USB")
+    say(f"   {command} viewer        then shows them, through a USB cable")
