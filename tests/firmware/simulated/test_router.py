@@ -16,11 +16,11 @@ from raftnow.tools.sim.faults.random_faults import AssumedFaults
 from raftnow.tools.sim.medium.wifi_driver import LOSS_MS, AccessPoint
 from raftnow.tools.sim.scenario.recorder import Recorder
 from raftnow.tools.sim.workloads.histories import check_linearizability
-from raftnow.tools.sim.workloads.holders import Keeper, require_lock_retention
 from raftnow.tools.sim.workloads.liveness import settle
 from raftnow.tools.sim.world import CLUSTER, World
 from tests.rigs.bench.cluster import BenchCluster
 from tests.rigs.bench.router import LAYOUTS, NOTICED_MS, TTL_MS, RouterCluster, router_outage
+from tests.rigs.common.lock_retention import Keeper, require_lock_retention
 from tests.rigs.fuzz import campaign
 from tests.rigs.network.wifi import GATEWAY_SETTINGS, ROUTER_OFF, Wifi, keep_own_lock
 from tests.support.portable.gateway_testbed import SERVER_UNAVAILABLE

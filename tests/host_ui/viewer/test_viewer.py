@@ -6,6 +6,7 @@ import socket
 import subprocess
 import sys
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 from PyQt6.QtCore import Qt
@@ -246,7 +247,7 @@ def test_collector_outage_and_recovery_are_reported(window, qtbot, cluster, monk
 
 
 @pytest.mark.costly
-def test_viewer_keeps_up_with_a_flood_of_frames(open_window, qtbot):
+def test_viewer_keeps_up_with_a_flood_of_frames(open_window, qtbot, monkeypatch):
     with DemoCluster(nodes=7) as cluster:
         window = open_window(cluster)
         qtbot.waitUntil(lambda: window.model.leader() == 1)
@@ -259,14 +260,15 @@ def test_viewer_keeps_up_with_a_flood_of_frames(open_window, qtbot):
 
         node_frames = []
         cluster.world.add_listener(node_frames.append)
-        paints_before = window.topology.painted
+        paint = Mock(wraps=window.topology.paint)
+        monkeypatch.setattr(window.topology, "paint", paint)
         frames_before = window.link.client.frames
 
         def flood_until_repainted():
             """Inject junk. Return True after more than 20 repaints and 100 real frames."""
             for _ in range(50):
                 cluster.inject(junk_datagram)
-            return window.topology.painted > paints_before + 20 and len(node_frames) > 100
+            return paint.call_count > 20 and len(node_frames) > 100
 
         qtbot.waitUntil(flood_until_repainted)
         frames_processed = window.link.client.frames - frames_before

@@ -38,7 +38,7 @@ class BenchCluster(TimedCluster):
 
     def busy_us(self) -> int:
         """Return the total time for which the channel was busy. A collision counts once."""
-        return sum(channel["busy_us"] for channel in self.world.air.stats()["channels"].values())
+        return sum(self.world.air.busy_us().values())
 
     def fill_up(self, at_once: int = 1) -> int:
         """Fill the store with integers under ten-character keys. Return how many keys fit.

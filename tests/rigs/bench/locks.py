@@ -8,8 +8,8 @@ from itertools import product
 from statistics import median
 
 from raftnow.firmware.api.lock import default_ttl_ms
-from raftnow.tools.sim.workloads.holders import Keeper
 from tests.rigs.bench.cluster import BenchCluster
+from tests.rigs.common.lock_retention import Keeper
 
 _LOSSES = (0.0, 0.05, 0.2)
 _SHORT_TTL_MS = 1000

@@ -1,1 +1,1 @@
-"""What several campaigns share: random numbers, workers, scenario files and apps."""
+"""What several campaigns share: random numbers, workers, scenario files, apps and checks."""

@@ -75,6 +75,8 @@ _EDITS = (
     "drift_percent=10",
 )
 _JUMP_MAX_MS = 1500
+_HOUR_MS = 3_600_000
+_HELD_MS = 100
 # With the default timers, a leader notices within this time that a voter has gone silent.
 _SILENT_US = 400_000
 # The longest time for which a lock holder is cut off. It can exceed the lock's TTL.
@@ -133,9 +135,9 @@ class RandomFaults(Faults):
 
     def kind_jams(self, strength: float) -> None:
         """Intercept frames and deliver them up to an hour later. Part of every run."""
-        self._every(interpolate(3000, 300, strength), self._attacker.hold_back, self._any_node)
+        self._every(interpolate(3000, 300, strength), self._hold_back, self._any_node)
         remaining_us = self._end_us - self.world.now_us
-        self._later(self.random.randrange(remaining_us), self._attacker.pass_an_hour)
+        self._later(self.random.randrange(remaining_us), self._pass_an_hour)
 
     def kind_changes(self, strength: float) -> None:
         """Remove, promote and demote members by admin request. The leader undoes the changes."""
@@ -239,6 +241,26 @@ class RandomFaults(Faults):
     def _propose(self, node_id: int) -> None:
         self._value += 1
         self.world.propose(node_id, self._workload.command(self.random, self._value))
+
+    def _hold_back(self, node_id: int) -> None:
+        """Intercept the node's frames for a moment, and deliver them later.
+
+        The delay is 1 to 20 times as long as the interception.
+        """
+        held_ms = self.random.randrange(5, 300)
+        self.world.links.hold_back(node_id, held_ms)
+        factor = 20 ** self.random.random()  # 1 to 20, on a logarithmic scale.
+        later_us = int(1000 * held_ms * factor)
+        self._later(later_us, self.world.links.give_back, node_id)
+
+    def _pass_an_hour(self) -> None:
+        """Intercept the frames of all nodes, and deliver them after the clocks skip an hour."""
+        for node_id in self._ids:
+            self.world.links.hold_back(node_id, _HELD_MS)
+        self._later(1000 * _HELD_MS, self.world.hardware.skip, _HOUR_MS)
+        for node_id in self._ids:
+            delay_ms = _HELD_MS + self.random.randrange(1000)
+            self._later(1000 * delay_ms, self.world.links.give_back, node_id)
 
     def _cut_links(self, pairs: list[tuple[int, int]]) -> None:
         for a, b in pairs:

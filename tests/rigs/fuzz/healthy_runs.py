@@ -3,8 +3,8 @@
 from collections.abc import Callable, Sequence
 from random import Random
 
-from raftnow.tools.sim.workloads.holders import require_lock_retention
 from raftnow.tools.sim.world import World
+from tests.rigs.common.lock_retention import require_lock_retention
 
 
 class HealthyRun:

@@ -3,7 +3,7 @@
 The leader, a majority and all links stay healthy. So only a wrong order of work can keep the
 cluster from serving (docs/design/protocol.md, "Priorities"):
 
-    lock retention   See tools.sim.workloads.holders.require_lock_retention.
+    lock retention   See tests/rigs/common/lock_retention.py.
     service          The leader stays. No write or read fails on a node that has caught up, unless
                      the load is in excess of what the leader can serve.
     liveness         A node that returns catches up, even with erased flash, whatever the load.

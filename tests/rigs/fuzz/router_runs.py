@@ -3,7 +3,7 @@
 Apart from the router, at most one node at a time has a fault, and in half of the runs none. So the
 firmware's own housekeeping is all that can keep the cluster from serving:
 
-    lock retention   See tools.sim.workloads.holders.require_lock_retention.
+    lock retention   See tests/rigs/common/lock_retention.py.
     housekeeping     While no node has a fault, the leader stays, and so does each ephemeral key.
                      Only the router's first answer to a leader may cost an election. A leader that
                      has become the gateway, because no other node has joined, hands its role on.

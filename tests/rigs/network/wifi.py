@@ -8,8 +8,9 @@ from raftnow.firmware.store.encoding import LOCK
 from raftnow.tools.demo.home_assistant import gateway_settings
 from raftnow.tools.sim.node import SimulatedNode
 from raftnow.tools.sim.observer import Observer
-from raftnow.tools.sim.workloads.holders import Holder, Keeper
+from raftnow.tools.sim.workloads.holders import Holder
 from raftnow.tools.sim.world import World
+from tests.rigs.common.lock_retention import Keeper
 from tests.rigs.network.memory_broker import MemoryBroker
 
 # Settings that allow any node to become the gateway.

@@ -190,9 +190,10 @@ def test_a_full_receive_buffer_drops_the_newest():
 
     # In the buffer, each frame takes 13 bytes besides its own 250.
     frames_that_fit = RXBUF_BYTES // (250 + 13)
-    assert node.radio.rxbuf_drops == 100 - frames_that_fit
-    assert node.radio.receive() == 250
-    assert node.radio.frame[0] == 0, "the oldest frame is kept"
+    received = []
+    while size := node.radio.receive():
+        received.append(bytes(node.radio.frame[:size]))
+    assert received == [bytes([number]) * 250 for number in range(frames_that_fit)]
 
 
 def test_simulated_receive_buffer_is_as_large_as_a_boards():

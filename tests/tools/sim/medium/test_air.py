@@ -133,7 +133,7 @@ def test_channel_carries_one_frame_at_a_time_in_fifo_order(air):
     frames = [frame for _, frame, _, _ in run_air(air) if frame.sender.mac != D]
     assert [frame.token for frame in frames] == [0, 1, 2, 4, 5]
     assert [frame.begin_us for frame in frames] == [10 + n * airtime_us(50) for n in range(5)]
-    assert air.stats()["channels"]["1"]["busy_us"] == 5 * airtime_us(50)
+    assert air.busy_us()[1] == 5 * airtime_us(50)
 
 
 def test_full_transmit_queue_drops_the_newest_frame(air):
@@ -206,9 +206,8 @@ def test_on_a_full_channel_frames_overlap_only_if_they_begin_in_the_same_slot():
     assert max(overlap_offsets_us) < SLOT_US
 
     # Overlapping frames count as busy time only once.
-    stats = air.stats()
-    airtime = sum(station["airtime_us"] for station in stats["stations"].values())
-    assert 600_000 < stats["channels"]["1"]["busy_us"] < airtime < 2_000_000
+    airtime = sum(station.airtime_us for station in air.stations.values())
+    assert 600_000 < air.busy_us()[1] < airtime < 2_000_000
 
 
 # Distance.

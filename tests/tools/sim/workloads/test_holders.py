@@ -3,8 +3,9 @@
 import pytest
 
 from raftnow.tools.sim.environment import Violation
-from raftnow.tools.sim.workloads.holders import require_lock_retention, start_holder
+from raftnow.tools.sim.workloads.holders import start_holder
 from raftnow.tools.sim.world import World
+from tests.rigs.common.lock_retention import require_lock_retention
 
 
 def world_with_holder():
