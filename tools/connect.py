@@ -11,6 +11,7 @@ from raftnow.host_ui.client.connection.connection import Connection
 from raftnow.host_ui.client.connection.link import Link
 from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.files import belongs_to_another_user
+from raftnow.host_ui.client.operations.naming import resolve_node
 from raftnow.tools.demo.running_demo import CLUSTER_FILE, is_running
 
 
@@ -73,7 +74,7 @@ async def connect(
         try:
             cluster = ClusterConfig.load(_chosen_file(cluster_file, demo))
             link = stack.enter_context(Link.to(cluster))
-            node_id = None if node is None else link.node_id(node)
+            node_id = None if node is None else resolve_node(link, node)
         except UserError as error:
             raise Unavailable(str(error)) from None
         connection = stack.enter_context(contextlib.closing(Connection(link, timeout, node_id)))

@@ -2,7 +2,7 @@
 
 From the top down:
 
-    operations/     membership changes, faults, logs and pushes
+    operations/     members and changes to them, faults, logs and pushes
     connection/     a client with a socket and a clock
     usb/            the link through a node's USB cable
     protocol/       the client's side of the wire protocol, without I/O

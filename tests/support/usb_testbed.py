@@ -118,7 +118,7 @@ def timed_write(link: Link, value: int) -> float:
 
 def linked_node(link: Link) -> int:
     """Return the id of the node to which `link` is connected over USB, or 0 if there is none."""
-    description = link.via()
+    description = link.transport.via()
     if "on USB" not in description:
         return 0
     _, node_id, *_ = description.split()  # "node 2 on USB (...)", if the node has no name

@@ -9,8 +9,10 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
-from raftnow.host_ui.client.connection.link import NODES_SPEAK_MS, Link, LinkError
+from raftnow.host_ui.client.connection.diagnostics import NODES_SPEAK_MS
+from raftnow.host_ui.client.connection.link import Link, LinkError
 from raftnow.host_ui.client.errors import UserError
+from raftnow.host_ui.client.operations.members import heard_by_leader, known_members
 from raftnow.host_ui.client.usb.ports import Port
 from raftnow.raft.wire.message import REMOVED, VOTER
 from raftnow.tools.app import packing
@@ -70,7 +72,7 @@ def listen(session: Session, cluster: ClusterConfig, for_rebuild: bool = False) 
 def _ask_for_members(link: Link) -> Heard:
     link.wait_connected()
     has_leader = link.run(link.leader, _ELECTION_S)
-    roles = link.known_members()
+    roles = known_members(link)
     return Heard(
         has_leader=has_leader,
         members=frozenset(node for node, role in roles.items() if role != REMOVED),
@@ -89,7 +91,7 @@ def _ask_for_the_rest(link: Link, cluster: ClusterConfig, heard: Heard) -> Heard
     reports = settings.read_reports(link, sorted(nodes), settings.ANSWER_S)
     return replace(
         heard,
-        running=frozenset(nodes.union(link.heard_by_leader(heard.voters - nodes))),
+        running=frozenset(nodes.union(heard_by_leader(link, heard.voters - nodes))),
         channel=(link.client.subscription.channel or 0) if nodes else 0,
         revision=max((report.revision for report in reports.values()), default=0),
         has_other_secret=link.client.wrong_secret_frames > 0,

@@ -13,6 +13,7 @@ import typer
 
 from raftnow.host_ui.client.config.cluster_config import PATH, ClusterConfig
 from raftnow.host_ui.client.connection.link import Link
+from raftnow.host_ui.client.operations.naming import resolve_node
 from raftnow.host_ui.client.text.printing import echo
 from raftnow.tools.connect import nearest_cluster_file
 from raftnow.tools.demo.running_demo import CLUSTER_FILE, is_running
@@ -123,7 +124,7 @@ def connect(path: str) -> Link:
 def node_ids(link: Link, nodes: list[str] | None) -> list[int]:
     """Convert the node names or numbers that the user typed to sorted ids. Exit on a bad one."""
     try:
-        return sorted({link.node_id(node) for node in nodes or ()})
+        return sorted({resolve_node(link, node) for node in nodes or ()})
     except ValueError as error:
         fail(error)
 

@@ -14,6 +14,7 @@ from raftnow.host_ui.client.operations.faults import (
     FaultInjector,
     parse,
 )
+from raftnow.host_ui.client.operations.naming import with_names
 from raftnow.host_ui.client.operations.simulation_control import SimulationControl
 from raftnow.host_ui.client.text.printing import echo
 from raftnow.tools.boards.reporter import ConsoleReporter
@@ -62,7 +63,7 @@ def fault(
             # Replace the word "leader" by the leader's id.
             leader = link.wait_leader(WAIT_S) if "leader" in words else 0
             text = " ".join(str(leader) if word == "leader" else word for word in words)
-            wanted = link.with_names(lambda names: parse(text, names))
+            wanted = with_names(link, lambda names: parse(text, names))
             if wanted.kind == "heal":
                 _heal_silent_nodes(link, injector, set(wanted.nodes or link.listed_nodes))
             # The demo itself executes `kill` and `start` (POWER). Other faults go to the nodes.

@@ -13,6 +13,7 @@ from raftnow.host_ui.client.config.time_of_day import NodeTime
 from raftnow.host_ui.client.connection.link import Link, LinkError
 from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.operations import admin
+from raftnow.host_ui.client.operations.members import known_members
 from raftnow.host_ui.client.protocol import queries
 from raftnow.host_ui.client.protocol.requests import DONE
 from raftnow.raft.wire.message import REMOVED, STALE
@@ -105,7 +106,7 @@ def _ask_nodes(link: Link) -> float | None:
     unix_s = _ask(link, asked)
     if unix_s is None:
         # The cluster file may be an old copy, which lacks the only node that knows the time.
-        members = {node for node, role in link.known_members().items() if role != REMOVED}
+        members = {node for node, role in known_members(link).items() if role != REMOVED}
         with contextlib.suppress(LinkError):
             return _ask(link, members - asked)
     return unix_s

@@ -220,7 +220,7 @@ def _elect_with_old_entries(controls: BugControls) -> None:
         for _ in range(BURST):
             for link in links:
                 link.client.set(leader, KEY, "a long text" * 9, link.now_ms())
-                link.flush()
+                link.transport.flush()
         # Keep the pause short, or the leader would notice that it has lost its quorum.
         controls.pause(0.15)
         # Isolate the leader. Isolate `others[0]` too, by leaving it out of both groups. Now no

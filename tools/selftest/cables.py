@@ -279,14 +279,12 @@ class _CableLink(Link):
         udp.connect((host, port))
         udp.setblocking(False)
         super().__init__(host, port, cluster.name, cluster.secret, on_frame, cluster, udp)
+        self.diagnostics.advice = "switch the other nodes on"
 
     def poll(self) -> list[ReceivedFrame | ReceivedReport]:
         self._cables.step()
         self._collector.step(now_ms())
         return super().poll()
-
-    def advice_without_nodes(self) -> str:
-        return "switch the other nodes on"
 
     def close(self) -> None:
         super().close()

@@ -62,7 +62,7 @@ class SimulationControl:
         self._act("run_example", name)
 
     def _check_link(self) -> None:
-        if silence := self._link.silence_reason():
+        if silence := self._link.transport.silence_reason():
             raise FaultError(silence)
 
     def _act_on(self, what: str, node: int, *args: object) -> None:
@@ -73,4 +73,4 @@ class SimulationControl:
     def _act(self, *words: object) -> None:
         """Ask the simulation to perform an action. `words` are its name and its arguments."""
         payload = json.dumps(words).encode()
-        self._link.send(self._link.client.subscription.signed(ACT, payload))
+        self._link.transport.send(self._link.client.subscription.signed(ACT, payload))

@@ -100,7 +100,7 @@ class ClusterControls:
             link.client.set_time(time.time(), link.now_ms())
         except ValueError as error:
             self._show_error(str(error))
-        link.flush()
+        link.transport.flush()
 
     def _press(self) -> None:
         """Click the selected node's first button. If no node is selected, use the leader."""

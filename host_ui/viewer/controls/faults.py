@@ -149,7 +149,7 @@ class FaultBanner(Banner):
                 return
 
         feed.actions.do(fault, feed.link.now_ms())
-        feed.link.flush()
+        feed.link.transport.flush()
 
     def ask(self) -> None:
         """Open the fault dialog."""

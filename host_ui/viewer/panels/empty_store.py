@@ -22,7 +22,7 @@ class EmptyStoreOffer(Banner):
         """Offer to add keys if the boards are real and the store is empty. Else hide the banner."""
         store = model.newest_store()
         is_empty = store is not None and not store.values
-        is_offered = is_empty and is_live and not self._link.is_simulated
+        is_offered = is_empty and is_live and not self._link.transport.is_simulated
         self.show_text("The store is empty." if is_offered else "")
         self.buttons[ADD].setEnabled(self._command is None or self._command.finished)
 
@@ -33,4 +33,4 @@ class EmptyStoreOffer(Banner):
         all_missing = dict.fromkeys(_KEYS)  # An expected value of None means a missing key.
         command = update_command(dict.fromkeys(_KEYS, 0), expect=all_missing)
         self._command = self._link.client.change(None, command, self._link.now_ms())
-        self._link.flush()
+        self._link.transport.flush()

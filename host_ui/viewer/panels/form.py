@@ -201,7 +201,7 @@ class Form(QWidget):
         link = self._link
         values = read_values(operation, present, *operands, needs_string=link.needs_string(key))
         self.command = link.client.ask(operation, node, key, values, link.now_ms())
-        link.flush()
+        link.transport.flush()
         self._player.expect_write()
         self.sent.emit()
 
@@ -222,7 +222,7 @@ class Form(QWidget):
         """Retry through any node. The write keeps its number, so it is applied at most once."""
         assert self.command is not None  # Without a command, the button is hidden.
         self._link.client.retry(self.command, None, self._link.now_ms())
-        self._link.flush()
+        self._link.transport.flush()
 
     def refresh(self) -> None:
         """Show the state of the most recent write."""

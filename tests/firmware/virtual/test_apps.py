@@ -414,7 +414,7 @@ async def main(cluster):
 
         def store():
             """Return node 1's store, or {} while it is unknown."""
-            _, values = link.stores().get(1, (0, {}))
+            _, values = link.client.stores().get(1, (0, {}))
             return values
 
         assert link.run(lambda: "error" in store(), WAIT_S)

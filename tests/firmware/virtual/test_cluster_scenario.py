@@ -41,10 +41,10 @@ def commit(link, node, key, value):
 
 def wait_until_all_stores_hold(link, demo, values):
     def all_hold_values():
-        stores = {node: contents for node, (_, contents) in link.stores().items()}
+        stores = {node: contents for node, (_, contents) in link.client.stores().items()}
         return all(stores.get(node) == values for node in demo.cluster.nodes)
 
-    assert link.run(all_hold_values, WAIT_S), link.stores()
+    assert link.run(all_hold_values, WAIT_S), link.client.stores()
 
 
 def test_node_that_was_down_for_long_receives_a_snapshot(demo, link):

@@ -43,7 +43,7 @@ class FlashableCluster(VirtualCluster):
     def __enter__(self):
         """Wait until all nodes have formed the cluster. A late node would only become a learner."""
         with Link.to(self.cluster) as link:
-            assert link.run(lambda: len(link.stores()) == len(self.cluster.nodes), WAIT_S)
+            assert link.run(lambda: len(link.client.stores()) == len(self.cluster.nodes), WAIT_S)
             link.wait_leader(WAIT_S)
         return self
 

@@ -10,6 +10,7 @@ from raftnow.firmware.frame_types import ADMIN_REQUEST, APP_CHUNK
 from raftnow.firmware.node.admin import ADMIN_RUN
 from raftnow.host_ui.client.connection.link import Link
 from raftnow.host_ui.client.operations import admin
+from raftnow.host_ui.client.operations.members import current_members
 from raftnow.host_ui.client.protocol.client import Client
 from raftnow.tools.app.packing import PackedApp
 from raftnow.tools.cli import apps
@@ -170,7 +171,7 @@ def test_no_app_disables_a_node_permanently(site):
         # good app, example.py.
         bundle = b"my lamp 12\n" + bytes(12)
         bad = PackedApp("my lamp.py", bundle, number_of(sha256(bundle).digest()))
-        members = link.current_members()
+        members = current_members(link)
         send(link, bad, members)
         admin.request(link, ADMIN_RUN, bad.number, WAIT_S)
 
@@ -201,7 +202,7 @@ def test_push_succeeds_although_an_earlier_one_has_died(site, monkeypatch, victi
     def kill_victim():
         if victim == "client":
             # A client that dies does not end its subscription.
-            patch.setattr(Link, "close", lambda link: link._socket.close())
+            patch.setattr(Link, "close", lambda link: link.transport._socket.close())
             raise SystemExit(killed_exit_code)
         site.boards.kill(COLLECTOR)
         call_later(2, site.boards.start, COLLECTOR)

@@ -11,7 +11,9 @@ import pytest
 from raftnow.firmware.node.admin import ADMIN_REMOVE
 from raftnow.firmware.store.kvstore import add_command, cas_command
 from raftnow.host_ui.client.connection import link as link_module
-from raftnow.host_ui.client.connection.link import Link, LinkError, _subnet_broadcasts
+from raftnow.host_ui.client.connection import transport
+from raftnow.host_ui.client.connection.link import Link, LinkError
+from raftnow.host_ui.client.connection.transport import _subnet_broadcasts
 from raftnow.host_ui.client.operations import admin
 from raftnow.host_ui.client.protocol import requests
 from raftnow.host_ui.client.protocol.client import ReceivedFrame
@@ -32,7 +34,7 @@ def test_write_commits_and_reaches_all_stores(link):
     assert command.log_index == 5
     values = {"0": 0, "1": 0, "2": 34, "3": 0, "4": 0}
     expected = [(command.log_index, values)] * 5
-    assert link.run(lambda: list(link.stores().values()) == expected, 5)
+    assert link.run(lambda: list(link.client.stores().values()) == expected, 5)
 
 
 def test_wait_leader_returns_a_leader_that_falls_silent_right_after_it_was_seen(monkeypatch):
@@ -121,7 +123,7 @@ def test_a_node_that_does_not_exist_is_named(link):
 
 
 def test_closed_port_is_reported(monkeypatch, simulated_time):
-    monkeypatch.setattr(link_module, "COLLECTOR_SILENT_MS", 300)
+    monkeypatch.setattr(transport, "COLLECTOR_SILENT_MS", 300)
     with socket.socket(type=socket.SOCK_DGRAM) as placeholder:
         # No other program can take this port, and it accepts datagrams only from itself.
         placeholder.bind(("127.0.0.1", 0))
@@ -133,7 +135,7 @@ def test_closed_port_is_reported(monkeypatch, simulated_time):
 
 
 def test_silent_collector_is_reported(cluster, link, monkeypatch):
-    monkeypatch.setattr(link_module, "COLLECTOR_SILENT_MS", 300)
+    monkeypatch.setattr(transport, "COLLECTOR_SILENT_MS", 300)
     cluster.network.is_down = True
 
     with pytest.raises(LinkError, match="no answer from the collector"):
@@ -141,7 +143,7 @@ def test_silent_collector_is_reported(cluster, link, monkeypatch):
 
 
 def test_write_whose_response_is_lost_is_reported_as_indeterminate(cluster, link, monkeypatch):
-    monkeypatch.setattr(link_module, "COLLECTOR_SILENT_MS", 300)
+    monkeypatch.setattr(transport, "COLLECTOR_SILENT_MS", 300)
 
     def go_down_after_a_forward(datagram):
         # The write gets through, because this hook returns None ("not lost"). The network then
@@ -159,24 +161,24 @@ def test_write_whose_response_is_lost_is_reported_as_indeterminate(cluster, link
 
 def test_collector_is_not_reported_as_silent_after_the_host_has_paused(cluster, link, monkeypatch):
     """The host was busy at startup, or was suspended later."""
-    monkeypatch.setattr(link_module, "COLLECTOR_SILENT_MS", 1200)
+    monkeypatch.setattr(transport, "COLLECTOR_SILENT_MS", 1200)
     for _ in range(2):
         # The gap between two polls is longer than COLLECTOR_SILENT_MS.
         cluster.sleep(1.3)
         link.poll()
-        assert link.diagnosis() == ""
+        assert link.diagnostics.explain() == ""
         link.wait_leader(timeout_s=5)
 
     # A collector that is really silent is still reported.
     cluster.network.is_down = True
-    assert link.run(lambda: "no answer from the collector" in link.diagnosis(), 3)
+    assert link.run(lambda: "no answer from the collector" in link.diagnostics.explain(), 3)
 
 
 def test_no_diagnosis_during_startup(link):
     diagnoses = set()
 
     def record_diagnosis_and_check_leader():
-        diagnoses.add(link.diagnosis())
+        diagnoses.add(link.diagnostics.explain())
         return link.leader() is not None
 
     link.run(record_diagnosis_and_check_leader, 5)
@@ -194,7 +196,7 @@ def test_a_flood_does_not_block_the_caller():
 
     def recvfrom(size):
         received.append(size)
-        assert len(received) <= link_module.DATAGRAMS_PER_POLL
+        assert len(received) <= transport.DATAGRAMS_PER_POLL
         return b"noise", ("127.0.0.1", 1)
 
     # `len` stands in for `send`: it returns the number of bytes, and sends nothing.
@@ -209,7 +211,7 @@ def test_noise_does_not_hide_the_leader(cluster, link):
         def send_noise_and_check_leader():
             for _ in range(20):
                 cluster.inject(b"noise")
-                other_socket.sendto(b"noise", link._socket.getsockname())
+                other_socket.sendto(b"noise", link.transport._socket.getsockname())
             return link.leader() == 1
 
         assert link.run(send_noise_and_check_leader, 5)
@@ -244,10 +246,10 @@ def test_collector_is_searched_for_on_every_interface(monkeypatch, simulated_tim
             asked.add(address[0])
 
     monkeypatch.setattr(ifaddr, "get_adapters", lambda: [SimpleNamespace(ips=addresses)])
-    monkeypatch.setattr(link_module, "_subnet_broadcasts", _subnet_broadcasts)
+    monkeypatch.setattr(transport, "_subnet_broadcasts", _subnet_broadcasts)
     monkeypatch.setattr(socket, "socket", RecordingSocket)
 
     with Link("", 9, "test", bytes(16)) as link, pytest.raises(LinkError, match="set `host`"):
         link.wait_leader(WAIT_S)
 
-    assert asked == {*link_module.NEAR, "192.168.1.255"}
+    assert asked == {*transport.NEAR, "192.168.1.255"}

@@ -15,7 +15,7 @@ from PyQt6.QtWidgets import QApplication
 from raftnow.collector import protocol
 from raftnow.firmware.auth import cluster_hash
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
-from raftnow.host_ui.client.connection import link as link_module
+from raftnow.host_ui.client.connection import transport
 from raftnow.host_ui.client.protocol import client as client_module
 from raftnow.host_ui.viewer.source.status import StatusMonitor
 from raftnow.host_ui.viewer.widgets import theme
@@ -198,7 +198,11 @@ def simulated_status():
     """Return a StatusMonitor for simulated nodes, and its fake subscription."""
     subscription = SimpleNamespace(rejected=0, rejection="slow down", lost=0, dropped=0)
     client = SimpleNamespace(other_versions={}, names={}, subscription=subscription)
-    link = SimpleNamespace(diagnosis=str, client=client, is_usb=False)
+    link = SimpleNamespace(
+        client=client,
+        diagnostics=SimpleNamespace(explain=str),
+        transport=SimpleNamespace(is_usb=False),
+    )
     return StatusMonitor(link, simulated=True), subscription
 
 
@@ -237,7 +241,7 @@ def test_frame_loss_is_blamed_on_a_busy_host_or_a_serial_line(counter, cause):
 
 @pytest.mark.costly
 def test_collector_outage_and_recovery_are_reported(window, qtbot, cluster, monkeypatch):
-    monkeypatch.setattr(link_module, "COLLECTOR_SILENT_MS", 400)
+    monkeypatch.setattr(transport, "COLLECTOR_SILENT_MS", 400)
     cluster.network.is_down = True
     qtbot.waitUntil(lambda: "No answer from the collector" in window.error_banner.label.text())
 

@@ -7,7 +7,7 @@ from serial.tools import list_ports
 from serial.tools.list_ports_common import ListPortInfo
 
 from raftnow.host_ui.client.config import cluster_config
-from raftnow.host_ui.client.connection import link
+from raftnow.host_ui.client.connection import transport
 from raftnow.tools.demo import running_demo
 
 # The name of the board that is left for the collector.
@@ -29,8 +29,8 @@ def redirect(folder: Path, replace: Callable[[object, str, object], None] = seta
     replace(list_ports, "comports", lambda: [_describe(port) for port in ports])
     replace(cluster_config, "PATH", cluster_file)
     replace(running_demo, "CLUSTER_FILE", folder / "demo" / "cluster.toml")
-    replace(link, "NEAR", ("127.0.0.1",))
-    replace(link, "_subnet_broadcasts", list)
+    replace(transport, "NEAR", ("127.0.0.1",))
+    replace(transport, "_subnet_broadcasts", list)
 
 
 def _describe(port: Path) -> ListPortInfo:

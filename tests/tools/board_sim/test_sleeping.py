@@ -4,7 +4,7 @@ import itertools
 
 import pytest
 
-from raftnow.host_ui.client.connection.link import Link
+from raftnow.host_ui.client.connection.transport import Transport
 from raftnow.testing import Simulation
 from raftnow.tools.app.packing import pack
 from raftnow.tools.board_sim import app_platform
@@ -119,7 +119,7 @@ def test_holders_that_never_await_are_replaced(slow_chip, work):
 )
 @pytest.mark.costly
 def test_one_push_outlasts_nodes_that_block_in_turn(delays, wait_s, tmp_path, monkeypatch):
-    monkeypatch.setattr(Link, "is_simulated", True)
+    monkeypatch.setattr(Transport, "is_simulated", True)
     (tmp_path / "idle.py").write_text(IDLE)
     # Each node blocks after its own delay, in seconds. `delays` and `wait_s` together decide which
     # step of the push is held up. Each test case is named after that step.

@@ -100,8 +100,8 @@ class UsbHost(contextlib.ExitStack):
         patch.setattr(images, "_load_official", small_image)
         patch.setattr("raftnow.tools.image.firmware.freeze", small_freeze.freeze)
         patch.setattr(SerialUsb, "map", staticmethod(parallel_map))
-        patch.setattr("raftnow.host_ui.client.connection.link.NEAR", ("127.0.0.1",))
-        patch.setattr("raftnow.host_ui.client.connection.link._subnet_broadcasts", list)
+        patch.setattr("raftnow.host_ui.client.connection.transport.NEAR", ("127.0.0.1",))
+        patch.setattr("raftnow.host_ui.client.connection.transport._subnet_broadcasts", list)
         patch.setattr(SerialUsb, "firmware", lambda _: firmware(self._versions[-1]))
         # The mock is of revision 0.0, and MicroPython needs a C3 of at least revision 0.3.
         patch.setattr(ESP32C3ROM, "get_minor_chip_version", lambda _: 4)

@@ -4,6 +4,7 @@ import time
 
 import pytest
 
+from raftnow.host_ui.client.operations.members import current_members
 from raftnow.raft.wire.message import VOTER
 from raftnow.tools.boards.reporter import ConsoleReporter
 from tests.support.harness.waiting import WAIT_S
@@ -28,7 +29,7 @@ def make_collector(testbed, *options, code=0):
 
 def members(testbed):
     with testbed.link() as link:
-        return link.current_members()
+        return current_members(link)
 
 
 @pytest.mark.parametrize(
@@ -92,7 +93,7 @@ def test_spare_board_becomes_the_collector_and_is_preferred_to_usb(testbed):
 
     with testbed.link() as link:
         idle(link, 3)
-        assert link.via() == "the collector at 127.0.0.1"
+        assert link.transport.via() == "the collector at 127.0.0.1"
 
         # Without the collector, the link falls back to a node on USB within 3 s.
         testbed.unplug(collector)
@@ -103,7 +104,7 @@ def test_spare_board_becomes_the_collector_and_is_preferred_to_usb(testbed):
         testbed.plug(collector)
         testbed.unplug(1, 2, 3, keeps_power=True)
         timed_write(link, 2)
-        assert link.via() == "the collector at 127.0.0.1"
+        assert link.transport.via() == "the collector at 127.0.0.1"
 
 
 def test_silent_node_is_not_taken_for_a_spare_board(testbed):

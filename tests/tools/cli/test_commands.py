@@ -21,7 +21,8 @@ from raftnow.collector import protocol
 from raftnow.firmware.frame_types import ADMIN_REQUEST
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
-from raftnow.host_ui.client.connection import link
+from raftnow.host_ui.client.connection import transport
+from raftnow.host_ui.client.operations import members
 from raftnow.host_ui.model.history.recording import Note, RecordingWriter, header, pack
 from raftnow.tools.build import ROOT
 from raftnow.tools.cli import apps, faults, store, view
@@ -199,9 +200,9 @@ def test_unreachable_cluster_is_diagnosed(garden, monkeypatch, words, why):
     # Shorten the time after which the collector counts as silent. `status` is tested with the real
     # value.
     if words != "status":
-        monkeypatch.setattr(link, "COLLECTOR_SILENT_MS", 1500)
+        monkeypatch.setattr(transport, "COLLECTOR_SILENT_MS", 1500)
     # Let the commands give up after 4 s.
-    for module, name in ((store, "ANSWER_S"), (faults, "WAIT_S"), (link, "LEADER_S")):
+    for module, name in ((store, "ANSWER_S"), (faults, "WAIT_S"), (members, "LEADER_S")):
         monkeypatch.setattr(module, name, 4)
 
     # Cause the problem that `why` describes.

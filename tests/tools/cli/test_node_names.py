@@ -4,6 +4,7 @@ import pytest
 
 from raftnow.host_ui.client.config.cluster_config import BoardEntry, ClusterConfig, ClusterError
 from raftnow.host_ui.client.connection.link import Link
+from raftnow.host_ui.client.operations.naming import resolve_node
 from raftnow.host_ui.model.presentation.player import Moment
 from raftnow.host_ui.model.presentation.scene import scene_of
 from raftnow.host_ui.model.state import observe
@@ -64,7 +65,7 @@ def test_name_reported_by_a_node_overrides_an_outdated_cluster_file():
         demo.cluster.boards[1].name = ""
         demo.cluster.boards[2].name = "shed"
         with demo.link() as link:
-            assert link.node_id("shed") == 2
+            assert resolve_node(link, "shed") == 2
 
 
 @pytest.mark.parametrize("is_in_file", [True, False])

@@ -39,7 +39,7 @@ def test_advice_for_silent_nodes_suits_a_simulation(demo):
     with Link.to(demo.cluster) as link:
         link.wait_leader(WAIT_S)
 
-        assert "a loop without await" in link.advice_without_nodes()
+        assert "a loop without await" in link.diagnostics.advice_without_nodes()
 
 
 @pytest.mark.parametrize(

@@ -9,6 +9,7 @@ from pathlib import Path
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.host_ui.client.connection.link import Link
 from raftnow.host_ui.client.operations import admin
+from raftnow.host_ui.client.operations.members import all_members
 from raftnow.host_ui.client.protocol.requests import DONE
 from raftnow.tools.cluster import backup
 from raftnow.tools.cluster.upload import read_app_statuses
@@ -87,7 +88,7 @@ class Owner:
     def state(self) -> dict:
         """Return all that a self-test must leave as it is."""
         with Link.to(self.cluster) as link:
-            members = link.members()
+            members = all_members(link)
             statuses = read_app_statuses(link, list(members))
             _, values = backup.read(link)
         apps = {node: (app.name, app.running_app, app.before) for node, app in statuses.items()}

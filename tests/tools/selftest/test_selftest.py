@@ -16,6 +16,7 @@ from raftnow.firmware.node.admin import TEST_MS
 from raftnow.firmware.store.encoding import VALUE_MAX_BYTES
 from raftnow.host_ui.client.connection.link import Link, clock_ms
 from raftnow.host_ui.client.errors import UserError
+from raftnow.host_ui.client.operations.members import current_members
 from raftnow.host_ui.client.protocol.requests import DONE
 from raftnow.host_ui.client.status.app_status import TEST_APP
 from raftnow.host_ui.model.history.timeline import load_history
@@ -470,7 +471,7 @@ def test_takeover_releases_the_pins_and_is_renewed_until_somebody_ends_it(owner,
     wait_until(level)
 
     with Link.to(owner.cluster) as link:
-        members = link.current_members()
+        members = current_members(link)
         nodes = takeover.begin(link, members)
         assert level() == 0
         assert "self-test is running" in owner.run("app", "push", app_file(heater), code=1)
@@ -502,7 +503,7 @@ async def main(cluster):
     wait_until(level)
 
     with Link.to(owner.cluster) as link:
-        takeover.begin(link, link.current_members())
+        takeover.begin(link, current_members(link))
 
     assert level() == 0
 

@@ -10,6 +10,7 @@ from raftnow.firmware.frame_types import HELLO, LOST
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.host_ui.client.config.time_of_day import NodeTime, zone_named
 from raftnow.host_ui.client.connection.link import Link, LinkError
+from raftnow.host_ui.client.operations.members import heard_by_leader, is_diverged, known_members
 from raftnow.host_ui.client.protocol import queries
 from raftnow.host_ui.client.protocol.client import ReceivedFrame
 from raftnow.host_ui.client.protocol.requests import DONE
@@ -169,14 +170,14 @@ def gather(cluster: ClusterConfig, seconds: float) -> Facts:
         leader_first = sorted(reachable, key=lambda node_id: node_id != leader)
         times = filter(None, (ask_time(link, node, cluster.timezone) for node in leader_first))
         found["time"] = next((each for each in times if each["unix_s"] or each["is_needed"]), None)
-        found["diverged"] = [node_id for node_id in reachable if link.is_diverged(node_id)]
+        found["diverged"] = [node_id for node_id in reachable if is_diverged(link, node_id)]
         if leader:
             # The model learns the store's size, its locks and its ephemeral keys.
             if link.read(leader, STORE_S, STALE).state != DONE:
                 found["is_store_unknown"] = True
             # If the leader still hears a missing member, that member is just out of our range.
             missing = _missing_members(members, reachable, found)
-            if distant := link.heard_by_leader(missing):
+            if distant := heard_by_leader(link, missing):
                 found["distant"] = distant
             found["out_of_range"] = _voters_out_of_range(link, members, reachable, found)
         found["differences"] = [{"what": what, "do": do} for what, do in differences]
@@ -199,7 +200,7 @@ def _wait_for_reports(link: Link, model: Model, seconds: float) -> None:
     link.wait_connected()
     end_ms = link.now_ms() + 1000 * seconds
     link.run(link.leader, seconds)
-    expected = link.known_members()
+    expected = known_members(link)
 
     def have_all_reported() -> bool:
         # A node's uptime is known once its status report has arrived.
@@ -207,8 +208,8 @@ def _wait_for_reports(link: Link, model: Model, seconds: float) -> None:
         return all(node in reported or role == REMOVED for node, role in expected.items())
 
     link.run(have_all_reported, (end_ms - link.now_ms()) / 1000)
-    if not link.client.nodes and link.connection_error():
-        raise LinkError(link.connection_error())
+    if not link.client.nodes and link.diagnostics.connection_error():
+        raise LinkError(link.diagnostics.connection_error())
     if model.copies:
         # Some frames are relayed. Listen a little longer, to see which node relays for which.
         link.wait(RELAYS_S)
@@ -226,10 +227,10 @@ def _general_findings(
         "may_sleep": cluster.sleepers,
         "flashed": [board.id for board in cluster.boards if board.id and board.is_ready],
         "unflashed": [board.label for board in cluster.boards if not board.is_ready],
-        "via": link.via(),
+        "via": link.transport.via(),
     }
     if not members:
-        found["advice"] = link.advice_without_nodes()
+        found["advice"] = link.diagnostics.advice_without_nodes()
     if simulation := link.client.subscription.state:
         found["switched_off"] = [node for node, is_on in simulation.power.items() if not is_on]
     if cluster.gateway and leader:
@@ -337,7 +338,7 @@ def _dropped_frames(link: Link, model: Model) -> int:
 def _read_members(link: Link, leader: int | None) -> dict[int, int]:
     """Return {id: role} from the leader or, without a leader, from any node that responds."""
     if not leader:
-        return link.known_members()
+        return known_members(link)
     members = link.query(leader, queries.MEMBERS, READ_S, LINEARIZABLE) or ()
     return roles_of(members)
 

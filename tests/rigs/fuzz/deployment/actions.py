@@ -20,6 +20,7 @@ from raftnow.firmware.node.corruption import CHECK_ENTRIES
 from raftnow.firmware.node.metadata import APP, SETTINGS
 from raftnow.firmware.store.kvstore import KeyValueStore, set_command
 from raftnow.host_ui.client.config.cluster_config import BoardEntry, ClusterConfig
+from raftnow.host_ui.client.operations.members import current_members
 from raftnow.host_ui.client.usb.ports import Port
 from raftnow.raft.wire.message import REMOVED
 from raftnow.tools.app.packing import pack
@@ -203,7 +204,7 @@ class Operator:
 
         def push() -> None:
             with connect(self.file) as link:
-                members = link.current_members()
+                members = current_members(link)
                 holders = app_commands.deploy(link, app, members)
                 app_commands.await_switch(link, members, holders, app.number)
 

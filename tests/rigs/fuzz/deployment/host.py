@@ -23,7 +23,7 @@ from raftnow.collector.finder import ChannelFinder
 from raftnow.firmware.config import Config
 from raftnow.host_ui.client.config import cluster_config
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
-from raftnow.host_ui.client.connection import link
+from raftnow.host_ui.client.connection import link, transport
 from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.operations import admin
 from raftnow.host_ui.client.protocol.requests import DONE, Command
@@ -140,8 +140,9 @@ class Host:
         return [
             (link, {"time": time, "clock_ms": lambda: _UPTIME_MS + world.now_us // 1000}),
             (link, {"os": SimpleNamespace(urandom=random_bytes)}),
-            (link, {"select": SimpleNamespace(select=self._wait)}),
-            (link.Link, {"_open_socket": lambda to: self._connect(to.config), "change": change}),
+            (transport, {"select": SimpleNamespace(select=self._wait)}),
+            (transport.Transport, {"_open_socket": lambda to: self._connect(to.config)}),
+            (link.Link, {"change": change}),
             (admin, {"time": time}),
             (cluster_config, {"secrets": SimpleNamespace(token_bytes=random_bytes)}),
         ]

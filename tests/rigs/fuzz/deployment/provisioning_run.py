@@ -21,6 +21,7 @@ from unittest.mock import patch
 
 from raftnow.firmware.flash import nvs
 from raftnow.host_ui.client.config.cluster_config import NODE, ClusterConfig
+from raftnow.host_ui.client.operations.members import current_members
 from raftnow.tools.board_sim.app_node import BOOT_MS
 from raftnow.tools.cli import apps, cluster, config, store, usb
 from raftnow.tools.cli.common import connect
@@ -432,7 +433,7 @@ class ErrorProneOperator:
 
         def end(cluster: str) -> None:
             with connect(cluster) as link:
-                takeover.end(link, link.current_members(), must_restart=True)
+                takeover.end(link, current_members(link), must_restart=True)
 
         if self.random.random() < 0.5:
             self.do_begin_test()
