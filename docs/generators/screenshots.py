@@ -128,7 +128,7 @@ def take_broken_guarantee(path: pathlib.Path) -> None:
         pause(window, 600)
         press_button(window, 1)
         wait(window, lambda: window.model.nodes[2].commit_index == 3, "the commit")
-        window.topology.touched.emit(5, TIME_OUT["pin"], 1)
+        window.topology.touched.emit(5, TIME_OUT.pin, 1)
         pause(window, 100)
         window.topology.wall_clicked.emit()
         wait(window, lambda: window.model.violation, "the violation")

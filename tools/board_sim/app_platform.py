@@ -10,6 +10,7 @@ import operator
 import re
 import sys
 from collections.abc import Callable, Coroutine, Generator, Iterable, Iterator
+from dataclasses import replace
 from random import Random
 from traceback import walk_tb
 from types import CoroutineType, ModuleType
@@ -19,6 +20,7 @@ from raftnow.firmware.apps import app_files
 from raftnow.firmware.apps.lock_guard import guarded_timer
 from raftnow.firmware.apps.run import BLOCKED, SLOW_MS, Run, must_serve
 from raftnow.firmware.apps.runner import IDLE_APP_MS, Runner
+from raftnow.host_ui.client.protocol.simulated import INPUT_KINDS, Part
 from raftnow.host_ui.client.status.app_status import split_app, with_blocking_advice
 from raftnow.raft.settings import Settings
 from raftnow.tools.board_sim import stack, stdlib
@@ -34,7 +36,6 @@ STEP_MS = 10
 _ITERATIONS_MAX = 8  # maximum number of asyncio loop iterations per step
 _Coroutine = Coroutine | Generator[Any, None, Any]
 _DEFAULTS = Settings()
-_OUTPUT_KINDS = ("lamp", "lights", "display")
 # An app can block in a sleep only if its source contains one of these names, or awaits `items`.
 _MAY_SLEEP = re.compile(
     rb"\b(u?time|network|u?socket|ntptime|u?requests|umqtt|open_connection|await \S+\.items)\b"
@@ -132,7 +133,7 @@ class SimulatedPlatform:
         self._has_warned_of_stack = False  # Each run of an app gets one warning.
         self._warnings: set[str] = set()  # those that `_warn` has given
         # The buttons that can wake the node, by pin number. They remain after the app has ended.
-        self._wake_buttons: dict[int, dict] = {}
+        self._wake_buttons: dict[int, Part] = {}
         # open() sets these two for each run of an app.
         self._loop: Loop
         self._modules: Modules
@@ -148,7 +149,7 @@ class SimulatedPlatform:
         """True if a task is paused in time.sleep, so that its time slice is unfinished."""
         return self._app_thread is not None
 
-    def parts(self) -> list[dict]:
+    def parts(self) -> list[Part]:
         """Return the app's peripherals, such as lamps and buttons, and the user's controls.
 
         The peripherals come first, sorted by pin number.
@@ -161,8 +162,8 @@ class SimulatedPlatform:
         shown = []
         for part in [*peripherals, *circuit.controls.values()]:
             # An input shows the value that the user has set.
-            if part["pin"] in circuit.user_inputs and part["kind"] not in _OUTPUT_KINDS:
-                part = part | {"value": circuit.user_inputs[part["pin"]]}
+            if part.pin in circuit.user_inputs and part.kind in INPUT_KINDS:
+                part = replace(part, value=circuit.user_inputs[part.pin])
             shown.append(part)
         return shown
 
@@ -285,8 +286,8 @@ class SimulatedPlatform:
         for observer in self._world.observers:
             observer.app_failed(self._node, error)
 
-    def _set_output(self, message: dict) -> None:
-        self._circuit.outputs[message["pin"]] = message
+    def _set_output(self, part: Part) -> None:
+        self._circuit.outputs[part.pin] = part
         for observer in self._world.observers:
             observer.output_changed(self._node)
 

@@ -4,6 +4,7 @@ from collections.abc import Callable
 from io import BytesIO
 from typing import Any
 
+from raftnow.host_ui.client.protocol.simulated import Part
 from raftnow.tools.board_sim.fakes._models import (
     DEEPSLEEP_RESET,
     EXT0_WAKE,
@@ -26,8 +27,8 @@ class Circuit:
         chip: A key of MODELS.
         user_inputs: Maps a pin to the input value set by the user; 1 while a button is pressed.
         presets: A test's values by pin or name, in their order, until the app reads that input.
-        app_inputs: Maps a pin to the last input that an app has created there, as a part.
-        controls: The user's own buttons and sliders, as parts. Their pins are negative.
+        app_inputs: Maps a pin to the last input that an app has created there.
+        controls: The user's own buttons and sliders. Their pins are negative.
         drivers: Maps a pin to the user's function that returns its value, or None.
         i2c: The user's I2C devices, by address.
         modules: The user's fakes, by dotted name.
@@ -47,8 +48,8 @@ class Circuit:
         self.chip = "ESP32"
         self.user_inputs: dict[int, float] = {}
         self.presets: dict[int | str, float] = {}
-        self.app_inputs: dict[int, dict] = {}
-        self.controls: dict[int, dict] = {}
+        self.app_inputs: dict[int, Part] = {}
+        self.controls: dict[int, Part] = {}
         self.drivers: dict[int, Callable[[], float | None]] = {}
         self.i2c: dict[int, Any] = {}
         self.modules: dict[str, Any] = {}
@@ -57,7 +58,7 @@ class Circuit:
         self.reset_cause = PWRON_RESET
         self.wake_reason = 0
         self.woke_us = 0
-        self.outputs: dict[int, dict] = {}
+        self.outputs: dict[int, Part] = {}
         self.rtc = BytesIO(bytes(RTC_BYTES))
         self.rtc_time: dict[str, int] = {}
         # Maps each watched pin to (its last level, the function to call at an edge).
@@ -65,12 +66,12 @@ class Circuit:
 
     # Pins
 
-    def inputs(self) -> list[dict]:
+    def inputs(self) -> list[Part]:
         """Return the parts that a user can set, whether or not the app is running."""
         # A pin can be read without the mode IN, as an open drain is.
         undriven = [pin for pin in self.pads if self.output(pin) is None]
         pins = *undriven, *self._watchers, *self.wake_pins()
-        parts = {pin: {"kind": "button", "pin": pin, "name": ""} for pin in pins}
+        parts = {pin: Part("button", pin) for pin in pins}
         parts |= self.app_inputs | self.controls
         return [part for pin, part in parts.items() if pin not in self.drivers]
 

@@ -20,11 +20,12 @@ from pathlib import Path
 from random import Random
 from traceback import walk_stack
 from types import CodeType, FrameType, ModuleType, SimpleNamespace
-from typing import Any
+from typing import Any, TypedDict
 
 from raftnow.firmware.apps.lock_guard import LOCK_OVERDUE, WATCH_MS
 from raftnow.firmware.apps.run import BLOCKED, NO_ESPNOW
 from raftnow.firmware.apps.runner import INTERRUPTS_MAX, Runner
+from raftnow.host_ui.client.protocol.simulated import Part, PartKind
 from raftnow.tools.app import subset
 from raftnow.tools.app.source import evaluated_decorators, parse
 from raftnow.tools.board_sim import framebuf, stdlib
@@ -60,6 +61,16 @@ class Reset(KeyboardInterrupt):
     """Raised, with the reason, when an app is ended by force. It propagates through asyncio."""
 
 
+class _Message(TypedDict, total=False):
+    """What a fake tells of an output: fields of a Part. A virtual board sends it as JSON."""
+
+    pin: int
+    level: float
+    hz: int
+    colours: list[list[int]]
+    rows: list[str]
+
+
 @dataclass(frozen=True, kw_only=True)
 class Surroundings:
     """What a FakeChip gets from its node. The defaults are those of a chip that runs no app.
@@ -74,7 +85,7 @@ class Surroundings:
         later: `later(ms, call)` schedules `call()` between two steps of the app.
         run_handlers: Runs the pin and timer handlers that are due, unless one is running.
         sleep_ms: The app's time.sleep_ms, as in Networking. With None, a sleep blocks the node.
-        on_output: Called with the message of `tell` after an output has changed.
+        on_output: Called with an output after it has changed.
         warn: Tells the user of something in the app's current line that may not work on a board.
         channel: Returns the channel of the node's radio.
         router: The node's connection to the router, or None if it may not have one.
@@ -91,7 +102,7 @@ class Surroundings:
     later: Callable[[float, Callable], object] = lambda ms, call: None
     run_handlers: Callable[[], object] = lambda: None
     sleep_ms: Callable[..., object] | None = None
-    on_output: Callable[[dict], object] = lambda message: None
+    on_output: Callable[[Part], object] = lambda part: None
     warn: Callable[[str], object] = lambda text: None
     channel: Callable[[], int] = lambda: 1
     router: MemoryRouter | None = None
@@ -130,13 +141,13 @@ class FakeChip:
             "reset_cause": circuit.reset_cause,
             "wake_reason": circuit.wake_reason,
             "uptime_us": node.uptime_us,
-            "high_pins": [pin for pin, out in circuit.outputs.items() if out.get("level") == 1],
+            "high_pins": [pin for pin, out in circuit.outputs.items() if out.level == 1],
         }
         self.coroutines = DroppedCoroutines()
         # The contents of machine.mem32.
         self.words: dict = {}
         # Maps each pin to its peripheral, such as a lamp or a button.
-        self.parts: dict[int, dict] = {}
+        self.parts: dict[int, Part] = {}
         # How long the current step has blocked the node.
         self.held_us = 0
         # How long the app's lines have taken in this step without blocking the node.
@@ -162,7 +173,7 @@ class FakeChip:
         # How many pin handlers are waiting to run.
         self._pending_handlers = 0
 
-    def tell(self, message: dict) -> None:
+    def tell(self, message: _Message) -> None:
         """Record a fake's `message` that an output has changed. Other messages are ignored."""
         if "pin" not in message:
             return
@@ -172,20 +183,20 @@ class FakeChip:
             kind = "display"
         else:
             kind = "lamp"
-        self._update_part(kind, **message)
-        self.node.on_output(message)
+        pin = message["pin"]
+        part = Part(kind, name=self._name_of(kind, pin), **message)
+        self.parts[pin] = part
+        self.node.on_output(part)
 
-    def _update_part(self, kind: str, pin: int, **state: object) -> None:
-        """Record the `state` of the part at `pin`. A part is named when it first appears."""
+    def _name_of(self, kind: PartKind, pin: int) -> str:
+        """Return the name of the part at `pin`. A part is named when it first appears."""
         if pin in self.parts:
-            name = self.parts[pin]["name"]
-        elif kind == "display":
-            name = kind  # The app's variable holds the bus, so its name would not suit a display.
-        else:
-            name = name_in_caller(self.node.sources)
-        self.parts[pin] = {"kind": kind, "pin": pin, "name": name, **state}
+            return self.parts[pin].name
+        if kind == "display":
+            return kind  # The app's variable holds the bus, so its name would not suit a display.
+        return name_in_caller(self.node.sources)
 
-    def read_input(self, pin: int, kind: str, default: float) -> float:
+    def read_input(self, pin: int, kind: PartKind, default: float) -> float:
         """Return the value of the input at `pin`, or `default` if the user supplies none.
 
         The pin is also registered as a peripheral of this `kind`, such as "button", unless one of
@@ -195,15 +206,15 @@ class FakeChip:
             value = self.circuit.read_driver(pin)
             return default if value is None else value
 
-        self._update_part(kind, pin)
-        part = self.parts[pin]
-        self.circuit.app_inputs[pin] = part
+        name = self._name_of(kind, pin)
         for which in list(self.circuit.presets):
-            if which in (pin, part["name"]):
+            if which in (pin, name):
                 self.circuit.user_inputs[pin] = self.circuit.presets.pop(which)
         number_type = type(default)  # int or float
-        part["value"] = number_type(self.circuit.user_inputs.get(pin, default))
-        return part["value"]
+        part = Part(kind, pin, name, value=number_type(self.circuit.user_inputs.get(pin, default)))
+        self.parts[pin] = part
+        self.circuit.app_inputs[pin] = part
+        return part.value
 
     def set_pad(self, pin: int, output: float | None, pull: int) -> None:
         """Set the output of `pin` (None if it is not driven) and the level of its pull resistor.

@@ -10,6 +10,7 @@ from traceback import walk_tb
 from typing import Any
 
 from raftnow.host_ui.client.errors import UserError
+from raftnow.host_ui.client.protocol.simulated import Part
 from raftnow.tools.board_sim.app_node import AppNode
 from raftnow.tools.board_sim.fakes._models import MODELS
 
@@ -108,7 +109,7 @@ class Board:
             latching: If True, a click in the demo keeps the button pressed until the next click.
                 That suits a door contact.
         """
-        return self._add_control(name, value=0, kind="button", latching=latching)
+        return self._add_control(Part("button", self._next_pin(), name, latching=latching))
 
     def slider(self, name: str, value: float, low: float, high: float) -> Callable[[], float]:
         """Add a slider from `low` to `high`, and return a function that returns its value.
@@ -118,7 +119,8 @@ class Board:
         """
         if not low <= value <= high or low == high:
             raise ValueError(f"the slider {name!r} needs low <= value <= high, and low < high")
-        return self._add_control(name, value, kind="slider", range=[low, high])
+        slider = Part("slider", self._next_pin(), name, value=value, range=(low, high))
+        return self._add_control(slider)
 
     def _check_pin(self, pin: int) -> None:
         if pin not in MODELS[self._circuit.chip].pins:
@@ -127,20 +129,23 @@ class Board:
                 "chip, call `board.set_chip` first"
             )
 
-    def _add_control(self, name: str, value: float, **properties: object) -> Callable[[], float]:
-        """Add a button or slider that starts at `value`, and return a function that reads it."""
+    def _next_pin(self) -> int:
+        """Return the pin for a new control. It has no real one, so it gets a negative number."""
+        return -1 - len(self._circuit.controls)
+
+    def _add_control(self, part: Part) -> Callable[[], float]:
+        """Add a button or slider, and return a function that reads it."""
+        name = part.name
         controls = self._circuit.controls
         user_inputs = self._circuit.user_inputs
         if not isinstance(name, str) or not name:
             raise TypeError(f"the name of a control must be a string, not {name!r}")
-        if any(control["name"] == name for control in controls.values()):
+        if any(control.name == name for control in controls.values()):
             raise ValueError(f"{self.name} already has a control named {name!r}")
 
-        # A control has no real pin, so it gets the next negative number.
-        pin = -1 - len(controls)
-        controls[pin] = {"pin": pin, "name": name, **properties}
-        user_inputs[pin] = value
-        return lambda: user_inputs[pin]
+        controls[part.pin] = part
+        user_inputs[part.pin] = part.value
+        return lambda: user_inputs[part.pin]
 
 
 def load(file: str | PathLike[str]) -> Callable[[Board], object]:

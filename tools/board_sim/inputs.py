@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 
+from raftnow.host_ui.client.protocol.simulated import Part
 from raftnow.tools.board_sim.app_node import AppNode
 from raftnow.tools.sim.world import World
 
@@ -32,7 +33,7 @@ class Inputs:
         if not isinstance(which, str):
             node.set_input(which, value)
         elif parts := _find(node, which):
-            node.set_input(parts[0]["pin"], value)
+            node.set_input(parts[0].pin, value)
 
     def early_mistakes(self) -> Iterator[str]:
         """Yield the mistakes that `set` could not see, because the apps had not started."""
@@ -41,9 +42,9 @@ class Inputs:
     def _mistake(self, node: AppNode, which: int | str, value: float) -> str | None:
         # A standby may not have created an input yet that the active node has.
         found = (_find(each, which) for each in self._world.nodes.values())
-        of_others = [parts for parts in found if parts and parts[0]["pin"] >= 0]
+        of_others = [parts for parts in found if parts and parts[0].pin >= 0]
         parts = _find(node, which) or next(iter(of_others), [])
-        if not parts or parts[0]["pin"] in node.circuit.drivers:
+        if not parts or parts[0].pin in node.circuit.drivers:
             inputs = ", ".join(map(_label, node.circuit.inputs())) or "none"
             return (
                 f"node {node.id} has no input {which!r} that a test can set. It has: {inputs}."
@@ -51,20 +52,20 @@ class Inputs:
                 " If it never does in this test, use `board.drive`"
             )
         if len(parts) > 1:
-            pins = ", ".join(str(part["pin"]) for part in parts)
+            pins = ", ".join(str(part.pin) for part in parts)
             return f"several inputs are called {which!r}: use one of the pins {pins}"
 
-        if parts[0]["kind"] == "button":
+        if parts[0].kind == "button":
             return None if value in (0, 1) else f"set the button {which!r} to 0 or 1, not {value}"
-        low, high = parts[0].get("range") or _RANGES[parts[0]["kind"]]
+        low, high = parts[0].range or _RANGES[parts[0].kind]
         return None if low <= value <= high else f"set {which!r} from {low} to {high}, not {value}"
 
 
-def _find(node: AppNode, which: int | str) -> list[dict]:
-    return [part for part in node.circuit.inputs() if which in (part["pin"], part["name"])]
+def _find(node: AppNode, which: int | str) -> list[Part]:
+    return [part for part in node.circuit.inputs() if which in (part.pin, part.name)]
 
 
-def _label(part: dict) -> str:
-    if part["pin"] < 0:  # one of the user's controls
-        return repr(part["name"])
-    return f"{part['name']!r} at pin {part['pin']}" if part["name"] else f"pin {part['pin']}"
+def _label(part: Part) -> str:
+    if part.pin < 0:  # one of the user's controls
+        return repr(part.name)
+    return f"{part.name!r} at pin {part.pin}" if part.name else f"pin {part.pin}"

@@ -2,6 +2,7 @@
 
 from raftnow.firmware.api import errors
 from raftnow.firmware.apps.run import Run
+from raftnow.host_ui.client.protocol.simulated import Part
 from raftnow.host_ui.model.state.report import NOT_SAVED, UNKNOWN, WAITING
 from raftnow.tools.board_sim.app_node import CLICK_MS, AppNode
 from raftnow.tools.sim.node import describe_error
@@ -71,7 +72,7 @@ class DemoNode(AppNode):
     def has_power(self) -> bool:
         return self.alive or self.is_restarting or self.is_asleep
 
-    def parts(self) -> list[dict]:
+    def parts(self) -> list[Part]:
         """Return the node's peripherals, of which it has none without power."""
         return self.platform.parts() if self.has_power else []
 
@@ -114,7 +115,8 @@ class DemoNode(AppNode):
                 self.set_input(pin, 0)
 
         self._input_tokens[pin] = object()
-        if self.circuit.controls.get(pin, {}).get("latching"):
+        control = self.circuit.controls.get(pin)
+        if control is not None and control.latching:
             # Each press toggles a latching button, and a release does nothing.
             if value:
                 self.set_input(pin, not self.circuit.user_inputs[pin])

@@ -3,14 +3,15 @@
 import math
 from collections import deque
 
+from raftnow.host_ui.client.protocol.simulated import Part
 from raftnow.host_ui.model.state.report import Hardware
 
 VISIBLE_MS = 1000  # An output that was on for this long is shown for at least this long.
 _SPANS_MAX = 256  # A playhead catches up only over the last few seconds.
 
 
-def _is_on(part: dict) -> bool:
-    return bool(part.get("level")) or any(map(any, part.get("colours", ())))
+def _is_on(part: Part) -> bool:
+    return bool(part.level) or any(map(any, part.colours))
 
 
 class Lamps:
@@ -24,7 +25,7 @@ class Lamps:
         """Record which outputs of a node are on from now."""
         now_ms = hardware.at_ms
         before = self._on_since_ms.get(hardware.node, {})
-        pins = [part["pin"] for part in hardware.parts if _is_on(part)]
+        pins = [part.pin for part in hardware.parts if _is_on(part)]
         self._on_since_ms[hardware.node] = {pin: before.get(pin, now_ms) for pin in pins}
         for pin, since_ms in before.items():
             if pin not in pins and now_ms - since_ms >= VISIBLE_MS:

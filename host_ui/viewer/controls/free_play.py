@@ -98,7 +98,7 @@ class FreePlayBanner(Banner):
             self._show_error(str(error))
 
     def _on_touch(self, node: int, pin: int, is_down: float) -> None:
-        if is_down and pin == WRITE["pin"]:
+        if is_down and pin == WRITE.pin:
             # Counting the writes gives each its own value.
             value = self._player.run.text.count("\nappend ")
             self._act(f"append {node} x={value}")

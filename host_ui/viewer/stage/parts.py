@@ -5,12 +5,14 @@ Sizes are in px before the card is magnified.
 
 import re
 from collections.abc import Callable, Iterator
+from dataclasses import replace
 from math import isqrt
 from typing import NamedTuple
 
 from PyQt6.QtCore import QLineF, QPointF, QRectF, QSizeF, Qt
 from PyQt6.QtGui import QColor, QImage, QPainter, QRadialGradient
 
+from raftnow.host_ui.client.protocol.simulated import INPUT_KINDS, Part
 from raftnow.host_ui.client.text.store_text import shorten
 from raftnow.host_ui.model.presentation.scene import (
     RANGES,
@@ -46,7 +48,6 @@ LIGHTS_MAX = 12  # Further LEDs of a strip are not drawn.
 SLIDER_WIDTH = 70
 DISPLAY_WIDTH = 128
 BEZEL = 3
-INPUT_KINDS = ("button", *RANGES)
 TOOLTIPS = {
     "lamp": "an output",
     "lights": "coloured lights",
@@ -62,7 +63,7 @@ class Area(NamedTuple):
 
     box: QRectF
     node: int
-    part: dict
+    part: Part
 
 
 class Parts:
@@ -89,12 +90,12 @@ class Parts:
         for part, box in _arranged(node.parts):
             box.translate(top_left)
             held = self._held
-            if held and (held.node, held.part["pin"]) == (node.node_id, part["pin"]):
-                part = part | {"value": self._held_value}
+            if held and (held.node, held.part.pin) == (node.node_id, part.pin):
+                part = replace(part, value=self._held_value)
 
             own_box = QRectF(box.topLeft(), QSizeF(_own_width(part), box.height()))
-            _PAINTERS[part["kind"]](painter, own_box, part)
-            if part["kind"] not in ("button", "display"):
+            _PAINTERS[part.kind](painter, own_box, part)
+            if part.kind not in ("button", "display"):
                 caption_box = box.adjusted(own_box.width() + 5, 0, 1, 0)
                 draw_text(painter, caption_box, _caption(part), "dim", TEXT_PX)
             self.areas.append(Area(painter.transform().mapRect(own_box), node.node_id, part))
@@ -109,12 +110,12 @@ class Parts:
             Whether there is a button or slider at `point`.
         """
         area = self._area_at(point)
-        self._held = area if area and area.part["kind"] in INPUT_KINDS else None
+        self._held = area if area and area.part.kind in INPUT_KINDS else None
         if self._held is None:
             return False
-        if self._held.part["kind"] == "button":
+        if self._held.part.kind == "button":
             # Clicking a button that is already down releases it, even with `stays`.
-            self._is_latched = stays and not self._held.part["value"]
+            self._is_latched = stays and not self._held.part.value
             self._set(1)
         else:
             self.drag(point)  # A slider's knob jumps to the mouse.
@@ -133,14 +134,14 @@ class Parts:
 
     def release(self) -> None:
         """Handle a mouse release: let go of the held button, unless it is latched."""
-        if self._held is not None and self._held.part["kind"] == "button" and not self._is_latched:
+        if self._held is not None and self._held.part.kind == "button" and not self._is_latched:
             self._set(0)
         self._held = None
 
     def _set(self, value: float) -> None:
         assert self._held is not None
         self._held_value = value
-        self._touch(self._held.node, self._held.part["pin"], value)
+        self._touch(self._held.node, self._held.part.pin, value)
 
     def tip_at(self, point: QPointF) -> str:
         """Return the tooltip for `point`, or "" if there is none."""
@@ -148,27 +149,27 @@ class Parts:
         if area is None:
             return ""
         part = area.part
-        if "tip" in part:
-            return str(part["tip"])
+        if part.tip:
+            return part.tip
         # The controls of the user's own hardware have negative pin numbers.
-        if part["pin"] < 0:
+        if part.pin < 0:
             return "part of your own hardware\n" + ("drag it" if range_of(part) else "click it")
-        return f"pin {part['pin']}: {TOOLTIPS[part['kind']]}"
+        return f"pin {part.pin}: {TOOLTIPS[part.kind]}"
 
 
 # Layout.
 
 
-def size_of(parts: list[dict]) -> QSizeF:
+def size_of(parts: list[Part]) -> QSizeF:
     """Return the size of the rows of `parts`, with their captions."""
     boxes = [box for _, box in _arranged(parts)]
     right = max((box.right() for box in boxes), default=0)
     return QSizeF(right, max((box.bottom() for box in boxes), default=0))
 
 
-def _arranged(parts: list[dict]) -> Iterator[tuple[dict, QRectF]]:
+def _arranged(parts: list[Part]) -> Iterator[tuple[Part, QRectF]]:
     """Yield each part with its box, which includes its caption."""
-    keys = [part for part in parts if part["pin"] < 0 and part["kind"] == "button"]
+    keys = [part for part in parts if part.pin < 0 and part.kind == "button"]
     row_starts = keys[:: isqrt(len(keys))] if len(keys) >= KEYPAD_MIN else []
     left = top = bottom = 0.0
     for part in parts:
@@ -176,31 +177,31 @@ def _arranged(parts: list[dict]) -> Iterator[tuple[dict, QRectF]]:
         if left and (left + width > ROW_WIDTH_MAX or part in row_starts):
             left = 0
             top = bottom + GAP / 2
-        height = len(part["rows"]) + 2 * BEZEL if part["kind"] == "display" else HEIGHT
+        height = len(part.rows) + 2 * BEZEL if part.kind == "display" else HEIGHT
         yield part, QRectF(left, top, width, height)
         left += width + GAP
         bottom = max(bottom, top + height)
 
 
-def _caption(part: dict) -> str:
+def _caption(part: Part) -> str:
     return f"{shorten(caption_of(part))} {label_of(part)}".strip()
 
 
-def _caption_width(part: dict) -> float:
+def _caption_width(part: Part) -> float:
     """Return the width of the caption beside `part`, which does not change with its value."""
-    if part["kind"] in ("button", "display"):
+    if part.kind in ("button", "display"):
         return 0
-    has_value = "hz" in part or part["kind"] in RANGES
+    has_value = part.hz is not None or part.kind in RANGES
     widest = shorten(caption_of(part)) + (" 0000.0" if has_value else "")
     return text_width(widest, TEXT_PX) + 6
 
 
-def _own_width(part: dict) -> float:
-    kind = part["kind"]
+def _own_width(part: Part) -> float:
+    kind = part.kind
     if kind == "display":
         return DISPLAY_WIDTH + 2 * BEZEL
     if kind == "lights":
-        return LED_PITCH * min(len(part["colours"]), LIGHTS_MAX)
+        return LED_PITCH * min(len(part.colours), LIGHTS_MAX)
     if kind == "button":
         return max(HEIGHT, text_width(_caption(part), TEXT_PX) + 22)
     return SLIDER_WIDTH if kind in RANGES else LAMP_WIDTH
@@ -209,7 +210,7 @@ def _own_width(part: dict) -> float:
 # Painting.
 
 
-def _paint_lamp(painter: QPainter, box: QRectF, part: dict) -> None:
+def _paint_lamp(painter: QPainter, box: QRectF, part: Part) -> None:
     """Paint an output: as a servo's arm if it gets a servo's pulses, and otherwise as a lamp."""
     if (degrees := servo_degrees(part)) is not None:
         axle = box.center() + QPointF(0, 6)
@@ -219,14 +220,14 @@ def _paint_lamp(painter: QPainter, box: QRectF, part: dict) -> None:
         draw_line(painter, axle, axle + tip, pen_of("text", 3))
         draw_circle(painter, axle, 3.5, "text")
         return
-    words = re.findall("[a-z]+", part.get("name", "").lower())
+    words = re.findall("[a-z]+", part.name.lower())
     named = [QColor(LAMP_COLOURS[word]) for word in words if word in LAMP_COLOURS]
-    _draw_lamp(painter, box.center(), 11, named[0] if named else colour("light"), part["level"])
+    _draw_lamp(painter, box.center(), 11, named[0] if named else colour("light"), part.level)
 
 
-def _paint_lights(painter: QPainter, box: QRectF, part: dict) -> None:
+def _paint_lights(painter: QPainter, box: QRectF, part: Part) -> None:
     """Paint an LED strip. Each LED is a lamp with its colour and its brightness."""
-    for number, led in enumerate(part["colours"][:LIGHTS_MAX]):
+    for number, led in enumerate(part.colours[:LIGHTS_MAX]):
         # An RGBW LED has a fourth channel, white, which adds to the other three.
         red, green, blue, *white = led
         channels = [min(255, level + sum(white)) for level in (red, green, blue)]
@@ -238,10 +239,10 @@ def _paint_lights(painter: QPainter, box: QRectF, part: dict) -> None:
         _draw_lamp(painter, middle, LED_PITCH / 2 - 2, full_colour, (brightest / 255) ** 0.5)
 
 
-def _paint_display(painter: QPainter, box: QRectF, part: dict) -> None:
+def _paint_display(painter: QPainter, box: QRectF, part: Part) -> None:
     """Paint a monochrome display. Each of its rows is a hex string with one bit per pixel."""
-    bits = bytes.fromhex("".join(part["rows"]))
-    size = DISPLAY_WIDTH, len(part["rows"])
+    bits = bytes.fromhex("".join(part.rows))
+    size = DISPLAY_WIDTH, len(part.rows)
     image = QImage(bits, *size, DISPLAY_WIDTH // 8, QImage.Format.Format_Mono)
     image.setColorTable([QColor("black").rgb(), QColor("white").rgb()])
     draw_box(painter, box, BEZEL, QColor("black"), pen_of("edge", 1.4))
@@ -252,15 +253,15 @@ def _paint_display(painter: QPainter, box: QRectF, part: dict) -> None:
     painter.drawImage(box.adjusted(BEZEL, BEZEL, -BEZEL, -BEZEL), image)
 
 
-def _paint_button(painter: QPainter, box: QRectF, part: dict) -> None:
-    is_down = part["value"]
+def _paint_button(painter: QPainter, box: QRectF, part: Part) -> None:
+    is_down = part.value
     draw_box(painter, box, 6, "text" if is_down else "field", pen_of("edge", 1))
     draw_text(painter, box, _caption(part), "on_bright" if is_down else "text", TEXT_PX, CENTRE)
 
 
-def _paint_slider(painter: QPainter, box: QRectF, part: dict) -> None:
+def _paint_slider(painter: QPainter, box: QRectF, part: Part) -> None:
     minimum, maximum = range_of(part) or (0, 1)
-    share = min(max(0.0, (part["value"] - minimum) / (maximum - minimum)), 1.0)
+    share = min(max(0.0, (part.value - minimum) / (maximum - minimum)), 1.0)
     start = QPointF(box.left() + 3, box.center().y())
     track = QPointF(box.width() - 6, 0)
     draw_line(painter, start, start + track, pen_of("edge", 3))

@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 
 from raftnow.firmware.store.kvstore import KeyValueStore
-from raftnow.host_ui.client.protocol.simulated import ReceivedReport
+from raftnow.host_ui.client.protocol.simulated import Part, ReceivedReport
 from raftnow.host_ui.model.history import timeline
 from raftnow.host_ui.model.history.recording import RecordingWriter, Unpacker, pack
 from raftnow.host_ui.model.history.timeline import Live, load_history
@@ -29,12 +29,38 @@ STATE = json.loads(pack(Report(0, 1, 1, 0, 0, [0, 1], 1, role=FOLLOWER)))
         BOARD | {"parts": [{"kind": "lights", "pin": 1, "colours": {}}]},
         BOARD | {"parts": [{"kind": "slider", "pin": 1, "value": HUGE}]},
         BOARD | {"parts": [{"kind": "slider", "pin": 1, "value": 1, "range": [HUGE, HUGE + 1]}]},
+        BOARD | {"parts": [{"kind": "lamp", "pin": 1}]},
+        BOARD | {"parts": [{"kind": "motor", "pin": 1, "value": 1}]},
+        BOARD | {"parts": ["lamp"]},
+        STATE | {"entries": [[1, 0]]},
         STATE | {"election_at_ms": HUGE},
     ],
 )
 def test_line_that_cannot_be_drawn_is_corrupt(values):
     with pytest.raises(ValueError, match="not "):
         Unpacker(0).unpack(json.dumps(values).encode())
+
+
+@pytest.mark.parametrize(
+    "part, state",
+    [
+        (Part("lamp", 2, "a", level=0), {"level": 0}),
+        (Part("lamp", 2, "a", level=0.5, hz=440), {"level": 0.5, "hz": 440}),
+        (Part("lights", 2, "a", colours=[[255, 0, 9]]), {"colours": [[255, 0, 9]]}),
+        (Part("display", 2, "a", rows=["8f" * 16]), {"rows": ["8f" * 16]}),
+        (Part("button", 2, "a", value=1), {"value": 1}),
+        (Part("button", 2, "a", latching=False), {"value": 0, "latching": False}),
+        (Part("slider", 2, "a", value=3, range=(1, 5)), {"value": 3, "range": [1, 5]}),
+        (Part("thermometer", 2, "a", value=21.5), {"value": 21.5}),
+    ],
+)
+def test_part_is_recorded_with_only_the_fields_of_its_kind(part, state):
+    hardware = Hardware(0, 1, [part])
+
+    line = pack(hardware)
+
+    assert json.loads(line)["parts"] == [{"kind": part.kind, "pin": 2, "name": "a"} | state]
+    assert Unpacker(0).unpack(line) == hardware
 
 
 @pytest.mark.parametrize("line", ["{", "[]", '{"at_ms": 0, "text": "a note"}'])
@@ -63,7 +89,7 @@ def test_recording_has_the_boards_and_the_way_although_their_items_are_evicted(
     tmp_path, monkeypatch
 ):
     monkeypatch.setattr(timeline, "CHECKPOINT_EVERY", 5)
-    lamp = {"kind": "lamp", "pin": 2, "level": 1}
+    lamp = Part("lamp", 2, level=1)
     live = Live(CLUSTER, 0, keep_ms=1000)
     live.add(Way(0, SIMULATED, is_up=True))
     live.report(Hardware(0, 1, [lamp], "hall", has_power=True))

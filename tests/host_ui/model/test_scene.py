@@ -2,6 +2,7 @@
 
 import pytest
 
+from raftnow.host_ui.client.protocol.simulated import Part
 from raftnow.host_ui.model.presentation.player import Moment
 from raftnow.host_ui.model.presentation.scene import label_of, scene_of
 from raftnow.host_ui.model.state.model import FAULT_NOTE, Model
@@ -39,12 +40,12 @@ def test_group_title_counts_live_voters(is_dead, title):
 @pytest.mark.parametrize(
     "part, label",
     [
-        ({"kind": "slider", "value": 0.754}, "75%"),
-        ({"kind": "lamp", "hz": 50, "level": 0.025}, "0°"),
-        ({"kind": "lamp", "hz": 50, "level": 0.075}, "90°"),
-        ({"kind": "lamp", "hz": 50, "level": 0.13}, "180°"),
-        ({"kind": "lamp", "hz": 50, "level": 0.5}, "50 Hz"),
-        ({"kind": "lamp", "hz": 440, "level": 0.5}, "440 Hz"),
+        (Part("slider", 34, value=0.754), "75%"),
+        (Part("lamp", 2, hz=50, level=0.025), "0°"),
+        (Part("lamp", 2, hz=50, level=0.075), "90°"),
+        (Part("lamp", 2, hz=50, level=0.13), "180°"),
+        (Part("lamp", 2, hz=50, level=0.5), "50 Hz"),
+        (Part("lamp", 2, hz=440, level=0.5), "440 Hz"),
     ],
 )
 def test_slider_shows_its_number_and_servo_its_angle(part, label):

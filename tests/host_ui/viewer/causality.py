@@ -72,7 +72,7 @@ class Spectator:
             },
             "commit": table.commit_index,
             "values": dict(zip(nodes, texts, strict=True)),
-            "lamps": {n: node.parts[1]["level"] for n, node in nodes.items() if node.parts[1:]},
+            "lamps": {n: node.parts[1].level for n, node in nodes.items() if node.parts[1:]},
         }
 
     def look(self, now_ms):

@@ -35,7 +35,7 @@ class Student:
 
     def press(self, node, button):
         self._react()
-        user.click(self.window, self._qtbot, node, "button", button["pin"])
+        user.click(self.window, self._qtbot, node, "button", button.pin)
 
     def switch(self, node):
         self._react()

@@ -10,6 +10,7 @@ from PyQt6.QtWidgets import QApplication
 from raftnow.firmware.services.expiry import with_ttl
 from raftnow.firmware.store.encoding import LEASE_SIZE, LOCK
 from raftnow.firmware.store.kvstore import set_command, swap_command
+from raftnow.host_ui.client.protocol.simulated import Part
 from raftnow.host_ui.model.presentation.examples import FIRST, NO_APP
 from raftnow.host_ui.model.presentation.lessons import FREE_PLAY
 from raftnow.host_ui.model.presentation.log_table import log_table
@@ -234,9 +235,7 @@ def test_wall_keeps_the_order_of_the_nodes(qtbot, sides):
 
 def test_lamp_shines_in_the_colour_of_its_name(qtbot):
     names = "red", "led_green", "bored"
-    parts = [
-        {"kind": "lamp", "pin": pin, "name": name, "level": 1} for pin, name in enumerate(names)
-    ]
+    parts = [Part("lamp", pin, name, level=1) for pin, name in enumerate(names)]
     model = Model()
     model.nodes[1] = NodeState(1, 0, hardware=Hardware(0, 1, parts, has_power=True))
     topology = topology_of(qtbot, model)

@@ -36,7 +36,7 @@ def demo():
 
 def pumping_node(demo: DemoCluster) -> int:
     """Return the id of the node whose output is on."""
-    (node_id,) = [n for n, node in demo.nodes.items() if any(p["level"] for p in node.parts()[:1])]
+    (node_id,) = [n for n, node in demo.nodes.items() if any(p.level for p in node.parts()[:1])]
     return node_id
 
 

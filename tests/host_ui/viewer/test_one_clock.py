@@ -190,7 +190,7 @@ def test_output_stays_visible_for_a_second_while_the_view_catches_up(open_demo, 
     node = window.model.leader() % 5 + 1
 
     def is_lit():
-        return any(part.get("level") for part in window.topology.scene.nodes[node].parts)
+        return any(part.level for part in window.topology.scene.nodes[node].parts)
 
     click(window, qtbot, node, "button", 0)
     qtbot.waitUntil(is_lit)

@@ -41,7 +41,7 @@ def window(open_window, tmp_path, qtbot):
 def part_field(window, node, kind, pin, field):
     """Return the field `field` of a part that the window shows."""
     _, part = areas(window)[node, kind, pin]
-    return part[field]
+    return getattr(part, field)
 
 
 @pytest.mark.costly

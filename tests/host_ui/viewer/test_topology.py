@@ -5,6 +5,7 @@ from itertools import combinations
 import pytest
 from PyQt6.QtCore import QRectF
 
+from raftnow.host_ui.client.protocol.simulated import Part
 from raftnow.host_ui.model.history.marks import ACK, ENTRY, WRITE, Mark
 from raftnow.host_ui.model.presentation.player import Moment
 from raftnow.host_ui.model.presentation.scene import scene_of
@@ -77,8 +78,8 @@ def test_cards_do_not_touch_and_marks_travel_from_edge_to_edge(qtbot, nodes, siz
     model.nodes = {n: NodeState(n, 0, role=FOLLOWER, name="n") for n in range(1, nodes + 1)}
     # Five lamps and a keypad make node 1's card large. The keypad's buttons have negative pin
     # numbers.
-    parts = [{"kind": "lamp", "pin": pin, "level": 0} for pin in range(5)]
-    parts += [{"kind": "button", "pin": -1 - key, "name": "k", "value": 0} for key in range(16)]
+    parts = [Part("lamp", pin) for pin in range(5)]
+    parts += [Part("button", -1 - key, "k") for key in range(16)]
     model.nodes[1].hardware = Hardware(0, 1, parts, has_power=True)
     topology = TopologyView()
     qtbot.addWidget(topology)

@@ -97,7 +97,7 @@ def injected_faults(window):
 def areas(window):
     """Return {(node id, kind, pin): (hit area, part)}."""
     hit_areas = window.topology.parts.areas
-    return {(node, part["kind"], part["pin"]): (box, part) for box, node, part in hit_areas}
+    return {(node, part.kind, part.pin): (box, part) for box, node, part in hit_areas}
 
 
 def click(window, qtbot, *part, share=0.5, **options):

@@ -60,7 +60,7 @@ def test_logs_show_the_fault_and_the_pushed_fix_ends_it(simulated_time):
     demo = Demo(3, app=sources(Path("cellar")), file=file, names=["east", "west", "fan"])
     east, _, fan = demo.world.nodes.values()
     attach(Path("hardware.py"), demo.world.nodes.values())
-    (slider,) = [pin for pin, part in east.circuit.controls.items() if part["name"] == "humidity"]
+    (slider,) = [pin for pin, part in east.circuit.controls.items() if part.name == "humidity"]
 
     def run(*words: str) -> str:
         done = run_cli(*words, on=demo)

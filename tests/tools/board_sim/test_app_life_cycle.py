@@ -476,8 +476,8 @@ def test_invalid_sleep_time_is_reported_as_an_app_error():
 
 
 def is_on(part):
-    has_lit_pixel = any(any(colour) for colour in part.get("colours", ()))
-    return bool(part.get("level")) or has_lit_pixel
+    has_lit_pixel = any(any(colour) for colour in part.colours)
+    return bool(part.level) or has_lit_pixel
 
 
 OUTPUT_EXAMPLES = [

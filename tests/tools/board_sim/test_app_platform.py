@@ -127,7 +127,7 @@ async def main(cluster):
     # reports 21.0.
     printed = [text for _, text in output if "blocked" not in text]
     assert printed == ["pressed", "65535 30.5 21.0", "65535 30.5 -3.0"]
-    kinds = [part["kind"] for part in world.nodes[1].parts()]
+    kinds = [part.kind for part in world.nodes[1].parts()]
     assert kinds == ["button", "lamp", "thermometer", "lights", "thermometer", "slider"]
     assert part_values(world, "lights", "colours") == {1: [[0, 0, 0], [255, 0, 9]]}
     assert part_values(world, "lamp", "hz") == {1: 440}

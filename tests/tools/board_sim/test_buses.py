@@ -28,7 +28,7 @@ def lit_pixels(chip):
     """Return the (x, y) of each pixel that is lit on the chip's display."""
     [part] = chip.parts.values()
     pixels = set()
-    for y, row in enumerate(part["rows"]):
+    for y, row in enumerate(part.rows):
         # A row is a hexadecimal number with one bit for each of its 128 pixels.
         bits = format(int(row, 16), "0128b")
         pixels.update((x, y) for x, bit in enumerate(bits) if bit == "1")

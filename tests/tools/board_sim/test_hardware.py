@@ -486,9 +486,9 @@ def test_demo_shows_a_sleeping_learner_and_its_controls():
     for is_open in 1, 0:
         # Press and release the button, which toggles the door.
         for value in 1, 0:
-            world.nodes[2].operate(world.nodes[2].parts()[0]["pin"], value)
+            world.nodes[2].operate(world.nodes[2].parts()[0].pin, value)
         world.run(300)
-        assert door() == world.nodes[2].parts()[0]["value"] == is_open
+        assert door() == world.nodes[2].parts()[0].value == is_open
 
     # Finally, wait for the app's report of a full minute of sleep.
     def last_line():

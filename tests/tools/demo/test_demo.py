@@ -6,6 +6,7 @@ import pytest
 
 from raftnow.host_ui.client.connection.link import Link
 from raftnow.host_ui.client.operations.simulation_control import SimulationControl
+from raftnow.host_ui.client.protocol.simulated import Part
 from raftnow.host_ui.model.history.watch import Watch
 from raftnow.tools.board_sim.hardware import attach
 from raftnow.tools.build import ROOT
@@ -197,7 +198,7 @@ def test_app_is_deployed_by_radio_and_a_faulty_one_is_rolled_back(demo, tmp_path
     bad.write_text("async def main(cluster):\n  1 / 0\n")
     assert "node 3  lamp.py" in output_of("app", "push", str(lamp), on=demo)
 
-    lit = [{"kind": "lamp", "pin": 4, "name": "", "level": 1}]
+    lit = [Part("lamp", 4, level=1)]
     assert [node.parts() for node in demo.world.nodes.values()] == [lit] * 3
 
     # The faulty app fails, so the nodes go back to lamp.py.

@@ -139,7 +139,7 @@ def test_each_example_starts_in_place_of_the_first_one(name):
     for node in world.nodes.values():
         runs_an_app = node.platform.chip is not None
         assert runs_an_app == (name != NO_APP)
-    assert all(part["name"] for node in world.nodes.values() for part in node.parts())
+    assert all(part.name for node in world.nodes.values() for part in node.parts())
     # The store has only the keys of the new example. So "lamp" exists only if that example is
     # FIRST, and "0" only if it is NO_APP.
     for store in world.stores().values():
