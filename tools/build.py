@@ -6,7 +6,6 @@ import functools
 import pathlib
 import re
 import subprocess
-import sys
 import tempfile
 from collections.abc import Iterable, Iterator
 from types import SimpleNamespace
@@ -17,10 +16,9 @@ import raftnow
 
 # The folder that contains raft/, firmware/ and boot.py: a clone, or the installed package.
 ROOT = pathlib.Path(__file__).resolve().parent.parent
+USER_DATA = platformdirs.user_data_path("raftnow")
 # DATA holds recordings, images and other downloads. In a clone, `make clean` deletes it.
-# Windows installs a copy of the clone, and a script in the clone must find that copy's demo.
-_USES_MAKE = (ROOT / "Makefile").exists() and sys.platform != "win32"
-DATA = ROOT / "build" if _USES_MAKE else platformdirs.user_data_path("raftnow")
+DATA = ROOT / "build" if (ROOT / "Makefile").exists() else USER_DATA
 FOLDERS = ("raft", "firmware", "collector")  # folders with code for boards
 # Boards do not get these files. Only type checkers need the interfaces, and only programs that use
 # the Raft core as a library need RawNode.

@@ -14,7 +14,7 @@ import typer
 from raftnow.host_ui.client.config.cluster_config import PATH, ClusterConfig
 from raftnow.host_ui.client.connection.link import Link
 from raftnow.host_ui.client.operations.naming import resolve_node
-from raftnow.host_ui.client.text.printing import echo
+from raftnow.host_ui.client.text.printing import echo, shell_words
 from raftnow.tools.connect import nearest_cluster_file
 from raftnow.tools.demo.running_demo import CLUSTER_FILE, is_running
 
@@ -40,11 +40,16 @@ def find_cluster(named: str) -> str:
     if nearest.exists() and nearest != CLUSTER_FILE:
         if not sys.stderr.isatty():
             fail(
-                f"a demo is running: add --cluster {CLUSTER_FILE} for it, or --cluster {nearest}"
-                " for your own boards"
+                f"a demo is running: add {cluster_words(CLUSTER_FILE)} for it, or"
+                f" {cluster_words(nearest)} for your own boards"
             )
-        progress(f"using the running demo; for your own boards, add --cluster {nearest}")
+        progress(f"using the running demo; for your own boards, add {cluster_words(nearest)}")
     return str(CLUSTER_FILE)
+
+
+def cluster_words(path: pathlib.Path | None) -> str:
+    """Return what the user has to type to choose the cluster file at `path`."""
+    return shell_words("--cluster", str(path))
 
 
 def own_cluster_file(named: str) -> pathlib.Path:

@@ -22,7 +22,7 @@ from raftnow.host_ui.client.text.node_names import read_node
 from raftnow.host_ui.client.text.printing import echo
 from raftnow.host_ui.model.presentation.examples import EXAMPLES, FIRST, NO_APP
 from raftnow.host_ui.watch import watch as show
-from raftnow.tools.cli.common import fail, progress
+from raftnow.tools.cli.common import cluster_words, fail, progress
 from raftnow.tools.cli.view import load, run_scenario, viewer_if_possible
 
 if TYPE_CHECKING:
@@ -343,7 +343,7 @@ def _hints(cluster: ClusterConfig, software: _Software) -> Iterator[str]:
 
     command = f"{_own_command()} {SUGGESTIONS.get(software.example, 'status')}"
     if cluster.path != CLUSTER_FILE:
-        command += f" --cluster {cluster.path}"
+        command += " " + cluster_words(cluster.path)
     yield f"try in another terminal: {command}"
     if software.bug:
         yield f"node 3 has a bug: it {BUGS[software.bug].says}"

@@ -1,6 +1,6 @@
 """Runs a cluster of simulated nodes in a thread, behind a UDP port.
 
-with Demo(nodes=5) as demo, Link.to(demo.cluster) as link:
+with Demo(nodes=5, file=Path("demo.toml")) as demo, Link.to(demo.cluster) as link:
     link.wait_leader(10)
 """
 
@@ -20,7 +20,7 @@ from raftnow.tools.board_sim.app_node import AppNode
 from raftnow.tools.demo.collector import SimulatedCollector
 from raftnow.tools.demo.home_assistant import HostNetwork
 from raftnow.tools.demo.live import LiveCluster
-from raftnow.tools.demo.running_demo import CLUSTER_FILE, HOST, DemoError, is_running, mark_running
+from raftnow.tools.demo.running_demo import HOST, DemoError, is_running, mark_running
 from raftnow.tools.sim.node import mac_of
 from raftnow.tools.sim.observer import Observer
 
@@ -62,10 +62,10 @@ class Demo:
     Args:
         nodes: The number of nodes.
         port: The collector's UDP port, or 0 for any free port.
-        app: The app as {module name: source}. Its first module defines `main`.
-        seed: See LiveCluster.
         file: Where to write the cluster file, through which other commands find the demo. If
             another demo uses it, the port is added to the name: see `cluster.path`.
+        app: The app as {module name: source}. Its first module defines `main`.
+        seed: See LiveCluster.
         node_overrides: See LiveCluster.
         names: The names of the first nodes, which `check_names` must have accepted.
         learners: The names of further nodes that never vote. A name may be empty.
@@ -80,9 +80,10 @@ class Demo:
         self,
         nodes: int = 5,
         port: int = 0,
+        *,
+        file: Path,
         app: dict[str, bytes] | None = None,
         seed: int | None = None,
-        file: Path = CLUSTER_FILE,
         node_overrides: dict | None = None,
         names: Sequence[str] = (),
         learners: Sequence[str] = (),

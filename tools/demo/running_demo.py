@@ -10,9 +10,10 @@ from pathlib import Path
 from typing import BinaryIO
 
 from raftnow.host_ui.client.errors import UserError
-from raftnow.tools.build import DATA
+from raftnow.tools.build import DATA, USER_DATA
 
-CLUSTER_FILE = DATA / "demo" / "cluster.toml"
+# Not in a clone, so that every copy of raftnow finds the demo, whichever of them has started it.
+CLUSTER_FILE = USER_DATA / "demo" / "cluster.toml"
 RECORDINGS = DATA / "recordings"
 HOST = "127.0.0.1"
 

@@ -153,8 +153,6 @@ def test_removed_node_becomes_a_learner_when_it_returns(demo, link):
         admin.request(link, ADMIN_PROMOTE, victim, 10)
 
 
-# The tests of the demo run one at a time, because each demo replaces the previous one.
-@pytest.mark.xdist_group("demo")
 def test_a_port_that_is_in_use_is_reported_in_one_line():
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as taken:
         taken.bind(("127.0.0.1", 0))
@@ -174,7 +172,6 @@ def test_a_port_that_is_in_use_is_reported_in_one_line():
     )
 
 
-@pytest.mark.xdist_group("demo")
 def test_the_demo_without_a_screen_prints_lines_until_ctrl_c():
     demo = subprocess.Popen(
         [*RAFTNOW, "demo", "--port", "0", "--seconds", "0"],

@@ -75,7 +75,6 @@ main.main()
 
 
 @pytest.mark.parametrize("how", ["close", "Ctrl-C", "--seconds"])
-@pytest.mark.xdist_group("demo")  # Demos in child processes share one cluster file.
 def test_demo_exits_when_its_window_closes(how):
     # "0" means no time limit: then CLOSING_SCRIPT ends the demo.
     seconds = "0.1" if how == "--seconds" else "0"

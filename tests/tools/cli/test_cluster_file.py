@@ -1,13 +1,18 @@
 """Which cluster file a command uses, and what it says about another user's."""
 
 import os
+import shutil
+import subprocess
 import sys
+from pathlib import Path
 
+import platformdirs
 import pytest
 
 from raftnow.host_ui.client import files
 from raftnow.host_ui.client.config import cluster_config
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig, ClusterError
+from raftnow.host_ui.client.text.printing import shell_words
 from raftnow.tools import connect
 from raftnow.tools.cli import common
 from tests.support.cli import output_of
@@ -69,3 +74,22 @@ def test_file_that_sudo_has_made_gets_advice(tmp_path, monkeypatch, another_user
     assert files.belongs_to_another_user(path)
     with pytest.raises(ClusterError, match=f"belongs to the user {path.owner()}.*sudo chown"):
         ClusterConfig.load(path)
+
+
+def test_demos_file_is_in_the_users_data_folder_even_in_a_clone():
+    """A script in a clone must find the demo of an installed copy, and the other way round."""
+    code = "from raftnow.tools.demo.running_demo import CLUSTER_FILE; print(CLUSTER_FILE)"
+
+    printed = subprocess.check_output([sys.executable, "-c", code], text=True)
+
+    assert Path(printed.strip()).is_relative_to(platformdirs.user_data_path("raftnow"))
+
+
+def test_advice_for_a_script_quotes_the_demos_file(demo_file, monkeypatch):
+    """A Mac's data folder has a space in its path."""
+    monkeypatch.setattr(common, "CLUSTER_FILE", Path("Application Support", "cluster.toml"))
+    shutil.copy(demo_file, "cluster.toml")
+
+    output = output_of("status", code=1)
+
+    assert f"--cluster {shell_words(str(common.CLUSTER_FILE))} for it" in output
