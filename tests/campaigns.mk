@@ -18,7 +18,7 @@ export RAFTNOW_MICROPYTHON := $(MICROPYTHON)
 export PATH := $(PATH):/usr/sbin
 
 .PHONY: nightly flaky bare sim fuzz shrink spec powercuts mutants soak home-assistant bench costs ram \
-	platforms regen screenshots lock
+	platforms platform-windows regen screenshots lock
 
 nightly: $(VENV)/test.installed other-images libraries ## run the tests that are too slow for test-all, such as those of the published figures
 	@$(PYTEST) -m nightly $(ARGS)
@@ -62,9 +62,13 @@ costs: $(VENV)/test.installed images ## measure the simulator's cost table on th
 ram: $(VENV)/test.installed images libraries ## measure how much of a board's memory is left for an app; NAME="some cases"
 	@$(RIGS) ram $(NAME:%=--name %) $(ARGS)
 
-platforms: images ## follow the installation guide under Wine, and with Python 3.15; needs micromamba
+platforms: platform-windows platform-3.15 ## follow the installation guide under Wine, and with a newer Python; needs micromamba
+
+platform-windows: images
 	@.ci/platforms windows
-	@.ci/platforms python=3.15
+
+platform-%: images
+	@.ci/platforms python=$*
 
 regen: $(VENV)/test.installed images ## update the generated parts of docs/ and the scenarios; read the diff
 	@$(RIGS) regen
