@@ -80,5 +80,5 @@ EXPORT := uv export --quiet --no-header --no-annotate --no-emit-project --no-def
 lock: ## update requirements/ from pyproject.toml; needs uv
 	$(EXPORT) --group build --output-file requirements/base.txt
 	for extra in viewer flash; do $(EXPORT) --extra $$extra --output-file requirements/$$extra.txt; done
-	for group in pip test docs home-assistant lint stubs; do $(EXPORT) --only-group $$group --output-file requirements/$$group.txt; done
+	for group in pip test docs home-assistant lint type-checkers stubs; do $(EXPORT) --only-group $$group --output-file requirements/$$group.txt; done
 	$(BIN)/python .ci/wheels
