@@ -46,7 +46,6 @@ def test_an_error_names_the_wrong_setting():
         ("id", 0),
         ("id", 224),
         ("id", "2"),
-        ("incarnation", 1),
         ("cluster", ""),
         ("secret", "zz"),
         ("secret", "00"),
@@ -56,7 +55,6 @@ def test_an_error_names_the_wrong_setting():
         ("voters", [2, 999]),
         ("voters", 2),
         ("voters", [[2, 0]]),
-        ("machine", "tape"),
         ("planned_voters", 4),
         ("drift_percent", 51),
         ("channel", 14),
@@ -68,13 +66,13 @@ def test_an_error_names_the_wrong_setting():
         ("cpu_mhz", 200),
         ("txpower", 21),
         ("txpower", 1),
-        ("size", 0),
         ("election_min_ms", -1),
         ("heartbeat_ms", 149),
-        ("colour", "red"),
+        ("colour", "red"),  # There is no such setting.
     ):
         error = raises(ConfigError, Config, NODE | {name: value})
         assert name in str(error), (name, str(error))
+        assert ("unknown setting" in str(error)) == (name == "colour"), str(error)
 
     raises(ConfigError, Config, [])
     # This maximum is below the default of `election_min_ms`.
