@@ -2,6 +2,15 @@
 
 from typing import Any, Protocol
 
+Address = tuple[str, int]
+"""A client's UDP address: (IP address, port)."""
+
+Welcome = tuple[int, int, int, int, bytes]
+"""The fields of a WELCOME: (number, ticks_ms, channel, dropped, nonce)."""
+
+HeardFrame = tuple[int, int, bytes, bytes]
+"""A frame that a collector has received: (ticks_ms, RSSI in dBm, sender's MAC, frame)."""
+
 
 class Station(Protocol):
     """A connection to a router, such as collector.wifi.WifiStation."""

@@ -76,10 +76,22 @@ def _describe_tail(kind: int) -> str:
     return "a payload" if kind in frame_types.WITH_BYTES else ""
 
 
+def _encode(message: Message) -> bytes:
+    """Return the frame in which node 1 sends `message`, one second into its epoch 5."""
+    cluster = auth.cluster_hash(_CLUSTER_NAME)
+    codec = frame_types.new_codec(cluster, auth.FrameSealer(_SECRET), src=1, incarnation=1, epoch=5)
+    codec.now_ms = 1000
+    buffer = bytearray(framing.FRAME_MAX)
+    length = codec.encode(message, buffer)
+    return bytes(buffer[:length])
+
+
 def _frame_type_table() -> str:
     rows = []
     for kind, name in sorted(names.TYPE_NAMES.items()):
-        size = framing.frame_size(framing.size_of(frame_types.FIELDS[kind]))
+        message = Message()
+        message.type = kind
+        size = len(_encode(message))
         rows.append((kind, f"[{name}](#{name.lower()})", size, _describe_tail(kind)))
     return table(("type", "name", "bytes with header, padding and tag", "after the fields"), rows)
 
@@ -113,15 +125,9 @@ def _example_parts() -> dict[str, str]:
     message.time_ms = 60_000
     message.entries = [(message.term, SESSION_COMMAND, entry)]
 
-    sealer = auth.FrameSealer(_SECRET)
-    codec = frame_types.new_codec(
-        auth.cluster_hash(_CLUSTER_NAME), sealer, src=1, incarnation=1, epoch=5
-    )
-    codec.now_ms = 1000
-    buffer = bytearray(framing.FRAME_MAX)
-    length = codec.encode(message, buffer)
-    frame = bytes(buffer[:length])
+    frame = _encode(message)
     # The codec yields only the encrypted frame, so decrypt it to show the plaintext.
+    sealer = auth.FrameSealer(_SECRET)
     plaintext = bytes(sealer.open(frame, len(frame) - framing.TAG_SIZE) or b"")
     return {
         "example": _example_table(plaintext, entry, command),

@@ -90,7 +90,9 @@ def next_due_ticks() -> int | None:
     return None if task is None else task.ph_key
 
 
-def replace_functions(create: "Callable | None" = None, run: "Callable | None" = None) -> None:
+def replace_functions(
+    create: "Callable[..., object] | None" = None, run: "Callable[..., object] | None" = None
+) -> None:
     """Replace `create_task` and `run_until_complete`, also for asyncio's own calls.
 
     An argument that is None restores the original function.

@@ -6,6 +6,9 @@ Like `firmware.interfaces`, this module exists for readers and type checkers, an
 from collections.abc import Callable, Iterable
 from typing import Any, Protocol
 
+CodeLine = tuple[str, int]
+"""One level of a traceback: (file, line number)."""
+
 
 class Platform(Protocol):
     """What firmware.apps.runner.Runner needs from a board or a simulated node."""
@@ -77,11 +80,11 @@ class Platform(Protocol):
         """
         ...
 
-    def traceback(self, error: BaseException) -> list[tuple[str, int]]:
+    def traceback(self, error: BaseException) -> list[CodeLine]:
         """Return (file, line) for each frame in the traceback of `error`, innermost last."""
         ...
 
-    def suspended_at(self, task: Any) -> list[tuple[str, int]]:
+    def suspended_at(self, task: Any) -> list[CodeLine]:
         """Return the frames in which `task` waits, like `traceback`. This may end the task."""
         ...
 

@@ -52,6 +52,7 @@ def mount(files: "Files", number: int, free_bytes: int) -> tuple[list[str], bool
             text = "%s.py needs USB ('raftnow flash --app'): %d KB are not frozen, %d KB are free"
             raise MemoryError(text % (folder.names[0], folder.heap_bytes >> 10, free_bytes >> 10))
     for digest in folder.frozen:
+        assert index is not None
         sys.path.insert(0, index.__path__ + "/" + digest)
     return folder.names, folder.files_at < app.total
 

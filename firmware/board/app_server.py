@@ -8,11 +8,13 @@ from raftnow.firmware.services import is_ip_address
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Awaitable, Callable
     from typing import Any
 
 
-def start_server(cb: "Callable", host: str, *arguments: "Any", **options: "Any") -> "Any":
+def start_server(
+    cb: "Callable[..., Awaitable[object]]", host: str, *arguments: "Any", **options: "Any"
+) -> "Any":
     """Start a server. If the handler `cb` raises, close its connection and keep serving.
 
     Any client could provoke such an error, so it must not end the app. This function is a

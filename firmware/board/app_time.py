@@ -3,7 +3,7 @@
 firmware.board.board_runner replaces `sleep_ms`. The built-in module itself is read-only.
 """
 
-from time import *  # noqa: F403
+from time import *  # type: ignore[some names are replaced below]  # noqa: F403
 from time import gmtime as _gmtime
 
 from raftnow.firmware.services.time_of_day import check_board_time

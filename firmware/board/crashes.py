@@ -1,10 +1,12 @@
 """The crash log and the count of consecutive crashes.
 
-The count is kept in NVS. The log rotates between two files of limited size. This module imports
-nothing from raftnow, so that logging works even if other modules are broken.
+The count is kept in NVS. The log rotates between two files of limited size. On a board, this
+module imports nothing from raftnow, so that logging works even if other modules are broken.
 """
 
 import io
+
+from raftnow.firmware.node.admin import REQUESTED  # The build replaces it by its value.
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -189,7 +191,12 @@ def _append(
         file.close()
 
 
-def _ignore_os_error(operation: "Callable", *paths: str) -> None:
+def restart_entry(why: str) -> str | None:
+    """Return the log's entry for a restart, or None if the owner has asked for that restart."""
+    return None if why.startswith(REQUESTED) else "restarts: " + why
+
+
+def _ignore_os_error(operation: "Callable[..., object]", *paths: str) -> None:
     try:
         operation(*paths)
     except OSError:

@@ -20,12 +20,14 @@ from raftnow.firmware.board.console import Console
 from raftnow.firmware.board.files import Files
 from raftnow.firmware.board.housekeeping import Watchdog
 from raftnow.firmware.board.nvs import NvsIntegers
-from raftnow.firmware.node.admin import REQUESTED
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
     from typing import Any, NoReturn
+
+    # The main loop, or the reason why the board must stay at the REPL.
+    Started = tuple[Callable[[], object], None] | tuple[None, str]
 
 # Slows down a crash loop, whose log entries would wear out the flash.
 _RESTART_AFTER_MS = 1000
@@ -75,7 +77,7 @@ def needs_safe_mode() -> bool:
     return why is not None
 
 
-def run(start: "Callable") -> None:
+def run(start: "Callable[[], Started]") -> None:
     """Run the firmware. If it raises, log and count the crash, and restart the board.
 
     Args:
@@ -92,7 +94,7 @@ def run(start: "Callable") -> None:
         main_loop, why = start()
         if main_loop is not None:
             main_loop()
-            why = "the firmware has ended"
+        why = why or "the firmware has ended"
         log(why)
     except KeyboardInterrupt:
         why = "stopped from the keyboard"
@@ -141,7 +143,7 @@ def log_app_error(error: BaseException, prefix: str) -> "Iterator[None]":
 
 
 def restart(why: str, is_crash: bool = False) -> "NoReturn":
-    """End the firmware, and restart the board. The reason is logged unless it is REQUESTED.
+    """End the firmware, and restart the board. The reason is logged (`crashes.restart_entry`).
 
     It counts as a crash only if `is_crash` is set.
     """
@@ -150,8 +152,9 @@ def restart(why: str, is_crash: bool = False) -> "NoReturn":
 
 def _reset(why: str, is_crash: bool) -> None:
     try:
-        if not why.startswith(REQUESTED):
-            log("restarts: " + why)
+        entry = crashes.restart_entry(why)
+        if entry:
+            log(entry)
         if is_crash:
             get_crashes().crashed()
         else:

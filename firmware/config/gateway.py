@@ -2,6 +2,23 @@
 
 from raftnow.firmware.config.values import ConfigError, pop_int, pop_string
 
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from typing import Any, TypedDict
+
+    from raftnow.firmware.interfaces import Value
+
+    class EntityEntry(TypedDict, total=False):
+        """How Home Assistant shows a key. See `GatewaySettings.entities`."""
+
+        exclude: bool
+        component: str
+        sensor: bool
+        like: Value
+        ttl: int
+        omit: str
+        options: str
+
 
 class GatewaySettings:
     """The validated settings of the `gateway` table.
@@ -35,11 +52,11 @@ class GatewaySettings:
     user: str
     password: str
     ntp_server: str
-    names: dict
-    entities: dict
+    names: dict[str, str]
+    entities: "dict[str, EntityEntry]"
 
 
-def parse_gateway(values: dict, cluster_name: str) -> GatewaySettings:
+def parse_gateway(values: "dict[str, Any]", cluster_name: str) -> GatewaySettings:
     """Validate the `gateway` table.
 
     Raises:

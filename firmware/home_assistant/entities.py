@@ -61,9 +61,12 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any, Protocol
 
-    from raftnow.firmware.config.gateway import GatewaySettings
+    from raftnow.firmware.config.gateway import EntityEntry, GatewaySettings
     from raftnow.firmware.interfaces import Stream, Value
     from raftnow.firmware.node.replica import Replica
+
+    # A retained topic that is out of date: (section, key or node id, component).
+    _Stale = tuple[str, str | int, str | None]
 
     class _Writer(Protocol):
         """What a connection uses of the gateway's GatewayWriter."""
@@ -158,7 +161,7 @@ class BrokerConnection:
         self._turn = 0  # see `_publish_next`
         # Retained topics that are out of date. An item is (section, key, None) for a value,
         # (section, key, component) for a marker, or ("node", id, None) for a node.
-        self._stale = []
+        self._stale: list[_Stale] = []
         self._needs_resync = True
         self._resync_ms = 0  # No resync starts before this time.
         # Maps each node's id to the health payload that was last published for it. The entry 0
@@ -235,14 +238,14 @@ class BrokerConnection:
 
     # Mapping keys to entities.
 
-    def _components(self, key: str) -> set:
+    def _components(self, key: str) -> set[str]:
         """Return the components that the settings allow for `key`. An excluded key has none."""
         entry = entry_of(key, self._entities)
         if "exclude" in entry or entry.get("component") == "":
             return set()
         return {entry["component"]} if "component" in entry else set(_DEFAULT_COMPONENTS.values())
 
-    def _entity(self, key: str) -> tuple:
+    def _entity(self, key: str) -> "tuple[str | None, str | None, Value | None]":
         """Return how Home Assistant shows `key`, as a tuple (section, component, value).
 
         The section is _STORE or _EPHEMERAL. The component is the kind of entity, such as "switch",
@@ -328,7 +331,7 @@ class BrokerConnection:
         client.publish(base + "online", "online")
 
         # The cluster itself has two sensors: its leader, and the result of the last command.
-        config: dict = {"name": "leader", "ic": "mdi:crown"}
+        config: dict[str, object] = {"name": "leader", "ic": "mdi:crown"}
         self._publish_entity("sensor", "leader", "leader", config, node=0, entry={})
         config = {"name": "last change", "ic": "mdi:message-reply-text"}
         config["ent_cat"] = "diagnostic"
@@ -380,7 +383,7 @@ class BrokerConnection:
         elif self._cursor is not None:
             # Advance the pass to the next key. Include the keys that are listed in the settings,
             # because they can have an entity without being in the store.
-            keys = [name for name in self._entities if name > self._cursor]
+            keys: list[str | None] = [name for name in self._entities if name > self._cursor]
             keys.append(self._replica.state_machine.next_key(self._cursor))
             self._cursor = min(filter(None, keys), default=None)
             if self._cursor is not None:
@@ -477,7 +480,7 @@ class BrokerConnection:
         If a part of the key is a node's name, as in "shed/lamp", the entity belongs to that node's
         device.
         """
-        config: dict = {"cmd_t": "~/store/%s/set" % level(key), "qos": 1}
+        config: dict[str, object] = {"cmd_t": "~/store/%s/set" % level(key), "qos": 1}
         if component == "number":
             config.update({"min": -(2**31), "max": 2**31 - 1, "mode": "box"})
             config["step"] = 1 if isinstance(value, int) else 0.01
@@ -523,7 +526,7 @@ class BrokerConnection:
         for node in nodes:
             if not self._client.has_space():
                 return  # The remaining nodes are published at the next poll.
-            health: dict = {"reachable": replica.is_online(node)}
+            health: dict[str, bool | str] = {"reachable": replica.is_online(node)}
             if health["reachable"]:
                 health["role"] = "leader" if node == leader else "follower"
             state_topic = "node/%d" % node
@@ -531,7 +534,7 @@ class BrokerConnection:
             self._publish_state(node, state_topic, json.dumps(health))
             if not is_known:
                 # Home Assistant needs a discovery message for a node that it has not seen yet.
-                config = {"dev_cla": "connectivity", "ent_cat": "diagnostic"}
+                config: dict[str, object] = {"dev_cla": "connectivity", "ent_cat": "diagnostic"}
                 config["val_tpl"] = "{{'ON' if value_json.reachable else 'OFF'}}"
                 config["json_attr_t"] = "~/" + state_topic
                 self._publish_entity(
@@ -545,7 +548,7 @@ class BrokerConnection:
                 del self._health[node]
                 self._withdraw_node(node)
 
-    def _members(self) -> set:
+    def _members(self) -> set[int]:
         """Return the ids of all voters and learners."""
         configuration = self._replica.raft.configuration
         return {codes.id_of(peer) for peer in configuration.voters + configuration.learners}
@@ -567,7 +570,13 @@ class BrokerConnection:
             self._client.publish(self._base + topic, text)
 
     def _publish_entity(
-        self, component: str, name: str, state_topic: str, config: dict, node: int, entry: dict
+        self,
+        component: str,
+        name: str,
+        state_topic: str,
+        config: dict[str, object],
+        node: int,
+        entry: "EntityEntry",
     ) -> None:
         """Complete and publish a discovery message. `node` is its device, or 0 for the cluster."""
         device = {"ids": self._id, "name": self._settings.cluster_name, "mf": "raftnow"}
@@ -642,7 +651,7 @@ class BrokerConnection:
                 self._needs_resync = True
                 self._resync_ms = now_ms + _RESYNC_MS
 
-    def _stale_topic(self, levels: list, text: str) -> tuple | None:
+    def _stale_topic(self, levels: list[str], text: str) -> "_Stale | None":
         """Check whether a retained message, perhaps from an earlier gateway, is out of date.
 
         `levels` is its topic, and `text` is its payload. Return an item for `_stale`, or None if
@@ -776,7 +785,7 @@ class BrokerConnection:
             self._client.acknowledge(packet_id)
 
 
-def entry_of(key: str, entities: dict[str, dict]) -> dict:
+def entry_of(key: str, entities: "dict[str, EntityEntry]") -> "EntityEntry":
     """Return the settings of `key`: its own entry, or the longest match such as "shed/*"."""
     if key.startswith(TEST_PREFIX):
         return {"exclude": True}

@@ -188,7 +188,7 @@ class Gateway(Appointer):
                 text = "is denied its topics: check the broker's access rules"
             print("raftnow: the MQTT gateway", text)
 
-    def _advance(self, task: "Generator", now_ms: int) -> None:
+    def _advance(self, task: "Generator[None, None, None]", now_ms: int) -> None:
         """Run the gateway task until it next yields, and report any failure."""
         try:
             if self._station.state == JOINED:

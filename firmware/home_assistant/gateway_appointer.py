@@ -30,7 +30,7 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from raftnow.firmware.interfaces import RaftView
+    from raftnow.firmware.interfaces import GatewayStatus, RaftView
     from raftnow.firmware.node.replica import Replica
     from raftnow.firmware.services.channels import Channels
     from raftnow.firmware.wifi.wifi_reports import WifiReports
@@ -248,7 +248,7 @@ def kind_of(report: int) -> int:
     return report % NUMBER
 
 
-def read_status(data: bytes) -> tuple[int, int, int, int] | None:
+def read_status(data: bytes) -> "GatewayStatus | None":
     """Decode the result of `Appointer.status`.
 
     Returns:

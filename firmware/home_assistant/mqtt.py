@@ -13,6 +13,8 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from raftnow.firmware.interfaces import Stream
 
+    Publication = tuple[str, bytes, int]  # a message from the broker: (topic, data, packet id)
+
 _BATCH_BYTES = const(1400)  # A batch ends once it has this many bytes.
 # The client disconnects if the broker sends a packet of more than this many bytes.
 _PACKET_MAX = const(1024)
@@ -92,7 +94,13 @@ class MqttClient:
     """
 
     def __init__(
-        self, stream: "Stream", name: str, user: tuple, will: tuple, gone_s: int, now_ms: int
+        self,
+        stream: "Stream",
+        name: str,
+        user: tuple[str, str],
+        will: tuple[str, str],
+        gone_s: int,
+        now_ms: int,
     ) -> None:
         self._stream = stream
         self._in = b""
@@ -193,7 +201,7 @@ class MqttClient:
         # That holds if every ping has been answered, and nothing was queued after the last one.
         return not self._unanswered and not self._batch_size
 
-    def poll(self, now_ms: int, can_receive: bool = True) -> tuple[str, bytes, int] | None:
+    def poll(self, now_ms: int, can_receive: bool = True) -> "Publication | None":
         """Send queued packets, and receive at most one message.
 
         Args:
@@ -260,7 +268,7 @@ class MqttClient:
         self._unanswered += 1
         self._pinged_ms = now_ms
 
-    def _receive(self, now_ms: int) -> tuple | None:
+    def _receive(self, now_ms: int) -> "Publication | None":
         """Handle at most one packet; return it if it is a message."""
         packet = self._pop_packet()
         # The socket is read only when needed, because data that waits there takes no heap.
@@ -349,7 +357,7 @@ def read_length(data: bytes, at: int) -> tuple[int, int]:
     return 0, 0
 
 
-def _parse_publish(kind: int, body: bytes) -> tuple[str, bytes, int]:
+def _parse_publish(kind: int, body: bytes) -> "Publication":
     """Parse a PUBLISH into (topic, data, packet id). Raises IndexError or ValueError."""
     # The body has the topic's length as u16, the topic, a packet id unless the QoS is 0, the
     # properties, and the data.

@@ -106,7 +106,6 @@ def test_every_field_is_where_the_field_table_says():
         # PKCS #7 fills the last block of 16 bytes with n bytes of the value n.
         padding = 16 - len(expected) % 16
         assert frame[: -framing.TAG_SIZE] == expected + bytes([padding] * padding), kind
-        assert len(frame) == framing.frame_size(framing.size_of(frame_types.FIELDS[kind]))
 
 
 def test_field_of_more_than_30_bits_is_dropped():

@@ -5,7 +5,7 @@ from typing import Self
 
 from raftnow.firmware.apps.lock_guard import WATCH_MS
 from raftnow.firmware.apps.settings_files import give_up
-from raftnow.firmware.node.admin import REQUESTED
+from raftnow.firmware.board.crashes import restart_entry
 from raftnow.tools.board_sim.app_platform import STEP_MS, SimulatedPlatform
 from raftnow.tools.board_sim.circuit import Circuit
 from raftnow.tools.board_sim.fakes._models import (
@@ -201,8 +201,8 @@ class AppNode(SimulatedNode):
         if was_alive and not self.alive:
             return  # The app had to be stopped by force, which has already reset the chip.
 
-        if not why.startswith(REQUESTED):
-            self.platform.log_line("restarts: " + why)
+        if entry := restart_entry(why):
+            self.platform.log_line(entry)
         if is_crash:
             self.crashes.crashed()
         self._stop_firmware(HARD_RESET)

@@ -9,7 +9,7 @@ from hashlib import sha256
 from struct import calcsize, unpack_from
 
 from raftnow.firmware.apps.app_files import STAMP_DIGITS, AppFile, AppFileSystem, count_chunks
-from raftnow.firmware.apps.restart_policy import version_text
+from raftnow.firmware.apps.restart_policy import app_label, version_text
 from raftnow.firmware.apps.trial_and_rollback import HEAD
 from raftnow.firmware.frame_types import APP_CHUNK_MAX
 from raftnow.firmware.node.metadata import ON_TRIAL
@@ -19,11 +19,6 @@ TEST_APP = "raftnow_selftest.py"
 IN_TEST = "runs the self-test instead of its app"
 # The warning of firmware.apps.runner.Runner.note_blocking.
 _BLOCKING = re.compile(r" blocked this node for \d+ ms: ")
-
-
-def app_label(name: str, number: int) -> str:
-    """Return the file `name` of app `number` with its version, or "" if there is no app."""
-    return name and f"{name} ({version_text(number)})"
 
 
 def short_version(number: int) -> str:

@@ -5,7 +5,8 @@ from PyQt6.QtCore import QMimeData, QPointF, Qt, QUrl
 from PyQt6.QtGui import QDropEvent
 from PyQt6.QtWidgets import QToolTip
 
-from raftnow.host_ui.client.status.app_status import app_label, short_version
+from raftnow.firmware.apps.restart_policy import app_label
+from raftnow.host_ui.client.status.app_status import short_version
 from raftnow.host_ui.model.history.watch import Watch
 from raftnow.host_ui.viewer.source.app_drop import AppDrop
 from raftnow.tools.cli.view import load

@@ -41,6 +41,14 @@ _COLLECTOR_MS = 2000
 _CHANGE_MS = 100  # A membership change is committed within this time.
 
 
+def _proof_ages_ms(node: SimulatedNode) -> list[int]:
+    """Return the time since each of the node's verified peers was last verified."""
+    known = node.running.transport.peers
+    clock_ms = known.codec.clock(node.clock_ms())
+    records = known._verified.values()  # noqa: SLF001  A board has no use for an accessor.
+    return [clock_ms - verified_ms for _, _, _, verified_ms in records]
+
+
 def _has_given_up_collector(node: SimulatedNode) -> bool:
     received_ms = node.channels.collector_ms
     return received_ms is not None and node.clock_ms() - received_ms >= channels.FORGOTTEN_MS
@@ -245,11 +253,7 @@ class Endurance:
     def _note_timers(self) -> None:
         """Infer from the nodes' state which of the TIMERS have expired, and update `expired`."""
         nodes = self.world.alive()
-        proof_ages_ms = [
-            age_ms
-            for node in nodes
-            for age_ms in node.running.transport.peers.proof_ages_ms(node.clock_ms())
-        ]
+        proof_ages_ms = [age_ms for node in nodes for age_ms in _proof_ages_ms(node)]
         previous_voters = self._voters
         self._voters = set(self._configuration().voters)
         has_gained_voter = bool(self._voters - previous_voters)

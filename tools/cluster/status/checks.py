@@ -6,9 +6,10 @@ The functions have the names and the order of that page. Each yields the problem
 
 from collections.abc import Iterator
 
+from raftnow.firmware.apps.restart_policy import app_label
 from raftnow.firmware.services.restarts import STABLE_MS
 from raftnow.firmware.store.kvstore import BYTES_PER_KEY
-from raftnow.host_ui.client.status.app_status import IN_TEST, app_error_texts, app_label
+from raftnow.host_ui.client.status.app_status import IN_TEST, app_error_texts
 from raftnow.host_ui.client.text.node_names import node_names
 from raftnow.host_ui.client.text.printing import node_label, printable
 from raftnow.host_ui.model.state import node_state
