@@ -1,7 +1,7 @@
 """The kind of node that runs an app. It has pins and deep sleep, and a reset takes time."""
 
 from collections.abc import Mapping
-from typing import Self
+from typing import Any
 
 from raftnow.firmware.apps.lock_guard import WATCH_MS
 from raftnow.firmware.apps.settings_files import give_up
@@ -52,7 +52,9 @@ class AppNode(SimulatedNode):
 
     world: World
 
-    def __init__(self, world: World, settings: dict, timing: Timing | None, drift_ppm: int) -> None:
+    def __init__(
+        self, world: World, settings: dict[str, Any], timing: Timing | None, drift_ppm: int
+    ) -> None:
         super().__init__(world, settings, timing, drift_ppm)
         self.circuit = Circuit()
         self.platform = SimulatedPlatform(world, self, self.circuit, self.sleep)
@@ -87,11 +89,11 @@ class AppNode(SimulatedNode):
     # The app
 
     @classmethod
-    def begin(cls, world: Environment, nodes: Mapping[int, Self]) -> None:
+    def begin(cls, world: Environment, nodes: Mapping[int, SimulatedNode]) -> None:
         """Give all apps their turn, now and every STEP_MS."""
         world.after(1000 * STEP_MS, cls.begin, world, nodes)
         for node in list(nodes.values()):
-            if node.alive:
+            if node.alive and isinstance(node, AppNode):
                 node.give_app_a_turn()
 
     def give_app_a_turn(self) -> None:

@@ -34,7 +34,8 @@ from raftnow.tools.sim.world import World
 # An app is scheduled at this interval, as in firmware.board.loop.
 STEP_MS = 10
 _ITERATIONS_MAX = 8  # maximum number of asyncio loop iterations per step
-_Coroutine = Coroutine | Generator[Any, None, Any]
+_Coroutine = Coroutine[object, None, object]
+_Task = asyncio.Task[object]
 _DEFAULTS = Settings()
 # An app can block in a sleep only if its source contains one of these names, or awaits `items`.
 _MAY_SLEEP = re.compile(
@@ -109,8 +110,8 @@ class SimulatedPlatform:
         sleep: Callable[[float | None], None],
     ) -> None:
         self.chip: FakeChip | None = None
-        # Called with each firmware.apps.run.Run, before its first task runs.
-        self.on_start: Callable[[Any], object] = lambda run: None
+        # Called with each Run, before its first task runs.
+        self.on_start: Callable[[Run], object] = lambda run: None
         self._world = world
         self._node = node
         self._circuit = circuit
@@ -126,9 +127,9 @@ class SimulatedPlatform:
         # Runs the current time slice. It outlasts a step only if a task is in time.sleep.
         self._app_thread: PausableCall | None = None
         # The pin and timer handlers that are scheduled, and have not run yet.
-        self._handlers: dict[Callable, asyncio.TimerHandle] = {}
+        self._handlers: dict[Callable[[], None], asyncio.TimerHandle] = {}
         # The result of `_node_state` when the app's tasks last ran.
-        self._seen_node_state: tuple = ()
+        self._seen_node_state: tuple[object, ...] = ()
         self._idle_until_us = 0
         self._has_warned_of_stack = False  # Each run of an app gets one warning.
         self._warnings: set[str] = set()  # those that `_warn` has given
@@ -178,7 +179,7 @@ class SimulatedPlatform:
             return False  # Only a step can start an app.
         return not (self._loop.is_due(now_us) or self._runner.run.needs_polling())
 
-    def _node_state(self, builtin_app: dict[str, bytes]) -> tuple:
+    def _node_state(self, builtin_app: dict[str, bytes]) -> tuple[object, ...]:
         """Return the state that `is_idle` watches. A change in it may wake or stop the app."""
         driver = self._node.running
         state = driver.raft.applied_index, driver.raft.leader, driver.replica.is_diverged
@@ -207,6 +208,7 @@ class SimulatedPlatform:
         if runner.run is None:
             if not runner.start_if_due():
                 return
+            assert runner.run is not None
             self.on_start(runner.run)
 
         # Call `supervise` only between time slices. During a sleep, a slice is unfinished.
@@ -506,14 +508,19 @@ class SimulatedPlatform:
         loop = Loop(lambda: self._chip.ticks_us() / 1_000_000)
 
         def task_factory(
-            loop: asyncio.AbstractEventLoop, coroutine: _Coroutine, /, **options: object
-        ) -> asyncio.Task:
+            loop: asyncio.AbstractEventLoop,
+            coroutine: _Coroutine | Generator[object, None, object],
+            /,
+            **options: object,
+        ) -> asyncio.Task[Any]:
             """Create a task that belongs to `run`, and check it for an exception when it ends."""
             task = run.create_task(coroutine)
             task.add_done_callback(lambda task: loop.call_soon(check_done, task, coroutine))
             return task
 
-        def check_done(task: asyncio.Task, coroutine: _Coroutine) -> None:
+        def check_done(
+            task: _Task, coroutine: _Coroutine | Generator[object, None, object]
+        ) -> None:
             """Fail the run if `task` has raised an exception that no other task has retrieved."""
             if task.cancelled() and self.chip is not None:
                 # A task that never started has not awaited the coroutines among its arguments.
@@ -594,10 +601,10 @@ class SimulatedPlatform:
     def is_heap_full(self) -> bool:
         return False
 
-    def create_task(self, coroutine: Coroutine) -> asyncio.Task:
+    def create_task(self, coroutine: _Coroutine) -> _Task:
         return asyncio.Task(coroutine, loop=self._loop)
 
-    def origin_of(self, coroutine: Coroutine) -> str:
+    def origin_of(self, coroutine: _Coroutine) -> str:
         """Return the app's current line, which is the one that creates a task for `coroutine`."""
         return self._current_line()
 
@@ -628,7 +635,7 @@ class SimulatedPlatform:
             frames.append((error.filename, error.lineno))
         return frames
 
-    def suspended_at(self, task: asyncio.Task) -> list[tuple[str, int]]:
+    def suspended_at(self, task: _Task) -> list[tuple[str, int]]:
         """Return (file, line) of the calls in which `task` waits, outermost first.
 
         If `task` awaits another task, the result describes that other task.

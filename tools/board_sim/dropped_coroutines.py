@@ -19,7 +19,7 @@ _Result = TypeVar("_Result")
 
 
 class _Watched(NamedTuple):
-    coroutine: CoroutineType
+    coroutine: "CoroutineType[object, None, object]"
     where: str
 
 

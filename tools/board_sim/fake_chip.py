@@ -13,14 +13,14 @@ import inspect
 import linecache
 import sys
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cache, lru_cache, partial
 from pathlib import Path
 from random import Random
 from traceback import walk_stack
 from types import CodeType, FrameType, ModuleType, SimpleNamespace
-from typing import Any, TypedDict
+from typing import TYPE_CHECKING, Any, TypedDict
 
 from raftnow.firmware.apps.lock_guard import LOCK_OVERDUE, WATCH_MS
 from raftnow.firmware.apps.run import BLOCKED, NO_ESPNOW
@@ -37,6 +37,9 @@ from raftnow.tools.board_sim.part_names import name_in_caller
 from raftnow.tools.build import ROOT
 from raftnow.tools.sim.hardware.memory_storage import MemoryFiles
 from raftnow.tools.sim.medium.memory_router import MemoryRouter
+
+if TYPE_CHECKING:
+    from _typeshed import TraceFunction
 
 FAKES = Path(__file__).parent / "fakes"
 _APP_TIME = ROOT / "firmware" / "board" / "app_time.py"
@@ -99,7 +102,7 @@ class Surroundings:
     now_us: Callable[[], int] = lambda: 0
     uptime_us: int = 0
     unix_offset_us: Callable[[], int] = lambda: 0
-    later: Callable[[float, Callable], object] = lambda ms, call: None
+    later: Callable[[float, Callable[[], object]], object] = lambda ms, call: None
     run_handlers: Callable[[], object] = lambda: None
     sleep_ms: Callable[..., object] | None = None
     on_output: Callable[[Part], object] = lambda part: None
@@ -145,7 +148,7 @@ class FakeChip:
         }
         self.coroutines = DroppedCoroutines()
         # The contents of machine.mem32.
-        self.words: dict = {}
+        self.words: dict[int, object] = {}
         # Maps each pin to its peripheral, such as a lamp or a button.
         self.parts: dict[int, Part] = {}
         # How long the current step has blocked the node.
@@ -169,7 +172,7 @@ class FakeChip:
         # The value of `busy_us` at the start of the time slice.
         self._slice_began_us = 0
         # Maps the number of each running timer to its handler.
-        self._timers: dict[int, Callable] = {}
+        self._timers: dict[int, Callable[[], None]] = {}
         # How many pin handlers are waiting to run.
         self._pending_handlers = 0
 
@@ -242,7 +245,12 @@ class FakeChip:
         return f"{text}: {advice} {stdlib.HOW_TO_SUPPLY}"
 
     def start_timer(
-        self, timer_id: int, period_ms: int, is_periodic: bool, callback: Callable, timer: object
+        self,
+        timer_id: int,
+        period_ms: int,
+        is_periodic: bool,
+        callback: Callable[[object], object],
+        timer: object,
     ) -> None:
         """Start or restart the timer `timer_id`, which calls `callback(timer)` when it expires."""
 
@@ -329,11 +337,11 @@ class FakeChip:
         # `resume_counting` traces only new calls. The caller is already running, so trace it here.
         sys._getframe(1).f_trace = self._on_line  # noqa: SLF001  documented, despite its name
 
-    def _on_call(self, frame: FrameType, event: str, argument: object) -> Callable | None:
+    def _on_call(self, frame: FrameType, event: str, argument: object) -> "TraceFunction | None":
         """Act as the `sys.settrace` function, which traces lines only in the app's own files."""
         return self._on_line if frame.f_code.co_filename in self._app_files else None
 
-    def _on_line(self, frame: FrameType, event: str, argument: Any) -> Callable:
+    def _on_line(self, frame: FrameType, event: str, argument: Any) -> "TraceFunction":
         """Count the time that one line of the app takes.
 
         The first _FREE_US of a step delay the node only after `catch_up`. Any further time does.
@@ -592,7 +600,7 @@ class Modules:
     def _import(
         self,
         name: str,
-        globals: dict | None = None,
+        globals: Mapping[str, str] | None = None,
         locals: object = None,
         fromlist: Sequence[str] | bool | None = (),
         level: int = 0,

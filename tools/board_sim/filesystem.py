@@ -237,13 +237,13 @@ class File:
     def readline(self, size: int = -1) -> Any:
         return self._decode_if_text(self._data.readline(size))
 
-    def readlines(self) -> list:
+    def readlines(self) -> list[str | bytes]:
         return list(self)
 
-    def __iter__(self) -> Iterator:
+    def __iter__(self) -> Iterator[str | bytes]:
         return self
 
-    def __next__(self) -> Any:
+    def __next__(self) -> str | bytes:
         if not (line := self.readline()):
             raise StopIteration
         return line

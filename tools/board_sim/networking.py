@@ -62,6 +62,7 @@ _SOCKET = {
     "TCP_NODELAY": 1,
 }
 _SELECT = {"POLLIN": 1, "POLLOUT": 4, "POLLERR": 8, "POLLHUP": 16}
+_Address = tuple[str | bytes, int]  # a host and a port
 
 
 def _do_nothing(*arguments: object, **options: object) -> None:
@@ -203,7 +204,9 @@ class Networking:
             self.connect(host, timeout_s, _LIBRARY_CALLS)  # Waits, and then raises.
         self.sleep_ms(_ROUND_TRIPS_MS, IN_SOCKET, _LIBRARY_CALLS)
 
-    def _getaddrinfo(self, host: str | bytes, port: int, *others: object) -> list[tuple]:
+    def _getaddrinfo(
+        self, host: str | bytes, port: int, *others: object
+    ) -> list[tuple[int, int, int, str, _Address]]:
         """Implement `socket.getaddrinfo`, with `host` itself as the address.
 
         An IP address is accepted, but a host name raises OSError. Only the name of a silent server
@@ -234,7 +237,9 @@ class Networking:
             await asyncio.sleep(1)
         self.refuse()
 
-    def _select(self, read: list, write: list, errors: list, seconds: float | None = None) -> tuple:
+    def _select(
+        self, read: object, write: object, errors: object, seconds: float | None = None
+    ) -> tuple[list["socket"], ...]:
         """Implement `select.select`: wait for the timeout, because no socket is ever ready."""
         self.wait(seconds)
         return [], [], []
@@ -354,12 +359,12 @@ class socket:
     def setblocking(self, blocks: bool) -> None:
         self._timeout_s = None if blocks else 0
 
-    def connect(self, address: tuple) -> None:
+    def connect(self, address: _Address) -> None:
         """Raise OSError, unless the socket is UDP and Wi-Fi is up. UDP needs no handshake."""
         if not (self._is_udp and self._network.is_connected()):
             self._network.connect(_as_str(address[0]), self._timeout_s, _SOCKET_CALLS)
 
-    def sendto(self, data: Any, address: tuple = ()) -> int:
+    def sendto(self, data: Any, address: _Address | tuple[()] = ()) -> int:
         """Discard a UDP datagram as if it were sent.
 
         Raises:
@@ -394,7 +399,7 @@ class poll:
     _network: Networking
     register = unregister = modify = _do_nothing
 
-    def poll(self, ms: int = -1, flags: int = 0) -> list:
+    def poll(self, ms: int = -1, flags: int = 0) -> list[tuple["socket", int]]:
         self._network.wait(ms / 1000)
         return []
 

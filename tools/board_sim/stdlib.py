@@ -183,7 +183,7 @@ def builtins_of_app() -> dict[str, Any]:
 
 
 def contents(
-    name: str, random: Random, schedule: Callable, built_in: Mapping[str, Any]
+    name: str, random: Random, schedule: Callable[..., None], built_in: Mapping[str, Any]
 ) -> dict[str, Any]:
     """Return the contents of a library module as {name: value}. Files in `fakes/` add the rest.
 
@@ -286,10 +286,10 @@ def _do_nothing(*arguments: object) -> None:
     pass
 
 
-def _adapt_struct_function(function: Callable) -> Callable:
+def _adapt_struct_function(function: Callable[..., object]) -> Callable[..., object]:
     """Wrap a `struct` function so that its formats, sizes and errors match a board's."""
 
-    def call(layout: str | bytes, *arguments: Any) -> Any:
+    def call(layout: str | bytes, *arguments: object) -> object:
         layout = layout if isinstance(layout, str) else layout.decode()
         if why := subset.why_bad_struct_format(layout):
             raise ValueError(why)
@@ -320,7 +320,9 @@ class Partition:
             raise os_error(errno.ENOENT)
 
     @classmethod
-    def find(cls, type: int = TYPE_APP, subtype: int = 0xFF, label: str | None = None) -> list:
+    def find(
+        cls, type: int = TYPE_APP, subtype: int = 0xFF, label: str | None = None
+    ) -> list["Partition"]:
         any_subtype = 0xFF
         return [
             cls(entry.label)
@@ -330,7 +332,7 @@ class Partition:
             and label in (None, entry.label)
         ]
 
-    def info(self) -> tuple:
+    def info(self) -> tuple[int | str, ...]:
         is_encrypted = False
         return *self._table[self._label], is_encrypted
 
@@ -338,7 +340,7 @@ class Partition:
         raise os_error(errno.ENOENT)  # The table has no partitions for updates.
 
 
-class deque(collections.deque):
+class deque(collections.deque[object]):
     """MicroPython's deque, which needs a size. With the flag 1, it raises when it is full."""
 
     def __init__(self, *arguments: Any, **keywords: Any) -> None:
@@ -398,17 +400,17 @@ class ThreadSafeFlag:
         self._event.clear()
 
 
-def _create_task(coro: Any) -> asyncio.Task:
+def _create_task(coro: Any) -> asyncio.Task[object]:
     if isinstance(coro, _Sleep):
         raise TypeError("MicroPython's `asyncio.sleep` is no coroutine: put it in an `async def`")
     return asyncio.create_task(coro)
 
 
-def _as_task(awaitable: Any) -> asyncio.Task:
+def _as_task(awaitable: Any) -> asyncio.Task[object]:
     return awaitable if isinstance(awaitable, asyncio.Task) else _create_task(awaitable)
 
 
-async def _gather(*awaitables: Any, return_exceptions: bool = False) -> list:
+async def _gather(*awaitables: Any, return_exceptions: bool = False) -> list[object]:
     """Imitate MicroPython's `gather`, which starts nothing until it is awaited."""
     return await asyncio.gather(*map(_as_task, awaitables), return_exceptions=return_exceptions)
 
@@ -419,7 +421,7 @@ async def _wait_for(aw: Any, timeout: float | None) -> Any:
     if timeout is None:
         return await task
 
-    def mark_as_awaited(task: asyncio.Task) -> None:
+    def mark_as_awaited(task: asyncio.Task[object]) -> None:
         """Retrieve the exception of `task`, so that its failure does not end the app."""
         if not task.cancelled():
             task.exception()
@@ -551,12 +553,12 @@ def _as_field(value: object) -> object:
     return _FormattableBytes(value) if type(value) is bytes else value
 
 
-def _adapt_format(method: Callable) -> Callable:
+def _adapt_format(method: Callable[..., object]) -> Callable[..., object]:
     """Make `method` accept bytes if it is the `format` of a string. Else return it unchanged."""
     if type(getattr(method, "__self__", None)) is not str:
         return method
 
-    def format_fields(*values: object, **named: object) -> str:
+    def format_fields(*values: object, **named: object) -> object:
         named = {name: _as_field(value) for name, value in named.items()}
         return method(*map(_as_field, values), **named)
 

@@ -1,6 +1,7 @@
 """The role history of each node."""
 
 from collections import deque
+from typing import NamedTuple
 
 from raftnow.host_ui.client.protocol.client import ReceivedFrame
 from raftnow.host_ui.model.history.recording import Item
@@ -12,18 +13,28 @@ from raftnow.host_ui.model.state.report import Report
 CHANGES_MAX = 4000
 
 
+class RoleChange(NamedTuple):
+    """A node's role and term from `at_ms` on.
+
+    The role is None while it is unknown, and `Roles.SILENT` while the node is silent.
+    """
+
+    at_ms: int
+    role: int | None
+    term: int | None
+
+
 class Roles:
     """The roles of all nodes over time.
 
     Attributes:
-        lanes: {node: [(start time in ms, role, term)]}. The role is None while it is unknown, and
-            SILENT while the node is silent.
+        lanes: {node: its changes, oldest first}.
     """
 
     SILENT = -1
 
     def __init__(self) -> None:
-        self.lanes = {}
+        self.lanes: dict[int, deque[RoleChange]] = {}
         self._event_count = 0
 
     def take(self, model: Model, item: Item) -> None:
@@ -50,8 +61,6 @@ class Roles:
     def _record_role(self, node: int, at_ms: int, role: int | None, term: int | None) -> None:
         """Append the role and term to the node's lane, unless both are unchanged."""
         lane = self.lanes.setdefault(node, deque(maxlen=CHANGES_MAX))
-        if lane:
-            _, last_role, last_term = lane[-1]
-            if (last_role, last_term) == (role, term):
-                return
-        lane.append((at_ms, role, term))
+        if lane and (lane[-1].role, lane[-1].term) == (role, term):
+            return
+        lane.append(RoleChange(at_ms, role, term))

@@ -2,11 +2,22 @@
 
 import math
 from collections import deque
+from typing import NamedTuple
 
-from raftnow.host_ui.client.text.store_text import Key
+from raftnow.host_ui.client.text.store_text import Key, Values
 from raftnow.host_ui.model.state.model import Model
 
 POINTS_MAX = 4000  # changes kept per key
+
+
+class Point(NamedTuple):
+    """A key's value from `at_ms` on.
+
+    A boolean is 0 or 1. The value is None while the key is missing or is not a finite number.
+    """
+
+    at_ms: int
+    value: float | None
 
 
 class Series:
@@ -15,13 +26,12 @@ class Series:
     A value that is overwritten before a node sends its store is not seen.
 
     Attributes:
-        points: {key: [(time in ms, value)]}, one point for each change. A boolean is 0 or 1. The
-            value is None while the key is missing or is not a finite number.
+        points: {key: one point for each change}.
     """
 
     def __init__(self) -> None:
-        self.points: dict[Key, deque[tuple[int, float | None]]] = {}
-        self._store: dict | None = None
+        self.points: dict[Key, deque[Point]] = {}
+        self._store: Values | None = None
 
     def take(self, model: Model, at_ms: int, first_ms: int) -> None:
         """Add a point at `at_ms` for each key whose numeric value has changed in `model`.
@@ -43,11 +53,11 @@ class Series:
             if key in self.points:
                 changed_ms, last_value = self.points[key][-1]
                 if value != last_value:
-                    self.points[key].append((at_ms, value))
+                    self.points[key].append(Point(at_ms, value))
                 elif value is None and changed_ms < first_ms:
                     del self.points[key]
             elif value is not None:
-                self.points[key] = deque([(at_ms, value)], maxlen=POINTS_MAX)
+                self.points[key] = deque([Point(at_ms, value)], maxlen=POINTS_MAX)
 
     def steps(self, key: Key, first_ms: float, last_ms: float) -> list[tuple[float, float, float]]:
         """Return (start ms, end ms, value) for each value of `key` within this time range."""

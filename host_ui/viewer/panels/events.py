@@ -3,7 +3,7 @@
 import time
 from collections.abc import Callable, Sequence
 from html import escape
-from typing import Any
+from typing import Generic, TypeVar
 
 from PyQt6.QtCore import QAbstractListModel, QModelIndex, QPointF, QRectF, QSize, Qt, pyqtSignal
 from PyQt6.QtGui import QBrush, QPainter
@@ -35,20 +35,21 @@ SEARCH_S = 0.005  # time budget for the frame search in each refresh
 AT_ONCE_S = 0.2
 # A result of the frame search is (the frame's item number in the history, the frame).
 _Found = tuple[int, ReceivedFrame]
+_Row = TypeVar("_Row")
 NO_PARENT = QModelIndex()
 EVENTS_MAX = 200
 # Any other kind of event is bad news.
 _COLOURS = {BACK: "good", COMMIT: "good", NOTE: "dim", ELECTION: "campaign", ROLE: "lead"}
 
 
-class _Rows(QAbstractListModel):
+class _Rows(QAbstractListModel, Generic[_Row]):
     """A list model with one line of text for each item in `rows`."""
 
-    def __init__(self, text: Callable, colour: Callable) -> None:
+    def __init__(self, text: Callable[[_Row], str], colour: Callable[[_Row], str]) -> None:
         super().__init__()
         self._text = text
         self._colour = colour
-        self.rows = []
+        self.rows: list[_Row] = []
 
     def rowCount(self, parent: QModelIndex = NO_PARENT) -> int:
         # With a valid `parent`, Qt asks for the children of a row. A list's rows have none.
@@ -67,7 +68,7 @@ class _Rows(QAbstractListModel):
         return None
 
 
-class FilteredList(QWidget):
+class FilteredList(QWidget, Generic[_Row]):
     """A list, newest row last, with a filter field above it.
 
     Emits `chosen(row)` when the user clicks a row or presses Enter.
@@ -87,8 +88,8 @@ class FilteredList(QWidget):
         name: str,
         example: str,
         names: Sequence[str],
-        text: Callable[[Any], str],
-        colour: Callable[[Any], str],
+        text: Callable[[_Row], str],
+        colour: Callable[[_Row], str],
     ) -> None:
         super().__init__()
         self.setAttribute(Qt.WidgetAttribute.WA_StyledBackground)
@@ -137,7 +138,7 @@ class FilteredList(QWidget):
         self.error_label.setText(theme.plain(problem))
         self.error_label.setVisible(bool(problem))
 
-    def show_rows(self, rows: list) -> None:
+    def show_rows(self, rows: list[_Row]) -> None:
         """Show `rows`, preserving the selection. Scroll to the end, unless the user scrolled up."""
         model = self.model
         view = self.view
@@ -158,14 +159,14 @@ class FilteredList(QWidget):
         model.endResetModel()
 
         # Restore the selection and the scroll position, if those rows still exist.
-        if selected_row in rows:
+        if selected_row is not None and selected_row in rows:
             view.setCurrentIndex(model.index(rows.index(selected_row)))
         view.scrollToBottom()
-        if top_row in rows:
+        if top_row is not None and top_row in rows:
             bar.setValue(rows.index(top_row))
 
 
-class Events(FilteredList):
+class Events(FilteredList[Event]):
     """The Events panel, with the times of `player`.
 
     A row has an event's words, and its tooltip has the full text with indexes and terms.
@@ -174,7 +175,7 @@ class Events(FilteredList):
     def __init__(self, player: Player) -> None:
         self._player = player
         self._has_details = False
-        self._shown: tuple = ()
+        self._shown: tuple[object, ...] = ()
         super().__init__(
             "events",
             "type:election node:4",

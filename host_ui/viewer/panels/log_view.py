@@ -95,7 +95,7 @@ class LogView(Canvas):
         self.table = log_table(Model(), 0)
         self.highlighted: frozenset[int] = frozenset()
         self._heads: list[tuple[str, str]] = []  # the name and colour of each row
-        self._shown: tuple = ()
+        self._shown: tuple[object, ...] = ()
         self.setMouseTracking(True)
         self.setAccessibleName("logs of the nodes")
         self.setAccessibleDescription("The Events and Nodes panels show the same as text")

@@ -1,11 +1,14 @@
 """The Plot panel: the value of one numeric key over time."""
 
+from collections import deque
+
 from PyQt6.QtCore import QPointF, QRectF, Qt
 from PyQt6.QtGui import QColor, QPainter, QPainterPath, QPen
 from PyQt6.QtWidgets import QComboBox, QHBoxLayout, QWidget
 
 from raftnow.firmware.store.text import format_text
 from raftnow.host_ui.client.text.store_text import Key, key_label, natural_order
+from raftnow.host_ui.model.history.series import Point
 from raftnow.host_ui.model.presentation.player import Player
 from raftnow.host_ui.viewer.panels.time_chart import TimeChart
 from raftnow.host_ui.viewer.widgets import theme
@@ -98,7 +101,7 @@ class PlotPanel(QWidget):
         layout.addWidget(self.curve, 1)
 
     @property
-    def _points(self) -> dict:
+    def _points(self) -> dict[Key, deque[Point]]:
         return self.curve.player.history.series.points
 
     def choose(self, key: Key) -> None:

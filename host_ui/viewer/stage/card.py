@@ -225,5 +225,5 @@ def paint_badge(painter: QPainter, badge: Badge, size: QSizeF) -> None:
     draw_box(painter, box, 12, "panel")
     draw_box(painter, box, 12, faded(badge.colour, 0.14), pen_of(badge.colour, 1.2))
     first_dot = QPointF(box.left() + 16, box.center().y())
-    draw_count(painter, first_dot, badge.count, badge.needed, badge.colour)
+    draw_count(painter, first_dot, badge.filled, badge.needed, badge.colour)
     draw_text(painter, box.adjusted(dots_width + 11, 0, -8, 0), badge.text, "text", 13)

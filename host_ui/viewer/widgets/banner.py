@@ -49,7 +49,7 @@ class Banner(QFrame):
             self.buttons[text] = button
             button.clicked.connect(lambda _, handler=handler: handler())
             layout.addWidget(button)
-        self._fitted: tuple = ()
+        self._fitted: tuple[object, ...] = ()
         self.hide()
 
     def sizeHint(self) -> QSize:

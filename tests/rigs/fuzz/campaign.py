@@ -92,6 +92,7 @@ def _play(
 ) -> dict:
     """Call `play()` and return the run's report. If `record` is a path, write a recording there."""
     initial_node_count = len(world.nodes)
+    recorder = recording = None
     if record:
         recorder = Recorder(world)
         recording = recorder.live.record(record)
@@ -99,9 +100,9 @@ def _play(
 
     began_s = time.perf_counter()
     violation = catch_violation(world, play)
-    if record:
-        if violation is not None:
-            recorder.note(f"{violation.property} does not hold: {violation.facts}")
+    if recorder is not None and violation is not None:
+        recorder.note(f"{violation.property} does not hold: {violation.facts}")
+    if recording is not None:
         recording.close()
 
     result = {

@@ -9,6 +9,8 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from raftnow.raft.interfaces import Buffer
+
 # The first byte of each type of packet (MQTT 5, 2.1.2).
 _CONNECT = 0x10
 _CONNACK = 0x20
@@ -81,7 +83,7 @@ class _Datagrams:
     def is_open(self) -> bool:
         return True
 
-    def write(self, data: bytes) -> int:
+    def write(self, data: "Buffer") -> int:
         """Send a datagram. Its responses replace any that have not been read."""
         self._responses = self._broker.serve_udp(self._to, bytes(data))
         return len(data)
@@ -339,7 +341,7 @@ class _Stream:
         self._to_node = self._to_node[_READ_MAX:]
         return data
 
-    def write(self, data: bytes) -> int:
+    def write(self, data: "Buffer") -> int:
         """Accept up to `_WRITE_MAX` bytes from the node, and return how many were accepted."""
         if self.is_stalled:
             return 0

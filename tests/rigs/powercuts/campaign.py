@@ -260,9 +260,9 @@ class JournalUser:
             index = state.snapshot.index if state.snapshot else 0
             # Keep up to three entries, but replace at least one.
             replaced_count = max(1, len(state.entries) - rng.below(4))
-            for _ in range(replaced_count):
-                term, _, _ = state.entries.pop(0)
-                index += 1
+            term, _, _ = state.entries[replaced_count - 1]
+            del state.entries[:replaced_count]
+            index += replaced_count
             size = rng.pick((0, 100, FULL_CHUNK, 700, 1500))
             state.snapshot = Snapshot(index, term, [rng.bytes(1) * size])
             rewrites_journal = rng.one_in(3)

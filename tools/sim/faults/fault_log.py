@@ -15,7 +15,7 @@ _OMITTED = ("read", "play", "hear", "tear", "crash", "restart")
 _UNDOES = {"heal": "partition", "mend": "cut"}
 
 
-class FaultLog(Observer):
+class FaultLog(Observer[SimulatedNode]):
     """Observes `world` from now on, and keeps its last faults."""
 
     def __init__(self, world: World) -> None:
@@ -24,7 +24,7 @@ class FaultLog(Observer):
         self._kinds: dict[object, deque[tuple[int, str]]] = defaultdict(lambda: deque((), _KEPT))
         world.observers.insert(0, self)  # A later observer may report a fault's effect at once.
 
-    def acted(self, forms: tuple[str, ...], arguments: tuple) -> None:
+    def acted(self, forms: tuple[str, ...], arguments: tuple[object, ...]) -> None:
         verb = forms[0].split()[0]
         if verb not in _OMITTED:
             self._keep(_UNDOES.get(verb, verb), format_command(forms, arguments))

@@ -171,7 +171,7 @@ class MemoryFiles:
         """Return the free bytes."""
         return 1024 * self.capacity_kb - sum([len(data) for data in self.contents.values()])
 
-    def keep_reserve(self) -> tuple:
+    def keep_reserve(self) -> "tuple[()]":
         """Return no steps to run, because this file system keeps no reserve of space."""
         return ()
 

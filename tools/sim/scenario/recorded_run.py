@@ -37,13 +37,13 @@ _STOPPED = "A broken guarantee has stopped the game. Go back, and try something 
 
 
 class _Line(NamedTuple):
-    """A command that began at `at_us`, after `count` items of the history.
+    """A command that began at `at_us`, when the history had `item_count` items.
 
     `start` has the commands that take its place if a fork interrupts it.
     """
 
     text: str
-    count: int
+    item_count: int
     at_us: int
     start: list[str]
 
@@ -157,7 +157,9 @@ class RecordedRun(Observer[SimulatedNode]):
 
     def fork(self, number: int, at_ms: int) -> "RecordedRun":
         # A history knows only whole milliseconds, so several commands may have the same time.
-        past = [line for line in self._lines if line.count < number or line.at_us < 1000 * at_ms]
+        past = [
+            line for line in self._lines if line.item_count < number or line.at_us < 1000 * at_ms
+        ]
         later_us = [line.at_us for line in self._lines[len(past) :]]
         last_ends_us = min(later_us, default=self.runner.world.now_us)
         texts = [line.text for line in past]

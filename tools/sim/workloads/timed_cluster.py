@@ -7,6 +7,7 @@ from typing import Any, NamedTuple
 
 from raftnow.firmware.config.values import FAR
 from raftnow.firmware.store.kvstore import set_command
+from raftnow.raft.interfaces import Member
 from raftnow.raft.settings import Settings
 from raftnow.raft.wire.configuration import VOTERS_MAX
 from raftnow.raft.wire.framing import SRC_AT
@@ -59,7 +60,7 @@ class TimedCluster:
         flash_mhz: int = FLASH_MHZ,
         costs_file: Path = COSTS,
         kind: type[SimulatedNode] = SimulatedNode,
-        observers: Sequence[Observer] = (),
+        observers: Sequence[Observer[SimulatedNode]] = (),
         **settings: Any,
     ) -> None:
         if not voters:
@@ -105,7 +106,7 @@ class TimedCluster:
             y = _RADIUS_M * sin(angle)
             self.world.links.place(node_id, round(x, 1), round(y, 1))
 
-    def _members(self) -> Sequence[tuple]:
+    def _members(self) -> Sequence[Member]:
         """Return the members in the leader's configuration, or () if there is no leader."""
         leader = self.world.leader()
         return self.world.nodes[leader].raft.configuration.members if leader else ()
@@ -219,7 +220,7 @@ class TimedCluster:
         """Propose `command` at a node once, wait for the result, and return the Proposal."""
         return self.try_writes(node_id, [command])[0]
 
-    def try_writes(self, node_id: int, commands: list) -> list[Proposal]:
+    def try_writes(self, node_id: int, commands: Sequence[bytes | None]) -> list[Proposal]:
         """As `try_write`, for several commands at once."""
         proposals = [self.propose(node_id, command) for command in commands]
         # `took_ms` is None until a proposal has its result.

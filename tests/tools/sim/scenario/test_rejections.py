@@ -245,6 +245,6 @@ def test_next_event_stops_at_the_tie_of_a_split_vote(start_ms):
 
     for _ in range(8):
         player.nudge(1)
-        tallies.append([card.badge.count for card in scene(player).nodes.values() if card.badge])
+        tallies.append([card.badge.filled for card in scene(player).nodes.values() if card.badge])
 
     assert [2, 2] in tallies
