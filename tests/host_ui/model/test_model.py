@@ -418,7 +418,9 @@ def test_condition_on_a_lock_with_a_malformed_lease_has_a_label():
     assert condition_text(COMMAND, swap_command(LOCK + b"pump", b"x", None)) == "if unchanged"
 
 
-@pytest.mark.parametrize(("election_min_ms", "seconds"), [(150, "1.5 s"), (600, "6 s")])
+@pytest.mark.parametrize(
+    ("election_min_ms", "seconds"), [(150, "1.5 s"), (600, "6 s"), (0, "1.5 s"), (65535, "300 s")]
+)
 def test_leader_that_steps_down_is_explained_with_its_own_timeout(election_min_ms, seconds):
     source = FrameSource()
     source.says(1, HELLO, bytes_max=4500, election_min_ms=election_min_ms)
