@@ -29,7 +29,7 @@ def nearest_cluster_file() -> Path:
     return PATH
 
 
-def _chosen_file(cluster_file: str | os.PathLike | None, demo: bool) -> Path:
+def _chosen_file(cluster_file: str | os.PathLike[str] | None, demo: bool) -> Path:
     """Return the cluster file to use. The arguments and errors are documented in `connect`."""
     if demo:
         if cluster_file:
@@ -47,7 +47,7 @@ def _chosen_file(cluster_file: str | os.PathLike | None, demo: bool) -> Path:
 
 @contextlib.asynccontextmanager
 async def connect(
-    cluster_file: str | os.PathLike | None = None,
+    cluster_file: str | os.PathLike[str] | None = None,
     *,
     demo: bool = False,
     timeout: float = 10,

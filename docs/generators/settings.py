@@ -25,8 +25,8 @@ def parts() -> dict[str, str]:
     """Return {name: Markdown} for the generated parts of docs/reference/cluster-toml.md."""
     # To learn each setting's limits and default, watch the firmware validate a sample cluster.
     cluster = ClusterConfig.create("garden", [1])
-    node_checks = _record_checks(lambda: config.Config(cluster.node_config(1)))
-    collector_checks = _record_checks(lambda: config.Config(cluster.collector_config()))
+    node_checks = _record_checks(lambda: cluster.firmware_config(1))
+    collector_checks = _record_checks(lambda: config.Config(dict(cluster.collector_config())))
     gateway_checks = _record_checks(
         lambda: gateway.parse_gateway({"wifi": "a", "broker": "10.0.0.1"}, "")
     )

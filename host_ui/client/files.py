@@ -14,7 +14,7 @@ TEXT_MAX = 16_000_000
 _READER_S = 2
 
 
-def read_text(path: str | os.PathLike, bytes_max: int = TEXT_MAX) -> str:
+def read_text(path: str | os.PathLike[str], bytes_max: int = TEXT_MAX) -> str:
     """Read a UTF-8 file, stripping the byte order mark (BOM) that Notepad may write.
 
     Raises:
@@ -32,7 +32,7 @@ def read_text(path: str | os.PathLike, bytes_max: int = TEXT_MAX) -> str:
         raise ValueError("it is not UTF-8 text: save it as UTF-8") from None
 
 
-def belongs_to_another_user(path: str | os.PathLike) -> bool:
+def belongs_to_another_user(path: str | os.PathLike[str]) -> bool:
     """Return whether a file is neither this user's, nor of the one who has run sudo.
 
     Windows has no such owners. Raises OSError.
@@ -45,7 +45,7 @@ def belongs_to_another_user(path: str | os.PathLike) -> bool:
     return owner != user and str(owner) != caller
 
 
-def explain_denial(path: str | os.PathLike, error: PermissionError) -> str:
+def explain_denial(path: str | os.PathLike[str], error: PermissionError) -> str:
     """Say why `path` cannot be opened. If it is another user's, as after sudo, give the remedy."""
     with contextlib.suppress(OSError, KeyError):
         if belongs_to_another_user(path):

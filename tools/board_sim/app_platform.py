@@ -20,9 +20,9 @@ from raftnow.firmware.apps import app_files
 from raftnow.firmware.apps.lock_guard import guarded_timer
 from raftnow.firmware.apps.run import BLOCKED, SLOW_MS, Run, must_serve
 from raftnow.firmware.apps.runner import IDLE_APP_MS, Runner
+from raftnow.host_ui.client.config.node_settings import has_long_timeouts
 from raftnow.host_ui.client.protocol.simulated import INPUT_KINDS, Part
 from raftnow.host_ui.client.status.app_status import split_app, with_blocking_advice
-from raftnow.raft.settings import Settings
 from raftnow.tools.board_sim import stack, stdlib
 from raftnow.tools.board_sim.app_thread import PausableCall
 from raftnow.tools.board_sim.circuit import Circuit
@@ -36,7 +36,6 @@ STEP_MS = 10
 _ITERATIONS_MAX = 8  # maximum number of asyncio loop iterations per step
 _Coroutine = Coroutine[object, None, object]
 _Task = asyncio.Task[object]
-_DEFAULTS = Settings()
 # An app can block in a sleep only if its source contains one of these names, or awaits `items`.
 _MAY_SLEEP = re.compile(
     rb"\b(u?time|network|u?socket|ntptime|u?requests|umqtt|open_connection|await \S+\.items)\b"
@@ -650,8 +649,7 @@ class SimulatedPlatform:
         return frames
 
     def print_line(self, text: str) -> None:
-        has_long_timeouts = self._node.config.settings.heartbeat_ms > _DEFAULTS.heartbeat_ms
-        text = with_blocking_advice(text, has_long_timeouts)
+        text = with_blocking_advice(text, has_long_timeouts(self._node.config))
         self._node.print(text)
         self.report(text)
 

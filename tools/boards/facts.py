@@ -61,13 +61,13 @@ class BoardConfig:
     """The config on a board, which may be old, damaged or forged.
 
     Attributes:
-        values: What the board was flashed with.
+        values: The parsed file that the board was flashed with, in which any field may be missing.
         pushed: The pushed settings that it has confirmed, or {}.
         pushed_revision: The highest revision that was pushed to it, confirmed or not.
     """
 
     values: Mapping[str, Any]
-    pushed: Mapping[str, Any] = field(default_factory=dict)
+    pushed: Mapping[str, object] = field(default_factory=dict)
     pushed_revision: int = 0
 
     @property
@@ -85,11 +85,24 @@ class BoardConfig:
 
     @property
     def is_founder(self) -> bool:
-        return bool(self.values.get("voters"))
+        return bool(self.voters)
 
     @property
     def revision(self) -> int:
         return max(self.values.get("revision", 0), self.pushed_revision)
+
+    @property
+    def voters(self) -> list[int] | None:
+        """The initial voters, or None if the config has no such list."""
+        return self.values.get("voters")
+
+    @property
+    def fingerprint(self) -> str:
+        """The fingerprint of its secret, or "" if it has no valid one."""
+        return provision.fingerprint_on(self.values)
+
+    def belongs_to(self, cluster: ClusterConfig) -> bool:
+        return self.values.get("cluster_id") == cluster.cluster_id
 
 
 @dataclass(frozen=True)

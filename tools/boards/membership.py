@@ -7,6 +7,7 @@ from collections.abc import Collection, Sequence
 from dataclasses import replace
 
 from raftnow.firmware.config import ConfigError
+from raftnow.host_ui.client.config.board_config import CollectorConfig, NodeConfig
 from raftnow.host_ui.client.config.cluster_config import NODE, BoardEntry, ClusterConfig, check_size
 from raftnow.raft.wire.message import FIRST_CLIENT_ID
 from raftnow.tools.boards import Refusal
@@ -15,7 +16,7 @@ from raftnow.tools.boards.facts import Board, Options, Survey
 
 def own_id(board: Board, cluster: ClusterConfig) -> int | None:
     """Return the id that `board` has in `cluster`: 0 for a collector, or None for a stranger."""
-    if board.config and cluster.owns(board.config.values):
+    if board.config and board.config.belongs_to(cluster):
         return board.config.node_id
     return None
 
@@ -88,7 +89,7 @@ def _add_entries(
 def _present_role(board: Board, cluster: ClusterConfig) -> str:
     if entry := cluster.entry_of(board.mac):
         return entry.role
-    return board.config.role if board.config and cluster.owns(board.config.values) else NODE
+    return board.config.role if board.config and board.config.belongs_to(cluster) else NODE
 
 
 def found(cluster: ClusterConfig, booted: Collection[str]) -> None:
@@ -102,7 +103,7 @@ def found(cluster: ClusterConfig, booted: Collection[str]) -> None:
         cluster.begin(founders)
 
 
-def enroll(cluster: ClusterConfig, board: Board, has_joined: bool) -> dict:
+def enroll(cluster: ClusterConfig, board: Board, has_joined: bool) -> NodeConfig | CollectorConfig:
     """Note in `cluster` whether the registered `board` was erased, and return its new config.
 
     `has_joined` says whether the board has been a member since its journal was last erased.
@@ -124,6 +125,6 @@ def enroll(cluster: ClusterConfig, board: Board, has_joined: bool) -> dict:
         # An erased node has forgotten its votes and its log. Without a list of initial voters, it
         # cannot bootstrap the cluster again, and has to rejoin.
         config["voters"] = []
-    if old and has_joined and "voters" in old.values:
-        config["voters"] = old.values["voters"]
+    if old and has_joined and old.voters is not None:
+        config["voters"] = old.voters
     return config

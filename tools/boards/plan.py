@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 
 from raftnow.firmware.config.values import FARTHEST
+from raftnow.host_ui.client.config.board_config import CollectorConfig, NodeConfig
 from raftnow.host_ui.client.config.cluster_config import COLLECTOR, NODE, BoardEntry, ClusterConfig
 from raftnow.host_ui.client.text.printing import node_label
 from raftnow.tools.app import packing
@@ -107,7 +108,9 @@ def _require_all(rows: Iterable[Row]) -> None:
             raise Refusal(row.board.problem)
 
 
-def _changes(board: Board, config: dict, keeps_pushed: bool) -> tuple[str, ...]:
+def _changes(
+    board: Board, config: NodeConfig | CollectorConfig, keeps_pushed: bool
+) -> tuple[str, ...]:
     """Describe the settings that change if `board` gets `config`."""
     if board.config is None:
         return ()

@@ -17,7 +17,7 @@ from raftnow.tools.boards import BoardError, Reporter
 
 def choose(
     named: list[str] | None,
-    path: str | PathLike,
+    path: str | PathLike[str],
     reporter: Reporter,
     want_all: bool,
     suggests_all: bool = True,
@@ -46,7 +46,9 @@ def choose(
     return chosen
 
 
-def choose_if_any(named: list[str] | None, path: str | PathLike, reporter: Reporter) -> list[Port]:
+def choose_if_any(
+    named: list[str] | None, path: str | PathLike[str], reporter: Reporter
+) -> list[Port]:
     """Like `choose`, but return the ports of all boards, of which there may be none."""
     chosen = [Port.named(name) for name in named] if named else discover(path, reporter)
     _confirm_unknown(chosen, reporter)
@@ -54,7 +56,7 @@ def choose_if_any(named: list[str] | None, path: str | PathLike, reporter: Repor
 
 
 def _require_boards(
-    path: str | PathLike, found: list[Port], want_all: bool, suggests_all: bool
+    path: str | PathLike[str], found: list[Port], want_all: bool, suggests_all: bool
 ) -> list[Port]:
     if not found:
         advice = "plug one in with a USB cable that carries data, as many only charge"
@@ -73,7 +75,7 @@ def _require_boards(
     return found
 
 
-def discover(path: str | PathLike, reporter: Reporter) -> list[Port]:
+def discover(path: str | PathLike[str], reporter: Reporter) -> list[Port]:
     """Return the ports that may have boards. Mark those that the cluster file at `path` lacks."""
     found, left_out = _sort_ports(path)
     for port in left_out:
@@ -81,14 +83,14 @@ def discover(path: str | PathLike, reporter: Reporter) -> list[Port]:
     return found
 
 
-def left_out_text(path: str | PathLike) -> str:
+def left_out_text(path: str | PathLike[str]) -> str:
     """Return a sentence that names the devices which `discover` leaves out, or "" for none."""
     _, left_out = _sort_ports(path)
     names = ", ".join(f"{port.product!r} at {port.name}" for port in left_out)
     return f"Left out: {names}. If that is an ESP32 board, name it with --port." if names else ""
 
 
-def _sort_ports(path: str | PathLike) -> tuple[list[Port], list[Port]]:
+def _sort_ports(path: str | PathLike[str]) -> tuple[list[Port], list[Port]]:
     """Return (the ports that may have boards, the ports of devices that are known not to be)."""
     boards = ClusterConfig.load(path).boards if pathlib.Path(path).exists() else []
     recorded = ports.locate([board.usb for board in boards])

@@ -30,7 +30,7 @@ class Preparer:
         self._file = options.image
         self._footprint = Footprint(options.app.path) if options.app else None
         # The images so far, by (chip model, image file, fast_flash, contents of the app).
-        self._images: dict[tuple, images.Image] = {}
+        self._images: dict[tuple[object, ...], images.Image] = {}
 
     def prepare(self, plan: Plan) -> Plan:
         """Return `plan` with its images. A row that cannot be prepared is skipped.

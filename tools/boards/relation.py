@@ -7,7 +7,6 @@ board's own config decides whose board it is.
 import enum
 
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig, fingerprint
-from raftnow.tools.boards import provision
 from raftnow.tools.boards.facts import Board
 
 
@@ -32,7 +31,7 @@ def relation_of(board: Board, cluster: ClusterConfig) -> Relation:
     """Return how `board` relates to the file of `cluster`."""
     if board.config is None:
         return Relation.BLANK
-    if cluster.owns(board.config.values):
+    if board.config.belongs_to(cluster):
         return Relation.NEWER if contradiction(board, cluster) else Relation.MEMBER
     if board.config.cluster_name != cluster.name:
         return Relation.FOREIGN
@@ -51,7 +50,7 @@ def contradiction(board: Board, cluster: ClusterConfig) -> str:
         return f"is not in it, but is {what} of this cluster"
     if config.node_id != entry.id:
         return f"is not {entry.label}"
-    if provision.fingerprint_on(config.values) != fingerprint(cluster.discovery_key):
+    if config.fingerprint != fingerprint(cluster.discovery_key):
         return "has another secret"
     if config.cluster_name != cluster.name:
         return f"knows this cluster by the name {config.cluster_name}"

@@ -33,11 +33,11 @@ _DECODING_ERRORS = (JournalDamaged, ValueError, LookupError, OSError, struct.err
 
 
 class DecodedJournal(NamedTuple):
-    """A node's store after the last entry of its log, which has this `term` and `index`."""
+    """A node's store after the last entry of its log, which has this term and index."""
 
     cluster_id: int
-    term: int
-    index: int
+    last_term: int
+    last_index: int
     values: backup.Values
 
 
@@ -127,7 +127,7 @@ class Archive:
             return f"its journal cannot be decoded ({error}), so its bytes are saved in {path}"
         if not journal.values:
             return ""
-        contents = backup.new(cluster_name, journal.index, journal.values)
+        contents = backup.new(cluster_name, journal.last_index, journal.values)
         path = self.save(mac, {STORE: backup.encode(contents)}) / STORE
         self._copies.append((journal, path))
         return f"saved its {len(journal.values)} keys in {path}"
@@ -135,7 +135,9 @@ class Archive:
     def describe_newest_copies(self) -> Iterator[str]:
         """Yield a line for each cluster of which `save_journal` has saved a store."""
         # Logs are compared as in an election (Raft, §5.4.1).
-        oldest_first = sorted(self._copies, key=lambda copy: (copy[0].term, copy[0].index))
+        oldest_first = sorted(
+            self._copies, key=lambda copy: (copy[0].last_term, copy[0].last_index)
+        )
         newest = {journal.cluster_id: path for journal, path in oldest_first}
         for path in newest.values():
             yield (

@@ -2,6 +2,7 @@
 
 import struct
 from collections.abc import Iterator
+from typing import Any
 
 from esptool.bin_image import ELFSection, LoadFirmwareImage
 
@@ -73,7 +74,7 @@ class Application:
         """Set the flash clock in the application's header, which a plain ESP32 reads at boot."""
         self._image.flash_size_freq |= _FLASH_80_MHZ
 
-    def read(self, address: int, form: str) -> tuple:
+    def read(self, address: int, form: str) -> tuple[Any, ...]:
         """Unpack the values at `address`, using the `struct` format `form`."""
         data, at = self._locate(address, struct.calcsize(form))
         return struct.unpack_from(form, data, at)

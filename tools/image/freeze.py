@@ -13,7 +13,7 @@ from array import array
 from collections.abc import Collection, Iterator
 from typing import TypeVar
 
-from raftnow.tools.app.mpy import Constant, Module
+from raftnow.tools.app.mpy import Code, Constant, Module
 from raftnow.tools.image import ImageError, timer_repair
 from raftnow.tools.image.application import Application
 
@@ -379,7 +379,7 @@ class Tables:
         code_at = self._add_code(*module.code)
         return self.add(_words(strings_at, constants_at, code_at))
 
-    def _add_code(self, bytecode: bytes, functions: list) -> int:
+    def _add_code(self, bytecode: bytes, functions: list[Code]) -> int:
         """Add a function and its nested `functions`, and return its address.
 
         A function without nested functions needs no descriptor, and is stored as bare bytecode.
@@ -409,7 +409,7 @@ class Tables:
         type_address = self._types[type(value).__name__]
         return self.add(_words(type_address) + self._encode_fields(value))
 
-    def _encode_fields(self, value: int | float | str | bytes | tuple) -> bytes:
+    def _encode_fields(self, value: int | float | str | bytes | tuple[Constant, ...]) -> bytes:
         """Encode the fields of an object that follow its type pointer."""
         if isinstance(value, tuple):
             return _words(len(value), *map(self._encode_constant, value))

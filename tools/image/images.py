@@ -125,7 +125,7 @@ class Image:
             raise ImageError(f"{source} is {excess} bytes too long for its partition")
 
 
-def get(kind: Kind, file: str | os.PathLike | None = None) -> Image:
+def get(kind: Kind, file: str | os.PathLike[str] | None = None) -> Image:
     """Load the image in `file`, or else the official image, which is downloaded once.
 
     Raises:

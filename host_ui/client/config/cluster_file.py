@@ -4,6 +4,8 @@ The user's part keeps its order and its comments. The table [state] is written a
 """
 
 import re
+from collections.abc import Mapping
+from typing import Any
 
 import tomlkit
 from tomlkit.items import Table
@@ -61,7 +63,7 @@ _STATE_HEADING = """\
 _HEADER = re.compile(r"\s*\[\s*([A-Za-z_]+)")
 
 
-def flatten(document: dict) -> dict:
+def flatten(document: dict[str, Any]) -> dict[str, Any]:
     """Merge the table [state] of a valid file into the user's values, and return the result."""
     values = document | document["state"]
     del values["state"]
@@ -73,7 +75,7 @@ def flatten(document: dict) -> dict:
     return values
 
 
-def text_of(values: dict, old_text: str = "") -> str:
+def text_of(values: dict[str, Any], old_text: str = "") -> str:
     """Return the text of a cluster file that holds `values` and keeps the comments of `old_text`.
 
     `values` has the form that `flatten` returns.
@@ -89,13 +91,17 @@ def text_of(values: dict, old_text: str = "") -> str:
     return f"{users_part}\n\n{_STATE_HEADING}{tomlkit.dumps({'state': state})}"
 
 
-def _select(values: dict, top: cluster_schema.Section, board: cluster_schema.Section) -> dict:
+def _select(
+    values: dict[str, Any], top: cluster_schema.Section, board: cluster_schema.Section
+) -> dict[str, object]:
     """Return the values that belong to one part of the file: the user's part, or [state].
 
     `top` is the schema of that part, and `board` is the schema of each board's table in it.
     """
 
-    def select_settings(table: dict, section: cluster_schema.Section) -> dict:
+    def select_settings(
+        table: Mapping[str, object], section: cluster_schema.Section
+    ) -> dict[str, object]:
         return {name: table[name] for name in section.settings if name in table}
 
     boards = {chip: select_settings(table, board) for chip, table in values["boards"].items()}
@@ -124,7 +130,7 @@ def _label_board(section: object, node: int) -> None:
         section.comment(f"node {node}" if node else "the collector")
 
 
-def _update(old: dict, new: dict) -> None:
+def _update(old: dict[str, Any], new: Mapping[str, object]) -> None:
     """Update the TOML table `old` in place to the values of `new`, preserving comments."""
     for name in old.keys() - new.keys():
         del old[name]

@@ -7,14 +7,20 @@ Assistant's own.
 
 import difflib
 import json
-from collections.abc import Mapping
-from typing import Any, NamedTuple
+from collections.abc import Iterable, Mapping
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from raftnow.firmware.config import ConfigError
 from raftnow.firmware.home_assistant.entities import entry_of
 from raftnow.firmware.home_assistant.mqtt import level
 from raftnow.firmware.services.expiry import with_ttl
 from raftnow.firmware.store.encoding import encode_key, is_decimal
+from raftnow.host_ui.client.config.board_config import (
+    Declaration,
+)
+
+if TYPE_CHECKING:
+    from raftnow.firmware.config.gateway import EntityEntry
 
 
 class EntityError(ConfigError):
@@ -39,7 +45,7 @@ class Role(NamedTuple):
     like: bool | int | str | None
     state: str = "stat_t"
     commands: tuple[str, ...] = ("cmd_t",)
-    options: Mapping[str, Any] = {}
+    options: Mapping[str, object] = {}
 
 
 class Component(NamedTuple):
@@ -73,6 +79,7 @@ _SLIDES = {"pos_tpl": _OR_ZERO, "pl_open": "100", "pl_cls": "0", "pl_stop": None
 _HEATS = {"modes": ["off", "heat"], "val_tpl": _OR_UNKNOWN}
 _TEMPLATES = " command_template value_template optimistic"
 
+_OWN_OPTIONS = {"component", "exclude", "ttl"}  # These are for the gateway, not for Home Assistant.
 COMMON_OPTIONS = (
     "name icon device entity_category entity_picture default_entity_id enabled_by_default"
     " visible_by_default"
@@ -164,7 +171,7 @@ _STATE_CLASSES = {
 }
 
 
-def expand(entities: dict[str, Any]) -> dict[str, dict]:
+def expand(entities: Mapping[str, Declaration]) -> "dict[str, EntityEntry]":
     """Check the table `entities` of a cluster file, and convert it to the gateway's format.
 
     Raises:
@@ -188,23 +195,26 @@ def expand(entities: dict[str, Any]) -> dict[str, dict]:
             if role.like is not None:
                 # `role.like` is a sample value that gives the key its type: 0 means an integer.
                 # The key also inherits the entity's ttl.
-                fields = {"like": role.like} | _pick(declared, "ttl")
+                fields: EntityEntry = {"like": role.like}
+                if "ttl" in declared:
+                    fields["ttl"] = declared["ttl"]
                 _merge_fields(entries[key], fields, name, option)
     return entries
 
 
-def decode_entry(entry: dict) -> dict:
+def decode_entry(entry: "EntityEntry") -> dict[str, Any]:
     """Undo `expand` for one entry: restore the cluster file's option names where possible."""
     names = {short: name for name, short in ABBREVIATIONS.items()}
-    options = {}
+    options: dict[str, Any] = {}
     if "options" in entry:
         # The options are stored as a JSON object with a comma in place of its opening brace.
         options = json.loads("{" + entry["options"].removeprefix(","))
     named = {names.get(name, name): value for name, value in options.items()}
-    return _pick(entry, "component", "exclude", "ttl") | named
+    own = {name: value for name, value in entry.items() if name in _OWN_OPTIONS}
+    return own | named
 
 
-def contract(entries: dict[str, dict]) -> dict[str, dict]:
+def contract(entries: "dict[str, EntityEntry]") -> dict[str, Declaration]:
     """Return a table `entities` for a cluster file, from a result of `expand`.
 
     An option that has its default value is left out. In rare cases, the result therefore does not
@@ -218,11 +228,11 @@ def contract(entries: dict[str, dict]) -> dict[str, dict]:
     }
 
 
-def _declaration(entry: dict, keys: dict[str, str]) -> dict[str, Any]:
+def _declaration(entry: "EntityEntry", keys: dict[str, str]) -> Declaration:
     """Return what the user has declared for a gateway's `entry`. `keys` is {topic level: key}."""
     declared = decode_entry(entry)
     if "component" not in declared:
-        return declared
+        return Declaration(**declared)
 
     component = COMPONENTS[declared["component"]]
     roles = [component.own] if component.own else []
@@ -235,15 +245,16 @@ def _declaration(entry: dict, keys: dict[str, str]) -> dict[str, Any]:
     defaults = [
         (names.get(name, name), role.options[name]) for role in roles for name in role.options
     ]
-    known = _option_names(declared)
-    return {
+    known = _option_names(declared["component"])
+    chosen = {
         option: value
         for option, value in declared.items()
         if option in known and (option, value) not in defaults
     }
+    return Declaration(**chosen)
 
 
-def state_class(declared: dict[str, Any]) -> str | None:
+def state_class(declared: Declaration) -> str | None:
     """Return a sensor's state class, or None. Home Assistant needs one to keep statistics."""
     device_class = declared.get("device_class")
     unit = declared.get("unit_of_measurement")
@@ -255,11 +266,7 @@ def state_class(declared: dict[str, Any]) -> str | None:
     return kind
 
 
-def _pick(table: dict, *names: str) -> dict:
-    return {name: table[name] for name in names if name in table}
-
-
-def _roles(declared: dict[str, Any]) -> dict[str, Role]:
+def _roles(declared: Declaration) -> dict[str, Role]:
     """Return {option: role} for each option whose value is a key, like a light's `brightness`."""
     if "component" not in declared or declared.get("exclude"):
         return {}
@@ -270,12 +277,16 @@ def _roles(declared: dict[str, Any]) -> dict[str, Role]:
     }
 
 
-def _gateway_entry(name: str, declared: dict[str, Any]) -> dict:
+def _gateway_entry(name: str, declared: Declaration) -> "EntityEntry":
     """Convert the user's options for the key or prefix `name` to a gateway's entry."""
     if declared.get("exclude"):
         return {"exclude": True}
 
-    entry = _pick(declared, "component", "ttl")
+    entry: EntityEntry = {}
+    if "component" in declared:
+        entry["component"] = declared["component"]
+    if "ttl" in declared:
+        entry["ttl"] = declared["ttl"]
     roles = _roles(declared)
     options = _options_for_named_keys(declared)
 
@@ -292,7 +303,7 @@ def _gateway_entry(name: str, declared: dict[str, Any]) -> dict:
             _add_own_key(name, declared, own_role, entry, options)
 
     # All remaining options are passed on to Home Assistant.
-    for option in declared.keys() - roles.keys() - {"component", "exclude", "ttl"}:
+    for option in declared.keys() - roles.keys() - _OWN_OPTIONS:
         options[ABBREVIATIONS.get(option, option)] = declared[option]
 
     # The gateway adds default options of its own. "omit" lists the defaults that it must leave out,
@@ -308,9 +319,9 @@ def _gateway_entry(name: str, declared: dict[str, Any]) -> dict:
     return entry
 
 
-def _options_for_named_keys(declared: dict[str, Any]) -> dict[str, Any]:
+def _options_for_named_keys(declared: Declaration) -> dict[str, object]:
     """Return the MQTT topics and templates for the other keys to which an entity refers."""
-    options: dict[str, Any] = {}
+    options: dict[str, object] = {}
     for option, role in _roles(declared).items():
         key = declared[option]
         # A key can move between store/ and ephemeral/, so its topic has the wildcard "+". A numeric
@@ -323,14 +334,18 @@ def _options_for_named_keys(declared: dict[str, Any]) -> dict[str, Any]:
 
 
 def _add_own_key(
-    name: str, declared: dict[str, Any], own_role: Role, entry: dict, options: dict
+    name: str,
+    declared: Declaration,
+    own_role: Role,
+    entry: "EntityEntry",
+    options: dict[str, object],
 ) -> None:
     """Fill in the gateway's `entry` and Home Assistant's `options` for an entity's own key.
 
     The own key is `name`, under which the user has declared the entity. `own_role` says how the
     entity's component uses that key.
     """
-    component = declared["component"]
+    component = declared.get("component")
 
     # The default options assume ON and OFF, so they do not apply if the user chooses the payloads.
     payloads = [declared[option] for option in declared if option.startswith("payload_")]
@@ -351,7 +366,7 @@ def _add_own_key(
         options["stat_cla"] = state_class(declared)
 
 
-def _sample_value(words: list) -> bool | int | str:
+def _sample_value(words: Iterable[object]) -> bool | int | str:
     """Return False, 0 or "", as a sample of the type that can hold each of `words`.
 
     The gateway must be able to turn a stored value back into exactly the same word. So "7" may be
@@ -365,15 +380,15 @@ def _sample_value(words: list) -> bool | int | str:
     return ""
 
 
-def _inherited_entry(key: str, entries: dict[str, dict]) -> dict:
+def _inherited_entry(key: str, entries: "dict[str, EntityEntry]") -> "EntityEntry":
     """Return the entry that `key` inherits from a matching prefix, such as "shed/*"."""
     prefix_entry = entry_of(key, entries)
     if "component" in prefix_entry:
-        return dict(prefix_entry)  # The prefix makes the key an entity of its own.
-    return _pick(prefix_entry, "ttl")
+        return prefix_entry.copy()  # The prefix makes the key an entity of its own.
+    return {"ttl": prefix_entry["ttl"]} if "ttl" in prefix_entry else {}
 
 
-def _merge_fields(entry: dict, wanted: dict, name: str, option: str) -> None:
+def _merge_fields(entry: "EntityEntry", wanted: "EntityEntry", name: str, option: str) -> None:
     """Add the fields `wanted` to a key's `entry`, which several entities may share.
 
     Raises:
@@ -381,7 +396,7 @@ def _merge_fields(entry: dict, wanted: dict, name: str, option: str) -> None:
             entity `name`.
     """
     for field, value in wanted.items():
-        present = entry.setdefault(field, value)
+        present = entry[field] = entry.get(field, value)
         # The types are compared too, because False == 0.
         if present != value or isinstance(present, bool) != isinstance(value, bool):
             what = "type" if field == "like" else field  # "like" is a sample of the key's type.
@@ -389,7 +404,7 @@ def _merge_fields(entry: dict, wanted: dict, name: str, option: str) -> None:
             raise EntityError(problem, name, option)
 
 
-def _check_entry(name: str, declared: object) -> None:
+def _check_entry(name: str, declared: Declaration) -> None:
     """Raise EntityError unless `declared` is a valid table for the key or prefix `name`."""
     if not isinstance(declared, dict):
         raise EntityError('must be a table, like { component = "switch" }', name)
@@ -422,9 +437,9 @@ def _check_key(key: str, *path: str) -> None:
         raise EntityError(f"is not a key: {error}", *path) from None
 
 
-def _check_component(name: str, declared: dict[str, Any], component: Component) -> None:
+def _check_component(name: str, declared: Declaration, component: Component) -> None:
     """Raise EntityError if the options of the entity `name` do not suit its `component`."""
-    kind = declared["component"]
+    kind = declared.get("component")
     roles = _roles(declared)
     for option in component.required:
         if option not in declared:
@@ -446,18 +461,18 @@ def _check_component(name: str, declared: dict[str, Any], component: Component) 
         )
 
 
-def _option_names(declared: dict[str, Any]) -> set[str]:
-    """Return the options that a user may give to an entity with the component of `declared`."""
-    known = {"component", "exclude", "ttl", *COMMON_OPTIONS.split()}
-    kinds = [declared["component"]] if "component" in declared else _DEFAULT_COMPONENTS
+def _option_names(component: str | None) -> set[str]:
+    """Return the options that a user may give to an entity with this `component`, if any."""
+    known = {*_OWN_OPTIONS, *COMMON_OPTIONS.split()}
+    kinds = [component] if component else _DEFAULT_COMPONENTS
     for kind in kinds:
         known |= {*COMPONENTS[kind].options.split(), *COMPONENTS[kind].keys}
     return known
 
 
-def _check_option_name(name: str, declared: dict[str, Any], option: str) -> None:
+def _check_option_name(name: str, declared: Declaration, option: str) -> None:
     """Raise EntityError, with advice, if the entity `name` cannot have this `option`."""
-    known = _option_names(declared)
+    known = _option_names(declared.get("component"))
     if option not in known:
         advice = "use one of " + ", ".join(sorted(known))
         if option.endswith("_topic") or option == "qos":

@@ -11,6 +11,9 @@ from typing import NamedTuple
 from raftnow.firmware.apps.app_files import number_of
 from raftnow.firmware.apps.settings import STATUS
 from raftnow.firmware.apps.settings_files import PUSHED, USB_ONLY, seal, secret_of, tag
+from raftnow.firmware.config import Config
+from raftnow.host_ui.client.config.board_config import Digests, NodeConfig
+from raftnow.raft.settings import Settings
 
 
 class SettingsStatus(NamedTuple):
@@ -51,8 +54,13 @@ def json_for_board(value: object) -> bytes:
     return json.dumps(value, ensure_ascii=False).encode()
 
 
-def digests(config: dict) -> dict[str, int]:
-    """Return two nonzero hashes of a node's `config`, under the keys "digest" and "usb_digest".
+def has_long_timeouts(config: Config) -> bool:
+    """Return True if a node with `config` has the long timeouts, whichever setting causes them."""
+    return config.settings.heartbeat_ms > Settings().heartbeat_ms
+
+
+def digests(config: NodeConfig) -> Digests:
+    """Return two nonzero hashes of a node's `config`.
 
     The first covers the settings that 'raftnow config push' can change. The second covers the
     settings that can only be changed over USB.
@@ -62,12 +70,12 @@ def digests(config: dict) -> dict[str, int]:
         """Hash the settings listed in `names`. Skip "digest" and "revision"."""
         values = {name: config.get(name) for name in names if name not in ("digest", "revision")}
         encoded = json.dumps(values, sort_keys=True).encode()
-        return number_of(tag(secret_of(config), encoded))
+        return number_of(tag(secret_of(dict(config)), encoded))
 
     return {"digest": digest(PUSHED), "usb_digest": digest(USB_ONLY)}
 
 
-def bundle_of(configs: Mapping[int, dict]) -> bytes:
+def bundle_of(configs: Mapping[int, NodeConfig]) -> bytes:
     """Pack the nodes' settings into one encrypted bundle, which is broadcast to all of them.
 
     `configs` is {node id: its config}. All configs must have the same secret and revision.
@@ -75,16 +83,17 @@ def bundle_of(configs: Mapping[int, dict]) -> bytes:
     # For each setting, list the nodes that have it. The dict's keys are JSON, to be hashable.
     nodes_by_setting: dict[str, list[int]] = {}
     for node_id, config in configs.items():
+        values = dict(config)
         for name in PUSHED:
-            if name in config:
-                setting = json.dumps({name: config[name]})
+            if name in values:
+                setting = json.dumps({name: values[name]})
                 nodes_by_setting.setdefault(setting, []).append(node_id)
 
     # Group the settings that belong to the same nodes, so that a shared value is sent only once.
-    groups: dict[tuple[int, ...], dict] = {}
+    groups: dict[tuple[int, ...], dict[str, object]] = {}
     for setting, node_ids in nodes_by_setting.items():
         groups.setdefault(tuple(node_ids), {}).update(json.loads(setting))
 
     first = next(iter(configs.values()))
-    sealed = seal(secret_of(first), json_for_board(list(groups.items())))
+    sealed = seal(secret_of(dict(first)), json_for_board(list(groups.items())))
     return b"settings %d\n" % first["revision"] + sealed

@@ -1,6 +1,7 @@
 """A client's copy of a range of one node's keys. firmware/store/pages.py is the node's side."""
 
 from struct import unpack_from
+from typing import NamedTuple
 
 from raftnow.firmware.store import pages
 from raftnow.firmware.store.encoding import (
@@ -43,6 +44,13 @@ def _split_records(page: bytes) -> dict[bytes, bytes]:
     return records
 
 
+class Boot(NamedTuple):
+    """Identifies one run of a node, from its start until it restarts. A later run is greater."""
+
+    incarnation: int
+    epoch: int
+
+
 class Mirror:
     """The records of the range `keys`, as far as they have been received.
 
@@ -53,7 +61,7 @@ class Mirror:
 
     def __init__(self, keys: KeyRange = pages.ALL_KEYS) -> None:
         self.keys = keys
-        self.boot: tuple | None = None
+        self.boot: Boot | None = None
         self.cursor = keys[0]
         self._revision = 0
         self._records: dict[bytes, bytes] = {}

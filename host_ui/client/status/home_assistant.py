@@ -67,46 +67,45 @@ def describe(cluster: ClusterConfig, report: GatewayReport | None) -> GatewaySta
         return None
     active, channel, kind, number = report
     label = node_label(active, cluster.names.get(active))
-    settings = {"wifi": "?", "broker": "?", "user": ""} | cluster.gateway
 
     problem = None
     remedy = None
     if kind != ACTIVE:
-        problem, remedy = _diagnose(kind, number, label, settings, cluster.name)
+        problem, remedy = _diagnose(kind, number, label, cluster)
     return {
         "active": active,
         "channel": channel,
-        "broker": settings["broker"],
+        "broker": cluster.gateway.get("broker", "?"),
         "since_s": number if kind == ACTIVE else None,
         "what": problem,
         "do": remedy,
     }
 
 
-def _diagnose(
-    kind: int, number: int, label: str, settings: dict, cluster_name: str
-) -> tuple[str, str]:
+def _diagnose(kind: int, number: int, label: str, cluster: ClusterConfig) -> tuple[str, str]:
     """Return (problem, remedy) for the gateway `label`, which is not active."""
+    broker = cluster.gateway.get("broker", "?")
+    user = cluster.gateway.get("user", "")
     if kind == NO_ROUTER:
-        return _diagnose_wifi(number, settings["wifi"])
+        return _diagnose_wifi(number, cluster.gateway.get("wifi", "?"))
     if kind == NO_BROKER and number == UNKNOWN_NAME:
         return (
-            f"the nodes cannot look up the broker's name, {settings['broker']}",
+            f"the nodes cannot look up the broker's name, {broker}",
             "is it on? Is the name right in cluster.toml? You can also give its IP address",
         )
     if kind == NO_BROKER:
         return (
-            f"the broker at {settings['broker']} does not answer",
+            f"the broker at {broker} does not answer",
             "is it on? Is the address right in cluster.toml?",
         )
     if kind == REJECTED and number == DENIED:
-        user = f"the user '{settings['user']}'" if settings["user"] else "anonymous clients"
+        who = f"the user '{user}'" if user else "anonymous clients"
         return (
             "the broker's access rules deny the gateway's messages or its commands",
-            f"let {user} read and write raftnow/{level(cluster_name)}/# and homeassistant/#",
+            f"let {who} read and write raftnow/{level(cluster.name)}/# and homeassistant/#",
         )
     if kind == REJECTED:
-        return _diagnose_rejection(number, settings["broker"], settings["user"])
+        return _diagnose_rejection(number, broker, user)
     if kind == NO_NODE:
         return (
             "no node that may be the gateway is reachable",

@@ -31,7 +31,6 @@ from raftnow.host_ui.client.usb.locks import shared_file, try_lock
 if sys.platform == "win32":
     PORT_ERRORS = (OSError,)
 else:
-    import fcntl
     import termios
 
     PORT_ERRORS = (OSError, termios.error)  # pyserial does not convert every termios.error.
@@ -334,6 +333,9 @@ def _release_lines(port: serial.SerialBase) -> None:
     """
     with contextlib.suppress(OSError):  # Not every port has these lines.
         if sys.platform != "win32":
+            import fcntl
+            import termios
+
             both = struct.pack("I", termios.TIOCM_DTR | termios.TIOCM_RTS)
             fcntl.ioctl(port.fileno(), termios.TIOCMBIC, both)
         port.rts = False

@@ -72,7 +72,7 @@ def test_an_update_is_parsed_and_formatted():
     expect = {"b": 2, "c": None}
     command = update_command(changes, expect)
 
-    assert decode_command(command) == ("update", None, (changes, expect))
+    assert decode_command(command) == ("update", "", changes, expect)
     assert command_text(command) == 'set "a" to 1 and delete "b" if "b" is 2 and "c" is missing'
 
 
@@ -99,7 +99,9 @@ def test_invalid_key_is_explained():
 def test_commands_are_encoded_parsed_and_formatted(operation, key, values, text):
     command = CHANGES[operation](key, *values)
 
-    assert decode_command(command) == (operation, key, values)
+    changes = {key: values[-1] if values else None}
+    expect = {key: values[0]} if operation == "cas" else {}
+    assert decode_command(command) == (operation, key, changes, expect)
     assert command_text(command) == entry_text(COMMAND, command) == text
 
 

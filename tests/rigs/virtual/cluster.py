@@ -75,12 +75,12 @@ class VirtualCluster:
         files = start_files(root)
         firmware = modules(root)
         try:
-            config = self.cluster.collector_config()
+            config = dict(self.cluster.collector_config())
             collector = self.boards.add(COLLECTOR, config, files=files, modules=firmware)
             if app is not None:
                 files = files | {"/app.py": app} | (app_files or {})
             for node in self.cluster.nodes:
-                config = self.cluster.node_config(node) | (settings or {})
+                config = dict(self.cluster.node_config(node)) | (settings or {})
                 board = self.boards.add(
                     self.board(node), config, files=files, modules=firmware, **options
                 )

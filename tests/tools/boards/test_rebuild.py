@@ -136,13 +136,13 @@ def test_refusal_changes_nothing(tmp_path, monkeypatch, options, plugged, answer
     assert reason in output
     assert pool.cluster == old
     assert not pool.backups()
-    assert all(old.owns(config_of(board)) for board in boards)
+    assert all(config_of(board)["cluster_id"] == old.cluster_id for board in boards)
 
 
 def test_majority_that_cannot_be_switched_off_can_be_ignored(pool):
     pool.run("cluster rebuild --ignore-others", pool.hall)
 
-    assert pool.cluster.owns(config_of(pool.hall))
+    assert config_of(pool.hall)["cluster_id"] == pool.cluster.cluster_id
     assert pool.store_on(pool.hall) == VALUES
 
 

@@ -90,4 +90,4 @@ class TestCopies:
 
         assert "esptool erase-flash" in output
         assert f"So {deployment.file} stays" in output
-        assert deployment.cluster.owns(deployment.host.config_of(hall.mac))
+        assert deployment.host.config_of(hall.mac)["cluster_id"] == deployment.cluster.cluster_id

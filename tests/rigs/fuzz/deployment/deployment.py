@@ -218,7 +218,7 @@ class Deployment(Observer[DeploymentNode]):
         file = self._new_file(voters)
         self.first_file = file
 
-        configs = {entry.id: file.node_config(entry.id) for entry in file.boards if entry.id}
+        configs = {entry.id: dict(file.node_config(entry.id)) for entry in file.boards if entry.id}
         self.world = World(
             seed,
             voters,
