@@ -10,7 +10,7 @@ from raftnow.host_ui.client.usb.ports import Port
 from raftnow.tools.boards import provision
 from raftnow.tools.boards.interfaces import Contents
 from raftnow.tools.boards.provision import BoardIdentity, Files
-from raftnow.tools.cluster.backup import Values
+from raftnow.tools.cluster.backup import Backup, Values
 from raftnow.tools.image.images import Kind
 
 
@@ -183,7 +183,7 @@ class Heard:
     channel: int = 0
     revision: int = 0
     has_other_secret: bool = False
-    store: dict | None = None
+    store: Backup | None = None
 
 
 @dataclass(frozen=True)

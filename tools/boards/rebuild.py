@@ -56,7 +56,7 @@ def rebuild(session: Session, ports: Sequence[Port], options: Options) -> list[s
         backup.try_restore(KeyValueStore(rebuilding.cluster.bytes_max), succession.values)
         steps.confirm(rebuilding, facts)
         contents = _fresh_backup(facts, succession)
-        values = contents["values"]
+        values = contents.values
         backup.try_restore(KeyValueStore(rebuilding.cluster.bytes_max), values)
 
     _replace_file(session, facts, rebuilding.cluster, contents, options)
@@ -89,7 +89,7 @@ def _survey(session: Session, ports: Sequence[Port], options: Options) -> tuple[
     heard = survey.listen(session, cluster, for_rebuild=True)
 
     if values is None and heard.store:
-        values = heard.store["values"]
+        values = heard.store.values
     if values is None:
         raise Refusal(
             f"the store is not saved: {heard.error}. If no node has it any more, name a backup"
@@ -139,7 +139,7 @@ def _without_app(steps: Steps, rebuilding: Plan) -> list[Row]:
     return rows
 
 
-def _fresh_backup(facts: Survey, succession: Succession) -> dict:
+def _fresh_backup(facts: Survey, succession: Succession) -> backup.Backup:
     """Return the backup to restore. The apps have gone on writing while the user was asked."""
     if succession.source or not facts.heard.store:
         return backup.new(facts.cluster.name, 0, succession.values)
@@ -153,7 +153,7 @@ def _fresh_backup(facts: Survey, succession: Succession) -> dict:
 
 
 def _replace_file(
-    session: Session, facts: Survey, new: ClusterConfig, contents: dict, options: Options
+    session: Session, facts: Survey, new: ClusterConfig, contents: backup.Backup, options: Options
 ) -> None:
     """Save the backup `contents` and the cluster file, and then replace that file by `new`."""
     path, old = session.path, facts.cluster

@@ -94,8 +94,8 @@ def _labels(cluster: ClusterConfig, nodes: Collection[int]) -> str:
     return ", ".join(node_label(node, cluster.names.get(node)) for node in sorted(nodes))
 
 
-def _describe_fault_tolerance(cluster: ClusterConfig, health: dict) -> str:
-    """Return a sentence on how many voters may fail. `health` is a result of `status.collect`."""
+def _describe_fault_tolerance(cluster: ClusterConfig, health: status.Report) -> str:
+    """Return a sentence on how many voters may fail."""
     if health["may_fail"]:
         return f"{health['may_fail']} of the {health['voters']} voters may fail."
     possible_voters = len(cluster.node_ids) - len(cluster.sleepers)

@@ -280,8 +280,8 @@ def backup(
             fail(error if stale or not link.client.nodes else f"{error}. Or try --stale")
     backups.save(contents, file)
     if stale:
-        progress(f"warning: writes after entry {contents['applied_index']} may be missing")
-    progress(f"{len(contents['values'])} values saved in {file}")
+        progress(f"warning: writes after entry {contents.applied_index} may be missing")
+    progress(f"{len(contents.values)} values saved in {file}")
 
 
 @group.command()

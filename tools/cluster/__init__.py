@@ -9,15 +9,24 @@ backup.py           backs up and restores the store
 removal.py          removes a dead node from the cluster and its file
 upload.py           sends an app or settings to the nodes, and waits until they have it
 settings.py         compares the nodes' settings with the cluster file, and changes them
+node_time.py        asks the nodes for the time of day
 saved_time.py       carries the time of day over a restart of all nodes
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
+from typing import TypedDict
 
 
-def table(rows: list[list]) -> Iterator[str]:
+class Problem(TypedDict):
+    """Something that is wrong with a cluster, as `raftnow status --json` lists it."""
+
+    what: str
+    do: str  # the advice
+
+
+def table(rows: Sequence[Sequence[str]]) -> Iterator[str]:
     """Format `rows` as lines with right-aligned columns."""
-    widths = [max(len(str(cell)) for cell in column) for column in zip(*rows, strict=True)]
+    widths = [max(len(cell) for cell in column) for column in zip(*rows, strict=True)]
     for row in rows:
-        cells = [str(cell).rjust(width) for width, cell in zip(widths, row, strict=True)]
+        cells = [cell.rjust(width) for width, cell in zip(widths, row, strict=True)]
         yield "  ".join(cells).rstrip()

@@ -14,13 +14,11 @@ from raftnow.host_ui.client.connection.link import Link, LinkError
 from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.operations import admin
 from raftnow.host_ui.client.operations.members import known_members
-from raftnow.host_ui.client.protocol import queries
-from raftnow.host_ui.client.protocol.requests import DONE
-from raftnow.raft.wire.message import REMOVED, STALE
+from raftnow.raft.wire.message import REMOVED
+from raftnow.tools.cluster import node_time
 
 NOT_KEPT = "the time of day may be lost: if your app needs it, run 'raftnow time set' afterwards"
 NO_ANSWER = f"no node answers, so {NOT_KEPT}"
-_ANSWER_S = 3
 _BOOT_S = 15  # A node that has to search all channels finds its cluster within this time.
 
 
@@ -49,7 +47,7 @@ class SavedTime:
 
 
 @contextlib.contextmanager
-def keeping_the_time(path: str | PathLike, say: Callable[[str], object]) -> Iterator[None]:
+def keeping_the_time(path: str | PathLike[str], say: Callable[[str], object]) -> Iterator[None]:
     """Leave the cluster with its time of day however the `with` block ends, or else `say` so.
 
     The cluster file at `path` need not exist, and the block may change it.
@@ -84,7 +82,7 @@ def take(link: Link, cluster: ClusterConfig, say: Callable[[str], object]) -> Sa
     return None
 
 
-def give_back(saved: SavedTime, path: str | PathLike, say: Callable[[str], object]) -> None:
+def give_back(saved: SavedTime, path: str | PathLike[str], say: Callable[[str], object]) -> None:
     """Restore the time of day of the cluster whose file is at `path`, or `say` that it is lost."""
     try:
         with Link.to(ClusterConfig.load(path)) as link:
@@ -103,26 +101,12 @@ def _ask_nodes(link: Link) -> float | None:
     link.wait_connected()
     # One answer is not enough: a node that has just booted lacks the time for a few seconds.
     asked = link.listed_nodes | link.client.nodes.keys()
-    unix_s = _ask(link, asked)
-    if unix_s is None:
+    answer = node_time.ask(link, sorted(asked))
+    if answer is None:
+        raise LinkError("no node answers")
+    if not isinstance(answer, NodeTime):
         # The cluster file may be an old copy, which lacks the only node that knows the time.
         members = {node for node, role in known_members(link).items() if role != REMOVED}
         with contextlib.suppress(LinkError):
-            return _ask(link, members - asked)
-    return unix_s
-
-
-def _ask(link: Link, nodes: set[int]) -> float | None:
-    """Like `_ask_nodes`, for these `nodes`."""
-    readings = [
-        link.client.read(node, link.now_ms(), STALE, queries.TIME) for node in sorted(nodes)
-    ]
-
-    def first_time() -> NodeTime | None:
-        return next((each.values for each in readings if isinstance(each.values, NodeTime)), None)
-
-    link.run(lambda: first_time() or all(reading.finished for reading in readings), _ANSWER_S)
-    if not any(reading.state == DONE for reading in readings):
-        raise LinkError("no node answers")
-    found = first_time()
-    return found.unix_s if found else None
+            answer = node_time.ask(link, sorted(members - asked))
+    return answer.unix_s if isinstance(answer, NodeTime) else None

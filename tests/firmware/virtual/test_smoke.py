@@ -58,7 +58,7 @@ def count_lost_writes(link: Link, node: int) -> int:
 @pytest.mark.slow
 def test_first_report_of_the_free_heap_counts_what_the_node_itself_takes():
     def free_kb():
-        return status.collect(running.cluster)["nodes"][0]["free_kb"]
+        return status.collect(running.cluster)["nodes"][0].free_kb
 
     with VirtualCluster("test-first-heap", nodes=1) as running:
         first_kb = free_kb()

@@ -279,9 +279,9 @@ def test_backup_of_a_full_store_succeeds_while_three_apps_write():
         index_before = link.read(node=1, timeout_s=10, query=queries.MEMBERS).applied_index
         taken = backup.take(link, demo.cluster)
 
-    values = taken["values"]
+    values = taken.values
     assert len(values) > 270, "the store was full"
-    assert taken["applied_index"] > index_before + 10, "the apps were writing"
+    assert taken.applied_index > index_before + 10, "the apps were writing"
     # Each app writes n and -n in one update, at opposite ends of the store. A backup that mixed two
     # states would show different numbers.
     assert all(values[f"a{node}"] == -values[f"z{node}"] for node in (1, 2, 3))
@@ -303,7 +303,7 @@ def test_host_sees_locks_and_ephemeral_keys_but_backup_and_restore_ignore_them()
     demo.world.own_app = {"holder": HOLDER}
     with demo, demo.link() as link:
         demo.sleep(1)
-        values = backup.take(link, demo.cluster)["values"]
+        values = backup.take(link, demo.cluster).values
         assert "pump" in values
         assert not [key for key in values if key.startswith("here/")]
 

@@ -517,11 +517,11 @@ def test_status_counts_a_sleeper_as_healthy_unless_it_is_switched_off(tmp_path, 
         wait_until(lambda: demo.world.nodes[3].is_asleep)
         report = status.collect(demo.cluster, 1)
         # The sleeper is node 3, which has index 2 in the report's list.
-        assert (report["state"], report["nodes"][2]["role"]) == (status.HEALTHY, "asleep")
+        assert (report["state"], report["nodes"][2].role) == (status.HEALTHY, "asleep")
 
         demo.world.nodes[3].kill()
         report = status.collect(demo.cluster, 1)
-        assert (report["state"], report["nodes"][2]["role"]) == (status.DEGRADED, "silent")
+        assert (report["state"], report["nodes"][2].role) == (status.DEGRADED, "silent")
 
 
 def test_wake_up_that_ends_before_the_handshake_is_not_out_of_range(tmp_path, simulated_time):

@@ -6,6 +6,8 @@ import re
 import pytest
 
 from raftnow.firmware.apps.restart_policy import version_text
+from raftnow.host_ui.client.protocol import queries
+from raftnow.host_ui.client.protocol.client import Client
 from raftnow.tools.app import chips
 from raftnow.tools.board_sim.app_node import Output
 from raftnow.tools.board_sim.app_platform import SimulatedPlatform
@@ -130,3 +132,26 @@ def test_unknown_time_is_mentioned_only_if_an_app_has_asked_for_it(cluster, aski
     output = output_of("status", on=cluster)
 
     assert ("the time of day is unknown: 'raftnow time set'" in output) == bool(asking_node)
+
+
+def test_status_asks_the_followers_for_the_time_all_at_once(cluster, monkeypatch):
+    """Otherwise each node that does not answer would cost a timeout of its own."""
+    cluster.kill(*cluster.nodes)
+    for node in cluster.nodes:
+        cluster.revive(node)
+    cluster.sleep(2)
+    asked_at_ms = {}
+    read = Client.read
+
+    def noting_read(client, node, now_ms, level, query=queries.STORE, **options):
+        if query is queries.TIME:
+            asked_at_ms[node] = now_ms
+        return read(client, node, now_ms, level, query, **options)
+
+    monkeypatch.setattr(Client, "read", noting_read)
+
+    output_of("status", on=cluster)
+
+    _leader_ms, *followers_ms = asked_at_ms.values()
+    assert len(followers_ms) == len(cluster.nodes) - 1
+    assert len(set(followers_ms)) == 1

@@ -90,7 +90,7 @@ class Owner:
         with Link.to(self.cluster) as link:
             members = all_members(link)
             statuses = read_app_statuses(link, list(members))
-            _, values = backup.read(link)
+            values = backup.read(link)
         apps = {node: (app.name, app.running_app, app.before) for node, app in statuses.items()}
         return {"members": members, "apps": apps, "values": values}
 

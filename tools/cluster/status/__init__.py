@@ -2,6 +2,7 @@
 
 facts.py     gathers the facts from the nodes
 checks.py    finds the problems in them, and so says why a cluster is "degraded"
+report.py    defines the report, and formats it as JSON
 printing.py  formats the report as text
 """
 
@@ -10,27 +11,21 @@ from raftnow.tools.cluster.fault_tolerance import fewest_fatal_failures
 from raftnow.tools.cluster.status import checks
 from raftnow.tools.cluster.status.facts import LISTEN_S, Facts, gather
 from raftnow.tools.cluster.status.printing import lines as lines
+from raftnow.tools.cluster.status.report import Report
+from raftnow.tools.cluster.status.report import to_json as to_json
 
 HEALTHY = "healthy"
-DEGRADED = "degraded"
-DOWN = "down"
+DEGRADED = "degraded"  # available, but with problems
+DOWN = "down"  # no leader, so no writes
 EXIT_CODES = {HEALTHY: 0, DOWN: 1, DEGRADED: 3}
 
 
-def collect(cluster: ClusterConfig, seconds: float = LISTEN_S) -> dict:
+def collect(cluster: ClusterConfig, seconds: float = LISTEN_S) -> Report:
     """Collect the status of a cluster.
 
     Args:
         cluster: Its cluster file.
         seconds: How long to wait for every node to report.
-
-    Returns:
-        A JSON-serializable dict. `state` is HEALTHY, DEGRADED (available, but with problems) or
-        DOWN (no leader, so no writes). `problems` lists each problem with advice. `locks` and
-        `ephemeral_keys` map each name to the id of the node that holds it. `time` is the result
-        of `ask_time`. Any `may_fail` nodes may fail. If that is fewer than the number of voters
-        suggests, because of their range, `bottleneck` lists nodes whose failure would be too much.
-        One of the learners in `next_voters` is about to get a vote.
 
     Raises:
         LinkError: The cluster is unreachable from this host.
@@ -38,10 +33,10 @@ def collect(cluster: ClusterConfig, seconds: float = LISTEN_S) -> dict:
     return summarize(gather(cluster, seconds))
 
 
-def summarize(facts: Facts) -> dict:
-    """Run the checks on `facts`, and return the report that `collect` describes."""
+def summarize(facts: Facts) -> Report:
+    """Run the checks on `facts`, and return the report."""
     model, leader, voters = facts.model, facts.leader, facts.voters
-    problems = list(checks.problems(facts))
+    problems = checks.problems(facts)
     if leader is None:
         state = DOWN
     elif problems:
@@ -62,10 +57,10 @@ def summarize(facts: Facts) -> dict:
         "may_fail": max(0, len(fatal) - 1),
         "bottleneck": list(fatal) if is_limited_by_range else [],
         "next_voters": _next_voters(facts),
-        "nodes": [node.as_json() for node in facts.nodes],
+        "nodes": facts.nodes,
         "locks": model.lock_holders(),
         "ephemeral_keys": model.ephemeral_owners(),
-        "problems": [{"what": what, "do": do} for what, do in problems],
+        "problems": problems,
         **facts.found,
     }
 
@@ -75,5 +70,5 @@ def _next_voters(facts: Facts) -> list[int]:
     if facts.leader is None or len(facts.voters.all) % 2:
         return []
     learners = [node for node in facts.nodes if node.member == "learner" and not node.silent]
-    never_vote = facts.found.get("may_sleep", ())
+    never_vote = facts.found["may_sleep"]
     return [node.id for node in learners if node.is_led and node.id not in never_vote]

@@ -14,6 +14,7 @@ from raftnow.host_ui.client.text.node_names import node_names
 from raftnow.host_ui.client.text.printing import node_label, printable
 from raftnow.host_ui.model.state import node_state
 from raftnow.host_ui.model.state.alarms import STATE_MACHINE_SAFETY
+from raftnow.tools.cluster import Problem
 from raftnow.tools.cluster.status.facts import Facts, Node
 
 # How many restarts in a row are reported as a problem. Fewer may just be manual resets.
@@ -26,7 +27,7 @@ FULL_PERCENT = 95  # Above this share of its capacity, the store is about to rej
 
 END_TEST_ADVICE = "to end the test, plug in the boards, and run 'raftnow selftest --end'"
 
-# A problem is two strings: what is wrong, and what to do about it.
+# A check yields two strings for each problem: what is wrong, and what to do about it.
 Problems = Iterator[tuple[str, str]]
 
 
@@ -75,9 +76,9 @@ def spare_voter(facts: Facts) -> Problems:
 
 
 def free_space(facts: Facts) -> Problems:
-    bytes_max = facts.agreed["bytes_max"] if facts.agreed else facts.found.get("bytes_max")
+    bytes_max = facts.agreed["bytes_max"] if facts.agreed else facts.found["bytes_max"]
     store = facts.model.newest_store()
-    if store is None or bytes_max is None:
+    if store is None:
         return
     usage = (
         (store.size_bytes, bytes_max, "bytes"),
@@ -96,7 +97,7 @@ def store_report(facts: Facts) -> Problems:
 
 
 def equal_stores(facts: Facts) -> Problems:
-    for node_id in facts.found.get("diverged", ()):
+    for node_id in facts.found["diverged"]:
         is_only_voter = [node.id for node in facts.voters.all] == [node_id]
         effect = "makes them the cluster's" if is_only_voter else "replaces them with the leader's"
         label = facts.label(node_id)
@@ -109,7 +110,7 @@ def equal_stores(facts: Facts) -> Problems:
 
 def invariants(facts: Facts) -> Problems:
     # If a store is known to have diverged, `equal_stores` reports that instead.
-    if facts.model.alarms and not facts.found.get("diverged"):
+    if facts.model.alarms and not facts.found["diverged"]:
         alarms = [event.text for event in facts.model.events if event.kind == "alarm"]
         advice = "this is a bug: please record it with 'raftnow watch --record', and report it"
         if alarms[-1].startswith(STATE_MACHINE_SAFETY):
@@ -198,14 +199,14 @@ def memory(facts: Facts, node: Node) -> Problems:
 
 
 def flash_wear(facts: Facts, node: Node) -> Problems:
-    # "years" is the flash's expected life, or 0 if that is unknown or over 1000 years.
-    if node.flash and 0 < node.flash["years"] <= node_state.YEARS_LOW:
+    # `years` is the flash's expected life, or 0 if that is unknown or over 1000 years.
+    if node.flash and 0 < node.flash.years <= node_state.YEARS_LOW:
         yield node_state.WEARS_OUT % node.label, node_state.WEARS_OUT_ADVICE
 
 
 def flash_sectors(facts: Facts, node: Node) -> Problems:
-    if node.flash and (bad := node.flash["bad"]):
-        what = f"{bad} of {node.flash['sectors']} flash sectors of {node.label} are bad"
+    if node.flash and (bad := node.flash.bad):
+        what = f"{bad} of {node.flash.sectors} flash sectors of {node.label} are bad"
         yield what, "replace the board while it still works"
 
 
@@ -214,7 +215,7 @@ def flash_sectors(facts: Facts, node: Node) -> Problems:
 
 def app_error(facts: Facts) -> Problems:
     """Also the check "standby", whose failure a node reports as an error of its app."""
-    diverged = facts.found.get("diverged", ())
+    diverged = facts.found["diverged"]
     running = [node for node in facts.nodes if not node.silent and node.id not in diverged]
     app_errors = {node.id: node.app if node in running else None for node in facts.nodes}
     advice = "see 'raftnow logs'; then 'raftnow app push' a fix, or the last app that worked"
@@ -240,7 +241,7 @@ def app_everywhere(facts: Facts) -> Problems:
 def boards(facts: Facts) -> Problems:
     if not facts.leader or not facts.voters.all:
         return
-    expected = set(facts.found.get("flashed", ())) - set(facts.found.get("may_sleep", ()))
+    expected = set(facts.found["flashed"]) - set(facts.found["may_sleep"])
     for node_id in sorted(expected - {node.id for node in facts.nodes}):
         label = node_label(node_id, facts.names_in_file.get(node_id))
         yield (
@@ -250,8 +251,8 @@ def boards(facts: Facts) -> Problems:
 
 
 def unflashed(facts: Facts) -> Problems:
-    labels = facts.found.get("unflashed")
-    if labels and not facts.found.get("restore_from"):
+    labels = facts.found["unflashed"]
+    if labels and not facts.found["restore_from"]:
         yield (
             f"these boards are in the cluster file, but not flashed for it: {', '.join(labels)}",
             "add them with 'raftnow flash --app'; for a lost node: 'raftnow cluster remove'",
@@ -261,7 +262,7 @@ def unflashed(facts: Facts) -> Problems:
 def joining(facts: Facts) -> Problems:
     # `shared_settings` has already explained why a refused node cannot join.
     refused = [node.id for node in facts.nodes if node.is_refused(facts.agreed)]
-    for waiting in facts.found.get("waiting", ()):
+    for waiting in facts.found["waiting"]:
         if waiting["id"] not in refused:
             yield f"{facts.label(waiting['id'])} {waiting['what']}", waiting["do"]
 
@@ -289,8 +290,8 @@ def shared_settings(facts: Facts, node: Node) -> Problems:
 
 
 def capacity(facts: Facts) -> Problems:
-    wanted = facts.found.get("bytes_max")
-    if facts.agreed and wanted is not None and wanted != (actual := facts.agreed["bytes_max"]):
+    wanted = facts.found["bytes_max"]
+    if facts.agreed and wanted != (actual := facts.agreed["bytes_max"]):
         what = f"the cluster file has bytes_max = {wanted}, but the store was created with {actual}"
         yield what, "correct the file, or no new node can join. Only a rebuild can change it"
 
@@ -298,12 +299,12 @@ def capacity(facts: Facts) -> Problems:
 def settings(facts: Facts) -> Problems:
     if any(capacity(facts)):
         return  # The list of differences would report bytes_max again.
-    for difference in facts.found.get("differences", ()):
+    for difference in facts.found["differences"]:
         yield difference["what"], difference["do"]
 
 
 def secret(facts: Facts) -> Problems:
-    if count := facts.found.get("wrong_secret_frames"):
+    if count := facts.found["wrong_secret_frames"]:
         advice = (
             "if they are from before a rebuild, they may hold locks of their own. Switch them off,"
             " and add them with 'raftnow flash --app'"
@@ -312,7 +313,7 @@ def secret(facts: Facts) -> Problems:
 
 
 def rebuild(facts: Facts) -> Problems:
-    if facts.found.get("restore_from"):
+    if facts.found["restore_from"]:
         yield "a rebuild is unfinished", "run 'raftnow cluster rebuild' again"
 
 
@@ -363,7 +364,6 @@ _CHECKS = (
 )
 
 
-def problems(facts: Facts) -> Problems:
-    """Yield the problems that the checks find. A single one makes the cluster "degraded"."""
-    for check in _CHECKS:
-        yield from check(facts)
+def problems(facts: Facts) -> list[Problem]:
+    """Return the problems that the checks find. A single one makes the cluster "degraded"."""
+    return [Problem(what=what, do=do) for check in _CHECKS for what, do in check(facts)]

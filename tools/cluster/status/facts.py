@@ -1,20 +1,18 @@
 """Gathers the facts about a running cluster. checks.py finds the problems in them."""
 
-import time
 from collections.abc import Collection
-from dataclasses import asdict, dataclass
-from datetime import UTC, datetime
-from typing import NamedTuple, TypedDict
+from dataclasses import dataclass
+from typing import NamedTuple, NotRequired, TypedDict
 
 from raftnow.firmware.frame_types import HELLO, LOST
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
-from raftnow.host_ui.client.config.time_of_day import NodeTime, zone_named
 from raftnow.host_ui.client.connection.link import Link, LinkError
 from raftnow.host_ui.client.operations.members import heard_by_leader, is_diverged, known_members
 from raftnow.host_ui.client.protocol import queries
 from raftnow.host_ui.client.protocol.client import ReceivedFrame
 from raftnow.host_ui.client.protocol.requests import DONE
 from raftnow.host_ui.client.status import home_assistant
+from raftnow.host_ui.client.status.counters import Wear
 from raftnow.host_ui.client.status.members import roles_of
 from raftnow.host_ui.client.text.names import MEMBER_NAMES
 from raftnow.host_ui.client.text.printing import node_label
@@ -24,7 +22,9 @@ from raftnow.host_ui.model.state.node_state import ASLEEP
 from raftnow.raft.wire.configuration import NODES_MAX
 from raftnow.raft.wire.message import LEADER, LINEARIZABLE, NOBODY, REMOVED, STALE, VOTER
 from raftnow.tools.app.budget import with_budget
-from raftnow.tools.cluster.fault_tolerance import pairs_out_of_range
+from raftnow.tools.cluster import Problem, node_time
+from raftnow.tools.cluster.fault_tolerance import Pair, pairs_out_of_range
+from raftnow.tools.cluster.node_time import KnownTime, UnknownTime
 from raftnow.tools.cluster.settings import problems as settings_problems
 from raftnow.tools.cluster.settings import read_reports
 
@@ -36,29 +36,47 @@ STORE_S = 10  # The largest store takes several seconds through a cable.
 PART_S = 1
 RELAYS_S = 1.3  # Each far node sends two relay requests within this time.
 
+AgreedSettings = dict[str, int]  # those that all nodes must agree on, by name
 
-class Findings(TypedDict, total=False):
-    """What the cluster file, the link and the reads tell. The JSON report has these fields too."""
+
+class Waiting(Problem):
+    """A board that asks to join. `what` follows its label."""
+
+    id: int
+
+
+class _GeneralFindings(TypedDict):
+    """What the link, the cluster file and the gateway tell."""
 
     lost_datagrams: int
     wrong_secret_frames: int
     restore_from: str | None  # the backup that an unfinished rebuild must restore
     bytes_max: int  # according to the cluster file
-    may_sleep: Collection[int]
+    may_sleep: list[int]
     flashed: list[int]
     unflashed: list[str]  # the labels of the boards that the file lists as not ready
     via: str | None
-    advice: str  # what to do if no node answers
-    switched_off: list[int]  # simulated nodes
-    gateway: home_assistant.GatewayStatus | None
-    is_gateway_unknown: bool
-    time: dict | None  # the result of `ask_time`, if a node has the time or needs it
-    diverged: list[int]
+    advice: NotRequired[str]  # what to do if no node answers
+    switched_off: NotRequired[list[int]]  # simulated nodes
+    gateway: NotRequired[home_assistant.GatewayStatus | None]
+    is_gateway_unknown: NotRequired[bool]
+
+
+class _LeaderFindings(TypedDict, total=False):
+    """What can be known only if there is a leader."""
+
     is_store_unknown: bool
     distant: Collection[int]  # The leader hears these members, but this host does not.
-    out_of_range: list[tuple[int, int]]  # pairs of voters
-    differences: list[dict]  # between the nodes' settings and the cluster file
-    waiting: list[dict]  # boards that ask to join
+    out_of_range: list[Pair]  # of voters
+
+
+class Findings(_GeneralFindings, _LeaderFindings):
+    """What the cluster file, the link and the reads tell. The JSON report has these fields too."""
+
+    time: KnownTime | UnknownTime | None  # None unless a node has the time or needs it
+    diverged: list[int]
+    differences: list[Problem]  # between the nodes' settings and the cluster file
+    waiting: list[Waiting]
     dropped_frames: int
 
 
@@ -77,9 +95,9 @@ class Node:
     free_kb: int | None = None
     lowest_free_kb: int | None = None
     is_low_on_memory: bool = False
-    settings: dict | None = None  # those that all nodes must share
+    settings: AgreedSettings | None = None
     app: str | None = None  # the app's error
-    flash: dict | None = None
+    flash: Wear | None = None
     leader_rssi: int | None = None
     via: int | None = None  # its relay node
     frames: int = 0
@@ -92,16 +110,9 @@ class Node:
     def label(self) -> str:
         return node_label(self.id, self.name)
 
-    def is_refused(self, agreed: dict | None) -> bool:
+    def is_refused(self, agreed: AgreedSettings | None) -> bool:
         """Return whether the others refuse it, because its settings are not the `agreed` ones."""
         return bool(self.settings) and self.settings != agreed
-
-    def as_json(self) -> dict:
-        """Return the fields. A node that this host has never heard has no measurements."""
-        fields = asdict(self)
-        if self.last_seen_ms is not None:
-            return fields
-        return {key: fields[key] for key in ("id", "member", "silent", "role", "restarts", "name")}
 
 
 class Voters(NamedTuple):
@@ -123,7 +134,7 @@ class Facts(NamedTuple):
     leader: int | None
     nodes: list[Node]
     voters: Voters  # empty if no node has reported the membership
-    agreed: dict | None  # the shared settings of the leader, or else of most nodes
+    agreed: AgreedSettings | None  # the shared settings of the leader, or else of most nodes
     found: Findings
     names_in_file: dict[int, str]
 
@@ -155,7 +166,7 @@ def gather(cluster: ClusterConfig, seconds: float) -> Facts:
             # The leader has stepped down while its members were being read.
             leader = _leader(link, model)
             members = _read_members(link, leader)
-        found = _general_findings(link, cluster, leader, members)
+        general = _general_findings(link, cluster, leader, members)
 
         reachable = [node_id for node_id, node in sorted(model.nodes.items()) if not node.silent]
         for node_id in reachable:
@@ -166,23 +177,15 @@ def gather(cluster: ClusterConfig, seconds: float) -> Facts:
         pushed_to = [node_id for node_id in reachable if members.get(node_id) != REMOVED]
         differences = settings_problems(cluster, read_reports(link, pushed_to, PART_S))
 
-        # Take the first node that has the time of day or needs it, beginning with the leader.
-        leader_first = sorted(reachable, key=lambda node_id: node_id != leader)
-        times = filter(None, (ask_time(link, node, cluster.timezone) for node in leader_first))
-        found["time"] = next((each for each in times if each["unix_s"] or each["is_needed"]), None)
-        found["diverged"] = [node_id for node_id in reachable if is_diverged(link, node_id)]
-        if leader:
-            # The model learns the store's size, its locks and its ephemeral keys.
-            if link.read(leader, STORE_S, STALE).state != DONE:
-                found["is_store_unknown"] = True
-            # If the leader still hears a missing member, that member is just out of our range.
-            missing = _missing_members(members, reachable, found)
-            if distant := heard_by_leader(link, missing):
-                found["distant"] = distant
-            found["out_of_range"] = _voters_out_of_range(link, members, reachable, found)
-        found["differences"] = [{"what": what, "do": do} for what, do in differences]
-        found["waiting"] = _waiting_to_join(link, leader, hellos)
-        found["dropped_frames"] = _dropped_frames(link, model)
+        found: Findings = {
+            **general,
+            "time": _find_time(link, leader, reachable, cluster.timezone),
+            "diverged": [node_id for node_id in reachable if is_diverged(link, node_id)],
+            **_leader_findings(link, leader, members, reachable, general),
+            "differences": differences,
+            "waiting": _waiting_to_join(link, leader, hellos),
+            "dropped_frames": _dropped_frames(link, model),
+        }
         now_ms = link.now_ms()
 
     model.tick(now_ms)
@@ -217,9 +220,8 @@ def _wait_for_reports(link: Link, model: Model, seconds: float) -> None:
 
 def _general_findings(
     link: Link, cluster: ClusterConfig, leader: int | None, members: dict[int, int]
-) -> Findings:
-    """Return the findings that describe the link, the cluster file and the gateway."""
-    found: Findings = {
+) -> _GeneralFindings:
+    found: _GeneralFindings = {
         "lost_datagrams": link.client.subscription.lost,
         "wrong_secret_frames": link.client.wrong_secret_frames,
         "restore_from": cluster.restore_from,
@@ -240,41 +242,57 @@ def _general_findings(
     return found
 
 
-def _missing_members(members: dict[int, int], reachable: list[int], found: Findings) -> list[int]:
+def _leader_findings(
+    link: Link,
+    leader: int | None,
+    members: dict[int, int],
+    reachable: list[int],
+    general: _GeneralFindings,
+) -> _LeaderFindings:
+    found: _LeaderFindings = {}
+    if not leader:
+        return found
+
+    # The model learns the store's size, its locks and its ephemeral keys.
+    if link.read(leader, STORE_S, STALE).state != DONE:
+        found["is_store_unknown"] = True
+    # If the leader still hears a missing member, that member is just out of our range.
+    distant = heard_by_leader(link, _missing_members(members, reachable, general))
+    if distant:
+        found["distant"] = distant
+    found["out_of_range"] = _voters_out_of_range(link, members, reachable, distant)
+    return found
+
+
+def _missing_members(
+    members: dict[int, int], reachable: list[int], found: _GeneralFindings
+) -> list[int]:
     """Return the members that are silent without a known reason."""
     # Leave out the nodes that may sleep. If one woke up briefly and only the leader heard it, the
     # caller would wrongly conclude that it is out of the host's range.
-    explained = {*reachable, *found.get("switched_off", ()), *found.get("may_sleep", ())}
+    explained = {*reachable, *found.get("switched_off", ()), *found["may_sleep"]}
     present = {node_id for node_id, role in members.items() if role != REMOVED}
     return sorted(present - explained)
 
 
 def _voters_out_of_range(
-    link: Link, members: dict[int, int], reachable: list[int], found: Findings
-) -> list[tuple[int, int]]:
+    link: Link, members: dict[int, int], reachable: list[int], distant: Collection[int]
+) -> list[Pair]:
     """Return the pairs of working voters that do not hear each other, if any voter may fail."""
     voters = [node_id for node_id, role in members.items() if role == VOTER]
-    working = [node_id for node_id in voters if node_id in (*reachable, *found.get("distant", ()))]
+    working = [node_id for node_id in voters if node_id in (*reachable, *distant)]
     majority = len(voters) // 2 + 1
     return pairs_out_of_range(link, working, reachable) if len(working) > majority else []
 
 
-def ask_time(link: Link, node_id: int, zone: str) -> dict | None:
-    """Return the time of day of a node as a JSON-serializable dict, or None if it does not answer.
-
-    If the time is unknown, `unix_s` is None, and `is_needed` says whether an app has asked for it.
-    Otherwise there are the fields of NodeTime, `local` (the time as text in `zone`), and `ahead_s`
-    (the node's time minus this host's time).
-    """
-    reading = link.read(node_id, READ_S, STALE, queries.TIME)
-    node_time = reading.values
-    if not isinstance(node_time, NodeTime):
-        has_answered = reading.state == DONE
-        return {"unix_s": None, "is_needed": node_time} if has_answered else None
-
-    moment = datetime.fromtimestamp(node_time.unix_s, UTC).astimezone(zone_named(zone))
-    local = moment.strftime("%Y-%m-%d %H:%M:%S %Z")
-    return node_time._asdict() | {"local": local, "ahead_s": round(node_time.unix_s - time.time())}
+def _find_time(
+    link: Link, leader: int | None, reachable: list[int], zone: str
+) -> KnownTime | UnknownTime | None:
+    """Return the cluster's time of day, or None if no node has it or needs it."""
+    # Usually the leader has the time, so that the other nodes need not be asked.
+    nodes = sorted(reachable, key=lambda node_id: node_id != leader)
+    answer = node_time.ask(link, nodes[:1]) or node_time.ask(link, nodes[1:])
+    return node_time.describe(answer, zone) if answer else None
 
 
 def _leader(link: Link, model: Model) -> int | None:
@@ -288,8 +306,8 @@ def _leader(link: Link, model: Model) -> int | None:
 
 def _waiting_to_join(
     link: Link, leader: int | None, hellos: dict[tuple[int, int], int]
-) -> list[dict]:
-    """Return the id, the problem and the remedy for each node that is waiting to join.
+) -> list[Waiting]:
+    """Return the nodes that are waiting to join.
 
     `hellos` is {(node id, chip id): join state}. A node in the state LOST is asking to join.
     """
@@ -318,7 +336,7 @@ def _waiting_to_join(
                 "wait a moment; if it goes on, switch on all voters, and move it closer to the"
                 " leader"
             )
-        waiting.append({"id": node_id, "what": what, "do": remedy})
+        waiting.append(Waiting(id=node_id, what=what, do=remedy))
     return waiting
 
 
@@ -363,7 +381,7 @@ def combine(
         seen = model.nodes.get(node_id)
         node.name = (seen.name if seen else names.get(node_id)) or None
         node.restarts = (restarts or {}).get(node_id)
-        if found.get("dropped_frames"):
+        if found["dropped_frames"]:
             # The host's own link has dropped frames, so the radio's loss rate cannot be known.
             node.loss = None
         nodes.append(node)
@@ -403,7 +421,7 @@ def _node(model: Model, members: dict[int, int], node_id: int, now_ms: int) -> N
         is_low_on_memory=node.is_low_on_memory,
         settings=node.settings,
         app=node.app_error,
-        flash=node.wear.as_json() if node.wear else None,
+        flash=node.wear,
         leader_rssi=node.leader_rssi if node.role != LEADER else None,
         via=None if node.silent else node.via,
         frames=sent,
@@ -419,7 +437,7 @@ def _explain_silence(nodes: list[Node], found: Findings) -> None:
             node.silent = False
             node.role = "follower"
 
-        may_sleep = node.id in found.get("may_sleep", ()) and node.member == "learner"
+        may_sleep = node.id in found["may_sleep"] and node.member == "learner"
         is_off = node.id in found.get("switched_off", ())
         if may_sleep and node.silent and not is_off:
             # A guess, because a node with a flat battery looks the same.
@@ -427,7 +445,11 @@ def _explain_silence(nodes: list[Node], found: Findings) -> None:
 
 
 def _classify_voters(
-    model: Model, nodes: list[Node], leader: int | None, agreed: dict | None, found: Findings
+    model: Model,
+    nodes: list[Node],
+    leader: int | None,
+    agreed: AgreedSettings | None,
+    found: Findings,
 ) -> Voters:
     """Return the voters among `nodes`, and which of them are reachable and follow `leader`."""
 
@@ -447,7 +469,7 @@ def _classify_voters(
     return Voters(voters, reachable, [node for node in reachable if is_following(node)])
 
 
-def _agreed_settings(nodes: list[Node], leader: int | None) -> dict | None:
+def _agreed_settings(nodes: list[Node], leader: int | None) -> AgreedSettings | None:
     """Return the leader's settings if known, else the most common settings, else None."""
     known = [node for node in nodes if node.settings]
     for node in known:

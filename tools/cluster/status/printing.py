@@ -7,11 +7,14 @@ from raftnow.host_ui.client.status import home_assistant
 from raftnow.host_ui.client.text.printing import node_label, printable
 from raftnow.host_ui.model.state.node_state import APP_ERROR
 from raftnow.tools.cluster import table
+from raftnow.tools.cluster.node_time import KnownTime, UnknownTime
+from raftnow.tools.cluster.status.facts import Node
+from raftnow.tools.cluster.status.report import Report
 
 CLOCK_TOLERANCE_S = 3  # A smaller difference from this host's clock is not worth mentioning.
 
 
-def lines(status: dict) -> Iterator[str]:
+def lines(status: Report) -> Iterator[str]:
     """Format the result of `collect` as lines of text."""
     yield _headline(status)
     if status["next_voters"]:
@@ -25,11 +28,11 @@ def lines(status: dict) -> Iterator[str]:
     # "what" describes the gateway's problem. If there is one, it appears among the problems below.
     if gateway and not gateway["what"]:
         yield home_assistant.format_active(gateway, _names(status["nodes"]).get(gateway["active"]))
-    if status.get("time"):
+    if status["time"]:
         yield time_line(status["time"], _names(status["nodes"]))
-    if status.get("via"):
+    if status["via"]:
         yield f"seen through {status['via']}"
-    if status.get("dropped_frames"):
+    if status["dropped_frames"]:
         yield (
             f"the USB link dropped {status['dropped_frames']} overheard frames, for which it is"
             " too slow"
@@ -37,8 +40,9 @@ def lines(status: dict) -> Iterator[str]:
 
     if status["nodes"]:
         yield ""
-        rows = [_row(node, status["nodes"]) for node in status["nodes"]]
-        yield from table([list(_COLUMNS), *rows])
+        rows = [_cells(node, status["nodes"]) for node in status["nodes"]]
+        headings = list(rows[0])
+        yield from table([headings, *(list(row.values()) for row in rows)])
 
     if status["locks"] or status["ephemeral_keys"]:
         yield ""
@@ -54,7 +58,7 @@ def lines(status: dict) -> Iterator[str]:
         yield f"! {problem['what']}: {problem['do']}"
 
 
-def _headline(status: dict) -> str:
+def _headline(status: Report) -> str:
     leader = status["leader"]
     leadership = "no leader" if leader is None else f"{_label(status['nodes'], leader)} leads"
     term = status["term"] or "-"
@@ -70,16 +74,17 @@ def _headline(status: dict) -> str:
     return f"{text}, {status['may_fail']} more may fail"
 
 
-def time_line(node_time: dict, names: dict[int, str]) -> str:
-    """Format the result of `ask_time` as one sentence. `names` is {node id: name}."""
-    if node_time["unix_s"] is None:
+def time_line(node_time: KnownTime | UnknownTime, names: dict[int, str]) -> str:
+    """Format the time of day as one sentence. `names` is {node id: name}."""
+    if "is_needed" in node_time:
         return "the time of day is unknown: 'raftnow time set' sets it"
 
     source = node_time["source"]
     if source == "host":
         source = "a host"
     elif source == "app":
-        source = "the app of " + node_label(node_time["node"] or 0, names.get(node_time["node"]))
+        node_id = node_time["node"] or 0
+        source = "the app of " + node_label(node_id, names.get(node_id))
     age = timedelta(seconds=round(node_time["age_s"]))
     text = f"the time is {node_time['local']}, set by {source} {age} ago"
 
@@ -90,41 +95,36 @@ def time_line(node_time: dict, names: dict[int, str]) -> str:
     return text
 
 
-# Each column heading maps to a field of a node's status and the function that formats the field.
-_COLUMNS = {
-    "node": ("id", str),
-    "member": ("member", str),
-    "role": ("role", str),
-    "applied": ("applied_index", str),
-    "up": ("uptime_s", lambda seconds: timedelta(seconds=seconds)),
-    "free": ("free_kb", "{} KB".format),
-    "lowest": ("lowest_free_kb", "{} KB".format),
-    "signal": ("leader_rssi", "{} dBm".format),
-    "lost": ("loss", "{:.0%}".format),
-    "last seen": ("last_seen_ms", lambda ms: f"{ms / 1000:.1f} s ago"),
-}
-
-
-def _row(node: dict, nodes: list[dict]) -> list:
-    """Return the cells of the table's row for `node`."""
-    cells = {}
-    for heading, (field, formatter) in _COLUMNS.items():
-        value = node.get(field)
-        cells[heading] = "-" if value is None else formatter(value)
-
-    if node["name"]:
-        cells["node"] += " " + _label(nodes, node["id"])
-    app_error = node.get("app")
-    if app_error and not node["silent"] and node["role"] is not None:
+def _cells(node: Node, nodes: list[Node]) -> dict[str, str]:
+    """Return the table's row for `node`, as {column heading: cell}."""
+    uptime = None if node.uptime_s is None else timedelta(seconds=node.uptime_s)
+    last_seen_s = None if node.last_seen_ms is None else node.last_seen_ms / 1000
+    cells = {
+        "node": f"{node.id} {node.label}" if node.name else str(node.id),
+        "member": _cell(node.member),
+        "role": _cell(node.role),
+        "applied": _cell(node.applied_index),
+        "up": _cell(uptime),
+        "free": _cell(node.free_kb, "{} KB"),
+        "lowest": _cell(node.lowest_free_kb, "{} KB"),
+        "signal": _cell(node.leader_rssi, "{} dBm"),
+        "lost": _cell(node.loss, "{:.0%}"),
+        "last seen": _cell(last_seen_s, "{:.1f} s ago"),
+    }
+    if node.app and not node.silent and node.role is not None:
         cells["role"] += " " + APP_ERROR
-    if node.get("via"):
-        cells["signal"] = "via " + _label(nodes, node["via"])
-    return list(cells.values())
+    if node.via:
+        cells["signal"] = "via " + _label(nodes, node.via)
+    return cells
 
 
-def _names(nodes: list[dict]) -> dict[int, str]:
-    return {node["id"]: node["name"] or "" for node in nodes}
+def _cell(value: object, template: str = "{}") -> str:
+    return "-" if value is None else template.format(value)
 
 
-def _label(nodes: list[dict], node_id: int) -> str:
+def _names(nodes: list[Node]) -> dict[int, str]:
+    return {node.id: node.name or "" for node in nodes}
+
+
+def _label(nodes: list[Node], node_id: int) -> str:
     return node_label(node_id, _names(nodes).get(node_id))

@@ -24,7 +24,7 @@ from raftnow.firmware.store.kvstore import delete_command, update_command
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.host_ui.client.text.printing import node_label
 from raftnow.raft.wire.message import COMMITTED
-from raftnow.tools.cluster import status
+from raftnow.tools.cluster import Problem, status
 from raftnow.tools.sim.workloads.liveness import demand
 from raftnow.tools.sim.world import CLUSTER
 from tests.rigs.fuzz.deployment import apps, healthy
@@ -276,7 +276,7 @@ class Ending:
         if "gateway" not in deployment.features or "access_rules" not in deployment.features:
             return
         # While a gateway is replaced, `status` names another problem. So all its answers count.
-        problems: list[dict] = []
+        problems: list[Problem] = []
 
         def is_told() -> bool:
             self._follow_router_advice()
@@ -347,7 +347,7 @@ class Ending:
         if "wifi" in deployment.features:
             self._demand("Wi-Fi for the apps", have_joined, self._router_ms)
 
-    def _ask_status(self) -> dict | None:
+    def _ask_status(self) -> status.Report | None:
         """Return the report of `raftnow status`, or None if the command fails."""
         reports = []
         file = ClusterConfig.load(self._operator.file)
@@ -356,7 +356,7 @@ class Ending:
 
     def _check_status(self) -> None:
         """Require that `raftnow status` reports no problems, apart from those that are excused."""
-        problems: list[dict] = []
+        problems: list[Problem] = []
         for _ in range(_STATUS_TRIES):
             if report := self._ask_status():
                 problems = [
@@ -371,10 +371,11 @@ class Ending:
         facts = "; ".join(f"{problem['what']}: {problem['do']}" for problem in problems)
         raise self._world.violation("liveness", "'raftnow status' says: " + facts)
 
-    def _is_excused(self, problem: dict, report: dict) -> bool:
+    def _is_excused(self, problem: Problem, report: status.Report) -> bool:
         """Return True if `raftnow status` may report this `problem` in a healthy deployment."""
         what = problem["what"]
         if "everything depends on it" in what:
+            assert report["leader"] is not None
             return self._may_be_only_voter(self._world.nodes[report["leader"]])
         if what.startswith(healthy.STORE_IS_FULL):
             return "full" in self._deployment.features

@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 from raftnow.firmware.store.kvstore import delete_command
 from raftnow.raft.wire.message import COMMITTED
+from raftnow.tools.cluster.status import Report
 from raftnow.tools.sim.world import CLUSTER
 from tests.rigs.fuzz.deployment import apps
 from tests.rigs.fuzz.deployment.deployment import Deployment
@@ -27,7 +28,7 @@ class Claim(NamedTuple):
 
     deployment: Deployment
     invariants: Invariants
-    report: dict
+    report: Report
     note: Callable[[str], object]
 
     def demand(self, what: str, is_done: Callable[[], object], poll_ms: int = _POLL_MS) -> None:
@@ -103,7 +104,7 @@ def write_survives_the_promised_failures(claim: Claim) -> None:
 CHECKS = [command_reaches_the_store, free_lock_is_entered, write_survives_the_promised_failures]
 
 
-def _claims_to_work(report: dict) -> bool:
+def _claims_to_work(report: Report) -> bool:
     """Return True if the cluster is healthy, apart from a full store, in which CHECKS work too."""
     return all(problem["what"].startswith(STORE_IS_FULL) for problem in report["problems"])
 
@@ -111,7 +112,7 @@ def _claims_to_work(report: dict) -> bool:
 def check_all(
     deployment: Deployment,
     invariants: Invariants,
-    ask_status: Callable[[], dict | None],
+    ask_status: Callable[[], Report | None],
     note: Callable[[str], object],
 ) -> None:
     """Run each of CHECKS for which a new report from `ask_status()` says "healthy"."""
