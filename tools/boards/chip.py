@@ -338,7 +338,8 @@ class Chip:
                 advice = _CHECK_FLASH
             if is_unsuitable:
                 advice = "nothing was written. Use another board, or another image with --image"
-            raise BoardError(f"the board at {self.port}: {first_line}; {advice}") from None
+            problem = first_line.rstrip(". ")
+            raise BoardError(f"the board at {self.port}: {problem}; {advice}") from None
         except _CONNECTION_ERRORS:
             raise BoardError(gone_text(self.port)) from None
 

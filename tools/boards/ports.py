@@ -111,6 +111,7 @@ def _confirm_unknown(chosen: Sequence[Port], reporter: Reporter) -> None:
         product = f" ({port.product})" if port.product else ""
         reporter.info(port.name, f"an unknown device{product}, which may restart when it is opened")
     if unknown:
+        which = "this" if len(unknown) == 1 else "each of these"
         reporter.confirm(
-            "Is each of these an ESP32 board for this command? If not, name the boards with --port."
+            f"Is {which} an ESP32 board for this command? If not, name the boards with --port."
         )
