@@ -49,8 +49,6 @@ APPLICATION = STOCK_APPLICATION._replace(size=STOCK_APPLICATION.size + 256 * 102
 # application, to leave the rest of the flash for files.
 JOURNAL = PartitionEntry(TYPE_DATA, _SUBTYPE_JOURNAL, APPLICATION.end, 256 * 1024, "raft")
 
-# The official images have this table on all chips.
-STOCK = (*_SYSTEM, STOCK_APPLICATION)
 # A raftnow image has this table.
 RAFTNOW = (*_SYSTEM, APPLICATION, JOURNAL)
 

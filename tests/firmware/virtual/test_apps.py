@@ -14,6 +14,7 @@ from raftnow.tools.build import ROOT, modules, start_files
 from raftnow.tools.cluster.status import collect
 from tests.rigs.virtual.cluster import VirtualCluster
 from tests.support.harness.waiting import WAIT_S, wait_until
+from tests.support.stores import stores_read_by
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 
@@ -414,7 +415,7 @@ async def main(cluster):
 
         def store():
             """Return node 1's store, or {} while it is unknown."""
-            _, values = link.client.stores().get(1, (0, {}))
+            _, values = stores_read_by(link.client).get(1, (0, {}))
             return values
 
         assert link.run(lambda: "error" in store(), WAIT_S)

@@ -20,6 +20,7 @@ from raftnow.tools.sim.hardware.memory_flash import MemoryFlash
 from tests.rigs.virtual import nor
 from tests.rigs.virtual.cluster import VirtualCluster
 from tests.support.harness.waiting import REAL_WAIT_S, WAIT_S
+from tests.support.stores import stores_read_by
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 
@@ -41,10 +42,10 @@ def commit(link, node, key, value):
 
 def wait_until_all_stores_hold(link, demo, values):
     def all_hold_values():
-        stores = {node: contents for node, (_, contents) in link.client.stores().items()}
+        stores = {node: contents for node, (_, contents) in stores_read_by(link.client).items()}
         return all(stores.get(node) == values for node in demo.cluster.nodes)
 
-    assert link.run(all_hold_values, WAIT_S), link.client.stores()
+    assert link.run(all_hold_values, WAIT_S), stores_read_by(link.client)
 
 
 def test_node_that_was_down_for_long_receives_a_snapshot(demo, link):

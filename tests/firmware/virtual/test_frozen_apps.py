@@ -19,6 +19,7 @@ from tests.rigs.virtual.cluster import VirtualCluster
 from tests.support.app_folder import MODULES, module_sources, random_app, write
 from tests.support.cli import run_cli
 from tests.support.harness.waiting import WAIT_S, wait_until
+from tests.support.stores import stores_read_by
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 
@@ -43,7 +44,9 @@ class FlashableCluster(VirtualCluster):
     def __enter__(self):
         """Wait until all nodes have formed the cluster. A late node would only become a learner."""
         with Link.to(self.cluster) as link:
-            assert link.run(lambda: len(link.client.stores()) == len(self.cluster.nodes), WAIT_S)
+            assert link.run(
+                lambda: len(stores_read_by(link.client)) == len(self.cluster.nodes), WAIT_S
+            )
             link.wait_leader(WAIT_S)
         return self
 

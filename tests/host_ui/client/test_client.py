@@ -37,6 +37,7 @@ from raftnow.raft.wire.message import (
 )
 from tests.host_ui.client.fake_node import NAME, FakeNode, make_client, poll_in, sent, welcome
 from tests.support.portable.network import store_with
+from tests.support.stores import stores_read_by
 
 
 def result(node, client, command, code, index=0, term=0, **fields):
@@ -597,7 +598,7 @@ def test_status_for_another_request_or_client_is_ignored(client, node):
     client.datagram(node.status(client.id + 1, request=1, values=[6, 6, 6]), now_ms=20)
 
     # The client still has what it read from node 3, at applied index 7.
-    assert client.stores() == {3: (7, {"0": 1, "1": 2, "2": 3})}
+    assert stores_read_by(client) == {3: (7, {"0": 1, "1": 2, "2": 3})}
 
 
 def test_node_restart_discards_its_cached_store(client, node):
@@ -605,12 +606,12 @@ def test_node_restart_discards_its_cached_store(client, node):
     node.codec.epoch = 2  # A restart begins a new epoch.
     client.datagram(node.says(ACK, 1, applied_index=1), now_ms=10)
 
-    assert client.stores() == {}
+    assert stores_read_by(client) == {}
 
 
 def test_a_store_with_a_wrong_digest_is_rejected(client, node):
     read_store(client, node, [1, 2, 3], digest=12345)
-    assert client.stores() == {}
+    assert stores_read_by(client) == {}
 
 
 def test_gaps_between_datagrams_count_as_lost_but_not_after_a_restart(client, node):

@@ -19,6 +19,7 @@ from raftnow.host_ui.client.protocol import requests
 from raftnow.host_ui.client.protocol.client import ReceivedFrame
 from tests.support.demo_cluster import is_forward
 from tests.support.harness.waiting import WAIT_S
+from tests.support.stores import stores_read_by
 
 
 @pytest.fixture
@@ -34,7 +35,7 @@ def test_write_commits_and_reaches_all_stores(link):
     assert command.log_index == 5
     values = {"0": 0, "1": 0, "2": 34, "3": 0, "4": 0}
     expected = [(command.log_index, values)] * 5
-    assert link.run(lambda: list(link.client.stores().values()) == expected, 5)
+    assert link.run(lambda: list(stores_read_by(link.client).values()) == expected, 5)
 
 
 def test_wait_leader_returns_a_leader_that_falls_silent_right_after_it_was_seen(monkeypatch):

@@ -29,6 +29,7 @@ from raftnow.raft.wire.message import ACK, COMMITTED, LINEARIZABLE, STALE
 from raftnow.tools.cluster import backup
 from tests.host_ui.client.fake_node import FakeNode, make_client, poll_in, sent
 from tests.support.demo_cluster import DemoCluster
+from tests.support.stores import stores_read_by
 
 # The size of one item in a page, for a key like "room/00100". The item either sets the key to an
 # integer or deletes it.
@@ -104,7 +105,7 @@ def test_reading_one_key_sends_one_key():
 
     assert reading.values == {"room/00100": 1000}
     assert node.bytes_sent == pages.PAGE_HEAD_SIZE + ITEM_BYTES
-    assert client.stores() == {}, "a range is not the node's store"
+    assert stores_read_by(client) == {}, "a range is not the node's store"
 
 
 @pytest.mark.parametrize("value", [1000, "x" * 128])
@@ -143,7 +144,7 @@ def test_background_polls_transfer_only_the_changes():
     client.datagram(datagram, now_ms=10)
 
     applied_index = 2  # one entry for each change
-    assert client.stores() == {3: (applied_index, dict(node.store.items()))}
+    assert stores_read_by(client) == {3: (applied_index, dict(node.store.items()))}
     received_stores = [frame.store for frame in client.received() if frame.store]
     assert received_stores[-1] == node.states[-1]
     assert node.bytes_sent == pages.PAGE_HEAD_SIZE + ITEM_BYTES + DELETION_BYTES

@@ -21,7 +21,9 @@ from raftnow.tools.image.partitions import PartitionEntry
 from tests.rigs.unix_port.interpreter import installed_micropython
 
 HERE = Path(__file__).resolve().parent
-LAYOUTS = {"raft": partitions.RAFTNOW, "stock": partitions.STOCK}
+# The official images have this table on all chips. It begins as ours does, with NVS and PHY data.
+STOCK = (*partitions.RAFTNOW[:2], partitions.STOCK_APPLICATION)
+LAYOUTS = {"raft": partitions.RAFTNOW, "stock": STOCK}
 _SECTOR_BYTES = 4096
 ENVIRONMENT = {
     "MICROPYPATH": f"{HERE}:.frozen",

@@ -21,6 +21,7 @@ from raftnow.tools.selftest import inspection
 from tests.rigs.downloads.other_images import OTHERS, OTHERS_FOLDER
 from tests.rigs.fuzz.deployment.deployment import Deployment
 from tests.rigs.fuzz.deployment.usb import SimulatedUsb
+from tests.rigs.virtual.image import STOCK
 from tests.support.cli import run_cli
 from tests.support.harness.marks import slow_except
 
@@ -143,7 +144,7 @@ def with_two_applications(data):
     # In each entry, the three numbers are the subtype, the address and the size.
     first = partitions.PartitionEntry(partitions.TYPE_APP, 0x10, 0x10000, 0x100000, "ota_0")
     second = partitions.PartitionEntry(partitions.TYPE_APP, 0x11, 0x110000, 0x100000, "ota_1")
-    table = partitions.pack((*partitions.STOCK[:2], first, second))
+    table = partitions.pack((*STOCK[:2], first, second))
     return data[:TABLE_AT] + table + data[TABLE_AT + len(table) :]
 
 

@@ -7,6 +7,7 @@ from urllib.error import URLError
 import pytest
 
 from raftnow.tools.image import ImageError, firmware, images, partitions
+from tests.rigs.virtual.image import STOCK
 from tests.support.cli import output_of
 
 pytestmark = pytest.mark.needs("images")
@@ -87,7 +88,7 @@ def test_download_succeeds_even_if_the_cache_is_not_writable(network, monkeypatc
 @pytest.mark.parametrize("kind", images.KINDS.values(), ids=images.KINDS)
 def test_stock_table_matches_the_official_image(kind):
     table = images.get(kind).data[partitions.TABLE_ADDRESS - kind.offset :]
-    assert table.startswith(partitions.pack(partitions.STOCK))
+    assert table.startswith(partitions.pack(STOCK))
 
 
 def test_journal_and_file_system_follow_the_enlarged_application():
