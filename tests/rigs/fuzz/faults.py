@@ -18,7 +18,14 @@ from raftnow.raft.wire.message import (
     REMOVED,
     VOTER,
 )
-from raftnow.tools.sim.faults.random_faults import Faults, interpolate, isolate
+from raftnow.tools.sim.faults.random_faults import (
+    ELECTION_US,
+    LEASE_US,
+    PROBE_US,
+    Faults,
+    interpolate,
+    isolate,
+)
 from raftnow.tools.sim.workloads.client import start_client
 from raftnow.tools.sim.workloads.holders import start_holder
 from raftnow.tools.sim.workloads.writes import Workload
@@ -81,6 +88,9 @@ _HELD_MS = 100
 _SILENT_US = 400_000
 # The longest time for which a lock holder is cut off. It can exceed the lock's TTL.
 _ISOLATION_US = 3_000_000
+# In a burst, an app makes several writes without waiting. The number of writes is drawn from this
+# tuple.
+_BURST_SIZES = (1, 1, 1, 2, 3, 20)
 
 
 class RandomFaults(Faults):
@@ -109,6 +119,8 @@ class RandomFaults(Faults):
         self._start_holder = start_holder
         self._workload = Workload(world.nodes[1].config.new_state_machine())
         self._value = 0
+        # No random writes are made until this time.
+        self._quiet_until_us = 0
         super().__init__(world, seconds, stream="faults")
 
     def _choose_kinds(self) -> Iterator[tuple[str, float]]:
@@ -236,11 +248,61 @@ class RandomFaults(Faults):
         begin_us = self._end_us - int(1_000_000 * duration_s)
         self._later(max(0, begin_us - self.world.now_us), self._leave_bare_majority)
 
-    # Their implementation.
+    # Writes: at random times, and at the worst moments of the base class's faults.
+
+    def _start_requests(self) -> None:
+        self._every(self.random.uniform(20, 1000), self._write_on_any_node)
+        super()._start_requests()
+
+    def _replace_leader(self) -> None:
+        """Also pause the writes, so that the leader's log gets committed."""
+        self._quiet_until_us = self.world.now_us + LEASE_US + ELECTION_US
+        super()._replace_leader()
+
+    def _begin_transfer(self, leader: int) -> None:
+        self._write(leader)
+        super()._begin_transfer(leader)
+        self._write(leader)
+
+    def _power_cycle(self, node_id: int) -> None:
+        super()._power_cycle(node_id)
+        self._write(node_id)
+
+    def _cut_outgoing_links(self, node_id: int) -> None:
+        super()._cut_outgoing_links(node_id)
+        self._later(self.random.randrange(PROBE_US), self._write, node_id)
+
+    def _probe_old_leader(self, leader: int, duration_us: int) -> None:
+        """Write only rarely on the old leader: its reads would then block (read index rule)."""
+        self._quiet_until_us = self.world.now_us + duration_us
+        if self.random.random() < 0.3:
+            self._propose(leader)
+        super()._probe_old_leader(leader, duration_us)
+
+    def _schedule_probe(self, leader: int, within_us: int) -> None:
+        super()._schedule_probe(leader, within_us)
+        self._later(self.random.randrange(within_us), self._write_on_other_node, leader)
+
+    def _write_on_other_node(self, leader: int) -> None:
+        others = [node.id for node in self.world.alive() if node.id != leader]
+        if others:
+            self._propose(self.random.choice(others))
+
+    def _write_on_any_node(self) -> None:
+        alive = self.world.alive()
+        if alive and self.world.now_us >= self._quiet_until_us:
+            self._write(self.random.choice(alive).id)
+
+    def _write(self, node_id: int) -> None:
+        """Propose a burst of writes, sometimes more than fit in the node's session or the log."""
+        for _ in range(self.random.choice(_BURST_SIZES)):
+            self._propose(node_id)
 
     def _propose(self, node_id: int) -> None:
         self._value += 1
         self.world.propose(node_id, self._workload.command(self.random, self._value))
+
+    # The implementation of the kinds above.
 
     def _hold_back(self, node_id: int) -> None:
         """Intercept the node's frames for a moment, and deliver them later.
