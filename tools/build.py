@@ -54,6 +54,10 @@ def __getattr__(name):
     raise AttributeError(name)
 """
 
+# The names that a module's constants are evaluated with, and their values.
+_Constants = dict[str, object]
+_Edit = tuple[ast.stmt | ast.expr, str]  # a part of a module, and the text that replaces it
+
 
 def start_files(root: pathlib.Path | str = ROOT) -> dict[str, pathlib.Path]:
     """Return {path on the board: source file} of the two boot files, which are not compiled."""
@@ -128,13 +132,13 @@ def _inlined(sources: tuple[tuple[str, bytes], ...], mentioned: frozenset[str]) 
             trees[path] = ast.parse(source)
 
     @functools.cache
-    def constants(path: str) -> dict:
+    def constants(path: str) -> _Constants:
         """Return {name: value} of the constants that the module at `path` defines or imports.
 
         An imported firmware module appears as a namespace that holds its own constants.
         """
         # The definitions are evaluated in this namespace, so it needs a stand-in for `const`.
-        namespace: dict = {"const": lambda value: value}
+        namespace: _Constants = {"const": lambda value: value}
         statements = trees[path].body if path in trees else []
         for node in statements:
             if isinstance(node, ast.ImportFrom):
@@ -171,7 +175,7 @@ def _inlined(sources: tuple[tuple[str, bytes], ...], mentioned: frozenset[str]) 
     return inlined
 
 
-def _runtime_lookups(tree: ast.Module, constants: dict) -> Iterator[str]:
+def _runtime_lookups(tree: ast.Module, constants: _Constants) -> Iterator[str]:
     """Yield the names that a module may look up in other modules at run time.
 
     Examples are the names imported inside a function, because only top-level imports are inlined.
@@ -234,7 +238,7 @@ def _bindings(scope: ast.AST) -> Iterator[tuple[str, int]]:
                 yield node.name or "", node.lineno
 
 
-def _check_names(path: str, tree: ast.Module, constants: dict) -> None:
+def _check_names(path: str, tree: ast.Module, constants: _Constants) -> None:
     """Raise ValueError if the module binds the name of one of its `constants` a second time.
 
     `_inline` ignores scopes, so it would also replace a local variable that has a constant's name.
@@ -268,12 +272,14 @@ def _attributes(scope: ast.AST, name: str) -> set[str]:
     return {text for text in expressions if text.startswith(name + ".")}
 
 
-def _inline(path: str, source: bytes, tree: ast.Module, constants: dict, kept: set[str]) -> bytes:
+def _inline(
+    path: str, source: bytes, tree: ast.Module, constants: _Constants, kept: set[str]
+) -> bytes:
     """Replace the `constants` in a module's `source` with their values, and return the result.
 
     The definition of a constant is removed too, unless its name is in `kept`.
     """
-    edits: list = [(node, _FORGET_NAMES) for node in _docstrings(path, tree)]
+    edits: list[_Edit] = [(node, _FORGET_NAMES) for node in _docstrings(path, tree)]
     used = set()
 
     def visit(node: ast.AST) -> None:
@@ -287,7 +293,7 @@ def _inline(path: str, source: bytes, tree: ast.Module, constants: dict, kept: s
             case ast.Attribute(value=ast.Name(id=name), attr=attribute, ctx=ast.Load()):
                 if attribute.isupper():
                     value = getattr(constants.get(name), attribute, None)
-        if isinstance(value, _LITERALS):
+        if isinstance(node, ast.expr) and isinstance(value, _LITERALS):
             edits.append((node, f"({value!r})"))
         else:
             for child in ast.iter_child_nodes(node):
@@ -317,7 +323,7 @@ def _inline(path: str, source: bytes, tree: ast.Module, constants: dict, kept: s
     return source
 
 
-def _import_edits(tree: ast.Module, unused: set[str]) -> Iterator[tuple[ast.stmt, str]]:
+def _import_edits(tree: ast.Module, unused: set[str]) -> Iterator[_Edit]:
     """Yield the edits that remove the `unused` names from a module's top-level imports."""
     for node in tree.body:
         if isinstance(node, ast.ImportFrom):
@@ -328,11 +334,12 @@ def _import_edits(tree: ast.Module, unused: set[str]) -> Iterator[tuple[ast.stmt
             yield node, ast.unparse(shortened) if remaining else ""
 
 
-def _apply_edits(source: bytes, edits: list) -> bytes:
-    """Return `source` with each (node, text) of `edits` applied. No line changes its number."""
+def _apply_edits(source: bytes, edits: list[_Edit]) -> bytes:
+    """Return `source` with `edits` applied. No line changes its number."""
     lines = source.splitlines(keepends=True)
     # Edit from the end, so that the positions of the remaining edits stay valid.
     for node, text in sorted(edits, key=lambda edit: (-edit[0].lineno, -edit[0].col_offset)):
+        assert node.end_lineno is not None
         first = node.lineno - 1
         last = node.end_lineno - 1
         before = lines[first][: node.col_offset]

@@ -9,7 +9,7 @@ import builtins
 import re
 from collections.abc import Collection, Iterator
 
-_Parents = dict[ast.AST, ast.AST]
+Parents = dict[ast.AST, ast.AST]  # of each node in a syntax tree
 _FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef)
 # Without `gather`: the tasks that are passed to it run even if it is not awaited.
 _OF_ASYNCIO = re.compile(r"u?asyncio\.(sleep|wait_for)(_ms)?")
@@ -35,7 +35,7 @@ _TIMER_OPTIONS = {"period", "freq", "mode"}
 
 
 def mistakes(
-    tree: ast.Module, parents: _Parents, api_coroutines: Collection[ast.expr]
+    tree: ast.Module, parents: Parents, api_coroutines: Collection[ast.expr]
 ) -> Iterator[tuple[ast.expr, str]]:
     """Yield (where, what to do) for each coroutine in `tree` that never runs.
 
@@ -62,7 +62,7 @@ def mistakes(
                 yield node, f"`{name}(...)` does nothing here: {advice}"
 
 
-def _own_coroutine_functions(tree: ast.Module, parents: _Parents) -> set[str]:
+def _own_coroutine_functions(tree: ast.Module, parents: Parents) -> set[str]:
     """Return the names, like "blink" and "self.blink", that can only mean an `async def`."""
     names = set()
     other_meanings = set(dir(builtins))
@@ -81,7 +81,7 @@ def _own_coroutine_functions(tree: ast.Module, parents: _Parents) -> set[str]:
     return names - other_meanings
 
 
-def _may_be_inherited(function: ast.Name | ast.Attribute, parents: _Parents) -> bool:
+def _may_be_inherited(function: ast.Name | ast.Attribute, parents: Parents) -> bool:
     """Return True for a method of `self` that the class around it does not define itself."""
     if isinstance(function, ast.Name):
         return False
@@ -98,7 +98,7 @@ def _returns_coroutine(definition: ast.AST) -> bool:
     return not any(isinstance(node, ast.Yield) for node in ast.walk(definition))
 
 
-def _scope_of(node: ast.AST, parents: _Parents) -> ast.AST:
+def _scope_of(node: ast.AST, parents: Parents) -> ast.AST:
     """Return the innermost function, lambda, class or module that contains `node`."""
     node = parents[node]
     while not isinstance(node, (*_FUNCTIONS, ast.Lambda, ast.ClassDef, ast.Module)):
@@ -106,7 +106,7 @@ def _scope_of(node: ast.AST, parents: _Parents) -> ast.AST:
     return node
 
 
-def _is_handler(function: ast.expr, parents: _Parents) -> bool:
+def _is_handler(function: ast.expr, parents: Parents) -> bool:
     """Return True if `function` is passed to a pin, a timer or `micropython.schedule`."""
     argument = parents[function]
     keyword = argument.arg if isinstance(argument, ast.keyword) else None
@@ -123,7 +123,7 @@ def _is_handler(function: ast.expr, parents: _Parents) -> bool:
     return keyword == "callback" and is_timer and has_timer_option
 
 
-def _is_never_run(call: ast.Call, parents: _Parents) -> bool:
+def _is_never_run(call: ast.Call, parents: Parents) -> bool:
     """Return True if the result of `call` is discarded, or used only as a plain value.
 
     If the result is assigned to a local variable, every use of that variable is checked.
@@ -140,7 +140,7 @@ def _is_never_run(call: ast.Call, parents: _Parents) -> bool:
     return all(_is_plain_use(_outermost_expression(use, parents), parents) for use in uses)
 
 
-def _outermost_expression(coroutine: ast.expr, parents: _Parents) -> ast.expr:
+def _outermost_expression(coroutine: ast.expr, parents: Parents) -> ast.expr:
     """Return the largest expression that can evaluate to `coroutine`, which is a true value."""
     match parents[coroutine]:
         case ast.IfExp(test=test) as choice if test is not coroutine:
@@ -152,7 +152,7 @@ def _outermost_expression(coroutine: ast.expr, parents: _Parents) -> ast.expr:
     return coroutine
 
 
-def _is_plain_use(expression: ast.expr, parents: _Parents) -> bool:
+def _is_plain_use(expression: ast.expr, parents: Parents) -> bool:
     """Return True if nothing can run `expression`, a result of `_outermost_expression`."""
     match parents[expression]:
         case ast.IfExp() | ast.BoolOp():

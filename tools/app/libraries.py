@@ -10,7 +10,7 @@ import io
 import re
 import socket
 import urllib.error
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -52,7 +52,7 @@ class _Downloads:
             raise FileNotFoundError(path)
         return hashlib.new(algorithm, self.files[path]).digest()
 
-    def fs_writefile(self, path: str, data: bytes, progress_callback: Callable) -> None:
+    def fs_writefile(self, path: str, data: bytes, progress_callback: object) -> None:
         path = path.removeprefix(modules.LIB + "/")
         if path in self.hashed and path in self.files:
             self.mismatched.append(path)

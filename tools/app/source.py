@@ -14,6 +14,7 @@ from raftnow.host_ui.client.errors import UserError
 from raftnow.tools import build
 from raftnow.tools.app import coroutines
 
+_Function = ast.FunctionDef | ast.AsyncFunctionDef
 _NAMES = [name for name in dir(Cluster) if not name.startswith("_")]
 _COROUTINES = {name for name in _NAMES if iscoroutinefunction(getattr(Cluster, name))}
 # Users often guess these names. Each hint says what to write instead.
@@ -29,7 +30,6 @@ _COMPILE_NATIVE_CODE = (
     "native code depends on the chip: compile this file with `mpy-cross -march=xtensawin` (ESP32,"
     " S2, S3) or `-march=rv32imc` (C3, C5, C6), and keep both files"
 )
-_FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef)
 # The groups of this pattern are an f-string's prefix, its quote and its contents. The contents are
 # an atomic group, because Debian 12's Python 3.11.2 does not match the equivalent `++` here.
 _F_STRING = re.compile(
@@ -137,7 +137,7 @@ def _parenthesize_generator(lines: list[bytes], error: SyntaxError) -> bool:
     return True
 
 
-def evaluated_decorators(function: ast.FunctionDef | ast.AsyncFunctionDef) -> list[ast.expr]:
+def evaluated_decorators(function: _Function) -> list[ast.expr]:
     """Return the decorators of `function`, without those for the compiler, like `native`."""
     decorators = function.decorator_list
     return [each for each in decorators if not ast.unparse(each).startswith("micropython.")]
@@ -176,7 +176,7 @@ def _mistakes(tree: ast.Module, is_entry_point: bool) -> Iterator[tuple[ast.expr
     yield from coroutines.mistakes(tree, parents, api_coroutines)
 
 
-def _call_mistake(call: ast.Call, method: str, parents: dict) -> str | None:
+def _call_mistake(call: ast.Call, method: str, parents: coroutines.Parents) -> str | None:
     """Return what is wrong with a `call` of the cluster's `method`, or None."""
     name = ast.unparse(call.func)
     use = parents[call]
@@ -195,19 +195,19 @@ def _call_mistake(call: ast.Call, method: str, parents: dict) -> str | None:
     return None
 
 
-def _enclosing_functions(
-    node: ast.AST, parents: dict
-) -> list[ast.FunctionDef | ast.AsyncFunctionDef]:
+def _enclosing_functions(node: ast.AST, parents: coroutines.Parents) -> list[_Function]:
     """Return the functions that contain `node`, the innermost one first."""
     functions = []
     while node in parents:
         node = parents[node]
-        if isinstance(node, _FUNCTIONS):
+        if isinstance(node, _Function):
             functions.append(node)
     return functions
 
 
-def _misplaced_awaits(tree: ast.Module, parents: dict) -> Iterator[tuple[ast.expr, str]]:
+def _misplaced_awaits(
+    tree: ast.Module, parents: coroutines.Parents
+) -> Iterator[tuple[ast.expr, str]]:
     """Yield each `await` that would turn a plain function into a generator by accident."""
     awaits = [node for node in ast.walk(tree) if isinstance(node, ast.Await)]
     for node in awaits:
@@ -223,7 +223,9 @@ def _misplaced_awaits(tree: ast.Module, parents: dict) -> Iterator[tuple[ast.exp
             yield node, f"`await` needs `async def`: {effect}"
 
 
-def _cluster_expressions(tree: ast.Module, parents: dict, is_entry_point: bool) -> set[ast.AST]:
+def _cluster_expressions(
+    tree: ast.Module, parents: coroutines.Parents, is_entry_point: bool
+) -> set[ast.AST]:
     """Return the expressions that refer to the app's Cluster.
 
     These are the variables of `_is_cluster`, and each attribute of `self` to which nothing but such
@@ -251,7 +253,7 @@ def _cluster_expressions(tree: ast.Module, parents: dict, is_entry_point: bool) 
     return clusters
 
 
-def _is_cluster(variable: str, functions: list, main: ast.AST | None) -> bool:
+def _is_cluster(variable: str, functions: list[_Function], main: ast.AST | None) -> bool:
     """Return whether `variable` refers to the app's Cluster.
 
     Two variables count: the first parameter of the app's `main`, and a parameter called `cluster`
@@ -268,7 +270,7 @@ def _is_cluster(variable: str, functions: list, main: ast.AST | None) -> bool:
     return False
 
 
-def _is_assigned(name: str, function: ast.FunctionDef | ast.AsyncFunctionDef) -> bool:
+def _is_assigned(name: str, function: _Function) -> bool:
     """Return whether `function` rebinds `name`."""
     return any(
         isinstance(node, ast.Name) and node.id == name and isinstance(node.ctx, ast.Store)
