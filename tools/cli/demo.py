@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Annotated, NamedTuple
 import typer
 
 from raftnow.firmware.store.kvstore import BYTES_MAX
+from raftnow.host_ui.client.config.board_config import GatewayTable, SharedSettings
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig, check_names, check_size
 from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.text.node_names import read_node
@@ -47,8 +48,8 @@ class _Software(NamedTuple):
 class _Settings(NamedTuple):
     """The cluster's settings, and what they mean for the app."""
 
-    cluster: dict[str, int]  # the cluster file's [settings] table
-    gateway: dict
+    shared: SharedSettings
+    gateway: GatewayTable
     forecast: list[str]  # lines that say how the app would fit on a real board
 
 
@@ -185,15 +186,15 @@ def _choose_settings(
     from raftnow.tools.app.budget import Footprint
     from raftnow.tools.demo.home_assistant import gateway_settings_at
 
-    gateway = gateway_settings_at(broker) if broker else {}
-    table = {"bytes_max": bytes_max, "long_timeouts": long_timeouts}
+    gateway = gateway_settings_at(broker) if broker else GatewayTable()
+    shared = SharedSettings(bytes_max=bytes_max, long_timeouts=long_timeouts)
     if app is None:
-        return _Settings(table, gateway, forecast=[])
+        return _Settings(shared, gateway, forecast=[])
 
     footprint = Footprint(app)
     if footprint.wifi_import:
-        table["app_wifi"] = True
-    return _Settings(table, gateway, list(footprint.forecast(bool(gateway), long_timeouts)))
+        shared["app_wifi"] = True
+    return _Settings(shared, gateway, list(footprint.forecast(bool(gateway), long_timeouts)))
 
 
 def _parse_layout(nodes: str, learners: str, is_row: bool, cuts: list[str]) -> _Layout:
@@ -272,7 +273,7 @@ def _create(
         file=CLUSTER_FILE,
         awaits_client=has_viewer,
         gateway=settings.gateway,
-        settings=settings.cluster,
+        settings=settings.shared,
     )
 
 

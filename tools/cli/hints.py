@@ -3,10 +3,13 @@
 import os
 import re
 from collections.abc import Mapping
-from typing import Any
+from typing import TYPE_CHECKING
 
 from raftnow.host_ui.client.operations.faults import KINDS
 from raftnow.host_ui.model.presentation.examples import EXAMPLES
+
+if TYPE_CHECKING:
+    from typer._click import Command
 
 # Users may know these command names from other tools. Each maps to our own command.
 SYNONYMS = {
@@ -26,7 +29,7 @@ SHAPES = {
 SAMPLES = {"key": "goal", "value": "21", "delta": "1"}  # {argument: an example}
 
 
-def for_unknown(words: list[str], commands: Mapping[str, Any]) -> list[str] | None:
+def for_unknown(words: list[str], commands: Mapping[str, "Command"]) -> list[str] | None:
     """Return the command line that the user probably meant, or None.
 
     The first of `words` is not in `commands`, but may be a subcommand, a fault or a synonym.
@@ -42,7 +45,7 @@ def for_unknown(words: list[str], commands: Mapping[str, Any]) -> list[str] | No
     return None
 
 
-def for_arguments(words: list[str], command: Any) -> list[str] | None:
+def for_arguments(words: list[str], command: "Command") -> list[str] | None:
     """Suggest a corrected command line if `words` has too many or too few arguments.
 
     Return None if the number of arguments suits `command`, or if there is no suggestion.
@@ -71,19 +74,19 @@ def for_arguments(words: list[str], command: Any) -> list[str] | None:
     return None
 
 
-def _for_extra_argument(words: list[str], command: Any, extra: str) -> list[str] | None:
+def _for_extra_argument(words: list[str], command: "Command", extra: str) -> list[str] | None:
     """Return `words` with the option or subcommand that seems to be missing, or None.
 
     `extra` is the first word that `command` does not accept.
     """
     option = _option_for(extra)
-    if words[0] == "app" and option == "--app" and extra not in command.commands:
+    subcommands = getattr(command, "commands", ())
+    if words[0] == "app" and option == "--app" and extra not in subcommands:
         # The user has typed `app FILE` instead of `app push FILE`.
         return ["app", "push", *words[1:]]
 
-    has_subcommands = hasattr(command, "commands")
     has_option = any(option in parameter.opts for parameter in command.params)
-    if has_subcommands or not has_option:
+    if subcommands or not has_option:
         return None
     # Insert the option before the last occurrence of `extra`: `demo 3` becomes `demo --nodes 3`.
     position = max(index for index, word in enumerate(words) if word == extra)

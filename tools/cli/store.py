@@ -205,7 +205,9 @@ def delete(key: Key, node: Through = None, cluster: ClusterFile = "") -> None:
     change(cluster, node, write)
 
 
-def change(cluster: str, node: str | None, write: Callable[[Connection], Awaitable]) -> None:
+def change(
+    cluster: str, node: str | None, write: Callable[[Connection], Awaitable[object]]
+) -> None:
     """Perform `write`, and print the result, including the position of the write in the log."""
 
     async def write_and_describe(store: Connection) -> str:

@@ -7,7 +7,7 @@ import contextlib
 import importlib
 import sys
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 from types import ModuleType
@@ -18,6 +18,7 @@ from raftnow.host_ui.client.connection.link import Link, LinkError
 from raftnow.host_ui.client.operations import admin
 from raftnow.host_ui.client.operations.simulation_control import SimulationControl
 from raftnow.tools.demo.demo import Demo
+from raftnow.tools.demo.live import NodeOverride
 from raftnow.tools.demo.node import DemoNode
 from raftnow.tools.demo.running_demo import DemoError
 from raftnow.tools.sim.faults.mutants import MutatedSources, read_catalogue
@@ -51,15 +52,12 @@ class Bug:
     says: str
     property: str
     mutants: tuple[str, ...]
-    show: Callable
-    settings: dict = field(default_factory=dict)
+    show: Callable[["BugControls"], None]
+    settings: Mapping[str, int | str] = field(default_factory=dict)
 
-    def node_overrides(self) -> dict[int, tuple[type[DemoNode], dict]]:
-        """Return {NODE: (node class, settings)}.
-
-        Pass this to LiveCluster as `node_overrides` to put the bug into that node.
-        """
-        return {NODE: (self.node_class(), self.settings)}
+    def node_overrides(self) -> dict[int, NodeOverride]:
+        """Return the `node_overrides` with which LiveCluster puts the bug into node NODE."""
+        return {NODE: NodeOverride(self.node_class(), self.settings)}
 
     def node_class(self) -> type[DemoNode]:
         """Return a kind of node whose firmware has this bug."""

@@ -37,8 +37,8 @@ class SimulatedCollector(Collector):
         name_hash = cluster_hash(cluster.name)
         super().__init__(live.radio, udp, cluster.discovery_key, name_hash, os.urandom)
         self._live = live
-        # The fields of the last SimulationState that was sent, except for its time.
-        self._sent_fields: tuple | None = None
+        # The last state that was sent, with 0 as its time.
+        self._sent_state: SimulationState | None = None
         self._send_at_s = 0.0
         self._readers: list[Subscriber] = []  # the subscribers that have asked for reports
 
@@ -54,8 +54,9 @@ class SimulatedCollector(Collector):
         self.step(now_ms)
 
         fields = live.power(), live.example, live.app_start, live.example_index
-        if now_s >= self._send_at_s or fields != self._sent_fields:
-            self._sent_fields = fields
+        state = SimulationState(0, *fields)
+        if now_s >= self._send_at_s or state != self._sent_state:
+            self._sent_state = state
             self._send_at_s = now_s + EVERY_MS / 1000
             self._send_to_all(self.subscribers, STATE, SimulationState(now_ms, *fields))
 
@@ -88,14 +89,14 @@ class SimulatedCollector(Collector):
             self._send_at_s = 0.0  # A new subscriber gets the state immediately.
         super().subscribe(subscriber, stays, now_ms)
 
-    def handle(self, kind: int, payload: memoryview, subscriber: Subscriber, now_ms: int) -> None:
+    def handle(self, kind: int, content: memoryview, subscriber: Subscriber, now_ms: int) -> None:
         """Perform the action in an ACT datagram. Handle other kinds as a real collector does."""
         if kind != ACT:
-            super().handle(kind, payload, subscriber, now_ms)
+            super().handle(kind, content, subscriber, now_ms)
         elif subscriber in self.subscribers:
             # Only a current subscriber may act, so that an attacker cannot replay old datagrams.
             try:
-                action, *args = json.loads(bytes(payload))
+                action, *args = json.loads(bytes(content))
                 if action == "report":
                     self._add_reader(subscriber)
                 elif action in _ACTIONS:

@@ -19,7 +19,7 @@ from raftnow.host_ui.client.config.cluster_config import BoardEntry, ClusterConf
 from raftnow.tools.board_sim.app_node import AppNode
 from raftnow.tools.demo.collector import SimulatedCollector
 from raftnow.tools.demo.home_assistant import HostNetwork
-from raftnow.tools.demo.live import LiveCluster
+from raftnow.tools.demo.live import LiveCluster, NodeOverride
 from raftnow.tools.demo.running_demo import HOST, DemoError, is_running, mark_running
 from raftnow.tools.sim.node import mac_of
 from raftnow.tools.sim.observer import Observer
@@ -84,7 +84,7 @@ class Demo:
         file: Path,
         app: dict[str, bytes] | None = None,
         seed: int | None = None,
-        node_overrides: dict | None = None,
+        node_overrides: dict[int, NodeOverride] | None = None,
         names: Sequence[str] = (),
         learners: Sequence[str] = (),
         awaits_client: bool = False,

@@ -5,6 +5,7 @@ import select
 import socket
 from urllib.parse import urlsplit
 
+from raftnow.host_ui.client.config.board_config import GatewayTable
 from raftnow.raft.interfaces import Buffer
 from raftnow.tools.demo.running_demo import DemoError
 from raftnow.tools.sim.medium.memory_router import MemoryNetwork, MemoryRouter
@@ -14,18 +15,17 @@ _PORT = 1883
 _READ = 512  # A read takes at most this many bytes, as on a board.
 
 
-def gateway_settings(broker: str, port: int, **others: object) -> dict:
+def gateway_settings(broker: str, port: int) -> GatewayTable:
     """Return the cluster file's [gateway] table for a broker, with dummy Wi-Fi credentials."""
     return {
         "wifi": "home",
         "wifi_password": "at the door",
         "broker": broker,
         "port": port,
-        **others,
     }
 
 
-def gateway_settings_at(broker: str) -> dict:
+def gateway_settings_at(broker: str) -> GatewayTable:
     """Return the [gateway] table for a broker given as [user:password@]address[:port].
 
     Raises:
@@ -42,11 +42,12 @@ def gateway_settings_at(broker: str) -> dict:
             f"cannot find the broker {broker} ({error}): write user:password@address"
         ) from None
 
-    user = {}
+    table = gateway_settings(address, port)
+    table["ntp_server"] = ""  # Simulated nodes have no Internet.
     if parts.username:
-        user = {"user": parts.username, "password": parts.password or ""}
-    # Use no time server, because simulated nodes have no Internet.
-    return gateway_settings(address, port, ntp_server="", **user)
+        table["user"] = parts.username
+        table["password"] = parts.password or ""
+    return table
 
 
 class HostStream:

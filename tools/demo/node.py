@@ -1,5 +1,7 @@
 """The demo's kind of node: it survives a crash, and a person operates it."""
 
+from collections.abc import Mapping
+
 from raftnow.firmware.api import errors
 from raftnow.firmware.apps.run import Run
 from raftnow.host_ui.client.protocol.simulated import Part
@@ -26,8 +28,10 @@ def _failure_of(code: int) -> str:
 class DemoNode(AppNode):
     """A node that restarts after an exception in its firmware, and explains what it does."""
 
-    def __init__(self, world: World, settings: dict, timing: Timing | None, drift_ppm: int) -> None:
-        super().__init__(world, settings, timing, drift_ppm)
+    def __init__(
+        self, world: World, settings: Mapping[str, object], timing: Timing | None, drift_ppm: int
+    ) -> None:
+        super().__init__(world, dict(settings), timing, drift_ppm)
         # Printed at the next boot, because a sleeping node cannot send output.
         self._boot_message = ""
         # Each pin has a token that identifies its latest input. A delayed button release is skipped
