@@ -52,7 +52,7 @@ def write(link, value):
 def test_a_collector_is_found_without_an_address(demo, link):
     with link_to(demo, demo.cluster.port, host="") as discovering:
         assert discovering.wait_leader(WAIT_S)
-        assert discovering.host == "127.0.0.1"
+        assert discovering.transport.host == "127.0.0.1"
         write(discovering, 5)
 
     # A client of another cluster gets no answer.
