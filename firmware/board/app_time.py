@@ -11,19 +11,19 @@ from raftnow.firmware.services.time_of_day import check_board_time
 TYPE_CHECKING = False
 if TYPE_CHECKING:
 
-    def sleep_ms(ms: int, call: str = "time.sleep") -> None:  # type: ignore[replaces the imported function]
+    def sleep_ms(ms: int, call: str = "time.sleep") -> None:
         """The signature of the replacement."""
 
 
-def sleep(seconds: float) -> None:  # type: ignore[replaces the imported function]
+def sleep(seconds: float) -> None:
     """Sleep for `seconds`, with the resolution of MicroPython's own function on an ESP32."""
     sleep_ms(int(1000 * seconds))
 
 
-def gmtime(*seconds: int) -> tuple[int, ...]:  # type: ignore[replaces the imported function]
+def gmtime(*seconds: int) -> tuple[int, ...]:
     """Like MicroPython's gmtime, but reject Unix times. They would give a date 30 years off."""
     check_board_time(*seconds)
     return _gmtime(*seconds)
 
 
-localtime = gmtime  # type: ignore[replaces the imported function]
+localtime = gmtime
