@@ -145,6 +145,11 @@ def test_condition_that_is_not_a_function_is_rejected(app, method):
         sim.run(0.1)  # the simulation must still work
 
 
+def test_name_that_is_not_a_string_is_rejected_as_such(app):
+    with pytest.raises(ValueError, match="the name 1: it must be a string"):
+        Simulation(app("pass"), nodes=[1, 2, 3])
+
+
 def test_partition_takes_a_single_node_as_a_group(app):
     with Simulation(app("pass"), ["hall", "shed", "porch"]) as sim:
         sim.partition("hall")
