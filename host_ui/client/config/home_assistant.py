@@ -15,9 +15,7 @@ from raftnow.firmware.home_assistant.entities import entry_of
 from raftnow.firmware.home_assistant.mqtt import level
 from raftnow.firmware.services.expiry import with_ttl
 from raftnow.firmware.store.encoding import encode_key, is_decimal
-from raftnow.host_ui.client.config.board_config import (
-    Declaration,
-)
+from raftnow.host_ui.client.config.board_config import Declaration
 
 if TYPE_CHECKING:
     from raftnow.firmware.config.gateway import EntityEntry
@@ -79,7 +77,7 @@ _SLIDES = {"pos_tpl": _OR_ZERO, "pl_open": "100", "pl_cls": "0", "pl_stop": None
 _HEATS = {"modes": ["off", "heat"], "val_tpl": _OR_UNKNOWN}
 _TEMPLATES = " command_template value_template optimistic"
 
-_OWN_OPTIONS = {"component", "exclude", "ttl"}  # These are for the gateway, not for Home Assistant.
+_OWN_OPTIONS = ("component", "exclude", "ttl")  # These are for the gateway, not for Home Assistant.
 COMMON_OPTIONS = (
     "name icon device entity_category entity_picture default_entity_id enabled_by_default"
     " visible_by_default"
@@ -210,7 +208,7 @@ def decode_entry(entry: "EntityEntry") -> dict[str, Any]:
         # The options are stored as a JSON object with a comma in place of its opening brace.
         options = json.loads("{" + entry["options"].removeprefix(","))
     named = {names.get(name, name): value for name, value in options.items()}
-    own = {name: value for name, value in entry.items() if name in _OWN_OPTIONS}
+    own = {name: entry.get(name) for name in _OWN_OPTIONS if name in entry}
     return own | named
 
 
@@ -303,7 +301,7 @@ def _gateway_entry(name: str, declared: Declaration) -> "EntityEntry":
             _add_own_key(name, declared, own_role, entry, options)
 
     # All remaining options are passed on to Home Assistant.
-    for option in declared.keys() - roles.keys() - _OWN_OPTIONS:
+    for option in declared.keys() - roles.keys() - set(_OWN_OPTIONS):
         options[ABBREVIATIONS.get(option, option)] = declared[option]
 
     # The gateway adds default options of its own. "omit" lists the defaults that it must leave out,

@@ -245,3 +245,10 @@ def test_entities_of_a_lost_cluster_file_are_recovered_from_the_gateway(has_all)
     )
 
     assert expand(contract(expand(declared))) == expand(declared)
+
+
+def test_recovered_entity_begins_with_its_component():
+    """MicroPython's dicts have no order, so a node may report the fields in any."""
+    reported = {"temp": {"ttl": 60, "component": "sensor"}}
+
+    assert list(contract(reported)["temp"]) == ["component", "ttl"]
