@@ -55,7 +55,7 @@ class Mirror:
     """The records of the range `keys`, as far as they have been received.
 
     Attributes:
-        boot: The node's (incarnation, epoch). Its revisions mean nothing in another boot.
+        boot: The node's run when it was read. Its revisions mean nothing in another run.
         cursor: The keys before this one have been received.
     """
 
