@@ -8,6 +8,7 @@ An app sees only what MicroPython has, and no clock but the simulated one.
     dropped_coroutines.py   notices a forgotten `await`
     stack.py         whether a board would have the stack to run its node during that pause
     fake_chip.py     the modules and pins available to an app; fakes/ has `machine` and others
+    interfaces.py    what those fakes need of their chip
     circuit.py       the pins, wiring and sleep state of a board, which outlast its app
     filesystem.py    `open` and `os`
     hardware.py      `attach(board)`, with which users add their own hardware

@@ -19,8 +19,8 @@ from functools import cache, lru_cache, partial
 from pathlib import Path
 from random import Random
 from traceback import walk_stack
-from types import CodeType, FrameType, ModuleType, SimpleNamespace
-from typing import TYPE_CHECKING, Any, TypedDict
+from types import CodeType, FrameType, ModuleType
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from raftnow.firmware.apps.lock_guard import LOCK_OVERDUE, WATCH_MS
 from raftnow.firmware.apps.run import BLOCKED, NO_ESPNOW
@@ -32,6 +32,13 @@ from raftnow.tools.board_sim import framebuf, stdlib
 from raftnow.tools.board_sim.circuit import Circuit
 from raftnow.tools.board_sim.dropped_coroutines import WATCH, DroppedCoroutines, WatchCalls
 from raftnow.tools.board_sim.filesystem import FileSystem
+from raftnow.tools.board_sim.interfaces import (
+    Chip,
+    ChipSettings,
+    OutputMessage,
+    WatchdogMessage,
+    Word,
+)
 from raftnow.tools.board_sim.networking import WLAN, Networking
 from raftnow.tools.board_sim.part_names import name_in_caller
 from raftnow.tools.build import ROOT
@@ -54,6 +61,7 @@ _CONSOLE_FIFO_BYTES = 128
 # The packages of raftnow that are installed on a board.
 BOARD_PACKAGES = ("raftnow.raft.", "raftnow.firmware.")
 _CHECKPOINT = "__checkpoint__"  # the name of FakeChip.checkpoint in an app
+_Source = TypeVar("_Source")
 
 
 class Blocked(KeyboardInterrupt):
@@ -64,14 +72,8 @@ class Reset(KeyboardInterrupt):
     """Raised, with the reason, when an app is ended by force. It propagates through asyncio."""
 
 
-class _Message(TypedDict, total=False):
-    """What a fake tells of an output: fields of a Part. A virtual board sends it as JSON."""
-
-    pin: int
-    level: float
-    hz: int
-    colours: list[list[int]]
-    rows: list[str]
+class _Link(NamedTuple):
+    mac: bytes
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -125,7 +127,7 @@ class FakeChip:
     def __init__(self, mac: bytes, circuit: Circuit, node: Surroundings) -> None:
         self.node = node
         self.circuit = circuit
-        self.link = SimpleNamespace(mac=mac)
+        self.link = _Link(mac)
         self.rtc = circuit.rtc
         self.rtc_time = circuit.rtc_time
         self.i2c = circuit.i2c
@@ -139,7 +141,7 @@ class FakeChip:
         self.networking = Networking(
             mac, node.channel, node.router, self.sleep_us, self.sleep_ms, node.holds_lock
         )
-        self.settings = {
+        self.settings: ChipSettings = {
             "chip": circuit.chip,
             "reset_cause": circuit.reset_cause,
             "wake_reason": circuit.wake_reason,
@@ -148,7 +150,7 @@ class FakeChip:
         }
         self.coroutines = DroppedCoroutines()
         # The contents of machine.mem32.
-        self.words: dict[int, object] = {}
+        self.words: dict[int, Word] = {}
         # Maps each pin to its peripheral, such as a lamp or a button.
         self.parts: dict[int, Part] = {}
         # How long the current step has blocked the node.
@@ -176,7 +178,7 @@ class FakeChip:
         # How many pin handlers are waiting to run.
         self._pending_handlers = 0
 
-    def tell(self, message: _Message) -> None:
+    def tell(self, message: OutputMessage | WatchdogMessage) -> None:
         """Record a fake's `message` that an output has changed. Other messages are ignored."""
         if "pin" not in message:
             return
@@ -229,7 +231,7 @@ class FakeChip:
         if self._pending_handlers:
             self.node.run_handlers()
 
-    def interrupt(self, handler: Callable[[Any], object], pin: Any) -> None:
+    def interrupt(self, handler: Callable[[_Source], object], pin: _Source) -> None:
         """Schedule `handler(pin)`, unless the scheduler's queue is full."""
 
         def run() -> None:
@@ -249,8 +251,8 @@ class FakeChip:
         timer_id: int,
         period_ms: int,
         is_periodic: bool,
-        callback: Callable[[object], object],
-        timer: object,
+        callback: Callable[[_Source], object] | None,
+        timer: _Source,
     ) -> None:
         """Start or restart the timer `timer_id`, which calls `callback(timer)` when it expires."""
 
@@ -259,6 +261,8 @@ class FakeChip:
             if self._timers.get(timer_id) is expire:
                 if is_periodic:
                     self.node.later(period_ms, expire)
+                if callback is None:  # A chip does not check for this either, and calls None.
+                    raise TypeError("'NoneType' object is not callable")
                 self.coroutines.watch(callback(timer))
 
         self._timers[timer_id] = expire
@@ -454,7 +458,8 @@ class Modules:
         overrides[_CHECKPOINT] = chip.checkpoint
         overrides[WATCH] = chip.coroutines.watch
         self._builtins = stdlib.builtins_of_app() | overrides | self._user_fakes_in(subset.BUILTINS)
-        self._loaded: dict[str, Any] = {"_chip": chip}
+        chip_module: Chip = chip  # The fakes are type-checked against this interface.
+        self._loaded: dict[str, Any] = {"_chip": chip_module}
         self._load_time()
 
     def _load_time(self) -> None:

@@ -48,7 +48,7 @@ async def _answer(cluster: "Any", results: list[int]) -> None:
     await _insist(cluster.set, key_of(cluster.node.id), text)
 
 
-async def _insist(call: "Callable[..., Awaitable]", *arguments: object) -> object:
+async def _insist(call: "Callable[..., Awaitable[object]]", *arguments: object) -> object:
     while True:
         try:
             return await call(*arguments)

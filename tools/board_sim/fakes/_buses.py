@@ -12,6 +12,10 @@ import _chip
 from _pin import MODEL, Pin, claim
 from _ssd1306 import SSD1306
 
+TYPE_CHECKING = False  # MicroPython has no module `typing`
+if TYPE_CHECKING:
+    from raftnow.tools.board_sim.interfaces import I2CDevice
+
 _DISPLAY_ADDRESS = 0x3C
 _SCANNED = range(0x08, 0x78)
 _I2C_BYTE_BITS = 9  # Each byte is followed by an ack bit.
@@ -20,14 +24,15 @@ _OUTPUT_LINES = ("sck", "mosi", "tx", "rts")
 _INPUT_LINES = ("miso", "rx", "cts")
 
 # Maps the SDA pin of a bus to the display on that bus.
-_displays = {}
+_displays: dict[int, SSD1306] = {}
 
 
-def _claim_pins(options: dict) -> None:
+def _claim_pins(options: dict[str, Pin | int | None]) -> None:
     """Check the pins among the `options` of an SPI bus or a UART. None and -1 mean no pin."""
     for name in _OUTPUT_LINES + _INPUT_LINES:
-        if options.get(name) not in (None, -1):
-            claim(options[name], is_output=name in _OUTPUT_LINES)
+        pin = options.get(name)
+        if pin is not None and pin != -1:
+            claim(pin, is_output=name in _OUTPUT_LINES)
 
 
 def _block(bits: int, hz: int) -> None:
@@ -57,7 +62,7 @@ class SoftI2C:
         pin = claim(sda, is_output=True)
         self._display = _displays.setdefault(pin, SSD1306(pin))
 
-    def _transfer(self, address: int, count: int) -> object:
+    def _transfer(self, address: int, count: int) -> I2CDevice:
         """Block while the address and `count` bytes are sent, and return the addressed device."""
         _block(_I2C_BYTE_BITS, self._hz)
         device = self._devices().get(address)
@@ -67,8 +72,8 @@ class SoftI2C:
         _block(_I2C_BYTE_BITS * count, self._hz)
         return device
 
-    def _devices(self) -> dict[int, object]:
-        devices = {_DISPLAY_ADDRESS: self._display}
+    def _devices(self) -> dict[int, I2CDevice]:
+        devices: dict[int, I2CDevice] = {_DISPLAY_ADDRESS: self._display}
         devices.update(_chip.i2c)
         return devices
 
@@ -80,7 +85,7 @@ class SoftI2C:
     def writeto(self, addr: int, buf: bytes | bytearray | str, stop: bool = True) -> int:
         return self.writevto(addr, [buf])
 
-    def writevto(self, addr: int, vector: list[bytes], stop: bool = True) -> int:
+    def writevto(self, addr: int, vector: list[bytes | bytearray | str], stop: bool = True) -> int:
         data = b"".join([_bytes_of(buf) for buf in vector])
         device = self._transfer(addr, len(data))
         device.write(data)
@@ -146,10 +151,10 @@ class SoftSPI:
     LSB = 1
     _HZ_MAX = 1_200_000  # MICROPY_HW_SOFTSPI_MAX_BAUDRATE in ports/esp32/mpconfigport.h
 
-    def __init__(self, baudrate: int = 500000, **options: object) -> None:
+    def __init__(self, baudrate: int = 500000, **options: Pin | int | None) -> None:
         self.init(baudrate, **options)
 
-    def init(self, baudrate: int | None = None, **options: object) -> None:
+    def init(self, baudrate: int | None = None, **options: Pin | int | None) -> None:
         _claim_pins(options)
         if baudrate:
             self._hz = min(baudrate, self._HZ_MAX)
@@ -179,7 +184,7 @@ class SPI(SoftSPI):
 
     _HZ_MAX = 80_000_000
 
-    def __init__(self, id: int, baudrate: int = 500000, **options: object) -> None:
+    def __init__(self, id: int, baudrate: int = 500000, **options: Pin | int | None) -> None:
         if id not in (1, 2):
             raise ValueError("SPI(%d) doesn't exist" % id)
         self.init(baudrate, **options)
@@ -195,14 +200,22 @@ class UART:
     RTS = 1
     CTS = 2
 
-    def __init__(self, id: int, baudrate: int = 115200, *format: int, **options: object) -> None:
+    def __init__(
+        self,
+        id: int,
+        baudrate: int = 115200,
+        *format: int,
+        timeout: int | None = None,
+        txbuf: int | None = None,
+        **options: Pin | int | None,
+    ) -> None:
         if id not in (0, 1, 2):
             raise ValueError("UART(%d) does not exist" % id)
         self._timeout_ms = 0
         self._txbuf = 256
         # When the UART will finish sending its last byte.
         self._sent_at_us = 0
-        self.init(baudrate, **options)
+        self.init(baudrate, timeout=timeout, txbuf=txbuf, **options)
 
     def init(
         self,
@@ -210,7 +223,7 @@ class UART:
         *format: int,
         timeout: int | None = None,
         txbuf: int | None = None,
-        **options: object,
+        **options: Pin | int | None,
     ) -> None:
         _claim_pins(options)
         # ports/esp32/machine_uart.c first waits up to a second for the unsent bytes.

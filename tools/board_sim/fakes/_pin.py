@@ -6,7 +6,6 @@ from _models import MODELS
 TYPE_CHECKING = False  # MicroPython has no module `typing`
 if TYPE_CHECKING:
     from collections.abc import Callable
-    from typing import Self
 
 DEEPSLEEP = 4
 
@@ -65,9 +64,10 @@ class Pin:
     WAKE_HIGH = 5
     DRIVE_0, DRIVE_1, DRIVE_2, DRIVE_3 = range(4)
 
-    _pins = {}
+    _pins: "dict[int, Pin]" = {}
+    _id: int
 
-    def __new__(cls, id: "Pin | int", *args: int, **options: object) -> Self:
+    def __new__(cls, id: "Pin | int", *args: int, **options: object) -> "Pin":
         """Return the one Pin object for `id`, as a board does. It is created on first use."""
         if isinstance(id, Pin):
             return id
@@ -170,7 +170,7 @@ class Pin:
 
     def irq(
         self,
-        handler: Callable | None = None,
+        handler: "Callable[[Pin], object] | None" = None,
         trigger: int = IRQ_RISING | IRQ_FALLING,
         wake: int | None = None,
         **options: object,

@@ -4,7 +4,6 @@ import time
 
 import _chip
 import _pin
-from machine import Pin
 
 # drivers/dht/dht.c waits for 250 ms and 18 ms, and then reads 40 bits of about 0.1 ms each.
 _MEASURE_US = 272_000
@@ -13,7 +12,7 @@ _MEASURE_US = 272_000
 class DHTBase:
     """A sensor at `pin`. The user sets its temperature, and its humidity is always 50 %."""
 
-    def __init__(self, pin: Pin) -> None:
+    def __init__(self, pin: _pin.Pin) -> None:
         _pin.claim(pin, is_output=True)  # The chip begins each measurement.
         self.pin = pin
         self._celsius = 0

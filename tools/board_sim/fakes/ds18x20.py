@@ -4,7 +4,8 @@ import time
 
 import _chip
 import _pin
-from onewire import OneWire, _block
+from _onewire_timing import block
+from onewire import OneWire
 
 _CONVERSION_MS = 750
 # The sensor reports this temperature, in degrees Celsius, until its first conversion completes.
@@ -37,7 +38,7 @@ class DS18X20:
         return 3 - resolution
 
     def write_scratch(self, rom: bytes, settings: bytes) -> None:
-        _block(2, 2 + len(rom) + len(settings))
+        block(2, 2 + len(rom) + len(settings))
         self._settings = bytes(settings)
 
     def read_scratch(self, rom: bytes) -> bytearray:
@@ -47,7 +48,7 @@ class DS18X20:
 
     def convert_temp(self) -> None:
         """Start a conversion, which takes 750 ms at the full resolution."""
-        _block(1, 2)
+        block(1, 2)
         # The full resolution is 1/16 degree. Each dropped bit halves the number of steps.
         steps_per_degree = 16 >> self._dropped_bits()
         self._next_celsius = round(self._ambient_celsius() * steps_per_degree) / steps_per_degree
@@ -55,9 +56,8 @@ class DS18X20:
 
     def read_temp(self, rom: bytes) -> float:
         """Return the last converted temperature, in degrees Celsius."""
-        _block(2, 2 + len(rom) + 9)  # two commands, the address and the scratchpad
-        has_conversion_begun = self._begun_ms is not None
-        if has_conversion_begun:
+        block(2, 2 + len(rom) + 9)  # two commands, the address and the scratchpad
+        if self._begun_ms is not None:  # A conversion has begun.
             # Each dropped bit halves the time that a conversion takes.
             conversion_ms = _CONVERSION_MS >> self._dropped_bits()
             if time.ticks_diff(time.ticks_ms(), self._begun_ms) >= conversion_ms:

@@ -25,7 +25,18 @@ from _pin import DEEPSLEEP, Pin  # noqa: F401
 TYPE_CHECKING = False  # MicroPython has no module `typing`
 if TYPE_CHECKING:
     from collections.abc import Callable
-    from typing import Self
+    from typing import TypedDict, Unpack
+
+    class _TimerOptions(TypedDict, total=False):
+        """The arguments of `Timer.init`."""
+
+        mode: int
+        callback: "Callable[[Timer], object] | None"
+        period: int
+        tick_hz: int
+        freq: float | None
+        hard: bool
+
 
 PIN_WAKE = EXT0_WAKE
 SLEEP = 2
@@ -146,9 +157,10 @@ class Timer:
     ONE_SHOT = 0
     PERIODIC = 1
 
-    _timers = {}
+    _timers: "dict[int, Timer]" = {}
+    _id: int
 
-    def __new__(cls, id: int, **options: object) -> Self:
+    def __new__(cls, id: int, **options: object) -> "Timer":
         """Return the one Timer object for `id`, as a board does. It is created on first use."""
         if not 0 <= id < _pin.MODEL.timers:
             raise ValueError("invalid Timer number")
@@ -160,7 +172,7 @@ class Timer:
             timer._period_ms = 0
         return cls._timers[id]
 
-    def __init__(self, id: int, **options: object) -> None:
+    def __init__(self, id: int, **options: Unpack[_TimerOptions]) -> None:
         if options:
             self.init(**options)
 
@@ -172,7 +184,7 @@ class Timer:
         self,
         *,
         mode: int = PERIODIC,
-        callback: Callable | None = None,
+        callback: "Callable[[Timer], object] | None" = None,
         period: int = -1,
         tick_hz: int = 1000,
         freq: float | None = None,
@@ -253,7 +265,7 @@ class Signal:
 
     def value(self, level: object = None) -> int | None:
         if level is None:
-            return self._pin.value() ^ self._invert
+            return (1 if self._pin.value() else 0) ^ self._invert
         self._pin.value(not level if self._invert else level)
 
     def on(self) -> None:

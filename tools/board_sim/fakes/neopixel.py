@@ -4,13 +4,12 @@ import time
 
 import _chip
 import _pin
-from machine import Pin
 
 
 class NeoPixel:
     """A strip of `n` LEDs at `pin`. `bpp` is 3 (RGB) or 4 (RGBW)."""
 
-    def __init__(self, pin: Pin, n: int, bpp: int = 3, timing: int = 1) -> None:
+    def __init__(self, pin: _pin.Pin, n: int, bpp: int = 3, timing: int = 1) -> None:
         _pin.claim(pin, is_output=True)
         self.pin = pin
         self.n = n

@@ -1,19 +1,9 @@
 """Fake `onewire`: a 1-Wire bus with a single thermometer (ds18x20)."""
 
-import time
-
 import _pin
-from machine import Pin
+from _onewire_timing import block
 
 ROM = b"\x28raft01\x00"
-# From extmod/modonewire.c.
-_RESET_US = 960
-_BIT_US = 70
-
-
-def _block(resets: int, count: int) -> None:
-    """Block for as long as the bus needs for its `resets`, and to send or receive `count` bytes."""
-    time.sleep_us(resets * _RESET_US + 8 * count * _BIT_US)
 
 
 class OneWireError(Exception):
@@ -23,11 +13,11 @@ class OneWireError(Exception):
 class OneWire:
     """The bus at `pin`."""
 
-    def __init__(self, pin: Pin) -> None:
+    def __init__(self, pin: _pin.Pin) -> None:
         _pin.claim(pin, is_output=True)
         self.pin = pin
 
     def scan(self) -> list[bytearray]:
         """Return the addresses of all devices on the bus."""
-        _block(1, 1 + 3 * len(ROM))  # Each bit of an address is read twice, and written once.
+        block(1, 1 + 3 * len(ROM))  # Each bit of an address is read twice, and written once.
         return [bytearray(ROM)]
