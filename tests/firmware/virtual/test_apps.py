@@ -425,6 +425,32 @@ async def main(cluster):
         assert "epochs 94668480" in running.console(1)
 
 
+def test_old_board_survives_a_deadline_that_dates_from_its_boot():
+    """The time of day is first due at 0 ms, and `ticks_add` takes at most 6.2 days.
+
+    The app does what the gateway does with the time server's answer, in a step that has no time
+    left for the new deadline.
+    """
+    source = """
+import asyncio
+from raftnow.firmware.board.supervisor import clock
+
+async def main(cluster):
+    clock._total_ms += 7 * 24 * 3600 * 1000
+    await asyncio.sleep(2)
+    cluster._time_of_day().set(1, 1000)
+    try:
+        await asyncio.sleep(1)
+        print("the node has waited")
+    finally:
+        print("the app ends")
+"""
+    with ClusterWithApp(source) as running:
+        running.wait_for(1, "the app ends")
+
+        assert "the node has waited" in running.console(1)
+
+
 def test_slow_step_of_the_node_is_not_blamed_on_an_app_that_has_just_started():
     # The app patches the firmware so that the node's next step, and only that one, takes 1.5 s.
     source = """
