@@ -45,6 +45,7 @@ OPTIONS = {
     "has_eui64",
     "is_c5",
     "applied_log",
+    "age_ms",
     "dns_port",
 }
 
@@ -139,6 +140,7 @@ class VirtualBoards:
             has_eui64: Whether the board is an ESP32-C5 or C6.
             is_c5: Whether it has the name and the few transmit buffers of an ESP32-C5.
             applied_log: A host file to which the board appends each command that it applies.
+            age_ms: What the node's clock reads at each boot, as if it had been on for so long.
         """
         unknown = set(options) - OPTIONS
         if unknown:

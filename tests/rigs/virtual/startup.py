@@ -256,6 +256,10 @@ def main(namespace: dict) -> None:
     sys.path[:] = mount_frozen_modules(*romfs_address_and_size)
     if applied_log:
         log_commands(applied_log)
+    if "age_ms" in settings:
+        from raftnow.firmware.board.supervisor import clock
+
+        clock._total_ms += settings["age_ms"]
     sys.argv[:] = []
     gc.collect()
     sys.modules["micropython"].kbd_intr(_CTRL_C)
