@@ -49,7 +49,6 @@ _MUST_BE_ZERO = (
     "elections",
     "locks_lost",
     "lost_idle",
-    "no_quorum",
 )
 
 

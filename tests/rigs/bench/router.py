@@ -64,6 +64,7 @@ def router_outage(
     - `layout` gives the number of nodes. In "two of three", one node is off. In "three in a row",
       one node reaches the leader only through a relay node.
     - `no_quorum` counts how often `has_quorum` is false after a step of a node's main loop.
+      That happens for a moment if a follower begins a pre-vote while the leader sweeps.
     - `log_entries` counts the entries written during the outage. It should be 1, because the leader
       writes one entry to dismiss the active gateway.
 
