@@ -1,4 +1,9 @@
-"""The check that a healthy holder keeps its lock, and a holder that never leaves by itself."""
+"""The check that a healthy holder keeps its lock, and a holder that never leaves by itself.
+
+After `require_lock_retention`, a world has one more property:
+
+    lock retention   no lock is lost while its holder and a majority have power and lossless links
+"""
 
 from itertools import combinations, permutations
 
