@@ -9,6 +9,7 @@ from typer.testing import CliRunner
 
 from docs.generators import tables
 from raftnow.host_ui.client.errors import UserError
+from raftnow.tools.sim.faults.random_faults import isolate
 from tests.rigs import __main__ as rigs
 from tests.rigs.bench import (
     chip,
@@ -17,8 +18,10 @@ from tests.rigs.bench import (
     plots,
     relay,
     report,
+    router,
     wear,
 )
+from tests.rigs.bench.cluster import BenchCluster
 from tests.rigs.ram import measure
 
 # Arguments for a minimal run of each benchmark that has no test of its own below.
@@ -120,6 +123,21 @@ def test_neighbouring_cluster_takes_some_processor_time():
     # A foreign frame is dropped by its header, so it costs far less than one of the node's own.
     assert 1 < shared["load"] / alone["load"] < 1.4
     assert shared["borne"]
+
+
+def test_node_that_is_cut_off_counts_as_a_lasting_loss_of_the_quorum():
+    cluster = BenchCluster(3)
+    world = cluster.world
+    cluster.wait(lambda: all(node.running.replica.is_current() for node in world.alive()))
+    watch = router.QuorumWatch()
+    world.observers.append(watch)
+    world.run(500)
+    assert watch.losses == 0
+
+    isolate(world, cluster.followers()[0])
+    world.run(1000)
+
+    assert 0 < watch.long_losses < watch.losses
 
 
 @pytest.mark.parametrize("lost, not_zero", [(0, []), (1, ["router_outage: locks_lost"])])

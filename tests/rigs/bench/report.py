@@ -48,6 +48,7 @@ HOME_ASSISTANT = tables.README.parent / "docs" / "how-to" / "home-assistant.md"
 _MUST_BE_ZERO = (
     "elections",
     "locks_lost",
+    "long_no_quorum",
     "lost_idle",
 )
 

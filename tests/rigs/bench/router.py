@@ -44,15 +44,25 @@ class RouterCluster(BenchCluster):
         return round((self.world.now_ms - began_ms) / 1000, 1)
 
 
-class _QuorumWatch(Observer[SimulatedNode]):
+class QuorumWatch(Observer[SimulatedNode]):
     """Counts the steps after which an app would find `has_quorum` false."""
 
-    losses = 0
+    def __init__(self) -> None:
+        self.losses = 0
+        self.long_losses = 0
+        self._lost_ms: dict[int, float] = {}
 
     def stepped(self, node: SimulatedNode) -> None:
         """Count each step after which the node has no quorum."""
-        if not node.running.replica.is_current():
-            self.losses += 1
+        if node.running.replica.is_current():
+            self._lost_ms.pop(node.id, None)
+            return
+
+        now_ms = node.world.now_ms
+        lost_ms = self._lost_ms.setdefault(node.id, now_ms)
+        self.losses += 1
+        if now_ms - lost_ms > node.raft.settings.election_min_ms:
+            self.long_losses += 1
 
 
 def router_outage(
@@ -65,6 +75,8 @@ def router_outage(
       one node reaches the leader only through a relay node.
     - `no_quorum` counts how often `has_quorum` is false after a step of a node's main loop.
       That happens for a moment if a follower begins a pre-vote while the leader sweeps.
+    - `long_no_quorum` counts those of the steps at which it has been false for longer than the
+      shortest election timeout. It must be 0.
     - `log_entries` counts the entries written during the outage. It should be 1, because the leader
       writes one entry to dismiss the active gateway.
 
@@ -88,7 +100,7 @@ def _measure_outage(layout: str, minutes: float, seed: int) -> dict:
     leaders_before = len(world.checks.leaders)
     log = world.nodes[cluster.leader()].raft.log
     last_index = log.last_index
-    watch = _QuorumWatch()
+    watch = QuorumWatch()
     world.observers.append(watch)
 
     cluster.wifi.set_router(ROUTER_OFF)
@@ -98,6 +110,7 @@ def _measure_outage(layout: str, minutes: float, seed: int) -> dict:
         "minutes": minutes,
         "locks_lost": world.checks.counts["locks lost"],
         "no_quorum": watch.losses,
+        "long_no_quorum": watch.long_losses,
         "elections": len(world.checks.leaders) - leaders_before,
         "log_entries": log.last_index - last_index,
     }
