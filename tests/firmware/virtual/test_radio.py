@@ -58,9 +58,9 @@ def test_the_radio_uses_the_rate_of_the_config_if_the_chip_can(
     """`has_eui64` makes the board an ESP32-C6, which always sends at 1 Mbit/s."""
     start(boards, "A", has_eui64=has_eui64)
     boards.ask("A", f"radio=EspNowRadio(6, rate={rate!r}); radio.send(frame); time.sleep_ms(50)")
-    (station,) = boards.air.call("stats")["stations"].values()
+    (used_us,) = boards.air.call("airtimes_us").values()
 
-    assert station["airtime_us"] == airtime_us(40, expected_mbps)
+    assert used_us == airtime_us(40, expected_mbps)
 
 
 def test_the_radio_notices_that_a_router_changes_the_channel(boards):

@@ -89,6 +89,6 @@ def test_virtual_board_matches_the_transcript(path, tmp_path):
 def wait_for_quiet(boards):
     """Wait until the air's counters stop changing, which means that all frames have been sent."""
     previous = None
-    while previous != (counters := boards.air.call("stats")["stations"]):
+    while previous != (counters := boards.air.call("airtimes_us")):
         previous = counters
         time.sleep(PAUSE_S)

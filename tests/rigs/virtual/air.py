@@ -71,6 +71,10 @@ class VirtualAir:
             channel = self._air.stations[mac].medium.channel
             self._air.station(mac, channel, on=False)
 
+    def airtimes_us(self) -> dict[bytes, int]:
+        """Return {MAC: the total airtime of the frames that the board has sent}."""
+        return {mac: station.airtime_us for mac, station in self._air.stations.items()}
+
     def jam(self, seconds: float) -> None:
         self._air.jam(self._clock.now_us, self._clock.now_us + int(1e6 * seconds))
 
