@@ -2,7 +2,7 @@
 
 MicroPython's asyncio has no public way to see what is due or awaited, or to survive an interrupt.
 Importing this module checks that the private names still exist. A simulated node runs on CPython,
-where only `awaits` and `cancel` work.
+where only `awaited_by`, `awaits`, `is_cancelling` and `cancel` work.
 """
 
 # ruff: noqa: SLF001
@@ -22,8 +22,32 @@ def _require(owner: object, names: str) -> None:
             raise ImportError("asyncio lacks %r: flash the MicroPython that raftnow uses" % name)
 
 
+def _load_repaired(name: str) -> object:
+    """Load `asyncio.<name>` on first use, and repair `wait_for`. Loading early costs 256 bytes.
+
+    When its task ends, `wait_for` wakes the caller by cancelling its sleep. It does so even if the
+    caller has been cancelled meanwhile, and now sleeps elsewhere, typically in a `finally` block.
+    """
+    value = _load(name)
+    if name.startswith("wait_for"):
+        funcs: Any = sys.modules["asyncio.funcs"]
+        wake = funcs._run
+
+        async def wake_if_waiting(waiter: "Any", task: "Any") -> None:
+            timeout_ticks = waiter.ph_key if waiter.data is None else None
+            try:
+                await task
+            except (Exception, asyncio.CancelledError):
+                pass  # `wake` awaits the task again, and gets the same result.
+            if waiter.ph_key == timeout_ticks:
+                await wake(waiter, task)
+
+        funcs._run = wake_if_waiting
+    return value
+
+
 if sys.implementation.name == "micropython":
-    _require(asyncio, "core Task")
+    _require(asyncio, "__getattr__ core Task")
     _core: "Any" = asyncio.core  # type: ignore[not in the stubs]
     _require(_core, "cur_task create_task run_until_complete _exc_context _io_queue _task_queue")
     _require(_core._io_queue, "map")
@@ -35,16 +59,40 @@ if sys.implementation.name == "micropython":
     # Keep asyncio's original functions, because `replace_functions` overwrites them.
     create_task = _core.create_task
     run_until_complete = _core.run_until_complete
+    _load: "Any" = asyncio.__getattr__  # type: ignore[not in the stubs]
+    asyncio.__getattr__ = _load_repaired  # type: ignore[not in the stubs]
 
 
-def awaits(task: "Any", target: "asyncio.Task | None") -> bool:
+def awaited_by(task: "Any") -> "asyncio.Task | None":
+    """Return the task that `task` awaits directly, or None."""
+    # Only CPython's tasks have `uncancel`.
+    awaited = task._fut_waiter if hasattr(task, "uncancel") else task.data
+    return awaited if isinstance(awaited, asyncio.Task) else None
+
+
+def awaits(task: "asyncio.Task | None", target: "asyncio.Task | None") -> bool:
     """Return True if `task` is `target` or awaits it. Cancelling `task` then cancels `target`."""
-    while isinstance(task, asyncio.Task):
+    while task is not None:
         if task is target:
             return True
-        # Move on to what this task awaits. MicroPython stores that in `data`, and CPython in
-        # `_fut_waiter`. Only CPython's tasks have `uncancel`.
-        task = getattr(task, "_fut_waiter" if hasattr(task, "uncancel") else "data")
+        task = awaited_by(task)
+    return False
+
+
+def is_cancelling(task: "Any") -> bool:
+    """Return True if `task` has been cancelled, or awaits a task that has.
+
+    MicroPython knows that only until the task runs, and again if the cancellation has ended it.
+    """
+    while task is not None:
+        if hasattr(task, "uncancel"):  # Only CPython's tasks have this method.
+            if task.cancelling():
+                return True
+        elif task.data is asyncio.CancelledError:
+            return True
+        elif task.done():
+            return type(task.data) is asyncio.CancelledError
+        task = awaited_by(task)
     return False
 
 

@@ -5,6 +5,6 @@ deploy                                sending that bundle by radio
 trial_and_rollback                    which app a node runs, and when it returns to the last one
 runner, run                           starting and stopping the app and its tasks
 restart_policy, lock_guard            what follows when the app fails, or is stuck in a lock
-deep_sleep, wlan, stray_tasks         features that only some apps need, loaded on demand
+deep_sleep, wlan, child_tasks         features that only some apps need, loaded on demand
 settings, settings_*                  pushed settings: their choice, files and rollout
 """

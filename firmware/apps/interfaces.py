@@ -57,6 +57,10 @@ class Platform(Protocol):
         """Start a task in the app's event loop."""
         ...
 
+    def is_in_handler(self) -> bool:
+        """Return True if the caller runs inside a pin or timer handler."""
+        ...
+
     def origin_of(self, coroutine: Any) -> str:
         """Describe the new task for `coroutine`, so that a user can find it in the app's code."""
         ...

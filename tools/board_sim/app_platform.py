@@ -603,6 +603,9 @@ class SimulatedPlatform:
     def create_task(self, coroutine: _Coroutine) -> _Task:
         return asyncio.Task(coroutine, loop=self._loop)
 
+    def is_in_handler(self) -> bool:
+        return self._chip.is_in_handler
+
     def origin_of(self, coroutine: _Coroutine) -> str:
         """Return the app's current line, which is the one that creates a task for `coroutine`."""
         return self._current_line()

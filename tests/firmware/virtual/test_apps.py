@@ -308,7 +308,7 @@ def test_app_that_imports_espnow_fails_and_its_node_goes_on():
         running.assert_write_commits(node=1, key=0, value=1)
 
 
-def test_task_that_outlives_its_lock_is_named():
+def test_task_that_would_outlive_its_lock_is_named():
     source = """
 import asyncio
 async def heat():
@@ -318,7 +318,7 @@ async def main(cluster):
         asyncio.create_task(heat())
 """
     with ClusterWithApp(source) as running:
-        running.wait_for(1, "the task of heat() has outlived the lock 'heater'")
+        running.wait_for(1, "the task of heat() ends with the lock 'heater'")
 
 
 def test_wlan_is_a_class_and_an_access_point_can_be_named_before_it_is_on():

@@ -70,6 +70,11 @@ BODIES = {
         + indent(_code_that_retries("await forever()"), 4 * " ")
         + "\nawait asyncio.create_task(child())"
     ),
+    "bare except under wait_for": (
+        "async def child():\n"
+        + indent(_code_that_retries("pump.on(); await forever()"), 4 * " ")
+        + "\nasync with lock:\n    await asyncio.wait_for(child(), 600)"
+    ),
     "busy when cancelled": _code_inside_lock(
         "try:\n    await forever()\nexcept:\n    while True: pass"
     ),

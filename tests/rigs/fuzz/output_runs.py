@@ -19,7 +19,7 @@ from raftnow.tools.sim.observer import Observer
 from raftnow.tools.sim.workloads.holders import TTLS_MS
 from raftnow.tools.sim.workloads.liveness import demand, settle
 from raftnow.tools.sim.world import World
-from tests.rigs.common import lock_apps
+from tests.rigs.common import child_apps, lock_apps
 from tests.rigs.fuzz.faults import RandomFaults
 
 ONE_OUTPUT = "one output"
@@ -29,11 +29,13 @@ _TROUBLE_S = 3  # the mean time between two faults of the holder
 _CUT_OFF_MS = 3000
 _STARTS_MS = 1500  # how long it usually takes after a push until some node holds the lock
 _CALM_APPS = 3
+_TASK_TREES = 0.25  # the share of the apps that start random tasks inside the lock
 # The apps that stay inside their `async with` after the lock is lost, until the firmware ends them
 # by force. That is the hard case, so they are drawn more often.
 _STAYING = (
     "bare except",
     "bare except in a child",
+    "bare except under wait_for",
     "slow finally",
     "blocking finally",
     "sleeping finally",
@@ -111,9 +113,11 @@ class OutputRun(Observer[AppNode]):
         settle(self.world)
 
     def _random_app(self) -> bytes:
+        ttl = self._random.choice(TTLS_MS) / 1000
+        if self._random.random() < _TASK_TREES:
+            return child_apps.random_tasks(_TROUBLE_S, ttl).encode()
         group = self._random.choice(self._app_groups)
-        name = self._random.choice(group)
-        return lock_apps.source(name, self._random.choice(TTLS_MS) / 1000).encode()
+        return lock_apps.source(self._random.choice(group), ttl).encode()
 
     def _push(self, source: bytes) -> None:
         self.world.admin.push(pack({"app": source}).bundle)

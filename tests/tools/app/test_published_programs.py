@@ -123,7 +123,7 @@ def test_import_of_espnow_that_the_check_cannot_see_raises(tmp_path):
 
 
 @pytest.mark.parametrize("cleanup, count", [("pass", 1), ("task.cancel()", 0)])
-def test_task_that_outlives_its_lock_gets_one_warning(tmp_path, cleanup, count):
+def test_task_that_would_outlive_its_lock_gets_one_warning(tmp_path, cleanup, count):
     """The warning is not repeated, and there is none if `cleanup` ends the task in time."""
     lines = f"""import asyncio
     for _ in range(3):
@@ -135,4 +135,4 @@ def test_task_that_outlives_its_lock_gets_one_warning(tmp_path, cleanup, count):
         sim.run(7)
     warnings = [line.partition(":")[0] for line in sim.nodes[0].output]
 
-    assert warnings == count * ["the task of a.py line 6 has outlived the lock 'heater'"]
+    assert warnings == count * ["the task of a.py line 6 ends with the lock 'heater'"]
