@@ -58,7 +58,8 @@ def needs_safe_mode() -> bool:
     unlogged_crash = get_crashes().count_unlogged(machine.reset_cause())
     if unlogged_crash:
         log(unlogged_crash)
-    if is_held():
+    # After a deep sleep, the button may be what has woken the board.
+    if machine.reset_cause() != machine.DEEPSLEEP_RESET and is_held():
         why = "the BOOT button is held"
     elif get_crashes().limit_reached():
         # Pushed settings may have caused the crashes. If any are in use, `give_up` drops them and

@@ -94,6 +94,22 @@ def test_ctrl_c_reaches_the_repl_while_the_app_blocks():
         running.boards.wait_for("node1", "stopped from the keyboard", 30)
 
 
+def test_node_draws_no_number_from_the_apps_random():
+    source = """
+import asyncio, random
+async def main(cluster):
+    random.seed(7)
+    expected = random.random()
+    random.seed(7)
+    await cluster.set("goal", 1)
+    await asyncio.sleep(0.5)
+    print(random.random() == expected, "DRAWN")
+"""
+    with ClusterWithApp(source, nodes=2) as running:
+        assert "True DRAWN" in running.wait_for(1, "DRAWN")
+        assert "True DRAWN" in running.wait_for(2, "DRAWN")
+
+
 def test_app_may_change_the_working_directory():
     source = """
 import os

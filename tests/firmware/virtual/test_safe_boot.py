@@ -241,6 +241,18 @@ def test_a_crash_is_reported_even_if_the_flash_is_full(boards, is_log_there):
         assert "could not write" in console
 
 
+def test_button_gives_safe_mode_after_a_reset_but_not_after_a_deep_sleep(boards):
+    """The button's pin may be the one that wakes a battery node."""
+    add_board(boards)
+    boards.hold("board", 0)
+    boards.start("board")
+    assert "safe mode: the BOOT button is held" in wait_for_prompt(boards)
+
+    boards.type("board", "import machine; machine.deepsleep(10)\r")
+
+    assert boards.wait_for("board", "node 1, up").count("safe mode") == 1
+
+
 def test_safe_mode_button_pin_is_configurable(boards):
     add_board(boards, button=9)
     # Holding the default pin, 0, no longer has any effect.

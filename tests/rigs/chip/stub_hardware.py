@@ -81,7 +81,22 @@ class StubTimer:
     """A fake machine.Timer, which never expires. The firmware derives a class from it."""
 
     PERIODIC = 1
-    __init__ = init = deinit = nothing
+    callback = None
+    init = deinit = nothing
+
+    def __init__(self, number: int, period: int = 0, callback: object = None) -> None:
+        if period:
+            StubTimer.callback = callback  # A chip keeps it until the timer is started again.
+
+
+class StubPin:
+    """A fake machine.Pin. All pins share one handler, which is kept but never called."""
+
+    handler = None
+    __init__ = nothing
+
+    def irq(self, handler: object) -> None:
+        StubPin.handler = handler
 
 
 def _restart() -> None:
@@ -110,12 +125,13 @@ def put_modules(
     wlan.config = lambda *names, **values: mac if names else None
     sys.modules.update(
         machine=Fake(
+            DEEPSLEEP_RESET=4,
             reset_cause=lambda: 1,
             reset=_restart,
             WDT=Fake(feed=lambda: None),
             RTC=Fake(memory=lambda *data: b"", datetime=nothing),
             Timer=StubTimer,
-            Pin=None,
+            Pin=StubPin,
             freq=nothing,
         ),
         esp32=Fake(
