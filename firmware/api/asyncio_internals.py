@@ -59,8 +59,8 @@ if sys.implementation.name == "micropython":
     # Keep asyncio's original functions, because `replace_functions` overwrites them.
     create_task = _core.create_task
     run_until_complete = _core.run_until_complete
-    _load: "Any" = asyncio.__getattr__  # type: ignore[not in the stubs]
-    asyncio.__getattr__ = _load_repaired  # type: ignore[not in the stubs]
+    _load: "Any" = asyncio.__getattr__
+    asyncio.__getattr__ = _load_repaired
 
 
 def awaited_by(task: "Any") -> "asyncio.Task | None":

@@ -35,7 +35,14 @@ class Platform(Protocol):
         ...
 
     def close(self) -> None:
-        """Drop the event loop and the app's modules."""
+        """Drop the event loop and the app's modules. Its timers and pin handlers keep running."""
+        ...
+
+    def clean_up(self) -> None:
+        """Remove the last run's timers, pin handlers and mounts, which keep it in memory.
+
+        Pins keep their levels, and no driver is touched. The ext0 wake-up pin counts as a handler.
+        """
         ...
 
     def sleep_ms(self, ms: int, call: str = "time.sleep") -> None:

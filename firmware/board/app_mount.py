@@ -8,12 +8,11 @@ import sys
 import vfs
 
 from raftnow.firmware.apps import app_files
+from raftnow.firmware.flash.records import MODULES_FOLDER
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from raftnow.firmware.interfaces import Files
-
-_FOLDER = "/raftnow-modules"  # The modules that are not frozen are mounted here.
 
 
 def mount(files: "Files", number: int, free_bytes: int) -> tuple[list[str], bool]:
@@ -44,8 +43,8 @@ def mount(files: "Files", number: int, free_bytes: int) -> tuple[list[str], bool
 
     # Mount the bundle only if some of its modules are not frozen, and they fit into the heap.
     if 0 < folder.heap_bytes <= free_bytes:
-        vfs.mount(folder, _FOLDER)
-        sys.path.insert(0, _FOLDER)
+        vfs.mount(folder, MODULES_FOLDER)
+        sys.path.insert(0, MODULES_FOLDER)
     else:
         folder.umount()  # Closes the bundle.
         if folder.heap_bytes:  # Some modules are not frozen, and they do not fit.
@@ -61,6 +60,6 @@ def unmount(path: list[str]) -> None:
     """Undo `mount`, if it has succeeded. `path` is what `sys.path` was before."""
     sys.path[:] = path
     try:
-        vfs.umount(_FOLDER)
+        vfs.umount(MODULES_FOLDER)
     except OSError:
         pass

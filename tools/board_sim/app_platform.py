@@ -18,6 +18,7 @@ from typing import Any
 
 from raftnow.firmware.apps import app_files
 from raftnow.firmware.apps.lock_guard import guarded_timer
+from raftnow.firmware.apps.restart_policy import describe
 from raftnow.firmware.apps.run import BLOCKED, SLOW_MS, Run, must_serve
 from raftnow.firmware.apps.runner import IDLE_APP_MS, Runner
 from raftnow.host_ui.client.config.node_settings import has_long_timeouts
@@ -98,7 +99,7 @@ class SimulatedPlatform:
     """Runs the current app on `node`. `sleep(ms)` puts that node into deep sleep.
 
     Attributes:
-        chip: The fake chip while an app is running, else None.
+        chip: The fake chip from the start of a run until `clean_up`, else None.
     """
 
     def __init__(
@@ -125,8 +126,8 @@ class SimulatedPlatform:
         self._can_pause = False
         # Runs the current time slice. It outlasts a step only if a task is in time.sleep.
         self._app_thread: PausableCall | None = None
-        # The pin and timer handlers that are scheduled, and have not run yet.
-        self._handlers: dict[Callable[[], None], asyncio.TimerHandle] = {}
+        # The pin and timer handlers that have not run yet, each with the time (s) when it is due.
+        self._handlers: dict[Callable[[], None], float] = {}
         # The result of `_node_state` when the app's tasks last ran.
         self._seen_node_state: tuple[object, ...] = ()
         self._idle_until_us = 0
@@ -140,9 +141,13 @@ class SimulatedPlatform:
 
     @property
     def _chip(self) -> FakeChip:
-        """The chip. Only valid between open() and close()."""
+        """The chip. Only valid between open() and clean_up()."""
         assert self.chip is not None
         return self.chip
+
+    @property
+    def _run(self) -> Run | None:
+        return None if self._runner is None else self._runner.run
 
     @property
     def _is_in_time_sleep(self) -> bool:
@@ -155,8 +160,8 @@ class SimulatedPlatform:
         The peripherals come first, sorted by pin number.
         """
         circuit = self._circuit
-        # While no app runs, there is no chip. Only the buttons that wake the node remain.
-        parts = self._wake_buttons if self.chip is None else self.chip.parts
+        # While no app runs, only the buttons that wake the node are shown.
+        parts = self._wake_buttons if self._run is None else self._chip.parts
         peripherals = [parts[pin] for pin in sorted(parts)]
 
         shown = []
@@ -174,9 +179,9 @@ class SimulatedPlatform:
             return False
         if self._seen_node_state != self._node_state(builtin_app):
             return False  # A task may be waiting for this change.
-        if self._runner is None or self._runner.run is None:
+        if self._run is None:
             return False  # Only a step can start an app.
-        return not (self._loop.is_due(now_us) or self._runner.run.needs_polling())
+        return not (self._loop.is_due(now_us) or self._run.needs_polling())
 
     def _node_state(self, builtin_app: dict[str, bytes]) -> tuple[object, ...]:
         """Return the state that `is_idle` watches. A change in it may wake or stop the app."""
@@ -197,6 +202,8 @@ class SimulatedPlatform:
         else:
             self._seen_node_state = self._node_state(builtin_app)
         self._idle_until_us = self._node.clock.began_us + 1000 * IDLE_APP_MS
+        if self._run is None and self._handlers:
+            self._run_leftover_handlers()
         try:
             runner = self._current_runner(builtin_app)
         except Reset:  # Between two apps, that is no failure of either.
@@ -217,6 +224,13 @@ class SimulatedPlatform:
         else:
             runner.finish()
 
+    def _run_leftover_handlers(self) -> None:
+        """Run the due handlers of a run that has ended."""
+        self._chip.begin_step(self._modules.names, self._node.clock_ms())
+        self._run_handlers()
+        if held_us := self._chip.take_held_us():
+            self._node.stall(held_us / 1000)
+
     def _run_time_slice(self, runner: Runner) -> None:
         """Run the app's tasks. If the app fails during this time slice, report the failure.
 
@@ -231,7 +245,7 @@ class SimulatedPlatform:
                 runner.note_blocking(self._node.clock_ms(), took_ms, self._chip.busy_at)
 
             # sys.exit(), a reset and deep sleep also set `run.error`, but are not failures.
-            has_failed = run.violation or isinstance(run.error, Exception)
+            has_failed = run.violation or isinstance(run.error, Exception | asyncio.CancelledError)
             if has_failed and not had_failed:
                 assert run.error is not None
                 stdlib.explain(run.error)
@@ -294,8 +308,9 @@ class SimulatedPlatform:
 
     def power_off(self) -> None:
         """Drop the app without running any more of its code."""
-        if self._runner is not None and self._runner.run is not None:
-            self._runner.run.close()
+        if self._run is not None:
+            self._run.close()
+        self._drop_chip()
         self._runner = None
         self._is_boot = True
 
@@ -335,9 +350,9 @@ class SimulatedPlatform:
             is_due = self._loop.is_due(self._chip.ticks_us())
             if is_due and self._can_pause:
                 # `_resume_tasks` starts this thread below.
-                self._app_thread = PausableCall(lambda: self._call_guarded(run, self._step_loop))
+                self._app_thread = PausableCall(lambda: self._call_guarded(self._loop.step))
             elif is_due:
-                self._call_guarded(run, self._step_loop)
+                self._call_guarded(self._loop.step)
 
         self._resume_tasks()
         if self._chip.times_blocked:
@@ -362,17 +377,21 @@ class SimulatedPlatform:
         self._chip.resume_counting()
         self._loop.step()
 
-    def _call_guarded(self, run: Run, call: Callable[[], object]) -> None:
-        """Call `call()`. If it raises an exception, mark `run` as failed.
+    def _call_guarded(self, call: Callable[[], object]) -> None:
+        """Call the app's `call()`. An exception fails the run, or is printed if that has ended.
 
         The chip installs its own trace function to count lines. The original is restored at the
         end.
         """
         host_trace = sys.gettrace()
         try:
+            self._chip.resume_counting()
             call()
         except BaseException as error:
-            run.fail(error, self.classify(error))
+            if self._run is None:
+                self.print_line(f"a handler of the last run has failed: {describe(error)}")
+            else:
+                self._run.fail(error, self.classify(error))
         finally:
             sys.settrace(host_trace)
 
@@ -385,16 +404,15 @@ class SimulatedPlatform:
         """
         chip = self._chip
         runner = self._runner
-        assert runner is not None
-        assert runner.run is not None
         end_us = chip.ticks_us() + 1000 * operator.index(ms)
         thread = self._app_thread  # None if the app runs without a thread, and so cannot pause.
-        run = runner.run
         may_pause = not (chip.is_in_handler or chip.times_blocked or chip.halted)
         node_must_run = must_serve(ms, chip.slice_ms())
 
         if thread and may_pause and node_must_run and self._has_stack_for(ms, library_calls):
-            run.cancel_if_late(chip.now_ms())
+            assert runner is not None
+            assert runner.run is not None
+            runner.run.cancel_if_late(chip.now_ms())
             # Pause for one step at a time, until less than a step of the sleep remains.
             while True:
                 remaining_ms = (end_us - chip.ticks_us()) // 1000
@@ -402,7 +420,7 @@ class SimulatedPlatform:
                 thread.pause()
                 if chip.halted is not None:
                     raise chip.halted
-                self._run_handlers(run)
+                self._run_handlers()
                 if end_us - chip.ticks_us() < 1000 * STEP_MS:
                     break
 
@@ -443,27 +461,29 @@ class SimulatedPlatform:
         file, line = frames[-1]
         return f"{file} line {line}"
 
-    def _run_handlers(self, run: Run) -> None:
+    def _run_handlers(self) -> None:
         """Run the handlers that are due. As in MicroPython, none interrupts another."""
         if not (self._chip.is_in_handler or self._chip.halted):
-            for handler, handle in list(self._handlers.items()):
-                if handle.when() <= self._loop.time():
-                    self._call_guarded(run, handler)
+            for handler, due_s in list(self._handlers.items()):
+                if due_s <= self._loop.time():
+                    self._call_guarded(handler)
 
     def _schedule_handler(self, ms: float, call: Callable[[], object]) -> None:
         """Schedule a pin or timer handler. Unlike a task, it also runs while the app sleeps."""
 
         def handler() -> None:
-            # Either the event loop or `_run_handlers` calls this function. Cancel the loop's
-            # pending call, so that the handler cannot run twice.
-            self._handlers.pop(handler).cancel()
+            # Both the event loop and `_run_handlers` call this function, and the first call counts.
+            if self._chip.halted or self._handlers.pop(handler, None) is None:
+                return
             self._chip.is_in_handler = True
             try:
                 call()
             finally:
                 self._chip.is_in_handler = False
 
-        self._handlers[handler] = self._loop.call_later(ms / 1000, handler)
+        self._handlers[handler] = self._loop.time() + ms / 1000
+        if not self._loop.is_closed():
+            self._loop.call_at(self._handlers[handler], handler)
 
     # Platform interface.
 
@@ -547,7 +567,6 @@ class SimulatedPlatform:
         circuit = self._circuit
         self._loop = self._new_loop(run)
         self._can_pause = any(map(_MAY_SLEEP.search, self._sources.values()))
-        self._handlers = {}
         self._has_warned_of_stack = False
         surroundings = Surroundings(
             sources=self._sources,
@@ -557,7 +576,7 @@ class SimulatedPlatform:
             uptime_us=node.clock.began_us - circuit.woke_us,
             unix_offset_us=lambda: node.world.unix_offset_us,
             later=self._schedule_handler,
-            run_handlers=lambda: self._run_handlers(run),
+            run_handlers=self._run_handlers,
             sleep_ms=self.sleep_ms,
             on_output=self._set_output,
             warn=self._warn,
@@ -570,11 +589,11 @@ class SimulatedPlatform:
         self._modules = Modules(self.chip, self.print_line)
         machine = vars(self._modules.load("machine"))
         machine.update(run.power_functions())
-        last_timer = self._modules.load("_pin").MODEL.timers - 1
-        machine["Timer"] = guarded_timer(machine["Timer"], last_timer)
+        timers = self._modules.load("_pin").MODEL.timers
+        machine["Timer"] = guarded_timer(machine["Timer"], timers - 1, bytearray(timers))
 
     def close(self) -> None:
-        """End the run of the app: unwind its tasks, and drop its event loop and its chip."""
+        """End the run of the app: unwind its tasks, and drop its event loop."""
         # CPython would run the `finally` blocks of leftover tasks at some later garbage collection,
         # whereas a board never runs them. So first halt the chip, which keeps the app's code from
         # having any effect. Then unwind the tasks.
@@ -589,9 +608,20 @@ class SimulatedPlatform:
         self._loop.close()
         circuit = self._circuit
         parts = self._chip.parts
-        circuit.stop_watching()
         self._wake_buttons = {pin: parts[pin] for pin in circuit.wake_pins() if pin in parts}
+        self._chip.halted = None  # The handlers keep running.
+
+    def clean_up(self) -> None:
+        self._drop_chip()
+        self._circuit.wake_sources.pop("ext0", None)  # On a board, `Pin.irq(None)` does this.
+
+    def _drop_chip(self) -> None:
+        """Drop the last run's chip, with its timers and pin handlers."""
+        if self.chip is not None:
+            self.chip.halted = GeneratorExit()
         self.chip = None
+        self._handlers.clear()
+        self._circuit.stop_watching()
 
     def free_memory(self) -> int:
         # Report unlimited memory, because CPython's objects say nothing about a board's heap.
@@ -657,7 +687,7 @@ class SimulatedPlatform:
         self.report(text)
 
     def rtc_memory(self, *data: bytes) -> bytes | None:
-        # `self.chip` is None between runs, so reach the circuit's RTC memory through a new chip.
+        # `self.chip` may be None, so reach the circuit's RTC memory through a new chip.
         chip = FakeChip(self._node.mac, self._circuit, Surroundings())
         return Modules(chip, self.print_line).load("machine").RTC().memory(*data)
 

@@ -23,7 +23,7 @@ from types import CodeType, FrameType, ModuleType
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from raftnow.firmware.apps.lock_guard import LOCK_OVERDUE, WATCH_MS
-from raftnow.firmware.apps.run import BLOCKED, NO_ESPNOW
+from raftnow.firmware.apps.run import BLOCKED, BLOCKED_MS, NO_ESPNOW
 from raftnow.firmware.apps.runner import INTERRUPTS_MAX, Runner
 from raftnow.host_ui.client.protocol.simulated import Part, PartKind
 from raftnow.tools.app import subset
@@ -388,13 +388,17 @@ class FakeChip:
             return
         if self.halted is not None:
             raise self.halted
+        if self.runner.run is None:  # A handler has outlived its run.
+            if self.slice_ms() >= BLOCKED_MS:
+                self.halted = Blocked(BLOCKED)
+                raise self.halted
+            return
 
         self.busy_at = self.frames()
         # On a board, a timer checks the app's locks. That timer cannot interrupt a pin or timer
         # handler. So while a handler runs, the locks are checked only if the handler sleeps.
         is_watched = not self.is_in_handler or self.is_sleeping_in_handler
         is_overdue = is_watched and self.runner.watch_locks(self.now_ms())
-        assert self.runner.run is not None
         if self.slice_ms() >= self.runner.run.allowed_ms(self._began_ms):
             self._interrupt(BLOCKED)
         if is_overdue and not self.is_in_handler:

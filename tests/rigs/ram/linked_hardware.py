@@ -128,7 +128,6 @@ def install() -> on_chip.Partition:
     modules = sys.modules
     modules["esp32"].idf_heap_info = lambda kind: [(0, memory.free, memory.free, 0)]
     modules["machine"].I2C = I2C
-    modules["machine"].Pin = nothing
     modules["network"].WLAN = WLAN
     modules["select"] = Fake(poll=Poller, POLLIN=1, POLLOUT=4)
     modules["socket"] = Fake(socket=_socket, getaddrinfo=lambda *address: [[address]])

@@ -200,6 +200,7 @@ class Timer:
             raise ValueError("hard Timers are not implemented")
 
         self._mode = mode
+        self._callback = callback  # As on a chip, even `deinit` does not free it.
         if freq is not None:
             self._period_ms = max(1, round(1000 / freq))
         elif period >= 0:
