@@ -91,6 +91,9 @@ _ISOLATION_US = 3_000_000
 # In a burst, an app makes several writes without waiting. The number of writes is drawn from this
 # tuple.
 _BURST_SIZES = (1, 1, 1, 2, 3, 20)
+# Fewer sectors might not hold both the old and the new journal during a compaction.
+_FEW_SECTORS = (12, 16)
+_BROWN_OUT_BOOTS_MAX = 50
 
 
 class RandomFaults(Faults):
@@ -418,6 +421,34 @@ class RandomFaults(Faults):
         identity = self.world.nodes[node_id].durable.identity
         leaders = [node.raft for node in self.world.alive() if node.raft.role == LEADER]
         return any(has_acked_recently(raft, identity) for raft in leaders)
+
+
+class OldNodeFaults(RandomFaults):
+    """Random faults on nodes that soon reach the ends that real ones reach after days or years.
+
+    Their journals have few sectors, they boot very often, and their counters are about to wrap.
+    """
+
+    def __init__(self, world: World, seconds: float, only: str = "") -> None:
+        random = Random(f"{world.seed}/sectors")
+        for node in world.nodes.values():
+            if not node.boots:  # The learners of a large cluster are running already.
+                world.hardware.sectors(node.id, random.choice(_FEW_SECTORS))
+        super().__init__(world, seconds, only)
+        self.kind_epochs(self.random.random())
+        self._every(5000, self._brown_out, self._any_node)
+
+    def _brown_out(self, node_id: int) -> None:
+        """Let a node boot again and again, and mostly lose its power meanwhile.
+
+        A torn record uses up the rest of its sector, for which complete boots need 200 records.
+        """
+        world = self.world
+        world.hardware.tear(node_id)
+        for _ in range(self.random.randrange(_BROWN_OUT_BOOTS_MAX)):
+            world.crash(node_id)
+            world.hardware.crash_in_write(node_id, self.random.choice((1, 1, 1, 2, 3, 8)))
+            world.restart(node_id)
 
 
 def jump_clock(world: World, random: Random) -> None:

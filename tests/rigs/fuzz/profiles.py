@@ -17,6 +17,7 @@ from tests.rigs.fuzz import (
     partial_mesh,
     router_runs,
 )
+from tests.rigs.fuzz.faults import OldNodeFaults
 from tests.rigs.fuzz.runs import FaultRun, Plan, Run, Setup
 
 FAULTS_S = 30
@@ -94,6 +95,7 @@ _LAST_PHASES = [
         last_phase=partial_mesh.last_phase,
     ),
 ]
+_AGES = [Trait("young", 4), Trait("old", 1, new_faults=OldNodeFaults)]
 _APPS = [
     Trait("calls", 1, new_world=_world_factory(api_runs.ApiRun)),
     Trait("expiry", 2, new_world=_world_factory(expiry_runs.ExpiryRun), sizes=_CHEAP),
@@ -116,7 +118,7 @@ PROFILES = {
     "protocol": Profile(
         61,
         "Random faults, from which the cluster must recover",
-        choices=(_TIMINGS, _SIZES, _LAST_PHASES),
+        choices=(_TIMINGS, _SIZES, _LAST_PHASES, _AGES),
         timers=endurance.TIMERS,
     ),
     "api": Profile(

@@ -106,7 +106,7 @@ def test_each_block_of_seeds_has_the_shares_of_the_profiles():
 
 def test_seeds_combine_each_timing_with_each_last_phase():
     plans = [plan_run(seed, profile="protocol") for seed in range(500)]
-    timings, _, last_phases = PROFILES["protocol"].choices
+    timings, _, last_phases, _ = PROFILES["protocol"].choices
     combinations = {(plan.setup.mhz, plan.setup.last_phase) for plan in plans}
 
     assert len(combinations) == len(timings) * len(last_phases)

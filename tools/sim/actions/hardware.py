@@ -35,6 +35,11 @@ class HardwareActions(Actions):
         faults.stall_us = round(stall_ms * 1000)
         faults.stall = stall_share
 
+    @action("sectors A N")
+    def sectors(self, node_id: int, count: int) -> None:
+        """Before the node's first boot, give it a board's journal, with only N sectors."""
+        self.nodes[node_id].use_sectors(count)
+
     @action("rxbuf A N")
     def rxbuf(self, node_id: int, size: int) -> None:
         """Set the size of the node's receive buffer to N bytes."""
