@@ -198,3 +198,12 @@ def test_on_a_full_flash_older_entries_are_deleted():
             raises(OSError, write_entry, "newer")
         finally:
             crashes._append = append
+
+
+def test_count_of_starts_wraps():
+    counts = Crashes(MemoryIntegers())
+    counts.set("starts", (1 << 30) - 1)
+
+    counts.record_start()
+
+    assert counts.starts() == 0

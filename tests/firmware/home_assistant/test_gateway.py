@@ -12,11 +12,13 @@ from raftnow.firmware.home_assistant.gateway_appointer import (
     NO_MQTT_5,
     NO_NODE,
     NO_ROUTER,
+    NUMBER,
     REJECTED,
     UNKNOWN_NAME,
 )
 from raftnow.firmware.home_assistant.mqtt import MqttClient, key_of, level
 from raftnow.firmware.node.admin import ADMIN_WIFI_REPORT
+from raftnow.firmware.node.metadata import GATEWAY
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.firmware.store.text import parse_text
 from raftnow.firmware.wifi.wifi_reports import (
@@ -27,7 +29,7 @@ from raftnow.firmware.wifi.wifi_reports import (
     STATES,
     WRONG_PASSWORD,
 )
-from raftnow.raft.wire.message import BUSY, COMMITTED
+from raftnow.raft.wire.message import BUSY, COMMITTED, COUNTER_LIMIT
 from tests.support.portable.gateway_testbed import (
     BAD_CREDENTIALS,
     DISCONNECT,
@@ -757,3 +759,18 @@ def test_resync_gives_way_to_writes_but_ends():
 
     assert busy_ms > 2 * idle_ms
     assert busy_ms < 3000
+
+
+def test_gateway_is_replaced_when_the_number_of_its_appointment_wraps():
+    testbed = GatewayTestbed()
+    old_gateway = testbed.gateway_id()
+    last_appointment = COUNTER_LIMIT - NUMBER + old_gateway
+    leader = testbed.leader().driver.replica
+    leader.set_metadata({GATEWAY: last_appointment})
+    testbed.until(lambda: leader.metadata()[GATEWAY] == last_appointment)
+
+    testbed.kill(old_gateway)
+    testbed.until(testbed.is_online)
+
+    assert leader.metadata()[GATEWAY] // NUMBER == 1
+    testbed.write_by_mqtt(0, "7")

@@ -1,13 +1,17 @@
 """Epoch rollover: frame numbers run out after 12 days, and encryption must never reuse one."""
 
 from raftnow.collector.finder import ChannelFinder
+from raftnow.firmware.flash.records import JournalDamaged
 from raftnow.firmware.store.kvstore import set_command
-from raftnow.raft.wire.message import COMMITTED, LEADER
+from raftnow.raft.wire.framing import epoch_and_seq_of
+from raftnow.raft.wire.message import COMMITTED, EPOCH_LIMIT, LEADER
+from tests.support.portable.network import raises
 from tests.support.portable.testbed import SECRET, FakeRadio, Testbed, running_testbed
 
 END_MS = 2**30
 # An epoch ends this long before its frame numbers reach END_MS.
 EPOCH_MARGIN_MS = 2**20
+SPARE_EPOCHS = 4096  # No boot begins one of the last epochs.
 EPOCH_AT = 8  # the offset of the epoch's lowest byte in a frame
 
 
@@ -103,3 +107,31 @@ def test_a_collector_begins_new_epochs_too():
 
     # An epoch ends a little before END_MS, so a run of 2 * END_MS ends in the third epoch.
     assert epochs == {0, 1, 2}
+
+
+def test_node_that_has_used_up_its_epochs_stops_until_it_is_erased():
+    testbed = Testbed().start_all(ms=800)
+    node = testbed[testbed.follower()]
+    node.driver.persistence.save_epoch(EPOCH_LIMIT - SPARE_EPOCHS - 1)
+    node.boot()
+    testbed.write(7)
+    assert node.values == {"0": 7}
+
+    node.off()
+    error = raises(JournalDamaged, node.boot)
+    assert "erase this board's flash" in str(error)
+
+    testbed.lose_flash(node.number, ms=1000)
+    assert node.values == {"0": 7}
+
+
+def test_collector_begins_far_from_the_last_epoch():
+    frames = []
+    radio = FakeRadio(lambda view: frames.append(bytes(view)))
+    finder = ChannelFinder(1, SECRET, radio, lambda n: b"\xff" * n, 0, lambda _: None, None)
+
+    finder.tick(0)
+    finder.tick(END_MS)
+
+    first, second = [epoch_and_seq_of(frame)[0] for frame in frames]
+    assert first < second <= EPOCH_LIMIT // 2

@@ -2,6 +2,7 @@
 
 import pytest
 
+from raftnow.firmware.apps import app_files
 from raftnow.firmware.node.admin import ADMIN_TEST_APP, RENEW_TEST, TEST_MS
 from raftnow.raft.core import Busy
 from raftnow.raft.wire.message import VOTER, identity
@@ -50,6 +51,21 @@ def test_a_leader_does_not_activate_an_app_that_it_does_not_have():
 
     with pytest.raises(Busy):
         apps.activate(7)  # No app with this number has been pushed.
+
+
+def test_old_apps_do_not_pile_up_on_the_flash():
+    world = World(3, 3)
+    assert world.run_until_true(world.leader, 5000)
+    numbers = []
+
+    for app in range(1, 5):
+        world.admin.app(app)
+        world.run(500)
+        numbers += running_apps(world)
+
+    assert len(set(numbers)) == 4
+    for node in world.alive():
+        assert set(app_files.numbers(node.files)) == set(numbers[-2:])
 
 
 def world_with_two_apps(nodes=3, **options):

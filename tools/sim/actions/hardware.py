@@ -70,7 +70,7 @@ class HardwareActions(Actions):
     @action("age A TIME")
     def age(self, node_id: int, left_ms: float) -> None:
         """Make the node boot as if it had run for 12 days: after this time, its epoch ends and its
-        clock passes 2**30 ms.
+        clock passes 2**30 ms. The numbers of its reads wrap soon too.
         """
         self.nodes[node_id].epoch_left_ms = round(left_ms)
 

@@ -12,8 +12,12 @@ from unittest.mock import patch
 from raftnow.firmware.apps import runner, settings_rollout, trial_and_rollback
 from raftnow.firmware.board import housekeeping
 from raftnow.firmware.home_assistant import gateway, gateway_appointer
+from raftnow.firmware.node import metadata
+from raftnow.firmware.node.driver import Driver
 from raftnow.firmware.store.kvstore import update_command
 from raftnow.firmware.wifi import station
+from raftnow.raft.core import Busy, NotLeader
+from raftnow.raft.wire.message import COUNTER_LIMIT
 from raftnow.tools.sim.workloads.liveness import demand
 from tests.rigs.fuzz.deployment.actions import Operator
 from tests.rigs.fuzz.deployment.deployment import FEATURES, IMPLIED, ROOMS, Deployment
@@ -36,6 +40,18 @@ SHORT_TIMERS: dict[object, dict] = {
 _STAND_IN_MS = 40_000  # With the short timers, a dead voter is replaced within this time.
 _STEP_S = 6  # The number of steps in a run is its `seconds` divided by this.
 _FAULT_SHARE = 0.4  # The share of steps that are faults. The operator does the rest.
+_OLD_SHARE = 0.2  # The share of runs whose serial numbers are about to wrap.
+
+
+def _age_serial_numbers(leader: Driver) -> None:
+    """Make the number of the next gateway wrap, and that of the next turn to try settings."""
+    current = leader.replica.metadata()
+    last_numbers = {
+        metadata.GATEWAY: current[metadata.GATEWAY] | (COUNTER_LIMIT - gateway_appointer.NUMBER),
+        metadata.TURN: current[metadata.TURN] | (metadata.SERIAL_MASK << metadata.SERIAL_SHIFT),
+    }
+    with contextlib.suppress(Busy, NotLeader):
+        leader.replica.set_metadata(last_numbers)
 
 
 def _choose_steps(random: Random, seconds: float, words: list[str]) -> dict[int, str]:
@@ -134,6 +150,9 @@ class DeploymentRun:
             if "time" in deployment.features:
                 world.admin.set_time(round(operator.host.unix_s()))
             world.run(1000)
+            leader = world.leader()
+            if leader and Random(f"{world.seed}/serials").random() < _OLD_SHARE:
+                world.nodes[leader].call(_age_serial_numbers)
             if "far_spare" in deployment.features:
                 self._let_spare_stand_in()
 
