@@ -6,7 +6,7 @@ import tomllib
 from collections.abc import Sequence
 from pathlib import Path
 
-from docs.generators import api, architecture, commands, settings, wire_format
+from docs.generators import api, architecture, commands, limits, settings, wire_format
 from docs.generators.markup import table, with_parts
 from raftnow.firmware.board import led, usb_tap
 from raftnow.firmware.store.kvstore import BYTES_MAX
@@ -315,6 +315,7 @@ DOCUMENTS = {
     _DOCS / "reference" / "commands.md": commands.parts,
     _DOCS / "reference" / "cluster-toml.md": settings.parts,
     _DOCS / "design" / "internals.md": lambda: internals_tables() | fuzz_tables(),
+    _DOCS / "design" / "limits.md": limits.parts,
     FIRST_BOARDS: first_boards_tables,
     SPECIFICATION: specification_parts,
     ANSWERS: answers_tables,

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 import raftnow.raft
-from docs.generators import architecture, tables
+from docs.generators import architecture, limits, tables
 from docs.generators.site import DOCUMENTS
 from raftnow.collector import protocol
 from raftnow.host_ui.client.config import cluster_schema
@@ -52,6 +52,13 @@ def test_rules_table_is_parsed():
 def test_every_rule_names_a_function_and_a_test_that_exist(function, test):
     assert callable(pkgutil.resolve_name("raftnow." + function))
     assert f"\ndef {test}(" in TESTS, test
+
+
+def test_the_table_of_limits_names_tests_that_exist():
+    named = {limit.test for limit in limits.LIMITS if limit.test}
+    existing = set(re.findall(r"^def (test_\w+)", TESTS, re.M))
+
+    assert named - existing == set()
 
 
 def test_every_documented_make_target_exists():
