@@ -431,9 +431,8 @@ class OldNodeFaults(RandomFaults):
 
     def __init__(self, world: World, seconds: float, only: str = "") -> None:
         random = Random(f"{world.seed}/sectors")
-        for node in world.nodes.values():
-            if not node.boots:  # The learners of a large cluster are running already.
-                world.hardware.sectors(node.id, random.choice(_FEW_SECTORS))
+        for node_id in world.nodes:
+            world.hardware.sectors(node_id, random.choice(_FEW_SECTORS))
         super().__init__(world, seconds, only)
         self.kind_epochs(self.random.random())
         self._every(5000, self._brown_out, self._any_node)

@@ -37,8 +37,8 @@ class HardwareActions(Actions):
 
     @action("sectors A N")
     def sectors(self, node_id: int, count: int) -> None:
-        """Before the node's first boot, give it a board's journal, with only N sectors."""
-        self.nodes[node_id].use_sectors(count)
+        """At the node's next boot, move its journal from memory to a ring of N flash sectors."""
+        self.nodes[node_id].sectors = count
 
     @action("rxbuf A N")
     def rxbuf(self, node_id: int, size: int) -> None:

@@ -10,15 +10,13 @@ import contextlib
 import hashlib
 import io
 import json
-import struct
 from collections.abc import Callable, Collection, Iterable, Iterator
 from functools import cached_property
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, Self, cast
 
-from raftnow.firmware.flash.records import FOOT, HEAD
-from raftnow.firmware.flash.ring_storage import SECTOR, RingStorage
+from raftnow.firmware.flash.ring_storage import SECTOR
 from raftnow.host_ui.client.config.cluster_config import NODE, ClusterConfig
 from raftnow.host_ui.client.usb.ports import Port
 from raftnow.tools.board_sim.app_node import BOOT_MS
@@ -26,13 +24,12 @@ from raftnow.tools.boards import BoardError, provision
 from raftnow.tools.boards.interfaces import Contents, Say
 from raftnow.tools.boards.serial import NotRunning
 from raftnow.tools.image import ImageError, images, partitions
-from raftnow.tools.sim.hardware.memory_flash import MemoryFlash
+from raftnow.tools.sim.hardware.journal import partition_with
 from tests.rigs.fuzz.deployment.deployment import Board, Deployment
 
 _USB_MS = 300  # A USB command stops a board for this long.
 _IS_FOLDER = 0x4000
 _MACHINE = "simulated"
-_LENGTH_AT = 3  # in the header of a journal's record
 _BLOCK_COUNT = 4  # an operation of a partition's `ioctl`
 
 
@@ -44,20 +41,8 @@ def application_of(app: dict[str, bytes]) -> bytes:
 
 def journal_partition(board: Board) -> bytes:
     """Return the journal of `board` as a real flash holds it. A simulated node has only records."""
-    flash = MemoryFlash(partitions.JOURNAL.size // SECTOR)
     records = bytes(board.node.storage.image) if board.node else b""
-    if records:
-        ring = RingStorage(flash)
-        ring.find()
-        ring.begin()
-        while len(records) >= HEAD:
-            length, sequence = struct.unpack_from("<HI", records, _LENGTH_AT)
-            size = HEAD + length + FOOT
-            if len(records) >= size:  # Otherwise a power cut has torn the record.
-                ring.append(records[:size], sequence)
-            records = records[size:]
-        ring.finish()
-    return bytes(flash.image)
+    return bytes(partition_with(records, partitions.JOURNAL.size // SECTOR).image)
 
 
 class SimulatedUsb:
