@@ -143,7 +143,9 @@ LIMITS = [
         "Uncommitted entries on a follower",
         Settings().uncommitted_max,
         Use("writes and elections without a commit"),
-        "The follower takes no more until some are committed",
+        "The follower takes no more until some are committed. If [elections alone]"
+        "(protocol.md#elections) have added so many, writes stop, and `raftnow status` names the"
+        " remedy",
         "test_full_follower_accepts_entries_again_after_a_commit",
     ),
     Limit(
@@ -356,6 +358,13 @@ LIMITS = [
         "test_app_with_too_many_tasks_or_data_is_stopped_and_runs_again_without_a_node_restart",
     ),
     # The collector
+    Limit(
+        "Memory for native code",
+        0,
+        Use("each start of an app that has such code"),
+        "Its import raises `MemoryError`, until [the board is reset]"
+        "(../reference/app-environment.md#what-a-run-leaves-behind)",
+    ),
     Limit(
         "Epochs of a collector, at least",
         EPOCH_LIMIT // 2,

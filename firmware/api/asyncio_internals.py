@@ -9,10 +9,14 @@ where only `awaited_by`, `awaits`, `is_cancelling` and `cancel` work.
 import asyncio
 import sys
 
+from raftnow.raft.wire.message import const
+
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Callable
     from typing import Any
+
+WAIT_FOR_HELPER = const("wake_if_waiting()")  # how `Platform.origin_of` names that task
 
 
 def _require(owner: object, names: str) -> None:

@@ -10,7 +10,12 @@ done so yet, and only after its parent has ended: the parent may cancel it, as `
 import asyncio
 import sys
 
-from raftnow.firmware.api.asyncio_internals import awaited_by, awaits, is_cancelling
+from raftnow.firmware.api.asyncio_internals import (
+    WAIT_FOR_HELPER,
+    awaited_by,
+    awaits,
+    is_cancelling,
+)
 from raftnow.raft.wire.message import const
 
 TYPE_CHECKING = False
@@ -63,7 +68,9 @@ class ChildTasks:
         child = _Child(lock, parent, self._platform.origin_of(coroutine))
         # Allocate first, so that a MemoryError cannot leave a running task unlisted.
         children = [other for other in self._children if not other.task.done()] + [child]
-        if sys.implementation.name == "micropython":
+        if child.origin == WAIT_FOR_HELPER:
+            child.was_cancelled = True  # `wait_for` always ends its helper itself.
+        elif sys.implementation.name == "micropython":
             coroutine = self._track_cancellation(child, coroutine)
         child.task = start(coroutine)
         self._children = children
@@ -108,15 +115,18 @@ class ChildTasks:
         for lock in self._backend.locks:
             if lock.is_cancelled and awaits(task, lock.task):
                 return True
-        for child in self._children:
-            if child.was_cancelled and awaits(task, child.task):
-                return True
+        awaited = task
+        while awaited is not None:
+            for child in self._children:
+                if child.task is awaited and child.was_cancelled:
+                    return True
+            awaited = awaited_by(awaited)
         return is_cancelling(task)
 
-    def cancel_in_sleep(self, sleeper: "asyncio.Task | None") -> None:
-        """Note that a time.sleep is about to raise the cancellation of `sleeper`."""
+    def note_cancellation(self, task: "asyncio.Task | None") -> None:
+        """Count `task` as cancelled, although its `cancel` method has not been called."""
         for child in self._children:
-            if awaits(child.task, sleeper):
+            if awaits(child.task, task):
                 child.was_cancelled = True
 
     async def end(self, lock: "LockState") -> BaseException | None:
@@ -156,6 +166,7 @@ class ChildTasks:
             is_resuming = child.awaited and child.awaited.done()
             if is_orphan and not is_resuming and not self.is_cleaning_up(child.task):
                 child.task.cancel()
+                child.was_cancelled = True
                 text = "the task of %s ends with the lock %r: to keep it, start it outside"
                 self._warn(text, child)
         return oldest

@@ -16,6 +16,7 @@ from traceback import walk_tb
 from types import CoroutineType, ModuleType
 from typing import Any
 
+from raftnow.firmware.api.asyncio_internals import awaits
 from raftnow.firmware.apps import app_files
 from raftnow.firmware.apps.lock_guard import guarded_timer
 from raftnow.firmware.apps.restart_policy import describe
@@ -93,6 +94,30 @@ class Loop(asyncio.BaseEventLoop):
                     return
         finally:
             asyncio._set_running_loop(outer)  # noqa: SLF001  no public call nests loops
+
+
+class _AppTask(asyncio.Task[object]):
+    """A task of `run`. If it is cancelled, a lock counts the tasks that await it as cancelled too.
+
+    That is the rule on a board, because MicroPython does not record which of them was cancelled.
+    """
+
+    def __init__(self, coroutine: _Coroutine, loop: Loop, run: Run) -> None:
+        super().__init__(coroutine, loop=loop)
+        self._backend = run.backend
+
+    def cancel(self, msg: object = None) -> bool:
+        if (children := self._backend.children) is not None:
+            others = asyncio.all_tasks(self.get_loop()) - {self}
+            waiters = [task for task in others if awaits(task, self)]
+            if not any(waiter.cancelling() for waiter in waiters):
+
+                def note_waiters(_: object) -> None:
+                    for waiter in waiters if self.cancelled() else ():
+                        children.note_cancellation(waiter)
+
+                self.add_done_callback(note_waiters)
+        return super().cancel(msg)
 
 
 class SimulatedPlatform:
@@ -631,7 +656,8 @@ class SimulatedPlatform:
         return False
 
     def create_task(self, coroutine: _Coroutine) -> _Task:
-        return asyncio.Task(coroutine, loop=self._loop)
+        assert self._run is not None
+        return _AppTask(coroutine, self._loop, self._run)
 
     def is_in_handler(self) -> bool:
         return self._chip.is_in_handler

@@ -47,6 +47,16 @@ def test_body_ends_only_with_its_tasks(body, warnings):
         assert pumps.boots() == [1]
 
 
+def test_wait_for_does_not_make_the_lock_cancel_an_outside_task_again():
+    body = """\
+asyncio.create_task(later(1, asyncio.current_task().cancel))
+demand.set()
+await asyncio.wait_for(outsider, 600)"""
+    with Pumps(child_apps.source(body)) as pumps:
+        assert child_apps.warnings_in(pumps.boards.wait_for("node1", "CancelledError")) == []
+        assert not pumps.active_boards()
+
+
 def test_random_tasks_all_finish_their_finally_blocks_inside_the_lock():
     with Pumps(child_apps.random_tasks(longest_s=0.5)) as pumps:
         for count in range(60):

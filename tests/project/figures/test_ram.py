@@ -7,7 +7,7 @@ import pytest
 
 from tests.rigs.ram.board import FIRST_AREA_BYTES, second_area_bytes
 from tests.rigs.ram.leaks import Repetitions
-from tests.rigs.ram.life import Case, Overload
+from tests.rigs.ram.life import APP, Case, Overload
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("images", "compiler")]
 
@@ -22,6 +22,14 @@ def test_app_with_too_many_tasks_or_data_is_stopped_and_runs_again_without_a_nod
     overload = Overload(Case(0, tasks=1), [("tasks", 200), ("held", 50_000)], lambda text: None)
     for cause in ("tasks = 200", "held = 50000"):
         assert re.match(r"app.py line \d+ ran out of memory", overload.messages[cause])
+
+
+def test_lock_ends_its_tasks_in_a_full_heap_without_a_node_restart():
+    case = Case(0, nodes=3, tasks=1, is_ordinary=True, also_runs=APP.with_name("timeout_app.py"))
+
+    overload = Overload(case, [("tasks", 200), ("held", 50_000)], lambda text: None)
+
+    assert re.findall(r"pump (\w+)", overload.chip.output())[:4] == ["on", "off", "on", "off"]
 
 
 def test_heap_of_an_esp32_is_smaller_if_the_node_may_use_a_router():

@@ -54,6 +54,13 @@ async def stubborn():
         except:
             pass
 
+async def fill_on_demand():
+    await demand.wait()
+    await fill(0.1)
+
+demand = asyncio.Event()
+outsider = asyncio.create_task(fill_on_demand())
+
 async def body():
 %s
 
@@ -106,6 +113,26 @@ def allocate():
     raise MemoryError
 asyncio.create_task(later(1, allocate))
 await asyncio.wait_for(fill(), 600)""",
+        [],
+    ),
+    "task awaits an outsider": (
+        """\
+async def work():
+    await outsider
+asyncio.create_task(work())
+demand.set()
+await asyncio.sleep(1)""",
+        [ENDS_WITH_LOCK],
+    ),
+    # MicroPython cannot tell this from a cancellation of `work` itself.
+    "task awaits one that is cancelled": (
+        """\
+async def work():
+    await fill(0.3, 0, lambda: job)
+job = asyncio.create_task(forever())
+asyncio.create_task(work())
+await later(1, job.cancel)
+await asyncio.sleep(0.05)""",
         [],
     ),
     # Both steps raise a CancelledError in the task, although nobody has cancelled it.
