@@ -12,6 +12,7 @@ from raftnow.raft.wire.message import (
     APPEND,
     COMMAND,
     EVERYONE,
+    NOBODY,
     OPEN_SESSION,
     SESSION_COMMAND,
     SNAPSHOT,
@@ -81,6 +82,30 @@ def test_the_log_is_bounded_in_bytes_too():
     raises(Busy, flood)
     assert network[1].log.size <= 1024
     assert network[1].commit_index == 101, "only the first entry and the 100 writes are committed"
+
+
+def test_full_log_of_a_new_leader_fits_followers_with_half_its_limit():
+    """A new leader commits nothing until a majority has its whole log (§5.4.2)."""
+    command = set_command(0, "x" * 20)
+    # The followers' applied entries lie before their last snapshot, after it, or both.
+    for snapshot_entries in (1, 4, 100):
+        network = with_leader(3, Settings(log_bytes=1024, snapshot_entries=snapshot_entries))
+        leader = network[1]
+        leader.settings = Settings(log_bytes=2048, snapshot_entries=1, keep_entries=0)
+        for _ in range(9):
+            network.write(1, command)
+        network.isolate(1)
+        while leader.log.size + len(command) <= 2048:
+            leader.propose(command)
+        network.flush(1)
+        leader.become_follower(leader.term, NOBODY)
+
+        network.heal()
+        network.elect(1)
+        network.run_heartbeats(1, rounds=20)
+
+        assert leader.commit_index == leader.log.last_index, snapshot_entries
+        assert_converged(network)
 
 
 def test_sole_voter_accepts_proposals_again_once_its_full_log_has_been_sent():
