@@ -23,6 +23,7 @@ WEAK_DBM = -85  # Slightly below this RSSI, most of the leader's frames are lost
 LOSS_HIGH = 0.2  # Above this loss rate, a node starts spurious elections.
 LOSS_FRAMES = 40  # With fewer frames than this, the loss rate is not assessed.
 LAG_MAX_ENTRIES = 16  # In a busy cluster, a healthy node may lag by this many entries.
+UNCOMMITTED_MAX = 792  # `Settings.uncommitted_max` of a node with Wi-Fi, which has the lowest.
 FULL_PERCENT = 95  # Above this share of its capacity, the store is about to reject writes.
 
 END_TEST_ADVICE = "to end the test, plug in the boards, and run 'raftnow selftest --end'"
@@ -45,6 +46,20 @@ def leader(facts: Facts) -> Problems:
         yield what, "wait a moment; if that does not help, move the nodes closer together"
     else:
         yield what, "switch the others on; if they are permanently lost: 'raftnow cluster rebuild'"
+
+
+def commits(facts: Facts) -> Problems:
+    state = facts.model.nodes.get(facts.leader) if facts.leader else None
+    if state is None or state.last_index is None or state.commit_index is None:
+        return
+    count = state.last_index - state.commit_index
+    if count > UNCOMMITTED_MAX:
+        yield (
+            f"{facts.label(state.node_id)} has {count} uncommitted entries after many elections,"
+            " more than a follower may hold, so writes fail",
+            "if that persists, run 'raftnow backup --stale store.json' while only this node is on,"
+            " and then 'raftnow cluster rebuild --from store.json'",
+        )
 
 
 def membership(facts: Facts) -> Problems:
@@ -341,6 +356,7 @@ _CHECKS_OF_A_HEARD_NODE = (
 )
 _CHECKS = (
     leader,
+    commits,
     membership,
     _each_node,
     boards,
