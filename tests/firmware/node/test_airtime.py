@@ -45,3 +45,20 @@ def test_neither_the_wait_nor_the_credit_grows_without_limit():
     for _ in range(4):
         airtime.used(250)
     assert airtime.wait_ms(now_ms=20_000) > 0
+
+
+def test_node_may_send_now_and_then_if_urgent_frames_alone_use_up_the_share():
+    # The first load is just above the share, so its debt never reaches the cap.
+    for frame_bytes in (121, 250):
+        airtime = Airtime(30, FAR)
+        while airtime.wait_ms(0) == 0:
+            airtime.used(250)
+
+        free_ms = []
+        for now_ms in range(5, 5000, 5):
+            airtime.used(frame_bytes)
+            if airtime.wait_ms(now_ms) == 0:
+                free_ms.append(now_ms)
+
+        assert {now_ms // 500 for now_ms in free_ms} == set(range(2, 10))
+        assert 5 * len(free_ms) <= 500, "at most a tenth of the time"

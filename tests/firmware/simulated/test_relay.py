@@ -11,7 +11,7 @@ from raftnow.raft.wire.framing import COPY, SRC_AT, TYPE_AT
 from raftnow.raft.wire.message import COMMITTED, LEARNER, REMOVED, VOTE, VOTE_REQUEST, id_of
 from raftnow.tools.sim.timing.model import Timing
 from raftnow.tools.sim.world import World
-from tests.support.worlds import all_follow, led_by
+from tests.support.worlds import all_follow, led_by, write
 
 
 def world_in_a_row(leader, nodes, reach=1):
@@ -262,6 +262,26 @@ def test_copies_count_against_the_airtime_share():
 
     share = (after_us - before_us) / 1_000_000
     assert 0.25 < share < 0.33
+
+
+@pytest.mark.costly
+def test_calls_succeed_although_the_copies_of_an_idle_cluster_use_up_its_airtime():
+    relay_node_of = {6: 2, 7: 3, 8: 4, 9: 5}
+    world = World(1, 9, voters=5, settings={"rate": "farthest"})
+    world.run(15_000)
+    if world.leader() != 1:
+        assert world.admin.transfer(1)
+    world.run(3000)
+    for far, relay_node in relay_node_of.items():
+        for other in set(world.nodes) - {far, relay_node}:
+            world.links.cut_link(far, other)
+    world.run(30_000)
+    assert world.relays() == relay_node_of
+
+    for node_id in world.nodes:
+        assert write(world, node_id, "x", node_id) == COMMITTED
+        reading = world.read(node_id)
+        assert world.run_until_true(lambda reading=reading: reading.code, 5000) == COMMITTED
 
 
 @pytest.mark.parametrize("target", [1, 5])

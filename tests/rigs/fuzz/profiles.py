@@ -89,9 +89,17 @@ _LAST_PHASES = [
     ),
     Trait(
         "partial_mesh",
-        10,
+        8,
         sizes=(5, 7, 5, 4),
         has_small_limits=False,  # Short timers would change the voters that the layout relies on.
+        last_phase=partial_mesh.last_phase,
+    ),
+    Trait(
+        "scarce_airtime",
+        2,
+        sizes=(5, 4),
+        has_small_limits=False,
+        has_scarce_airtime=True,
         last_phase=partial_mesh.last_phase,
     ),
 ]

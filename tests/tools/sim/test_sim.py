@@ -107,7 +107,8 @@ def test_each_block_of_seeds_has_the_shares_of_the_profiles():
 def test_seeds_combine_each_timing_with_each_last_phase():
     plans = [plan_run(seed, profile="protocol") for seed in range(500)]
     timings, _, last_phases, _ = PROFILES["protocol"].choices
-    combinations = {(plan.setup.mhz, plan.setup.last_phase) for plan in plans}
+    setups = [plan.setup for plan in plans]
+    combinations = {(setup.mhz, setup.last_phase, setup.has_scarce_airtime) for setup in setups}
 
     assert len(combinations) == len(timings) * len(last_phases)
 
