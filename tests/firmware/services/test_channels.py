@@ -102,6 +102,19 @@ def test_a_node_that_gets_answers_stays_on_its_channel():
     assert DISCOVER in [kind for kind, _, _ in node.run(100)]
 
 
+def test_hellos_do_not_keep_a_leaderless_node_from_scanning_for_ever():
+    node = ChannelNode()
+
+    visited = set()
+    while node.now < 27_000:
+        node.now += 19
+        node.channels.postpone_scan(node.now)
+        node.run(1)
+        visited.add(node.channel)
+
+    assert sorted(visited) == list(range(1, 14))
+
+
 def test_only_an_answer_to_the_latest_discover_switches_the_channel():
     node = ChannelNode()
     old_echo = node.visit()
