@@ -115,6 +115,10 @@ class Platform(Protocol):
         """Reset the chip, like machine.reset."""
         ...
 
+    def clear_wake_reason(self) -> None:
+        """Make machine.wake_reason return 0 until the next boot."""
+        ...
+
     def deepsleep(self, *time_ms: int) -> None:
         """Enter deep sleep, like machine.deepsleep."""
         ...

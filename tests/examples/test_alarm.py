@@ -3,6 +3,7 @@
 import pytest
 
 from raftnow.testing import Simulation
+from raftnow.tools.app import packing
 from raftnow.tools.build import ROOT
 from tests.rigs.downloads import libraries
 
@@ -59,3 +60,24 @@ def test_siren_sounds_only_for_an_intruder_or_a_fire(tmp_path, seed):
         may_sound = True
         kitchen.set_sensor("celsius", 51)
         sim.run_until(lambda: siren.pin(HORN))
+
+
+@pytest.mark.needs("libraries")
+@pytest.mark.costly
+def test_closing_the_door_raises_no_alarm_if_an_app_was_pushed_while_it_stood_open(tmp_path):
+    """The door's node then runs the old app and the new one after the same wake-up."""
+    app = libraries.copy_example("alarm", tmp_path)
+    with Simulation(app, NODES, learners=["door"], hardware=HARDWARE) as sim:
+        door = sim.node("door")
+        door.press("open")
+        sim.run_until(lambda: sim.get("door") == "open" and door.asleep)
+        source = app / "alarm.py"
+        source.write_text(source.read_text() + "print('new app')\n")
+        sim._world.admin.push(packing.load(app, is_source=True).bundle)
+        sim.run(5)
+        sim.set("state", "armed")
+
+        door.release("open")
+        sim.run_until(lambda: "new app" in door.output and door.asleep, timeout=30)
+
+        assert sim.get("state") == "armed"

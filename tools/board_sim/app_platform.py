@@ -726,6 +726,9 @@ class SimulatedPlatform:
     def reset(self) -> None:
         self._node.reset("after machine.reset()")
 
+    def clear_wake_reason(self) -> None:
+        self._circuit.wake_reason = 0
+
     def deepsleep(self, *time_ms: int) -> None:
         """Implement machine.deepsleep([time_ms]). Without a time, the sleep has no limit."""
         ms = max(0, operator.index(*time_ms)) if time_ms else None
