@@ -18,6 +18,9 @@ SENSOR = 4
 KNOB = 34  # Only some ADC pins work while Wi-Fi is on.
 COLDEST = 10  # degrees at one end of the knob
 WARMEST = 30  # degrees at the other end
+# Readings are noisy, so smaller differences than these change nothing.
+KNOB_HYSTERESIS = 0.9  # degrees
+HEATER_HYSTERESIS = 0.2  # degrees
 MEASURES_S = 1
 REPORTS_S = 5
 
@@ -42,9 +45,10 @@ async def main(cluster):
     rom = sensor.scan()[0]
 
     def knob_degrees():
-        return COLDEST + round(knob.read_u16() * (WARMEST - COLDEST) / 65535)
+        median = sorted(knob.read_u16() for _ in range(9))[4]  # ignores spikes
+        return COLDEST + median * (WARMEST - COLDEST) / 65535
 
-    before = knob_degrees()
+    before = round(knob_degrees())
     degrees = 0
     asyncio.create_task(report(cluster, lambda: round(degrees, 1)))
     try:
@@ -52,10 +56,13 @@ async def main(cluster):
             sensor.convert_temp()
             await asyncio.sleep(MEASURES_S)
             degrees = sensor.read_temp(rom)
-            if knob_degrees() != before and cluster.has_quorum:
-                before = knob_degrees()
+            position = knob_degrees()
+            if abs(position - before) > KNOB_HYSTERESIS and cluster.has_quorum:
+                before = round(position)
                 await cluster.set("goal", before)
             is_on = await cluster.get("mode", "heat", stale=True) == "heat"
-            heater.value(is_on and degrees < await cluster.get("goal", COLDEST, stale=True))
+            goal = await cluster.get("goal", COLDEST, stale=True)
+            margin = HEATER_HYSTERESIS if heater.value() else -HEATER_HYSTERESIS
+            heater.value(is_on and degrees < goal + margin)
     finally:  # the app was replaced or has failed
         heater.off()

@@ -25,7 +25,7 @@ async def poll_button(button, lamp, pressed):
 
 
 async def main(cluster):
-    lamp = Pin(LAMP, Pin.OUT)
+    lamp = Pin(LAMP, Pin.OUT, value=0)
     pressed = asyncio.Event()
     asyncio.create_task(poll_button(Pin(BUTTON, Pin.IN, Pin.PULL_UP), lamp, pressed))
     try:

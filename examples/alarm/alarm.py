@@ -59,9 +59,12 @@ async def run_door(cluster):
 
 
 async def show_state(cluster):
-    led = Pin(LED, Pin.OUT)
-    async for _, state in cluster.watch("state"):
-        led.value(state in (ARMED, INTRUDER))
+    led = Pin(LED, Pin.OUT, value=0)
+    try:
+        async for _, state in cluster.watch("state"):
+            led.value(state in (ARMED, INTRUDER))
+    finally:  # the app was replaced or has failed
+        led.off()
 
 
 async def run_panel(cluster):
@@ -94,6 +97,7 @@ async def run_siren(cluster):
 
 
 async def run_kitchen(cluster):
+    """Report a fire. The key outlives the sensor, which the fire may destroy."""
     sensor = BME280(i2c=I2C(0, scl=Pin(SCL), sda=Pin(SDA)))
     while True:
         centidegrees, _, _ = sensor.read_compensated_data()

@@ -13,41 +13,54 @@ from ssd1306 import SSD1306_I2C  # type: ignore[the user installs it]
 
 SCL = 22
 SDA = 21
-SENSOR = 0x76  # I2C address
 DISPLAY = 0x3C  # I2C address
 PERIOD_S = 10
 
 
-async def measure(cluster, sensor):
+def read_sensor(i2c):
+    """Return (degrees Celsius, percent, hPa). Each is None if no sensor answers."""
+    try:
+        temperature, pressure, humidity = BME280(i2c=i2c).read_compensated_data()
+    except OSError:
+        return None, None, None
+    return round(temperature / 100, 1), round(humidity / 1024), round(pressure / 25600)
+
+
+async def measure(cluster, i2c):
     name = cluster.node.name
     while True:
-        temperature, pressure, humidity = sensor.read_compensated_data()
+        degrees, percent, hpa = read_sensor(i2c)
         readings = {
-            "temperature/" + name: round(temperature / 100, 1),  # degrees Celsius
-            "humidity/" + name: round(humidity / 1024),  # percent
-            "pressure/" + name: round(pressure / 25600),  # hPa
+            "temperature/" + name: degrees,
+            "humidity/" + name: percent,
+            "pressure/" + name: hpa,
         }
-        await cluster.update(readings)
+        # Writing None deletes a key, so an unplugged sensor leaves no old readings behind.
+        if degrees is not None or await cluster.get("temperature/" + name, stale=True) is not None:
+            await cluster.update(readings)
         await asyncio.sleep(PERIOD_S)
 
 
 async def show(cluster, display):
     while True:
         display.fill(0)
-        for row, (key, degrees) in enumerate(await cluster.items("temperature/", stale=True)):
+        online = [node.name for node in cluster.nodes if node.online]
+        row = 0
+        for key, degrees in await cluster.items("temperature/", stale=True):
             name = key.split("/")[1]
+            if name not in online:
+                continue
             humidity = await cluster.get("humidity/" + name, 0, stale=True)
             pressure = await cluster.get("pressure/" + name, 0, stale=True)
             display.text(name, 0, 22 * row)
             display.text("%.1fC %d%% %d" % (degrees, humidity, pressure), 0, 22 * row + 10)
+            row += 1
         display.show()  # Blocks the node for 23 ms.
         await asyncio.sleep(1)
 
 
 async def main(cluster):
     i2c = I2C(0, scl=Pin(SCL), sda=Pin(SDA))
-    addresses = i2c.scan()
-    if DISPLAY in addresses:
+    if DISPLAY in i2c.scan():
         asyncio.create_task(show(cluster, SSD1306_I2C(128, 64, i2c)))
-    if SENSOR in addresses:
-        await measure(cluster, BME280(i2c=i2c))
+    await measure(cluster, i2c)

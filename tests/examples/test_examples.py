@@ -1,6 +1,7 @@
 """The example apps, tested as users test theirs. Virtual boards run them on MicroPython."""
 
 from pathlib import Path
+from random import Random
 
 import pytest
 
@@ -121,6 +122,41 @@ def test_knob_of_any_thermostat_sets_the_goal_of_all():
 
         sim.set("mode", "off")
         sim.run_until(lambda: levels(sim) == [0, 0, 0], timeout=3)
+
+
+@pytest.mark.costly
+def test_noise_neither_changes_the_goal_of_a_thermostat_nor_switches_its_heater():
+    noise = Random(1)
+
+    def attach(board):
+        board.drive(KNOB, lambda: noise.gauss(0.525, 0.005))  # halfway between two degrees
+        board.drive(THERMOMETER, lambda: noise.uniform(14.9, 15.1))
+
+    with start_example("thermostat", nodes=1, hardware=attach) as sim:
+        sim.set("goal", 15)
+
+        sim.always(lambda: sim.get("goal") == 15)
+        sim.always(lambda: levels(sim) == [0])
+        sim.run(20)
+
+
+@pytest.mark.costly
+def test_greenhouse_forgets_the_reading_of_a_failed_sensor():
+    celsius = 35.0
+
+    def attach(board):
+        board.drive(THERMOMETER, lambda: celsius)
+
+    nodes = ["fan", "display", "east"]
+    with start_example("greenhouse", nodes=nodes, hardware=attach, allow=Exception) as sim:
+        fan = sim.node("fan")
+        sim.run_until(lambda: fan.pin(LAMP))
+
+        celsius = float("inf")  # The fake driver then raises, as a real one does without a sensor.
+        sim.run_until(lambda: not fan.pin(LAMP), timeout=7)
+
+        celsius = 35.0
+        sim.run_until(lambda: fan.pin(LAMP))
 
 
 def test_rooms_of_the_house_reach_the_goal():

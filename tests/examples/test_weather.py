@@ -45,6 +45,28 @@ def test_node_with_a_display_shows_the_readings_of_the_node_with_a_sensor(tmp_pa
 
 
 @pytest.mark.needs("libraries")
+@pytest.mark.costly
+def test_display_shows_no_reading_of_an_unplugged_sensor_or_a_dead_node(tmp_path):
+    app = libraries.copy_example("weather", tmp_path)
+    with Simulation(app, nodes=["roof", "hall", "shed"]) as sim:
+        roof, hall, _ = sim.nodes
+        sensor = BME280(lambda: 20, lambda: 81, lambda: 998)
+        roof.board.i2c[SENSOR] = sensor
+        sim.run_until(lambda: sim.get("temperature/roof"))
+
+        roof.board.i2c[SENSOR] = None
+        sim.run_until(lambda: sim.get("temperature/roof") is None, timeout=12)
+
+        roof.board.i2c[SENSOR] = sensor
+        sim.run(12)
+        assert hall.displays("roof")
+
+        sim.kill(roof)
+        sim.run(8)
+        assert not hall.displays("roof")
+
+
+@pytest.mark.needs("libraries")
 def test_readings_reach_home_assistant_with_the_documented_settings(tmp_path):
     # Take the entity settings from the TOML block in the how-to guide.
     page = (ROOT / "docs" / "how-to" / "home-assistant.md").read_text("utf-8")
