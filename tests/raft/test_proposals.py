@@ -356,6 +356,19 @@ def test_client_gets_accepted_then_committed_and_retries_change_nothing():
     assert network[1].log.last_index == last_index + 1
 
 
+def test_throttled_follower_passes_on_the_command_of_a_client():
+    network = with_sessions()
+    command = commands_entry(open_session(network), 1, 0, add_command(0, 1))
+    last_index = network[1].log.last_index
+    network[2].throttle(network[2].now_ms + 1000)
+
+    network.members[2].proposals.on_forward(forward(77, command))
+    network.flush(2)
+    network.replicate(1)
+
+    assert network[1].log.last_index == last_index + 1
+
+
 def test_client_gets_the_same_output_from_any_node_however_late_it_retries():
     network = with_sessions()
     command = commands_entry(open_session(network), 1, 0, add_command("ticket", 5))
