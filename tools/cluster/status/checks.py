@@ -54,11 +54,14 @@ def commits(facts: Facts) -> Problems:
         return
     count = state.last_index - state.commit_index
     if count > UNCOMMITTED_MAX:
+        # The leader may not know of the last commit, and its retransmissions can jam a backup.
+        newest = max(facts.model.nodes.values(), key=lambda node: node.applied_index or 0)
         yield (
             f"{facts.label(state.node_id)} has {count} uncommitted entries after many elections,"
             " more than a follower may hold, so writes fail",
-            "if that persists, run 'raftnow backup --stale store.json' while only this node is on,"
-            " and then 'raftnow cluster rebuild --from store.json'",
+            f"if that persists, leave only {facts.label(newest.node_id)} on, which has the newest"
+            " store, run 'raftnow backup --stale store.json', and then"
+            " 'raftnow cluster rebuild --from store.json'",
         )
 
 
