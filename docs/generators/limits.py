@@ -357,7 +357,6 @@ LIMITS = [
         "The app is stopped with advice, and started again",
         "test_app_with_too_many_tasks_or_data_is_stopped_and_runs_again_without_a_node_restart",
     ),
-    # The collector
     Limit(
         "Memory for native code",
         0,
@@ -365,6 +364,7 @@ LIMITS = [
         "Its import raises `MemoryError`, until [the board is reset]"
         "(../reference/app-environment.md#what-a-run-leaves-behind)",
     ),
+    # The collector
     Limit(
         "Epochs of a collector, at least",
         EPOCH_LIMIT // 2,

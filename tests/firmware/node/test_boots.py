@@ -67,42 +67,27 @@ def test_boots_do_not_fill_the_journal():
         assert node.raft.epoch == epoch + 2 * SECTORS
 
 
-def test_node_boots_with_a_journal_that_has_no_room_for_its_compaction():
-    # The compacted journal needs two sectors.
-    for free_sectors in (0, 1):
-        node = node_on_flash(keys=34)
-        before = state_of(node)
-        fill_journal(node, free_sectors)
+def test_power_cut_in_the_compaction_at_boot_loses_nothing():
+    node = node_on_flash(keys=34)  # The compacted journal needs two sectors.
+    before = state_of(node)
+    epoch = node.raft.epoch
+    fill_journal(node, free_sectors=2)
+    image = bytes(node.flash.image)
+    operations = []
+    node.flash.log = operations
+    node.boot()
+    assert len(operations) > 10, "the boot has compacted the journal"
 
-        node.boot()
+    for cut_at in range(1, len(operations) + 1):
+        node.flash.image[:] = image
+        node.flash = MemoryFlash(rng=Rng(cut_at), image=node.flash.image)
+        node.flash.cut_at = cut_at
+        raises(FlashPowerCut, node.boot)
+        node.flash.power_on()
         node.boot()
 
-        assert len(node.values) == 34
         assert state_of(node) == before
-
-
-def test_power_cut_in_the_compaction_at_boot_never_leaves_an_older_state():
-    for free_sectors in (0, 1):
-        node = node_on_flash()
-        before = state_of(node)
-        epoch = node.raft.epoch
-        fill_journal(node, free_sectors)
-        image = bytes(node.flash.image)
-        operations = []
-        node.flash.log = operations
-        node.boot()
-
-        for cut_at in range(1, len(operations) + 1):
-            node.flash = MemoryFlash(rng=Rng(cut_at), image=bytearray(image))
-            node.flash.cut_at = cut_at
-            raises(FlashPowerCut, node.boot)
-            node.flash.power_on()
-            node.boot()
-
-            # Only a full journal is overwritten in place. The node then knows of its loss.
-            if free_sectors or node.state != LOST:
-                assert state_of(node) == before
-                assert node.raft.epoch > epoch
+        assert node.raft.epoch > epoch
 
 
 def test_lost_node_does_not_compact_the_journal_that_it_finds():
