@@ -22,7 +22,7 @@ async def measure(cluster):
         sensor.convert_temp()
         await asyncio.sleep(1)  # the sensor needs 0.75 s
         degrees = round(sensor.read_temp(rom), 1)
-        # The key disappears if this node dies, or if a failing sensor makes the app restart.
+        # The key disappears if a failing sensor makes the app restart.
         await cluster.set("temp/" + cluster.node.name, degrees, ephemeral=True)
         await asyncio.sleep(4)
 
@@ -32,8 +32,9 @@ async def ventilate(cluster):
     try:
         while True:
             limit = await cluster.get("limit", DEFAULT_LIMIT, stale=True)
-            beds = await cluster.items("temp/", stale=True)
-            fan.value(any(degrees > limit for _, degrees in beds))
+            beds = dict(await cluster.items("temp/", stale=True))
+            names = [node.name for node in cluster.nodes if node.online]  # ignore dead nodes
+            fan.value(any(beds.get("temp/" + name, limit) > limit for name in names))
             await asyncio.sleep(0.5)
     finally:  # the app was replaced or has failed
         fan.off()

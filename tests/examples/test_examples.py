@@ -159,6 +159,20 @@ def test_greenhouse_forgets_the_reading_of_a_failed_sensor():
         sim.run_until(lambda: fan.pin(LAMP))
 
 
+def test_greenhouse_ignores_dead_nodes_whose_keys_cannot_expire_without_a_quorum():
+    def attach(board):
+        board.drive(THERMOMETER, lambda: 35.0)
+
+    with start_example("greenhouse", nodes=["fan", "east", "west"], hardware=attach) as sim:
+        fan = sim.node("fan")
+        sim.run_until(lambda: fan.pin(LAMP))
+
+        sim.kill(sim.node("east"))
+        sim.kill(sim.node("west"))
+
+        sim.run_until(lambda: not fan.pin(LAMP), timeout=20)
+
+
 def test_rooms_of_the_house_reach_the_goal():
     with start_example("house") as sim:
         sim.set("goal", 18.5)
