@@ -29,6 +29,8 @@ if TYPE_CHECKING:
 
 _POLL_MS = const(10)
 _SLOW_MS = const(1000)  # A task that delays a release for this long is named on the console.
+_STUCK_MS = const(60_000)  # After this long, it is also reported to clients.
+DELAY_ADVICE = const("let it end when cancelled")
 
 
 class _Child:
@@ -46,7 +48,13 @@ class _Child:
 
 
 class ChildTasks:
-    """The children of all locks, in one run of an app."""
+    """The children of all locks, in one run of an app.
+
+    Attributes:
+        problem: The report for clients while a task delays a release for long, or None.
+    """
+
+    problem: str | None = None
 
     def __init__(self, backend: "Backend", platform: "Platform") -> None:
         self._backend = backend
@@ -129,21 +137,22 @@ class ChildTasks:
             if awaits(child.task, task):
                 child.was_cancelled = True
 
-    async def end(self, lock: "LockState") -> BaseException | None:
+    async def end(self, lock: "LockState", kind: type | None) -> BaseException | None:
         """Cancel the children of `lock`, and wait until all have ended.
 
-        The lock is still held meanwhile, so the deadlines of `lock_guard` apply.
+        The lock is still held meanwhile, so the deadlines of `lock_guard` apply. `kind` is the
+        class of the exception that has ended the body, or None.
 
         Returns:
             The cancellation that the current task has received during the wait, or None.
         """
         cancellation = None
-        slow_ms = self._backend.replica.now_ms() + _SLOW_MS
+        began_ms = self._backend.replica.now_ms()
         while child := self._cancel_orphans(lock):
             lock.last_child = child.task
-            if self._backend.replica.now_ms() >= slow_ms:
-                text = "the task of %s delays the release of the lock %r: let it end when cancelled"
-                self._warn(text, child)
+            waited_ms = self._backend.replica.now_ms() - began_ms
+            if waited_ms >= _SLOW_MS and self.problem is None:
+                self._note_delay(child, kind, waited_ms)
             try:
                 # Awaiting the child would pass a cancellation on to its `finally` block.
                 await asyncio.sleep(_POLL_MS / 1000)
@@ -151,7 +160,17 @@ class ChildTasks:
                 # The subclass for a lost outer lock must not hide a plain cancellation.
                 if type(cancellation) is not asyncio.CancelledError:
                     cancellation = error
+        self.problem = None
         return cancellation
+
+    def _note_delay(self, child: _Child, kind: type | None, waited_ms: int) -> None:
+        text = "the task of %s delays the release of the lock %r"
+        if kind is not None:
+            text += " after " + kind.__name__  # Nothing else shows that error before the release.
+        text += ": " + DELAY_ADVICE
+        self._warn(text, child)
+        if waited_ms >= _STUCK_MS:
+            self.problem = text % (child.origin, child.lock.name)
 
     def _cancel_orphans(self, lock: "LockState") -> _Child | None:
         """Cancel the children of `lock` whose parent has ended. Return one that is left, if any."""

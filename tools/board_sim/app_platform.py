@@ -18,6 +18,7 @@ from typing import Any
 
 from raftnow.firmware.api.asyncio_internals import awaits
 from raftnow.firmware.apps import app_files
+from raftnow.firmware.apps.child_tasks import DELAY_ADVICE
 from raftnow.firmware.apps.lock_guard import guarded_timer
 from raftnow.firmware.apps.restart_policy import describe
 from raftnow.firmware.apps.run import BLOCKED, SLOW_MS, Run, must_serve
@@ -475,8 +476,11 @@ class SimulatedPlatform:
         if text not in self._warnings:
             self._warnings.add(text)
             self.print_line(text)
-            for observer in self._world.observers:
-                observer.app_warned(self._node, text)
+            self._report_warning(text)
+
+    def _report_warning(self, text: str) -> None:
+        for observer in self._world.observers:
+            observer.app_warned(self._node, text)
 
     def _current_line(self) -> str:
         """Return the file and line that the app is executing, as text for a warning."""
@@ -711,6 +715,8 @@ class SimulatedPlatform:
         text = with_blocking_advice(text, has_long_timeouts(self._node.config))
         self._node.print(text)
         self.report(text)
+        if text.endswith(DELAY_ADVICE):
+            self._report_warning(text)
 
     def rtc_memory(self, *data: bytes) -> bytes | None:
         # `self.chip` may be None, so reach the circuit's RTC memory through a new chip.

@@ -4,11 +4,22 @@ import random
 
 import pytest
 
+from raftnow.testing import Simulation
 from tests.rigs.common import child_apps
 from tests.rigs.common.child_apps import ENDING, LEFT, STAYING, WAITING
 from tests.rigs.common.lock_apps import LEFT_ON
-from tests.support.app_worlds import IDLE, boots, live_world, push, texts, world_running
+from tests.support.app_worlds import (
+    IDLE,
+    app_statuses,
+    boots,
+    live_world,
+    push,
+    texts,
+    world_running,
+)
 from tests.tools.board_sim.pumps import Pumps
+
+HOLDS_BACK_AN_ERROR = child_apps.source("asyncio.create_task(stubborn())\nawait later(1, [].pop)")
 
 
 @pytest.mark.parametrize("body", WAITING.values(), ids=WAITING)
@@ -72,6 +83,28 @@ await later(0.1, asyncio.create_task(sleeper()).cancel)"""
     push(world, "idle", IDLE)
 
     assert world.run_until_true(lambda: "idle" in texts(output), 5000), output
+
+
+def test_task_that_holds_back_the_bodys_error_gives_a_users_test_a_warning(tmp_path):
+    app = tmp_path / "app.py"
+    app.write_text(HOLDS_BACK_AN_ERROR)
+
+    with pytest.warns(UserWarning, match="delays the release .* after IndexError"):
+        with Simulation(app, nodes=1) as sim:
+            sim.run(3)
+
+
+@pytest.mark.costly
+def test_task_that_delays_a_release_for_a_minute_is_reported_for_as_long_as_it_does():
+    body = "await later(1, asyncio.create_task(fill(140)).cancel)"
+    world, _ = world_running(child_apps.source(body))
+
+    errors = []
+    for _ in range(4):
+        world.run(46_000)
+        errors.append(app_statuses(world)[0].error)
+
+    assert [child_apps.DELAYS_RELEASE in error for error in errors] == [False, True, True, False]
 
 
 def test_task_belongs_to_the_innermost_lock_of_the_task_that_starts_it():
