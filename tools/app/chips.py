@@ -26,7 +26,7 @@ class Heap(NamedTuple):
 # All of the following budgets are for a plain ESP32.
 APP_KB = Heap(21, 7)
 # The budget with the setting `app_wifi`.
-WIFI_APP_KB = Heap(14, 3)
+WIFI_APP_KB = Heap(13, 3)
 # The budget on a node that may be the MQTT gateway.
 GATEWAY_APP_KB = Heap(7, 1)
 # The worst case normally has eight tasks that write at once. A node that uses a router has too
