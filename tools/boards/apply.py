@@ -10,7 +10,13 @@ Each change is idempotent, so a new run completes one that was interrupted at an
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
 
-from raftnow.host_ui.client.config.cluster_config import COLLECTOR, NODE, BoardEntry, ClusterConfig
+from raftnow.host_ui.client.config.cluster_config import (
+    COLLECTOR,
+    NODE,
+    BoardEntry,
+    ClusterConfig,
+    editing,
+)
 from raftnow.host_ui.client.connection.link import Link, LinkError
 from raftnow.host_ui.client.usb.ports import identity_of
 from raftnow.tools import build
@@ -75,11 +81,10 @@ def _provision(session: Session, row: Row, booted: Collection[str], image_file: 
         if row.action == Action.FLASH:
             has_joined = identity.has_joined and row.erasure == Erasure.NONE
             # The founders and `was_erased` must be in the file before any board acts on them.
-            with session.locked():
-                cluster, _ = _load_entry(session, board)
+            with editing(session.path) as cluster:
+                _find_entry(cluster, board)
                 membership.found(cluster, booted)
                 config = membership.enroll(cluster, board, has_joined)
-                cluster.save(session.path)
 
         files = {path: source.read_bytes() for path, source in build.start_files().items()}
         count = provision.provision(repl, files | row.app, config)
@@ -87,14 +92,13 @@ def _provision(session: Session, row: Row, booted: Collection[str], image_file: 
             repl.delete(provision.APP_SOURCE)
 
         # Only now is the entry saved as ready, because only now does the board have its files.
-        with session.locked():
-            cluster, entry = _load_entry(session, board)
+        with editing(session.path) as cluster:
+            entry = _find_entry(cluster, board)
             entry.is_ready |= row.action == Action.FLASH
             entry.model = identity.model
             entry.frozen = identity.frozen
             entry.image = image_file or entry.image
             entry.usb = identity_of(port.name)
-            cluster.save(session.path)
 
         repl.restart()
         line = repl.wait_for(_UP[config["role"]], START_S)
@@ -102,13 +106,13 @@ def _provision(session: Session, row: Row, booted: Collection[str], image_file: 
     return board
 
 
-def _load_entry(session: Session, board: Board) -> tuple[ClusterConfig, BoardEntry]:
-    """Read the cluster file, which another run may have changed, and find `board` in it."""
-    cluster = session.load([board.mac])
+def _find_entry(cluster: ClusterConfig, board: Board) -> BoardEntry:
+    """Find `board` in the cluster file. Raises BoardError if another run has removed it."""
+    cluster.learn_address(board.mac)
     entry = cluster.entry_of(board.mac)
     if entry is None:
-        raise BoardError(f"{session.path} has changed meanwhile: run this again")
-    return cluster, entry
+        raise BoardError(f"{cluster.path} has changed meanwhile: run this again")
+    return entry
 
 
 def remove_before(departure: Departure, cluster: ClusterConfig) -> None:

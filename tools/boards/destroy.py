@@ -38,6 +38,7 @@ def destroy(session: Session, ports: Sequence[Port]) -> Destruction:
         facts = survey.with_boards(session, facts, survey.examine(session, ports, _PURPOSE))
         destruction = steps.plan(plan.destroy, facts)
         steps.confirm(destruction, facts)
+    survey.check_file_is_unchanged(session, facts, "nothing was changed")
 
     cluster = facts.cluster
     erased = apply.for_each(session, destruction.active_rows, lambda row: _erase(session, row))
@@ -53,6 +54,7 @@ def destroy(session: Session, ports: Sequence[Port]) -> Destruction:
         )
 
     with session.locked():
+        survey.check_file_is_unchanged(session, facts, "only the boards are erased")
         folder = session.archive.save("destroy", {saved.CLUSTER_FILE: session.path.read_bytes()})
         session.path.unlink()
     lines = [f"{session.path} is deleted. Its copy in {folder} still holds the secret."]

@@ -23,6 +23,7 @@ from raftnow.host_ui.client.config.cluster_config import (
     NODE,
     ClusterConfig,
     ClusterError,
+    editing,
 )
 from raftnow.host_ui.client.connection.link import Link, LinkError
 from raftnow.host_ui.client.errors import UserError
@@ -66,8 +67,8 @@ def rebuild(session: Session, ports: Sequence[Port], options: Options) -> list[s
         nodes = _install(session, steps, bare_nodes, Options())
         with Link.to(session.load(())) as link:
             backup.restore(link, values, on_progress=lambda: None)
-        with session.locked():
-            replace(session.load(()), restore_from="").save(session.path)
+        with editing(session.path) as cluster:
+            cluster.restore_from = ""
 
     command = session.command("flash", app=options.app_path, same_boards=True)
     with _on_failure(f"the store is restored, so finish with {command}"):
@@ -158,8 +159,7 @@ def _replace_file(
     """Save the backup `contents` and the cluster file, and then replace that file by `new`."""
     path, old = session.path, facts.cluster
     with session.locked():
-        if session.load(board.mac for board in facts.boards) != old:
-            raise BoardError(f"nothing was changed: {path} was edited meanwhile. Run this again")
+        survey.check_file_is_unchanged(session, facts, "nothing was changed")
         files = {saved.CLUSTER_FILE: path.read_bytes()}
         restore_from = old.restore_from
         if options.backup or not restore_from:

@@ -105,6 +105,8 @@ class Steps:
         session = self._session
         with session.locked():
             is_new = not session.path.exists()
+            if is_new and facts.cluster.path is not None:
+                raise BoardError(f"no board has joined: {session.path} was deleted meanwhile")
             plan = planner(survey.with_boards(session, facts, boards), options)
             if not self._consent.covers(plan):
                 raise BoardError(f"{session.path} has changed meanwhile: run this again")

@@ -121,6 +121,14 @@ def with_boards(session: Session, survey: Survey, boards: Iterable[Board]) -> Su
     return replace(survey, boards=boards)
 
 
+def check_file_is_unchanged(session: Session, survey: Survey, outcome: str) -> None:
+    """Raise BoardError, which begins with `outcome`, unless the file is still as in `survey`."""
+    if not session.path.exists():
+        raise BoardError(f"{outcome}: {session.path} was deleted meanwhile")
+    if with_boards(session, survey, survey.boards).cluster != survey.cluster:
+        raise BoardError(f"{outcome}: {session.path} was edited meanwhile. Run this again")
+
+
 # The boards
 
 
