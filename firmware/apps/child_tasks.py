@@ -176,6 +176,7 @@ class ChildTasks:
         """Cancel the children of `lock` whose parent has ended. Return one that is left, if any."""
         self._children = [child for child in self._children if not child.task.done()]
         oldest = None
+        orphans = []
         for child in self._children:
             if child.lock is not lock:
                 continue
@@ -184,10 +185,14 @@ class ChildTasks:
             # Its next step will show whether it was cancelled along with the task that it awaits.
             is_resuming = child.awaited and child.awaited.done()
             if is_orphan and not is_resuming and not self.is_cleaning_up(child.task):
-                child.task.cancel()
-                child.was_cancelled = True
+                orphans.append(child)
                 text = "the task of %s ends with the lock %r: to keep it, start it outside"
                 self._warn(text, child)
+
+        # A task that waits for an older one then passes its cancellation on before that one runs.
+        for child in reversed(orphans):
+            child.task.cancel()
+            child.was_cancelled = True
         return oldest
 
     def _warn(self, text: str, child: _Child) -> None:

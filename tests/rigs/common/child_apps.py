@@ -115,6 +115,22 @@ asyncio.create_task(later(1, allocate))
 await asyncio.wait_for(fill(), 600)""",
         [],
     ),
+    "task waits for its sibling": (
+        """\
+async def watch(job):
+    await asyncio.wait_for(job, 600)
+asyncio.create_task(watch(asyncio.create_task(fill(0.1))))
+await asyncio.sleep(1)""",
+        [ENDS_WITH_LOCK],
+    ),
+    "app requests a deep sleep": (
+        """\
+async def pause():
+    await asyncio.sleep(0)
+    time.sleep(0.8)
+await asyncio.gather(fill(0, 0, pause), later(1, machine.deepsleep))""",
+        [],
+    ),
     "task awaits an outsider": (
         """\
 async def work():
