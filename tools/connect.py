@@ -6,11 +6,10 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 
 from raftnow.firmware.api.errors import Unavailable
-from raftnow.host_ui.client.config.cluster_config import PATH, ClusterConfig
+from raftnow.host_ui.client.config.cluster_config import PATH, ClusterConfig, check_owner
 from raftnow.host_ui.client.connection.connection import Connection
 from raftnow.host_ui.client.connection.link import Link
 from raftnow.host_ui.client.errors import UserError
-from raftnow.host_ui.client.files import belongs_to_another_user
 from raftnow.host_ui.client.operations.naming import resolve_node
 from raftnow.tools.demo.running_demo import CLUSTER_FILE, is_running
 
@@ -18,13 +17,14 @@ from raftnow.tools.demo.running_demo import CLUSTER_FILE, is_running
 def nearest_cluster_file() -> Path:
     """Return cluster.toml in the current folder or its nearest ancestor. It may not exist.
 
-    Like git, the search skips what another user has put into an ancestor, such as /tmp.
+    Raises:
+        ClusterError: It is another user's. A stranger may have put it there, as into /tmp. Or sudo
+            has made it, and skipping it would found a second cluster.
     """
     here = Path.cwd()
-    if (here / PATH).exists():
-        return here / PATH
-    for folder in here.parents:
-        if (folder / PATH).exists() and not belongs_to_another_user(folder / PATH):
+    for folder in (here, *here.parents):
+        if (folder / PATH).exists():
+            check_owner(folder / PATH)
             return folder / PATH
     return PATH
 

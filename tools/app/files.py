@@ -6,6 +6,7 @@ from collections.abc import Collection, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
+from raftnow.host_ui.client.config.cluster_config import SAVED
 from raftnow.tools.app import modules, source
 
 _DATA = "data/"
@@ -14,8 +15,6 @@ _LIB = "lib/"
 _CODE = (".py", ".mpy", ".pyc")
 # Finds the secret in a cluster file, so that even a renamed copy is never sent.
 _SECRET = re.compile(rb"""(?m)^[ \t]*secret\s*=\s*["'][0-9a-fA-F]{32}""")
-# The commands keep their backups, which may hold passwords, in this folder beside the cluster file.
-SAVED = "saved"
 _LISTED = 8  # A message lists at most this many files that are left out.
 _PATH_MAX = 255  # A longer string is not taken for a path.
 

@@ -17,10 +17,9 @@ from raftnow.firmware.flash.records import JournalDamaged
 from raftnow.firmware.flash.ring_storage import SECTOR, RingStorage
 from raftnow.firmware.store.kvstore import BYTES_MAX, KeyValueStore
 from raftnow.host_ui.client import files
-from raftnow.host_ui.client.config.cluster_config import PATH
+from raftnow.host_ui.client.config.cluster_config import PATH, SAVED
 from raftnow.raft.state.sessions import Sessions
 from raftnow.raft.state.snapshot_data import unpack
-from raftnow.tools.app.files import SAVED
 from raftnow.tools.boards import BoardError
 from raftnow.tools.cluster import backup
 from raftnow.tools.sim.hardware.memory_flash import MemoryFlash

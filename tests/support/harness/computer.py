@@ -102,8 +102,9 @@ def own_clusters(tmp_path_factory):
         """Act as if none of `users_folders` had a cluster.toml."""
         if Path.cwd() in users_folders:
             return folder / connect.PATH
-        nearest = nearest_cluster_file()
-        return connect.PATH if nearest.absolute().parent in users_folders else nearest
+        own_folders = {Path.cwd(), *Path.cwd().parents} - users_folders
+        has_file = any((each / connect.PATH).exists() for each in own_folders)
+        return nearest_cluster_file() if has_file else connect.PATH
 
     with pytest.MonkeyPatch.context() as patch:
         for module in ("cli.common", "connect"):

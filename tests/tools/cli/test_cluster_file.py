@@ -1,5 +1,6 @@
 """Which cluster file a command uses, and what it says about another user's."""
 
+import contextlib
 import os
 import shutil
 import subprocess
@@ -9,11 +10,9 @@ from pathlib import Path
 import platformdirs
 import pytest
 
-from raftnow.host_ui.client import files
 from raftnow.host_ui.client.config import cluster_config
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig, ClusterError
 from raftnow.host_ui.client.text.printing import shell_words
-from raftnow.tools import connect
 from raftnow.tools.cli import common
 from tests.support.cli import output_of
 
@@ -51,29 +50,37 @@ def another_user(tmp_path, monkeypatch):
 
 
 @with_owners
-def test_search_upward_skips_the_file_of_another_user(tmp_path, monkeypatch, request):
-    (tmp_path / "cluster.toml").touch()
+@pytest.mark.parametrize("command", ["flash", "status"])
+@pytest.mark.parametrize("folder", [".", "app"])
+def test_file_of_another_user_is_neither_used_nor_skipped(tmp_path, another_user, command, folder):
+    path = tmp_path / "cluster.toml"
+    path.touch()
     (tmp_path / "app").mkdir()
-    monkeypatch.chdir(tmp_path / "app")
-    assert connect.nearest_cluster_file().exists()
 
-    request.getfixturevalue("another_user")
+    with contextlib.chdir(tmp_path / folder):
+        output = output_of(command, code=1)
 
-    assert not connect.nearest_cluster_file().exists()
+    assert f"{path} belongs to the user" in output
+    assert "--cluster" in output
 
 
 @with_owners
-def test_file_that_sudo_has_made_gets_advice(tmp_path, monkeypatch, another_user):
+@pytest.mark.parametrize("owner", ["root", "eve"])
+def test_only_the_files_of_root_are_to_be_taken_over(tmp_path, monkeypatch, another_user, owner):
     def deny(*_):
         raise PermissionError(13, "Permission denied")
 
     path = tmp_path / "cluster.toml"
     path.touch()
+    (tmp_path / "saved").mkdir()
     monkeypatch.setattr(cluster_config, "read_text", deny)
+    monkeypatch.setattr(type(path), "owner", lambda _: owner)
 
-    assert files.belongs_to_another_user(path)
-    with pytest.raises(ClusterError, match=f"belongs to the user {path.owner()}.*sudo chown"):
+    with pytest.raises(ClusterError, match=f"belongs to the user {owner}") as raised:
         ClusterConfig.load(path)
+
+    advice = f"'sudo chown -R $USER {shell_words(str(path), str(tmp_path / 'saved'))}'"
+    assert (advice in str(raised.value)) == (owner == "root")
 
 
 def test_demos_file_is_in_the_users_data_folder_even_in_a_clone():
