@@ -131,6 +131,10 @@ async def pause():
 await asyncio.gather(fill(0, 0, pause), later(1, machine.deepsleep))""",
         [],
     ),
+    "sleeps in finally before a deep sleep": (
+        "await asyncio.gather(fill(0, 0.1, lambda: asyncio.gather(later(1, machine.deepsleep))))",
+        [],
+    ),
     "task awaits an outsider": (
         """\
 async def work():
