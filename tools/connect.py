@@ -24,7 +24,7 @@ def nearest_cluster_file() -> Path:
     here = Path.cwd()
     for folder in (here, *here.parents):
         if (folder / PATH).exists():
-            check_owner(folder / PATH)
+            check_owner(folder / PATH, "name the file that you mean, with --cluster or in connect")
             return folder / PATH
     return PATH
 

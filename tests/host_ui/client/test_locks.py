@@ -33,6 +33,21 @@ def test_lock_is_held_until_its_file_is_closed(tmp_path):
     assert not locks.is_locked(path)
 
 
+def test_lock_files_that_sudo_has_created_still_work(tmp_path, monkeypatch):
+    def open_if_reading(path, mode):
+        if mode != "rb":
+            raise PermissionError(errno.EACCES, "Permission denied")
+        return open(path, mode)
+
+    path = tmp_path / "demo.lock"
+    assert not locks.is_locked(path)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(type(path), "open", open_if_reading)
+        with locks.lock(path):
+            assert locks.is_locked(path)
+
+
 def test_probe_waits_for_another_instead_of_taking_it_for_a_holder(tmp_path, monkeypatch):
     path = tmp_path / "demo.lock"
     path.touch()

@@ -81,6 +81,7 @@ def test_only_the_files_of_root_are_to_be_taken_over(tmp_path, monkeypatch, anot
 
     advice = f"'sudo chown -R $USER {shell_words(str(path), str(tmp_path / 'saved'))}'"
     assert (advice in str(raised.value)) == (owner == "root")
+    assert "--cluster" not in str(raised.value), "the user has named this file already"
 
 
 def test_demos_file_is_in_the_users_data_folder_even_in_a_clone():
