@@ -304,10 +304,10 @@ def restore(
             progress("nothing to restore: the store has these values already")
             return
 
-        for text in changes:
-            progress(text)
+        for planned in changes:
+            progress(planned.description)
         ConsoleReporter(yes).confirm("Make these changes?")
 
         with typer.progressbar(length=len(changes), file=sys.stderr) as bar:
-            backups.restore(link, wanted, lambda: bar.update(1))
-    progress("restored: the store has the values of the backup")
+            backups.apply(link, changes, lambda: bar.update(1))
+    progress("restored: all of these changes are committed")
