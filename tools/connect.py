@@ -74,9 +74,9 @@ async def connect(
         try:
             cluster = ClusterConfig.load(_chosen_file(cluster_file, demo))
             link = stack.enter_context(Link.to(cluster))
+            # This comes first, because the search for a name gives up on a silent link.
+            await Connection(link, timeout).open()
             node_id = None if node is None else resolve_node(link, node)
         except UserError as error:
             raise Unavailable(str(error)) from None
-        connection = stack.enter_context(contextlib.closing(Connection(link, timeout, node_id)))
-        await connection.open()
-        yield connection
+        yield stack.enter_context(contextlib.closing(Connection(link, timeout, node_id)))

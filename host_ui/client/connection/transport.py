@@ -17,6 +17,8 @@ DATAGRAMS_PER_POLL = 2000
 # Discovery addresses: this host, the collector's own access point, and the local broadcast address.
 NEAR = ("127.0.0.1", "192.168.4.1", "255.255.255.255")
 AWAY_MS = 1000  # A longer gap between polls means that this host was busy or suspended.
+# After more unanswered renewals of the subscription, the search for a collector begins again.
+UNANSWERED_MAX = 4
 
 
 def _addresses_of(host: str) -> tuple[str, ...]:
@@ -166,8 +168,10 @@ class Transport:
         client = self._client
         has_had_time_to_answer = self._now_ms() - self._route_changed_ms > AWAY_MS
         is_silent = has_had_time_to_answer and self.silence_reason()
+        # A script with short calls never listens for long enough to get a `silence_reason`.
+        ignores_renewals = client.subscription.unanswered > UNANSWERED_MAX
         uses_collector = route.address and not route.is_usb
-        if uses_collector and is_silent:
+        if uses_collector and (is_silent or ignores_renewals):
             route.use_collector(None)  # Without a collector, the route searches again.
 
         old_address = route.address

@@ -22,6 +22,7 @@ class Subscription:
     def __init__(self, secret: bytes, name: bytes) -> None:
         self.name = name
         self.last_seen_ms: int | None = None  # when the collector last responded
+        self.unanswered = 0  # renewals since `last_seen_ms`
         self.channel = None
         # Counts the datagrams from the collector that were lost.
         self.lost = 0
@@ -48,6 +49,7 @@ class Subscription:
 
     def restart(self) -> None:
         """Subscribe at once to another collector, which has counters of its own."""
+        self.unanswered = 0
         self._due_ms = 0
         self._sequence = None
         self._dropped_total = None
@@ -58,6 +60,8 @@ class Subscription:
             return []
         collector_has_answered = self.last_seen_ms is not None
         self._due_ms = now_ms + (EVERY_MS if collector_has_answered else FIRST_EVERY_MS)
+        if collector_has_answered:
+            self.unanswered += 1
         return [self.subscribe()]
 
     def has_expired(self, now_ms: int) -> bool:
@@ -96,6 +100,7 @@ class Subscription:
                 # The collector has answered before, and is still alive. Only the subscription is
                 # gone, for example because it expired while this host slept.
                 self.last_seen_ms = now_ms
+                self.unanswered = 0
         return []
 
     def simulators_content(self, datagram: bytes) -> Any:
@@ -115,6 +120,7 @@ class Subscription:
         self._nonce = nonce
         self.channel = channel
         self.last_seen_ms = now_ms
+        self.unanswered = 0
         self.denied = None
 
         # The collector reports a running total. Count only its increase since the last WELCOME.

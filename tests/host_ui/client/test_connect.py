@@ -3,12 +3,14 @@
 import asyncio
 import csv
 import runpy
+import socket
 
 import pytest
 
 import raftnow
 from raftnow.firmware.frame_types import STATUS
 from raftnow.firmware.store.encoding import LOCK
+from raftnow.host_ui.client.connection.route import Route
 from raftnow.raft.state.sessions import SESSIONS_MAX, client_name
 from raftnow.raft.wire.framing import TYPE_AT
 from raftnow.raft.wire.message import EVERYONE, FIRST_CLIENT_ID, OPEN_SESSION, RESULT
@@ -312,3 +314,38 @@ async def test_script_reads_the_nodes_and_the_holder_of_a_lock(cluster, demo):
     assert holder.online
     facts = [(node.id, node.name, node.voter, node.online) for node in nodes]
     assert facts == [(1, "node1", True, True), (2, "node2", True, True), (3, "node3", True, False)]
+
+
+@pytest.mark.parametrize("node", [None, "hall"])
+def test_connect_waits_for_a_late_collector_until_its_timeout(node):
+    with DemoCluster(1, names=["hall"]) as demo:
+        demo.network.is_down = True
+        demo.world.at(demo.world.now_us + 6_000_000, setattr, demo.network, "is_down", False)
+
+        run(lambda cluster: cluster.set("a", 1), cluster_file=demo.cluster.path, node=node)
+
+        assert demo.world.stores()[1]["a"] == 1
+
+
+def test_script_with_short_calls_finds_a_collector_that_has_moved(monkeypatch):
+    async def script(cluster):
+        demo.network._udp = moved
+        with pytest.raises(raftnow.Unavailable):
+            await cluster.get("0")
+        demo.sleep(1.5)
+
+        assert await cluster.get("0") is not None
+
+    def broadcast(route, *times):
+        """Let a search reach the collector at whichever address it has."""
+        return [demo.network._udp.getsockname()] if tick(route, *times) else []
+
+    tick = Route.tick
+    monkeypatch.setattr(Route, "tick", broadcast)
+    with DemoCluster(1) as demo, socket.socket(type=socket.SOCK_DGRAM) as moved:
+        moved.bind(("127.0.0.1", 0))
+        moved.setblocking(False)
+        demo.cluster.host = ""
+        demo.cluster.save(demo.cluster.path)
+
+        run(script, cluster_file=demo.cluster.path, timeout=3)
