@@ -656,3 +656,10 @@ def test_time_is_unknown_after_a_power_cut_until_the_host_sets_it(garden, monkey
     # A host whose clock is clearly wrong may not set the time.
     monkeypatch.setattr(time, "time", lambda: START_OF_2000_S)
     assert "this host's clock is not in the years 2025 to 2058" in output_of("time", "set", code=1)
+
+
+def test_value_with_a_dash_and_an_h_is_not_a_request_for_help(garden):
+    output_of("set", "offset", "-2h")
+
+    assert garden.world.stores()[1]["offset"] == "-2h"
+    assert output_of("set", "-h").startswith("Usage:")
