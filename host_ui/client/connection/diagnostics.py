@@ -42,6 +42,10 @@ class Diagnostics:
 
     def no_leader_text(self, timeout_s: float) -> str:
         """Return the error message that says no leader appeared within `timeout_s`."""
+        if leader := self._client.distant_leader(self._now_ms()):
+            board = "the node on USB" if self._transport.is_usb else "the collector"
+            label = self._client.label(leader)
+            return f"{label} leads, but is out of this host's range: move {board} closer to it"
         nodes = node_names(self._client.nodes, count=0, names=self._client.names)
         verb = "is" if len(self._client.nodes) == 1 else "are"
         why = self.explain() or f"{nodes} {verb} up; run 'raftnow status' for details"
