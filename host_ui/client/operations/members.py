@@ -54,25 +54,32 @@ def is_diverged(link: Link, node: int) -> bool:
 
 
 def heard_by_leader(link: Link, nodes: Collection[int]) -> list[int]:
-    """Return those of `nodes` whose frames reach the leader now, or none without a leader.
+    """Return those of `nodes` whose frames reach the leader now, or none without a leader."""
+    return ask_whom_leader_hears(link, nodes) or []
+
+
+def ask_whom_leader_hears(link: Link, nodes: Collection[int]) -> list[int] | None:
+    """Return those of `nodes` whose frames reach the leader now, or None if no leader answers.
 
     The leader's neighbour table counts each node's frames. It is read twice, and a node counts
     as heard if its row has changed.
     """
-    leader = link.leader()
-    if not (leader and nodes):
+    if not nodes:
         return []
+    leader = link.leader()
+    if not leader:
+        return None
     before = link.query(leader, queries.NEIGHBOURS, NEIGHBOURS_S)
     link.wait(NEIGHBOURS_S)
     after = link.query(leader, queries.NEIGHBOURS, NEIGHBOURS_S)
     if before is None or after is None:
-        return []
+        return None
     return [node for node in nodes if after.get(node) != before.get(node)]
 
 
 def explain_silence(link: Link, node: int, advice: str) -> str:
     """Say why `node` has not answered. `advice` is for a node that the leader misses too."""
     label = link.client.label(node)
-    if heard_by_leader(link, [node]):
+    if node == link.distant_leader() or heard_by_leader(link, [node]):
         return f"{label} works, but is out of this host's range: use a board nearer to it"
     return f"{label} does not answer: {advice}"

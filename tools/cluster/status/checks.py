@@ -45,7 +45,11 @@ def leader(facts: Facts) -> Problems:
     elif heard >= needed:
         yield what, "wait a moment; if that does not help, move the nodes closer together"
     else:
-        yield what, "switch the others on; if they are permanently lost: 'raftnow cluster rebuild'"
+        advice = (
+            "switch the others on; if they are on, they may be working out of this host's range;"
+            " if they are permanently lost: 'raftnow cluster rebuild'"
+        )
+        yield what, advice
 
 
 def commits(facts: Facts) -> Problems:
@@ -81,6 +85,9 @@ def second_voter(facts: Facts) -> Problems:
 
 
 def spare_voter(facts: Facts) -> Problems:
+    maybe_distant = facts.found.get("maybe_distant", ())
+    if any(node.silent and node.id in maybe_distant for node in facts.voters.all):
+        return  # `reachable` says that it is unknown whether these follow.
     count = len(facts.voters.all)
     following = len(facts.voters.following)
     if facts.leader and following == facts.voters.majority and following < count:
@@ -146,7 +153,13 @@ def gateway(facts: Facts) -> Problems:
 
 def gateway_report(facts: Facts) -> Problems:
     if facts.found.get("is_gateway_unknown"):
-        yield "the leader has not said whether the gateway works", "try again"
+        yield "the leader has not said whether the gateway works", _how_to_ask_leader(facts)
+
+
+def _how_to_ask_leader(facts: Facts) -> str:
+    if facts.leader in facts.found.get("distant", ()):
+        return "watch through a board nearer to the leader"
+    return "try again"
 
 
 # Each node
@@ -158,7 +171,10 @@ def power(facts: Facts, node: Node) -> Problems:
 
 
 def reachable(facts: Facts, node: Node) -> Problems:
-    if node.silent and node.member in ("voter", "learner"):
+    if node.silent and node.id in facts.found.get("maybe_distant", ()):
+        what = f"{node.label} is not heard here, and the leader has not said whether it hears it"
+        yield what, _how_to_ask_leader(facts)
+    elif node.silent and node.member in ("voter", "learner"):
         remedy = "check its power, or move it closer"
         if facts.leader:
             remedy += f"; if it is permanently lost: 'raftnow cluster remove {node.id}'"
@@ -167,8 +183,16 @@ def reachable(facts: Facts, node: Node) -> Problems:
 
 def in_range(facts: Facts, node: Node) -> Problems:
     if node.id in facts.found.get("distant", ()):
-        what = f"{node.label} works, but is out of this host's range"
+        verb = "leads" if node.id == facts.leader else "works"
+        what = f"{node.label} {verb}, but is out of this host's range"
         yield what, "to see its details, watch through a board nearer to it"
+
+
+def node_report(facts: Facts, node: Node) -> Problems:
+    is_joining = any(waiting["id"] == node.id for waiting in facts.found["waiting"])
+    if node.id in facts.found["unanswered"] and not is_joining:
+        what = f"{node.label} has not answered every question, so it is not fully checked"
+        yield what, "try again; if that persists, watch through a board nearer to it"
 
 
 def following(facts: Facts, node: Node) -> Problems:
@@ -356,6 +380,7 @@ _CHECKS_OF_A_HEARD_NODE = (
     flash_wear,
     flash_sectors,
     frame_loss,
+    node_report,
 )
 _CHECKS = (
     leader,

@@ -7,13 +7,14 @@ from typing import NamedTuple, NotRequired, TypedDict
 from raftnow.firmware.frame_types import HELLO, LOST
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.host_ui.client.connection.link import Link, LinkError
-from raftnow.host_ui.client.operations.members import heard_by_leader, is_diverged, known_members
+from raftnow.host_ui.client.operations.members import ask_whom_leader_hears, known_members
 from raftnow.host_ui.client.protocol import queries
 from raftnow.host_ui.client.protocol.client import ReceivedFrame
 from raftnow.host_ui.client.protocol.requests import DONE
 from raftnow.host_ui.client.status import home_assistant
 from raftnow.host_ui.client.status.counters import Wear
 from raftnow.host_ui.client.status.members import roles_of
+from raftnow.host_ui.client.status.query import Answer, Query
 from raftnow.host_ui.client.text.names import MEMBER_NAMES
 from raftnow.host_ui.client.text.printing import node_label
 from raftnow.host_ui.model.state import observe
@@ -26,7 +27,6 @@ from raftnow.tools.cluster import Problem, node_time
 from raftnow.tools.cluster.fault_tolerance import Pair, pairs_out_of_range
 from raftnow.tools.cluster.node_time import KnownTime, UnknownTime
 from raftnow.tools.cluster.settings import problems as settings_problems
-from raftnow.tools.cluster.settings import read_reports
 
 LISTEN_S = 3  # Each node sends a status report within this time.
 COLLECTOR_S = 6  # timeout for the collector's response
@@ -35,6 +35,9 @@ STORE_S = 10  # The largest store takes several seconds through a cable.
 # The timeout for reading one small report from a node, such as its flash wear.
 PART_S = 1
 RELAYS_S = 1.3  # Each far node sends two relay requests within this time.
+ELECTION_S = 5  # A majority of the voters replaces a leader within this time.
+LEADER_TRIES = 3
+RETRY_S = 0.2  # the pause between two of these tries
 
 AgreedSettings = dict[str, int]  # those that all nodes must agree on, by name
 
@@ -66,7 +69,8 @@ class _LeaderFindings(TypedDict, total=False):
     """What can be known only if there is a leader."""
 
     is_store_unknown: bool
-    distant: Collection[int]  # The leader hears these members, but this host does not.
+    distant: Collection[int]  # These members work with the leader, but this host misses them.
+    maybe_distant: list[int]  # The leader has not said whether it hears these silent members.
     out_of_range: list[Pair]  # of voters
 
 
@@ -75,6 +79,7 @@ class Findings(_GeneralFindings, _LeaderFindings):
 
     time: KnownTime | UnknownTime | None  # None unless a node has the time or needs it
     diverged: list[int]
+    unanswered: list[int]  # These nodes are heard, but have left a question unanswered.
     differences: list[Problem]  # between the nodes' settings and the cluster file
     waiting: list[Waiting]
     dropped_frames: int
@@ -146,6 +151,14 @@ class Facts(NamedTuple):
         return node_label(node_id, self.names.get(node_id))
 
 
+class _Leadership(NamedTuple):
+    """Who leads, as seen at one moment."""
+
+    node: int
+    term: int
+    is_distant: bool
+
+
 def gather(cluster: ClusterConfig, seconds: float) -> Facts:
     """Listen to the nodes for about `seconds`, and then query them. Raises LinkError."""
     model = Model()
@@ -160,42 +173,82 @@ def gather(cluster: ClusterConfig, seconds: float) -> Facts:
 
     with Link.to(cluster, on_frame) as link:
         _wait_for_reports(link, model, seconds)
-        leader = _leader(link, model)
-        members = _read_members(link, leader)
-        if _leader(link, model) != leader:
-            # The leader has stepped down while its members were being read.
-            leader = _leader(link, model)
-            members = _read_members(link, leader)
-        general = _general_findings(link, cluster, leader, members)
-
-        reachable = [node_id for node_id, node in sorted(model.nodes.items()) if not node.silent]
-        for node_id in reachable:
-            for query in (queries.WEAR, queries.APP_STATUS):
-                link.query(node_id, query, PART_S)  # The responses update the model.
-        restarts = {node_id: link.query(node_id, queries.RESTARTS, PART_S) for node_id in reachable}
-        # A push does not reach a removed node, so its settings do not matter.
-        pushed_to = [node_id for node_id in reachable if members.get(node_id) != REMOVED]
-        differences = settings_problems(cluster, read_reports(link, pushed_to, PART_S))
-
-        found: Findings = {
-            **general,
-            "time": _find_time(link, leader, reachable, cluster.timezone),
-            "diverged": [node_id for node_id in reachable if is_diverged(link, node_id)],
-            **_leader_findings(link, leader, members, reachable, general),
-            "differences": differences,
-            "waiting": _waiting_to_join(link, leader, hellos),
-            "dropped_frames": _dropped_frames(link, model),
-        }
+        present, members = _find_leader(link, model)
+        # The questions take seconds. After an election or a missing answer, ask once more.
+        is_second_round = False
+        while True:
+            asked = present
+            found, restarts = _ask_nodes(link, model, cluster, asked, members, hellos)
+            if asked or _leadership(link, model):
+                present, newest_members = _find_leader(link, model)
+                members = newest_members or members
+            heard = set(_heard_nodes(link, model))
+            # These have appeared meanwhile. A battery node may do that at any moment.
+            unasked = heard.difference(restarts, cluster.sleepers)
+            found["unanswered"] = sorted(unasked | heard.intersection(found["unanswered"]))
+            is_complete = present == asked and not found["unanswered"]
+            if is_complete or is_second_round:
+                break
+            is_second_round = True
         now_ms = link.now_ms()
 
-    model.tick(now_ms)
-    # The leader may have gone silent during the reads above.
-    if leader is not None and model.nodes[leader].silent:
-        leader = None
+    leader = present.node if present else None
+    if present and present.is_distant:
+        found["distant"] = sorted({present.node, *found.get("distant", ())})
+        # Only the followers can tell the commit index.
+        model.commit_index = max(node.commit_index or 0 for node in model.nodes.values())
     facts = combine(model, leader, members, found, now_ms, cluster.names, restarts)
     for node in facts.nodes:
         node.app = with_budget(node.app, cluster, node.id)
     return facts
+
+
+def _heard_nodes(link: Link, model: Model) -> list[int]:
+    model.tick(link.now_ms())
+    return [node_id for node_id, node in sorted(model.nodes.items()) if not node.silent]
+
+
+def _ask_nodes(
+    link: Link,
+    model: Model,
+    cluster: ClusterConfig,
+    leadership: _Leadership | None,
+    members: dict[int, int],
+    hellos: dict[tuple[int, int], int],
+) -> tuple[Findings, dict[int, int | None]]:
+    """Query the nodes that are heard. Return the findings, and {node id: its recent restarts}."""
+    leader = leadership.node if leadership else None
+    general = _general_findings(link, cluster, leader, members)
+    reachable = _heard_nodes(link, model)
+    unanswered: set[int] = set()
+
+    def ask_each(query: Query[Answer], timeout_s: float = PART_S) -> dict[int, Answer | None]:
+        readings = [link.read(node_id, timeout_s, STALE, query) for node_id in reachable]
+        unanswered.update(reading.node for reading in readings if reading.state != DONE)
+        return {reading.node: reading.values for reading in readings}
+
+    # These two answers update the model.
+    ask_each(queries.WEAR)
+    ask_each(queries.APP_STATUS)
+    restarts = ask_each(queries.RESTARTS)
+    # A push does not reach a removed node, so its settings do not matter.
+    settings = {
+        node_id: report
+        for node_id, report in ask_each(queries.SETTINGS_STATUS).items()
+        if report and members.get(node_id) != REMOVED
+    }
+    corruption = ask_each(queries.CORRUPTION, READ_S)
+    found: Findings = {
+        **general,
+        "time": _find_time(link, leader, reachable, cluster.timezone),
+        "diverged": [node_id for node_id in reachable if corruption[node_id]],
+        "unanswered": sorted(unanswered),
+        **_leader_findings(link, leadership, members, reachable, general),
+        "differences": settings_problems(cluster, settings),
+        "waiting": _waiting_to_join(link, leader, hellos),
+        "dropped_frames": _dropped_frames(link, model),
+    }
+    return found, restarts
 
 
 def _wait_for_reports(link: Link, model: Model, seconds: float) -> None:
@@ -244,7 +297,7 @@ def _general_findings(
 
 def _leader_findings(
     link: Link,
-    leader: int | None,
+    leader: _Leadership | None,
     members: dict[int, int],
     reachable: list[int],
     general: _GeneralFindings,
@@ -254,10 +307,16 @@ def _leader_findings(
         return found
 
     # The model learns the store's size, its locks and its ephemeral keys.
-    if link.read(leader, STORE_S, STALE).state != DONE:
+    if link.read(link.read_node() or leader.node, STORE_S, STALE).state != DONE:
         found["is_store_unknown"] = True
     # If the leader still hears a missing member, that member is just out of our range.
-    distant = heard_by_leader(link, _missing_members(members, reachable, general))
+    missing = _missing_members(members, [*reachable, leader.node], general)
+    distant = ask_whom_leader_hears(link, missing)
+    if distant is None:
+        found["maybe_distant"] = missing
+        distant = []
+    if leader.is_distant:
+        distant.append(leader.node)
     if distant:
         found["distant"] = distant
     found["out_of_range"] = _voters_out_of_range(link, members, reachable, distant)
@@ -295,13 +354,37 @@ def _find_time(
     return node_time.describe(answer, zone) if answer else None
 
 
-def _leader(link: Link, model: Model) -> int | None:
-    """Return the last known leader, or None if it is now silent or has another role."""
-    leader = link.leader()
+def _leadership(link: Link, model: Model) -> _Leadership | None:
+    """Return who leads according to the latest frames, or None if no node does."""
+    acked = link.client.acked_leader
+    if acked and link.distant_leader():
+        return _Leadership(acked.node, acked.term, is_distant=True)
+    node = model.nodes.get(link.leader() or NOBODY)
     # The role is None if the model has not learned it yet.
-    if leader and model.nodes[leader].role in (LEADER, None):
-        return leader
+    if node and not node.silent and node.role in (LEADER, None):
+        return _Leadership(node.node_id, node.term or 0, is_distant=False)
     return None
+
+
+def _find_leader(link: Link, model: Model) -> tuple[_Leadership | None, dict[int, int]]:
+    """Return the present leader, and {id: role} of the members, which is empty if unknown.
+
+    A leader that has just failed still looks alive. The linearizable read of the members shows
+    whether it has a quorum.
+    """
+    has_had_leader = link.client.leader or link.client.acked_leader
+    for attempt in range(LEADER_TRIES):
+        link.run(lambda: _leadership(link, model), ELECTION_S if has_had_leader else 0)
+        leader = _leadership(link, model)
+        if leader is None:
+            return None, known_members(link)
+        node = link.read_node(attempt) or leader.node
+        members = link.query(node, queries.MEMBERS, READ_S, LINEARIZABLE)
+        if members and _leadership(link, model) == leader:
+            return leader, roles_of(members)
+        link.wait(RETRY_S)
+    leader = _leadership(link, model)
+    return leader, {} if leader else known_members(link)
 
 
 def _waiting_to_join(
@@ -313,7 +396,7 @@ def _waiting_to_join(
     """
     if leader is None or LOST not in hellos.values():
         return []
-    members = link.query(leader, queries.MEMBERS, READ_S) or ()
+    members = link.query(link.read_node() or leader, queries.MEMBERS, READ_S) or ()
     chips = {member.id: member.chip for member in members if member.role != REMOVED}
 
     waiting = []
@@ -353,14 +436,6 @@ def _dropped_frames(link: Link, model: Model) -> int:
     return subscription.dropped
 
 
-def _read_members(link: Link, leader: int | None) -> dict[int, int]:
-    """Return {id: role} from the leader or, without a leader, from any node that responds."""
-    if not leader:
-        return known_members(link)
-    members = link.query(leader, queries.MEMBERS, READ_S, LINEARIZABLE) or ()
-    return roles_of(members)
-
-
 def combine(
     model: Model,
     leader: int | None,
@@ -376,7 +451,8 @@ def combine(
     """
     names = names or {}
     nodes = []
-    for node_id in sorted({*model.nodes, *members, *found.get("switched_off", ())}):
+    unheard = (*found.get("switched_off", ()), *found.get("distant", ()))
+    for node_id in sorted({*model.nodes, *members, *unheard}):
         node = _node(model, members, node_id, now_ms)
         seen = model.nodes.get(node_id)
         node.name = (seen.name if seen else names.get(node_id)) or None
@@ -390,7 +466,7 @@ def combine(
     # Hide former members, unless the report must explain that they are refused for their settings.
     gone = [node for node in nodes if node.member == "removed" and node.silent]
     nodes = [node for node in nodes if node not in gone or node.is_refused(agreed)]
-    _explain_silence(nodes, found)
+    _explain_silence(nodes, leader, found)
     voters = _classify_voters(model, nodes, leader, agreed, found)
     return Facts(model, leader, nodes, voters, agreed, found, names)
 
@@ -430,12 +506,12 @@ def _node(model: Model, members: dict[int, int], node_id: int, now_ms: int) -> N
     )
 
 
-def _explain_silence(nodes: list[Node], found: Findings) -> None:
-    """Show a node beyond this host's range as a follower, and one that may sleep as asleep."""
+def _explain_silence(nodes: list[Node], leader: int | None, found: Findings) -> None:
+    """Show a node beyond this host's range with its role, and one that may sleep as asleep."""
     for node in nodes:
         if node.id in found.get("distant", ()):
             node.silent = False
-            node.role = "follower"
+            node.role = "leader" if node.id == leader else "follower"
 
         may_sleep = node.id in found["may_sleep"] and node.member == "learner"
         is_off = node.id in found.get("switched_off", ())
