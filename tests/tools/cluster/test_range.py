@@ -198,3 +198,26 @@ def test_topology_view_shows_each_hop():
     world.links.heal()
     world.run(9000)
     assert hops(3, 1) == [[(3, 1)], [(3, 1)]]
+
+
+@pytest.mark.costly
+def test_topology_view_names_a_distant_leader_while_it_has_followers():
+    with DemoCluster(nodes=3) as demo, Watch(demo.cluster) as watching:
+
+        def scenes_during(seconds):
+            for _ in range(10 * seconds):
+                demo.sleep(0.1)
+                watching.poll()
+                yield scene_of(Moment(watching.live.model, watching.live.last_ms))
+
+        demo.live.radio.unheard.add(1)
+        while_on = list(scenes_during(5))[-10:]
+        demo.kill(1, 2)
+        *_, while_off = scenes_during(2)
+
+    assert {scene.headline for scene in while_on} == {"Node 1 leads"}
+    assert {scene.nodes[1].word for scene in while_on} == {"far from host"}
+    assert {scene.heard_count for scene in while_on} == {2}
+    assert watching.live.model.commit_index == demo.nodes[3].raft.commit_index
+    assert while_off.headline != "Node 1 leads"
+    assert while_off.nodes[1].word != "far from host"
