@@ -8,10 +8,10 @@ from collections.abc import Callable, Iterator
 
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.host_ui.client.text.printing import echo, printable
-from raftnow.host_ui.model.history.timeline import History
 from raftnow.host_ui.model.history.watch import POLL_S, Watch
 from raftnow.host_ui.model.state.alarms import PROPERTIES
 from raftnow.host_ui.model.state.events import Event
+from raftnow.host_ui.model.state.trace_checker import TraceChecker
 
 
 def format_event(event: Event, since_ms: int, label: Callable[[int], str]) -> str:
@@ -58,9 +58,8 @@ def watch(
             time.sleep(POLL_S)
 
 
-def invariant_report(history: History) -> Iterator[str]:
-    """Yield a report: which Raft invariants hold in `history`, and the frames behind each alarm."""
-    checker = history.model.checker
+def invariant_report(checker: TraceChecker, first_ms: int) -> Iterator[str]:
+    """Yield which invariants hold, and the frames behind each alarm, timed from `first_ms`."""
     for name, invariant in PROPERTIES.items():
         sign = "✘" if name in checker.broken else "✔"
         yield f"{sign} {name:21} {invariant}"
@@ -68,6 +67,6 @@ def invariant_report(history: History) -> Iterator[str]:
     for alarm in checker.alarms:
         yield f"✘ {alarm.property}: {alarm.text}"
         for claim in (alarm.one, alarm.other):
-            at_s = (claim.source.at_ms - history.first_ms) / 1000
+            at_s = (claim.source.at_ms - first_ms) / 1000
             yield f"    node {claim.node}, {at_s:.3f} s, {claim.frame}: {claim.text}"
     yield f"{checker.frames} frames were checked, and {checker.missed} missed"

@@ -10,6 +10,7 @@ import socket
 import subprocess
 import sys
 import time
+import tracemalloc
 from importlib import import_module
 from pathlib import Path
 from unittest.mock import Mock, PropertyMock
@@ -330,6 +331,21 @@ def test_output_survives_a_legacy_code_page(garden, tmp_path):
 
     assert done.returncode == 0, done.stderr
     assert "frames were checked" in done.stdout, done.stderr
+
+
+def test_check_does_not_keep_the_recording_in_memory(tmp_path):
+    path = tmp_path / "long.raftlog"
+    padded_line = pack(Note(1, None, "x")).replace(b"\n", b" " * 10_000 + b"\n")
+    path.write_bytes(header(1, 1) + 300 * padded_line)
+    run_cli("check", str(path))  # Its imports must not count.
+
+    tracemalloc.start()
+    output = run_cli("check", str(path)).output
+    _, peak_bytes = tracemalloc.get_traced_memory()
+    tracemalloc.stop()
+
+    assert "has no frame" in output
+    assert peak_bytes < path.stat().st_size / 3
 
 
 def test_check_of_a_recording_without_frames_fails(tmp_path):
