@@ -7,6 +7,7 @@ from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.host_ui.client.usb.ports import Port
 from raftnow.tools.boards import BoardError, apply, plan, saved, survey, writer
 from raftnow.tools.boards.actions import Action, Row
+from raftnow.tools.boards.advice import how_to_erase
 from raftnow.tools.boards.facts import Board, Options, Survey
 from raftnow.tools.boards.relation import Relation
 from raftnow.tools.boards.session import Session
@@ -63,7 +64,7 @@ def destroy(session: Session, ports: Sequence[Port]) -> Destruction:
     if missed := [entry.label for entry in cluster.boards if entry.chip not in reached]:
         lines.append(
             f"! not erased: {', '.join(missed)}. They keep the secret, the data and the app, until"
-            " you flash them for another cluster or run 'esptool erase-flash'"
+            f" you flash them for another cluster. Or plug each in, {how_to_erase(None)}"
         )
     return Destruction(lines, is_complete=not skipped)
 

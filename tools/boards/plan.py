@@ -14,6 +14,7 @@ from raftnow.tools.app import packing
 from raftnow.tools.app.budget import WARNING
 from raftnow.tools.boards import Refusal, membership, provision
 from raftnow.tools.boards.actions import Action, Departure, Erasure, Loss, Plan, Row
+from raftnow.tools.boards.advice import how_to_erase
 from raftnow.tools.boards.facts import Board, Options, Succession, Survey
 from raftnow.tools.boards.interfaces import Contents
 from raftnow.tools.boards.provision import Files
@@ -42,8 +43,8 @@ def _begin(survey: Survey) -> list[Row]:
             raise Refusal(
                 f"{survey.path} may be from before a rebuild: the board at {board.port.name}"
                 f" belongs to another cluster that is called {survey.cluster.name} too. Use the"
-                " newer file. If you are sure that the board is outdated, erase it with 'esptool"
-                " erase-flash'"
+                " newer file. If you are sure that the board is outdated,"
+                f" {how_to_erase(board.port)}"
             )
         rows.append(Row(board, relation, Action.SKIP if board.problem else Action.LEAVE))
     return rows
@@ -356,7 +357,7 @@ def _destroy_row(row: Row, survey: Survey) -> Row:
         return _skip(
             row,
             f"the board at {board.port.name} does not start, so it cannot tell whose it is: press"
-            " its RESET button and run this again, or erase it with 'esptool erase-flash'",
+            f" its RESET button and run this again, or {how_to_erase(board.port)}",
         )
     # Without a config, a listed board may be left over from an interrupted run. But it may also run
     # the user's own firmware by now.

@@ -12,6 +12,7 @@ from raftnow.tools.app import chips
 from raftnow.tools.app.budget import WARNING, Footprint, Target
 from raftnow.tools.boards import BoardError, Refusal, provision
 from raftnow.tools.boards.actions import Action, Erasure, Loss, Plan, Row
+from raftnow.tools.boards.advice import how_to_erase
 from raftnow.tools.boards.facts import Options
 from raftnow.tools.boards.provision import Files
 from raftnow.tools.boards.session import Session
@@ -63,8 +64,8 @@ class Preparer:
             if can_stay:
                 return row  # We have no image for this chip, so its owner has built the firmware.
             raise BoardError(
-                f"raftnow has no image for the board at {board.port.name}: erase it with 'esptool"
-                " erase-flash', and install your own build"
+                f"raftnow has no image for the board at {board.port.name}:"
+                f" {how_to_erase(board.port)}. Then install your own build"
             )
 
         image = self.image(board.kind, row.app, entry, cluster)

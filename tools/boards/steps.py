@@ -6,6 +6,7 @@ from dataclasses import dataclass, replace
 
 from raftnow.tools.boards import BoardError, Refusal, apply, survey
 from raftnow.tools.boards.actions import Action, Plan
+from raftnow.tools.boards.advice import how_to_erase
 from raftnow.tools.boards.confirm import Consent
 from raftnow.tools.boards.facts import Board, Options, Survey
 from raftnow.tools.boards.prepare import Preparer
@@ -118,8 +119,8 @@ class Steps:
 
     def _give_up(self, board: Board) -> Board:
         problem = (
-            f"the board at {board.port.name} does not keep what is written to it: erase it with"
-            " 'esptool erase-flash', and run this again"
+            f"the board at {board.port.name} does not keep what is written to it:"
+            f" {how_to_erase(board.port)}. Then run this again"
         )
         self._session.reporter.info(board.port.name, problem)
         return replace(board, problem=problem)

@@ -14,6 +14,7 @@ from raftnow.host_ui.client.usb.ports import Port
 from raftnow.tools.app.budget import WARNING
 from raftnow.tools.boards import BoardError, survey, wiping
 from raftnow.tools.boards.actions import Erasure, Row
+from raftnow.tools.boards.advice import how_to_erase
 from raftnow.tools.boards.facts import Board
 from raftnow.tools.boards.interfaces import Bootloader, Contents, Repl
 from raftnow.tools.boards.serial import NotRunning
@@ -105,7 +106,7 @@ def _save_journal(session: Session, board: Board, read: Callable[[], bytes]) -> 
     except BoardError as error:
         raise BoardError(
             f"{error}. The board is not erased, because its store is not saved. If you do not need"
-            " that, erase it with 'esptool erase-flash'"
+            f" that, {how_to_erase(board.port)}"
         ) from None
     if text:
         session.reporter.info(board.port.name, text)
@@ -119,8 +120,8 @@ def _save_files(session: Session, board: Board) -> None:
         folder = session.archive.save(board.mac, board.files)
     except BoardError as error:
         raise BoardError(
-            f"{error}: free some space or, if you do not need the board's files, erase it with"
-            " 'esptool erase-flash'"
+            f"{error}: free some space or, if you do not need the board's files,"
+            f" {how_to_erase(board.port)}"
         ) from None
     session.reporter.info(board.port.name, f"saved its {len(board.files)} files in {folder}")
 

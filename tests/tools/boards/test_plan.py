@@ -244,8 +244,17 @@ def test_blank_boards_and_members_need_no_question():
 
 
 def test_refusal_of_a_file_from_before_a_rebuild_names_both_remedies():
-    with pytest.raises(Refusal, match="from before a rebuild.*newer file.*esptool erase-flash"):
+    with pytest.raises(
+        Refusal, match="from before a rebuild.*newer file.*esptool --port port3 erase-flash"
+    ):
         flash(garden(), kinds()["rebuilt"].board, blank(6))
+
+
+def test_advice_to_erase_does_not_trust_the_name_of_a_port_on_native_usb():
+    port = Port("port3", serial_number=mac_of(3), mac=mac_of(3))
+
+    with pytest.raises(Refusal, match="unplug all other boards, and erase it"):
+        flash(garden(), replace(kinds()["rebuilt"].board, port=port))
 
 
 def test_cluster_of_another_name_does_not_keep_a_new_one_from_being_founded():

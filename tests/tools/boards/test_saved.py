@@ -88,6 +88,6 @@ class TestCopies:
 
         output = deployment.run("cluster destroy --yes", usb=[hall], code=1)
 
-        assert "esptool erase-flash" in output
+        assert f"esptool --port {hall.mac} erase-flash" in output
         assert f"So {deployment.file} stays" in output
         assert deployment.host.config_of(hall.mac)["cluster_id"] == deployment.cluster.cluster_id
