@@ -159,29 +159,34 @@ class Board:
 class Heard:
     """What the host has heard of a cluster, before it restarted any board.
 
+    Silence is not a no: False, None, 0 and a missing id all mean "not heard". A plan that relies on
+    such a value must tell the user so.
+
     Attributes:
         error: Why the link has failed, or "".
         link_ports: The ports through which the link may have gone.
-        has_leader: Whether the cluster has a leader.
+        via: The cluster file with the ports of nodes that have moved, if the link needed those.
+        has_leader: Whether a leader was heard.
         members: The ids of its voters and learners, according to any node.
         voters: The ids of its voters.
         running: The ids of the nodes that this host or the leader hears.
 
     Only a rebuild listens for the rest:
         channel: The channel on which its nodes were heard, or 0.
-        revision: The highest revision of a node's settings.
+        revision: The highest revision of a node's settings, or None if no node has told it.
         has_other_secret: Whether frames with its name, but another secret, were heard.
         store: The leader's backup or, without a leader, the newest copy of a node that answers.
     """
 
     error: str = ""
     link_ports: frozenset[str] = frozenset()
+    via: ClusterConfig | None = None
     has_leader: bool = False
     members: frozenset[int] = frozenset()
     voters: frozenset[int] = frozenset()
     running: frozenset[int] = frozenset()
     channel: int = 0
-    revision: int = 0
+    revision: int | None = None
     has_other_secret: bool = False
     store: Backup | None = None
 

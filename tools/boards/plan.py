@@ -182,6 +182,8 @@ def flash(survey: Survey, options: Options) -> Plan:
             " destroy', then flash them again"
         )
     founders = () if survey.cluster.nodes else tuple(outcome.nodes)
+    if founders:
+        warnings += tuple(_doubts_about_founding(survey))
     return Plan(
         cluster, tuple(rows), warnings=warnings, notes=notes, founders=founders, departure=departure
     )
@@ -206,6 +208,16 @@ def _require_one_founding(survey: Survey) -> None:
             f"{survey.path} is a copy from before the cluster was founded, as {witnesses[0]} shows,"
             " and would found it a second time. Use the newer file. If that is lost, move this one"
             " away, and let 'raftnow flash' adopt the cluster"
+        )
+
+
+def _doubts_about_founding(survey: Survey) -> Iterator[str]:
+    """Yield a warning if the file has been in use, and a later copy may have got the founders."""
+    if survey.heard.error and any(entry.is_ready for entry in survey.cluster.boards):
+        yield (
+            f"It was not checked whether the cluster has voters already: {survey.heard.error}. If"
+            f" you have flashed any with another copy of {survey.path}, use that copy, or there"
+            " will be two clusters."
         )
 
 
@@ -271,10 +283,12 @@ def _doubts_about_new_ids(
     macs = {board.mac for board in survey.boards}
     other_ports = heard.link_ports - {board.port.name for board in survey.boards}
     expects_answer = other_ports or any(e.role == COLLECTOR or e.chip in macs for e in ready)
-    if old.nodes and expects_answer and not heard.members:
+    if heard.members or not old.nodes:
+        return (), ()
+    if expects_answer:
         why = heard.error or "no node answers"
         return (), (f"{WARNING}cannot ask the cluster whether this copy lacks any node: {why}",)
-    return (), ()
+    return (), (f"No node was asked which ids are free, so {survey.path} must be the newest copy.",)
 
 
 def _departure(entry: BoardEntry, survey: Survey) -> tuple[Departure, str]:
@@ -457,6 +471,22 @@ def _require_no_other_cluster(clusters: Sequence[Survey]) -> None:
         )
 
 
+def _doubts_about_others(survey: Survey) -> Iterator[str]:
+    """Yield a warning if only silence suggests that no majority goes on as a second cluster."""
+    heard = survey.heard
+    absent = heard.voters - _plugged_ids(survey)
+    silent = absent - heard.running
+    risk = "If a majority runs, it goes on as a second cluster."
+    if not heard.voters:
+        why = heard.error or "no node has named the voters"
+        yield f"It was not checked whether the old cluster still runs: {why}. {risk}"
+    elif silent and len(absent) > len(heard.voters) // 2:
+        yield (
+            "It was not checked whether these voters are off, or only out of range:"
+            f" {labels(survey.cluster, silent)}. {risk}"
+        )
+
+
 def _rebuild_warnings(
     clusters: Sequence[Survey], cluster: ClusterConfig, options: Options, succession: Succession
 ) -> Iterator[str]:
@@ -471,7 +501,7 @@ def _rebuild_warnings(
     else:
         yield f"The new cluster gets {count} keys from the old one."
         if not heard.has_leader:
-            yield "The old one has no leader, so its last acknowledged writes may be missing."
+            yield "No leader answers, so the last acknowledged writes may be missing."
             if silent := _plugged_ids(survey) - heard.running:
                 yield f"These did not answer, and may have a newer copy: {labels(old, silent)}."
     if succession.source and clusters[-1].heard.has_leader:
@@ -481,7 +511,10 @@ def _rebuild_warnings(
     if options.app is None:
         yield "No app will run, because there is no --app."
 
-    if heard.revision > old.revision:
+    yield from _doubts_about_others(clusters[-1])
+    if heard.revision is None:
+        yield f"It was not checked whether absent nodes have newer settings than {survey.path}."
+    elif heard.revision > old.revision:
         yield f"{survey.path} may be an old copy: the nodes have newer settings, which are undone."
     if text := old.missing_nodes_text(heard.members):
         yield f"It seems that {text}, and is an old copy."

@@ -86,8 +86,9 @@ def _survey(session: Session, ports: Sequence[Port], options: Options) -> tuple[
     values = _load_backup(session, cluster, options) if source else None
     earlier = None
     if cluster.restore_from and (predecessor := _find_predecessor(session, cluster)):
-        earlier = Survey(session.path, predecessor, survey.listen(session, predecessor, True))
-    heard = survey.listen(session, cluster, for_rebuild=True)
+        heard = survey.listen(session, predecessor, ports, for_rebuild=True)
+        earlier = Survey(session.path, predecessor, heard)
+    heard = survey.listen(session, cluster, ports, for_rebuild=True)
 
     if values is None and heard.store:
         values = heard.store.values
@@ -145,7 +146,7 @@ def _fresh_backup(facts: Survey, succession: Succession) -> backup.Backup:
     if succession.source or not facts.heard.store:
         return backup.new(facts.cluster.name, 0, succession.values)
     if facts.heard.has_leader:
-        with contextlib.suppress(LinkError), Link.to(facts.cluster) as link:
+        with contextlib.suppress(LinkError), Link.to(facts.heard.via or facts.cluster) as link:
             return backup.take(link, facts.cluster)
     return facts.heard.store
 

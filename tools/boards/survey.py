@@ -8,12 +8,12 @@ import contextlib
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 
-from raftnow.host_ui.client.config.cluster_config import ClusterConfig
+from raftnow.host_ui.client.config.cluster_config import NODE, BoardEntry, ClusterConfig
 from raftnow.host_ui.client.connection.diagnostics import NODES_SPEAK_MS
 from raftnow.host_ui.client.connection.link import Link, LinkError
 from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.operations.members import heard_by_leader, known_members
-from raftnow.host_ui.client.usb.ports import Port
+from raftnow.host_ui.client.usb.ports import Port, identity_of
 from raftnow.raft.wire.message import REMOVED, VOTER
 from raftnow.tools.app import packing
 from raftnow.tools.boards import BoardError, provision
@@ -47,25 +47,49 @@ class Purpose:
 # The radio
 
 
-def listen(session: Session, cluster: ClusterConfig, for_rebuild: bool = False) -> Heard:
-    """Listen to `cluster`, and let `session` keep its time of day. Without a link, do not wait."""
+def listen(
+    session: Session, cluster: ClusterConfig, ports: Sequence[Port] = (), for_rebuild: bool = False
+) -> Heard:
+    """Listen to `cluster`, and let `session` keep its time of day. Without a link, do not wait.
+
+    If the file's own ways lead to no node, listen through any node at `ports`.
+    """
+    heard = _listen_through(session, cluster, for_rebuild)
+    if not heard.running:
+        untried = [port for port in ports if port.name not in heard.link_ports]
+        if moved := session.usb.find_nodes(untried, cluster):
+            via = _with_ports(cluster, moved)
+            heard = replace(_listen_through(session, via, for_rebuild), via=via)
+
+    if not heard.running and saved_time.may_run(cluster):
+        session.say(saved_time.NO_ANSWER)
+    return heard
+
+
+def _with_ports(cluster: ClusterConfig, nodes: dict[Port, int]) -> ClusterConfig:
+    """Return a copy of `cluster` for a link, which may also go through {port: node id}."""
+    entries = [
+        BoardEntry(port.mac, NODE, node, is_ready=True, usb=identity_of(port.name))
+        for port, node in nodes.items()
+    ]
+    # With a path, the link would read the ports from the file again.
+    return replace(cluster, boards=[*entries, *cluster.boards], path=None)
+
+
+def _listen_through(session: Session, cluster: ClusterConfig, for_rebuild: bool) -> Heard:
     link_ports = frozenset(session.usb.link_ports(cluster))
     heard = Heard(_NO_LINK)
-    time_of_day = None
     if link_ports or cluster.has_collector:
         try:
             with Link.to(cluster) as link:
                 heard = _ask_for_members(link)
                 if heard.running:
                     time_of_day = saved_time.take(link, cluster, session.say)
+                    session.saved_time = session.saved_time or time_of_day
                 if for_rebuild:
                     heard = _ask_for_the_rest(link, cluster, heard)
         except LinkError as error:
             heard = replace(heard, error=str(error))
-
-    if not heard.running and saved_time.may_run(cluster):
-        session.say(saved_time.NO_ANSWER)
-    session.saved_time = session.saved_time or time_of_day
     return replace(heard, link_ports=link_ports)
 
 
@@ -93,7 +117,7 @@ def _ask_for_the_rest(link: Link, cluster: ClusterConfig, heard: Heard) -> Heard
         heard,
         running=frozenset(nodes.union(heard_by_leader(link, heard.voters - nodes))),
         channel=(link.client.subscription.channel or 0) if nodes else 0,
-        revision=max((report.revision for report in reports.values()), default=0),
+        revision=max((report.revision for report in reports.values()), default=None),
         has_other_secret=link.client.wrong_secret_frames > 0,
     )
 

@@ -2,6 +2,7 @@
 
 import re
 import shlex
+import time
 from dataclasses import replace
 from functools import partial
 
@@ -10,7 +11,7 @@ import pytest
 import serial
 
 from tests.tools.boards.usb_boards import UsbBoard
-from tests.tools.selftest.owner import owner_in
+from tests.tools.selftest.owner import VALUES, owner_in
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards", "images")]
 
@@ -34,3 +35,26 @@ def test_esptool_erases_only_the_board_that_the_refusal_names(owner, monkeypatch
         assert board.flash.data.strip(b"\xff")
         esptool.main(shlex.split(re.search("'esptool (.*?)'", refusals[name])[1]))
         assert set(board.flash.data) == {0xFF}
+
+
+def move_to_another_socket(board):
+    board.unplug()
+    board.location = "1-99"
+    board.plug_in()
+    time.sleep(5)
+
+
+def test_rebuild_listens_through_a_node_in_another_socket(owner):
+    owner.set_up([UsbBoard] * 3)
+    moved, *others = owner.usb_host.usb.values()
+    for board in others:
+        board._detach()  # It runs on without its cable.
+    move_to_another_socket(moved)
+
+    refusal = owner.run("cluster", "rebuild", "--yes", code=1)
+    assert "second cluster: nodes 2, 3. Plug those boards in, or switch them off" in refusal
+
+    for board in others:
+        board.unplug()
+    owner.run("cluster", "rebuild", "--yes")
+    assert owner.state()["values"] == VALUES

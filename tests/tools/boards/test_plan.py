@@ -107,7 +107,7 @@ def files():
 
 
 VOTERS = frozenset({1, 2, 3})
-RUNNING = Heard(has_leader=True, members=VOTERS, voters=VOTERS, running=VOTERS)
+RUNNING = Heard(has_leader=True, members=VOTERS, voters=VOTERS, running=VOTERS, revision=1)
 HEARD = {"silence": Heard(), "running": RUNNING, "other secret": Heard(has_other_secret=True)}
 
 
@@ -340,3 +340,41 @@ def test_earlier_board_with_the_id_of_a_running_voter_does_not_count_as_that_vot
 
     with pytest.raises(Refusal, match="a majority is running"):
         rebuild(Survey(PATH, cluster, RUNNING, boards), Options())
+
+
+@pytest.mark.parametrize(
+    ("heard", "doubt"),
+    [
+        (Heard("no link"), "whether the old cluster still runs: no link"),
+        (replace(RUNNING, voters=frozenset()), "whether the old cluster still runs"),
+        (replace(RUNNING, running=frozenset({1})), "are off, or only out of range: nodes 2, 3"),
+        (replace(RUNNING, running=frozenset({1}), revision=None), "have newer settings"),
+    ],
+)
+def test_question_of_a_rebuild_says_what_was_not_heard(heard, doubt):
+    planned = rebuild(Survey(PATH, garden(), heard, (kinds()["founder"].board,)), Options())
+
+    assert any("not checked" in line and doubt in line for line in planned.warnings)
+
+
+def test_rebuild_that_has_heard_everything_has_no_doubts():
+    boards = tuple(running(node, garden().node_config(node)) for node in (1, 2))
+
+    planned = rebuild(Survey(PATH, garden(), RUNNING, boards), Options())
+
+    assert not any("not checked" in line for line in planned.warnings)
+
+
+def test_founding_needs_a_yes_if_the_boards_that_were_flashed_earlier_cannot_be_asked():
+    early_copy = flash(files()["missing"], blank(1), vote=False).cluster
+    early_copy.boards[0].is_ready = True
+
+    planned = flash(early_copy, blank(2), heard=Heard("no link"))
+
+    assert "not checked whether the cluster has voters already" in planned.warnings[0]
+
+
+def test_new_id_that_no_node_could_confirm_is_mentioned():
+    cluster = replace(garden(), host="", boards=garden().boards[:3])
+
+    assert "No node was asked" in flash(cluster, blank(6), heard=Heard("no link")).notes[0]
