@@ -10,7 +10,9 @@ import esptool
 import pytest
 import serial
 
-from tests.tools.boards.usb_boards import UsbBoard
+from raftnow.tools.boards.chip import Chip
+from raftnow.tools.image import partitions
+from tests.tools.boards.usb_boards import JtagC3, UsbBoard
 from tests.tools.selftest.owner import VALUES, owner_in
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards", "images")]
@@ -58,3 +60,50 @@ def test_rebuild_listens_through_a_node_in_another_socket(owner):
         board.unplug()
     owner.run("cluster", "rebuild", "--yes")
     assert owner.state()["values"] == VALUES
+
+
+@pytest.mark.parametrize(
+    ("kinds", "is_moved"),
+    [
+        ([UsbBoard] * 2, False),
+        pytest.param([UsbBoard], False, marks=pytest.mark.nightly),
+        pytest.param([UsbBoard] * 3, True, marks=pytest.mark.nightly),
+        pytest.param([JtagC3] * 2, False, marks=pytest.mark.nightly),
+    ],
+)
+def test_update_that_has_half_written_a_voter_can_be_run_again(owner, monkeypatch, kinds, is_moved):
+    owner.set_up(kinds)
+    before = owner.state()
+    write = Chip._write
+
+    def write_until_the_cable_slips(chip, *parts):
+        address, data = parts[0]
+        if address == partitions.APPLICATION.address:
+            write(chip, (address, data[:64].ljust(len(data), b"\xff")))
+            chip._esp._port.device.board.unplug()
+        write(chip, *parts)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(Chip, "_write", write_until_the_cable_slips)
+        assert "run this again" in owner.run("update", "--all", "--yes", version=2, code=1)
+    (slipped,) = (board for board in owner.usb_host.usb.values() if board.device is None)
+    slipped.plug_in()
+    if is_moved:
+        move_to_another_socket(slipped)
+
+    output = owner.run("update", "--all", "--yes", version=2)
+
+    assert output.count("is back") == len(kinds)
+    assert owner.state() == before
+
+
+@pytest.mark.nightly
+def test_update_restarts_no_running_voter_while_another_is_off(owner):
+    owner.set_up([UsbBoard] * 3)
+    owner.usb_host.usb["board3"].unplug()
+    time.sleep(5)
+
+    output = owner.run("update", "--all", version=2, code=1)
+
+    assert "node 3 is silent" in output
+    assert "probing" not in output
