@@ -1,5 +1,7 @@
 """Remedies that several messages name, in the form in which the user must type them."""
 
+import os
+
 from raftnow.host_ui.client.text.printing import shell_words
 from raftnow.host_ui.client.usb.ports import Port
 
@@ -15,3 +17,13 @@ def how_to_erase(port: Port | None) -> str:
         return "unplug all other boards, and erase it with 'esptool erase-flash'"
     command = shell_words("esptool", "--port", port.name, "erase-flash")
     return f"erase it with '{command}'"
+
+
+def option(name: str, value: str = "") -> str:
+    """Return what to add to the command line for an option. make takes options only in ARGS."""
+    words = shell_words(name, value) if value else name
+    if "MAKELEVEL" not in os.environ:
+        return words
+    # A second ARGS replaces the first, which may name the cluster file.
+    arguments = f"{os.environ.get('ARGS', '')} {words}".strip()
+    return f"ARGS={shell_words(arguments)}"

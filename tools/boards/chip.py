@@ -19,6 +19,7 @@ from esptool.util import flash_size_bytes
 
 from raftnow.host_ui.client.usb.ports import PORT_ERRORS, Port, gone_text, serial_of
 from raftnow.tools.boards import BUTTON_S, BoardError
+from raftnow.tools.boards.advice import option
 from raftnow.tools.boards.interfaces import Contents
 from raftnow.tools.boards.serial import NotRunning
 from raftnow.tools.image import images, partitions
@@ -115,7 +116,7 @@ class Chip:
             # Each attempt resets the device, and nothing shows that it is a board.
             raise NotRunning(
                 "no ESP32 answers. If this is a board whose buttons must be pressed, run this again"
-                f" with --port {self.port}"
+                f" with {option('--port', self.port)}"
             )
         self._say(_PRESS_BOOT)
         end_s = time.monotonic() + BUTTON_S
@@ -337,7 +338,9 @@ class Chip:
             if first_line.startswith(_NOT_STORED):
                 advice = _CHECK_FLASH
             if is_unsuitable:
-                advice = "nothing was written. Use another board, or another image with --image"
+                advice = (
+                    f"nothing was written. Use another board, or pass {option('--image', 'FILE')}"
+                )
             problem = first_line.rstrip(". ")
             raise BoardError(f"the board at {self.port}: {problem}; {advice}") from None
         except _CONNECTION_ERRORS:

@@ -11,6 +11,7 @@ from raftnow.host_ui.client.config.board_config import CollectorConfig, NodeConf
 from raftnow.host_ui.client.config.cluster_config import NODE, BoardEntry, ClusterConfig, check_size
 from raftnow.raft.wire.message import FIRST_CLIENT_ID
 from raftnow.tools.boards import Refusal
+from raftnow.tools.boards.advice import option
 from raftnow.tools.boards.facts import Board, Options, Survey
 
 
@@ -41,7 +42,10 @@ def register(
 
     nodes = [entry for entry in plugged if entry.role == NODE]
     if options.name and len(nodes) > 1:
-        raise Refusal("a name is for one node: plug in only its board, or choose it with --port")
+        raise Refusal(
+            "a name is for one node: plug in only its board, or choose it with"
+            f" {option('--port', 'PORT')}"
+        )
     for entry in nodes:
         if options.name is not None:
             entry.name = options.name

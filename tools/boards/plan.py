@@ -14,7 +14,7 @@ from raftnow.tools.app import packing
 from raftnow.tools.app.budget import WARNING
 from raftnow.tools.boards import Refusal, membership, provision
 from raftnow.tools.boards.actions import Action, Departure, Erasure, Loss, Plan, Row
-from raftnow.tools.boards.advice import how_to_erase
+from raftnow.tools.boards.advice import how_to_erase, option
 from raftnow.tools.boards.facts import Board, Options, Succession, Survey
 from raftnow.tools.boards.interfaces import Contents
 from raftnow.tools.boards.provision import Files
@@ -139,7 +139,7 @@ def check_flash_options(options: Options, port_count: int) -> None:
     if options.role == COLLECTOR and (options.name or options.vote is not None):
         raise Refusal("a collector has no name and no vote: those options are for nodes")
     if options.role == COLLECTOR and port_count > 1:
-        raise Refusal("one collector is enough: choose its board with --port")
+        raise Refusal(f"one collector is enough: choose its board with {option('--port', 'PORT')}")
 
 
 def flash(survey: Survey, options: Options) -> Plan:

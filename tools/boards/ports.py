@@ -13,6 +13,7 @@ from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.host_ui.client.usb import ports
 from raftnow.host_ui.client.usb.ports import Port
 from raftnow.tools.boards import BoardError, Reporter
+from raftnow.tools.boards.advice import option
 
 
 def choose(
@@ -67,7 +68,7 @@ def _require_boards(
             f" docs/tutorial/first-boards.md\n{left_out_text(path)}".rstrip()
         )
     if len(found) > 1 and not want_all:
-        advice = "select one with --port"
+        advice = f"select one with {option('--port', 'PORT')}"
         if suggests_all:
             advice = f"pass --all, or {advice}"
         names = ", ".join(port.name for port in found)
@@ -87,7 +88,9 @@ def left_out_text(path: str | PathLike[str]) -> str:
     """Return a sentence that names the devices which `discover` leaves out, or "" for none."""
     _, left_out = _sort_ports(path)
     names = ", ".join(f"{port.product!r} at {port.name}" for port in left_out)
-    return f"Left out: {names}. If that is an ESP32 board, name it with --port." if names else ""
+    if not names:
+        return ""
+    return f"Left out: {names}. If that is an ESP32 board, name it with {option('--port', 'PORT')}."
 
 
 def _sort_ports(path: str | PathLike[str]) -> tuple[list[Port], list[Port]]:
@@ -113,5 +116,6 @@ def _confirm_unknown(chosen: Sequence[Port], reporter: Reporter) -> None:
     if unknown:
         which = "this" if len(unknown) == 1 else "each of these"
         reporter.confirm(
-            f"Is {which} an ESP32 board for this command? If not, name the boards with --port."
+            f"Is {which} an ESP32 board for this command? If not, name the boards with"
+            f" {option('--port', 'PORT')}."
         )

@@ -12,7 +12,7 @@ from raftnow.tools.app import chips
 from raftnow.tools.app.budget import WARNING, Footprint, Target
 from raftnow.tools.boards import BoardError, Refusal, provision
 from raftnow.tools.boards.actions import Action, Erasure, Loss, Plan, Row
-from raftnow.tools.boards.advice import how_to_erase
+from raftnow.tools.boards.advice import how_to_erase, option
 from raftnow.tools.boards.facts import Options
 from raftnow.tools.boards.provision import Files
 from raftnow.tools.boards.session import Session
@@ -115,8 +115,8 @@ class Preparer:
         file = path.resolve().parent / entry.image
         if not file.is_file():
             raise BoardError(
-                f"this board was flashed with {file}, which is gone: pass one with --image, or"
-                f" delete its `image` in {path}"
+                f"this board was flashed with {file}, which is gone: pass one with"
+                f" {option('--image', 'FILE')}, or delete its `image` in {path}"
             )
         return file
 

@@ -10,6 +10,7 @@ from rich.progress import BarColumn, Progress, TaskID, TaskProgressColumn, TextC
 
 from raftnow.host_ui.client.text.printing import printable
 from raftnow.tools.boards import BoardError
+from raftnow.tools.boards.advice import option
 
 
 class ConsoleReporter:
@@ -61,12 +62,14 @@ class ConsoleReporter:
         Raises:
             BoardError: There is no terminal to ask on.
         """
-        options = [printable(f"{port} ({what})") for port, what in ports.items()]
+        choices = [printable(f"{port} ({what})") for port, what in ports.items()]
         if not sys.stdin.isatty():
-            raise BoardError(f"{question} Name one with --port: {', '.join(options)}")
+            raise BoardError(
+                f"{question} Name one with {option('--port', 'PORT')}: {', '.join(choices)}"
+            )
 
-        for number, option in enumerate(options, 1):
-            self._bars.console.print(f"{number}  {option}", markup=False)
+        for number, choice in enumerate(choices, 1):
+            self._bars.console.print(f"{number}  {choice}", markup=False)
         while True:
             number = typer.prompt(f"{question} (1 to {len(ports)})", type=int, err=True)
             if 1 <= number <= len(ports):
@@ -77,7 +80,9 @@ class ConsoleReporter:
         if self._yes:
             return True
         if not sys.stdin.isatty():
-            raise BoardError(question + " There is no terminal to ask on: pass --yes to confirm")
+            raise BoardError(
+                f"{question} There is no terminal to ask on: pass {option('--yes')} to confirm"
+            )
         with self._lock:
             self._bars.stop()
             return typer.confirm(printable(question), err=True)
