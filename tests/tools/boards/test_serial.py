@@ -5,6 +5,7 @@ import os
 import pty
 import select
 import threading
+import time
 import tty
 from pathlib import Path
 
@@ -147,6 +148,51 @@ def test_truncated_response_is_reported(boards, monkeypatch):
 
             with pytest.raises(BoardError, match="stopped answering: try again"):
                 board.run("1 + 1")
+
+
+def test_late_answer_is_awaited(boards):
+    with SerialBoard(boards.port("board")) as board:
+        board.run("pass")
+        boards._boards["board"].stall(3_000_000)
+
+        assert board.run("print(1 + 1)") == "2\n"
+
+
+def test_firmware_runs_again_after_an_answer_that_came_too_late(boards):
+    with pytest.raises(BoardError, match="stopped answering: try again$"):
+        with SerialBoard(boards.port("board")) as board:
+            board.run("pass")
+            log_offset = boards.log("board").stat().st_size
+            boards._boards["board"].stall(21_000_000)
+            board.run("pass")
+
+    boards.wait_for("board", BOOT_MESSAGE, start=log_offset)
+
+
+def test_board_that_cannot_be_restarted_after_a_failure_is_reported(boards):
+    boards.add("stuck")
+    boards.start("stuck")
+
+    with pytest.raises(BoardError, match="stopped answering.*may be left stopped.*RESET"):
+        with SerialBoard(boards.port("stuck")) as board:
+            board.run("import micropython, time; micropython.kbd_intr(-1); time.sleep(1000)")
+
+
+@simulated_time()
+def test_probe_gives_up_on_a_board_that_prints_without_a_pause(monkeypatch):
+    def read(_, size=1):
+        time.sleep(0.01)
+        assert time.monotonic() < end_s
+        return b"x" * size
+
+    end_s = time.monotonic() + 10
+    _, port = pty.openpty()
+    with SerialBoard(os.ttyname(port)) as board:
+        monkeypatch.setattr(type(board._transport.serial), "read", read)
+        monkeypatch.setattr(type(board._transport.serial), "in_waiting", 100)
+
+        with pytest.raises(serial.NotRunning):
+            board.stop()
 
 
 def test_unplugged_cable_is_reported(boards):

@@ -241,3 +241,24 @@ def test_rebuild_replaces_a_pushed_app_that_has_deafened_all_nodes(owner, app_fi
     assert owner.state()["values"] == VALUES
     for name in usb_host.usb:
         usb_host.boards.wait_for(name, "fixed sees", WAIT_S)
+
+
+class SometimesLate(UsbBoard):
+    """A board whose MicroPython answers 3 s late after some of the host's writes."""
+
+    def receive(self, data):
+        if self.mode == Mode.MICROPYTHON and self._bus.random.random() < 0.01:
+            self.virtual.stall(3_000_000)
+        return super().receive(data)
+
+
+@pytest.mark.nightly
+def test_all_commands_succeed_although_some_answers_are_late(owner):
+    owner.set_up([SometimesLate] * 2)
+
+    owner.run("update", "--all", version=2)
+    owner.run("cluster", "rebuild", "--yes", version=2)
+    assert owner.state()["values"] == VALUES
+    owner.run("cluster", "destroy", "--yes")
+
+    assert not owner.file.exists()
