@@ -300,7 +300,17 @@ def _departure(entry: BoardEntry, survey: Survey) -> tuple[Departure, str]:
             f"this is {entry.label}, the cluster's only voter: use another board as the collector."
             f" {CABLE_IS_ENOUGH}"
         )
+    silent = survey.heard.voters - survey.heard.running - {entry.id}
+    staying = voters - silent - {entry.id}
+    if entry.id in voters and silent and len(staying) <= len(voters) // 2:
+        raise Refusal(
+            f"without {entry.label}, the voters that answer are no majority. Switch on"
+            f" {labels(cluster, silent)}, or use another board as the collector. {CABLE_IS_ENOUGH}"
+        )
+
     note = f"This is {entry.label} of the cluster. It leaves, and becomes the collector."
+    if not survey.heard.voters:
+        note += " It was not checked whether the other voters run. If not, the cluster may stop."
     possible_voters_left = cluster.node_ids - {entry.id, *cluster.sleepers}
     if entry.id in voters and len(possible_voters_left) < _VOTERS_MIN:
         note += f" Without this board, the cluster survives no failure. {CABLE_IS_ENOUGH}"

@@ -97,11 +97,14 @@ def _ask_for_members(link: Link) -> Heard:
     link.wait_connected()
     has_leader = link.run(link.leader, _ELECTION_S)
     roles = known_members(link)
+    voters = frozenset(node for node, role in roles.items() if role == VOTER)
+    link.run(lambda: voters.issubset(link.client.nodes), NODES_SPEAK_MS / 1000)
+    distant = heard_by_leader(link, voters.difference(link.client.nodes))
     return Heard(
         has_leader=has_leader,
         members=frozenset(node for node, role in roles.items() if role != REMOVED),
-        voters=frozenset(node for node, role in roles.items() if role == VOTER),
-        running=frozenset(link.client.nodes),
+        voters=voters,
+        running=frozenset([*link.client.nodes, *distant]),
     )
 
 
@@ -115,7 +118,7 @@ def _ask_for_the_rest(link: Link, cluster: ClusterConfig, heard: Heard) -> Heard
     reports = settings.read_reports(link, sorted(nodes), settings.ANSWER_S)
     return replace(
         heard,
-        running=frozenset(nodes.union(heard_by_leader(link, heard.voters - nodes))),
+        running=heard.running | nodes,
         channel=(link.client.subscription.channel or 0) if nodes else 0,
         revision=max((report.revision for report in reports.values()), default=None),
         has_other_secret=link.client.wrong_secret_frames > 0,

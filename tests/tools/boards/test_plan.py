@@ -378,3 +378,9 @@ def test_new_id_that_no_node_could_confirm_is_mentioned():
     cluster = replace(garden(), host="", boards=garden().boards[:3])
 
     assert "No node was asked" in flash(cluster, blank(6), heard=Heard("no link")).notes[0]
+
+
+def test_question_says_if_it_is_unknown_whether_the_cluster_can_spare_a_node():
+    (row,) = flash(garden(), kinds()["founder"].board, role="collector").rows
+
+    assert "not checked whether the other voters run" in row.notes[-1]

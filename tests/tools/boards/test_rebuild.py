@@ -378,3 +378,13 @@ def test_flash_warns_if_only_silent_nodes_may_know_the_time(pool):
     pool.switch_off(pool.cellar)
 
     assert "not every node answers, so the time of day may be lost" in pool.run("flash", pool.hall)
+
+
+def test_voter_that_the_majority_needs_does_not_become_the_collector(pool):
+    pool.switch_off(pool.cellar)
+
+    refusal = pool.run("flash --role collector", pool.attic, code=1)
+    assert "no majority. Switch on cellar" in refusal
+
+    pool.switch_on(pool.cellar)
+    assert "node 2 has left the cluster" in pool.run("flash --role collector", pool.attic)
