@@ -9,6 +9,7 @@ Start with selftest.py, which has the steps in their order. From the top down:
     duplicates.py         the check of repeated writes
     speed.py              latency, throughput and failover, beside those of the model
     inspection.py         each board's chip, heap and times, through inspection_on_board.py
+    crash_logs.py         what the nodes have logged meanwhile
     harness.py            what the steps above share
     takeover.py           replaces the owner's app with the test's, and puts it back
     history.py            the checks of the clients' history

@@ -272,6 +272,27 @@ def test_board_that_loses_power_fails_the_test_with_its_frames(owner, monkeypatc
 
 
 @pytest.mark.nightly
+def test_restarts_while_the_boards_are_measured_fail_the_test(owner, monkeypatch, skip):
+    def crash_one_and_cut_the_power_of_another(sender, *_):
+        with SerialBoard(sender) as board:
+            # The next reset then looks like a panic.
+            board.run("import esp32; n = esp32.NVS('raftnow'); n.set_i32('running', 1); n.commit()")
+        owner.usb_host.usb["board3"].press_reset()
+        return []
+
+    skip("boards", "speed", "faults")
+    monkeypatch.setattr(inspection, "try_rates", crash_one_and_cut_the_power_of_another)
+    owner.set_up(THREE)
+
+    owner.selftest(code=GUARANTEE_FAILED)
+
+    assert re.fullmatch(
+        r"FAILED: node 1 \(the chip was reset, or has panicked\), node 3 after \d+ frames",
+        owner.row(guarantees.STABILITY),
+    )
+
+
+@pytest.mark.nightly
 def test_board_that_never_returns_fails_the_test_and_the_others_get_their_app(
     owner, monkeypatch, skip
 ):
