@@ -240,9 +240,16 @@ class Chip:
 
     def psram(self) -> str:
         """Return esptool's description of embedded PSRAM, or "". External PSRAM is not detected."""
+        return self._feature("Embedded PSRAM")
+
+    def lacks_second_core(self) -> bool:
+        """Return whether the chip has one core, although the usual image for its kind needs two."""
+        return self.kind.name == "ESP32" and bool(self._feature("Single Core"))
+
+    def _feature(self, prefix: str) -> str:
         # Each chip's class has this method, but their base class does not declare it.
         features = self._call_with_retry(methodcaller("get_chip_features"))
-        return next((text for text in features if text.startswith("Embedded PSRAM")), "")
+        return next((text for text in features if text.startswith(prefix)), "")
 
     def read(self, address: int, size: int) -> bytes:
         """Read `size` bytes of flash at `address`."""

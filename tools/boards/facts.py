@@ -115,6 +115,7 @@ class Board:
         problem: Why the command cannot use it, and what to do; or "".
         kind: Its chip model, or None if we have no image for it.
         contents: What its flash holds.
+        lacks_second_core: Whether its bootloader has shown that it cannot run the usual image.
         identity: What MicroPython reports, or None if only the bootloader has answered. In that
             case, the fields below are unknown.
         config: Its config, or None if it has none.
@@ -130,6 +131,7 @@ class Board:
     problem: str = ""
     kind: Kind | None = None
     contents: Contents = Contents.RAFTNOW
+    lacks_second_core: bool = False
     identity: BoardIdentity | None = None
     config: BoardConfig | None = None
     app: Files = field(default_factory=dict)

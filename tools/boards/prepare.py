@@ -29,6 +29,7 @@ class Preparer:
     def __init__(self, session: Session, options: Options) -> None:
         self._session = session
         self._file = options.image
+        self._app = options.app_path
         self._footprint = Footprint(options.app.path) if options.app else None
         # The images so far, by (chip model, image file, fast_flash, contents of the app).
         self._images: dict[tuple[object, ...], images.Image] = {}
@@ -66,6 +67,14 @@ class Preparer:
             raise BoardError(
                 f"raftnow has no image for the board at {board.port.name}:"
                 f" {how_to_erase(board.port)}. Then install your own build"
+            )
+        if board.lacks_second_core and not self.image_file(entry):
+            file = f"{board.kind.release}-UNICORE-{images.RELEASE}.bin"
+            words = "--port", board.port.name, "--role", entry.role, "--image", file
+            command = self._session.command("flash", *words, app=self._app)
+            raise BoardError(
+                f"the ESP32 at {board.port.name} has one core, and the usual image needs two:"
+                f" download {images.URL}{file} and run {command}"
             )
 
         image = self.image(board.kind, row.app, entry, cluster)

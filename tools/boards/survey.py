@@ -209,7 +209,13 @@ def _ask_bootloader(session: Session, board: Board) -> Board:
     with contextlib.ExitStack() as on_failure:
         bootloader = on_failure.enter_context(session.bootloader(port))
         port.check_board(bootloader.mac())
-        board = replace(board, mac=port.mac, kind=bootloader.kind, contents=bootloader.contents())
+        board = replace(
+            board,
+            mac=port.mac,
+            kind=bootloader.kind,
+            contents=bootloader.contents(),
+            lacks_second_core=bootloader.lacks_second_core(),
+        )
         on_failure.pop_all()
     session.keep_bootloader(port, bootloader)
     return board

@@ -9,9 +9,11 @@ from functools import partial
 import esptool
 import pytest
 import serial
+from esptool.targets import ESP32ROM
 
 from raftnow.tools.boards.chip import Chip
-from raftnow.tools.image import partitions
+from raftnow.tools.image import images, partitions
+from tests.tools.boards.fake_host import small_image
 from tests.tools.boards.usb_boards import JtagC3, UsbBoard
 from tests.tools.selftest.owner import VALUES, owner_in
 
@@ -107,3 +109,21 @@ def test_update_restarts_no_running_voter_while_another_is_off(owner):
 
     assert "node 3 is silent" in output
     assert "probing" not in output
+
+
+@pytest.mark.nightly
+def test_only_the_chip_with_one_core_gets_the_advised_image(owner, monkeypatch):
+    def features(esp):
+        return ["Single Core"] if esp._port.device.board is solo else ["Dual Core"]
+
+    owner.usb_host.add()
+    solo = owner.usb_host.add()
+    monkeypatch.setattr(ESP32ROM, "get_chip_features", features)
+    monkeypatch.chdir(owner.folder)
+    refusal = owner.run("flash", "--all", "--yes", code=1)
+    file, command = re.search(r"download \S+/(\S+) and run 'raftnow (.*)'", refusal).groups()
+    (owner.folder / file).write_bytes(small_image(images.KINDS["ESP32"]))
+
+    owner.usb_host.run(*shlex.split(command))
+
+    assert [entry.image for entry in owner.cluster.boards] == ["", file]

@@ -155,6 +155,9 @@ class SimulatedBootloader(_Connection):
     def psram(self) -> str:
         return ""
 
+    def lacks_second_core(self) -> bool:
+        return False
+
     def contents(self) -> Contents:
         return Contents.RAFTNOW if self._usb.application_on(self._board) else Contents.NOTHING
 
