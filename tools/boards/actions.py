@@ -5,6 +5,7 @@ from dataclasses import dataclass, field
 
 from raftnow.host_ui.client.config.cluster_config import BoardEntry, ClusterConfig
 from raftnow.tools.boards.facts import Board
+from raftnow.tools.boards.interfaces import Contents
 from raftnow.tools.boards.provision import APP_SOURCE, Files
 from raftnow.tools.boards.relation import Relation
 from raftnow.tools.image.images import Image
@@ -54,6 +55,7 @@ class Row:
         board: The board as it was surveyed.
         relation: How it relates to the cluster file.
         action: What happens to it.
+        is_listed: Whether the cluster file has a section for it already.
         entry: Its section in the planned cluster file, if it gets firmware.
         erasure: What is erased.
         app: The app to freeze into its image.
@@ -66,6 +68,7 @@ class Row:
     board: Board
     relation: Relation
     action: Action
+    is_listed: bool = False
     entry: BoardEntry | None = None
     erasure: Erasure = Erasure.NONE
     app: Files = field(default_factory=dict)
@@ -73,6 +76,11 @@ class Row:
     notes: tuple[str, ...] = ()
     changes: tuple[str, ...] = ()
     image: Image | None = None
+
+    @property
+    def may_hide_store(self) -> bool:
+        """Whether other firmware has replaced ours, which usually leaves the journal intact."""
+        return self.is_listed and self.board.contents == Contents.OTHER
 
 
 @dataclass(frozen=True)

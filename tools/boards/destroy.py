@@ -42,6 +42,10 @@ def destroy(session: Session, ports: Sequence[Port]) -> Destruction:
     survey.check_file_is_unchanged(session, facts, "nothing was changed")
 
     cluster = facts.cluster
+    for row in destruction.rows:
+        # Without the file, no later command would know that this board may have a store.
+        if row.action == Action.LEAVE and row.may_hide_store:
+            writer.save_store(session, row.board)
     erased = apply.for_each(session, destruction.active_rows, lambda row: _erase(session, row))
     skipped = [row.board for row in destruction.rows if row.action == Action.SKIP]
     failed = [board for board in erased if board.problem]

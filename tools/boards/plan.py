@@ -46,7 +46,9 @@ def _begin(survey: Survey) -> list[Row]:
                 " newer file. If you are sure that the board is outdated,"
                 f" {how_to_erase(board.port)}"
             )
-        rows.append(Row(board, relation, Action.SKIP if board.problem else Action.LEAVE))
+        action = Action.SKIP if board.problem else Action.LEAVE
+        is_listed = survey.cluster.entry_of(board.mac) is not None
+        rows.append(Row(board, relation, action, is_listed))
     return rows
 
 
@@ -69,7 +71,8 @@ def _erase(row: Row, erasure: Erasure) -> Row:
     board = row.board
     row = replace(row, erasure=erasure)
     is_node = board.config is not None and board.config.role == NODE
-    if is_node or board.has_joined or board.is_unread or board.contents == Contents.DAMAGED:
+    is_unknown = board.is_unread or board.contents == Contents.DAMAGED or row.may_hide_store
+    if is_node or board.has_joined or is_unknown:
         row = _lose(row, Loss.STORE)
     if is_node:
         row = _lose(row, Loss.APPS)
@@ -376,8 +379,13 @@ def _destroy_row(row: Row, survey: Survey) -> Row:
     board = row.board
     if row.action == Action.SKIP:
         return row
-    is_listed = survey.cluster.entry_of(board.mac) is not None
     if board.identity is None and board.contents in (Contents.RAFTNOW, Contents.DAMAGED):
+        if row.is_listed:
+            note = (
+                f"The board at {board.port.name} does not start, so only the file says whose it is."
+            )
+            row = _erase(replace(row, action=Action.DESTROY), Erasure.FLASH)
+            return _lose(row, Loss.MICROPYTHON, note=note)
         return _skip(
             row,
             f"the board at {board.port.name} does not start, so it cannot tell whose it is: press"
@@ -385,7 +393,9 @@ def _destroy_row(row: Row, survey: Survey) -> Row:
         )
     # Without a config, a listed board may be left over from an interrupted run. But it may also run
     # the user's own firmware by now.
-    has_lost_config = is_listed and not board.config and board.identity and board.identity.is_ours
+    has_lost_config = (
+        row.is_listed and not board.config and board.identity and board.identity.is_ours
+    )
     if not (row.relation.is_ours or has_lost_config):
         return row
     row = _erase(replace(row, action=Action.DESTROY), Erasure.FLASH)

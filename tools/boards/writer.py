@@ -36,6 +36,13 @@ def destroy(session: Session, board: Board) -> None:
         _erase_flash(session, board, bootloader)
 
 
+def save_store(session: Session, board: Board) -> None:
+    """Save the store of a board that is not erased."""
+    with session.bootloader(board.port) as bootloader:
+        board.port.check_board(bootloader.mac())
+        _save_journal(session, board, partial(_read_journal, bootloader))
+
+
 def forget(session: Session, board: Board, repl: Repl) -> None:
     """Erase all that raftnow keeps on `board`. The user's own files stay."""
     _save_journal(session, board, partial(wiping.read_journal, repl))
@@ -66,6 +73,8 @@ def install(session: Session, row: Row, file: Path | None, is_fast: bool) -> Boa
             return replace(board, contents=contents)
 
         _save_files(session, board)
+        if contents == Contents.OTHER and row.is_listed:
+            _save_journal(session, board, partial(_read_journal, bootloader))
         if row.erasure == Erasure.FLASH:
             _erase_flash(session, board, bootloader)
         elif contents == Contents.DAMAGED:

@@ -1,10 +1,13 @@
 """No store is erased without a copy, and the folder `saved` keeps its secrets."""
 
+from unittest.mock import Mock
+
 import pytest
 
 from raftnow.firmware.flash.ring_storage import SECTOR
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.tools.boards import BoardError
+from raftnow.tools.boards.interfaces import Contents
 from raftnow.tools.boards.saved import Archive
 from raftnow.tools.cluster import backup
 from tests.rigs.fuzz.deployment.usb import SimulatedBootloader, journal_partition
@@ -61,6 +64,33 @@ class TestCopies:
         assert backup.load(older) == {"motto": "permanent"}
         assert backup.load(newer) == {"motto": "permanent", "late": 1}
         assert f"The newest copy of the erased store is {newer}." in output
+
+    @pytest.mark.parametrize(
+        ("command", "contents", "is_erased"),
+        [
+            ("cluster destroy", Contents.DAMAGED, True),
+            ("cluster destroy", Contents.OTHER, False),
+            ("cluster rebuild --ignore-others", Contents.OTHER, True),
+            ("flash", Contents.OTHER, True),
+        ],
+    )
+    def test_store_of_a_listed_board_that_does_not_boot_is_saved(
+        self, deployment, tmp_path, monkeypatch, command, contents, is_erased
+    ):
+        shed = deployment.boards[3]
+        deployment.host.usb.applications[shed.mac] = None
+        monkeypatch.setattr(SimulatedBootloader, "contents", lambda _: contents)
+        # The rest of the command is not needed, and takes most of its time.
+        monkeypatch.setattr(
+            SimulatedBootloader, "write", Mock(side_effect=BoardError("it is gone"))
+        )
+
+        code = 0 if "destroy" in command else 1
+        output = deployment.run(f"{command} --yes", usb=[shed], code=code)
+
+        (copy,) = tmp_path.glob(f"saved/{shed.mac}/*/store.json")
+        assert backup.load(copy) == {"motto": "permanent"}
+        assert ("its copy of the store (saved first)" in output) == is_erased
 
     @pytest.mark.parametrize("offset", [12, 40])  # in the sector's header, and in its first record
     def test_journal_that_cannot_be_decoded_is_saved_as_it_is(self, deployment, tmp_path, offset):
