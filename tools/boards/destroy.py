@@ -1,5 +1,6 @@
 """The `raftnow cluster destroy` command: erases the cluster's boards, and retires its file."""
 
+import re
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
@@ -9,11 +10,12 @@ from raftnow.tools.boards import BoardError, apply, plan, saved, survey, writer
 from raftnow.tools.boards.actions import Action, Row
 from raftnow.tools.boards.advice import how_to_erase
 from raftnow.tools.boards.facts import Board, Options, Survey
-from raftnow.tools.boards.relation import Relation
 from raftnow.tools.boards.session import Session
 from raftnow.tools.boards.steps import Steps, changing_nothing
 
 _PURPOSE = survey.Purpose(writes_firmware=False, erases_unread=True)
+# With this line, the saved file would resume its rebuild, whatever has been founded since.
+_RESTORE_FROM = re.compile(rb"^restore_from *=.*\n", re.MULTILINE)
 
 
 @dataclass(frozen=True)
@@ -60,11 +62,11 @@ def destroy(session: Session, ports: Sequence[Port]) -> Destruction:
 
     with session.locked():
         survey.check_file_is_unchanged(session, facts, "only the boards are erased")
-        folder = session.archive.save("destroy", {saved.CLUSTER_FILE: session.path.read_bytes()})
+        content = _RESTORE_FROM.sub(b"", session.path.read_bytes())
+        folder = session.archive.save("destroy", {saved.CLUSTER_FILE: content})
         session.path.unlink()
     lines = [f"{session.path} is deleted. Its copy in {folder} still holds the secret."]
-    # A board that has missed a rebuild is left as it is, and so keeps the earlier secret.
-    reached = {row.board.mac for row in destruction.rows if row.relation != Relation.LEFT_OVER}
+    reached = {row.board.mac for row in destruction.rows}
     if missed := [entry.label for entry in cluster.boards if entry.chip not in reached]:
         lines.append(
             f"! not erased: {', '.join(missed)}. They keep the secret, the data and the app, until"

@@ -396,7 +396,7 @@ def _destroy_row(row: Row, survey: Survey) -> Row:
     has_lost_config = (
         row.is_listed and not board.config and board.identity and board.identity.is_ours
     )
-    if not (row.relation.is_ours or has_lost_config):
+    if not (row.relation.is_ours or row.relation == Relation.LEFT_OVER or has_lost_config):
         return row
     row = _erase(replace(row, action=Action.DESTROY), Erasure.FLASH)
     return _warn_if_newer(_lose(row, Loss.MICROPYTHON), survey)
@@ -518,6 +518,8 @@ def _rebuild_warnings(
         yield f"The new cluster gets {count} keys from {succession.source}."
     elif succession.source:
         yield f"A rebuild was interrupted, so the {count} keys come from {succession.source}."
+    elif succession.earlier:
+        yield f"The old cluster still has a leader, so the new one gets {count} keys from there."
     else:
         yield f"The new cluster gets {count} keys from the old one."
         if not heard.has_leader:
@@ -526,6 +528,11 @@ def _rebuild_warnings(
                 yield f"These did not answer, and may have a newer copy: {labels(old, silent)}."
     if succession.source and clusters[-1].heard.has_leader:
         yield "The old cluster still has a leader, so its store may be newer than that."
+    if old.restore_from and heard.store and heard.store.values.items() - succession.values.items():
+        yield (
+            "The unfinished cluster has other values, which may be newer. To keep them, save them"
+            " with 'raftnow backup', and name that file with --from."
+        )
     yield "You lose all later writes, the locks, ephemeral and expiring keys, and the apps' files."
     yield "Fencing tokens begin again at a low number."
     if options.app is None:

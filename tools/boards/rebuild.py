@@ -9,13 +9,16 @@ The new cluster has another id and secret, so the old members are strangers to i
 4. Restore the store, and delete `restore_from`.
 5. Flash the nodes with the app and the gateway, and then the collector.
 
-If the file has `restore_from`, an earlier run was interrupted, and this one uses its backup.
+If the file has `restore_from`, an earlier run was interrupted, and this one uses its backup. But
+if that was taken from the old cluster, which still has a leader, this run takes a new one.
 """
 
 import contextlib
+import json
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from functools import partial
+from pathlib import Path
 
 from raftnow.firmware.store.kvstore import KeyValueStore
 from raftnow.host_ui.client.config.cluster_config import (
@@ -27,6 +30,7 @@ from raftnow.host_ui.client.config.cluster_config import (
 )
 from raftnow.host_ui.client.connection.link import Link, LinkError
 from raftnow.host_ui.client.errors import UserError
+from raftnow.host_ui.client.files import read_text
 from raftnow.host_ui.client.usb.ports import Port
 from raftnow.tools.boards import BoardError, Refusal, plan, saved, survey
 from raftnow.tools.boards.actions import Plan, Row
@@ -36,6 +40,7 @@ from raftnow.tools.boards.steps import Steps, changing_nothing
 from raftnow.tools.cluster import backup
 
 _FOLDER = "rebuild"
+_USERS_CHOICE = 0  # The `applied_index` in our copy of a backup that was named with --from.
 _PURPOSE = survey.Purpose(erases_unread=True)
 
 
@@ -60,7 +65,8 @@ def rebuild(session: Session, ports: Sequence[Port], options: Options) -> list[s
         values = contents.values
         backup.try_restore(KeyValueStore(rebuilding.cluster.bytes_max), values)
 
-    _replace_file(session, facts, rebuilding.cluster, contents, options)
+    is_saved = bool(succession.source) and not options.backup
+    _replace_file(session, facts, rebuilding.cluster, None if is_saved else contents)
     again = ["cluster", "rebuild", *(["--ignore-others"] if options.ignores_others else [])]
     command = session.command(*again, app=options.app_path, same_boards=True)
     with _on_failure(f"run {command} again, which restores the backup"):
@@ -83,11 +89,16 @@ def rebuild(session: Session, ports: Sequence[Port], options: Options) -> list[s
 def _survey(session: Session, ports: Sequence[Port], options: Options) -> tuple[Survey, Succession]:
     cluster = session.load(())
     source = str(options.backup or cluster.restore_from)
-    values = _load_backup(session, cluster, options) if source else None
+    stored = _load_backup(session, cluster, options) if source else None
+    values = stored.values if stored else None
     earlier = None
     if cluster.restore_from and (predecessor := _find_predecessor(session, cluster)):
         heard = survey.listen(session, predecessor, ports, for_rebuild=True)
         earlier = Survey(session.path, predecessor, heard)
+        leaders_store = heard.store if heard.has_leader else None
+        if stored and leaders_store and not options.backup and _supersedes(leaders_store, stored):
+            values = leaders_store.values
+            source = ""
     heard = survey.listen(session, cluster, ports, for_rebuild=True)
 
     if values is None and heard.store:
@@ -102,11 +113,24 @@ def _survey(session: Session, ports: Sequence[Port], options: Options) -> tuple[
     return facts, Succession(facts.cluster.successor(), values, source, earlier)
 
 
-def _load_backup(session: Session, cluster: ClusterConfig, options: Options) -> backup.Values:
+def _supersedes(store: backup.Backup, stored: backup.Backup) -> bool:
+    """Return whether the old leader's `store` is newer than what the first attempt has `stored`."""
+    return stored.applied_index != _USERS_CHOICE and store.applied_index > stored.applied_index
+
+
+def _read_backup(path: Path) -> backup.Backup:
+    """Read a backup. One that was written by hand may have only its values."""
+    values = backup.load(path)
+    fields = json.loads(read_text(path))
+    index = fields.get("applied_index", _USERS_CHOICE)
+    return backup.Backup(fields.get("cluster", ""), fields.get("taken", ""), index, values)
+
+
+def _load_backup(session: Session, cluster: ClusterConfig, options: Options) -> backup.Backup:
     if options.backup:
-        return backup.load(options.backup)
+        return _read_backup(options.backup)
     try:
-        return backup.load(session.path.parent / cluster.restore_from)
+        return _read_backup(session.path.parent / cluster.restore_from)
     except UserError as error:
         raise Refusal(
             f"{error}. Put the backup back, or correct restore_from in {session.path}"
@@ -143,8 +167,9 @@ def _without_app(steps: Steps, rebuilding: Plan) -> list[Row]:
 
 def _fresh_backup(facts: Survey, succession: Succession) -> backup.Backup:
     """Return the backup to restore. The apps have gone on writing while the user was asked."""
+    facts = succession.earlier or facts
     if succession.source or not facts.heard.store:
-        return backup.new(facts.cluster.name, 0, succession.values)
+        return backup.new(facts.cluster.name, _USERS_CHOICE, succession.values)
     if facts.heard.has_leader:
         with contextlib.suppress(LinkError), Link.to(facts.heard.via or facts.cluster) as link:
             return backup.take(link, facts.cluster)
@@ -155,18 +180,20 @@ def _fresh_backup(facts: Survey, succession: Succession) -> backup.Backup:
 
 
 def _replace_file(
-    session: Session, facts: Survey, new: ClusterConfig, contents: backup.Backup, options: Options
+    session: Session, facts: Survey, new: ClusterConfig, contents: backup.Backup | None
 ) -> None:
-    """Save the backup `contents` and the cluster file, and then replace that file by `new`."""
+    """Save any new backup `contents` with the old cluster file, and replace the file by `new`."""
     path, old = session.path, facts.cluster
     with session.locked():
         survey.check_file_is_unchanged(session, facts, "nothing was changed")
-        files = {saved.CLUSTER_FILE: path.read_bytes()}
         restore_from = old.restore_from
-        if options.backup or not restore_from:
-            files[saved.STORE] = backup.encode(contents)
-        folder = session.archive.save(_FOLDER, files)
-        if saved.STORE in files:
+        if contents:
+            files = {saved.STORE: backup.encode(contents)}
+            # A copy of an unfinished rebuild's file would found a second cluster, even years later.
+            original = _find_predecessor(session, old) if restore_from else old
+            if original and original.path:
+                files[saved.CLUSTER_FILE] = original.path.read_bytes()
+            folder = session.archive.save(_FOLDER, files)
             restore_from = (folder / saved.STORE).relative_to(path.absolute().parent).as_posix()
         session.say(f"the store is saved in {path.parent / restore_from}")
         replace(new, restore_from=restore_from).save(path)

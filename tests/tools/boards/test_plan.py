@@ -152,7 +152,10 @@ def check_row(command, cluster, kind, row):
         assert not is_erased
     if kind.cluster_id not in (0, cluster.cluster_id):
         assert not is_written or row.erasure == Erasure.FLASH, "a stranger brings nothing along"
-        assert not (is_written and command in ("update", "destroy"))
+        assert not (is_written and command == "update")
+        if is_written and command == "destroy":
+            assert kind.name == cluster.name, "only a board that has missed a rebuild"
+            assert not cluster.entry_of(kind.board.mac).is_ready
     elif config and config.revision > cluster.revision and is_written and command != "update":
         assert Loss.NEWER_CONFIG in row.losses
         if config.pushed and is_erased and row.entry:

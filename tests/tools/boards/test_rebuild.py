@@ -388,3 +388,51 @@ def test_voter_that_the_majority_needs_does_not_become_the_collector(pool):
 
     pool.switch_on(pool.cellar)
     assert "node 2 has left the cluster" in pool.run("flash --role collector", pool.attic)
+
+
+def fail_before_erasing(pool, options=""):
+    with patch.object(pool.host.usb, "before_erase", side_effect=BoardError("it is gone")):
+        pool.run(f"cluster rebuild {options}", *pool.boards[:3], code=1)
+
+
+def write_late_key(pool):
+    pool.world.run(3000)
+    pool.world.propose(1, set_command("late", 1))
+    pool.world.run(1000)
+
+
+def saved_files(pool):
+    return list(map(ClusterConfig.load, pool.file.parent.glob("saved/*/*/cluster.toml")))
+
+
+@pytest.mark.parametrize("has_named_backup", [False, True])
+def test_second_attempt_prefers_the_old_leader_to_its_own_backup(pool, tmp_path, has_named_backup):
+    backup.save(backup.new("garden", 3, VALUES), tmp_path / "monday.json")
+    fail_before_erasing(pool, f"--from '{tmp_path}/monday.json'" if has_named_backup else "")
+    write_late_key(pool)
+
+    pool.run("cluster rebuild", *pool.boards[:3])
+
+    assert ("late" in pool.store_on(pool.hall)) != has_named_backup
+    assert not any(file.restore_from for file in saved_files(pool))
+
+
+def test_second_attempt_warns_if_the_unfinished_cluster_has_been_used(pool):
+    with patch.object(backup, "restore", side_effect=KeyboardInterrupt):
+        pool.run("cluster rebuild", *pool.boards[:3], code=1)
+    write_late_key(pool)
+
+    question = pool.run("cluster rebuild", *pool.boards[:3], answers="n", code=1)
+
+    assert "other values, which may be newer" in question
+
+
+def test_destroy_after_an_unfinished_rebuild_erases_the_left_over_boards(pool):
+    fail_before_erasing(pool)
+
+    output = pool.run(f"cluster destroy --port {pool.hall.mac} --port {pool.attic.mac}")
+
+    assert output.count("left over from a rebuild") == 2
+    assert "not erased: cellar." in output
+    assert not config_of(pool.hall)
+    assert not any(file.restore_from for file in saved_files(pool))

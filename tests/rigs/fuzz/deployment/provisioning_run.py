@@ -79,7 +79,8 @@ _ADOPTS = "Adopt it?"
 _DESTROYS = "Delete cluster"
 _REBUILDS = "Rebuild cluster"
 _LOSES_STORE = "its copy of the store"
-_IS_STRANGER = "of another cluster|left over from a rebuild"
+_IS_LEFT_OVER = "left over from a rebuild"
+_IS_STRANGER = f"of another cluster|{_IS_LEFT_OVER}"
 _UNCHANGED = "nothing was changed"
 # {words in a board's row of the table: the aspects of that board that a yes lets change}
 _PERMITS = {
@@ -239,7 +240,9 @@ class ErrorProneOperator:
         if not old_cluster:
             return permitted | (provisioning.EVERYTHING - {provisioning.FILES})
         if old_cluster != files_cluster:
-            is_named = re.search(_IS_STRANGER, row) and not self._has_agreed(_DESTROYS)
+            is_named = re.search(
+                _IS_LEFT_OVER if self._has_agreed(_DESTROYS) else _IS_STRANGER, row
+            )
             return permitted if is_named else set()
         return permitted
 
@@ -404,7 +407,8 @@ class ErrorProneOperator:
         plugged = self._some_boards(file)
         name = cluster_in(ClusterConfig.load(file))
         members = [board for board in plugged if cluster_of(board) == name]
-        content = file.read_bytes()
+        lines = file.read_bytes().splitlines(keepends=True)
+        content = b"".join(line for line in lines if not line.startswith(b"restore_from"))
 
         is_destroyed = self._run("cluster destroy", cluster.destroy, file, plugged)
         if is_destroyed and file.exists():

@@ -77,13 +77,18 @@ class WatchedRebuild:
         is_kept = backups.items() >= self._old_backups.items()
         self._require(is_kept, "an earlier backup is changed", "saved store")
         new_paths = backups.keys() - self._old_backups.keys()
+        required = self._keys
         if self._is_resumed:
-            self._require(not new_paths, "a half-built cluster is backed up", "saved store")
-            return set(backup.load(self._file.parent / self._old.restore_from))
+            required = set(backup.load(self._file.parent / self._old.restore_from))
+            if not new_paths:
+                return required
 
         self._require(len(new_paths) == 1, "there is no new backup", "saved store")
         keys = set(backup.load(new_paths.pop()))
-        lost = sorted(self._keys - keys)
+        if self._is_resumed:  # A new backup must come from the cluster before the first attempt.
+            is_half_built = any(cluster_in(self._old) in key for key in keys)
+            self._require(not is_half_built, "a half-built cluster is backed up", "saved store")
+        lost = sorted(required - keys)
         self._require(not lost, f"the backup lacks {lost}", "saved store")
         return keys
 
