@@ -66,6 +66,12 @@ def destroy(session: Session, ports: Sequence[Port]) -> Destruction:
         folder = session.archive.save("destroy", {saved.CLUSTER_FILE: content})
         session.path.unlink()
     lines = [f"{session.path} is deleted. Its copy in {folder} still holds the secret."]
+    if erased:
+        flash = session.command("flash", same_boards=True)
+        restore = session.command("restore", "FILE")
+        lines.append(
+            f"To get the cluster back, run {flash}, and then {restore} with a saved store."
+        )
     reached = {row.board.mac for row in destruction.rows}
     if missed := [entry.label for entry in cluster.boards if entry.chip not in reached]:
         lines.append(

@@ -217,7 +217,7 @@ class Succession:
     Attributes:
         successor: The `successor` of the surveyed cluster.
         values: The store to restore.
-        source: The file that `values` come from, or "" if a node has told them.
+        source: A description of the file that `values` come from, or "" if a node has told them.
         earlier: After an interruption, the survey of the cluster from before the first attempt.
     """
 

@@ -19,6 +19,7 @@ from raftnow.tools.boards.facts import Board, Options, Succession, Survey
 from raftnow.tools.boards.interfaces import Contents
 from raftnow.tools.boards.provision import Files
 from raftnow.tools.boards.relation import Relation, contradiction, relation_of
+from raftnow.tools.boards.saved import count_keys
 from raftnow.tools.cluster import settings
 from raftnow.tools.cluster.settings import labels
 from raftnow.tools.image import images
@@ -513,15 +514,15 @@ def _rebuild_warnings(
     """Yield what the user must know before the surveyed cluster is replaced by `cluster`."""
     survey = clusters[0]
     old, heard = survey.cluster, survey.heard
-    count = len(succession.values)
+    keys = count_keys(succession.values)
     if options.backup:
-        yield f"The new cluster gets {count} keys from {succession.source}."
+        yield f"The new cluster gets {keys} from {succession.source}."
     elif succession.source:
-        yield f"A rebuild was interrupted, so the {count} keys come from {succession.source}."
+        yield f"A rebuild was interrupted, so this one takes {keys} from {succession.source}."
     elif succession.earlier:
-        yield f"The old cluster still has a leader, so the new one gets {count} keys from there."
+        yield f"The old cluster still has a leader, so the new one gets {keys} from there."
     else:
-        yield f"The new cluster gets {count} keys from the old one."
+        yield f"The new cluster gets {keys} from the old one."
         if not heard.has_leader:
             yield "No leader answers, so the last acknowledged writes may be missing."
             if silent := _plugged_ids(survey) - heard.running:

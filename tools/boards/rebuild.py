@@ -80,7 +80,7 @@ def rebuild(session: Session, ports: Sequence[Port], options: Options) -> list[s
     with _on_failure(f"the store is restored, so finish with {command}"):
         _add_app(session, steps, nodes, Options(app=options.app))
         _install(session, steps, _rows_of(rebuilding, COLLECTOR), Options())
-    return list(_report(session, facts.cluster, len(values), options))
+    return list(_report(session, facts.cluster, saved.count_keys(values), options))
 
 
 # Before the question
@@ -91,6 +91,8 @@ def _survey(session: Session, ports: Sequence[Port], options: Options) -> tuple[
     source = str(options.backup or cluster.restore_from)
     stored = _load_backup(session, cluster, options) if source else None
     values = stored.values if stored else None
+    if stored:
+        source += f" (cluster {stored.cluster or 'unknown'}, {stored.taken or 'no date'})"
     earlier = None
     if cluster.restore_from and (predecessor := _find_predecessor(session, cluster)):
         heard = survey.listen(session, predecessor, ports, for_rebuild=True)
@@ -230,9 +232,9 @@ def _on_failure(advice: str) -> Iterator[None]:
         raise BoardError(f"{why}. The rebuild is unfinished: {advice}") from None
 
 
-def _report(session: Session, old: ClusterConfig, keys: int, options: Options) -> Iterator[str]:
+def _report(session: Session, old: ClusterConfig, keys: str, options: Options) -> Iterator[str]:
     new = session.load(())
-    yield f"Rebuilt cluster {new.name}, with {keys} keys. Replace your other copies of {new.path}."
+    yield f"Rebuilt cluster {new.name}, with {keys}. Replace your other copies of {new.path}."
     if absent := [entry.label for entry in new.boards if not entry.is_ready]:
         command = session.command("flash", app=options.app_path)
         yield f"Add these with {command}: {', '.join(absent)}."

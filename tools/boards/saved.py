@@ -73,6 +73,11 @@ def decode_journal(partition: bytes) -> DecodedJournal:
     return DecodedJournal(recovery.cluster_id, term, index, backup.durable_values(store))
 
 
+def count_keys(values: backup.Values) -> str:
+    """Return text like "1 key" or "2 keys"."""
+    return "1 key" if len(values) == 1 else f"{len(values)} keys"
+
+
 class Archive:
     """The folder SAVED of `cluster_file`. It is created when something is first saved."""
 
@@ -129,7 +134,7 @@ class Archive:
         contents = backup.new(cluster_name, journal.last_index, journal.values)
         path = self.save(mac, {STORE: backup.encode(contents)}) / STORE
         self._copies.append((journal, path))
-        return f"saved its {len(journal.values)} keys in {path}"
+        return f"saved its {count_keys(journal.values)} in {path}"
 
     def describe_newest_copies(self) -> Iterator[str]:
         """Yield a line for each cluster of which `save_journal` has saved a store."""
@@ -140,6 +145,7 @@ class Archive:
         newest = {journal.cluster_id: path for journal, path in oldest_first}
         for path in newest.values():
             yield (
-                f"The newest copy of the erased store is {path}. It is a backup for 'raftnow"
-                " restore', and may end with writes that were never committed."
+                f"Of the boards in this run, the newest copy of the erased store is {path}. It is a"
+                " backup for 'raftnow restore', but may be outdated or incomplete, or end with"
+                " writes that were never committed."
             )

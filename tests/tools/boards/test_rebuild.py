@@ -436,3 +436,12 @@ def test_destroy_after_an_unfinished_rebuild_erases_the_left_over_boards(pool):
     assert "not erased: cellar." in output
     assert not config_of(pool.hall)
     assert not any(file.restore_from for file in saved_files(pool))
+
+
+def test_question_names_the_cluster_and_the_date_of_a_backup(pool, tmp_path):
+    file = tmp_path / "monday.json"
+    backup.save(backup.Backup("lab", "2020-02-03T04:05:06Z", 3, {"total": 1}), file)
+
+    question = pool.run(f"cluster rebuild --from '{file}'", *pool.boards[:3], answers="n", code=1)
+
+    assert f"gets 1 key from {file} (cluster lab, 2020-02-03T04:05:06Z)." in question

@@ -63,7 +63,11 @@ class TestCopies:
         newer, older = (next(tmp_path.glob(f"saved/{b.mac}/*/store.json")) for b in (hall, attic))
         assert backup.load(older) == {"motto": "permanent"}
         assert backup.load(newer) == {"motto": "permanent", "late": 1}
-        assert f"The newest copy of the erased store is {newer}." in output
+        assert (
+            f"Of the boards in this run, the newest copy of the erased store is {newer}." in output
+        )
+        assert "may be outdated or incomplete" in output
+        assert "To get the cluster back, run 'raftnow flash --all" in output
 
     @pytest.mark.parametrize(
         ("command", "contents", "is_erased"),
