@@ -56,7 +56,7 @@ def test_status_does_not_count_on_a_voter_that_a_failure_would_cut_off(
 
     assert summary["may_fail"] == may_fail
     explanations = [line for line in status.lines(summary) if line.startswith("without ")]
-    expected = f"without {needed}, no voter would have a majority in its range"
+    expected = f"without {needed}, no voter is known to have a majority in its range"
     assert explanations == ([expected] if needed else [])
 
 

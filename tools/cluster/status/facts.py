@@ -182,9 +182,9 @@ def gather(cluster: ClusterConfig, seconds: float) -> Facts:
             if asked or _leadership(link, model):
                 present, newest_members = _find_leader(link, model)
                 members = newest_members or members
-            heard = set(_heard_nodes(link, model))
-            # These have appeared meanwhile. A battery node may do that at any moment.
-            unasked = heard.difference(restarts, cluster.sleepers)
+            # A battery node may wake or fall asleep at any moment.
+            heard = set(_heard_nodes(link, model)).difference(cluster.sleepers)
+            unasked = heard.difference(restarts)  # These have appeared meanwhile.
             found["unanswered"] = sorted(unasked | heard.intersection(found["unanswered"]))
             is_complete = present == asked and not found["unanswered"]
             if is_complete or is_second_round:

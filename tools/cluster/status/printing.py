@@ -22,7 +22,7 @@ def lines(status: Report) -> Iterator[str]:
         yield f"a learner is about to get its vote: {labels}, once it has kept up for a minute"
     if status["bottleneck"]:
         labels = ", ".join(_label(status["nodes"], node_id) for node_id in status["bottleneck"])
-        yield f"without {labels}, no voter would have a majority in its range"
+        yield f"without {labels}, no voter is known to have a majority in its range"
 
     gateway = status.get("gateway")
     # "what" describes the gateway's problem. If there is one, it appears among the problems below.
