@@ -22,7 +22,7 @@ def how_to_erase(port: Port | None) -> str:
 def option(name: str, value: str = "") -> str:
     """Return what to add to the command line for an option. make takes options only in ARGS."""
     words = shell_words(name, value) if value else name
-    if "MAKELEVEL" not in os.environ:
+    if "RAFTNOW_MAKE" not in os.environ:  # Our Makefile sets it. A user's own has no ARGS.
         return words
     # A second ARGS replaces the first, which may name the cluster file.
     arguments = f"{os.environ.get('ARGS', '')} {words}".strip()

@@ -400,6 +400,9 @@ def _destroy_row(row: Row, survey: Survey) -> Row:
     if not (row.relation.is_ours or row.relation == Relation.LEFT_OVER or has_lost_config):
         return row
     row = _erase(replace(row, action=Action.DESTROY), Erasure.FLASH)
+    if row.relation == Relation.LEFT_OVER:
+        note = f"If {survey.path} is an old copy, this board may belong to a later rebuild."
+        return _lose(row, Loss.MICROPYTHON, note=note)
     return _warn_if_newer(_lose(row, Loss.MICROPYTHON), survey)
 
 
@@ -530,9 +533,13 @@ def _rebuild_warnings(
     if succession.source and clusters[-1].heard.has_leader:
         yield "The old cluster still has a leader, so its store may be newer than that."
     if old.restore_from and heard.store and heard.store.values.items() - succession.values.items():
+        if succession.values.keys() <= heard.store.values.keys():
+            remedy = "name that file with --from"
+        else:
+            remedy = "set them again afterwards, because that cluster lacks other keys"
         yield (
             "The unfinished cluster has other values, which may be newer. To keep them, save them"
-            " with 'raftnow backup', and name that file with --from."
+            f" with 'raftnow backup', and {remedy}."
         )
     yield "You lose all later writes, the locks, ephemeral and expiring keys, and the apps' files."
     yield "Fencing tokens begin again at a low number."

@@ -54,7 +54,7 @@ def _describe_cluster(
         with Link.to(cluster) as link:
             _wait_until_joined(link, flashed_nodes - set(cluster.sleepers))
             heard = set(link.client.nodes)
-            health = status.collect(cluster) if link.leader() else None
+            health = status.collect(cluster) if link.read_node() else None
     except LinkError as error:
         say(f"The boards have started, but this host cannot watch them: {error}")
         return True

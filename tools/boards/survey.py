@@ -95,11 +95,13 @@ def _listen_through(session: Session, cluster: ClusterConfig, for_rebuild: bool)
 
 def _ask_for_members(link: Link) -> Heard:
     link.wait_connected()
-    has_leader = link.run(link.leader, _ELECTION_S)
+    has_leader = link.run(link.read_node, _ELECTION_S)
     roles = known_members(link)
     voters = frozenset(node for node, role in roles.items() if role == VOTER)
     link.run(lambda: voters.issubset(link.client.nodes), NODES_SPEAK_MS / 1000)
     distant = heard_by_leader(link, voters.difference(link.client.nodes))
+    if leader := link.distant_leader():
+        distant.append(leader)
     return Heard(
         has_leader=has_leader,
         members=frozenset(node for node, role in roles.items() if role != REMOVED),

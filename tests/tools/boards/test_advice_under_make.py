@@ -14,7 +14,7 @@ from raftnow.tools.build import ROOT
 @pytest.mark.needs("make")
 @pytest.mark.parametrize("target", ["flash", "collector", "selftest"])
 def test_make_passes_on_the_advised_option_with_the_earlier_ones(monkeypatch, target):
-    monkeypatch.setenv("MAKELEVEL", "1")
+    monkeypatch.setenv("RAFTNOW_MAKE", "1")
     monkeypatch.setenv("ARGS", "--cluster 'my lab.toml'")
     with pytest.raises(BoardError) as refusal:
         ConsoleReporter().confirm("Go on?")

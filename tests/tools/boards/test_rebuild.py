@@ -425,6 +425,7 @@ def test_second_attempt_warns_if_the_unfinished_cluster_has_been_used(pool):
     question = pool.run("cluster rebuild", *pool.boards[:3], answers="n", code=1)
 
     assert "other values, which may be newer" in question
+    assert "--from" not in question, "its backup would lack the keys of the old cluster"
 
 
 def test_destroy_after_an_unfinished_rebuild_erases_the_left_over_boards(pool):

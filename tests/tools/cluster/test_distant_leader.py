@@ -4,6 +4,7 @@ import pytest
 
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.host_ui.client.connection.link import LinkError
+from raftnow.tools.boards import survey
 from raftnow.tools.cluster import backup
 from tests.support.demo_cluster import DemoCluster
 
@@ -42,6 +43,17 @@ def test_wait_for_the_leader_names_a_successor_that_is_out_of_range(demo):
 
         with pytest.raises(LinkError, match="leads, but is out of this host's range: move"):
             link.wait_leader(1.5)
+
+
+@pytest.mark.costly
+def test_survey_counts_a_distant_leader_as_running(demo):
+    demo.live.radio.unheard.add(1)
+
+    with demo.link() as link:
+        heard = survey._ask_for_members(link)
+
+    assert heard.has_leader
+    assert heard.running == {1, 2, 3}
 
 
 def test_dead_leader_is_never_taken_for_a_distant_one(demo):
