@@ -240,6 +240,7 @@ def test_new_epoch_without_a_restart_repeats_no_line():
     node.kill()
     node.epoch_left_ms = 6000
     node.start()
+    node.console.end = 0  # An old node has printed much, which the reader would report as missing.
     world.run(2000)
     reader.lines.clear()
 
