@@ -48,9 +48,9 @@ def known_members(link: Link) -> dict[int, int]:
     return {}
 
 
-def is_diverged(link: Link, node: int) -> bool:
-    """Return True if `node` reports that it has failed the corruption check."""
-    return bool(link.query(node, queries.CORRUPTION, MEMBERS_S))
+def is_diverged(link: Link, node: int) -> bool | None:
+    """Return whether `node` has failed the corruption check, or None if it does not answer."""
+    return link.query(node, queries.CORRUPTION, MEMBERS_S)
 
 
 def heard_by_leader(link: Link, nodes: Collection[int]) -> list[int]:

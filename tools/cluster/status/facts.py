@@ -10,6 +10,7 @@ from raftnow.host_ui.client.connection.link import Link, LinkError
 from raftnow.host_ui.client.operations.members import ask_whom_leader_hears, known_members
 from raftnow.host_ui.client.protocol import queries
 from raftnow.host_ui.client.protocol.client import ReceivedFrame
+from raftnow.host_ui.client.protocol.reads import REACHABLE_MS
 from raftnow.host_ui.client.protocol.requests import DONE
 from raftnow.host_ui.client.status import home_assistant
 from raftnow.host_ui.client.status.counters import Wear
@@ -173,6 +174,11 @@ def gather(cluster: ClusterConfig, seconds: float) -> Facts:
 
     with Link.to(cluster, on_frame) as link:
         _wait_for_reports(link, model, seconds)
+        if not _leadership(link, model):
+            # The link may have been silent, rather than the leader.
+            _wait_for_collector(link)
+            if link.run(link.read_node, 2 * REACHABLE_MS / 1000):
+                _wait_for_reports(link, model, seconds)
         present, members = _find_leader(link, model)
         # The questions take seconds. After an election or a missing answer, ask once more.
         is_second_round = False
@@ -269,6 +275,13 @@ def _wait_for_reports(link: Link, model: Model, seconds: float) -> None:
     if model.copies:
         # Some frames are relayed. Listen a little longer, to see which node relays for which.
         link.wait(RELAYS_S)
+
+
+def _wait_for_collector(link: Link) -> None:
+    """Wait for the collector's next response, which comes once per second."""
+    subscription = link.client.subscription
+    seen_ms = subscription.last_seen_ms
+    link.run(lambda: subscription.last_seen_ms != seen_ms, COLLECTOR_S)
 
 
 def _general_findings(
@@ -431,8 +444,7 @@ def _dropped_frames(link: Link, model: Model) -> int:
     """
     subscription = link.client.subscription
     if not subscription.dropped and any(node.missed for node in model.nodes.values()):
-        seen_ms = subscription.last_seen_ms
-        link.run(lambda: subscription.last_seen_ms != seen_ms, COLLECTOR_S)
+        _wait_for_collector(link)
     return subscription.dropped
 
 
