@@ -88,6 +88,10 @@ class BoardConfig:
         return bool(self.voters)
 
     @property
+    def may_sleep(self) -> bool:
+        return False in (self.values.get("vote"), self.pushed.get("vote"))
+
+    @property
     def revision(self) -> int:
         return max(self.values.get("revision", 0), self.pushed_revision)
 

@@ -89,8 +89,13 @@ def install(session: Session, row: Row, file: Path | None, is_fast: bool) -> Boa
 
     session.reporter.info(port.name, "starting MicroPython")
     session.written[port] = WrittenImage(kind, file, is_fast)
-    with restoring_official_on_crash(session, port), session.repl(port) as repl:
+    with restoring_official_on_crash(session, port), contextlib.ExitStack() as stack:
+        repl = stack.enter_context(session.repl(port))
         board = survey.read_board(repl, port)
+        if board.config and board.config.may_sleep:
+            # After a restart, it could be asleep before the next step.
+            stack.pop_all()
+            session.keep_repl(port, repl)
     if psram and board.identity and not board.identity.has_psram:
         session.reporter.info(port.name, WARNING + _unused_psram_hint(kind, psram))
     return board

@@ -35,10 +35,12 @@ async def main(cluster):
     print("the flash is full")
     await asyncio.Event().wait()
 """
+# It sleeps at once, as the mailbox of docs/how-to/battery-nodes.md does after a reset. The
+# pause stands for a part of the 0.64 s that a chip needs to boot, and a virtual board does not.
 SLEEPER = """
 import asyncio, machine
 async def main(cluster):
-    await asyncio.sleep(3)
+    await asyncio.sleep(0.2)
     machine.deepsleep(3_600_000)
 """
 # Makes the fake radio drop all frames that arrive, as a Bluetooth scan can. Sending still works.
@@ -175,15 +177,27 @@ def test_destroyed_cluster_is_restored_from_the_copy_that_destroy_has_saved(owne
     assert owner.state()["values"] == VALUES
 
 
-def test_sleeping_node_is_destroyed_too(owner, app_file):
+@pytest.fixture
+def sleeper(owner, app_file):
     owner.set_up([UsbBoard])
     sleeper = owner.usb_host.add()
     app = app_file(SLEEPER)
     owner.run("flash", "--yes", "--no-vote", "--app", app, names=["board2"])
     time.sleep(10)
+    return sleeper
 
-    owner.run("cluster", "destroy", "--yes")
 
+def test_sleeping_node_is_updated_without_its_button(owner, sleeper):
+    output = owner.run("update", "--all", version=2)
+
+    assert "node 2 restarts" in output
+    assert "RESET" not in output
+
+
+def test_sleeping_node_is_destroyed_too(owner, sleeper):
+    output = owner.run("cluster", "destroy", "--yes")
+
+    assert "does not start" not in output
     assert set(sleeper.flash.data) == {0xFF}
 
 
