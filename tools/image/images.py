@@ -11,6 +11,8 @@ import os
 import pathlib
 import re
 import struct
+import sys
+import urllib.error
 import urllib.request
 from typing import NamedTuple
 
@@ -24,6 +26,7 @@ VERSION = RELEASE.partition("-")[2]  # The firmware is tested only with this ver
 OLDEST = (1, 27)
 MAGIC = 0xE9  # the first byte of a bootloader or an application
 _IMAGE_BYTES_MIN = 128 * 1024
+_OTHER_NETWORK = "try again later or on another network"
 
 
 class Kind(NamedTuple):
@@ -179,15 +182,13 @@ def download(kind: Kind, timeout_s: float = 30) -> bytes:
     except (OSError, http.client.HTTPException) as error:
         data = b""  # Fails the check below, which reports the error.
         why = str(error)
+        advice = _advice_after(error)
     else:
         # The check below may still fail, for example if a captive portal sent its login page.
         why = "the checksum does not match"
+        advice = _OTHER_NETWORK
 
     if not _is_official(kind, data):
-        advice = "go online"
-        # Python from python.org has no root certificates on a Mac by default.
-        if "CERTIFICATE" in why:
-            advice = "on a Mac, open 'Install Certificates.command' in Python's folder"
         raise ImageError(
             f"MicroPython cannot be downloaded from micropython.org ({why})",
             f"{advice}, or download {path.name} from the files of raftnow's release,"
@@ -199,6 +200,16 @@ def download(kind: Kind, timeout_s: float = 30) -> bytes:
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_bytes(data)
     return data
+
+
+def _advice_after(error: Exception) -> str:
+    if isinstance(error, urllib.error.HTTPError):  # A server or a proxy has answered.
+        return _OTHER_NETWORK
+    if "CERTIFICATE" not in str(error):
+        return "go online"
+    if sys.platform == "darwin":  # Python from python.org has no root certificates by default.
+        return "open 'Install Certificates.command' in Python's folder"
+    return "check this computer's date and its root certificates"
 
 
 def _is_official(kind: Kind, data: bytes) -> bool:

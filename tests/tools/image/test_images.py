@@ -2,7 +2,8 @@
 
 import io
 import ssl
-from urllib.error import URLError
+import sys
+from urllib.error import HTTPError, URLError
 
 import pytest
 
@@ -64,10 +65,24 @@ def test_the_official_release_is_downloaded_once(network):
     ):
         images.get(ESP32)
 
-    text = "[SSL: CERTIFICATE_VERIFY_FAILED] certificate verify failed: unable to get local issuer"
-    # Common on Macs.
-    network[url] = URLError(ssl.SSLCertVerificationError(1, text))
-    with pytest.raises(ImageError, match="local issuer.*open 'Install Certificates.command'"):
+
+UNTRUSTED = URLError(ssl.SSLCertVerificationError(1, "[SSL: CERTIFICATE_VERIFY_FAILED] no issuer"))
+
+
+@pytest.mark.parametrize(
+    ("response", "platform", "advice"),
+    [
+        (UNTRUSTED, "darwin", "no issuer.*open 'Install Certificates.command'"),
+        (UNTRUSTED, "linux", "no issuer.*root certificates"),
+        (HTTPError("", 403, "Forbidden", {}, None), "linux", "403.*another network"),
+        (b"a login page", "linux", "checksum.*another network"),
+    ],
+)
+def test_advice_suits_the_failure_of_a_download(network, monkeypatch, response, platform, advice):
+    network[images.URL + IMAGE.name] = response
+    monkeypatch.setattr(sys, "platform", platform)
+
+    with pytest.raises(ImageError, match=advice):
         images.get(ESP32)
 
 
