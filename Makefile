@@ -40,8 +40,8 @@ demo: $(VENV)/base.installed $(if $(SCREEN),qt) $(if $(DEMO_$(EXAMPLE)),librarie
 boards: $(VENV)/test.installed images $(if $(SCREEN),qt) ## open a shell with blank virtual boards, to try the next targets on Linux; NODES=n
 	@$(RIGS) boards $(NODES:%=--nodes %)
 
-# These commands then name an option in the form ARGS=--yes.
-flash selftest collector: export RAFTNOW_MAKE := 1
+# These commands then name an option in the form ARGS=--yes, and a program with its path.
+flash selftest collector viewer: export RAFTNOW_MAKE := $(BIN)
 
 # Follows a failure of `raftnow flash`, which knows nothing of virtual boards.
 SUGGEST_BOARDS := import sys; from raftnow.host_ui.client.usb import ports; \

@@ -2,7 +2,7 @@
 
 import os
 
-from raftnow.host_ui.client.text.printing import shell_words
+from raftnow.host_ui.client.text.printing import programs_under_make, shell_words
 from raftnow.host_ui.client.usb.ports import Port
 
 
@@ -22,7 +22,7 @@ def how_to_erase(port: Port | None) -> str:
 def option(name: str, value: str = "") -> str:
     """Return what to add to the command line for an option. make takes options only in ARGS."""
     words = shell_words(name, value) if value else name
-    if "RAFTNOW_MAKE" not in os.environ:  # Our Makefile sets it. A user's own has no ARGS.
+    if not programs_under_make():
         return words
     # A second ARGS replaces the first, which may name the cluster file.
     arguments = f"{os.environ.get('ARGS', '')} {words}".strip()

@@ -1,13 +1,12 @@
 """The last lines of `raftnow flash`: what it has made, and what to do next."""
 
-import os
 from collections.abc import Callable, Collection
 from pathlib import Path
 
 from raftnow.firmware.config.collector import ACCESS_POINT
 from raftnow.host_ui.client.config.cluster_config import NODE, PATH, ClusterConfig
 from raftnow.host_ui.client.connection.link import Link, LinkError
-from raftnow.host_ui.client.text.printing import node_label, shell_words
+from raftnow.host_ui.client.text.printing import node_label, programs_under_make, shell_words
 from raftnow.tools.boards.steps import Outcome
 from raftnow.tools.cluster import status
 
@@ -85,7 +84,7 @@ def _wait_until_joined(link: Link, nodes: set[int]) -> None:
 
     def has_formed() -> bool:
         joined = {node for node, seen in link.client.nodes.items() if seen.reported}
-        return link.leader() is not None and nodes <= joined
+        return link.read_node() is not None and nodes - {link.distant_leader()} <= joined
 
     link.run(has_formed, _FORM_S)
 
@@ -138,11 +137,10 @@ def _next_command(cluster: ClusterConfig) -> str:
 def _command_line(cluster: ClusterConfig, target: str, words: str) -> str:
     """Return a command line for the user to type: `raftnow` followed by `words`.
 
-    If make started this program, return `make` followed by `target` instead, because `raftnow` may
-    not be on the user's PATH.
+    If our Makefile has started this program, return `make` followed by `target` instead.
     """
     is_here = cluster.path in (PATH, PATH.absolute())
     option = "" if is_here else shell_words("--cluster", str(cluster.path))
-    if "MAKELEVEL" not in os.environ:
+    if not programs_under_make():
         return f"raftnow {words} {option}".rstrip()
     return f'make {target} ARGS="{option}"' if option else f"make {target}"

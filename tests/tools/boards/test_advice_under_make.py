@@ -1,4 +1,4 @@
-"""make rejects our options, so a command that it has started advises them in ARGS."""
+"""Under make, options go in ARGS, and our programs may not be on the PATH."""
 
 import re
 import shlex
@@ -9,12 +9,13 @@ import pytest
 from raftnow.tools.boards import BoardError
 from raftnow.tools.boards.reporter import ConsoleReporter
 from raftnow.tools.build import ROOT
+from raftnow.tools.cli.common import progress
 
 
 @pytest.mark.needs("make")
 @pytest.mark.parametrize("target", ["flash", "collector", "selftest"])
 def test_make_passes_on_the_advised_option_with_the_earlier_ones(monkeypatch, target):
-    monkeypatch.setenv("RAFTNOW_MAKE", "1")
+    monkeypatch.setenv("RAFTNOW_MAKE", "build/venv/bin")
     monkeypatch.setenv("ARGS", "--cluster 'my lab.toml'")
     with pytest.raises(BoardError) as refusal:
         ConsoleReporter().confirm("Go on?")
@@ -23,3 +24,16 @@ def test_make_passes_on_the_advised_option_with_the_earlier_ones(monkeypatch, ta
     recipe = subprocess.check_output(["make", "--dry-run", target, *advice], cwd=ROOT, text=True)
 
     assert "--cluster 'my lab.toml' --yes" in recipe
+
+
+@pytest.mark.needs("make")
+@pytest.mark.parametrize("program", ["raftnow", "esptool"])
+def test_advice_names_a_program_with_its_path(monkeypatch, capsys, program):
+    make = "make", "--silent", "--old-file=build/venv/flash.installed", "selftest"
+    folder = subprocess.check_output([*make, "RAFTNOW=echo $$RAFTNOW_MAKE; :"], cwd=ROOT, text=True)
+    monkeypatch.setenv("RAFTNOW_MAKE", folder.strip())
+
+    progress(f"run '{program} version'")
+    ConsoleReporter().show(f"run '{program} version'")
+
+    assert capsys.readouterr().err == f"run 'build/venv/bin/{program} version'\n" * 2

@@ -4,7 +4,7 @@ import pytest
 
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.host_ui.client.connection.link import LinkError
-from raftnow.tools.boards import survey
+from raftnow.tools.boards import summary, survey
 from raftnow.tools.cluster import backup
 from tests.support.demo_cluster import DemoCluster
 
@@ -54,6 +54,16 @@ def test_survey_counts_a_distant_leader_as_running(demo):
 
     assert heard.has_leader
     assert heard.running == {1, 2, 3}
+
+
+def test_flash_does_not_wait_for_a_distant_leader_to_come_into_range(demo):
+    demo.live.radio.unheard.add(1)
+
+    with demo.link() as link:
+        began_s = link.passed_s()
+        summary._wait_until_joined(link, {1, 2, 3})
+
+        assert link.passed_s() - began_s < 10
 
 
 def test_dead_leader_is_never_taken_for_a_distant_one(demo):
