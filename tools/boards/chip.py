@@ -38,6 +38,9 @@ _CONNECTION_ERRORS = (*PORT_ERRORS, StopIteration)
 _FAST_BAUD = 460800
 _CHUNK = 0x10000
 _SECTOR = 4096
+# Some adapters lose a byte now and then at any baud rate, so a long read would never succeed.
+_READ_BYTES = 4 * _SECTOR
+_READ_RETRIES = 2
 _LITTLEFS_MAGIC_OFFSET = 8  # littlefs SPEC.md, "LFS_TYPE_SUPERBLOCK"
 # Replaces the partition table until the rest of the image is written. It keeps a half-written board
 # from booting. After an interruption, the next run finds the mark, and does not ask the user again
@@ -183,18 +186,19 @@ class Chip:
         self._is_fast = False
         self._connect()
 
-    def _call_with_retry(self, action: Callable[[esptool.ESPLoader], _Result]) -> _Result:
+    def _call_with_retry(
+        self, action: Callable[[esptool.ESPLoader], _Result], retries: int = 0
+    ) -> _Result:
         """Run an idempotent `action`, and retry at 115200 baud if it fails at high speed.
 
-        Some adapters accept a baud rate and then lose all data, or only long packets.
+        Some adapters accept a baud rate and then lose all data, or only long packets. `retries`
+        is the number of further attempts at 115200 baud.
         """
         with self._translate_errors():
-            try:
-                return action(self._esp)
-            except esptool.FatalError:
-                if not self._is_fast:
-                    raise
-            self._slow_down()
+            for _ in range(retries + 1 if self._is_fast else retries):
+                with contextlib.suppress(esptool.FatalError):
+                    return action(self._esp)
+                self._slow_down()
             return action(self._esp)
 
     def _reject(self, what: str, advice: str = _USE_SUPPORTED) -> NoReturn:
@@ -253,7 +257,13 @@ class Chip:
 
     def read(self, address: int, size: int) -> bytes:
         """Read `size` bytes of flash at `address`."""
-        return self._call_with_retry(lambda esp: esp.read_flash(address, size, None))
+        data = b""
+        for offset in range(0, size, _READ_BYTES):
+            read = methodcaller(
+                "read_flash", address + offset, min(_READ_BYTES, size - offset), None
+            )
+            data += self._call_with_retry(read, _READ_RETRIES)
+        return data
 
     def holds(self, address: int, data: bytes) -> bool:
         """Return whether the flash contains `data` at `address`."""

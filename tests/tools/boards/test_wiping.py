@@ -9,7 +9,8 @@ import pytest
 from raftnow.firmware.flash import nvs
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
-from raftnow.tools.boards import wiping
+from raftnow.host_ui.client.usb.ports import Port
+from raftnow.tools.boards import saved, wiping
 from raftnow.tools.boards.serial import SerialBoard
 from raftnow.tools.cli import usb
 from tests.rigs.fuzz.deployment.provisioning import BoardPool, ProvisioningHost
@@ -51,6 +52,22 @@ def test_forget_leaves_nothing_but_the_firmware(tmp_path):
             wiping.forget(board)
 
             assert board.run(PRINT_ALL).strip() == "['boot.py', 'main.py'] [] b'' {}"
+
+
+def test_block_of_the_journal_that_was_damaged_in_transfer_is_read_again(monkeypatch):
+    def run_and_lose_a_byte(code):
+        monkeypatch.undo()
+        output = repl.run(code)
+        return output[:30] + output[31:]
+
+    pool = BoardPool(seed=1, voters=1)
+    pool.world.run(2000)
+    pool.world.propose(1, set_command("door", 1))
+    pool.world.run(500)
+    repl = ProvisioningHost(pool).usb.repl(Port(pool.boards[0].mac))
+    monkeypatch.setattr(repl, "run", run_and_lose_a_byte)
+
+    assert saved.decode_journal(wiping.read_journal(repl)).values == {"door": 1}
 
 
 def test_board_that_was_lent_to_an_experiment_does_not_bring_its_store_back(tmp_path):
