@@ -11,7 +11,10 @@ from raftnow.tools.selftest.takeover import PATIENCE_S
 # The first line of an entry (firmware.board.supervisor). The reason ends before the arguments of an
 # exception, which may hold the owner's data.
 _ENTRY = re.compile(CRASH + r"start (\d+), (\d+) ms, after [a-z ]+: ([^(]*)")
-_APP_NAME = "raftnow_selftest"
+# The reasons that restart no board: an app's error, which has only the app's file before its "(",
+# and settings that are left unused (firmware.apps.settings_files).
+_NO_RESTART = re.compile(r"\S+ $|the (pushed|new) settings ")
+_WATCHDOG = "the watchdog "
 
 
 class Entry(NamedTuple):
@@ -24,7 +27,7 @@ class Entry(NamedTuple):
 
 
 def read(harness: Harness) -> set[Entry]:
-    """Return the entries in the crash logs of all nodes in the test. Raises LinkError."""
+    """Return the restarts in the crash logs of all nodes in the test. Raises LinkError."""
     link = harness.link
     follower = LogFollower(link.client, harness.nodes, with_old_crashes=True)
     entries: set[Entry] = set()
@@ -32,11 +35,20 @@ def read(harness: Harness) -> set[Entry]:
     def has_read_all() -> bool:
         for line in follower.tick(link.now_ms()):
             match = _ENTRY.match(line.text)
-            # An error of the app restarts no board.
-            if match and _APP_NAME not in match[3]:
+            if match and not _NO_RESTART.match(match[3]):
                 entries.add(Entry(line.node, int(match[1]), int(match[2]), match[3].strip()))
         return all(map(follower.is_complete, harness.nodes))
 
     if not harness.wait(PATIENCE_S, has_read_all):
         raise LinkError(f"after {PATIENCE_S} s, not all nodes have sent their crash logs")
     return entries
+
+
+def spurious(new_entries: set[Entry], node: int) -> set[Entry]:
+    """Return the entry, if any, that one pulse of its reset line has left in the log of `node`.
+
+    An ESP32 of revision 0, or with a slow flash chip, reports a watchdog reset after each power-on
+    (esp-idf#494). The firmware cannot tell that from a crash.
+    """
+    own = sorted(entry for entry in new_entries if entry.node == node)
+    return {entry for entry in own[:1] if entry.reason.startswith(_WATCHDOG)}
