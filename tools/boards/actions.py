@@ -62,6 +62,7 @@ class Row:
         losses: What it loses.
         notes: Sentences that explain the losses, or warn.
         changes: A description of each setting that changes on it.
+        is_up_to_date: Whether it was heard running, and has all the files that it would get.
         image: The image to write, or None if it needs none. The step Prepare fills this in.
     """
 
@@ -75,6 +76,7 @@ class Row:
     losses: tuple[Loss, ...] = ()
     notes: tuple[str, ...] = ()
     changes: tuple[str, ...] = ()
+    is_up_to_date: bool = False
     image: Image | None = None
 
     @property

@@ -19,7 +19,6 @@ from raftnow.host_ui.client.config.cluster_config import (
 )
 from raftnow.host_ui.client.connection.link import Link, LinkError
 from raftnow.host_ui.client.usb.ports import identity_of
-from raftnow.tools import build
 from raftnow.tools.boards import BoardError, membership, provision, writer
 from raftnow.tools.boards.actions import Action, Departure, Erasure, Loss, Plan, Row
 from raftnow.tools.boards.facts import Board
@@ -69,6 +68,11 @@ def provision_boards(session: Session, plan: Plan, image_file: str) -> list[Boar
 
 def _provision(session: Session, row: Row, booted: Collection[str], image_file: str) -> Board:
     board, port = row.board, row.board.port
+    if row.is_up_to_date and board.identity and port not in session.written:
+        _record(session, row, board.identity, image_file)
+        session.reporter.info(port.name, "is up to date (0 files sent)")
+        return board
+
     with writer.restoring_official_on_crash(session, port), session.repl(port) as repl:
         identity = provision.identify(repl)
         port.check_board(identity.chip)
@@ -86,24 +90,28 @@ def _provision(session: Session, row: Row, booted: Collection[str], image_file: 
                 membership.found(cluster, booted)
                 config = membership.enroll(cluster, board, has_joined)
 
-        files = {path: source.read_bytes() for path, source in build.start_files().items()}
-        count = provision.provision(repl, files | row.app, config)
+        count = provision.provision(repl, provision.start_files() | row.app, config)
         if Loss.SOURCE in row.losses:
             repl.delete(provision.APP_SOURCE)
 
         # Only now is the entry saved as ready, because only now does the board have its files.
-        with editing(session.path) as cluster:
-            entry = _find_entry(cluster, board)
-            entry.is_ready |= row.action == Action.FLASH
-            entry.model = identity.model
-            entry.frozen = identity.frozen
-            entry.image = image_file or entry.image
-            entry.usb = identity_of(port.name)
+        _record(session, row, identity, image_file)
 
         repl.restart()
         line = repl.wait_for(_UP[config["role"]], START_S)
     session.reporter.info(port.name, f"{line} ({count} files sent)")
     return board
+
+
+def _record(session: Session, row: Row, identity: provision.BoardIdentity, image_file: str) -> None:
+    """Save in the cluster file what the board of `row` has now."""
+    with editing(session.path) as cluster:
+        entry = _find_entry(cluster, row.board)
+        entry.is_ready |= row.action == Action.FLASH
+        entry.model = identity.model
+        entry.frozen = identity.frozen
+        entry.image = image_file or entry.image
+        entry.usb = identity_of(row.board.port.name)
 
 
 def _find_entry(cluster: ClusterConfig, board: Board) -> BoardEntry:

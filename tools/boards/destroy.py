@@ -1,10 +1,13 @@
 """The `raftnow cluster destroy` command: erases the cluster's boards, and retires its file."""
 
-import re
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
+from pathlib import Path
+
+import tomlkit
 
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
+from raftnow.host_ui.client.files import read_text
 from raftnow.host_ui.client.usb.ports import Port
 from raftnow.tools.boards import BoardError, apply, plan, saved, survey, writer
 from raftnow.tools.boards.actions import Action, Row
@@ -14,8 +17,6 @@ from raftnow.tools.boards.session import Session
 from raftnow.tools.boards.steps import Steps, changing_nothing
 
 _PURPOSE = survey.Purpose(writes_firmware=False, erases_unread=True)
-# With this line, the saved file would resume its rebuild, whatever has been founded since.
-_RESTORE_FROM = re.compile(rb"^restore_from *=.*\n", re.MULTILINE)
 
 
 @dataclass(frozen=True)
@@ -62,7 +63,7 @@ def destroy(session: Session, ports: Sequence[Port]) -> Destruction:
 
     with session.locked():
         survey.check_file_is_unchanged(session, facts, "only the boards are erased")
-        content = _RESTORE_FROM.sub(b"", session.path.read_bytes())
+        content = _without_restore_from(session.path)
         folder = session.archive.save("destroy", {saved.CLUSTER_FILE: content})
         session.path.unlink()
     lines = [f"{session.path} is deleted. Its copy in {folder} still holds the secret."]
@@ -79,6 +80,13 @@ def destroy(session: Session, ports: Sequence[Port]) -> Destruction:
             f" you flash them for another cluster. Or plug each in, {how_to_erase(None)}"
         )
     return Destruction(lines, is_complete=not skipped)
+
+
+def _without_restore_from(path: Path) -> bytes:
+    """Return a copy of the cluster file that cannot resume a rebuild, and so found a cluster."""
+    document = tomlkit.parse(read_text(path))
+    document.get("state", {}).pop("restore_from", None)
+    return document.as_string().encode()
 
 
 def _erase(session: Session, row: Row) -> Board:

@@ -124,6 +124,7 @@ class Board:
             case, the fields below are unknown.
         config: Its config, or None if it has none.
         app: Its flashed app.
+        has_start_files: Whether it has the present provision.start_files.
         has_app_source: Whether it has a file provision.APP_SOURCE.
         pushed_app: {module: digest} of its pushed app, beginning with the main module.
         files: All its files, if it runs other firmware than ours. They are saved before it is
@@ -139,6 +140,7 @@ class Board:
     identity: BoardIdentity | None = None
     config: BoardConfig | None = None
     app: Files = field(default_factory=dict)
+    has_start_files: bool = False
     has_app_source: bool = False
     pushed_app: Mapping[str, str] = field(default_factory=dict)
     files: Files = field(default_factory=dict)

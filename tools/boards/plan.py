@@ -19,8 +19,8 @@ from raftnow.tools.boards.facts import Board, Options, Succession, Survey
 from raftnow.tools.boards.interfaces import Contents
 from raftnow.tools.boards.provision import Files
 from raftnow.tools.boards.relation import Relation, contradiction, relation_of
-from raftnow.tools.boards.saved import count_keys
 from raftnow.tools.cluster import settings
+from raftnow.tools.cluster.backup import count_keys
 from raftnow.tools.cluster.settings import labels
 from raftnow.tools.image import images
 
@@ -171,6 +171,9 @@ def flash(survey: Survey, options: Options) -> Plan:
             without_memory.add(entry.id)
         if row.relation.is_ours:
             row = replace(row, changes=_changes(row.board, config, row.erasure == Erasure.NONE))
+        is_entry_final = entry == _entry_of(row, outcome)
+        if has_joined and is_entry_final and entry.id in survey.heard.running:
+            row = replace(row, is_up_to_date=_has_all_files(row, config))
 
         old_entry = survey.cluster.entry_of(entry.chip)
         if old_entry and old_entry.role == NODE and entry.role == COLLECTOR:
@@ -180,16 +183,32 @@ def flash(survey: Survey, options: Options) -> Plan:
 
     nodes = {entry.id for entry in outcome.boards if entry.role == NODE}
     if outcome.nodes and nodes and (nodes | survey.heard.members) <= without_memory:
-        raise Refusal(
-            "no board is left that remembers this cluster, and none can bootstrap it again: run"
-            " 'raftnow cluster rebuild --from BACKUP'. Without a backup, run 'raftnow cluster"
-            " destroy', then flash them again"
-        )
+        raise Refusal(_describe_lost_cluster(survey))
     founders = () if survey.cluster.nodes else tuple(outcome.nodes)
     if founders:
         warnings += tuple(_doubts_about_founding(survey))
     return Plan(
         cluster, tuple(rows), warnings=warnings, notes=notes, founders=founders, departure=departure
+    )
+
+
+def _has_all_files(row: Row, config: NodeConfig | CollectorConfig) -> bool:
+    board = row.board
+    has_config = board.config is not None and board.config.values == config
+    return has_config and board.has_start_files and board.app == row.app and not row.losses
+
+
+def _describe_lost_cluster(survey: Survey) -> str:
+    doubt = ""
+    if not survey.heard.members:
+        doubt = (
+            f" No node has named the members, so it was not checked whether {survey.path} lacks"
+            " any: if you have a newer copy, use that instead."
+        )
+    return (
+        f"no board is left that remembers this cluster, and none can bootstrap it again.{doubt} To"
+        " begin anew, run 'raftnow cluster rebuild --from BACKUP'. Without a backup, run 'raftnow"
+        " cluster destroy', then flash them again"
     )
 
 
@@ -217,9 +236,13 @@ def _require_one_founding(survey: Survey) -> None:
 
 def _doubts_about_founding(survey: Survey) -> Iterator[str]:
     """Yield a warning if the file has been in use, and a later copy may have got the founders."""
-    if survey.heard.error and any(entry.is_ready for entry in survey.cluster.boards):
+    heard = survey.heard
+    ready_roles = {entry.role for entry in survey.cluster.boards if entry.is_ready}
+    are_nodes_silent = NODE in ready_roles and not heard.running
+    if are_nodes_silent or (ready_roles and heard.error):
+        why = heard.error or "no node answers"
         yield (
-            f"It was not checked whether the cluster has voters already: {survey.heard.error}. If"
+            f"It was not checked whether the cluster has voters already: {why}. If"
             f" you have flashed any with another copy of {survey.path}, use that copy, or there"
             " will be two clusters."
         )
@@ -419,7 +442,7 @@ def rebuild(survey: Survey, options: Options, succession: Succession) -> Plan:
         clusters.append(replace(succession.earlier, boards=survey.boards))
 
     cluster = _copy(succession.successor)
-    cluster.channel = _channel_of(clusters)
+    cluster.channel = _channel_of(survey) or survey.cluster.channel
     membership.register(cluster, survey.boards, survey, options)
     outcome = _copy(cluster)
     outcome.restore_from = ""
@@ -443,18 +466,21 @@ def rebuild(survey: Survey, options: Options, succession: Succession) -> Plan:
             row = replace(row, changes=_changes(board, config, keeps_pushed=False))
         rows[position] = row
 
-    warnings = tuple(_rebuild_warnings(clusters, cluster, options, succession))
+    warnings = (
+        *_store_warnings(clusters, options, succession),
+        *_cluster_warnings(clusters, cluster),
+    )
     question = f"Rebuild cluster {cluster.name}?"
     return Plan(cluster, tuple(rows), question, warnings, founders=tuple(outcome.nodes))
 
 
-def _channel_of(clusters: Sequence[Survey]) -> int:
+def _channel_of(survey: Survey) -> int:
     """Return the channel on which the cluster runs, and on which its lost boards would return.
 
     `set-channel` and a router move a cluster without its file. A node that has no leader visits
     other channels, so then the channel that a plugged member remembers is the better witness.
+    Without any witness, return 0.
     """
-    survey = clusters[0]
     if survey.cluster.restore_from:
         return survey.cluster.channel  # The first attempt has recorded it.
     if survey.heard.has_leader and survey.heard.channel:
@@ -464,7 +490,7 @@ def _channel_of(clusters: Sequence[Survey]) -> int:
         for board in survey.boards
         if board.identity and board.identity.channel and membership.own_id(board, survey.cluster)
     ]
-    return next(iter(remembered), survey.heard.channel or survey.cluster.channel)
+    return next(iter(remembered), survey.heard.channel)
 
 
 def _plugged_ids(survey: Survey) -> set[int]:
@@ -495,15 +521,32 @@ def _require_no_other_cluster(clusters: Sequence[Survey]) -> None:
         )
 
 
-def _doubts_about_others(survey: Survey) -> Iterator[str]:
-    """Yield a warning if only silence suggests that no majority goes on as a second cluster."""
+def _doubts_about_resuming(survey: Survey, earlier: Survey | None = None) -> Iterator[str]:
+    """Yield what was not heard of the unfinished cluster in `survey`, and of the `earlier` one."""
+    # A link's own diagnosis would blame the file for the frames of the other cluster.
+    why = "none of its nodes has named the voters"
+    if earlier:
+        yield from _doubts_about_others(earlier, "old", why)
+    else:
+        yield "It was not checked whether the old cluster still runs: its saved file is gone."
+    was_founded = bool(survey.cluster.nodes)
+    if was_founded:
+        yield from _doubts_about_others(survey, "unfinished", why)
+        if not survey.heard.store:
+            yield "It was not checked whether the unfinished cluster has newer values."
+
+
+def _doubts_about_others(survey: Survey, which: str, why: str) -> Iterator[str]:
+    """Yield a warning if only silence suggests that no majority goes on as a second cluster.
+
+    `which` is an adjective for the cluster, and `why` the reason if its voters are unknown.
+    """
     heard = survey.heard
     absent = heard.voters - _plugged_ids(survey)
     silent = absent - heard.running
     risk = "If a majority runs, it goes on as a second cluster."
     if not heard.voters:
-        why = heard.error or "no node has named the voters"
-        yield f"It was not checked whether the old cluster still runs: {why}. {risk}"
+        yield f"It was not checked whether the {which} cluster still runs: {why}. {risk}"
     elif silent and len(absent) > len(heard.voters) // 2:
         yield (
             "It was not checked whether these voters are off, or only out of range:"
@@ -511,10 +554,10 @@ def _doubts_about_others(survey: Survey) -> Iterator[str]:
         )
 
 
-def _rebuild_warnings(
-    clusters: Sequence[Survey], cluster: ClusterConfig, options: Options, succession: Succession
+def _store_warnings(
+    clusters: Sequence[Survey], options: Options, succession: Succession
 ) -> Iterator[str]:
-    """Yield what the user must know before the surveyed cluster is replaced by `cluster`."""
+    """Yield where the store of a rebuilt cluster comes from, and what it lacks."""
     survey = clusters[0]
     old, heard = survey.cluster, survey.heard
     keys = count_keys(succession.values)
@@ -546,7 +589,17 @@ def _rebuild_warnings(
     if options.app is None:
         yield "No app will run, because there is no --app."
 
-    yield from _doubts_about_others(clusters[-1])
+
+def _cluster_warnings(clusters: Sequence[Survey], cluster: ClusterConfig) -> Iterator[str]:
+    """Yield what else the user must know before the surveyed cluster is replaced by `cluster`."""
+    survey = clusters[0]
+    old, heard = survey.cluster, survey.heard
+    if old.restore_from:
+        yield from _doubts_about_resuming(*clusters)
+    else:
+        yield from _doubts_about_others(
+            survey, "old", heard.error or "no node has named the voters"
+        )
     if heard.revision is None:
         yield f"It was not checked whether absent nodes have newer settings than {survey.path}."
     elif heard.revision > old.revision:
@@ -555,6 +608,8 @@ def _rebuild_warnings(
         yield f"It seems that {text}, and is an old copy."
     if cluster.channel != old.channel:
         yield f"The cluster has moved to channel {cluster.channel}, and stays there."
+    elif not _channel_of(survey):
+        yield f"It was not checked whether the cluster has moved from channel {old.channel}."
 
     plugged = {board.mac for board in survey.boards}
     absent = [entry.label for entry in cluster.boards if entry.chip not in plugged]

@@ -14,11 +14,9 @@ if that was taken from the old cluster, which still has a leader, this run takes
 """
 
 import contextlib
-import json
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from functools import partial
-from pathlib import Path
 
 from raftnow.firmware.store.kvstore import KeyValueStore
 from raftnow.host_ui.client.config.cluster_config import (
@@ -30,7 +28,6 @@ from raftnow.host_ui.client.config.cluster_config import (
 )
 from raftnow.host_ui.client.connection.link import Link, LinkError
 from raftnow.host_ui.client.errors import UserError
-from raftnow.host_ui.client.files import read_text
 from raftnow.host_ui.client.usb.ports import Port
 from raftnow.tools.boards import BoardError, Refusal, plan, saved, survey
 from raftnow.tools.boards.actions import Plan, Row
@@ -40,7 +37,7 @@ from raftnow.tools.boards.steps import Steps, changing_nothing
 from raftnow.tools.cluster import backup
 
 _FOLDER = "rebuild"
-_USERS_CHOICE = 0  # The `applied_index` in our copy of a backup that was named with --from.
+_USERS_CHOICE = backup.NO_INDEX  # marks our copy of a backup that was named with --from
 _PURPOSE = survey.Purpose(erases_unread=True)
 
 
@@ -80,7 +77,7 @@ def rebuild(session: Session, ports: Sequence[Port], options: Options) -> list[s
     with _on_failure(f"the store is restored, so finish with {command}"):
         _add_app(session, steps, nodes, Options(app=options.app))
         _install(session, steps, _rows_of(rebuilding, COLLECTOR), Options())
-    return list(_report(session, facts.cluster, saved.count_keys(values), options))
+    return list(_report(session, facts.cluster, backup.count_keys(values), options))
 
 
 # Before the question
@@ -103,8 +100,9 @@ def _survey(session: Session, ports: Sequence[Port], options: Options) -> tuple[
             source = ""
     heard = survey.listen(session, cluster, ports, for_rebuild=True)
 
-    if values is None and heard.store:
-        values = heard.store.values
+    if values is None:
+        heard = survey.wait_for_survivors(session, cluster, heard)
+        values = heard.store.values if heard.store else None
     if values is None:
         raise Refusal(
             f"the store is not saved: {heard.error}. If no node has it any more, name a backup"
@@ -120,19 +118,11 @@ def _supersedes(store: backup.Backup, stored: backup.Backup) -> bool:
     return stored.applied_index != _USERS_CHOICE and store.applied_index > stored.applied_index
 
 
-def _read_backup(path: Path) -> backup.Backup:
-    """Read a backup. One that was written by hand may have only its values."""
-    values = backup.load(path)
-    fields = json.loads(read_text(path))
-    index = fields.get("applied_index", _USERS_CHOICE)
-    return backup.Backup(fields.get("cluster", ""), fields.get("taken", ""), index, values)
-
-
 def _load_backup(session: Session, cluster: ClusterConfig, options: Options) -> backup.Backup:
     if options.backup:
-        return _read_backup(options.backup)
+        return backup.load(options.backup)
     try:
-        return _read_backup(session.path.parent / cluster.restore_from)
+        return backup.load(session.path.parent / cluster.restore_from)
     except UserError as error:
         raise Refusal(
             f"{error}. Put the backup back, or correct restore_from in {session.path}"

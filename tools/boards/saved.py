@@ -73,11 +73,6 @@ def decode_journal(partition: bytes) -> DecodedJournal:
     return DecodedJournal(recovery.cluster_id, term, index, backup.durable_values(store))
 
 
-def count_keys(values: backup.Values) -> str:
-    """Return text like "1 key" or "2 keys"."""
-    return "1 key" if len(values) == 1 else f"{len(values)} keys"
-
-
 class Archive:
     """The folder SAVED of `cluster_file`. It is created when something is first saved."""
 
@@ -134,7 +129,7 @@ class Archive:
         contents = backup.new(cluster_name, journal.last_index, journal.values)
         path = self.save(mac, {STORE: backup.encode(contents)}) / STORE
         self._copies.append((journal, path))
-        return f"saved its {count_keys(journal.values)} in {path}"
+        return f"saved its {backup.count_keys(journal.values)} in {path}"
 
     def describe_newest_copies(self) -> Iterator[str]:
         """Yield a line for each cluster of which `save_journal` has saved a store."""

@@ -24,6 +24,9 @@ from raftnow.tools.boards.session import Session
 from raftnow.tools.cluster import backup, saved_time, settings
 
 _ELECTION_S = 5  # A majority of the voters elects a leader within this time.
+# A node without a leader stays at its router for up to 30 s at a time (firmware.wifi.station), and
+# must first find and join it.
+_AT_ROUTER_S = 60
 _NO_LINK = "it has no collector, and no node is at a port that the cluster file names"
 
 
@@ -125,6 +128,29 @@ def _ask_for_the_rest(link: Link, cluster: ClusterConfig, heard: Heard) -> Heard
         revision=max((report.revision for report in reports.values()), default=None),
         has_other_secret=link.client.wrong_secret_frames > 0,
     )
+
+
+def wait_for_survivors(session: Session, cluster: ClusterConfig, heard: Heard) -> Heard:
+    """Add the nodes that were away at their router to `heard`, with any newer copy of the store."""
+    uses_router = cluster.gateway or cluster.settings.get("app_wifi")
+    has_link = heard.link_ports or cluster.has_collector
+    if heard.has_leader or not (uses_router and has_link):
+        return heard
+
+    session.say(f"waiting up to {_AT_ROUTER_S} s for nodes that may be away at the router")
+    # Even a node that was heard may have left before its copy was read.
+    expected = (cluster.node_ids | heard.members) - set(cluster.sleepers)
+    copies: dict[int, backup.Backup] = {}
+    with contextlib.suppress(LinkError), Link.to(heard.via or cluster) as link:
+        end_s = link.passed_s() + _AT_ROUTER_S
+        while expected - copies.keys() and link.passed_s() < end_s:
+            link.wait(NODES_SPEAK_MS / 1000)
+            for node in link.client.nodes.keys() - copies.keys():
+                if copy := backup.take_from(link, cluster, node):
+                    copies[node] = copy
+    stores = filter(None, [heard.store, *copies.values()])
+    newest = max(stores, key=lambda store: store.applied_index, default=None)
+    return replace(heard, running=heard.running.union(copies), store=newest)
 
 
 # The file
@@ -248,6 +274,10 @@ def read_board(repl: Repl, port: Port, reads_own_files: bool = True) -> Board:
         board,
         contents=Contents.RAFTNOW if identity.is_ours else Contents.OTHER,
         app=provision.app_on(repl),
+        has_start_files=all(
+            path in paths and repl.holds(path, data)
+            for path, data in provision.start_files().items()
+        ),
         has_app_source=provision.APP_SOURCE in paths,
         pushed_app=packing.digests(modules),
     )

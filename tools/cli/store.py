@@ -283,7 +283,7 @@ def backup(
     backups.save(contents, file)
     if stale:
         progress(f"warning: writes after entry {contents.applied_index} may be missing")
-    progress(f"{len(contents.values)} values saved in {file}")
+    progress(f"{backups.count_keys(contents.values)} saved in {file}")
 
 
 @group.command()
@@ -297,7 +297,7 @@ def restore(
     If the backup does not fit into the store, nothing is changed. The cluster
     stays available. It is safe to interrupt this and run it again.
     """
-    wanted = backups.load(file)
+    wanted = backups.load(file).values
     with connect(cluster) as link:
         changes = backups.plan(link, ClusterConfig.load(cluster), wanted)
         if not changes:

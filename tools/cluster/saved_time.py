@@ -17,7 +17,7 @@ from raftnow.host_ui.client.operations.members import known_members
 from raftnow.raft.wire.message import REMOVED
 from raftnow.tools.cluster import node_time
 
-NOT_KEPT = "the time of day may be lost: if your app needs it, run 'raftnow time set' afterwards"
+NOT_KEPT = "the time of day may be lost, if one was set: then run 'raftnow time set' afterwards"
 NO_ANSWER = f"no node answers, so {NOT_KEPT}"
 _BOOT_S = 15  # A node that has to search all channels finds its cluster within this time.
 

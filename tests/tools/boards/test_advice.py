@@ -111,6 +111,18 @@ def test_update_restarts_no_running_voter_while_another_is_off(owner):
     assert "probing" not in output
 
 
+def test_update_asks_before_it_begins_with_a_silent_board_that_may_be_any_node(owner):
+    owner.set_up([UsbBoard] * 2)
+    board = owner.usb_host.usb["board2"]
+    move_to_another_socket(board)
+    board.virtual.end()
+
+    output = owner.run("update", names=["board2"], version=2, code=1)
+
+    assert "the cluster may stop while it restarts. Update it first?" in output
+    assert "probing" not in output
+
+
 @pytest.mark.nightly
 def test_only_the_chip_with_one_core_gets_the_advised_image(owner, monkeypatch):
     def features(esp):

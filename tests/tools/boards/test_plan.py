@@ -107,7 +107,9 @@ def files():
 
 
 VOTERS = frozenset({1, 2, 3})
-RUNNING = Heard(has_leader=True, members=VOTERS, voters=VOTERS, running=VOTERS, revision=1)
+RUNNING = Heard(
+    has_leader=True, members=VOTERS, voters=VOTERS, running=VOTERS, channel=1, revision=1
+)
 HEARD = {"silence": Heard(), "running": RUNNING, "other secret": Heard(has_other_secret=True)}
 
 
@@ -279,7 +281,7 @@ def test_changed_settings_are_named_without_their_passwords():
     node, collector = flash(cluster, kinds()["founder"].board, kinds()["collector"].board).rows
 
     assert node.changes == ("led: (not set) -> 2",)
-    assert collector.changes == ("password: a new password",)
+    assert collector.changes == ("password: changed",)
 
 
 def test_new_board_does_not_get_the_id_of_a_member_that_the_cluster_file_lacks():
@@ -352,6 +354,7 @@ def test_earlier_board_with_the_id_of_a_running_voter_does_not_count_as_that_vot
         (replace(RUNNING, voters=frozenset()), "whether the old cluster still runs"),
         (replace(RUNNING, running=frozenset({1})), "are off, or only out of range: nodes 2, 3"),
         (replace(RUNNING, running=frozenset({1}), revision=None), "have newer settings"),
+        (Heard("no link"), "whether the cluster has moved from channel 1"),
     ],
 )
 def test_question_of_a_rebuild_says_what_was_not_heard(heard, doubt):
@@ -368,11 +371,12 @@ def test_rebuild_that_has_heard_everything_has_no_doubts():
     assert not any("not checked" in line for line in planned.warnings)
 
 
-def test_founding_needs_a_yes_if_the_boards_that_were_flashed_earlier_cannot_be_asked():
+@pytest.mark.parametrize("heard", [Heard("no link"), Heard()])
+def test_founding_needs_a_yes_if_the_boards_that_were_flashed_earlier_cannot_be_asked(heard):
     early_copy = flash(files()["missing"], blank(1), vote=False).cluster
     early_copy.boards[0].is_ready = True
 
-    planned = flash(early_copy, blank(2), heard=Heard("no link"))
+    planned = flash(early_copy, blank(2), heard=heard)
 
     assert "not checked whether the cluster has voters already" in planned.warnings[0]
 
@@ -387,3 +391,8 @@ def test_question_says_if_it_is_unknown_whether_the_cluster_can_spare_a_node():
     (row,) = flash(garden(), kinds()["founder"].board, role="collector").rows
 
     assert "not checked whether the other voters run" in row.notes[-1]
+
+
+def test_cluster_is_not_declared_lost_without_saying_that_no_node_was_heard():
+    with pytest.raises(Refusal, match="no board is left.*not checked whether cluster.toml lacks"):
+        flash(garden(), blank(1), blank(2), blank(3), heard=Heard("no link"))

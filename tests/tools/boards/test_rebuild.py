@@ -91,7 +91,7 @@ def test_one_survivor_is_enough_and_the_old_boards_join_under_their_names(pool):
     assert "must stay off until flashed: attic, cellar" in output
     assert pool.store_on(pool.hall) == VALUES
     (saved,) = pool.backups()
-    assert backup.load(saved) == VALUES
+    assert backup.load(saved).values == VALUES
     assert ClusterConfig.load(saved.with_name("cluster.toml")) == old
 
     pool.run("flash", pool.attic, pool.cellar)
@@ -397,7 +397,7 @@ def fail_before_erasing(pool, options=""):
 
 def write_late_key(pool):
     pool.world.run(3000)
-    pool.world.propose(1, set_command("late", 1))
+    pool.world.propose(pool.world.leader(), set_command("late", 1))
     pool.world.run(1000)
 
 
@@ -434,6 +434,7 @@ def test_destroy_after_an_unfinished_rebuild_erases_the_left_over_boards(pool):
     output = pool.run(f"cluster destroy --port {pool.hall.mac} --port {pool.attic.mac}")
 
     assert output.count("left over from a rebuild") == 2
+    assert "this board may belong to a later rebuild" in output.partition("[y/N]")[0]
     assert "not erased: cellar." in output
     assert not config_of(pool.hall)
     assert not any(file.restore_from for file in saved_files(pool))
@@ -446,3 +447,51 @@ def test_question_names_the_cluster_and_the_date_of_a_backup(pool, tmp_path):
     question = pool.run(f"cluster rebuild --from '{file}'", *pool.boards[:3], answers="n", code=1)
 
     assert f"gets 1 key from {file} (cluster lab, 2020-02-03T04:05:06Z)." in question
+
+
+def test_second_attempt_says_which_cluster_it_has_not_heard(pool):
+    with patch.object(backup, "restore", side_effect=KeyboardInterrupt):
+        pool.run("cluster rebuild", *pool.boards[:3], code=1)
+
+    question = pool.run("cluster rebuild", *pool.boards[:3], answers="n", code=1)
+    assert "not checked whether the old cluster still runs" in question
+    assert "whether the unfinished cluster" not in question
+    assert "another secret" not in question
+
+    pool.switch_off(*pool.boards[:3])
+    question = pool.run("cluster rebuild", pool.hall, answers="n", code=1)
+    assert "not checked whether the unfinished cluster still runs" in question
+    assert "not checked whether the unfinished cluster has newer values" in question
+
+
+def test_rebuild_waits_for_a_survivor_that_may_be_at_its_router(tmp_path):
+    def run_until_it_is_back(time_ms):
+        if world.now_ms >= back_ms:
+            pool.host._radio.unheard.clear()
+        run(time_ms)
+
+    pool = RebuildPool(tmp_path, "wifi")
+    world, spare = pool.world, pool.boards[3]
+    pool.run("flash", spare)
+    pool.switch_off(pool.cellar)
+    write_late_key(pool)
+    pool.switch_off(pool.hall, pool.attic)
+    pool.host._radio.unheard.add(spare.node.id)
+    pool.switch_on(pool.cellar)
+    run, back_ms = world.run, world.now_ms + 35_000
+
+    with patch.object(world, "run", run_until_it_is_back):
+        pool.run("cluster rebuild", pool.cellar)
+
+    assert "late" in pool.store_on(pool.cellar)
+
+
+def test_flash_with_nothing_to_change_restarts_each_node_once(tmp_path):
+    pool = RebuildPool(tmp_path, "real_timers")  # Otherwise the rig edits the configs.
+    pool.run("flash", *pool.boards[:3])
+    restarted = []
+    pool.host.usb.on_restart = restarted.append
+
+    pool.run("flash", *pool.boards[:3])
+
+    assert restarted == pool.boards[:3]

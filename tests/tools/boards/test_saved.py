@@ -61,8 +61,8 @@ class TestCopies:
         output = deployment.run("cluster destroy --yes", usb=[hall, attic])
 
         newer, older = (next(tmp_path.glob(f"saved/{b.mac}/*/store.json")) for b in (hall, attic))
-        assert backup.load(older) == {"motto": "permanent"}
-        assert backup.load(newer) == {"motto": "permanent", "late": 1}
+        assert backup.load(older).values == {"motto": "permanent"}
+        assert backup.load(newer).values == {"motto": "permanent", "late": 1}
         assert (
             f"Of the boards in this run, the newest copy of the erased store is {newer}." in output
         )
@@ -93,7 +93,7 @@ class TestCopies:
         output = deployment.run(f"{command} --yes", usb=[shed], code=code)
 
         (copy,) = tmp_path.glob(f"saved/{shed.mac}/*/store.json")
-        assert backup.load(copy) == {"motto": "permanent"}
+        assert backup.load(copy).values == {"motto": "permanent"}
         assert ("its copy of the store (saved first)" in output) == is_erased
 
     @pytest.mark.parametrize("offset", [12, 40])  # in the sector's header, and in its first record

@@ -208,7 +208,7 @@ def test_node_that_becomes_the_collector_leaves_a_copy_of_its_store(owner):
     owner.run("flash", "--yes", "--role", "collector", names=["board2"])
 
     (copy,) = owner.folder.glob("saved/*/*/store.json")
-    assert backup.load(copy) == VALUES
+    assert backup.load(copy).values == VALUES
     assert "unknown device" not in owner.run("flash", "--all")
 
 
@@ -276,3 +276,34 @@ def test_all_commands_succeed_although_some_answers_are_late(owner):
     owner.run("cluster", "destroy", "--yes")
 
     assert not owner.file.exists()
+
+
+class LosesBytes(UsbBoard):
+    """A board whose adapter loses a byte in every 60 KB of flash that the bootloader reads."""
+
+    intact_bytes = 0
+
+    def _send(self, data):
+        if self.mode == Mode.BOOTLOADER and len(data) > 4000:
+            self.intact_bytes += len(data)
+            if self.intact_bytes > 60 * 1024:
+                self.intact_bytes = 0
+                data = data[:3000] + data[3001:]
+        super()._send(data)
+
+
+def test_store_is_saved_through_an_adapter_that_loses_bytes(owner):
+    owner.set_up([LosesBytes])
+
+    owner.run("cluster", "destroy", "--yes")
+
+    (copy,) = owner.folder.glob("saved/*/*/store.json")
+    assert backup.load(copy).values == VALUES
+
+
+def test_command_that_has_interrupted_a_boot_leaves_no_crash_to_show(owner):
+    owner.set_up([UsbBoard])
+    with SerialBoard(owner.usb_host.port("board1")) as board:
+        board.write("/raftnow-boot.log", b"KeyboardInterrupt: ")
+
+    assert "KeyboardInterrupt" not in owner.run("logs", "--all")

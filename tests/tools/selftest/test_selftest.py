@@ -293,6 +293,30 @@ def test_restarts_while_the_boards_are_measured_fail_the_test(owner, monkeypatch
 
 
 @pytest.mark.nightly
+def test_neither_a_spurious_watchdog_reset_nor_a_note_in_the_log_is_a_crash(
+    owner, monkeypatch, skip
+):
+    def log_notes(sender, *_):
+        with SerialBoard(sender) as board:
+            board.run("from raftnow.firmware.board.supervisor import log")
+            board.run("log('the pushed settings cannot be read, so they are fetched again')")
+            board.run("log('app.py (flashed): OSError(5,)')")
+        return []
+
+    skip("boards", "speed", "faults")
+    monkeypatch.setattr(inspection, "try_rates", log_notes)
+    owner.set_up(THREE)
+    virtual = owner.usb_host.usb["board3"].virtual
+    start = virtual.start
+    # As some chips do, it reports a watchdog reset instead of a power-on (esp-idf#494).
+    monkeypatch.setattr(virtual, "start", lambda cause="wdt": start(cause))
+
+    owner.selftest()
+
+    assert FAILED not in owner.row(guarantees.STABILITY)
+
+
+@pytest.mark.nightly
 def test_board_that_never_returns_fails_the_test_and_the_others_get_their_app(
     owner, monkeypatch, skip
 ):
@@ -394,7 +418,7 @@ def test_single_board_with_a_full_store_does_what_it_can_and_reveals_nothing(own
     private = cluster.secret.hex(), cluster.password, cluster.name + " ", "cellar", "flashed"
     for text in *private, *VALUES, str(owner.folder), cluster.boards[0].chip:
         assert text not in owner.report.replace("raftnow ", "")
-    assert backup.load(owner.saved / selftest.PRIVATE / "backup.json") == before["values"]
+    assert backup.load(owner.saved / selftest.PRIVATE / "backup.json").values == before["values"]
 
 
 @pytest.mark.nightly

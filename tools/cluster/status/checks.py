@@ -236,7 +236,10 @@ def restarts(facts: Facts, node: Node) -> Problems:
 
 def memory(facts: Facts, node: Node) -> Problems:
     if node.is_low_on_memory:
-        advice = "use fewer tasks or less data, or move code into flash with 'raftnow flash --app'"
+        advice = (
+            "use fewer tasks or less data. If the app was pushed, move its code into flash with"
+            " 'raftnow flash --app'"
+        )
         yield node_state.LOW_MEMORY % (node.label, node.lowest_free_kb), advice
 
 

@@ -40,7 +40,7 @@ class WatchedRebuild:
         newest = max(nodes, key=lambda node: node.raft.applied_index, default=None)
         self._keys = keys_of(newest) if newest else set()
         if source:
-            self._keys = set(backup.load(source))
+            self._keys = set(backup.load(source).values)
         self._is_resumed = bool(self._old.restore_from and not source)
         self._knew_the_time = bool(pool.knowing_the_time(name))
 
@@ -79,12 +79,12 @@ class WatchedRebuild:
         new_paths = backups.keys() - self._old_backups.keys()
         required = self._keys
         if self._is_resumed:
-            required = set(backup.load(self._file.parent / self._old.restore_from))
+            required = set(backup.load(self._file.parent / self._old.restore_from).values)
             if not new_paths:
                 return required
 
         self._require(len(new_paths) == 1, "there is no new backup", "saved store")
-        keys = set(backup.load(new_paths.pop()))
+        keys = set(backup.load(new_paths.pop()).values)
         if self._is_resumed:  # A new backup must come from the cluster before the first attempt.
             is_half_built = any(cluster_in(self._old) in key for key in keys)
             self._require(not is_half_built, "a half-built cluster is backed up", "saved store")
