@@ -1,5 +1,6 @@
 """The example apps, tested as users test theirs. Virtual boards run them on MicroPython."""
 
+from contextlib import contextmanager
 from pathlib import Path
 from random import Random
 
@@ -19,12 +20,13 @@ PIXELS = 5
 KNOB = 34
 
 
+@contextmanager
 def start_example(name, **options):
-    """Simulate the example `name`. Return the simulation 0.5 s after a leader is elected."""
-    sim = Simulation(EXAMPLES / (name + ".py"), **options)
-    sim.run_until(lambda: sim.leader)
-    sim.run(0.5)
-    return sim
+    """Simulate the example `name`. Provide the simulation 0.5 s after a leader is elected."""
+    with Simulation(EXAMPLES / (name + ".py"), **options) as sim:
+        sim.run_until(lambda: sim.leader)
+        sim.run(0.5)
+        yield sim
 
 
 def levels(sim, pin=LAMP):

@@ -230,7 +230,8 @@ def test_time_set_by_a_node_reaches_the_cluster_although_the_node_sleeps_at_once
 def test_unix_time_passed_to_the_module_time_is_an_error(app_file):
     source = "import time\nasync def main(cluster):\n    time.localtime(1780315200)\n"
     with pytest.raises(SimulationFailure, match="counts from 2000: use cluster.localtime"):
-        Simulation(app_file(source)).run(1)
+        with Simulation(app_file(source)) as sim:
+            sim.run(1)
 
 
 def test_simulation_rejects_a_bad_time_or_zone():

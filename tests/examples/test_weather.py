@@ -106,7 +106,7 @@ def test_device_that_returns_too_few_bytes_is_reported(app_file):
     sim = Simulation(app_file(app % SENSOR), nodes=1)
     sim.nodes[0].board.i2c[SENSOR] = BME280(lambda: 0, lambda: 0, lambda: 1000)
 
-    with pytest.raises(SimulationFailure, match=r"0x76 returned 256 bytes from read\(300\)"):
+    with pytest.raises(SimulationFailure, match=r"0x76 returned 256 bytes from read\(300\)"), sim:
         sim.run(1)
 
 

@@ -166,6 +166,10 @@ class AppNode(SimulatedNode):
         if not self.is_asleep:
             super().power_on()
 
+    def power_on_after(self, delay_us: int) -> None:
+        """Boot after the delay, unless `kill` comes first."""
+        self._schedule_restart(delay_us / 1000)
+
     def power_off(self) -> None:
         """Cut the power, if the node is running or asleep.
 

@@ -121,6 +121,22 @@ class _AppTask(asyncio.Task[object]):
         return super().cancel(msg)
 
 
+class AppDisabled(Exception):
+    """A node has disabled its app, for example because that wants to put a voter into deep sleep.
+
+    This fails a simulation, unless you pass the class as `allow`.
+    """
+
+
+class _Runner(Runner):
+    """Also reports a disabled app as a failure."""
+
+    def _disable(self, reason: str) -> None:
+        super()._disable(reason)
+        assert isinstance(self._platform, SimulatedPlatform)
+        self._platform.report_failure(AppDisabled(reason))
+
+
 class SimulatedPlatform:
     """Runs the current app on `node`. `sleep(ms)` puts that node into deep sleep.
 
@@ -275,7 +291,7 @@ class SimulatedPlatform:
             if has_failed and not had_failed:
                 assert run.error is not None
                 stdlib.explain(run.error)
-                self._report_failure(run.error)
+                self.report_failure(run.error)
 
             if held_us := self._chip.take_held_us():
                 self._node.stall(held_us / 1000)
@@ -313,7 +329,7 @@ class SimulatedPlatform:
         try:
             yield
         except Reset as error:
-            self._report_failure(error)
+            self.report_failure(error)
             self.report("restarts by force")
             # A deep sleep of 0 ms reboots the node, and also switches its outputs off.
             self._sleep(0)
@@ -323,7 +339,7 @@ class SimulatedPlatform:
         for observer in self._world.observers:
             observer.printed(self._node, text)
 
-    def _report_failure(self, error: BaseException) -> None:
+    def report_failure(self, error: BaseException) -> None:
         for observer in self._world.observers:
             observer.app_failed(self._node, error)
 
@@ -357,7 +373,9 @@ class SimulatedPlatform:
         self._runner = None
         if self._node.apps.running_app or builtin_app:
             replica = recording_replica(self._world, self._node)
-            self._runner = Runner(replica, self._node.apps, self, self._node.crashes, self._is_boot)
+            self._runner = _Runner(
+                replica, self._node.apps, self, self._node.crashes, self._is_boot
+            )
         else:
             self._node.apps.started("")  # An empty module name means that there is no app.
         self._is_boot = False

@@ -66,6 +66,15 @@ class Circuit:
 
     # Pins
 
+    def check_pin(self, pin: int) -> None:
+        """Raise TypeError or ValueError unless the user's `pin` is one of this chip."""
+        if not isinstance(pin, int):
+            raise TypeError(f"pass the number of a pin, not {pin!r}")
+        if pin not in MODELS[self.chip].pins:
+            raise ValueError(
+                f"an {self.chip} has no pin {pin}: for another chip, call `board.set_chip` first"
+            )
+
     def inputs(self) -> list[Part]:
         """Return the parts that a user can set, whether or not the app is running."""
         # A pin can be read without the mode IN, as an open drain is.

@@ -28,7 +28,8 @@ class Board:
         i2c: Your I2C devices, by address. A device has `write(data: bytes)` and
             `read(count: int) -> bytes`, which are called once for each transfer.
         modules: Your fakes, which the app imports instead of the originals. Each key names a
-            module, such as `"hx711"`, or one name in a module, such as `"machine.TouchPad"`.
+            module, such as `"hx711"`, or one name in a module, such as `"machine.TouchPad"`. An
+            app that has already imported the original keeps it until its next start.
     """
 
     def __init__(self, node: AppNode) -> None:
@@ -39,6 +40,12 @@ class Board:
         self._node = node
         self._circuit = node.circuit
         self._now_us = 0
+
+    def __setattr__(self, name: str, value: object) -> None:
+        # The circuit would keep using the old dict.
+        if name in ("i2c", "modules") and getattr(self, name, value) is not value:
+            raise TypeError(f"do not replace `board.{name}`: assign to its items")
+        super().__setattr__(name, value)
 
     @property
     def now_us(self) -> int:
@@ -58,21 +65,28 @@ class Board:
 
         Raises:
             ValueError: `name` is not one of the supported chips, such as `"ESP32-S3"`.
+            RuntimeError: The app is running.
         """
         if name not in MODELS:
             choices = ", ".join(MODELS)
             raise ValueError(f"there is no chip {name!r}: choose one of {choices}")
+        if self._node.platform.chip:
+            raise RuntimeError("call `board.set_chip` before the simulation runs")
         self._circuit.chip = name
         # Any pin already passed to `drive` must exist on the new chip too.
         for pin in self._circuit.drivers:
-            self._check_pin(pin)
+            self._circuit.check_pin(pin)
 
     def output(self, pin: int) -> float | None:
         """Return the output level of `pin`: 0 or 1. For PWM, return the duty cycle, from 0 to 1.
 
         The result is None if the chip does not drive the pin. That is the case for an input, for an
         open-drain output that is high, and for any pin while the board is asleep or off.
+
+        Raises:
+            TypeError, ValueError: `pin` is not the number of one of the chip's pins.
         """
+        self._circuit.check_pin(pin)
         return self._circuit.output(pin)
 
     def drive(self, pin: int, value: Callable[[], float | None]) -> None:
@@ -92,7 +106,7 @@ class Board:
             ValueError: The chip has no such pin.
             TypeError: `value` is not a function.
         """
-        self._check_pin(pin)
+        self._circuit.check_pin(pin)
         if not callable(value):
             raise TypeError(f"the value of pin {pin} must be a function: write `lambda:` first")
         self._circuit.drivers[pin] = value
@@ -121,13 +135,6 @@ class Board:
             raise ValueError(f"the slider {name!r} needs low <= value <= high, and low < high")
         slider = Part("slider", self._next_pin(), name, value=value, range=(low, high))
         return self._add_control(slider)
-
-    def _check_pin(self, pin: int) -> None:
-        if pin not in MODELS[self._circuit.chip].pins:
-            raise ValueError(
-                f"an {self._circuit.chip} has no pin {pin!r}: for another "
-                "chip, call `board.set_chip` first"
-            )
 
     def _next_pin(self) -> int:
         """Return the pin for a new control. It has no real one, so it gets a negative number."""
@@ -165,14 +172,8 @@ def attach_to(board: Board, function: Callable[[Board], object]) -> None:
     """Call the user's `function(board)`. Raises TypeError or ValueError for its mistakes."""
     if iscoroutinefunction(function):
         raise TypeError("`attach` must be a plain function: remove `async`")
-    # `function` must change these two dicts in place. If it replaced one, the circuit would keep
-    # using the old dict.
-    i2c = board.i2c
-    modules = board.modules
     function(board)
-    if board.i2c is not i2c or board.modules is not modules:
-        raise TypeError("do not replace `board.i2c` or `board.modules`: assign to their items")
-    for address in i2c:
+    for address in board.i2c:
         if address not in _I2C_ADDRESSES:
             raise ValueError(f"{address!r} is no I2C address: use an integer of 7 bits, like 0x76")
 

@@ -145,9 +145,12 @@ class Networking:
 
     def is_silent(self, host: str) -> bool:
         """Return True if the node can send to this name or address, but nothing comes back."""
-        if self.router is None or not self.is_connected():
-            return False  # The node cannot even send.
+        if self.router is None:
+            return False
         network = self.router.network
+        network.wanted_servers.add(host)
+        if not self.is_connected():
+            return False  # The node cannot even send.
         if host in network.silent_servers or not self.router.wlan.has_link():
             return True
         # Without the Internet, only hosts on the local network answer.

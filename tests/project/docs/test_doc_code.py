@@ -24,6 +24,30 @@ TESTED_ELSEWHERE = "a-real-project.md"
 PAGES = [page for page in DOCUMENTS if python_files(page) and page.name != TESTED_ELSEWHERE]
 # If an app in the docs has no test, it must write to one of these keys.
 EXPECTED_KEYS = "lamp", "visitors", "presses", "online/node1"
+# For each test in the guides, a bug that it must find: (code in the app, its replacement).
+BUGS = {
+    "test_alarm": ('"alarm", False, stale', '"alarm", True, stale'),
+    "test_fan_follows_the_surviving_thermometer": ('("thermometer")', '("thermometer", ttl=60)'),
+    "test_all_nodes_join_once_the_router_is_back": ("while not wlan.isconnected():", "if True:"),
+    "test_a_lower_level_sends_one_alert": ('lock("sump")', "lock(cluster.node.name)"),
+    "test_a_dead_server_does_not_cost_the_lock": (
+        'print("the alert was not sent:", error)',
+        'print("the alert was not sent:", error); import time; time.sleep_us(4_000_000)',
+    ),
+    "test_each_press_rings_once_despite_a_partition": ("waiting += 1", "waiting = 1"),
+    "test_heater_outlasts_neither_a_sensor_nor_a_command": (", ephemeral=True", ""),
+    "test_west_sees_the_flow_that_east_causes": ("flow.value()", "1"),
+    "test_at_most_one_output_is_on": ("output.off()", "pass"),
+    "test_mailbox": (" or machine.wake_reason() == machine.EXT0_WAKE", ""),
+    "test_lamp_is_on_from_sunset_in_berlin": ("horizon=-0.833", "horizon=0"),
+    "test_clock_chip_sets_the_time": ("r - 6 * (r >> 4)", "r"),
+}
+TESTS = [
+    pytest.param(page, file, test, id=test)
+    for page in PAGES
+    for file, source in python_files(page).items()
+    for test in re.findall(r"^def (test_\w+)", source, re.M)
+]
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: page.stem)
@@ -31,10 +55,7 @@ EXPECTED_KEYS = "lamp", "visitors", "presses", "online/node1"
 def test_every_python_block_runs(page, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     files = python_files(page)
-    # Write all blocks to files before any of them runs, because a block may use another.
-    for name, source in files.items():
-        (tmp_path / name).parent.mkdir(exist_ok=True)
-        (tmp_path / name).write_text(source)
+    write_files(files)
 
     # Run each block as a test, as a host script or as an app.
     test_sources = "".join(source for name, source in files.items() if name.startswith("test_"))
@@ -49,6 +70,22 @@ def test_every_python_block_runs(page, tmp_path, monkeypatch):
             run_host_script(name)
         elif not is_run_by_a_test:
             run_untested_app(name)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("page, file, test", TESTS)
+def test_each_test_in_the_guides_fails_for_a_broken_app(page, file, test, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    write_files({name: source.replace(*BUGS[test]) for name, source in python_files(page).items()})
+
+    with pytest.raises(AssertionError):
+        runpy.run_path(file)[test]()
+
+
+def write_files(files):
+    for name, source in files.items():
+        Path(name).parent.mkdir(exist_ok=True)
+        Path(name).write_text(source)
 
 
 def run_tests_in(file):

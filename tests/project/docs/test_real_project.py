@@ -46,6 +46,15 @@ def test_the_test_shown_in_the_tutorial_passes():
     runpy.run_path("test_cellar.py")["test_fan_runs_by_day_while_the_cellar_is_damp"]()
 
 
+@pytest.mark.slow
+def test_the_test_shown_in_the_tutorial_fails_if_readings_outlast_their_node():
+    app = Path("cellar/cellar.py")
+    app.write_text(app.read_text().replace(", ephemeral=True", ""))
+
+    with pytest.raises(AssertionError):
+        test_the_test_shown_in_the_tutorial_passes()
+
+
 def test_gateway_settings_of_the_tutorial_are_valid(tmp_path):
     file = tmp_path / "cluster.toml"
     gateway = tomllib.loads(first_code_block("toml"))

@@ -13,7 +13,7 @@ from raftnow.host_ui.model.history.timeline import Live
 from raftnow.host_ui.model.history.watch import Watch
 from raftnow.host_ui.model.presentation.player import Moment
 from raftnow.host_ui.model.presentation.scene import scene_of
-from raftnow.testing import Board, Simulation, SimulationFailure
+from raftnow.testing import AppDisabled, Board, Simulation, SimulationFailure
 from raftnow.tools.app import chips
 from raftnow.tools.board_sim.app_node import Output
 from raftnow.tools.board_sim.fakes._models import MODELS, TIMER_WAKE
@@ -452,7 +452,7 @@ def test_reset_keeps_the_rtc_memory(simulate):
 
 def test_deep_sleep_rejects_a_pin_that_cannot_wake_the_chip(simulate):
     app = _WOKEN % ("PULL_UP", "esp32.wake_on_gpio(pins, 0); machine.deepsleep()")
-    with simulate(app, learners=1) as sim:
+    with simulate(app, learners=1, allow=AppDisabled) as sim:
         sim.run_until(lambda: "gpio pins not supported" in "".join(sim.nodes[1].output))
 
 

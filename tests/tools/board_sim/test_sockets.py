@@ -27,15 +27,19 @@ async def main(cluster):
 """
 
 
-def switch_servers_off(sim):
+def switch_servers_off(sim, source):
     sim.internet_off()
-    sim.server_off(SILENT_SERVER)
+    if SILENT_SERVER in source:
+        sim.server_off(SILENT_SERVER)
 
 
-def output_of(folder, call, prepare=switch_servers_off, calls=1):
+def output_of(folder, call, prepare=None, calls=1):
     """Return the output of an app that evaluates `call`, nested `calls` functions deep."""
     with Simulation(write(folder, {"a.py": CALLS.format(call=call, calls=calls)}), nodes=1) as sim:
-        prepare(sim)
+        if prepare:
+            prepare(sim)
+        else:
+            switch_servers_off(sim, call)
         sim.run_until(lambda: "after" in str(sim.nodes[0].output), timeout=20)
     return sim.nodes[0].output
 
@@ -120,7 +124,7 @@ async def main(cluster):
 def test_lock_that_is_lost_while_another_task_waits_names_the_call(tmp_path, statement, call):
     app = write(tmp_path, {"a.py": WAITS_BESIDE_A_LOCK % statement})
     with Simulation(app, allow=LockLost) as sim:
-        switch_servers_off(sim)
+        switch_servers_off(sim, statement)
         sim.run(4)
         [holder] = [node for node in sim.nodes if "entered" in node.output]
         sim.partition([holder])
@@ -154,7 +158,7 @@ def test_output_of_a_waiting_holder_is_off_before_the_next_enters(tmp_path, body
         def active_nodes():
             return [node for node in sim.nodes if node.pin(OUTPUT)]
 
-        switch_servers_off(sim)
+        switch_servers_off(sim, lock_apps.source(body))
         sim.always(lambda: len(active_nodes()) <= 1)
         sim.run(5)
         sim.run_until(active_nodes)

@@ -21,6 +21,7 @@ class MemoryNetwork(AccessPoint):
         has_router: False while the router is off.
         has_internet: False while an app gets no answer from DNS, or from a public address.
         silent_servers: The names and addresses from which an app gets not even a refusal.
+        wanted_servers: The names and addresses that an app has tried to reach.
         repeaters: Further access points of the network, which are off while the router is.
         neighbours: Access points with the same name that stay on while the router is off.
     """
@@ -31,6 +32,7 @@ class MemoryNetwork(AccessPoint):
         self.has_router = True
         self.has_internet = True
         self.silent_servers: set[str] = set()
+        self.wanted_servers: set[str] = set()
         self.repeaters: list[AccessPoint] = []
         self.neighbours: list[AccessPoint] = []
 
