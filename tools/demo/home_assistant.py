@@ -3,7 +3,6 @@
 import contextlib
 import select
 import socket
-from urllib.parse import urlsplit
 
 from raftnow.host_ui.client.config.board_config import GatewayTable
 from raftnow.raft.interfaces import Buffer
@@ -12,6 +11,7 @@ from raftnow.tools.sim.medium.memory_router import MemoryNetwork, MemoryRouter
 from raftnow.tools.sim.world import World
 
 _PORT = 1883
+_PORTS = range(1, 65536)
 _READ = 512  # A read takes at most this many bytes, as on a board.
 
 
@@ -31,22 +31,21 @@ def gateway_settings_at(broker: str) -> GatewayTable:
     Raises:
         DemoError: The address is malformed or cannot be resolved.
     """
+    # Unlike in a URL, the password may have any character. No error quotes what might be one.
+    credentials, _, location = broker.rpartition("@")
+    host, _, port = location.partition(":")
+    is_port_valid = not port or (port.isdecimal() and int(port) in _PORTS)
+    if not host or not is_port_valid:
+        raise DemoError("cannot find the broker: write [user:password@]address[:port]")
     try:
-        parts = urlsplit("//" + broker)
-        if not parts.hostname:
-            raise ValueError("no address")
-        address = socket.gethostbyname(parts.hostname)
-        port = parts.port or _PORT
-    except (OSError, ValueError) as error:
-        raise DemoError(
-            f"cannot find the broker {broker} ({error}): write user:password@address"
-        ) from None
+        address = socket.gethostbyname(host)
+    except (OSError, UnicodeError) as error:
+        raise DemoError(f"cannot find the broker {host} ({error}): check its address") from None
 
-    table = gateway_settings(address, port)
+    table = gateway_settings(address, int(port or _PORT))
     table["ntp_server"] = ""  # Simulated nodes have no Internet.
-    if parts.username:
-        table["user"] = parts.username
-        table["password"] = parts.password or ""
+    if credentials:
+        table["user"], _, table["password"] = credentials.partition(":")
     return table
 
 

@@ -102,3 +102,13 @@ def test_the_address_of_a_broker_is_parsed():
 def test_unknown_name_of_a_broker_is_reported(no_name_server):
     with pytest.raises(DemoError, match="cannot find the broker"):
         gateway_settings_at("nowhere.invalid")
+
+
+@pytest.mark.parametrize("password", ["ab#cd", "a/b?c", "a@b:c", "[ab", "50%23"])
+def test_password_of_a_broker_may_have_any_character_and_is_never_shown(password):
+    assert gateway_settings_at(f"me:{password}@127.0.0.1")["password"] == password
+
+    for wrong in (f"me:{password}@127.0.0.1:x", f"me:{password}"):
+        with pytest.raises(DemoError, match="cannot find the broker") as raised:
+            gateway_settings_at(wrong)
+        assert password not in str(raised.value)
