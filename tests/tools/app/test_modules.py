@@ -218,3 +218,24 @@ def test_app_that_cannot_run_on_a_board_is_rejected_with_a_reason(tmp_path, main
 def test_main_file_that_a_package_would_hide_is_rejected(tmp_path):
     with pytest.raises(UserError, match="lamp.py: the package of the same name"):
         load(write(tmp_path, {"lamp.py": MAIN, "lamp/parts.py": ""}))
+
+
+@pytest.mark.parametrize(
+    "before, after, is_warned",
+    [
+        ("if cluster.node.name == 'shed':", "", True),
+        ("try:", "finally: pass", True),
+        ("try:", "except OSError: pass", True),
+        ("try:", "except (OSError, ImportError): pass", False),
+        ("try:", "except: pass", False),
+        ("if sys.platform == 'rp2':", "", False),
+    ],
+)
+def test_missing_module_gets_a_warning_unless_the_app_expects_that(
+    app_file, before, after, is_warned
+):
+    app = app_file(f"import sys\nasync def main(cluster):\n {before}\n  import fan\n {after}\n")
+
+    _, warnings = modules.find_with_warnings(app)
+
+    assert ("boards have no module fan" in str(warnings)) == is_warned
