@@ -249,21 +249,38 @@ class FakeChip:
     def start_timer(
         self,
         timer_id: int,
-        period_ms: int,
+        period_ms: float,
         is_periodic: bool,
         callback: Callable[[_Source], object] | None,
         timer: _Source,
     ) -> None:
-        """Start or restart the timer `timer_id`, which calls `callback(timer)` when it expires."""
+        """Start or restart the timer `timer_id`, which calls `callback(timer)` when it expires.
+
+        An app runs only in steps. To keep its rate, a timer then makes all calls that are due.
+        """
+        period_us = 1000 * period_ms
+        due_us = self.ticks_us() + period_us
 
         def expire() -> None:
-            # Do nothing if the timer has been stopped or restarted since this call was scheduled.
-            if self._timers.get(timer_id) is expire:
-                if is_periodic:
-                    self.node.later(period_ms, expire)
+            nonlocal due_us
+            calls = 1
+            if is_periodic and is_running():
+                calls += int(max(0, self.ticks_us() - due_us) // period_us)
+                due_us += calls * period_us
+                self.node.later((due_us - self.ticks_us()) / 1000, expire)
+            for _ in range(calls):
+                if not is_running():
+                    return
                 if callback is None:  # A chip does not check for this either, and calls None.
                     raise TypeError("'NoneType' object is not callable")
+                began_us = self.busy_us
                 self.coroutines.watch(callback(timer))
+                if self.busy_us - began_us >= period_us:
+                    return  # The callback cannot keep up, so a chip drops calls too.
+
+        def is_running() -> bool:
+            """Return False once the timer has been stopped or restarted."""
+            return self._timers.get(timer_id) is expire
 
         self._timers[timer_id] = expire
         self.node.later(period_ms, expire)

@@ -106,7 +106,7 @@ class Chip(Protocol):
     def start_timer(
         self,
         timer_id: int,
-        period_ms: int,
+        period_ms: float,
         is_periodic: bool,
         callback: Callable[[_Source], object] | None,
         timer: _Source,

@@ -402,7 +402,7 @@ class VirtualBoard:
             elif "stall_ms" in message:
                 self.stall(1000 * message["stall_ms"])
             elif "timer" in message:
-                period_us = 1000 * max(1, message["ms"])
+                period_us = round(1000 * message["ms"])
                 self._timers[message["timer"]] = _Timer(
                     self._clock.now_us + period_us,
                     period_us if message["is_periodic"] else NEVER,

@@ -192,7 +192,7 @@ class Timer:
     ) -> None:
         """Restart the timer. It expires after `1 / freq` seconds, or else `period / tick_hz`.
 
-        This follows ports/esp32/machine_timer.c, but rounds the period to milliseconds. As on a
+        This follows ports/esp32/machine_timer.c, but simulates no period below 1 ms. As on a
         chip, a timer without a `callback` raises TypeError when it expires.
         """
         self.deinit()
@@ -202,14 +202,16 @@ class Timer:
         self._mode = mode
         self._callback = callback  # As on a chip, even `deinit` does not free it.
         if freq is not None:
-            self._period_ms = max(1, round(1000 / freq))
+            self._period_ms = 1000 / freq
         elif period >= 0:
-            self._period_ms = max(1, round(1000 * period / tick_hz))
+            self._period_ms = 1000 * period / tick_hz
         else:
             # A chip reads a negative period as a huge unsigned number, so the timer never expires.
             self._period_ms = period
             return
-        _chip.start_timer(self._id, self._period_ms, mode == Timer.PERIODIC, callback, self)
+        if self._period_ms < 1 and mode == Timer.PERIODIC:
+            _chip.warn("a simulated timer fires at most 1000 times a second: a board's is faster")
+        _chip.start_timer(self._id, max(1, self._period_ms), mode == Timer.PERIODIC, callback, self)
 
     def deinit(self) -> None:
         _chip.stop_timer(self._id)

@@ -120,7 +120,7 @@ def warn(text: str) -> None:
 
 
 def start_timer(
-    number: int, period_ms: int, is_periodic: bool, callback: object, timer: object
+    number: int, period_ms: float, is_periodic: bool, callback: object, timer: object
 ) -> None:
     """Have the supervisor schedule `callback(timer)` whenever the timer `number` expires."""
     global _starts
