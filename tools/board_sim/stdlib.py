@@ -24,6 +24,11 @@ from raftnow.tools.board_sim.filesystem import errno, os_error
 from raftnow.tools.image import partitions
 
 HOW_TO_SUPPLY = "in your `attach(board)`: see docs/how-to/simulate-hardware.md"
+# For the ValueErrors that published drivers often meet.
+_ADVICE = {
+    "byte must be in range(0, 256)": "only a board cuts the number off, so write `& 0xFF`",
+    "invalid Timer number": "count from 0, since an ESP32 has few timers, and no virtual Timer(-1)",
+}
 _RELEASE = ".".join(map(str, subset.version()))
 UNAME = collections.namedtuple("uname", "sysname nodename release version machine")(
     "esp32", "esp32", _RELEASE, "v" + _RELEASE, "Generic ESP32 module with ESP32"
@@ -127,12 +132,15 @@ def why_no_module(name: str) -> str:
 
 
 def explain(error: BaseException | None) -> None:
-    """If `error` is about a missing name, reword it to say whether a real board has that name."""
+    """Add advice to `error`, or say whether a real board has the name that it misses."""
     why = None
     if isinstance(error, NameError) and error.name in subset.VIPER_CASTS:
         why = f"only boards can run `{error.name}`: supply a fake of this module {HOW_TO_SUPPLY}"
     elif isinstance(error, NameError) and hasattr(builtins, error.name or ""):
         why = why_absent(subset.BUILTINS, error.name or "")
+    elif type(error) is ValueError:
+        known = (text for text in _ADVICE if error.args == (text,))
+        why = next((f"{text}: {_ADVICE[text]}" for text in known), None)
     elif isinstance(error, AttributeError) and error.name:
         value = error.obj
         if isinstance(value, ModuleType):

@@ -136,3 +136,17 @@ def test_task_that_would_outlive_its_lock_gets_one_warning(tmp_path, cleanup, co
     warnings = [line.partition(":")[0] for line in sim.nodes[0].output]
 
     assert warnings == count * ["the task of a.py line 6 ends with the lock 'heater'"]
+
+
+@pytest.mark.parametrize(
+    "line, advice",
+    [
+        ("bytearray(1)[0] = ~5", "write `& 0xFF`"),
+        ("machine.Timer(-1)", "count from 0"),
+    ],
+)
+def test_idiom_that_fails_in_a_simulation_gets_advice(tmp_path, line, advice):
+    app = write_app(tmp_path, line)
+
+    with pytest.raises(SimulationFailure, match=advice), Simulation(app, 1) as sim:
+        sim.run(0.5)
