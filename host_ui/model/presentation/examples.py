@@ -17,7 +17,7 @@ class Example(NamedTuple):
     Attributes:
         title: A few words, for a menu or a button.
         hint: One line that says what to try.
-        values: What the demo writes to the store at the start, unless one of these keys exists.
+        values: What the demo writes to the store at the start. A key that exists keeps its value.
     """
 
     title: str

@@ -207,3 +207,17 @@ def test_new_example_begins_only_after_the_old_keys_are_gone():
     assert not any({"lamp", "measurements"} <= some for some in keys)
     assert ["measurements" in some for some in keys] == sorted("measurements" in s for s in keys)
     assert "measurements" in keys[-1]
+
+
+def test_example_gets_the_initial_values_that_the_user_has_not_set():
+    world, _ = live_world()
+    live = world.find(LiveCluster)
+    live.run_example(FIRST)
+    world.run(1500)
+    world.propose(world.leader(), update_command({"2": 34}))
+    world.run(200)
+
+    live.run_example(NO_APP)
+    world.run(1000)
+
+    assert world.stores()[1] == {"0": 0, "1": 0, "2": 34, "3": 0, "4": 0}
