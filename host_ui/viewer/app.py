@@ -13,6 +13,7 @@ from raftnow.host_ui.client.connection.link import Link
 from raftnow.host_ui.model.history.recording import Recording
 from raftnow.host_ui.model.history.timeline import Replay
 from raftnow.host_ui.model.presentation.scenario_player import ScenarioRun
+from raftnow.host_ui.viewer.widgets.exceptions import ExceptionReporter
 from raftnow.host_ui.viewer.widgets.preferences import Preferences
 from raftnow.host_ui.viewer.widgets.qt import application, not_null
 from raftnow.host_ui.viewer.window import Window
@@ -30,7 +31,7 @@ def run(cluster: ClusterConfig, title: str = "raftnow", seconds: float = 0, **op
         **options: Passed to `Window`.
 
     Returns:
-        The exit code.
+        The exit code, which is 1 if the viewer has survived an exception.
 
     Raises:
         LinkError: The collector has no address.
@@ -72,7 +73,9 @@ def _show(link: Link | None, title: str, seconds: float = 0, **options: Any) -> 
         window.show()
         if seconds > 0:
             close_after(1000 * seconds)
-        return app.exec()
+        with ExceptionReporter(window.messages.show_error) as exceptions:
+            exit_code = app.exec()
+        return 1 if exceptions.has_reported else exit_code
     finally:
         for signal_number, handler in old_handlers.items():
             signal.signal(signal_number, handler)

@@ -52,7 +52,10 @@ class FramePopup(QMenu):
 
 def _fields_html(player: Player, flight: Flight) -> str:
     mark = flight.mark
-    received = player.history.item(mark.number)
+    try:
+        received = player.history.item(mark.number)
+    except IndexError:  # A paused view keeps its picture for longer than the history does.
+        return "This frame is too old: its fields are no longer kept."
     assert isinstance(received, ReceivedFrame)
     name, values = in_papers_words(not_null(received.message))
     rows = "".join(

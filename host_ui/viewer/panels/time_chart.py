@@ -110,8 +110,11 @@ class TimeChart(QWidget):
     # Qt event handlers.
 
     def paintEvent(self, _event: QPaintEvent) -> None:
+        with QPainter(self) as painter:
+            self._paint_all(painter)
+
+    def _paint_all(self, painter: QPainter) -> None:
         """Draw the time axis, the chart's contents, and a line at the playback position."""
-        painter = QPainter(self)
         painter.setRenderHint(QPainter.RenderHint.Antialiasing)
 
         bottom = self.bottom_px()

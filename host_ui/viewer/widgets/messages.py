@@ -30,6 +30,7 @@ class Messages:
         box.setWindowTitle(title)
         box.setText(html)
         box.setStandardButtons(QMessageBox.StandardButton.Ok)
+        box.setEscapeButton(QMessageBox.StandardButton.Ok)  # Without one, a box refuses to close.
         for label, handler in (offers or {}).items():
             button = not_null(box.addButton(label, QMessageBox.ButtonRole.ActionRole))
             button.clicked.connect(lambda _, handler=handler: handler())

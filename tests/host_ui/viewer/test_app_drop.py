@@ -1,5 +1,7 @@
 """Deploying an app by dropping its file on the window."""
 
+from unittest.mock import Mock
+
 import pytest
 from PyQt6.QtCore import QMimeData, QPointF, Qt, QUrl
 from PyQt6.QtGui import QDropEvent
@@ -13,6 +15,7 @@ from raftnow.tools.cli.view import load
 from raftnow.tools.cluster.upload import read_app_statuses
 from raftnow.tools.demo.demo import Demo
 from tests.host_ui.viewer.user import event_words, message_boxes, node_fact
+from tests.support.cli import run_cli
 from tests.support.demo_cluster import DemoCluster
 
 STEP_S = 0.05
@@ -20,7 +23,7 @@ STEP_S = 0.05
 
 def drop(window, path):
     data = QMimeData()
-    data.setUrls([QUrl.fromLocalFile(str(path))])
+    data.setUrls([path if isinstance(path, QUrl) else QUrl.fromLocalFile(str(path))])
     copy = Qt.DropAction.CopyAction
     left = Qt.MouseButton.LeftButton
     no_modifier = Qt.KeyboardModifier(0)
@@ -117,7 +120,7 @@ def test_dropped_app_is_deployed_although_the_learners_fall_asleep(tmp_path):
         cluster.kill(2, 3)
         run(seconds=20)
 
-        label = app_label("a.py", load(str(app), is_source=False).number)
+        label = app_label("a.py", load(str(app)).number)
         assert texts == [f"sending {label} to 3 nodes", f"starting {label} on all nodes"]
 
 
@@ -125,7 +128,7 @@ def test_dropped_app_is_deployed_although_the_learners_fall_asleep(tmp_path):
 def test_drops_that_fail_on_one_follower_keep_the_last_good_app(tmp_path):
     app = tmp_path / "a.py"
     with DemoCluster(nodes=3) as cluster, Watch(cluster.cluster) as watching:
-        app_drop = AppDrop(watching.link, lambda path, _: load(path, True), lambda text: None)
+        app_drop = AppDrop(watching.link, load, lambda text: None)
 
         def run(seconds):
             for _ in range(round(seconds / STEP_S)):
@@ -137,7 +140,7 @@ def test_drops_that_fail_on_one_follower_keep_the_last_good_app(tmp_path):
             app.write_text(f"async def main(cluster):\n    {line}\n")
             app_drop.take(str(app), watching.live.model)
             run(seconds=2)
-            return load(str(app), is_source=True).number
+            return load(str(app)).number
 
         run(seconds=1)
         good = drop("pass")
@@ -165,3 +168,23 @@ def test_broken_push_is_named_and_degrades_the_header(open_window, qtbot, tmp_pa
     assert window.panels.logs.table.rows[1][-1].text == "app pushed"
     version = short_version(window.model.nodes[3].app_number)
     assert f"The app is pushed (version {version})" in event_words(window)
+
+
+def test_dropped_web_link_deploys_nothing(open_window, qtbot):
+    with DemoCluster(nodes=1) as cluster:
+        window = open_window(cluster, load=pytest.fail)
+        qtbot.waitUntil(window.link.leader)
+
+        drop(window, QUrl("https://example.org/page"))
+
+    assert "on this computer" in message_boxes(window)[0]
+
+
+def test_viewer_of_a_cluster_file_takes_no_dropped_app(monkeypatch):
+    viewer = Mock(**{"run.return_value": 0})
+    monkeypatch.setattr("raftnow.tools.cli.view._viewer_or_exit", lambda instead: viewer)
+
+    with DemoCluster(nodes=1) as cluster:
+        run_cli("viewer", on=cluster)
+
+    assert "load" not in viewer.run.call_args.kwargs
