@@ -263,6 +263,9 @@ class Chip:
                 "read_flash", address + offset, min(_READ_BYTES, size - offset), None
             )
             data += self._call_with_retry(read, _READ_RETRIES)
+        # A retry may have restarted the chip, and its firmware may have written meanwhile.
+        if size > _READ_BYTES and not self.holds(address, data):
+            raise BoardError("its flash has changed while it was read: run this again")
         return data
 
     def holds(self, address: int, data: bytes) -> bool:

@@ -184,6 +184,7 @@ class Heard:
         revision: The highest revision of a node's settings, or None if no node has told it.
         has_other_secret: Whether frames with its name, but another secret, were heard.
         store: The leader's backup or, without a leader, the newest copy of a node that answers.
+        compared: Without a leader, the ids of the nodes whose copies were read.
     """
 
     error: str = ""
@@ -197,6 +198,7 @@ class Heard:
     revision: int | None = None
     has_other_secret: bool = False
     store: Backup | None = None
+    compared: frozenset[int] = frozenset()
 
 
 @dataclass(frozen=True)

@@ -571,7 +571,7 @@ def _store_warnings(
         yield f"The new cluster gets {keys} from the old one."
         if not heard.has_leader:
             yield "No leader answers, so the last acknowledged writes may be missing."
-            if silent := _plugged_ids(survey) - heard.running:
+            if silent := (_plugged_ids(survey) | heard.running) - heard.compared:
                 yield f"These did not answer, and may have a newer copy: {labels(old, silent)}."
     if succession.source and clusters[-1].heard.has_leader:
         yield "The old cluster still has a leader, so its store may be newer than that."

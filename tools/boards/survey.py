@@ -116,7 +116,11 @@ def _ask_for_members(link: Link) -> Heard:
 def _ask_for_the_rest(link: Link, cluster: ClusterConfig, heard: Heard) -> Heard:
     link.wait(NODES_SPEAK_MS / 1000)
     try:
-        heard = replace(heard, store=backup.take(link, cluster, stale=not heard.has_leader))
+        if heard.has_leader:
+            heard = replace(heard, store=backup.take(link, cluster))
+        else:
+            copies = backup.take_from_each(link, cluster)
+            heard = replace(heard, store=backup.newest(copies.values()), compared=frozenset(copies))
     except UserError as error:
         heard = replace(heard, error=str(error))
     nodes = set(link.client.nodes)
@@ -141,16 +145,28 @@ def wait_for_survivors(session: Session, cluster: ClusterConfig, heard: Heard) -
     # Even a node that was heard may have left before its copy was read.
     expected = (cluster.node_ids | heard.members) - set(cluster.sleepers)
     copies: dict[int, backup.Backup] = {}
+    latest = heard
     with contextlib.suppress(LinkError), Link.to(heard.via or cluster) as link:
         end_s = link.passed_s() + _AT_ROUTER_S
-        while expected - copies.keys() and link.passed_s() < end_s:
+        while expected - copies.keys() and not link.read_node() and link.passed_s() < end_s:
             link.wait(NODES_SPEAK_MS / 1000)
             for node in link.client.nodes.keys() - copies.keys():
                 if copy := backup.take_from(link, cluster, node):
                     copies[node] = copy
-    stores = filter(None, [heard.store, *copies.values()])
-    newest = max(stores, key=lambda store: store.applied_index, default=None)
-    return replace(heard, running=heard.running.union(copies), store=newest)
+        if link.client.nodes:
+            # The nodes that have appeared may be a majority.
+            latest = _ask_for_members(link)
+            latest = _ask_for_the_rest(link, cluster, latest)
+
+    stores = [store for store in (heard.store, latest.store, *copies.values()) if store]
+    return replace(
+        latest if latest.voters else heard,
+        link_ports=heard.link_ports,
+        via=heard.via,
+        running=heard.running.union(latest.running, copies),
+        store=backup.newest(stores) if stores else None,
+        compared=heard.compared.union(latest.compared, copies),
+    )
 
 
 # The file

@@ -9,7 +9,7 @@ import pytest
 
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
-from raftnow.tools.boards import BoardError, ports, rebuild
+from raftnow.tools.boards import BoardError, ports, rebuild, survey
 from raftnow.tools.cluster import backup
 from tests.rigs.fuzz.deployment.deployment import Board
 from tests.rigs.fuzz.deployment.provisioning import BoardPool, ProvisioningHost, config_of
@@ -484,6 +484,32 @@ def test_rebuild_waits_for_a_survivor_that_may_be_at_its_router(tmp_path):
         pool.run("cluster rebuild", pool.cellar)
 
     assert "late" in pool.store_on(pool.cellar)
+
+
+def test_rebuild_refuses_if_a_majority_appears_while_it_waits(tmp_path):
+    def hear_all_and_wait(*arguments):
+        pool.host._radio.unheard.clear()
+        return wait(*arguments)
+
+    pool = RebuildPool(tmp_path, "wifi")
+    pool.host._radio.unheard.update({1, 2, 3})
+    wait = survey.wait_for_survivors
+
+    with patch.object(survey, "wait_for_survivors", hear_all_and_wait):
+        output = pool.run("cluster rebuild", pool.cellar, code=1)
+
+    assert "second cluster" in output
+
+
+def test_rebuild_names_a_node_that_is_heard_but_sends_no_copy(pool):
+    spare = pool.boards[3]
+    pool.run("flash", spare)
+    pool.switch_off(pool.hall, pool.attic)
+
+    with patch.object(backup, "is_diverged", lambda _, node: None if node == 3 else False):
+        output = pool.run("cluster rebuild", pool.cellar, spare, answers="n", code=1)
+
+    assert "may have a newer copy: cellar." in output
 
 
 def test_flash_with_nothing_to_change_restarts_each_node_once(tmp_path):
