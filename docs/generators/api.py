@@ -53,7 +53,7 @@ def testing_parts() -> dict[str, str]:
 
 def _reading_order(kind: type) -> tuple:
     """Return a sort key that puts Simulation first and the exceptions last."""
-    return kind is not testing.Simulation, issubclass(kind, Exception), kind.__name__
+    return kind is not testing.Simulation, issubclass(kind, BaseException), kind.__name__
 
 
 def _format_class(kind: type, has_constructor: bool = False) -> str:

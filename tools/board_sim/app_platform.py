@@ -121,7 +121,7 @@ class _AppTask(asyncio.Task[object]):
         return super().cancel(msg)
 
 
-class AppDisabled(Exception):
+class AppDisabled(BaseException):
     """A node has disabled its app, for example because that wants to put a voter into deep sleep.
 
     This fails a simulation, unless you pass the class as `allow`.
@@ -434,10 +434,21 @@ class SimulatedPlatform:
         except BaseException as error:
             if self._run is None:
                 self.print_line(f"a handler of the last run has failed: {describe(error)}")
+                self._report_later_error(error)
             else:
-                self._run.fail(error, self.classify(error))
+                self._fail(self._run, error, self.classify(error))
         finally:
             sys.settrace(host_trace)
+
+    def _fail(self, run: Run, error: BaseException, violation: str | None = None) -> None:
+        """Fail `run`. It keeps only its first error, but a test must also learn of the others."""
+        if run.error not in (None, error):
+            self._report_later_error(error)
+        run.fail(error, violation)
+
+    def _report_later_error(self, error: BaseException) -> None:
+        if isinstance(error, Exception) and self.chip is not None and not self.chip.halted:
+            self.report_failure(error)
 
     def sleep_ms(self, ms: int, call: str = "time.sleep", library_calls: int = 0) -> None:
         """Implement time.sleep_ms as a board does.
@@ -598,11 +609,11 @@ class SimulatedPlatform:
                 return
             error = task.exception()
             if error is not None:
-                run.fail(error)
+                self._fail(run, error)
 
         def on_error(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
             if "exception" in context:
-                run.fail(context["exception"])
+                self._fail(run, context["exception"])
 
         loop.set_task_factory(task_factory)
         loop.set_exception_handler(on_error)

@@ -2,7 +2,7 @@
 
 import runpy
 import sys
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from inspect import iscoroutinefunction
 from os import PathLike
 from pathlib import Path
@@ -11,6 +11,7 @@ from typing import Any
 
 from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.protocol.simulated import Part
+from raftnow.tools.app import subset
 from raftnow.tools.board_sim.app_node import AppNode
 from raftnow.tools.board_sim.fakes._models import MODELS
 
@@ -31,6 +32,8 @@ class Board:
             module, such as `"hx711"`, or one name in a module, such as `"machine.TouchPad"`. An
             app that has already imported the original keeps it until its next start.
     """
+
+    __slots__ = "_circuit", "_node", "_now_us", "i2c", "id", "modules", "name"
 
     def __init__(self, node: AppNode) -> None:
         self.id: int = node.id
@@ -173,9 +176,19 @@ def attach_to(board: Board, function: Callable[[Board], object]) -> None:
     if iscoroutinefunction(function):
         raise TypeError("`attach` must be a plain function: remove `async`")
     function(board)
+    for mistake in mistakes_in(board):
+        raise ValueError(mistake)
+
+
+def mistakes_in(board: Board) -> Iterator[str]:
+    """Yield an error for each of the user's devices and fakes that no app could reach."""
+    for dotted_name in board.modules:
+        module, _, name = dotted_name.rpartition(".")
+        if module == "machine" and subset.lacks(module, name):
+            yield f"a board's machine has no {name}, so check the spelling in `board.modules`"
     for address in board.i2c:
         if address not in _I2C_ADDRESSES:
-            raise ValueError(f"{address!r} is no I2C address: use an integer of 7 bits, like 0x76")
+            yield f"{address!r} is no I2C address: use an integer of 7 bits, like 0x76"
 
 
 def attach(file: Path, nodes: Iterable[AppNode]) -> None:

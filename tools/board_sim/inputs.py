@@ -35,6 +35,11 @@ class Inputs:
         elif parts := _find(node, which):
             node.set_input(parts[0].pin, value)
 
+    def require(self, node: AppNode, which: int | str) -> None:
+        """Raise ValueError unless the button `which` exists now, so that an app can see a click."""
+        if mistake := self._mistake(node, which, 1):
+            raise ValueError(mistake)
+
     def early_mistakes(self) -> Iterator[str]:
         """Yield the mistakes that `set` could not see, because the apps had not started."""
         return filter(None, (self._mistake(*call) for call in self._unchecked))
@@ -48,7 +53,8 @@ class Inputs:
             inputs = ", ".join(map(_label, node.circuit.inputs())) or "none"
             return (
                 f"node {node.id} has no input {which!r} that a test can set. It has: {inputs}."
-                " If the app creates that input later, set it before the simulation runs."
+                " If the app creates that input later, set it before the simulation runs,"
+                " or click it once it exists."
                 " If it never does in this test, use `board.drive`"
             )
         if len(parts) > 1:

@@ -148,6 +148,7 @@ class Networking:
         if self.router is None:
             return False
         network = self.router.network
+        host = host.lower()
         network.wanted_servers.add(host)
         if not self.is_connected():
             return False  # The node cannot even send.
@@ -183,7 +184,9 @@ class Networking:
             return
         # If a test has silenced only this server, its name still resolves. Any other silence is
         # an outage, which also cuts off the name server.
-        if self.is_silent(host) and host not in self.router.network.silent_servers:
+        network = self.router.network
+        is_off_alone = network.has_internet and host.lower() in network.silent_servers
+        if self.is_silent(host) and not is_off_alone:
             self.sleep_ms(DNS_TRIES * TRY_MS, IN_LOOKUP, library_calls)
             raise os_error(_NO_SUCH_HOST)
 
@@ -376,7 +379,7 @@ class socket:
         """
         host = _as_str(address[0]) if address else ""
         # `getaddrinfo` gives a silent server's name as its address.
-        if host and not (is_ip_address(host) or self._network.is_silent(host)):
+        if host and not (self._network.is_silent(host) or is_ip_address(host)):
             raise ValueError("invalid arguments: sendto needs an address from getaddrinfo")
         if not (self._is_udp and self._network.is_connected()):
             self._network.refuse()

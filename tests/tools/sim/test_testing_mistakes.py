@@ -48,6 +48,14 @@ MISTAKES = {
     "sim.always(lambda: (not each.pin(4) for each in sim.nodes))": "is always true",
     "sim.always(lambda: [not each.pin(4) for each in sim.nodes])": "is always true",
     "sim.run_until(lambda: node.pin)": "is always true",
+    "sim.run_until(lambda: [1 - each.pin(4) for each in sim.nodes])": "is always true",
+    "sim.run_until(lambda: {each.get('a') for each in sim.nodes})": "is always true",
+    "node.displays('21')": "no app has written to a display",
+    "setattr(node.board, 'chip', 'ESP32-C3')": "has no attribute 'chip'",
+    "node.board.i2c.update({'0x76': None})": "is no I2C address",
+    "node.board.modules.update({'machine.Adc': None})": "machine has no Adc",
+    "node.files.update({'/a.txt': b''})": "without a leading slash",
+    "sim.partition([1], [1])": "only once",
     "sim.always(never)": "remove `async`",
     "sim.run_until(lambda: sim.run(1))": "must not run or change the simulation",
     "sim.partition()": "splits nothing",
@@ -86,7 +94,7 @@ def test_invalid_option_raises(app_file, name, value):
 
 
 def test_simulation_runs_only_in_its_with_block_whose_end_makes_the_last_checks(app_file):
-    sim = Simulation(app_file(PUMP), 1)
+    sim = Simulation(app_file(PUMP), 2)
     with pytest.raises(RuntimeError, match="`with`"):
         sim.run(1)
 
@@ -95,6 +103,8 @@ def test_simulation_runs_only_in_its_with_block_whose_end_makes_the_last_checks(
 
     with pytest.raises(RuntimeError, match="`with`"):
         sim.run(1)
+    with pytest.raises(RuntimeError, match="`with`"):
+        sim.partition(1)
 
 
 def test_nodes_that_are_killed_before_they_boot_stay_off(app_file):
@@ -125,10 +135,67 @@ def test_always_notices_a_change_of_anything_else_than_pins_and_stores(app_file)
 def test_app_that_its_node_disables_fails_the_test(app_file):
     reason = "was disabled: app.py line 3: a voter must not deep-sleep"
 
-    with pytest.raises(SimulationFailure, match=reason), Simulation(app_file(SLEEPS), 1) as sim:
+    sim = Simulation(app_file(SLEEPS), 1, allow=Exception)
+
+    with pytest.raises(SimulationFailure, match=reason), sim:
         sim.run(3)
 
 
 def test_disabled_app_can_be_allowed(app_file):
     with Simulation(app_file(SLEEPS), 1, allow=testing.AppDisabled) as sim:
         sim.run_until(lambda: "a voter must not" in str(sim.node(1).output))
+
+
+FAILS_TWICE = """
+import asyncio, machine
+async def clean_up():
+    try:
+        await asyncio.sleep(9)
+    finally:
+        1 / 0
+async def main(cluster):
+    %s
+    await asyncio.sleep(0.1)
+    raise OSError
+"""
+
+
+@pytest.mark.parametrize(
+    "line",
+    ["asyncio.create_task(clean_up())", "machine.Timer(0, period=300, callback=lambda _: 1 / 0)"],
+)
+def test_error_after_an_allowed_one_fails_the_test(app_file, line):
+    sim = Simulation(app_file(FAILS_TWICE % line), 1, allow=OSError)
+
+    with pytest.raises(SimulationFailure, match="ZeroDivisionError"), sim:
+        sim.run(1)
+
+
+def test_app_starts_even_if_the_test_lets_no_time_pass(app_file):
+    with pytest.raises(SimulationFailure), Simulation(app_file(FAILS_TWICE % "1 / 0"), 1):
+        pass
+
+
+HANDLES_PRESSES = """
+import asyncio
+from machine import Pin
+async def main(cluster):
+    await asyncio.sleep(%s)
+    Pin(0, Pin.IN, Pin.PULL_UP).irq(lambda _: print("pressed"), Pin.IRQ_FALLING)
+"""
+
+
+def test_click_just_after_a_restart_reaches_the_app(app_file):
+    with Simulation(app_file(HANDLES_PRESSES % 0), 1) as sim:
+        sim.run(1)
+        sim.restart(1)
+
+        sim.node(1).click(0)
+
+        assert sim.node(1).output == ["pressed"]
+
+
+def test_click_before_the_app_has_created_its_button_raises(app_file):
+    with Simulation(app_file(HANDLES_PRESSES % 0.5), 1) as sim:
+        with pytest.raises(ValueError, match="no input 0"):
+            sim.node(1).click(0)
