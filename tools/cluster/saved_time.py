@@ -4,7 +4,7 @@ A node saves no time, because it cannot tell how long it was off.
 """
 
 import contextlib
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from os import PathLike
 from pathlib import Path
 
@@ -40,7 +40,8 @@ class SavedTime:
             return
         try:
             link.wait_node(_BOOT_S)
-            if _ask_nodes(link) is None:
+            # A battery node may be asleep again before it has passed its time on.
+            if _ask_nodes(link, ignored=link.config.sleepers if link.config else ()) is None:
                 admin.set_time(link, _BOOT_S, self.offset_s + link.now_ms() / 1000)
         except LinkError as error:
             raise LinkError(f"{NOT_KEPT} ({error})") from None
@@ -96,17 +97,17 @@ def may_run(cluster: ClusterConfig) -> bool:
     return bool(cluster.nodes) or any(b.role == NODE and b.is_ready for b in cluster.boards)
 
 
-def _ask_nodes(link: Link) -> float | None:
+def _ask_nodes(link: Link, ignored: Collection[int] = ()) -> float | None:
     """Return the Unix time of any node, or None if none knows it. Raises LinkError."""
     link.wait_connected()
     # One answer is not enough: a node that has just booted lacks the time for a few seconds.
     asked = link.listed_nodes | link.client.nodes.keys()
-    answer = node_time.ask(link, sorted(asked))
+    answer = node_time.ask(link, sorted(asked.difference(ignored)))
     if answer is None:
         raise LinkError("no node answers")
     if not isinstance(answer, NodeTime):
         # The cluster file may be an old copy, which lacks the only node that knows the time.
         members = {node for node, role in known_members(link).items() if role != REMOVED}
         with contextlib.suppress(LinkError):
-            answer = node_time.ask(link, sorted(members - asked))
+            answer = node_time.ask(link, sorted(members.difference(asked, ignored)))
     return answer.unix_s if isinstance(answer, NodeTime) else None
