@@ -199,6 +199,9 @@ def _has_all_files(row: Row, config: NodeConfig | CollectorConfig) -> bool:
 
 
 def _describe_lost_cluster(survey: Survey) -> str:
+    ports = [word for board in survey.boards for word in ("--port", board.port.name)]
+    rebuild = survey.cluster.command("cluster", "rebuild", "--from", "BACKUP", *ports)
+    destroy = survey.cluster.command("cluster", "destroy", *ports)
     doubt = ""
     if not survey.heard.members:
         doubt = (
@@ -207,8 +210,7 @@ def _describe_lost_cluster(survey: Survey) -> str:
         )
     return (
         f"no board is left that remembers this cluster, and none can bootstrap it again.{doubt} To"
-        " begin anew, run 'raftnow cluster rebuild --from BACKUP'. Without a backup, run 'raftnow"
-        " cluster destroy', then flash them again"
+        f" begin anew, run {rebuild}. Without a backup, run {destroy}, then flash them again"
     )
 
 
@@ -230,7 +232,7 @@ def _require_one_founding(survey: Survey) -> None:
         raise Refusal(
             f"{survey.path} is a copy from before the cluster was founded, as {witnesses[0]} shows,"
             " and would found it a second time. Use the newer file. If that is lost, move this one"
-            " away, and let 'raftnow flash' adopt the cluster"
+            " away, and run this again to adopt the cluster"
         )
 
 
@@ -365,23 +367,21 @@ def update(survey: Survey, options: Options) -> Plan:
 
 def _why_not_updatable(row: Row, survey: Survey) -> str:
     board = row.board
+    flash = survey.cluster.command("flash", "--port", board.port.name)
     if not survey.cluster.entry_of(board.mac):
-        return (
-            f"is not in {survey.path}: unplug it, or add it with 'raftnow flash'. Then run this"
-            " again"
-        )
+        return f"is not in {survey.path}: unplug it, or add it with {flash}. Then run this again"
     if board.config and not row.relation.is_ours:
         return (
             f"belongs to another cluster, {board.config.cluster_name}, so it is left as it is:"
-            " unplug it, or take it back with 'raftnow flash'"
+            f" unplug it, or take it back with {flash}"
         )
     if board.contents in _UNUSABLE:
         return (
-            f"{_UNUSABLE[board.contents]}, so it cannot be updated: save the data with 'raftnow"
-            " backup', then let 'raftnow flash' erase the board"
+            f"{_UNUSABLE[board.contents]}, so it cannot be updated: save the data with"
+            f" {survey.cluster.command('backup', 'FILE')}, then let {flash} erase the board"
         )
     if board.config is None and not board.is_unread:
-        return "has lost its config: set it up again with 'raftnow flash'"
+        return f"has lost its config: set it up again with {flash}"
     return ""
 
 
@@ -582,7 +582,7 @@ def _store_warnings(
             remedy = "set them again afterwards, because that cluster lacks other keys"
         yield (
             "The unfinished cluster has other values, which may be newer. To keep them, save them"
-            f" with 'raftnow backup', and {remedy}."
+            f" with {old.command('backup', 'FILE')}, and {remedy}."
         )
     yield "You lose all later writes, the locks, ephemeral and expiring keys, and the apps' files."
     yield "Fencing tokens begin again at a low number."

@@ -228,7 +228,8 @@ def _report(session: Session, old: ClusterConfig, keys: str, options: Options) -
     if absent := [entry.label for entry in new.boards if not entry.is_ready]:
         command = session.command("flash", app=options.app_path)
         yield f"Add these with {command}: {', '.join(absent)}."
-        yield f"For a node that is gone for good, run {session.command('cluster', 'remove')}."
+        removal = session.command("cluster", "remove", "NODE")
+        yield f"For a node that is gone for good, run {removal}."
     is_collector_flashed = any(entry.role == COLLECTOR and entry.is_ready for entry in new.boards)
     if is_collector_flashed and new.password != old.password:
         yield f"The collector's network {new.ssid!r} has a new password: {new.password}"

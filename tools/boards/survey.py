@@ -27,7 +27,10 @@ _ELECTION_S = 5  # A majority of the voters elects a leader within this time.
 # A node without a leader stays at its router for up to 30 s at a time (firmware.wifi.station), and
 # must first find and join it.
 _AT_ROUTER_S = 60
-_NO_LINK = "it has no collector, and no node is at a port that the cluster file names"
+_NO_LINK = (
+    "it has no collector, and no node is at a port that the cluster file names: plug a node into"
+    " the socket at which it was flashed"
+)
 
 
 @dataclass(frozen=True)

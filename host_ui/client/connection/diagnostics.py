@@ -48,7 +48,8 @@ class Diagnostics:
             return f"{label} leads, but is out of this host's range: move {board} closer to it"
         nodes = node_names(self._client.nodes, count=0, names=self._client.names)
         verb = "is" if len(self._client.nodes) == 1 else "are"
-        why = self.explain() or f"{nodes} {verb} up; run 'raftnow status' for details"
+        status = self._config.command("status") if self._config else "'raftnow status'"
+        why = self.explain() or f"{nodes} {verb} up; run {status} for details"
         return f"no leader within {timeout_s:g} s: {why}"
 
     def advice_without_nodes(self) -> str:

@@ -120,10 +120,7 @@ class Cable:
         """Return what to check if the board has been silent for too long, or ""."""
         if now_ms() - self.line.heard_ms < SILENT_MS:
             return ""
-        return (
-            f"the board at {self.port} does not answer: it may be asleep or a collector,"
-            " or its app hangs or reads the console"
-        )
+        return no_answer_text(self.port)
 
     def close(self) -> None:
         """Tell the node to stop forwarding frames, wait briefly until it has, and close the port.
@@ -138,6 +135,14 @@ class Cable:
             while self.line.node and now_ms() < end_ms:
                 time.sleep(STEP_S)
                 self._read()
+
+
+def no_answer_text(port: str) -> str:
+    """Return what to check if the board at `port` is silent."""
+    return (
+        f"the board at {port} does not answer: it may be asleep or a collector,"
+        " or its app hangs or reads the console"
+    )
 
 
 @contextlib.contextmanager
