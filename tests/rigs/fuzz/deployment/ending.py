@@ -46,7 +46,7 @@ _CHORES_MAX = 12
 _STATUS_TRIES = 3
 _STATUS_PAUSE_MS = 5000
 _TIME_ERROR_S = 2
-_WEAK_LINK = "has a weak signal", "do not reach the collector"
+_WEAK_LINK = "has a weak signal", "do not reach this host", "has not answered every question"
 
 
 class Ending:
