@@ -2,11 +2,12 @@
 
 import random
 from functools import partial
+from unittest.mock import Mock
 
 import pytest
 
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
-from raftnow.tools.boards import plan, writer
+from raftnow.tools.boards import Refusal, plan, writer
 from raftnow.tools.cluster import backup
 from raftnow.tools.cluster.saved_time import SavedTime
 from tests.rigs.fuzz import campaign
@@ -77,3 +78,10 @@ def test_rebuild_beside_a_running_majority_is_detected(monkeypatch):
     monkeypatch.setattr(plan, "_require_no_other_cluster", lambda *_: None)
 
     assert "old majority" in first_violation("renew_secret", nodes=3)["facts"]
+
+
+@pytest.mark.parametrize("message", ["that is not possible", "go online"])
+def test_refusal_without_advice_that_works_is_detected(monkeypatch, message):
+    monkeypatch.setattr(plan, "destroy", Mock(side_effect=Refusal(message)))
+
+    assert first_violation("destroy")["property"] == "advice"

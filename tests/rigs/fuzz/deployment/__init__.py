@@ -16,5 +16,8 @@ The profile "provisioning" uses the same boards and host, but two clusters and n
 
 provisioning.py      boards that move between clusters, and what must hold for them
 provisioning_run.py  the operator's commands, in any order
+desk.py              the USB sockets, and the ways by which a link may reach a cluster
+shell.py             runs a command line, and checks what it has done
+advice.py            how the operator follows the advice of a command that fails
 rebuilds.py          what must hold during and after a rebuild
 """

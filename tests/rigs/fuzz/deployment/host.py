@@ -72,7 +72,7 @@ class Host:
     def __init__(self, deployment: Deployment) -> None:
         self._deployment = deployment
         self._world = deployment.world
-        self.usb = SimulatedUsb(deployment)
+        self.usb = self._new_usb()
         self.agreed: list[str] = []
         self.answer: Callable[[str], bool] = self._is_agreed
         self.printed = ""
@@ -81,6 +81,9 @@ class Host:
         self._collector: Collector
         config = json.dumps(deployment.first_file.collector_config()).encode()
         self.usb.repl(Port(deployment.collector.mac)).write(provision.CONFIG, config)
+
+    def _new_usb(self) -> SimulatedUsb:
+        return SimulatedUsb(self._deployment)
 
     def _new_radio(self) -> CollectorRadio:
         return CollectorRadio(self._world)

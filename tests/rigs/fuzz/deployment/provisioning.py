@@ -11,6 +11,7 @@
                      of day. It gives the new secret to the boards on USB alone, and leaves none of
                      their files. It runs no app or gateway on a store that is not restored, and
                      leaves no old majority running unless it is told to.
+    advice           The advice of a command that fails leads to its aim: see advice.py.
 
 The checks tell clusters apart by their secrets, because the commands go by their ids.
 """
@@ -24,6 +25,7 @@ from typing import Any
 
 from raftnow.collector.bridge import Collector
 from raftnow.firmware.apps import app_files, settings_files
+from raftnow.firmware.auth import cluster_hash
 from raftnow.firmware.flash import nvs
 from raftnow.firmware.node.metadata import APP
 from raftnow.firmware.store.kvstore import set_command
@@ -52,6 +54,8 @@ EVERYTHING = frozenset({FLASHED_APP, PUSHED_APP, SETTINGS, FILES, JOURNAL, IDENT
 FEATURES = {"collector": 0.35, "gateway": 0.25, "battery": 0.35}
 _SPARE_BOARDS = 1
 _COMMIT_MS = 300
+_AWAKE_MS = 2000
+_ASLEEP_MS = 20_000
 _WRITTEN = "of "  # The keys of the checks begin with this, and then name their cluster.
 
 
@@ -113,9 +117,13 @@ class BoardPool(Deployment):
     """A cluster of `voters` nodes with some FEATURES, and a blank board. All are in one room.
 
     A board keeps its place in the world for good, so `node.id` need not be its node id.
+
+    Attributes:
+        lets_sleep: Whether the board on a battery sleeps most of the time, unless it may vote.
     """
 
     restart_reasons = "settings", "requested by a client"
+    lets_sleep = False
 
     def __init__(
         self, seed: int, voters: int, features: Collection[str] = (), **options: Any
@@ -150,6 +158,29 @@ class BoardPool(Deployment):
         if board.node:
             board.node.wipe()
 
+    def is_sleeper(self, board: Board) -> bool:
+        return self.lets_sleep and board.is_on_battery and not config_of(board).get("vote", True)
+
+    def booted(self, node: DeploymentNode) -> None:
+        super().booted(node)
+        driver = node.running
+
+        def fall_asleep() -> None:
+            if node.alive and node.running is driver:
+                node.sleep(_ASLEEP_MS)
+
+        if self.is_sleeper(node.board):
+            self.world.after(1000 * _AWAKE_MS, fall_asleep)
+
+    def has_majority(self, cluster: str) -> bool:
+        """Return True if a majority of the voters of `cluster` runs, and has kept its journals."""
+        rafts = [node.raft for node in self.running(cluster)]
+        if not rafts:
+            return False
+        members = max(rafts, key=lambda raft: raft.configuration_index).configuration
+        voters = {raft.identity for raft in rafts if raft.identity in raft.configuration.voters}
+        return len(voters.intersection(members.voters)) >= members.majority
+
     def running(self, cluster: str) -> list[DeploymentNode]:
         """Return the running nodes of `cluster`."""
         return [node for node in self.world.alive() if cluster_of(node.board) == cluster]
@@ -168,7 +199,8 @@ class BoardPool(Deployment):
         return ids, leader.running.replica.metadata()[APP]
 
     def knowing_the_time(self, cluster: str) -> list[DeploymentNode]:
-        return [node for node in self.running(cluster) if node.time_of_day.unix_ms()]
+        awake = [node for node in self.running(cluster) if not self.is_sleeper(node.board)]
+        return [node for node in awake if node.time_of_day.unix_ms()]
 
     def write_and_check(self) -> None:
         """Write a new key through each leader. Check "lost write" and "foreign key"."""
@@ -211,6 +243,10 @@ class BoardPool(Deployment):
         self._inherited[cluster] = keys
         if is_restored:
             self._committed[cluster] |= keys
+
+    def give_up_keys_on(self, board: Board) -> None:
+        """The operator erases `board` by hand, so its keys need not be saved."""
+        self._ever_committed -= _keys_on(board)
 
     def excuse_lost_copies(self) -> None:
         """The operator has agreed to lose copies. So forget the writes of which no copy is left."""
@@ -274,7 +310,8 @@ class ProvisioningHost(Host):
 
     def _new_collector(self, udp: object, cluster: ClusterConfig) -> Collector:
         self._radio.follow(cluster)
-        return Collector(self._radio, udp, cluster.discovery_key, None, self._random.randbytes)
+        named = cluster_hash(cluster.name)
+        return Collector(self._radio, udp, cluster.discovery_key, named, self._random.randbytes)
 
     def _replacements(self) -> list[tuple[object, dict[str, Any]]]:
         load = packing.load

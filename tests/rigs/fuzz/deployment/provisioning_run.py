@@ -1,51 +1,51 @@
 """An error-prone operator, who runs the real commands in any order, with any boards plugged in.
 
 There are two cluster files, and an earlier copy of either. The operator agrees to most questions
-without thinking, or to all, sometimes pulls a cable, and sometimes has no Internet. provisioning.py
+without thinking, or to all. It sometimes pulls a cable, moves boards to other sockets, and has no
+Internet or no link. When a command fails, it mostly follows the advice (advice.py). provisioning.py
 lists what must hold all the same.
 """
 
 import contextlib
 import io
 import math
-import re
 import tempfile
 from collections import Counter
-from collections.abc import Callable, Collection
-from functools import partial
+from collections.abc import Callable
 from pathlib import Path
 from random import Random
-from types import SimpleNamespace
-from typing import Any
 from unittest.mock import patch
 
 from raftnow.firmware.flash import nvs
-from raftnow.host_ui.client.config.cluster_config import NODE, ClusterConfig
-from raftnow.host_ui.client.operations.members import current_members
-from raftnow.tools.board_sim.app_node import BOOT_MS
-from raftnow.tools.cli import apps, cluster, config, store, usb
+from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.tools.cli.common import connect
-from raftnow.tools.cluster.saved_time import NOT_KEPT
 from raftnow.tools.selftest import takeover
 from raftnow.tools.sim.workloads.liveness import demand
-from tests.rigs.fuzz.deployment import provisioning
+from tests.rigs.fuzz.deployment import advice, provisioning
 from tests.rigs.fuzz.deployment.deployment import Board
 from tests.rigs.fuzz.deployment.provisioning import (
     BoardPool,
-    ProvisioningHost,
     cluster_in,
-    cluster_of,
     config_of,
 )
-from tests.rigs.fuzz.deployment.rebuilds import WatchedRebuild
 from tests.rigs.fuzz.deployment.run import SHORT_TIMERS
+from tests.rigs.fuzz.deployment.shell import (
+    DESTROY,
+    PUSH_APP,
+    REBUILD,
+    Command,
+    Shell,
+    selftest_end,
+)
 from tests.rigs.fuzz.runs import Plan
 
 # How often the operator chooses each action.
 _WEIGHTS = {
     "flash": 4,
     "lend": 2,
-    "update": 1,
+    "update": 2,
+    "move_boards": 2,
+    "rebuild_from_backup": 1,
     "lose_majority": 2,
     "renew_secret": 1,
     "theft": 1,
@@ -67,39 +67,12 @@ _YES_SHARE = 0.85
 _ALWAYS_YES_SHARE = 0.4  # In this share of the runs, the operator says yes to everything.
 _OFFLINE_SHARE = 0.08
 _CHANNELS = 1, 6, 11
-_PULLED_SHARE = 0.2  # A cable is pulled in this share of the commands.
-_CABLE_CHECKS = 8  # Other commands make about this many checks of the cable for each board.
-_REBUILD_PULLED_SHARE = 0.4
-_REBUILD_CHECKS = 20  # A rebuild makes at most about this many checks of the cable for each board.
-_SETTLE_MS = BOOT_MS + 800  # After a command, the boards get this long to boot and elect.
-_PUSH_APP = "app push"
+# {command: (the share of its runs in which a cable is pulled, its checks of each board's cable)}
+_PULLED_CABLES = {"flash": (0.2, 8), "update": (0.5, 8), REBUILD: (0.4, 20), DESTROY: (0.2, 8)}
+_NO_LINK_SHARE = 0.15  # The host is in no network, and has only the named boards on USB.
+_FOLLOWED_SHARE = 0.7  # The other failures leave their half-done work to later steps.
+_SOCKETS = 12
 _APP = "async def main(cluster):\n    return {}\n"
-# Words of the questions, and of the lines before them.
-_ADOPTS = "Adopt it?"
-_DESTROYS = "Delete cluster"
-_REBUILDS = "Rebuild cluster"
-_LOSES_STORE = "its copy of the store"
-_IS_LEFT_OVER = "left over from a rebuild"
-_IS_STRANGER = f"of another cluster|{_IS_LEFT_OVER}"
-_UNCHANGED = "nothing was changed"
-# {words in a board's row of the table: the aspects of that board that a yes lets change}
-_PERMITS = {
-    "erase": {provisioning.IDENTITY, provisioning.SETTINGS},
-    _LOSES_STORE: {provisioning.JOURNAL},
-    "its apps": {provisioning.FLASHED_APP, provisioning.PUSHED_APP},
-    "its files": {provisioning.FILES},
-}
-
-
-def _content_of(file: Path) -> bytes:
-    return file.read_bytes() if file.exists() else b""
-
-
-def _may_succeed(board: Board, file: ClusterConfig) -> bool:
-    """Return True if `board` may serve a cluster that was rebuilt from that of `file`."""
-    is_awaited = any(entry.chip == board.mac and not entry.is_ready for entry in file.boards)
-    has_its_name = config_of(board).get("cluster") == file.name
-    return has_its_name and cluster_of(board) != cluster_in(file) and not is_awaited
 
 
 class ErrorProneOperator:
@@ -113,30 +86,23 @@ class ErrorProneOperator:
 
     def __init__(self, pool: BoardPool, folder: Path, note: Callable[[str], object]) -> None:
         self.random = Random(0)
-        self.host = ProvisioningHost(pool)
+        self._shell = Shell(pool, folder, note)
+        self.host = self._shell.host
         self._pool = pool
         self._world = pool.world
         self._note = note
-        self._main = folder / "house.toml"
+        self._main = self._shell.main
         self._lab = folder / "lab.toml"
         self._copy = folder / "old.toml"
         self._app = folder / "app.py"
-        self._accepted: list[str] = []
-        self._may_adopt = True
         self._always_agrees = Random(f"{pool.world.seed}/yes").random() < _ALWAYS_YES_SHARE
-        self.host.answer = self._answer
-        self._saved = folder / "saved"
-        pool.first_file.save(self._main)
-        # Every version of a cluster file so far.
-        self._versions = [self._main.read_bytes()]
-        self._copy.write_bytes(self._versions[0])
+        self._copy.write_bytes(self._main.read_bytes())
 
     # Choices
 
     def _some_file(self) -> Path:
         """Choose a cluster file, which need not exist."""
-        existing = [path for path in (self._main, self._lab, self._copy) if path.exists()]
-        return self.random.choice([self._main, *existing])
+        return self.random.choice([self._main, *self._shell.files()])
 
     def _some_boards(self, file: Path) -> list[Board]:
         """Choose the boards to plug in: often those that `file` lists, and otherwise any."""
@@ -146,140 +112,43 @@ class ErrorProneOperator:
             return [board for board in boards if board.mac in listed] or boards
         return self.random.sample(boards, self.random.randint(1, len(boards)))
 
-    def _new_app(self) -> Path:
+    def _new_app(self) -> str:
         self._app.write_text(_APP.format(self.random.randrange(1000)))
-        return self._app
+        return str(self._app)
 
-    def _answer(self, question: str) -> bool:
-        is_unwanted = _ADOPTS in question and not self._may_adopt
-        is_yes = (self._always_agrees or self.random.random() < _YES_SHARE) and not is_unwanted
-        self._note(f"  {'yes' if is_yes else 'no'} to: " + question.replace("\n", "\n" + 14 * " "))
-        if is_yes:
-            self._accepted.append(question)
-        return is_yes
+    def _app_option(self, share: float) -> tuple[str, ...]:
+        return ("--app", self._new_app()) if self.random.random() < share else ()
 
-    def _has_agreed(self, phrase: str) -> bool:
-        """Return True if the operator has accepted a question with `phrase` in or before it."""
-        return any(phrase in text for text in self._accepted)
+    def _agrees(self) -> bool:
+        return self._always_agrees or self.random.random() < _YES_SHARE
 
-    # Commands, and their checks
+    def _choose_mishaps(self, command: Command) -> None:
+        usb = self.host.usb
+        has_link = self.random.random() >= _NO_LINK_SHARE
+        self.host.is_in_network = has_link
+        usb.plugged = list(self._pool.boards if has_link else command.boards)
+        if not has_link:
+            self._note("the host is in no network, and all other boards are unplugged")
+        if command.boards:
+            share, checks = _PULLED_CABLES[command.name]
+            if self.random.random() < share:
+                usb.cable_lasts = self.random.randint(1, checks * len(command.boards))
+            usb.is_online = self.random.random() >= _OFFLINE_SHARE
 
-    def _run(
-        self,
-        words: str,
-        command: Callable[..., object],
-        file: Path,
-        plugged: list[Board] | None = None,
-        announced: Collection[str] = (),
-    ) -> bool:
-        """Run `command`, check that it does nothing "unannounced", and return whether it succeeds.
-
-        Args:
-            words: The command line, for the event log.
-            command: Takes the option `cluster` and, if boards are `plugged` in, those for USB.
-            announced: The aspects of those boards that the command is meant to change.
-        """
-        pool = self._pool
-        boards = self.host.usb
-        options: dict = {"cluster": str(file)}
-        if plugged:
-            options["port"] = [board.mac for board in plugged]
-            options["context"] = SimpleNamespace(obj=boards)
-            self._switch_on(plugged)
-            if not boards.cable_lasts and self.random.random() < _PULLED_SHARE:
-                boards.cable_lasts = self.random.randint(1, _CABLE_CHECKS * len(plugged))
-            boards.is_online = self.random.random() >= _OFFLINE_SHARE
-        listed = ClusterConfig.load(file) if file.exists() else None
-        content = _content_of(file)
-        name = cluster_in(listed) if listed else ""
-        clusters = {board: cluster_of(board) for board in pool.boards}
-        successors = [board for board in pool.boards if listed and _may_succeed(board, listed)]
-        agreed_before = {each: pool.agreed_state(each) for each in sorted({*clusters.values()})}
-        knew_the_time = pool.knowing_the_time(name)
-        for board in pool.boards:
-            if boards.application_on(board):
-                board.files.put(provisioning.SAVED, b"")
-
-        self._note(f"raftnow {words} --cluster {file.name} {' '.join(options.get('port', ()))}")
-        self._accepted = []
-        self.host.changed.clear()
-        error = self.host.run(partial(command, **options))
-        boards.cable_lasts = 0
-        if error:
-            self._note("  fails: " + error)
-        self._world.run(_SETTLE_MS)
-
-        pool.check_saved(self._saved)
-        if _UNCHANGED in error and _content_of(file) != content:
-            self._fail(f"changes {file.name}")
-        if (content := _content_of(file)) and content not in self._versions:
-            self._versions.append(content)
-        for board, old_cluster in clusters.items():
-            permitted = self._permitted(board, old_cluster, name) | set(announced)
-            if _UNCHANGED in error or board in successors:
-                permitted = set()
-            if changed := self.host.changed[board.mac] - permitted:
-                self._fail(f"changes the {' and '.join(sorted(changed))} of board {board.mac}")
-        if self._has_agreed(_LOSES_STORE):
-            pool.excuse_lost_copies()
-
-        for each, before in agreed_before.items():
-            self._check_agreed_state(each, before, may_change_app=words == _PUSH_APP)
-        has_stayed = any(cluster_of(node.board) == name for node in knew_the_time)
-        has_ended = self._has_agreed(_DESTROYS) or self._has_agreed(_REBUILDS)
-        if has_stayed and not (pool.knowing_the_time(name) or has_ended):
-            if NOT_KEPT not in self.host.printed + error:
-                self._fail(f"makes {name} forget the time of day")
-        return not error
-
-    def _permitted(self, board: Board, old_cluster: str, files_cluster: str) -> set[str]:
-        """Return the aspects of `board` that the operator's answers let the command change."""
-        lines = "\n".join(self._accepted).splitlines()
-        row = " ".join(line for line in lines if line.startswith(board.mac + "  "))
-        permitted = {each for words in _PERMITS if words in row for each in _PERMITS[words]}
-        if not old_cluster:
-            return permitted | (provisioning.EVERYTHING - {provisioning.FILES})
-        if old_cluster != files_cluster:
-            is_named = re.search(
-                _IS_LEFT_OVER if self._has_agreed(_DESTROYS) else _IS_STRANGER, row
-            )
-            return permitted if is_named else set()
-        return permitted
-
-    def _check_agreed_state(
-        self, name: str, before: tuple[set[int], int] | None, may_change_app: bool
-    ) -> None:
-        """Check that the cluster `name` has kept its members and its app. Nodes may have joined."""
-        after = self._pool.agreed_state(name)
-        if before is None or after is None:
-            return
-        (members_before, app_before), (members, app) = before, after
-        if not members >= members_before:
-            self._fail(f"removes the nodes {sorted(members_before - members)} from {name}")
-        if app != app_before and not may_change_app:
-            self._fail(f"changes the app of {name}")
-
-    def _fail(self, what: str) -> None:
-        raise self._world.violation("unannounced", "the last command " + what)
-
-    def _switch_on(self, boards: list[Board]) -> None:
-        off = [board for board in boards if board.node and board.node.is_halted]
-        for board in off:
-            if board.node and config_of(board).get("role") == NODE:
-                board.node.is_halted = False
-                board.node.start()
-        if off:
-            self._world.run(_SETTLE_MS)
+    def _run(self, command: Command) -> bool:
+        """Run `command`, mostly follow its advice, and return whether it has succeeded at once."""
+        self._choose_mishaps(command)
+        message = self._shell.run(command, self._agrees)
+        if message and not self._shell.has_declined:
+            advice.require_known(self._shell, message)
+            if self.random.random() < _FOLLOWED_SHARE:
+                advice.follow(self._shell, command, message)
+        return not message
 
     # Actions
 
-    def _flash(self, file: Path, plugged: list[Board]) -> bool:
-        app = self._new_app() if self.random.random() < 0.2 else None
-        announced = (
-            [provisioning.SETTINGS, provisioning.FLASHED_APP] if app else [provisioning.SETTINGS]
-        )
-        words = "flash --app" if app else "flash"
-        return self._run(words, partial(usb.flash, app=app), file, plugged, announced)
+    def _flash(self, file: Path, plugged: list[Board], may_adopt: bool = True) -> bool:
+        return self._run(Command("flash", file, tuple(plugged), self._app_option(0.2), may_adopt))
 
     def do_flash(self) -> bool:
         file = self._some_file()
@@ -288,9 +157,7 @@ class ErrorProneOperator:
     def do_lend(self) -> bool:
         """Use a board for an experiment, and often flash it back at once."""
         board = self.random.choice(self._pool.boards)
-        self._may_adopt = False
-        is_lent = self._flash(self._lab, [board])
-        self._may_adopt = True
+        is_lent = self._flash(self._lab, [board], may_adopt=False)
         self._pool.write_and_check()
         return self._flash(self._main, [board]) if self.random.random() < 0.5 else is_lent
 
@@ -299,18 +166,26 @@ class ErrorProneOperator:
         file = self._some_file()
         plugged = self._some_boards(file)
         file.unlink(missing_ok=True)
-        return self._flash(file, plugged) and self._has_agreed(_ADOPTS)
-
-    def _run_by_usb(self, words: str, command: Callable[..., object]) -> bool:
-        file = self._some_file()
-        return self._run(words, command, file, self._some_boards(file))
+        return self._flash(file, plugged) and self._shell.has_adopted
 
     def do_update(self) -> bool:
-        return self._run_by_usb("update", usb.update)
+        """Install a new release of the firmware."""
+        self.host.usb.release += 1
+        file = self._some_file()
+        return self._run(Command("update", file, tuple(self._some_boards(file))))
 
-    def _rebuild(self, file: Path, plugged: list[Board], **options: Any) -> bool:
+    def do_move_boards(self) -> bool:
+        """Move one board to another socket, or all of them."""
+        boards = self._pool.boards
+        for board in self.random.choice((boards, [self.random.choice(boards)])):
+            number = self.random.randint(1, _SOCKETS)
+            self._note(f"board {board.mac} is moved to socket {number}")
+            self.host.usb.move(board, number)
+        return True
+
+    def _rebuild(self, file: Path, plugged: list[Board], *options: str) -> bool:
         """Run `cluster rebuild`, often until it is finished. Then often add the other boards."""
-        is_rebuilt = self._rebuild_once(file, plugged, **options)
+        is_rebuilt = self._rebuild_once(file, plugged, *options)
         while ClusterConfig.load(file).restore_from and self.random.random() < 0.7:
             # The operator may come back with other boards.
             plugged = self.random.choice((plugged, plugged, self._some_boards(file)))
@@ -323,21 +198,14 @@ class ErrorProneOperator:
             self._flash(file, others)
         return is_rebuilt
 
-    def _rebuild_once(self, file: Path, plugged: list[Board], **options: Any) -> bool:
-        options["app"] = self._new_app() if self.random.random() < 0.5 else None
-        self._switch_on(plugged)
-        if self.random.random() < _REBUILD_PULLED_SHARE:
-            self.host.usb.cable_lasts = self.random.randint(1, _REBUILD_CHECKS * len(plugged))
-        given = [name for name, value in options.items() if value]
-        words = " --".join(["cluster rebuild", *given]).replace("_", "-")
+    def _rebuild_once(self, file: Path, plugged: list[Board], *options: str) -> bool:
+        return self._run(Command(REBUILD, file, tuple(plugged), options + self._app_option(0.5)))
 
-        watched = WatchedRebuild(
-            self._pool, file, plugged, "ignore_others" in given, options.get("backup")
-        )
-        with patch.object(self.host.usb, "before_erase", watched.check_backup):
-            is_rebuilt = self._run(words, partial(cluster.rebuild, **options), file, plugged)
-        watched.check_result(is_rebuilt, warns_of_the_time=NOT_KEPT in self.host.printed)
-        return is_rebuilt
+    def _back_up(self, file: Path) -> str:
+        """Return the path of a new backup, or "" if that fails."""
+        path = file.with_name("backup.json")
+        path.unlink(missing_ok=True)
+        return str(path) if self._run(Command("backup", file, options=(str(path),))) else ""
 
     def _running_boards(self) -> tuple[Path, list[Board]]:
         """Choose a cluster file, and return it with the boards of its running nodes."""
@@ -351,27 +219,31 @@ class ErrorProneOperator:
         if not boards:
             return False
         survivor = self.random.choice(boards)
-        self._switch_off([board for board in boards if board is not survivor])
+        self._shell.switch_off([board for board in boards if board is not survivor])
         blank = [board for board in self._pool.boards if not config_of(board)]
         return self._rebuild(file, [survivor, *self.random.choice(([], blank))])
 
     def do_lose_all(self) -> bool:
         """Take a backup, switch off all nodes, and rebuild from the backup with other boards."""
         file, boards = self._running_boards()
-        backup = file.with_name("backup.json")
-        backup.unlink(missing_ok=True)
         others = [board for board in self._pool.boards if board not in boards]
-        if not (
-            boards and others and self._run("backup", partial(store.backup, str(backup)), file)
-        ):
+        if not (boards and others and (backup := self._back_up(file))):
             return False
-        self._switch_off(boards)
-        return self._rebuild(file, others, backup=backup)
+        self._shell.switch_off(boards)
+        return self._rebuild(file, others, "--from", backup)
+
+    def do_rebuild_from_backup(self) -> bool:
+        """Take a backup, and rebuild from it with one board, although the cluster still runs."""
+        file, boards = self._running_boards()
+        if not (boards and (backup := self._back_up(file))):
+            return False
+        if self.random.random() < 0.5:
+            self.do_move_boards()
+        return self._rebuild(file, [self.random.choice(self._pool.boards)], "--from", backup)
 
     def do_set_channel(self) -> bool:
         channel = self.random.choice(_CHANNELS)
-        command = partial(cluster.set_channel, channel)
-        return self._run(f"cluster set-channel {channel}", command, self._some_file())
+        return self._run(Command(f"cluster set-channel {channel}", self._some_file()))
 
     def do_theft(self) -> bool:
         """Rebuild without one board, which goes on running in range."""
@@ -380,8 +252,8 @@ class ErrorProneOperator:
             return False
         stolen = self.random.choice(boards)
         plugged = [board for board in self._some_boards(file) if board is not stolen]
-        ignore_others = self.random.random() < 0.5
-        return bool(plugged) and self._rebuild(file, plugged, ignore_others=ignore_others)
+        options = self.random.choice(([], ["--ignore-others"]))
+        return bool(plugged) and self._rebuild(file, plugged, *options)
 
     def do_renew_secret(self) -> bool:
         file = self._some_file()
@@ -392,7 +264,7 @@ class ErrorProneOperator:
         if not file.exists():
             return False
         bytes_max = ClusterConfig.load(file).bytes_max + 200
-        if not self._rebuild(file, self._some_boards(file), bytes_max=bytes_max):
+        if not self._rebuild(file, self._some_boards(file), "--bytes-max", str(bytes_max)):
             return False
         for node in self._pool.running(cluster_in(ClusterConfig.load(file))):
             if node.running.state_machine.bytes_max != bytes_max:
@@ -400,27 +272,9 @@ class ErrorProneOperator:
         return True
 
     def do_destroy(self) -> bool:
-        """Destroy a cluster, or a part of it. Check "destroyed board"."""
+        """Destroy a cluster, or a part of it."""
         file = self._some_file()
-        if not file.exists():
-            return False
-        plugged = self._some_boards(file)
-        name = cluster_in(ClusterConfig.load(file))
-        members = [board for board in plugged if cluster_of(board) == name]
-        lines = file.read_bytes().splitlines(keepends=True)
-        content = b"".join(line for line in lines if not line.startswith(b"restore_from"))
-
-        is_destroyed = self._run("cluster destroy", cluster.destroy, file, plugged)
-        if is_destroyed and file.exists():
-            raise self._world.violation("destroyed board", f"{file.name} still exists")
-        if not file.exists():
-            if content not in map(Path.read_bytes, self._saved.glob("destroy/*/*")):
-                raise self._world.violation("saved store", f"{file.name} is not saved")
-            for board in members:
-                if leftovers := provisioning.leftovers_on(board):
-                    facts = f"board {board.mac} still has {leftovers}"
-                    raise self._world.violation("destroyed board", facts)
-        return is_destroyed
+        return file.exists() and self._run(Command(DESTROY, file, tuple(self._some_boards(file))))
 
     def do_begin_test(self) -> bool:
         """Begin a self-test, and close the terminal."""
@@ -430,31 +284,28 @@ class ErrorProneOperator:
                 members, awake = takeover.participants(link, ClusterConfig.load(cluster))
                 takeover.begin(link, {node: members[node] for node in awake})
 
-        return self._run("selftest", begin, self._some_file())
+        return self._run(Command("selftest", self._some_file(), function=begin))
 
     def do_end_test(self) -> bool:
         """End a self-test, often one that has just begun. Every member must have its app back."""
-
-        def end(cluster: str) -> None:
-            with connect(cluster) as link:
-                takeover.end(link, current_members(link), must_restart=True)
-
         if self.random.random() < 0.5:
             self.do_begin_test()
         file = self._some_file()
-        if not self._run("selftest --end", end, file):
+        if not self._run(selftest_end(file)):
             return False
         listed = ClusterConfig.load(file)
         for node in self._pool.running(cluster_in(listed)):
             if node.running.replica.is_current() and node.identity.numbers.get(nvs.TEST_APP):
-                self._fail(f"leaves board {node.board.mac} in the test")
+                raise self._world.violation(
+                    "unannounced", f"board {node.board.mac} is still tested"
+                )
         return True
 
     def do_copy_file(self) -> bool:
         """Let the old copy be any version of a cluster file so far, and often flash with it."""
-        number = self.random.randrange(len(self._versions))
-        self._note(f"{self._copy.name} is version {number + 1} of {len(self._versions)}")
-        self._copy.write_bytes(self._versions[number])
+        number = self.random.randrange(len(self._shell.versions))
+        self._note(f"{self._copy.name} is version {number + 1} of {len(self._shell.versions)}")
+        self._copy.write_bytes(self._shell.versions[number])
         if self.random.random() < 0.4:
             self._flash(self._copy, self._some_boards(self._copy))
         return True
@@ -472,21 +323,14 @@ class ErrorProneOperator:
 
     def do_push_settings(self) -> bool:
         file = self._some_file()
-        return self._edit_settings(file) and self._run("config push", config.push, file)
+        return self._edit_settings(file) and self._run(Command("config push", file))
 
     def do_push_app(self) -> bool:
-        return self._run(_PUSH_APP, partial(apps.push, self._new_app()), self._some_file())
-
-    def _switch_off(self, boards: list[Board]) -> None:
-        for board in boards:
-            if board.node:
-                self._note(f"board {board.mac} is switched off")
-                board.node.stop()
-        self._world.run(_SETTLE_MS)
+        return self._run(Command(PUSH_APP, self._some_file(), options=(self._new_app(),)))
 
     def do_switch_off(self) -> bool:
         """Switch off a board, until it is next plugged in."""
-        self._switch_off([self.random.choice(self._pool.boards)])
+        self._shell.switch_off([self.random.choice(self._pool.boards)])
         return True
 
 
@@ -518,6 +362,7 @@ class ProvisioningRun:
         self._succeeded = Counter(dict.fromkeys(names, 0))
         self._event_log = [f"{plan.nodes} voters; features: {', '.join(self.kinds) or 'none'}"]
         self._pool = BoardPool(plan.seed, plan.nodes, self.kinds, replay=plan.replay)
+        self._pool.lets_sleep = True
         self.world = self._pool.world
 
     def report(self) -> dict:

@@ -50,7 +50,10 @@ class WatchedRebuild:
         if self._old.restore_from:
             earlier = (file.parent / self._old.restore_from).with_name("cluster.toml")
             names.append(cluster_in(ClusterConfig.load(earlier)))
-        self._must_refuse = not ignores_others and any(map(self._would_go_on, names))
+        going_on = [] if ignores_others else list(filter(self._would_go_on, names))
+        self._must_refuse = bool(going_on)
+        witnesses = [node.board for each in going_on for node in pool.running(each)]
+        self._can_listen = any(each in plugged and not pool.is_sleeper(each) for each in witnesses)
 
     def _would_go_on(self, cluster: str) -> bool:
         """Return True if a majority of `cluster` runs, and is not plugged in."""
@@ -92,7 +95,9 @@ class WatchedRebuild:
         self._require(not lost, f"the backup lacks {lost}", "saved store")
         return keys
 
-    def check_result(self, is_finished: bool, warns_of_the_time: bool) -> None:
+    def check_result(
+        self, is_finished: bool, warns_of_the_time: bool, warns_of_others: bool
+    ) -> None:
         """Check what the command has left behind, whether or not it `is_finished`."""
         old = self._old
         new = ClusterConfig.load(self._file)
@@ -101,12 +106,14 @@ class WatchedRebuild:
             return
         name = cluster_in(new)
         self._pool.inherit(name, self.check_backup(), is_restored=not new.restore_from)
-        self._require(not self._must_refuse, "an old majority goes on running")
+        is_unheard = warns_of_others and not self._can_listen
+        self._require(is_unheard or not self._must_refuse, "an old majority goes on running")
         self._require(new.cluster_id != old.cluster_id, "the cluster id stays")
         kept = _kept_part(old, old)
         self._require(_kept_part(new, old) == kept, f"{kept} become {_kept_part(new, old)}")
         # A router takes the cluster to its own channel, which may happen at any moment.
-        self._require(self._channel in (0, new.channel) or old.gateway, "the channel changes")
+        keeps_channel = self._channel in (0, new.channel) or old.gateway
+        self._require(keeps_channel or is_unheard, "the channel changes")
 
         members = [board for board in self._pool.boards if cluster_of(board) == name]
         for board in members:

@@ -18,7 +18,7 @@ from typing import Any, Self, cast
 
 from raftnow.firmware.flash.ring_storage import SECTOR
 from raftnow.host_ui.client.config.cluster_config import NODE, ClusterConfig
-from raftnow.host_ui.client.usb.ports import Port
+from raftnow.host_ui.client.usb.ports import Port, gone_text
 from raftnow.tools.board_sim.app_node import BOOT_MS
 from raftnow.tools.boards import BoardError, provision
 from raftnow.tools.boards.interfaces import Contents, Say
@@ -30,13 +30,14 @@ from tests.rigs.fuzz.deployment.deployment import Board, Deployment
 _USB_MS = 300  # A USB command stops a board for this long.
 _IS_FOLDER = 0x4000
 _MACHINE = "simulated"
+_HALF_WRITTEN = b""  # an application that does not boot
 _BLOCK_COUNT = 4  # an operation of a partition's `ioctl`
 
 
-def application_of(app: dict[str, bytes]) -> bytes:
-    """Return an ESP32 application without segments, whose digest depends on `app`."""
+def application_of(app: dict[str, bytes], release: int = 0) -> bytes:
+    """Return an ESP32 application without segments, whose digest depends on the arguments."""
     header = bytes([images.MAGIC]).ljust(32, b"\0")
-    return header + hashlib.sha256(repr(sorted(app.items())).encode()).digest()
+    return header + hashlib.sha256(repr((release, sorted(app.items()))).encode()).digest()
 
 
 def journal_partition(board: Board) -> bytes:
@@ -51,6 +52,7 @@ class SimulatedUsb:
     Attributes:
         cable_lasts: A cable is pulled at this check: 1 is the next one. With 0, none is pulled.
         is_online: Whether images can be downloaded.
+        release: The version of the firmware in new images.
         applications: {MAC address: its application, or None if it is blank}. A board that is not
             listed has the firmware without an app.
         on_stop, on_restart: Called with a board when a command stops it, and before it restarts.
@@ -61,6 +63,7 @@ class SimulatedUsb:
         self.deployment = deployment
         self.cable_lasts = 0
         self.is_online = True
+        self.release = 0
         self.applications: dict[str, bytes | None] = {}
         self.on_stop: Callable[[Board], object] = lambda board: None
         self.on_restart: Callable[[Board], object] = lambda board: None
@@ -76,7 +79,7 @@ class SimulatedUsb:
         if self.cable_lasts:
             self.cable_lasts -= 1
             if not self.cable_lasts:
-                raise BoardError("the cable is pulled")
+                raise BoardError(gone_text("its port"))
 
     def repl(self, port: Port) -> "SimulatedRepl":
         return SimulatedRepl(self, self.board_at(port))
@@ -93,7 +96,7 @@ class SimulatedUsb:
     ) -> images.Image:
         if not self.is_online:
             raise ImageError("MicroPython cannot be downloaded", "go online")
-        application = partitions.APPLICATION.address, application_of(app)
+        application = partitions.APPLICATION.address, application_of(app, self.release)
         data = _MACHINE.encode()
         image = SimpleNamespace(version=images.VERSION, application=application, data=data)
         return cast(images.Image, image)
@@ -135,7 +138,7 @@ class _Connection:
         self._usb.on_restart(self._board)
         self._deployment.world.run(_USB_MS)
         settings = provision.config_of(SimulatedRepl(self._usb, self._board))
-        if settings.get("role") == NODE:
+        if settings.get("role") == NODE and self._usb.application_on(self._board):
             node = self._board.node or self._deployment.new_node(settings)
             node.install(self._board, settings)
             node.is_halted = False
@@ -159,7 +162,8 @@ class SimulatedBootloader(_Connection):
         return False
 
     def contents(self) -> Contents:
-        return Contents.RAFTNOW if self._usb.application_on(self._board) else Contents.NOTHING
+        is_blank = self._usb.application_on(self._board) is None
+        return Contents.NOTHING if is_blank else Contents.RAFTNOW
 
     def read(self, address: int, size: int) -> bytes:
         assert (address, size) == (partitions.JOURNAL.address, partitions.JOURNAL.size)
@@ -179,6 +183,9 @@ class SimulatedBootloader(_Connection):
         self._usb.check_cable()
         if not keep_data:
             self._board.erase()
+        # Chip.write writes a new partition table last, and until then the flash counts as blank.
+        self._usb.applications[self._board.mac] = _HALF_WRITTEN if keep_data else None
+        self._usb.check_cable()
         _, self._usb.applications[self._board.mac] = image.application
 
 
@@ -220,7 +227,7 @@ class SimulatedRepl(_Connection):
     def run(self, code: str) -> str:
         """Run a MicroPython snippet with fakes of its modules, and return its output."""
         application = self._usb.application_on(self._board)
-        if application is None:
+        if not application:
             raise NotRunning("there is no firmware on the board", "invalid header: 0xffffffff")
         self._usb.check_cable()
         station = SimpleNamespace(config=lambda _: bytes.fromhex(self._board.mac))

@@ -1,0 +1,57 @@
+"""Advice works as printed, with several boards on USB, and a file that is not the nearest."""
+
+from dataclasses import replace
+
+import pytest
+
+from tests.rigs.fuzz.deployment import advice
+from tests.rigs.fuzz.deployment.provisioning import BoardPool, cluster_of
+from tests.rigs.fuzz.deployment.shell import REBUILD, Command, Shell
+
+pytestmark = pytest.mark.slow
+
+
+def command_for_the_lab(folder, name, voters):
+    """Return a shell, and the command `name` for the first board of a cluster in lab.toml."""
+    pool = BoardPool(1, voters)
+    shell = Shell(pool, folder, print)
+    pool.world.run(3000)
+    return shell, Command(name, shell.main.rename(folder / "lab.toml"), (pool.boards[0],))
+
+
+def follow_advice_of(shell, command):
+    """Follow the advice of `command`, and return its message."""
+    message = shell.run(command)
+    advice.follow(shell, command, message)
+    return message
+
+
+@pytest.mark.parametrize("name, voters", [("update", 3), ("flash", 1)])
+def test_erased_board_is_set_up_again(tmp_path, name, voters):
+    shell, command = command_for_the_lab(tmp_path, name, voters)
+    (board,) = command.boards
+    shell.esptool(f"esptool --port {board.mac} erase-flash", board)
+
+    message = follow_advice_of(shell, command)
+
+    assert f"--port {board.mac} --cluster" in message
+    assert cluster_of(board)
+
+
+def test_node_in_another_socket_becomes_the_link(tmp_path):
+    shell, command = command_for_the_lab(tmp_path, "time set", voters=1)
+    shell.host.usb.move(*command.boards, 9)
+
+    message = follow_advice_of(shell, replace(command, boards=()))
+
+    assert "use-port" in message
+    assert "--cluster" in message
+
+
+def test_rebuild_without_a_link_says_how_to_get_one(tmp_path):
+    shell, command = command_for_the_lab(tmp_path, REBUILD, voters=1)
+    spare = shell.pool.boards[-1]
+    shell.host.usb.plugged = []
+
+    assert follow_advice_of(shell, replace(command, boards=(spare,)))
+    assert cluster_of(spare)
