@@ -10,7 +10,7 @@ A catalogue is a text file with entries like this one:
     + False
 
 `source` says where the bug was seen, and `killers` names the tests that must detect it. Each `in`
-names a function, or `Class.method`, anywhere in raft/ or firmware/. The line marked `-` is an
+names a function, or `Class.method`, anywhere in one of the FOLDERS. The line marked `-` is an
 expression or a simple statement that occurs exactly once there, and the lines marked `+` replace
 it. Code is compared as syntax trees, so files, formatting and comments do not matter.
 """
@@ -29,7 +29,7 @@ from types import ModuleType
 from raftnow.host_ui.client.errors import UserError
 from raftnow.tools.build import ROOT
 
-FOLDERS = ("raft", "firmware")
+FOLDERS = ("raft", "firmware", "tools/boards")
 _CHANGE = re.compile(r"in ([\w.]+)\n- (.+)\n((?:\+ .+\n)+)")
 _MUTANT = re.compile(rf"(.+)\nsource: (.+)\nkillers: (.+)\n((?:{_CHANGE.pattern})+)\n*")
 
