@@ -31,6 +31,7 @@ from raftnow.tools.app.source import evaluated_decorators, parse
 from raftnow.tools.board_sim import framebuf, stdlib
 from raftnow.tools.board_sim.circuit import Circuit
 from raftnow.tools.board_sim.dropped_coroutines import WATCH, DroppedCoroutines, WatchCalls
+from raftnow.tools.board_sim.fakes._mp_args import get_int
 from raftnow.tools.board_sim.filesystem import FileSystem
 from raftnow.tools.board_sim.interfaces import (
     Chip,
@@ -319,7 +320,7 @@ class FakeChip:
 
     def _block_ms(self, ms: int, call: str = "", library_calls: int = 0) -> None:
         """Block the node for `ms`. This is the default `sleep_ms`, if the node supplies none."""
-        self.sleep_us(1000 * ms)
+        self.sleep_us(1000 * get_int(ms))
 
     # The following methods do the job of firmware.board.stopper. They count executed lines,
     # because simulated time does not advance during a step.

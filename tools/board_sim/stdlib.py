@@ -20,6 +20,7 @@ from types import AsyncGeneratorType, ModuleType, SimpleNamespace
 from typing import Any, NoReturn
 
 from raftnow.tools.app import subset
+from raftnow.tools.board_sim.fakes._mp_args import check_ints, get_int, get_str
 from raftnow.tools.board_sim.filesystem import errno, os_error
 from raftnow.tools.image import partitions
 
@@ -219,8 +220,7 @@ def contents(
             names |= {"LOG_" + level: number for number, level in enumerate(_LOG_LEVELS)}
         case "esp32":
             names = {"Partition": Partition, "HEAP_EXEC": 1, "HEAP_DATA": 4}
-            # The heap has one region: (total, free, largest free block, lowest free so far).
-            names["idf_heap_info"] = lambda capabilities: [(_FREE_HEAP,) * 4]
+            names["idf_heap_info"] = _idf_heap_info
             # The first temperature is in °C, and the second in °F.
             names |= {"mcu_temperature": lambda: 40, "raw_temperature": lambda: 104}
         case "gc":
@@ -228,7 +228,7 @@ def contents(
             names |= dict.fromkeys(("mem_alloc", "mem_free"), lambda: _FREE_HEAP)
             names["isenabled"] = lambda: True
         case "machine":
-            names = {"idle": _do_nothing, "disable_irq": lambda: 0, "enable_irq": _do_nothing}
+            names = {"idle": lambda: None, "disable_irq": lambda: 0, "enable_irq": _enable_irq}
         case "micropython":
             names = {"const": _identity, "schedule": schedule}
             names |= dict.fromkeys(("alloc_emergency_exception_buf", "mem_info"), _do_nothing)
@@ -294,6 +294,16 @@ def _do_nothing(*arguments: object) -> None:
     pass
 
 
+def _enable_irq(state: int, /) -> None:
+    check_ints(state)
+
+
+def _idf_heap_info(capabilities: int, /) -> list[tuple[int, ...]]:
+    """Return the one region of the heap: (total, free, largest free block, lowest free so far)."""
+    check_ints(capabilities)
+    return [(_FREE_HEAP,) * 4]
+
+
 def _adapt_struct_function(function: Callable[..., object]) -> Callable[..., object]:
     """Wrap a `struct` function so that its formats, sizes and errors match a board's."""
 
@@ -311,7 +321,7 @@ def _adapt_struct_function(function: Callable[..., object]) -> Callable[..., obj
 
 
 class Partition:
-    """`esp32.Partition`, as far as it describes the flash of a node."""
+    """`esp32.Partition` (ports/esp32/esp32_partition.c), as far as it describes the flash."""
 
     __module__ = "esp32"
     BOOT = 0
@@ -320,7 +330,10 @@ class Partition:
     TYPE_DATA = partitions.TYPE_DATA
     _table = {entry.label: entry for entry in partitions.with_file_system(partitions.RAFTNOW)}
 
-    def __init__(self, which: int | str, block_size: int = 4096) -> None:
+    def __init__(self, which: int | str, block_size: int = 4096, /) -> None:
+        check_ints(block_size)
+        if not isinstance(which, str) and get_int(which) not in (self.BOOT, self.RUNNING):
+            raise ValueError("a partition is a label, BOOT or RUNNING")
         # `which` is a label, BOOT or RUNNING. There is only one application partition, so BOOT and
         # RUNNING both select it.
         self._label = which if isinstance(which, str) else partitions.APPLICATION.label
@@ -329,8 +342,14 @@ class Partition:
 
     @classmethod
     def find(
-        cls, type: int = TYPE_APP, subtype: int = 0xFF, label: str | None = None
+        cls,
+        type: int = TYPE_APP,
+        subtype: int = 0xFF,
+        label: str | None = None,
+        block_size: int = 4096,
     ) -> list["Partition"]:
+        check_ints(type, subtype, block_size)
+        label = None if label is None else get_str(label)
         any_subtype = 0xFF
         return [
             cls(entry.label)

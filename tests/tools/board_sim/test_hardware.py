@@ -289,7 +289,7 @@ def test_every_supported_chip_is_simulated():
         ("import onewire; onewire.OneWire(Pin(35))", "ESP32-S3", "ESP32", "only be input"),
         ("import dht; dht.DHT22(Pin(35))", "ESP32-S3", "ESP32", "only be input"),
         ("machine.SoftI2C(Pin(34), Pin(4))", "ESP32-S3", "ESP32", "only be input"),
-        ("machine.SoftSPI(sck=Pin(34))", "ESP32-S3", "ESP32", "only be input"),
+        ("machine.SoftSPI(sck=Pin(34), mosi=4, miso=5)", "ESP32-S3", "ESP32", "only be input"),
         ("machine.UART(1, tx=34)", "ESP32-S3", "ESP32", "only be input"),
         ("machine.freq(240_000_000)", "ESP32", "ESP32-C3", "frequency must be"),
         ("machine.freq(240_000_000)", "ESP32-C5", "ESP32-C6", "frequency must be"),

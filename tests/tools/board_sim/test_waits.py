@@ -26,7 +26,7 @@ from tests.support.dht_app import READS_A_DHT22
         ("neopixel.NeoPixel(pin, 1000, bpp=4, timing=0).write()", 80),
         ("machine.UART(1, timeout=500).read()", 500),
         ("uart = machine.UART(1, 10_000); uart.write(bytes(100)); uart.init(9600)", 100),
-        ("machine.SoftSPI(40_000_000).write(bytes(15_000))", 100),
+        ("machine.SoftSPI(40_000_000, sck=2, mosi=4, miso=5).write(bytes(15_000))", 100),
         ("machine.SPI(1, 40_000_000).write(bytes(15_000))", 3),
         ("machine.SoftI2C(22, 21, freq=1_000_000).readfrom(0x3C, 4999)", 90),
         ("machine.time_pulse_us(pin, 1, 30_000)", 30),

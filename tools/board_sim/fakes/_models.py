@@ -31,6 +31,9 @@ class Peripherals:
         timers: The number of hardware timers.
         max_mhz: The highest CPU frequency (modmachine.c).
         i2c: The default (SCL, SDA) of each hardware I2C bus (machine_i2c.h).
+        spis: The number of hardware SPI buses (machine_hw_spi.c).
+        uarts: The number of UARTs, including a low-power one (machine_uart.c).
+        adc_bits: The widths that the ADC can have. The last is the default (adc.h).
     """
 
     def __init__(
@@ -47,6 +50,9 @@ class Peripherals:
         flash: str = "",
         usually_flash: str = "",
         max_mhz: int = 240,
+        spis: int = 1,
+        uarts: int = 3,
+        adc_bits: tuple[int, ...] = (12,),
     ) -> None:
         self.pins = _pins(pins)
         self.input_only = _pins(input_only)
@@ -60,6 +66,9 @@ class Peripherals:
         self.timers = timers
         self.max_mhz = max_mhz
         self.i2c = i2c
+        self.spis = spis
+        self.uarts = uarts
+        self.adc_bits = adc_bits
 
 
 _RTC = "0 2 4 12-15 25-27 32-39"
@@ -75,6 +84,8 @@ MODELS = {
         analog="32-39",
         timers=4,
         i2c=(_BUS, (25, 26)),
+        spis=2,
+        adc_bits=(9, 10, 11, 12),
         input_only="34-39",
         flash="6-8 11",
         usually_flash="9-10",
@@ -86,6 +97,9 @@ MODELS = {
         analog="1-20",
         timers=4,
         i2c=(_BUS, _NEWER_BUS),
+        spis=2,
+        uarts=2,
+        adc_bits=(13,),
         input_only="46",
         pulled_down="46",
         ext0="0-21",
@@ -96,6 +110,7 @@ MODELS = {
         analog="1-20",
         timers=4,
         i2c=(_NEWER_BUS, _NEWER_BUS),
+        spis=2,
         ext0="0-21",
         ext1="0-21",
     ),
@@ -104,6 +119,7 @@ MODELS = {
         analog="0-4",
         timers=2,
         i2c=(_NEWER_BUS,),
+        uarts=2,
         gpio="0-5",
         usually_flash="11-13",
         max_mhz=160,

@@ -2,10 +2,12 @@
 
 import _chip
 from _models import MODELS
+from _mp_args import OMITTED, check_ints, get_int
 
 TYPE_CHECKING = False  # MicroPython has no module `typing`
 if TYPE_CHECKING:
     from collections.abc import Callable
+    from typing import Any
 
 DEEPSLEEP = 4
 
@@ -51,7 +53,7 @@ def _warn(pin: int, problem: str) -> None:
 
 
 class Pin:
-    """A GPIO pin. An output remembers its level, also through a reset."""
+    """A GPIO pin (ports/esp32/machine_pin.c). An output keeps its level, also through a reset."""
 
     IN = 1
     OUT = 3
@@ -71,10 +73,10 @@ class Pin:
         """Return the one Pin object for `id`, as a board does. It is created on first use."""
         if isinstance(id, Pin):
             return id
+        if not isinstance(id, int) or get_int(id) not in MODEL.pins:
+            raise pin_error("invalid pin", id, "does not exist")
         pin = cls._pins.get(id)
         if pin is None:
-            if not isinstance(id, int) or id not in MODEL.pins:
-                raise pin_error("invalid pin", id, "does not exist")
             pin = object.__new__(cls)
             pin._id = id
             # An output that was high before a reset stays high.
@@ -85,27 +87,23 @@ class Pin:
             cls._pins[id] = pin
         return pin
 
-    def __init__(
-        self,
-        id: "Pin | int",
-        mode: int | None = None,
-        pull: int | None = -1,
-        value: int | None = None,
-        **strength: object,
-    ) -> None:
-        self.init(mode, pull, value)
+    def __init__(self, id: "Pin | int", *args: int | None, **options: "Any") -> None:
+        self.init(*args, **options)
 
     def init(
         self,
         mode: int | None = None,
         pull: int | None = -1,
-        value: int | None = None,
-        **strength: object,
+        *,
+        value: object = OMITTED,
+        drive: int = DRIVE_2,
+        hold: bool = False,
     ) -> None:
+        check_ints(drive, *[setting for setting in (mode, pull) if setting is not None])
         # A `mode` of None or -1 leaves the mode unchanged. For `pull`, only -1 means unchanged:
         # None switches the resistor off.
         mode = None if mode == -1 else mode
-        if mode is None and pull == -1 and value is None:
+        if mode is None and pull == -1 and value is OMITTED:
             return
         claim(self, is_output=mode in _OUTPUTS)
         _check_pull(self._id, pull)
@@ -118,7 +116,7 @@ class Pin:
             self._mode = mode
         if pull != -1:
             self._pull = pull
-        if value is not None:
+        if value is not OMITTED:
             self._level = 1 if value else 0
 
         # Register the pin as a part of the board: an output is a lamp, and an input is a button.
@@ -147,11 +145,11 @@ class Pin:
     def __repr__(self) -> str:
         return "Pin(%d)" % self._id
 
-    def __call__(self, level: object = None) -> int | None:
+    def __call__(self, level: object = OMITTED) -> int | None:
         return self.value(level)
 
-    def value(self, level: object = None) -> int | None:
-        if level is not None:
+    def value(self, level: object = OMITTED) -> int | None:
+        if level is not OMITTED:
             self._set(1 if level else 0)
             return None
         if self._mode is None:
@@ -173,15 +171,17 @@ class Pin:
         handler: "Callable[[Pin], object] | None" = None,
         trigger: int = IRQ_RISING | IRQ_FALLING,
         wake: int | None = None,
-        **options: object,
     ) -> None:
         """Call `handler(pin)` on the edges that `trigger` selects.
 
         If `wake` is given and `trigger` is WAKE_LOW or WAKE_HIGH, make this pin the ext0 wake-up
         source instead.
         """
+        check_ints(trigger)
         ext0_pins, _ = _chip.wake_sources.get("ext0", ((), False))
         if wake is not None and trigger in (Pin.WAKE_LOW, Pin.WAKE_HIGH):
+            if not isinstance(wake, int) or not 2 <= wake <= 7:
+                raise ValueError("bad wake value")
             if self._id not in MODEL.ext0:
                 raise pin_error("invalid pin for wake", self._id, "is no ext0 pin")
             # Only one pin at a time can be the ext0 source.

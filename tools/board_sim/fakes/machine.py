@@ -20,6 +20,7 @@ from _models import (  # noqa: F401
     ULP_WAKE,
     WDT_RESET,
 )
+from _mp_args import OMITTED, check_ints, get_array, get_buffer, get_float, get_int, no_keywords
 from _pin import DEEPSLEEP, Pin  # noqa: F401
 
 TYPE_CHECKING = False  # MicroPython has no module `typing`
@@ -46,8 +47,11 @@ _RADIO_MHZ = 80  # Below this CPU frequency, the bus is too slow for the radio.
 _cpu_hz = 160_000_000
 _PWM_HZ = 5000
 _PWM_HZ_MAX = 40000000
+_U10_MAX = 1023
 _U16_MAX = 65535
-_ADC_UV = 1100000  # full scale without attenuation, in microvolts
+_SECOND_NS = 1_000_000_000
+# The full scale for each attenuation, from ESP-IDF's ADC guide for the S3. Other chips differ.
+_ADC_UV = (950_000, 1_250_000, 1_750_000, 3_100_000)
 _BUSES = ("I2C", "SoftI2C", "SPI", "SoftSPI", "UART")
 
 
@@ -60,12 +64,12 @@ def __getattr__(name: str) -> type:
     raise AttributeError(name)
 
 
-def freq(hz: int | None = None) -> int | None:
+def freq(hz: int = OMITTED) -> int | None:
     """Return or set the CPU frequency. It has no effect on the speed of a fake chip."""
     global _cpu_hz
-    if hz is None:
+    if hz is OMITTED:
         return _cpu_hz
-    mhz = hz // 1_000_000
+    mhz = get_int(hz) // 1_000_000
     if mhz not in _CPU_MHZ or mhz > _pin.MODEL.max_mhz:
         fastest = ", 160MHz or 240MHz" if _pin.MODEL.max_mhz == 240 else " or 160MHz"
         raise ValueError("frequency must be 20MHz, 40MHz, 80Mhz" + fastest)
@@ -84,7 +88,7 @@ def soft_reset() -> None:
 
 def deepsleep(ms: int) -> None:
     """Sleep for `ms` with only the RTC running, then reset. Indefinite sleep is unsupported."""
-    _chip.end("deepsleep", asleep_ms=ms)
+    _chip.end("deepsleep", asleep_ms=get_int(ms))
 
 
 def reset_cause() -> int:
@@ -122,12 +126,13 @@ mem32 = _Words()
 
 
 class WDT:
-    """The single task watchdog. Constructing it again changes its timeout."""
+    """The one task watchdog (extmod/machine_wdt.c). Constructing it again changes its timeout."""
 
     _timeout_ms = 5000
     _reported_ms = 0
 
     def __init__(self, id: int = 0, timeout: int = 5000) -> None:
+        check_ints(id, timeout)
         if id != 0:
             raise ValueError("")  # A board's error has no text either.
         if timeout <= 0:
@@ -162,7 +167,7 @@ class Timer:
 
     def __new__(cls, id: int, **options: object) -> "Timer":
         """Return the one Timer object for `id`, as a board does. It is created on first use."""
-        if not 0 <= id < _pin.MODEL.timers:
+        if not 0 <= get_int(id) < _pin.MODEL.timers:
             raise ValueError("invalid Timer number")
         if id not in cls._timers:
             timer = object.__new__(cls)
@@ -196,13 +201,14 @@ class Timer:
         chip, a timer without a `callback` raises TypeError when it expires.
         """
         self.deinit()
+        check_ints(mode, period, tick_hz)
         if hard:
             raise ValueError("hard Timers are not implemented")
 
         self._mode = mode
         self._callback = callback  # As on a chip, even `deinit` does not free it.
         if freq is not None:
-            self._period_ms = 1000 / freq
+            self._period_ms = 1000 / get_float(freq)
         elif period >= 0:
             self._period_ms = 1000 * period / tick_hz
         else:
@@ -223,24 +229,25 @@ class RTC:
     def __repr__(self) -> str:
         return "<RTC>"
 
-    def memory(self, data: bytes | str | None = None) -> bytes | None:
+    def memory(self, data: bytes | str = OMITTED) -> bytes | None:
         """Return the contents of the RTC memory, or replace them with `data`."""
         # The first two bytes of the memory hold the length of the data, which follows.
         store = _chip.rtc
-        if data is None:
+        if data is OMITTED:
             store.seek(0)
             size = int.from_bytes(store.read(2), "little")
             return store.read(size)
-        data = data.encode() if isinstance(data, str) else bytes(memoryview(data))
+        data = get_buffer(data)
         if len(data) > 2048:
             raise ValueError("buffer too long")
         store.seek(0)
         store.write(len(data).to_bytes(2, "little") + data)
 
-    def datetime(self, new: tuple[int, ...] | None = None) -> tuple[int, ...] | None:
+    def datetime(self, new: tuple[int, ...] = OMITTED) -> tuple[int, ...] | None:
         """Return the date and time, or set them to `new`, whose weekday is ignored."""
-        if new is not None:
-            year, month, day, _, hour, minute, second, microsecond = new
+        if new is not OMITTED:
+            year, month, day, _, hour, minute, second, microsecond = get_array(new)
+            check_ints(microsecond)
             seconds = time.mktime((year, month, day, hour, minute, second, 0, 0))
             _chip.rtc_time["offset_us"] = seconds * 1000000 + microsecond - _chip.ticks_us()
             return None
@@ -250,7 +257,7 @@ class RTC:
 
     def init(self, new: tuple[int, ...]) -> None:
         """Set the clock. Unlike in `datetime`, the hour directly follows the day."""
-        year, month, day, hour, minute, second, _, microsecond = new
+        year, month, day, hour, minute, second, _, microsecond = get_array(new)
         self.datetime((year, month, day, 0, hour, minute, second, microsecond))
 
 
@@ -258,16 +265,18 @@ class Signal:
     """A pin that may be active low. It takes a Pin, or the arguments for one."""
 
     def __init__(self, pin: Pin | int, *args: int, invert: bool = False, **options: object) -> None:
+        if isinstance(pin, Pin) and (args or options):
+            raise TypeError("with a Pin, Signal takes only the keyword `invert`")
         self._invert = 1 if invert else 0
         if invert and "value" in options:
             options["value"] = not options["value"]
         self._pin = Pin(pin, *args, **options)
 
-    def __call__(self, level: object = None) -> int | None:
+    def __call__(self, level: object = OMITTED) -> int | None:
         return self.value(level)
 
-    def value(self, level: object = None) -> int | None:
-        if level is None:
+    def value(self, level: object = OMITTED) -> int | None:
+        if level is OMITTED:
             return (1 if self._pin.value() else 0) ^ self._invert
         self._pin.value(not level if self._invert else level)
 
@@ -284,6 +293,7 @@ def time_pulse_us(pin: Pin | int, pulse_level: int, timeout_us: int = 1000000) -
     Return -2 if no pulse begins within the timeout, and -1 if the pulse does not end within it.
     """
     pin = Pin(pin)
+    check_ints(timeout_us)
     level = 1 if pulse_level else 0
     if _wait_for_level(pin, level, timeout_us) is None:
         return -2
@@ -306,77 +316,110 @@ def _wait_for_level(pin: Pin, level: int, timeout_us: int) -> int | None:
 
 
 class PWM:
-    """A PWM output, such as a dimmed lamp or a buzzer."""
+    """A PWM output, such as a dimmed lamp or a buzzer (ports/esp32/machine_pwm.c)."""
 
-    def __init__(self, dest: Pin | int, freq: int = _PWM_HZ, **duty: int) -> None:
+    def __init__(self, dest: Pin | int, freq: int = -1, **options: int) -> None:
         self._pin = _pin.number_of(dest if isinstance(dest, Pin) else Pin(dest, Pin.OUT))
         if self._pin in _pin.MODEL.input_only:
             raise ValueError("invalid pin")
         _pin.claim(self._pin, is_output=True)
+        self._reset()
+        self.init(freq, **options)
+
+    def _reset(self) -> None:
         self._duty = _U16_MAX // 2 + 1  # The default is 50 %.
-        self._hz = 0
-        self.init(freq, **duty)
+        self._hz = 0  # The output is inactive.
+        self._is_inverted = False
 
     def __repr__(self) -> str:
         return "PWM(Pin(%d), freq=%d, duty_u16=%d)" % (self._pin, self._hz, self._duty)
 
     def init(
         self,
-        freq: int | None = None,
-        duty: int | None = None,
-        duty_u16: int | None = None,
-        duty_ns: int | None = None,
+        freq: int = -1,
+        *,
+        duty: int = -1,
+        duty_u16: int = -1,
+        duty_ns: int = -1,
+        invert: object = OMITTED,
+        lightsleep: object = False,
     ) -> None:
-        if freq is not None:
-            if not 0 < freq <= _PWM_HZ_MAX:
-                raise ValueError("frequency must be from 1Hz to 40MHz")
-            self._hz = freq
+        check_ints(freq, duty, duty_u16, duty_ns)
+        hz = (self._hz or _PWM_HZ) if freq == -1 else _check_frequency(freq)
         # The duty cycle may be given in 10 bits or in nanoseconds, but is stored in 16 bits.
-        if duty is not None:
-            duty_u16 = _check_duty(duty, 1023) * _U16_MAX // 1023
-        if duty_ns is not None:
-            high_ns_per_second = duty_ns * self._hz
-            duty_u16 = high_ns_per_second * _U16_MAX // 1_000_000_000
-        if duty_u16 is not None:
+        if duty_u16 >= 0:
             self._duty = _check_duty(duty_u16, _U16_MAX)
-        _chip.tell({"pin": self._pin, "level": self._duty / _U16_MAX, "hz": self._hz})
-        _chip.set_pad(self._pin, self._duty / _U16_MAX, 0)
+        elif duty_ns >= 0:
+            _check_duty(duty_ns, self._period_ns())
+            self._duty = min(duty_ns * hz * _U16_MAX // _SECOND_NS, _U16_MAX)
+        elif duty >= 0:
+            self._duty = _check_duty(duty, _U10_MAX) * _U16_MAX // _U10_MAX
+        self._hz = hz
+        if invert is not OMITTED:
+            self._is_inverted = bool(invert)
+
+        high = _U16_MAX - self._duty if self._is_inverted else self._duty
+        _chip.tell({"pin": self._pin, "level": high / _U16_MAX, "hz": hz})
+        _chip.set_pad(self._pin, high / _U16_MAX, 0)
 
     def deinit(self) -> None:
-        _chip.tell({"pin": self._pin, "level": 0})
-        _chip.set_pad(self._pin, 0, 0)  # The pin is driven low, and has no pull-up.
+        idle_level = 1 if self._is_inverted else 0
+        self._reset()
+        _chip.tell({"pin": self._pin, "level": idle_level})
+        _chip.set_pad(self._pin, idle_level, 0)  # The pin is still driven, and has no pull-up.
 
-    def freq(self, hz: int | None = None) -> int | None:
-        if hz is None:
+    def _check_active(self) -> None:
+        if not self._hz:
+            raise RuntimeError("PWM is inactive")
+
+    def _period_ns(self) -> int:
+        if not self._hz:  # MicroPython 1.27 raises this even in the constructor.
+            raise RuntimeError("PWM is inactive: start it first, and then call `duty_ns`")
+        return round(_SECOND_NS / self._hz)
+
+    @no_keywords
+    def freq(self, hz: int = OMITTED) -> int | None:
+        self._check_active()
+        if hz is OMITTED:
             return self._hz
-        self.init(freq=hz)
+        self.init(freq=_check_frequency(hz))
 
-    def duty(self, duty: int | None = None) -> int | None:
-        if duty is None:
+    @no_keywords
+    def duty(self, duty: int = OMITTED) -> int | None:
+        self._check_active()
+        if duty is OMITTED:
             # Scale from 16 bits to 10 bits, and round to the nearest value.
-            return (self._duty * 1023 + _U16_MAX // 2) // _U16_MAX
-        self.init(duty=duty)
+            return (self._duty * _U10_MAX + _U16_MAX // 2) // _U16_MAX
+        self.init(duty=_check_duty(duty, _U10_MAX))
 
-    def duty_u16(self, duty: int | None = None) -> int | None:
-        if duty is None:
+    @no_keywords
+    def duty_u16(self, duty: int = OMITTED) -> int | None:
+        self._check_active()
+        if duty is OMITTED:
             return self._duty
-        self.init(duty_u16=duty)
+        self.init(duty_u16=_check_duty(duty, _U16_MAX))
 
-    def duty_ns(self, duty: int | None = None) -> int | None:
-        if duty is None:
-            high_ns_per_second = self._duty * 1_000_000_000 // _U16_MAX
-            return high_ns_per_second // self._hz
-        self.init(duty_ns=duty)
+    @no_keywords
+    def duty_ns(self, duty: int = OMITTED) -> int | None:
+        if duty is OMITTED:
+            return self._duty * self._period_ns() // _U16_MAX
+        self.init(duty_ns=_check_duty(duty, self._period_ns()))
+
+
+def _check_frequency(hz: int) -> int:
+    if not 0 < get_int(hz) <= _PWM_HZ_MAX:
+        raise ValueError("frequency must be from 1Hz to 40MHz")
+    return hz
 
 
 def _check_duty(duty: int, maximum: int) -> int:
-    if not 0 <= duty <= maximum:
+    if not 0 <= get_int(duty) <= maximum:
         raise ValueError("duty must be from 0 to %d" % maximum)
     return duty
 
 
 class ADC:
-    """An analog input that reads the position of a slider."""
+    """An analog input that reads the position of a slider (ports/esp32/machine_adc.c)."""
 
     ATTN_0DB = 0
     ATTN_2_5DB = 1
@@ -386,12 +429,13 @@ class ADC:
     WIDTH_10BIT = 10
     WIDTH_11BIT = 11
     WIDTH_12BIT = 12
+    WIDTH_13BIT = 13
 
-    def __init__(self, pin: Pin | int, atten: int = ATTN_0DB) -> None:
+    def __init__(self, pin: Pin | int, *, atten: int = -1) -> None:
         self._pin = _pin.number_of(pin if isinstance(pin, Pin) else Pin(pin))
         if self._pin not in _pin.MODEL.analog:
             raise _pin.pin_error("invalid pin", self._pin, "has no ADC that works with the radio")
-        self._bits = ADC.WIDTH_12BIT
+        self.init(atten=atten)
         # The first reading registers the slider as a part of the board.
         self._read_slider()
 
@@ -405,12 +449,21 @@ class ADC:
             raise ValueError("set the input of a simulated ADC from 0 to 1, not %g" % share)
         return share
 
-    def init(self, atten: int = ATTN_0DB) -> None:
-        pass  # The slider covers the whole range, whatever the attenuation.
+    def init(self, *, atten: int = -1) -> None:
+        self.atten(ADC.ATTN_11DB if atten == -1 else atten)
+        self._bits = _pin.MODEL.adc_bits[-1]
 
-    atten = init
+    @no_keywords
+    def atten(self, atten: int) -> None:
+        """Set the range of `read_uv`. The slider always covers the whole range."""
+        if not ADC.ATTN_0DB <= get_int(atten) <= ADC.ATTN_11DB:
+            raise ValueError("invalid attenuation")
+        self._full_scale_uv = _ADC_UV[atten]
 
+    @no_keywords
     def width(self, bits: int) -> None:
+        if get_int(bits) not in _pin.MODEL.adc_bits:
+            raise ValueError("invalid bit-width")
         self._bits = bits
 
     def read(self) -> int:
@@ -421,4 +474,4 @@ class ADC:
         return round(self._read_slider() * _U16_MAX)
 
     def read_uv(self) -> int:
-        return round(self._read_slider() * _ADC_UV)
+        return round(self._read_slider() * self._full_scale_uv)

@@ -4,12 +4,18 @@ import time
 
 import _chip
 import _pin
+from _mp_args import get_int
 
 
 class NeoPixel:
     """A strip of `n` LEDs at `pin`. `bpp` is 3 (RGB) or 4 (RGBW)."""
 
     def __init__(self, pin: _pin.Pin, n: int, bpp: int = 3, timing: int = 1) -> None:
+        # The errors are those of micropython-lib's driver, which keeps the colours in a bytearray.
+        if get_int(n * bpp) < 0:
+            raise MemoryError("memory allocation failed")
+        if not isinstance(pin, _pin.Pin):
+            raise AttributeError("'%s' object has no attribute 'init'" % type(pin).__name__)
         _pin.claim(pin, is_output=True)
         self.pin = pin
         self.n = n
@@ -22,15 +28,16 @@ class NeoPixel:
         return self.n
 
     def __setitem__(self, at: int, colour: tuple[int, ...]) -> None:
-        # The errors have the same texts as in MicroPython's driver.
-        if len(colour) < self.bpp:
-            raise IndexError("tuple index out of range")
-        if not 0 <= at < self.n:
-            raise IndexError("bytearray index out of range")
-        self._colours[at] = tuple([part & 255 for part in colour[: self.bpp]])
+        parts = [colour[index] & 255 for index in range(self.bpp)]
+        self._colours[self._check_index(at)] = tuple(parts)
 
     def __getitem__(self, at: int) -> tuple[int, ...]:
-        return self._colours[at]
+        return self._colours[self._check_index(at)]
+
+    def _check_index(self, at: int) -> int:
+        if not -self.n <= get_int(at) < self.n:
+            raise IndexError("bytearray index out of range")
+        return at
 
     def fill(self, colour: tuple[int, ...]) -> None:
         for at in range(self.n):

@@ -7,6 +7,7 @@ but its behaviour at the wraparound is not tested.
 
 import _chip
 import utime as _host
+from _mp_args import check_ints, get_array, get_float, get_int
 from micropython import const
 
 _MASK = const((1 << 30) - 1)
@@ -54,14 +55,18 @@ def ticks_diff(end: int, start: int) -> int:
 
 
 def sleep(seconds: float) -> None:
-    sleep_ms(int(seconds * 1000))
+    sleep_ms(int(get_float(seconds) * 1000))
 
 
 def sleep_ms(ms: int) -> None:
-    sleep_us(ms * 1000)
+    _sleep_us(get_int(ms) * 1000)
 
 
 def sleep_us(us: int) -> None:
+    _sleep_us(get_int(us))
+
+
+def _sleep_us(us: int) -> None:
     end = _host.ticks_us() + us
     # The host's sleep ends early when a callback is scheduled. MicroPython runs the callback, and
     # this loop then sleeps for the remaining time.
@@ -87,6 +92,8 @@ def _rtc_us() -> int:
 def gmtime(seconds: int | None = None) -> tuple[int, ...]:
     if seconds is None:
         seconds = time()
+    if not isinstance(seconds, int):  # Unlike other integers, a time may exceed 31 bits.
+        seconds = get_int(seconds)
     # A board counts from the year 2000, and its result has only 8 fields.
     return _host.gmtime(seconds + _EPOCH_2000)[:8]
 
@@ -95,5 +102,12 @@ localtime = gmtime
 
 
 def mktime(fields: tuple[int, ...]) -> int:
+    if len(get_array(fields)) not in (8, 9):
+        raise TypeError("mktime needs a tuple of length 8 or 9")
+    year, month, day, hour, minute, second = fields[:6]
+    check_ints(year, month, day, hour, minute, second)
+    # Each field may be out of range (shared/timeutils). CPython allows that for all but the month.
+    years, months = divmod(month - 1, 12)
+    fields = year + years, months + 1, day, hour, minute, second, 0, 0
     # The host's `mktime` uses the time zone, which must be UTC.
     return _host.mktime(fields) - _EPOCH_2000
