@@ -29,7 +29,7 @@ from raftnow.tools.image import ImageError, images
 from raftnow.tools.image.application import Application
 from raftnow.tools.image.freeze import freeze
 from tests.rigs.chip import functions
-from tests.rigs.chip.rom import ARITHMETIC, LIBRARY, PATHS, SPEED, TYPES
+from tests.rigs.chip.rom import ARITHMETIC, IGNORED, LIBRARY, PATHS, SPEED, TYPES
 
 STUB_HARDWARE = pathlib.Path(__file__).with_name("stub_hardware.py")
 
@@ -327,6 +327,8 @@ class OfficialInterpreter:
             self._replace(at, signature, function)
         for at, is_in in PATHS.items():
             self._replace(at, "II>I", functools.partial(self._span, is_in))
+        for at in IGNORED:
+            self.put(at, _RET)
 
         randomness = random.Random(0)
         self._replace(SPEED, ">I", lambda: _REPORTED_MHZ)

@@ -7,6 +7,11 @@ from functools import partial
 
 # The function that returns the processor's speed in MHz.
 SPEED = 0x40000584
+# Functions that only act on hardware, so they can return at once.
+IGNORED = (
+    0x40000050,  # ets_delay_us
+    0x400005C8,  # gpio_pad_select_gpio
+)
 
 # Functions of the C library, as machine code, because they are called very often.
 _MOVE = (
