@@ -183,7 +183,7 @@ def flash(survey: Survey, options: Options) -> Plan:
 
     nodes = {entry.id for entry in outcome.boards if entry.role == NODE}
     if outcome.nodes and nodes and (nodes | survey.heard.members) <= without_memory:
-        raise Refusal(_describe_lost_cluster(survey))
+        raise Refusal(_describe_lost_cluster(survey, options))
     founders = () if survey.cluster.nodes else tuple(outcome.nodes)
     if founders:
         warnings += tuple(_doubts_about_founding(survey))
@@ -198,9 +198,10 @@ def _has_all_files(row: Row, config: NodeConfig | CollectorConfig) -> bool:
     return has_config and board.has_start_files and board.app == row.app and not row.losses
 
 
-def _describe_lost_cluster(survey: Survey) -> str:
+def _describe_lost_cluster(survey: Survey, options: Options) -> str:
+    app = ["--app", str(options.app_path)] if options.app_path else []
     ports = [word for board in survey.boards for word in ("--port", board.port.name)]
-    rebuild = survey.cluster.command("cluster", "rebuild", "--from", "BACKUP", *ports)
+    rebuild = survey.cluster.command("cluster", "rebuild", "--from", "BACKUP", *app, *ports)
     destroy = survey.cluster.command("cluster", "destroy", *ports)
     doubt = ""
     if not survey.heard.members:
@@ -232,7 +233,7 @@ def _require_one_founding(survey: Survey) -> None:
         raise Refusal(
             f"{survey.path} is a copy from before the cluster was founded, as {witnesses[0]} shows,"
             " and would found it a second time. Use the newer file. If that is lost, move this one"
-            " away, and run this again to adopt the cluster"
+            " away, and run this again with one of the nodes among the boards, to adopt the cluster"
         )
 
 

@@ -58,7 +58,7 @@ def rebuild(session: Session, ports: Sequence[Port], options: Options) -> list[s
         bare_nodes = _without_app(steps, rebuilding)
         backup.try_restore(KeyValueStore(rebuilding.cluster.bytes_max), succession.values)
         steps.confirm(rebuilding, facts)
-        contents = _fresh_backup(facts, succession)
+        contents = _fresh_backup(session, facts, succession)
         values = contents.values
         backup.try_restore(KeyValueStore(rebuilding.cluster.bytes_max), values)
 
@@ -157,7 +157,7 @@ def _without_app(steps: Steps, rebuilding: Plan) -> list[Row]:
     return rows
 
 
-def _fresh_backup(facts: Survey, succession: Succession) -> backup.Backup:
+def _fresh_backup(session: Session, facts: Survey, succession: Succession) -> backup.Backup:
     """Return the backup to restore. The apps have gone on writing while the user was asked."""
     facts = succession.earlier or facts
     if succession.source or not facts.heard.store:
@@ -165,6 +165,7 @@ def _fresh_backup(facts: Survey, succession: Succession) -> backup.Backup:
     if facts.heard.has_leader:
         with contextlib.suppress(LinkError), Link.to(facts.heard.via or facts.cluster) as link:
             return backup.take(link, facts.cluster)
+        session.say("the leader no longer answers, so the copy from before the question is used")
     return facts.heard.store
 
 
@@ -227,7 +228,7 @@ def _report(session: Session, old: ClusterConfig, keys: str, options: Options) -
     yield f"Rebuilt cluster {new.name}, with {keys}. Replace your other copies of {new.path}."
     if absent := [entry.label for entry in new.boards if not entry.is_ready]:
         command = session.command("flash", app=options.app_path)
-        yield f"Add these with {command}: {', '.join(absent)}."
+        yield f"Add these with {command}, one at a time: {', '.join(absent)}."
         removal = session.command("cluster", "remove", "NODE")
         yield f"For a node that is gone for good, run {removal}."
     is_collector_flashed = any(entry.role == COLLECTOR and entry.is_ready for entry in new.boards)

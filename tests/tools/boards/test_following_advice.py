@@ -4,6 +4,7 @@ from dataclasses import replace
 
 import pytest
 
+from raftnow.tools.sim.environment import Violation
 from tests.rigs.fuzz.deployment import advice
 from tests.rigs.fuzz.deployment.provisioning import BoardPool, cluster_of
 from tests.rigs.fuzz.deployment.shell import REBUILD, Command, Shell
@@ -55,3 +56,20 @@ def test_rebuild_without_a_link_says_how_to_get_one(tmp_path):
 
     assert follow_advice_of(shell, replace(command, boards=(spare,)))
     assert cluster_of(spare)
+
+
+def test_advice_that_succeeds_at_something_else_does_not_count(tmp_path):
+    shell, command = command_for_the_lab(tmp_path, REBUILD, voters=1)
+    line = f'raftnow time set --cluster "{command.file}"'
+
+    with pytest.raises(Violation, match="does something else"):
+        advice.follow(shell, command, f"The rebuild is unfinished: run '{line}' again")
+
+
+def test_advice_for_a_lost_cluster_keeps_the_app(tmp_path, app_file):
+    shell, command = command_for_the_lab(tmp_path, "flash", voters=1)
+    (board,) = command.boards
+    shell.esptool(f"esptool --port {board.mac} erase-flash", board)
+    app = app_file("async def main(cluster):\n    pass\n")
+
+    assert "--from BACKUP --app" in shell.run(command.with_options("--app", str(app)))

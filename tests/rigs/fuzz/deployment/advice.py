@@ -16,7 +16,7 @@ from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.tools.cluster import backup
 from tests.rigs.fuzz.deployment.deployment import Board
 from tests.rigs.fuzz.deployment.provisioning import cluster_in, cluster_of, config_of
-from tests.rigs.fuzz.deployment.shell import Command, Shell, selftest_end
+from tests.rigs.fuzz.deployment.shell import REBUILD, Command, Shell, selftest_end
 
 _STEPS_MAX = 4
 _TRIAL_MS = 120_000
@@ -130,8 +130,10 @@ class Failure:
         raise _Impossible("the newer file is lost")
 
     def move_file_away(self) -> Next:
+        members = [board for board in self._nodes if self._usb.application_on(board)]
+        boards = dict.fromkeys([*self._command.boards, *members[:1]])
         self._command.file.unlink()
-        return [replace(self._command, may_adopt=True)]
+        return [replace(self._command, boards=(*boards,), may_adopt=True)]
 
     # Boards
 
@@ -244,7 +246,7 @@ REMEDIES: dict[str, Callable[..., Next]] = {
     # No link, or no leader
     rf"if (\w+) is a node, run {_COMMAND} once": Failure.use_port_if_node,
     r"is this host in (?:the|its) network": Failure.join_network,
-    r"plug a node into the socket at which it was flashed": Failure.plug_in_node,
+    r"plug (?:a|another) node into the socket at which it was flashed": Failure.plug_in_node,
     r"[Ss]witch (?:[\w ]+ )?on\b|power them all": Failure.switch_nodes_on,
     r"plug in all boards, and run .* \((.*) may still run": Failure.power_tested_nodes,
     r"If no node has it any more, name a backup with --from": Failure.name_backup_if_no_node,
@@ -257,12 +259,13 @@ REMEDIES: dict[str, Callable[..., Next]] = {
 
 def require_known(shell: Shell, message: str) -> None:
     """Check a `message` that the operator ignores."""
-    if not any(re.search(pattern, message) for pattern in REMEDIES):
+    if not any(re.search(pattern, message) for pattern in REMEDIES.keys() - {_NO_LEADER}):
         raise shell.pool.world.violation("advice", "there is none in: " + message)
 
 
 def follow(shell: Shell, command: Command, message: str) -> None:
     """Follow the advice of the failed `command`, until its aim is reached or proves impossible."""
+    first = command
     waiting: list[Command] = []
     steps: Counter[str] = Counter()
     while message:
@@ -281,6 +284,19 @@ def follow(shell: Shell, command: Command, message: str) -> None:
         while waiting and not message:
             command = waiting.pop(0)
             message = shell.run(command)
+    if not _has_same_aim(first, command):
+        facts = f"it leads from {first.words} to {command.words}, which does something else"
+        raise shell.pool.world.violation("advice", facts)
+
+
+def _has_same_aim(first: Command, last: Command) -> bool:
+    """Return whether the success of `last` gives the operator what `first` was to do."""
+    if "--app" in first.options and "--app" not in last.options:
+        return False
+    # A rebuild flashes the boards of a lost cluster, and `flash` does the last phase of a rebuild.
+    if {first.name, last.name} <= {"flash", REBUILD}:
+        return not ClusterConfig.load(last.file).restore_from
+    return first.name == last.name
 
 
 def _apply_remedy(shell: Shell, command: Command, message: str) -> list[Command]:

@@ -46,7 +46,7 @@ _CHORES_MAX = 12
 _STATUS_TRIES = 3
 _STATUS_PAUSE_MS = 5000
 _TIME_ERROR_S = 2
-_WEAK_LINK = "has a weak signal", "do not reach this host", "has not answered every question"
+_WEAK_LINK = "has a weak signal", "do not reach this host"
 
 
 class Ending:
@@ -381,6 +381,8 @@ class Ending:
             return "full" in self._deployment.features
         if any(text in what for text in _WEAK_LINK):
             return True
+        if "has not answered every question" in what:
+            return any(node.loss for node in report["nodes"])
 
         nodes = self._deployment.nodes(with_battery=True)
         if "restarts often" in what:

@@ -332,13 +332,13 @@ class Shell:
         self._world.run(_SETTLE_MS)
 
         pool.check_saved(self._saved)
-        if _UNCHANGED in error and _content_of(file) != content:
+        if _UNCHANGED in error.lower() and _content_of(file) != content:
             self._fail(f"changes {file.name}")
         if (content := _content_of(file)) and content not in self.versions:
             self.versions.append(content)
         for board, old_cluster in clusters.items():
             permitted = self._permitted(board, old_cluster, name) | _announced(command)
-            if _UNCHANGED in error or board in successors:
+            if _UNCHANGED in error.lower() or board in successors:
                 permitted = set()
             if changed := self.host.changed[board.mac] - permitted:
                 self._fail(f"changes the {' and '.join(sorted(changed))} of board {board.mac}")
