@@ -45,7 +45,7 @@ def may_change(raft: "RaftState") -> bool:
     return not is_transferring and not raft.log.is_exhausted() and is_settled(raft)
 
 
-def change(raft: "RaftState", member: int, incarnation: int, role: int, chip: int) -> int:
+def change(raft: "RaftState", member: int, incarnation: int, role: int, chip_id: int) -> int:
     """Append a configuration in which one member is changed or added. Leader only.
 
     Args:
@@ -53,7 +53,7 @@ def change(raft: "RaftState", member: int, incarnation: int, role: int, chip: in
         member: The member's id.
         incarnation: Its incarnation.
         role: VOTER, LEARNER or REMOVED.
-        chip: Its 30-bit chip id, or 0 if that is unknown.
+        chip_id: Its 30-bit chip id, or 0 if that is unknown.
 
     Returns:
         The log index of the new configuration.
@@ -76,7 +76,7 @@ def change(raft: "RaftState", member: int, incarnation: int, role: int, chip: in
     if raft.configuration.may_have_dropped(member):
         assert incarnation >= raft.configuration.next_incarnation(member)
 
-    new = raft.configuration.changed(member, incarnation, role, chip)
+    new = raft.configuration.changed(member, incarnation, role, chip_id)
     if len(new.voters) + len(new.learners) > NODES_MAX:
         raise ValueError("a cluster has at most %d nodes: remove one first" % NODES_MAX)
 
@@ -139,7 +139,7 @@ def change_role(raft: "RaftState", member: int, role: int) -> int:
         ChangePending: As for `change`.
         ValueError: As for `change`, or the node is not a member or already has that role.
     """
-    incarnation, current_role, chip = raft.configuration.find(member)
+    incarnation, current_role, chip_id = raft.configuration.find(member)
     if current_role == REMOVED or current_role == role:
         raise ValueError("node %d is not a member, or already has that role" % member)
-    return change(raft, member, incarnation, role, chip)
+    return change(raft, member, incarnation, role, chip_id)

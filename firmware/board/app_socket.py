@@ -53,7 +53,7 @@ def __getattr__(name: str) -> "Any":
         from raftnow.firmware.board import waiting_socket
 
         unload("board.waiting_socket")
-        waiting_socket.chip = original
+        waiting_socket.lwip = original
         waiting_socket.backend = backend
         loaded = waiting_socket
     return getattr(loaded, name)

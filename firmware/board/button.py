@@ -27,9 +27,9 @@ def button() -> int:
 def default_button(name: str) -> int:
     """Return the BOOT button's GPIO on a board whose os.uname().machine is `name`."""
     # For example, "ESP32C3 module with ESP32-C3" gives "C3".
-    chip = name.upper().replace("-", "").split("ESP32")[-1]
+    model = name.upper().replace("-", "").split("ESP32")[-1]
     for prefix, pin in _BUTTONS:
-        if chip.startswith(prefix):
+        if model.startswith(prefix):
             return pin
     return 0
 

@@ -18,7 +18,7 @@ class ChipIdentity:
     """The identity of this board.
 
     Attributes:
-        chip: A 30-bit chip id, derived from the MAC address.
+        chip_id: A 30-bit chip id, derived from the MAC address.
         numbers: A firmware.board.nvs.NvsIntegers.
     """
 
@@ -26,7 +26,7 @@ class ChipIdentity:
         # The MAC address is used, because all ESP32-C6 or C5 chips of a batch have the same
         # machine.unique_id() (esp-idf #18062).
         mac = network.WLAN(network.STA_IF).config("mac")
-        self.chip = crc32(mac) & 0x3FFFFFFF
+        self.chip_id = crc32(mac) & 0x3FFFFFFF
         self.numbers = NvsIntegers()
 
     def has_joined(self) -> bool:

@@ -94,9 +94,9 @@ class Configuration:
 
     def find(self, member: int) -> tuple[int, int, int]:
         """Return (incarnation, role, chip) for id `member`, or (0, REMOVED, 0) if it is unused."""
-        for node_id, incarnation, role, chip in self.members:
+        for node_id, incarnation, role, chip_id in self.members:
             if node_id == member:
-                return incarnation, role, chip
+                return incarnation, role, chip_id
         return 0, REMOVED, 0
 
     def role_of(self, member: int) -> int:
@@ -120,29 +120,29 @@ class Configuration:
         incarnation, _, _ = self.find(member)
         return incarnation + 1
 
-    def changed(self, member: int, incarnation: int, role: int, chip: int) -> "Configuration":
+    def changed(self, member: int, incarnation: int, role: int, chip_id: int) -> "Configuration":
         """Return a copy in which the member with id `member` is replaced or added."""
         others = [m for m in self.members if m[_ID] != member]
         if len(others) >= MEMBERS_MAX:
             # Make room by forgetting a removed node; REMOVED is the lowest role. There always is
             # such a node, because MEMBERS_MAX exceeds NODES_MAX.
             others.remove(min(others, key=lambda m: m[_ROLE]))
-        return Configuration(others + [(member, incarnation, role, chip)])
+        return Configuration(others + [(member, incarnation, role, chip_id)])
 
-    def with_chips(self, chips: dict[int, int]) -> "Configuration":
-        """Return a copy in which unknown chip ids are filled in from `chips`, keyed by node id."""
+    def with_chip_ids(self, chip_ids: dict[int, int]) -> "Configuration":
+        """Return a copy in which unknown chip ids are filled in from `chip_ids`, keyed by node id."""
         members = []
-        for member, incarnation, role, chip in self.members:
-            if chip == 0:
-                chip = chips.get(member, 0)
-            members.append((member, incarnation, role, chip))
+        for member, incarnation, role, chip_id in self.members:
+            if chip_id == 0:
+                chip_id = chip_ids.get(member, 0)
+            members.append((member, incarnation, role, chip_id))
         return Configuration(members)
 
     def encode(self) -> bytes:
         """Return the data of a CONFIGURATION entry."""
         data = bytearray(_MEMBER_SIZE * len(self.members))
-        for i, (member, incarnation, role, chip) in enumerate(self.members):
-            pack_into("<BBHI", data, _MEMBER_SIZE * i, member, role, incarnation, chip)
+        for i, (member, incarnation, role, chip_id) in enumerate(self.members):
+            pack_into("<BBHI", data, _MEMBER_SIZE * i, member, role, incarnation, chip_id)
         return bytes(data)
 
 
@@ -164,10 +164,10 @@ def decode(data: bytes) -> Configuration:
     members = []
     previous_id = NOBODY
     for at in range(0, len(data) - _MEMBER_SIZE + 1, _MEMBER_SIZE):
-        member, role, incarnation, chip = unpack_from("<BBHI", data, at)
-        if not previous_id < member < FIRST_CLIENT_ID or role > VOTER or chip >= COUNTER_LIMIT:
+        member, role, incarnation, chip_id = unpack_from("<BBHI", data, at)
+        if not previous_id < member < FIRST_CLIENT_ID or role > VOTER or chip_id >= COUNTER_LIMIT:
             break  # The member is invalid, so the length check below fails.
-        members.append((member, incarnation, role, chip))
+        members.append((member, incarnation, role, chip_id))
         previous_id = member
     if len(members) * _MEMBER_SIZE != len(data):
         raise ValueError("invalid configuration at member %d" % (len(members) + 1))

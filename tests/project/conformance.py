@@ -7,7 +7,7 @@ lacks a method of the protocol or has a different signature.
 from raftnow.firmware import interfaces
 from raftnow.firmware.apps.interfaces import CrashCounter
 from raftnow.firmware.board.crashes import Crashes
-from raftnow.firmware.board.hardware import Board
+from raftnow.firmware.board.hardware import BoardHardware
 from raftnow.firmware.flash.journal import Journal
 from raftnow.firmware.interfaces import Radio, Storage
 from raftnow.firmware.services.fault_injection import FaultyRadio
@@ -27,7 +27,7 @@ def type_check_radio(implementation: FaultyRadio) -> Radio:
     return implementation
 
 
-def type_check_hardware(implementation: Board) -> interfaces.Hardware:
+def type_check_hardware(implementation: BoardHardware) -> interfaces.Hardware:
     return implementation
 
 

@@ -49,14 +49,14 @@ def test_a_majority_is_more_than_half_of_the_voters():
 def test_malformed_configuration_is_rejected():
     """Covers truncation, each invalid field, and duplicate or unsorted ids."""
 
-    def member(node_id=2, role=VOTER, incarnation=1, chip=0):
-        return pack("<BBHI", node_id, role, incarnation, chip)
+    def member(node_id=2, role=VOTER, incarnation=1, chip_id=0):
+        return pack("<BBHI", node_id, role, incarnation, chip_id)
 
     truncated_first = [member()[:size] for size in range(2, 8)]
     truncated_second = [member() + member(3)[:size] for size in range(2, 8)]
     bad_ids = [member(NOBODY), member(FIRST_CLIENT_ID), member(255)]
     bad_roles = [member(role=VOTER + 1), member(role=255)]
-    bad_chips = [member(chip=COUNTER_LIMIT), member(chip=(1 << 32) - 1)]
+    bad_chips = [member(chip_id=COUNTER_LIMIT), member(chip_id=(1 << 32) - 1)]
 
     for data in truncated_first + truncated_second + bad_ids + bad_roles + bad_chips:
         raises(ValueError, decode, data)
@@ -111,12 +111,12 @@ def test_node_beyond_the_limit_is_rejected_until_another_is_removed():
         [(node_id, 1, LEARNER, 0) for node_id in range(4, NODES_MAX + 1)]
     )
     assert "remove one first" in str(
-        raises(ValueError, change, raft, member=99, incarnation=1, role=LEARNER, chip=0)
+        raises(ValueError, change, raft, member=99, incarnation=1, role=LEARNER, chip_id=0)
     )
 
-    change(raft, NODES_MAX, incarnation=1, role=REMOVED, chip=0)
+    change(raft, NODES_MAX, incarnation=1, role=REMOVED, chip_id=0)
     network.run_heartbeats(1)
-    change(raft, member=99, incarnation=1, role=LEARNER, chip=0)
+    change(raft, member=99, incarnation=1, role=LEARNER, chip_id=0)
 
 
 def test_new_id_takes_the_slot_of_a_removed_one_if_the_frame_is_full():
@@ -131,7 +131,7 @@ def test_new_id_takes_the_slot_of_a_removed_one_if_the_frame_is_full():
     assert len(raft.configuration.members) == MEMBERS_MAX
 
     new_id = 99
-    change(raft, new_id, raft.configuration.next_incarnation(new_id), role=LEARNER, chip=0)
+    change(raft, new_id, raft.configuration.next_incarnation(new_id), role=LEARNER, chip_id=0)
     new = raft.configuration
     assert len(new.members) == MEMBERS_MAX
     assert len(new.voters) == 3

@@ -32,7 +32,7 @@ def campaign(network, node_id):
     raft.become_pre_candidate()
     raft.become_candidate()
     # At a candidate, the heartbeat timer sends the vote request.
-    raft.heartbeat_at_ms = network.now_ms
+    raft.send_at_ms = network.now_ms
     raft.election.due_ms = network.now_ms + 200
     network.tick(0, only=[node_id])
 

@@ -45,7 +45,7 @@ def has_lease_at(network, ms):
 
 def send_heartbeat(network):
     """Send a heartbeat now, and return its frames without delivering them."""
-    network[1].heartbeat_at_ms = network.now_ms
+    network[1].send_at_ms = network.now_ms
     network.tick(0, only=[1])
     return network.take()
 

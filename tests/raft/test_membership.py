@@ -60,13 +60,13 @@ def test_first_log_entry_is_the_initial_configuration():
     for node_id in network.node_ids:
         network[node_id].configuration = Configuration([(m, 1, VOTER, 0) for m in network.node_ids])
     # Node 1 has not seen the chip of node 2, so it records 0 for it.
-    network[1].chips.update({1: 11, 3: 33})
+    network[1].chip_ids.update({1: 11, 3: 33})
 
     network.elect(1)
     term, kind, data = network.entries(3)[0]
     assert (term, kind) == (1, CONFIGURATION)
     assert decode(data).members == network[1].configuration.members
-    assert [chip for _, _, _, chip in decode(data).members] == [11, 0, 33]
+    assert [chip_id for _, _, _, chip_id in decode(data).members] == [11, 0, 33]
 
     network.elect(2)
     term, kind, _ = network.entries(2)[1]
@@ -200,13 +200,13 @@ def test_change_of_two_voters_at_once_is_rejected():
     network = with_leader()
     last = network[1].log.last_index
 
-    error = raises(ValueError, change, network[1], member=3, incarnation=2, role=VOTER, chip=33)
+    error = raises(ValueError, change, network[1], member=3, incarnation=2, role=VOTER, chip_id=33)
 
     assert "one voter at a time" in str(error)
     assert network[1].log.last_index == last
 
     # Admitting the new incarnation as a learner changes only one voter, and is accepted.
-    change(network[1], member=3, incarnation=2, role=LEARNER, chip=33)
+    change(network[1], member=3, incarnation=2, role=LEARNER, chip_id=33)
 
 
 def test_change_that_leaves_no_reachable_majority_is_rejected():

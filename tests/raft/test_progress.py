@@ -41,7 +41,7 @@ def catch_up(network, leader, follower):
 
 
 def heartbeat(network, leader):
-    network[leader].heartbeat_at_ms = network.now_ms
+    network[leader].send_at_ms = network.now_ms
     network.tick(0, only=[leader])
 
 

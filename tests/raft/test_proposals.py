@@ -489,7 +489,7 @@ def evict_session(network, session):
     """Evict `session` by opening enough other sessions."""
     for number in range(SESSIONS_MAX):
         network[1].propose(client_name(0xE9, number, 1), OPEN_SESSION)
-        network[1].heartbeat_at_ms = network.now_ms
+        network[1].send_at_ms = network.now_ms
         network.run(0, only=[1])
     network.replicate(1)
     assert session not in network[1].sessions.ids()

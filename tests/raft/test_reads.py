@@ -92,12 +92,12 @@ def test_read_does_not_hide_that_a_heartbeat_is_overdue():
     """
     network = with_leader()
     leader = network[1]
-    due_ms = leader.heartbeat_at_ms
+    due_ms = leader.send_at_ms
 
     leader.set_time(due_ms + 30)
     ReadQueue(leader).begin(lambda code: None)
 
-    assert leader.heartbeat_at_ms == due_ms
+    assert leader.send_at_ms == due_ms
 
 
 def test_overdue_reads_share_one_retry_rate():

@@ -350,7 +350,7 @@ def test_new_configuration_is_sent_even_if_two_bursts_are_uncommitted():
         network[5].propose(set_command(0, value))
         run(100)
     # The new member has the lowest id, so each voter moves to the next slot.
-    index = change(network[5], member=1, incarnation=1, role=LEARNER, chip=1)
+    index = change(network[5], member=1, incarnation=1, role=LEARNER, chip_id=1)
     # `isolate` replaces all earlier cuts, so this call restores the link from node 6 to the leader.
     network.isolate(7)
     run(200)

@@ -197,10 +197,10 @@ class Footprint:
 
     def problem_on(self, target: Target) -> str | None:
         """Return an error message if the app asks for the timer that the node takes on `target`."""
-        chip = target.model.removesuffix(chips.WITH_PSRAM)
-        number = chips.model(chip).timers - 1
+        model = target.model.removesuffix(chips.WITH_PSRAM)
+        number = chips.model(model).timers - 1
         if where := modules.first_call(self._own_modules, rf"(u?machine\.)?Timer\({number}[,)].*"):
-            return _with_location(where, f"on an {chip}, {NO_TIMER % number}")
+            return _with_location(where, f"on an {model}, {NO_TIMER % number}")
         return None
 
     def describe_nodes(self, cluster: ClusterConfig, nodes: Collection[int]) -> Iterator[str]:

@@ -24,7 +24,7 @@ class Circuit:
     """A chip's pins, and what is connected to them. Users fill it through hardware.Board.
 
     Attributes:
-        chip: A key of MODELS.
+        model: A key of MODELS.
         user_inputs: Maps a pin to the input value set by the user; 1 while a button is pressed.
         presets: A test's values by pin or name, in their order, until the app reads that input.
         app_inputs: Maps a pin to the last input that an app has created there.
@@ -45,7 +45,7 @@ class Circuit:
     """
 
     def __init__(self) -> None:
-        self.chip = "ESP32"
+        self.model = "ESP32"
         self.user_inputs: dict[int, float] = {}
         self.presets: dict[int | str, float] = {}
         self.app_inputs: dict[int, Part] = {}
@@ -70,9 +70,9 @@ class Circuit:
         """Raise TypeError or ValueError unless the user's `pin` is one of this chip."""
         if not isinstance(pin, int):
             raise TypeError(f"pass the number of a pin, not {pin!r}")
-        if pin not in MODELS[self.chip].pins:
+        if pin not in MODELS[self.model].pins:
             raise ValueError(
-                f"an {self.chip} has no pin {pin}: for another chip, call `board.set_chip` first"
+                f"an {self.model} has no pin {pin}: for another chip, call `board.set_chip` first"
             )
 
     def inputs(self) -> list[Part]:
@@ -158,7 +158,7 @@ class Circuit:
     def check_wake_sources(self) -> None:
         """Raise the ValueError of machine.deepsleep if a pin cannot wake this chip."""
         pins, _ = self.wake_sources.get("gpio", ((), False))
-        supported_pins = MODELS[self.chip].gpio
+        supported_pins = MODELS[self.model].gpio
         if pins and not supported_pins:
             raise ValueError("DEEPSLEEP with gpio pins not supported on this chip")
         if not set(pins) <= set(supported_pins):
@@ -170,7 +170,7 @@ class Circuit:
             # With WAKEUP_ALL_LOW, a plain ESP32 wakes when all pins are low. The other chips wake
             # when any pin is low.
             is_wakeup_all_low = source == "ext1" and not wake_level
-            needs_all = is_wakeup_all_low and self.chip == "ESP32"
+            needs_all = is_wakeup_all_low and self.model == "ESP32"
             matches = (self.level(pin) == wake_level for pin in pins)
             is_woken = all(matches) if needs_all else any(matches)
             if pins and is_woken:

@@ -143,7 +143,7 @@ class FakeChip:
             mac, node.channel, node.router, self.sleep_us, self.sleep_ms, node.holds_lock
         )
         self.settings: ChipSettings = {
-            "chip": circuit.chip,
+            "model": circuit.model,
             "reset_cause": circuit.reset_cause,
             "wake_reason": circuit.wake_reason,
             "uptime_us": node.uptime_us,

@@ -75,7 +75,7 @@ class Board:
             raise ValueError(f"there is no chip {name!r}: choose one of {choices}")
         if self._node.platform.chip:
             raise RuntimeError("call `board.set_chip` before the simulation runs")
-        self._circuit.chip = name
+        self._circuit.model = name
         # Any pin already passed to `drive` must exist on the new chip too.
         for pin in self._circuit.drivers:
             self._circuit.check_pin(pin)

@@ -11,7 +11,7 @@ _Source = TypeVar("_Source")
 class ChipSettings(TypedDict, total=False):
     """The chip's model, and its state at boot."""
 
-    chip: str  # a key of fakes._models.MODELS
+    model: str  # a key of fakes._models.MODELS
     has_eui64: bool
     reset_cause: int
     wake_reason: int

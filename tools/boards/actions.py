@@ -4,7 +4,7 @@ import enum
 from dataclasses import dataclass, field
 
 from raftnow.host_ui.client.config.cluster_config import BoardEntry, ClusterConfig
-from raftnow.tools.boards.facts import Board
+from raftnow.tools.boards.facts import PluggedBoard
 from raftnow.tools.boards.interfaces import Contents
 from raftnow.tools.boards.provision import APP_SOURCE, Files
 from raftnow.tools.boards.relation import Relation
@@ -66,7 +66,7 @@ class Row:
         image: The image to write, or None if it needs none. The step Prepare fills this in.
     """
 
-    board: Board
+    board: PluggedBoard
     relation: Relation
     action: Action
     is_listed: bool = False

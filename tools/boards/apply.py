@@ -21,7 +21,7 @@ from raftnow.host_ui.client.connection.link import Link, LinkError
 from raftnow.host_ui.client.usb.ports import identity_of
 from raftnow.tools.boards import BoardError, membership, provision, writer
 from raftnow.tools.boards.actions import Action, Departure, Erasure, Loss, Plan, Row
-from raftnow.tools.boards.facts import Board
+from raftnow.tools.boards.facts import PluggedBoard
 from raftnow.tools.boards.prepare import Preparer
 from raftnow.tools.boards.serial import START_S
 from raftnow.tools.boards.session import Session
@@ -32,10 +32,12 @@ from raftnow.tools.image import ImageError
 _UP = {NODE: "raftnow: node ", COLLECTOR: "raftnow: collector"}
 
 
-def for_each(session: Session, rows: Sequence[Row], change: Callable[[Row], Board]) -> list[Board]:
+def for_each(
+    session: Session, rows: Sequence[Row], change: Callable[[Row], PluggedBoard]
+) -> list[PluggedBoard]:
     """Return `change(row)` for all `rows`. A board for which that fails gets a `problem`."""
 
-    def attempt(row: Row) -> Board:
+    def attempt(row: Row) -> PluggedBoard:
         try:
             return change(row)
         except (BoardError, ImageError) as error:
@@ -44,10 +46,10 @@ def for_each(session: Session, rows: Sequence[Row], change: Callable[[Row], Boar
     return session.usb.map(attempt, rows)
 
 
-def write_images(session: Session, plan: Plan, preparer: Preparer) -> list[Board]:
+def write_images(session: Session, plan: Plan, preparer: Preparer) -> list[PluggedBoard]:
     """Write the images of `plan`. Return all its boards, as they are afterwards."""
 
-    def install(row: Row) -> Board:
+    def install(row: Row) -> PluggedBoard:
         if row.entry is None or row.image is None:
             return row.board
         file = preparer.image_file(row.entry)
@@ -56,7 +58,7 @@ def write_images(session: Session, plan: Plan, preparer: Preparer) -> list[Board
     return for_each(session, plan.rows, install)
 
 
-def provision_boards(session: Session, plan: Plan, image_file: str) -> list[Board]:
+def provision_boards(session: Session, plan: Plan, image_file: str) -> list[PluggedBoard]:
     """Give the boards of `plan`, which are in the cluster file by now, their files and configs.
 
     `image_file` is the --image to record for them, or "".
@@ -66,7 +68,9 @@ def provision_boards(session: Session, plan: Plan, image_file: str) -> list[Boar
     return for_each(session, rows, lambda row: _provision(session, row, booted, image_file))
 
 
-def _provision(session: Session, row: Row, booted: Collection[str], image_file: str) -> Board:
+def _provision(
+    session: Session, row: Row, booted: Collection[str], image_file: str
+) -> PluggedBoard:
     board, port = row.board, row.board.port
     if row.is_up_to_date and board.identity and port not in session.written:
         _record(session, row, board.identity, image_file)
@@ -75,7 +79,7 @@ def _provision(session: Session, row: Row, booted: Collection[str], image_file: 
 
     with writer.restoring_official_on_crash(session, port), session.repl(port) as repl:
         identity = provision.identify(repl)
-        port.check_board(identity.chip)
+        port.check_board(identity.mac)
         config = provision.config_of(repl)
         if config != (board.config.values if board.config else {}):
             raise BoardError(f"the board at {port.name} has changed meanwhile: run this again")
@@ -114,7 +118,7 @@ def _record(session: Session, row: Row, identity: provision.BoardIdentity, image
         entry.usb = identity_of(row.board.port.name)
 
 
-def _find_entry(cluster: ClusterConfig, board: Board) -> BoardEntry:
+def _find_entry(cluster: ClusterConfig, board: PluggedBoard) -> BoardEntry:
     """Find `board` in the cluster file. Raises BoardError if another run has removed it."""
     cluster.learn_address(board.mac)
     entry = cluster.entry_of(board.mac)

@@ -68,7 +68,7 @@ _FORCE_HINT = ". Use --force"
 _Result = TypeVar("_Result")
 
 
-class Chip:
+class SerialBootloader:
     """A connection to a chip's bootloader. Leaving the `with` block resets the chip.
 
     Args:

@@ -12,7 +12,7 @@ from raftnow.host_ui.client.usb.ports import Port
 from raftnow.tools.boards import BoardError, apply, plan, saved, survey, writer
 from raftnow.tools.boards.actions import Action, Row
 from raftnow.tools.boards.advice import how_to_erase
-from raftnow.tools.boards.facts import Board, Options, Survey
+from raftnow.tools.boards.facts import Options, PluggedBoard, Survey
 from raftnow.tools.boards.session import Session
 from raftnow.tools.boards.steps import Steps, changing_nothing
 
@@ -74,7 +74,7 @@ def destroy(session: Session, ports: Sequence[Port]) -> Destruction:
             f"To get the cluster back, run {flash}, and then {restore} with a saved store."
         )
     reached = {row.board.mac for row in destruction.rows}
-    if missed := [entry.label for entry in cluster.boards if entry.chip not in reached]:
+    if missed := [entry.label for entry in cluster.boards if entry.mac not in reached]:
         lines.append(
             f"! not erased: {', '.join(missed)}. They keep the secret, the data and the app, until"
             f" you flash them for another cluster. Or plug each in, {how_to_erase(None)}"
@@ -89,12 +89,12 @@ def _without_restore_from(path: Path) -> bytes:
     return document.as_string().encode()
 
 
-def _erase(session: Session, row: Row) -> Board:
+def _erase(session: Session, row: Row) -> PluggedBoard:
     writer.destroy(session, row.board)
     session.reporter.info(row.board.port.name, "is erased")
     return row.board
 
 
-def _may_be_member(board: Board, cluster: ClusterConfig) -> bool:
+def _may_be_member(board: PluggedBoard, cluster: ClusterConfig) -> bool:
     """Judge a skipped board by its address or, if it has told none, by who has named its port."""
     return cluster.entry_of(board.mac) is not None if board.mac else not board.port.is_unknown

@@ -110,8 +110,8 @@ class BoardConfig:
 
 
 @dataclass(frozen=True)
-class Board:
-    """A plugged board.
+class PluggedBoard:
+    """What the survey has found at a port.
 
     Attributes:
         port: Its port.
@@ -215,7 +215,7 @@ class Survey:
     path: Path
     cluster: ClusterConfig
     heard: Heard = Heard()
-    boards: tuple[Board, ...] = ()
+    boards: tuple[PluggedBoard, ...] = ()
 
 
 @dataclass(frozen=True)

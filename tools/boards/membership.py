@@ -12,10 +12,10 @@ from raftnow.host_ui.client.config.cluster_config import NODE, BoardEntry, Clust
 from raftnow.raft.wire.message import FIRST_CLIENT_ID
 from raftnow.tools.boards import Refusal
 from raftnow.tools.boards.advice import option
-from raftnow.tools.boards.facts import Board, Options, Survey
+from raftnow.tools.boards.facts import Options, PluggedBoard, Survey
 
 
-def own_id(board: Board, cluster: ClusterConfig) -> int | None:
+def own_id(board: PluggedBoard, cluster: ClusterConfig) -> int | None:
     """Return the id that `board` has in `cluster`: 0 for a collector, or None for a stranger."""
     if board.config and board.config.belongs_to(cluster):
         return board.config.node_id
@@ -23,7 +23,7 @@ def own_id(board: Board, cluster: ClusterConfig) -> int | None:
 
 
 def register(
-    cluster: ClusterConfig, boards: Sequence[Board], survey: Survey, options: Options
+    cluster: ClusterConfig, boards: Sequence[PluggedBoard], survey: Survey, options: Options
 ) -> None:
     """Record `boards` and `options` in `cluster`, which is the surveyed cluster or its successor.
 
@@ -36,9 +36,9 @@ def register(
     _add_entries(cluster, boards, survey, options.role)
 
     models = {board.mac: board.model for board in boards}
-    plugged = [entry for entry in cluster.boards if entry.chip in models]
+    plugged = [entry for entry in cluster.boards if entry.mac in models]
     for entry in plugged:
-        entry.model = models[entry.chip]
+        entry.model = models[entry.mac]
 
     nodes = [entry for entry in plugged if entry.role == NODE]
     if options.name and len(nodes) > 1:
@@ -61,7 +61,7 @@ def register(
 
 
 def _add_entries(
-    cluster: ClusterConfig, boards: Sequence[Board], survey: Survey, wanted_role: str | None
+    cluster: ClusterConfig, boards: Sequence[PluggedBoard], survey: Survey, wanted_role: str | None
 ) -> None:
     """Give each new board an entry. A board that changes its role gets a new one too."""
     listed_ids = {entry.id for entry in cluster.boards}
@@ -90,7 +90,7 @@ def _add_entries(
         cluster.boards.append(entry)
 
 
-def _present_role(board: Board, cluster: ClusterConfig) -> str:
+def _present_role(board: PluggedBoard, cluster: ClusterConfig) -> str:
     if entry := cluster.entry_of(board.mac):
         return entry.role
     return board.config.role if board.config and board.config.belongs_to(cluster) else NODE
@@ -102,12 +102,14 @@ def found(cluster: ClusterConfig, booted: Collection[str]) -> None:
     Only a board that has booted becomes a founder, because the others would wait for it forever.
     """
     voters = [entry for entry in cluster.boards if entry.role == NODE and entry.vote]
-    founders = [entry.id for entry in voters if entry.chip in booted]
+    founders = [entry.id for entry in voters if entry.mac in booted]
     if founders and not cluster.nodes:
         cluster.begin(founders)
 
 
-def enroll(cluster: ClusterConfig, board: Board, has_joined: bool) -> NodeConfig | CollectorConfig:
+def enroll(
+    cluster: ClusterConfig, board: PluggedBoard, has_joined: bool
+) -> NodeConfig | CollectorConfig:
     """Note in `cluster` whether the registered `board` was erased, and return its new config.
 
     `has_joined` says whether the board has been a member since its journal was last erased.
@@ -115,7 +117,7 @@ def enroll(cluster: ClusterConfig, board: Board, has_joined: bool) -> NodeConfig
     entry = cluster.entry_of(board.mac)
     assert entry is not None
     if entry.role != NODE:
-        return cluster.collector_config(entry.chip)
+        return cluster.collector_config(entry.mac)
 
     config = cluster.node_config(entry.id)
     old = board.config if own_id(board, cluster) == entry.id else None

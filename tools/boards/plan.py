@@ -15,7 +15,7 @@ from raftnow.tools.app.budget import WARNING
 from raftnow.tools.boards import Refusal, membership, provision
 from raftnow.tools.boards.actions import Action, Departure, Erasure, Loss, Plan, Row
 from raftnow.tools.boards.advice import how_to_erase, option
-from raftnow.tools.boards.facts import Board, Options, Succession, Survey
+from raftnow.tools.boards.facts import Options, PluggedBoard, Succession, Survey
 from raftnow.tools.boards.interfaces import Contents
 from raftnow.tools.boards.provision import Files
 from raftnow.tools.boards.relation import Relation, contradiction, relation_of
@@ -114,7 +114,7 @@ def _require_all(rows: Iterable[Row]) -> None:
 
 
 def _changes(
-    board: Board, config: NodeConfig | CollectorConfig, keeps_pushed: bool
+    board: PluggedBoard, config: NodeConfig | CollectorConfig, keeps_pushed: bool
 ) -> tuple[str, ...]:
     """Describe the settings that change if `board` gets `config`."""
     if board.config is None:
@@ -175,7 +175,7 @@ def flash(survey: Survey, options: Options) -> Plan:
         if has_joined and is_entry_final and entry.id in survey.heard.running:
             row = replace(row, is_up_to_date=_has_all_files(row, config))
 
-        old_entry = survey.cluster.entry_of(entry.chip)
+        old_entry = survey.cluster.entry_of(entry.mac)
         if old_entry and old_entry.role == NODE and entry.role == COLLECTOR:
             departure, note = _departure(old_entry, survey)
             row = _lose(row, Loss.MEMBERSHIP, note=note)
@@ -312,7 +312,7 @@ def _doubts_about_new_ids(
     ready = [entry for entry in old.boards if entry.is_ready]
     macs = {board.mac for board in survey.boards}
     other_ports = heard.link_ports - {board.port.name for board in survey.boards}
-    expects_answer = other_ports or any(e.role == COLLECTOR or e.chip in macs for e in ready)
+    expects_answer = other_ports or any(e.role == COLLECTOR or e.mac in macs for e in ready)
     if heard.members or not old.nodes:
         return (), ()
     if expects_answer:
@@ -497,7 +497,7 @@ def _channel_of(survey: Survey) -> int:
 def _plugged_ids(survey: Survey) -> set[int]:
     """Return the ids of the cluster's plugged nodes. A board that was replaced does not count."""
     cluster = survey.cluster
-    listed = {entry.id: entry.chip for entry in cluster.boards}
+    listed = {entry.id: entry.mac for entry in cluster.boards}
     ids = {board.mac: membership.own_id(board, cluster) for board in survey.boards}
     return {node for mac, node in ids.items() if node and listed.get(node, mac) == mac}
 
@@ -613,7 +613,7 @@ def _cluster_warnings(clusters: Sequence[Survey], cluster: ClusterConfig) -> Ite
         yield f"It was not checked whether the cluster has moved from channel {old.channel}."
 
     plugged = {board.mac for board in survey.boards}
-    absent = [entry.label for entry in cluster.boards if entry.chip not in plugged]
+    absent = [entry.label for entry in cluster.boards if entry.mac not in plugged]
     absent += [node_label(node, None) for node in sorted(heard.members - cluster.node_ids)]
     if absent:
         yield f"These are not plugged in, and must stay off until flashed: {', '.join(absent)}."

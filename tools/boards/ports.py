@@ -98,7 +98,7 @@ def _sort_ports(path: str | PathLike[str]) -> tuple[list[Port], list[Port]]:
     boards = ClusterConfig.load(path).boards if pathlib.Path(path).exists() else []
     recorded = ports.locate([board.usb for board in boards])
     # On native USB, the serial number is the MAC address.
-    addresses = {board.chip for board in boards}
+    addresses = {board.mac for board in boards}
 
     present = ports.find(with_other_products=True)
     for port in present:

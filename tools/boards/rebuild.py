@@ -31,7 +31,7 @@ from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.usb.ports import Port
 from raftnow.tools.boards import BoardError, Refusal, plan, saved, survey
 from raftnow.tools.boards.actions import Plan, Row
-from raftnow.tools.boards.facts import Board, Options, Succession, Survey
+from raftnow.tools.boards.facts import Options, PluggedBoard, Succession, Survey
 from raftnow.tools.boards.session import Session
 from raftnow.tools.boards.steps import Steps, changing_nothing
 from raftnow.tools.cluster import backup
@@ -192,13 +192,15 @@ def _replace_file(
         replace(new, restore_from=restore_from).save(path)
 
 
-def _install(session: Session, steps: Steps, rows: list[Row], options: Options) -> list[Board]:
+def _install(
+    session: Session, steps: Steps, rows: list[Row], options: Options
+) -> list[PluggedBoard]:
     """Apply `rows`, which erase their boards. From then on, these are flashed like any others."""
     facts = Survey(session.path, session.load(()))
     return _finish(steps, facts, Plan(facts.cluster, tuple(rows)), options)
 
 
-def _add_app(session: Session, steps: Steps, nodes: list[Board], options: Options) -> None:
+def _add_app(session: Session, steps: Steps, nodes: list[PluggedBoard], options: Options) -> None:
     boards = survey.examine(session, [board.port for board in nodes], survey.Purpose())
     facts = survey.with_boards(session, survey.read_file(session), boards)
     flashing = steps.plan(plan.flash, facts, options)
@@ -206,7 +208,7 @@ def _add_app(session: Session, steps: Steps, nodes: list[Board], options: Option
     _finish(steps, facts, flashing, options)
 
 
-def _finish(steps: Steps, facts: Survey, flashing: Plan, options: Options) -> list[Board]:
+def _finish(steps: Steps, facts: Survey, flashing: Plan, options: Options) -> list[PluggedBoard]:
     outcome = steps.install(plan.flash, facts, flashing, options)
     if outcome.failed:
         raise BoardError(f"not flashed: {', '.join(board.port.name for board in outcome.failed)}")

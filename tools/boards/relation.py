@@ -7,7 +7,7 @@ board's own config decides whose board it is.
 import enum
 
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig, fingerprint
-from raftnow.tools.boards.facts import Board
+from raftnow.tools.boards.facts import PluggedBoard
 
 
 class Relation(enum.Enum):
@@ -27,7 +27,7 @@ class Relation(enum.Enum):
         return self in (Relation.MEMBER, Relation.NEWER)
 
 
-def relation_of(board: Board, cluster: ClusterConfig) -> Relation:
+def relation_of(board: PluggedBoard, cluster: ClusterConfig) -> Relation:
     """Return how `board` relates to the file of `cluster`."""
     if board.config is None:
         return Relation.BLANK
@@ -40,7 +40,7 @@ def relation_of(board: Board, cluster: ClusterConfig) -> Relation:
     return Relation.LEFT_OVER if entry and not entry.is_ready else Relation.SUCCESSOR
 
 
-def contradiction(board: Board, cluster: ClusterConfig) -> str:
+def contradiction(board: PluggedBoard, cluster: ClusterConfig) -> str:
     """Return a phrase that says how a board of `cluster` contradicts its file, or ""."""
     config = board.config
     assert config is not None

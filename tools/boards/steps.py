@@ -8,7 +8,7 @@ from raftnow.tools.boards import BoardError, Refusal, apply, survey
 from raftnow.tools.boards.actions import Action, Plan
 from raftnow.tools.boards.advice import how_to_erase
 from raftnow.tools.boards.confirm import Consent
-from raftnow.tools.boards.facts import Board, Options, Survey
+from raftnow.tools.boards.facts import Options, PluggedBoard, Survey
 from raftnow.tools.boards.prepare import Preparer
 from raftnow.tools.boards.session import Session
 
@@ -22,8 +22,8 @@ _ROUNDS_MAX = 3
 class Outcome:
     """The boards that a run has `finished`, and those for which it has `failed`."""
 
-    finished: list[Board]
-    failed: list[Board]
+    finished: list[PluggedBoard]
+    failed: list[PluggedBoard]
 
 
 @contextlib.contextmanager
@@ -100,7 +100,7 @@ class Steps:
         )
 
     def _register(
-        self, planner: Planner, facts: Survey, boards: list[Board], options: Options
+        self, planner: Planner, facts: Survey, boards: list[PluggedBoard], options: Options
     ) -> Plan:
         """Plan a last time, from the file as it is under its lock, and save the boards in it."""
         session = self._session
@@ -117,7 +117,7 @@ class Steps:
             session.say("created, with a new secret: keep it, and do not share it")
         return plan
 
-    def _give_up(self, board: Board) -> Board:
+    def _give_up(self, board: PluggedBoard) -> PluggedBoard:
         problem = (
             f"the board at {board.port.name} does not keep what is written to it:"
             f" {how_to_erase(board.port)}. Then run this again"

@@ -27,14 +27,14 @@ def report(path: Path, outcome: Outcome, say: Callable[[str], object]) -> bool:
     say("")
     if failed_ports := [board.port.name for board in outcome.failed]:
         say(f"Not flashed: {', '.join(sorted(failed_ports))}. The lines above say why.")
-    chips = [board.mac for board in outcome.finished]
-    return not chips or _describe_cluster(ClusterConfig.load(path), chips, say)
+    macs = [board.mac for board in outcome.finished]
+    return not macs or _describe_cluster(ClusterConfig.load(path), macs, say)
 
 
 def _describe_cluster(
-    cluster: ClusterConfig, chips: Collection[str], say: Callable[[str], object]
+    cluster: ClusterConfig, macs: Collection[str], say: Callable[[str], object]
 ) -> bool:
-    flashed = [board for board in cluster.boards if board.chip in chips]
+    flashed = [board for board in cluster.boards if board.mac in macs]
     flashed_nodes = {board.id for board in flashed if board.role == NODE}
     if not flashed_nodes:
         # This run has flashed only a collector.

@@ -17,7 +17,7 @@ from raftnow.host_ui.client.usb.ports import Port, identity_of
 from raftnow.raft.wire.message import REMOVED, VOTER
 from raftnow.tools.app import packing
 from raftnow.tools.boards import BoardError, provision
-from raftnow.tools.boards.facts import Board, BoardConfig, Heard, Survey
+from raftnow.tools.boards.facts import BoardConfig, Heard, PluggedBoard, Survey
 from raftnow.tools.boards.interfaces import Contents, Repl
 from raftnow.tools.boards.serial import NotRunning
 from raftnow.tools.boards.session import Session
@@ -186,7 +186,7 @@ def read_file(session: Session) -> Survey:
     return Survey(session.path, replace(cluster, name=name, ssid=""))
 
 
-def with_boards(session: Session, survey: Survey, boards: Iterable[Board]) -> Survey:
+def with_boards(session: Session, survey: Survey, boards: Iterable[PluggedBoard]) -> Survey:
     """Return `survey` with `boards`, and with the cluster file as it is now."""
     boards = tuple(boards)
     if session.path.exists():
@@ -206,16 +206,16 @@ def check_file_is_unchanged(session: Session, survey: Survey, outcome: str) -> N
 # The boards
 
 
-def examine(session: Session, ports: Sequence[Port], purpose: Purpose) -> list[Board]:
+def examine(session: Session, ports: Sequence[Port], purpose: Purpose) -> list[PluggedBoard]:
     """Return the facts about the boards at `ports`. A board that has two ports appears once."""
     found = session.usb.map(lambda port: _examine(session, port, purpose), ports)
-    boards: dict[object, Board] = {}
+    boards: dict[object, PluggedBoard] = {}
     for board in sorted(found, key=lambda board: bool(board.problem)):
         boards.setdefault(board.mac or board.port, board)
     return [board for board in found if boards[board.mac or board.port] is board]
 
 
-def _examine(session: Session, port: Port, purpose: Purpose) -> Board:
+def _examine(session: Session, port: Port, purpose: Purpose) -> PluggedBoard:
     session.reporter.info(port.name, "probing")
     try:
         board = _ask_micropython(session, port, purpose)
@@ -228,10 +228,10 @@ def _examine(session: Session, port: Port, purpose: Purpose) -> Board:
                 return replace(read_board(repl, port), kind=board.kind)
         return board
     except BoardError as error:
-        return Board(port, port.mac, problem=str(error))
+        return PluggedBoard(port, port.mac, problem=str(error))
 
 
-def _ask_micropython(session: Session, port: Port, purpose: Purpose) -> Board:
+def _ask_micropython(session: Session, port: Port, purpose: Purpose) -> PluggedBoard:
     """Return what MicroPython tells. Without MicroPython, the board has no `identity`."""
     with contextlib.ExitStack() as stack:
         repl = stack.enter_context(session.usb.repl(port))
@@ -240,7 +240,7 @@ def _ask_micropython(session: Session, port: Port, purpose: Purpose) -> Board:
         except NotRunning as error:
             if error.output:
                 port.is_unknown = False  # An ESP32 has reported that its flash is blank.
-            return Board(port)
+            return PluggedBoard(port)
 
         if purpose.is_rolling:
             stack.pop_all()
@@ -250,7 +250,7 @@ def _ask_micropython(session: Session, port: Port, purpose: Purpose) -> Board:
         return board
 
 
-def _ask_bootloader(session: Session, board: Board) -> Board:
+def _ask_bootloader(session: Session, board: PluggedBoard) -> PluggedBoard:
     """Add what the bootloader tells. The board waits there, so no button is needed twice."""
     port = board.port
     with contextlib.ExitStack() as on_failure:
@@ -268,7 +268,7 @@ def _ask_bootloader(session: Session, board: Board) -> Board:
     return board
 
 
-def read_board(repl: Repl, port: Port, reads_own_files: bool = True) -> Board:
+def read_board(repl: Repl, port: Port, reads_own_files: bool = True) -> PluggedBoard:
     """Return the facts about the board at `repl`.
 
     Raises:
@@ -276,8 +276,8 @@ def read_board(repl: Repl, port: Port, reads_own_files: bool = True) -> Board:
         BoardError: Reading fails, or another board is at `port` now.
     """
     identity = provision.identify(repl)
-    port.check_board(identity.chip)
-    board = Board(port, identity.chip, kind=identity.kind, identity=identity)
+    port.check_board(identity.mac)
+    board = PluggedBoard(port, identity.mac, kind=identity.kind, identity=identity)
     if values := provision.config_of(repl):
         pushed = provision.pushed_settings(repl)
         revision = max((each.get("revision", 0) for each in pushed.values()), default=0)

@@ -9,7 +9,7 @@ from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.host_ui.client.usb import cable
 from raftnow.host_ui.client.usb.ports import Port, locate
 from raftnow.tools import build
-from raftnow.tools.boards.chip import Chip
+from raftnow.tools.boards.chip import SerialBootloader
 from raftnow.tools.boards.interfaces import Say
 from raftnow.tools.boards.serial import SerialBoard, connect
 from raftnow.tools.image import images
@@ -28,8 +28,8 @@ class SerialUsb:
     def wait_for_repl(self, port: Port, say: Say | None) -> SerialBoard:
         return connect(port, say)
 
-    def bootloader(self, port: Port, say: Say) -> Chip:
-        return Chip(port, say)
+    def bootloader(self, port: Port, say: Say) -> SerialBootloader:
+        return SerialBootloader(port, say)
 
     def image(
         self, kind: images.Kind, app: dict[str, bytes], file: Path | None, is_fast: bool

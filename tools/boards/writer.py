@@ -15,7 +15,7 @@ from raftnow.tools.app.budget import WARNING
 from raftnow.tools.boards import BoardError, survey, wiping
 from raftnow.tools.boards.actions import Erasure, Row
 from raftnow.tools.boards.advice import how_to_erase
-from raftnow.tools.boards.facts import Board
+from raftnow.tools.boards.facts import PluggedBoard
 from raftnow.tools.boards.interfaces import Bootloader, Contents, Repl
 from raftnow.tools.boards.serial import NotRunning
 from raftnow.tools.boards.session import Session, WrittenImage
@@ -28,7 +28,7 @@ _CRASH = re.compile(r"Guru Meditation|abort\(\) was|No bootable app|invalid head
 _BROWNOUT = "Brownout detector"
 
 
-def destroy(session: Session, board: Board) -> None:
+def destroy(session: Session, board: PluggedBoard) -> None:
     """Erase the whole flash of `board`."""
     with session.bootloader(board.port) as bootloader:
         board.port.check_board(bootloader.mac())
@@ -36,20 +36,20 @@ def destroy(session: Session, board: Board) -> None:
         _erase_flash(session, board, bootloader)
 
 
-def save_store(session: Session, board: Board) -> None:
+def save_store(session: Session, board: PluggedBoard) -> None:
     """Save the store of a board that is not erased."""
     with session.bootloader(board.port) as bootloader:
         board.port.check_board(bootloader.mac())
         _save_journal(session, board, partial(_read_journal, bootloader))
 
 
-def forget(session: Session, board: Board, repl: Repl) -> None:
+def forget(session: Session, board: PluggedBoard, repl: Repl) -> None:
     """Erase all that raftnow keeps on `board`. The user's own files stay."""
     _save_journal(session, board, partial(wiping.read_journal, repl))
     wiping.forget(repl)
 
 
-def install(session: Session, row: Row, file: Path | None, is_fast: bool) -> Board:
+def install(session: Session, row: Row, file: Path | None, is_fast: bool) -> PluggedBoard:
     """Write the image of `row`, start the board, and return the facts about it.
 
     If the bootloader finds data that the plan did not know of and that would be lost, nothing is
@@ -101,7 +101,7 @@ def install(session: Session, row: Row, file: Path | None, is_fast: bool) -> Boa
     return board
 
 
-def _erase_flash(session: Session, board: Board, bootloader: Bootloader) -> None:
+def _erase_flash(session: Session, board: PluggedBoard, bootloader: Bootloader) -> None:
     if bootloader.contents() in (Contents.RAFTNOW, Contents.DAMAGED):
         _save_journal(session, board, partial(_read_journal, bootloader))
     session.reporter.info(board.port.name, "erasing the flash")
@@ -112,7 +112,7 @@ def _read_journal(bootloader: Bootloader) -> bytes:
     return bootloader.read(partitions.JOURNAL.address, partitions.JOURNAL.size)
 
 
-def _save_journal(session: Session, board: Board, read: Callable[[], bytes]) -> None:
+def _save_journal(session: Session, board: PluggedBoard, read: Callable[[], bytes]) -> None:
     """Save the store in the journal that `read` returns. Raise BoardError if that fails."""
     name = board.config.cluster_name if board.config else ""
     try:
@@ -126,7 +126,7 @@ def _save_journal(session: Session, board: Board, read: Callable[[], bytes]) -> 
         session.reporter.info(board.port.name, text)
 
 
-def _save_files(session: Session, board: Board) -> None:
+def _save_files(session: Session, board: PluggedBoard) -> None:
     """Save the files of a board that has run other firmware than ours."""
     if not board.files:
         return

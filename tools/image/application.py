@@ -26,8 +26,8 @@ class Application:
 
     def __init__(self, data: bytes) -> None:
         # Bytes 12 and 13 of the image's header identify the chip.
-        chip_id = int.from_bytes(data[12:14], "little")
-        kind = BY_NUMBER.get(chip_id)
+        model_number = int.from_bytes(data[12:14], "little")
+        kind = BY_NUMBER.get(model_number)
         try:
             self._image = LoadFirmwareImage(kind.name if kind else "", data)
         except (RuntimeError, KeyError, struct.error):

@@ -31,7 +31,7 @@ _MEMORY = "gc.mem_alloc(), unused_heap(), sum([r[1] for r in esp32.idf_heap_info
 # The fields of an ESP-IDF image header.
 _FLASH_SPEED_AT = 3
 _FLASH_SPEED_MASK = 0x0F
-_CHIP_ID_AT = 12
+_MODEL_NUMBER_AT = 12
 
 _RECORD_BYTES = 64  # about one log entry in the journal
 _FRAMES = 100
@@ -54,7 +54,7 @@ class Inspection:
     details: list[Row] = field(default_factory=list)
     mhz: int = model.MHZ
     flash_mhz: int = model.FLASH_MHZ
-    chip: str = chips.ESP32
+    model: str = chips.ESP32
 
     def attempt(self, what: str, step: "_Step", board: SerialBoard) -> None:
         """Run `step`. If that fails, for example for lack of memory, add a row that says so."""
@@ -87,7 +87,7 @@ def flash_mhz(header: bytes) -> int | None:
     """Read the flash speed in MHz from an application's `header`. Return None if it is unknown."""
     if header[0] != images.MAGIC:
         return None
-    kind = images.BY_NUMBER.get(header[_CHIP_ID_AT])
+    kind = images.BY_NUMBER.get(header[_MODEL_NUMBER_AT])
     if kind is None:
         return None
 
@@ -105,7 +105,7 @@ def _identify(board: SerialBoard, inspection: Inspection) -> None:
     identity = provision.identify(board)
     version, mhz, header = _evaluate(board, "os.uname().version, mhz(), image_header()")
     speed = flash_mhz(bytes(header))
-    inspection.chip = identity.model or chips.ESP32
+    inspection.model = identity.model or chips.ESP32
     inspection.mhz = mhz
     # The model is of a plain ESP32. A newer chip's flash is faster, but its cache may be smaller.
     inspection.flash_mhz = speed or model.FLASH_MHZ
@@ -153,7 +153,7 @@ def _measure_heap(board: SerialBoard, inspection: Inspection) -> None:
     # The model's `heap_kb` is in units of 1,000 bytes.
     figure = f"{(used + free) / 1000:.0f} KB, of which {free / 1000:.0f} KB are free"
     inspection.rows.append(
-        Row("heap without an app", figure, f"{chips.model(inspection.chip).heap_kb} KB")
+        Row("heap without an app", figure, f"{chips.model(inspection.model).heap_kb} KB")
     )
     inspection.details.append(Row("memory left for Wi-Fi", f"{for_wifi / 1000:.0f} KB"))
 

@@ -3,6 +3,6 @@
 from binascii import crc32
 
 
-def chip_of(mac: bytes) -> int:
+def chip_id_of(mac: bytes) -> int:
     """Return the 30-bit chip id for a 6-byte MAC address, as firmware.board.identity does."""
     return crc32(mac) & 0x3FFFFFFF

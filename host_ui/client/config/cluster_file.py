@@ -71,7 +71,7 @@ def flatten(document: dict[str, Any]) -> dict[str, Any]:
     # Each board has one table under [boards] and another under [state.boards]. Merge these too.
     board_states = document["state"].get("boards", {})
     boards = document.get("boards", {})
-    values["boards"] = {chip: board | board_states[chip] for chip, board in boards.items()}
+    values["boards"] = {mac: board | board_states[mac] for mac, board in boards.items()}
     return values
 
 
@@ -84,8 +84,8 @@ def text_of(values: dict[str, Any], old_text: str = "") -> str:
     state = _select(values, cluster_schema.STATE, cluster_schema.BOARD_STATE)
     document = tomlkit.parse(_without_state(old_text) or _TEMPLATE)
     _update(document, user_values)
-    for chip, board in values["boards"].items():
-        _label_board(document.get("boards", {})[chip], board["id"])
+    for mac, board in values["boards"].items():
+        _label_board(document.get("boards", {})[mac], board["id"])
     # Leave at most one blank line before each section header.
     users_part = re.sub(r"\n{3,}(?=\[)", "\n\n", tomlkit.dumps(document).rstrip())
     return f"{users_part}\n\n{_STATE_HEADING}{tomlkit.dumps({'state': state})}"
@@ -104,7 +104,7 @@ def _select(
     ) -> dict[str, object]:
         return {name: table[name] for name in section.settings if name in table}
 
-    boards = {chip: select_settings(table, board) for chip, table in values["boards"].items()}
+    boards = {mac: select_settings(table, board) for mac, table in values["boards"].items()}
     return select_settings(values, top) | {"boards": boards}
 
 

@@ -12,7 +12,7 @@ from raftnow.firmware.apps.app_files import STAMP_DIGITS, AppFile, AppFileSystem
 from raftnow.firmware.apps.restart_policy import app_label, version_text
 from raftnow.firmware.apps.trial_and_rollback import HEAD
 from raftnow.firmware.frame_types import APP_CHUNK_MAX
-from raftnow.firmware.node.metadata import ON_TRIAL
+from raftnow.firmware.node.metadata import BUNDLE_MASK, ON_TRIAL
 from raftnow.host_ui.client.text.node_names import node_names
 
 TEST_APP = "raftnow_selftest.py"
@@ -150,6 +150,6 @@ class AppStatus:
         module, _, errors = data[bitmap_end:].decode(errors="replace").partition("\n")
         error, _, failed = errors.partition("\n")
         name = f"{module}.py" if module else ""
-        numbers = running, desired, before % ON_TRIAL, incoming
-        is_on_trial = before >= ON_TRIAL
+        numbers = running, desired, before & BUNDLE_MASK, incoming
+        is_on_trial = bool(before & ON_TRIAL)
         return cls(*numbers, missing, free_kb, since_s, name, error, failed, is_on_trial)

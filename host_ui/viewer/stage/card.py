@@ -197,9 +197,9 @@ def _paint_values(painter: QPainter, values: list[str], box: QRectF) -> None:
         width = min(max(30, text_width(value, 13) + 12), box.width())
         if left + width > box.right() + 1:
             return
-        chip = QRectF(left, box.top() + 2, width, _VALUE_HEIGHT)
-        draw_box(painter, chip, 5, "field")
-        draw_text(painter, chip.adjusted(3, 0, -3, 0), value, "text", 13, CENTRE)
+        field = QRectF(left, box.top() + 2, width, _VALUE_HEIGHT)
+        draw_box(painter, field, 5, "field")
+        draw_text(painter, field.adjusted(3, 0, -3, 0), value, "text", 13, CENTRE)
         left += width + 4
 
 

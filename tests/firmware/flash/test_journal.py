@@ -38,7 +38,7 @@ def write_all_kinds(backend):
 def journal_with_identity(backend):
     """Return a journal that holds only a node identity."""
     journal = open_journal(backend.open())
-    journal.identity(member=3, incarnation=2, chip=77)
+    journal.identity(member=3, incarnation=2, chip_id=77)
     return journal
 
 
@@ -118,7 +118,7 @@ def test_a_damaged_journal_can_be_reset():
         journal = Journal(backend.open())
         raises(JournalDamaged, journal.recover)
 
-        journal.reset(member=3, incarnation=9, chip=77)
+        journal.reset(member=3, incarnation=9, chip_id=77)
         state = recover(backend)
         assert state.identity == (3, 9, 77)
         assert state.term == 0

@@ -24,15 +24,15 @@ ENOSPC = 28
 NO_SNAPSHOT = Snapshot(0, 0)
 
 
-def open_journal(chip):
-    """Boot from `chip`, and return (journal, recovered state)."""
-    journal = Journal(RingStorage(chip))
+def open_journal(chip_id):
+    """Boot from `chip_id`, and return (journal, recovered state)."""
+    journal = Journal(RingStorage(chip_id))
     return journal, journal.recover()
 
 
-def recover(chip):
-    """Return the state that a node would find on `chip` at its next boot."""
-    _, state = open_journal(chip)
+def recover(chip_id):
+    """Return the state that a node would find on `chip_id` at its next boot."""
+    _, state = open_journal(chip_id)
     return state
 
 
@@ -43,16 +43,16 @@ def end_of(journal):
 
 def blank_journal(kind=MemoryFlash):
     """Return (an erased flash chip of class `kind`, its journal)."""
-    chip = blank_flash(kind)
-    journal, _ = open_journal(chip)
-    return chip, journal
+    chip_id = blank_flash(kind)
+    journal, _ = open_journal(chip_id)
+    return chip_id, journal
 
 
 def journal_with_identity():
     """Return (flash chip, journal), where the journal holds only a node identity."""
-    chip, journal = blank_journal()
-    journal.identity(member=3, incarnation=2, chip=77)
-    return chip, journal
+    chip_id, journal = blank_journal()
+    journal.identity(member=3, incarnation=2, chip_id=77)
+    return chip_id, journal
 
 
 def write_terms(journal, terms, compact_every=0):
@@ -67,112 +67,112 @@ def write_terms(journal, terms, compact_every=0):
 
 def journal_with_terms_below(end, kind=MemoryFlash):
     """Return (flash chip, journal), with the terms from 1 to `end` - 1 written."""
-    chip, journal = blank_journal(kind)
+    chip_id, journal = blank_journal(kind)
     write_terms(journal, range(1, end))
-    return chip, journal
+    return chip_id, journal
 
 
 def test_complete_record_without_a_mark_is_kept_and_marked_at_the_next_boot():
     """The mark is the first byte of a record, and is programmed last, from 0xFF to 0."""
-    chip, journal = journal_with_terms_below(4)
+    chip_id, journal = journal_with_terms_below(4)
     at = end_of(journal) - RECORD_SIZE
-    assert chip.image[at] == 0
+    assert chip_id.image[at] == 0
 
-    chip.image[at] = 0xFF
-    assert recover(chip).term == 3
-    assert chip.image[at] == 0
+    chip_id.image[at] = 0xFF
+    assert recover(chip_id).term == 3
+    assert chip_id.image[at] == 0
 
 
 def test_after_a_torn_record_the_next_sector_is_used():
-    chip, journal = journal_with_terms_below(4)
+    chip_id, journal = journal_with_terms_below(4)
     old_sector = journal.storage._newest
     # A programmed byte after the last record looks like a torn write.
-    chip.image[end_of(journal) + 30] = 0
+    chip_id.image[end_of(journal) + 30] = 0
 
-    journal, state = open_journal(chip)
+    journal, state = open_journal(chip_id)
     assert state.term == 3
 
     write_terms(journal, range(4, 6))
     assert journal.storage._newest != old_sector
-    assert recover(chip).term == 5
+    assert recover(chip_id).term == 5
 
     # Erase both records in the new sector, so that only its header is left.
     new_records_at = journal.storage._newest * SECTOR + RECORDS_AT
-    chip.image[new_records_at : new_records_at + 2 * RECORD_SIZE] = ERASED[: 2 * RECORD_SIZE]
-    assert recover(chip).term == 3
+    chip_id.image[new_records_at : new_records_at + 2 * RECORD_SIZE] = ERASED[: 2 * RECORD_SIZE]
+    assert recover(chip_id).term == 3
 
     # The new sector's header refers to the last record of the old sector. Recovery therefore
     # notices if that record is missing.
     term_3_at = old_sector * SECTOR + RECORDS_AT + 2 * RECORD_SIZE
-    chip.image[term_3_at : term_3_at + RECORD_SIZE] = ERASED[:RECORD_SIZE]
-    raises(JournalDamaged, open_journal, chip)
+    chip_id.image[term_3_at : term_3_at + RECORD_SIZE] = ERASED[:RECORD_SIZE]
+    raises(JournalDamaged, open_journal, chip_id)
 
 
 def test_one_flipped_bit_neither_sets_nor_clears_a_mark():
     for bit in range(8):
-        chip, journal = journal_with_terms_below(4)
+        chip_id, journal = journal_with_terms_below(4)
         # Each record begins with its mark.
         next_mark_at = end_of(journal)
         last_mark_at = next_mark_at - RECORD_SIZE
 
         # Write one byte of a further record. Its mark is still erased, apart from one flipped bit.
-        chip.image[next_mark_at + 4] = 0
-        chip.image[next_mark_at] ^= 1 << bit
-        assert recover(chip).term == 3, "the further record counts as torn"
+        chip_id.image[next_mark_at + 4] = 0
+        chip_id.image[next_mark_at] ^= 1 << bit
+        assert recover(chip_id).term == 3, "the further record counts as torn"
 
         # Flip one bit in the mark of the last whole record, and one in its body. The mark still
         # counts as set, so recovery reports damage instead of a torn write.
-        chip.image[last_mark_at] ^= 1 << bit
-        chip.image[last_mark_at + 11] ^= 1 << bit
-        raises(JournalDamaged, open_journal, chip)
+        chip_id.image[last_mark_at] ^= 1 << bit
+        chip_id.image[last_mark_at + 11] ^= 1 << bit
+        raises(JournalDamaged, open_journal, chip_id)
 
 
 def test_a_missing_sector_is_damage_not_an_older_state():
-    chip, journal = journal_with_identity()
+    chip_id, journal = journal_with_identity()
     write_terms(journal, range(1, 400))
     journal.rewrite(400, 1, NO_SNAPSHOT, Log())
     write_terms(journal, range(401, 700))
-    image = bytes(chip.image)
+    image = bytes(chip_id.image)
     chain = list(journal.storage._chain)
     assert len(chain) == 2
 
     # Wipe each of the journal's two sectors in turn.
     for filler in (b"\xff", b"\0", b"\x55"):
         for sector in chain:
-            chip.image[:] = image
-            chip.image[sector * SECTOR : (sector + 1) * SECTOR] = filler * SECTOR
-            raises(JournalDamaged, open_journal, chip)
+            chip_id.image[:] = image
+            chip_id.image[sector * SECTOR : (sector + 1) * SECTOR] = filler * SECTOR
+            raises(JournalDamaged, open_journal, chip_id)
 
     # A flipped bit in the header is damage, too.
     for sector in chain:
         for at in range(HEADER_AT, COMPLETE_MARK_AT):
-            chip.image[:] = image
-            chip.image[sector * SECTOR + at] ^= 1 << (at % 8)
-            raises(JournalDamaged, open_journal, chip)
+            chip_id.image[:] = image
+            chip_id.image[sector * SECTOR + at] ^= 1 << (at % 8)
+            raises(JournalDamaged, open_journal, chip_id)
 
     # A flipped bit is harmless in the fields before the header, in a mark, or in unused byte 30.
     for sector in chain:
         for at in (0, 3, 4, 8, COMPLETE_MARK_AT, CLOSED_MARK_AT, 30):
-            chip.image[:] = image
-            chip.image[sector * SECTOR + at] ^= 1 << (at % 8)
-            assert recover(chip).term == 699
+            chip_id.image[:] = image
+            chip_id.image[sector * SECTOR + at] ^= 1 << (at % 8)
+            assert recover(chip_id).term == 699
 
     # Damage in the sectors that the journal does not use is harmless too.
     for sector in range(8):
         if sector not in chain:
-            chip.image[:] = image
-            chip.image[sector * SECTOR : (sector + 1) * SECTOR] = b"\x5a" * SECTOR
-            assert recover(chip).term == 699
+            chip_id.image[:] = image
+            chip_id.image[sector * SECTOR : (sector + 1) * SECTOR] = b"\x5a" * SECTOR
+            assert recover(chip_id).term == 699
 
 
 def test_a_lost_header_is_damage_not_an_empty_journal():
-    chip, journal = journal_with_terms_below(4)
-    chip.image[journal.storage._newest * SECTOR + HEADER_AT + 1] ^= 1
-    assert "header" in str(raises(JournalDamaged, open_journal, chip))
+    chip_id, journal = journal_with_terms_below(4)
+    chip_id.image[journal.storage._newest * SECTOR + HEADER_AT + 1] ^= 1
+    assert "header" in str(raises(JournalDamaged, open_journal, chip_id))
 
 
 def test_wear_is_levelled_and_counted():
-    chip, journal = journal_with_identity()
+    chip_id, journal = journal_with_identity()
 
     for term in range(1, 5000):
         write_terms(journal, [term])
@@ -184,14 +184,14 @@ def test_wear_is_levelled_and_counted():
     assert storage.forced == 0
     assert max(storage._erases) - min(storage._erases) <= 1
     assert storage.erases == sum(storage._erases)
-    assert storage.erases == chip.erases
+    assert storage.erases == chip_id.erases
     assert storage.erases > 30
     # Apart from the first erase of each sector, a rewrite costs about one erase.
     sectors = 8
     rewrites = 5000 // 150
     assert storage.erases < sectors + rewrites + 2
 
-    reopened = RingStorage(chip)
+    reopened = RingStorage(chip_id)
     reopened.find()
     assert sum(reopened._erases) == storage.erases
     # The initial erases at first boot do not count towards the wear rate.
@@ -210,7 +210,7 @@ def test_wear_is_levelled_and_counted():
 
 
 def test_storage_requests_background_erase_before_a_write_would_block():
-    chip, journal = journal_with_identity()
+    chip_id, journal = journal_with_identity()
     blocked_writes = 0
 
     # No background erase ever runs here, so some writes are forced to erase a sector first.
@@ -225,42 +225,42 @@ def test_storage_requests_background_erase_before_a_write_would_block():
             assert needed_erase, "the storage did not request a background erase"
 
     assert blocked_writes > 3
-    assert recover(chip).term == 1999
+    assert recover(chip_id).term == 1999
 
 
 def test_a_bad_sector_is_skipped():
     """A sector may be bad from the beginning, or fail later."""
-    chip = blank_flash()
-    chip.bad = {4, 5}
+    chip_id = blank_flash()
+    chip_id.bad = {4, 5}
 
     for round_ in range(4):
-        journal, state = open_journal(chip)
-        journal.identity(member=3, incarnation=2, chip=77)
+        journal, state = open_journal(chip_id)
+        journal.identity(member=3, incarnation=2, chip_id=77)
         last = state.term + 500
 
         write_terms(journal, range(state.term + 1, last + 1), compact_every=100)
 
         if round_ == 0:
             assert journal.storage.bad == 2, "sectors 4 and 5 are counted"
-        assert recover(chip).term == last
+        assert recover(chip_id).term == last
         # After each round, one more sector fails: first sector 0, then sector 1, and so on.
-        chip.bad.add(round_)
+        chip_id.bad.add(round_)
 
 
 def test_an_unreadable_sector_is_damage_if_it_is_in_use():
-    chip, journal = journal_with_terms_below(400)
+    chip_id, journal = journal_with_terms_below(400)
     chain = journal.storage._chain
 
     for sector in range(8):
-        chip.unreadable = {sector}
+        chip_id.unreadable = {sector}
         if sector in chain:
-            raises(JournalDamaged, open_journal, chip)
+            raises(JournalDamaged, open_journal, chip_id)
         else:
-            assert recover(chip).term == 399
+            assert recover(chip_id).term == 399
 
 
 def test_a_full_storage_raises_an_error_and_loses_nothing():
-    chip, journal = blank_journal()
+    chip_id, journal = blank_journal()
     term = 0
 
     # Write without compacting until the storage is full. `term` is the last term that was saved.
@@ -273,26 +273,26 @@ def test_a_full_storage_raises_an_error_and_loses_nothing():
 
     assert 1000 < term < 10_000
 
-    journal, state = open_journal(chip)
+    journal, state = open_journal(chip_id)
     assert state.term == term
 
     # The journal can still be reset.
-    journal.reset(member=3, incarnation=3, chip=77)
-    assert recover(chip).identity == (3, 3, 77)
+    journal.reset(member=3, incarnation=3, chip_id=77)
+    assert recover(chip_id).identity == (3, 3, 77)
 
 
 def test_random_bytes_on_the_flash_are_an_empty_journal():
-    chip = blank_flash()
+    chip_id = blank_flash()
     rng = Rng(5)
-    for at in range(len(chip.image)):
-        chip.image[at] = rng.below(256)
+    for at in range(len(chip_id.image)):
+        chip_id.image[at] = rng.below(256)
 
-    journal, state = open_journal(chip)
+    journal, state = open_journal(chip_id)
     assert state.term == 0
     assert state.identity is None
 
     write_terms(journal, range(1, 400))
-    assert recover(chip).term == 399
+    assert recover(chip_id).term == 399
 
 
 def test_a_partition_that_is_too_small_is_rejected():
@@ -302,9 +302,9 @@ def test_a_partition_that_is_too_small_is_rejected():
 
 def test_a_failed_write_is_noticed():
     """The write fails because its bytes on the flash were not erased."""
-    chip, journal = journal_with_terms_below(4)
+    chip_id, journal = journal_with_terms_below(4)
     at = end_of(journal)
-    chip.image[at : at + RECORD_SIZE] = bytes(RECORD_SIZE)
+    chip_id.image[at : at + RECORD_SIZE] = bytes(RECORD_SIZE)
 
     journal.hard_state(term=4, vote=1)
 
@@ -322,14 +322,14 @@ class StuckBit(MemoryFlash):
 
 
 def test_journal_recovers_after_a_write_to_a_stuck_bit():
-    chip, journal = journal_with_terms_below(4, StuckBit)
+    chip_id, journal = journal_with_terms_below(4, StuckBit)
     at = end_of(journal)
     before = bytes(IMAGE)
 
     for stuck_at in range(at, at + RECORD_SIZE):
-        chip.at = stuck_at
+        chip_id.at = stuck_at
         IMAGE[:] = before
-        journal, _ = open_journal(chip)
+        journal, _ = open_journal(chip_id)
         # The write succeeds only if the stuck bit has the right value already.
         try:
             write_terms(journal, [4])
@@ -338,8 +338,8 @@ def test_journal_recovers_after_a_write_to_a_stuck_bit():
             saved_term = 3
         # In both cases, the journal must keep working over three restarts.
         for term in range(saved_term, saved_term + 3):
-            journal, state = open_journal(chip)
-            assert state.term == term, (chip.at - at, state.term, term)
+            journal, state = open_journal(chip_id)
+            assert state.term == term, (chip_id.at - at, state.term, term)
             write_terms(journal, [term + 1])
 
 
@@ -358,14 +358,14 @@ class FailingErase(MemoryFlash):
 
 
 def test_a_failed_erase_is_noticed():
-    chip = blank_flash(FailingErase)
-    chip.failures = 2
+    chip_id = blank_flash(FailingErase)
+    chip_id.failures = 2
 
-    journal, _ = open_journal(chip)
+    journal, _ = open_journal(chip_id)
     assert journal.storage.bad == 2
 
     write_terms(journal, range(1, 400))
-    assert recover(chip).term == 399
+    assert recover(chip_id).term == 399
 
 
 class HalfErasing(MemoryFlash):
@@ -382,8 +382,8 @@ class HalfErasing(MemoryFlash):
 
 
 def test_a_half_erased_sector_is_not_taken_for_an_erased_one():
-    chip, journal = blank_journal(HalfErasing)
-    journal.identity(member=3, incarnation=2, chip=77)
+    chip_id, journal = blank_journal(HalfErasing)
+    journal.identity(member=3, incarnation=2, chip_id=77)
     while journal.storage.dirty:
         journal.storage.background_erase()
     write_terms(journal, range(1, 400))
@@ -391,38 +391,38 @@ def test_a_half_erased_sector_is_not_taken_for_an_erased_one():
     # With HalfErasing, any `cut_at` other than 0 cuts the power during the next erase.
     next_erase = 1_000_000
     never = 0
-    chip.cut_at = next_erase
+    chip_id.cut_at = next_erase
 
     # Cut the power during up to eight erases in a row, and reboot after each.
     for _ in range(8):
         raises(FlashPowerCut, journal.storage.background_erase)
-        chip.cut_at = never
-        journal, state = open_journal(chip)
+        chip_id.cut_at = never
+        journal, state = open_journal(chip_id)
         assert state.term == 400
-        chip.cut_at = next_erase
+        chip_id.cut_at = next_erase
         if not journal.storage.dirty:
             break
 
-    chip.cut_at = never
+    chip_id.cut_at = never
     write_terms(journal, range(401, 1600))
 
-    assert recover(chip).term == 1599
+    assert recover(chip_id).term == 1599
 
 
 def test_a_missing_page_is_damage_not_a_torn_record():
     """A record without its mark looks torn. But more records follow it, so it must be damaged."""
-    chip, journal = journal_with_terms_below(60)
+    chip_id, journal = journal_with_terms_below(60)
     at = journal.storage._newest * SECTOR + RECORDS_AT + 10 * RECORD_SIZE
 
     # Erase a page of 256 bytes, starting at the 11th of the 59 records.
-    chip.image[at : at + 256] = ERASED[:256]
+    chip_id.image[at : at + 256] = ERASED[:256]
 
-    raises(JournalDamaged, open_journal, chip)
+    raises(JournalDamaged, open_journal, chip_id)
 
 
 def test_missing_marks_are_completed_at_the_next_start():
     """Without the `complete` and `closed` marks, the later loss of a sector would go unnoticed."""
-    chip, journal = journal_with_identity()
+    chip_id, journal = journal_with_identity()
     write_terms(journal, range(1, 10))
     replaced = journal.storage._newest
     journal.rewrite(10, 1, NO_SNAPSHOT, Log())
@@ -438,15 +438,15 @@ def test_missing_marks_are_completed_at_the_next_start():
         (first, CLOSED_MARK_AT, 0x3F),
     ):
         address = sector * SECTOR + at
-        assert chip.image[address] == 0
-        chip.image[address] = torn
-        assert recover(chip).term == 249
-        assert chip.image[address] == 0, (sector, at)
+        assert chip_id.image[address] == 0
+        chip_id.image[address] = torn
+        assert recover(chip_id).term == 249
+        assert chip_id.image[address] == 0, (sector, at)
 
 
 def test_incomplete_rewrite_is_erased_newest_sector_first():
     """If a power cut interrupts this cleanup, each remaining sector still has its predecessors."""
-    chip, journal = journal_with_identity()
+    chip_id, journal = journal_with_identity()
     write_terms(journal, range(1, 10))
     # Power is lost before the rewrite is complete.
     journal.storage.finish = lambda: None
@@ -454,27 +454,27 @@ def test_incomplete_rewrite_is_erased_newest_sector_first():
     log.restart(1, 1)
     larger_than_a_sector = Snapshot(1, 1, [bytes(6000)])
     journal.rewrite(10, 1, larger_than_a_sector, log)
-    before = bytes(chip.image)
+    before = bytes(chip_id.image)
 
     for seed in range(40):
-        chip = MemoryFlash(8, Rng(seed), IMAGE)
-        chip.image[:] = before
+        chip_id = MemoryFlash(8, Rng(seed), IMAGE)
+        chip_id.image[:] = before
         # Opening the journal starts the cleanup. Cut the power at one of its first five operations.
-        chip.cut_at = 1 + seed % 5
+        chip_id.cut_at = 1 + seed % 5
         try:
-            open_journal(chip)
+            open_journal(chip_id)
         except FlashPowerCut:
             pass
-        chip.power_on()
-        assert recover(chip).term == 9
+        chip_id.power_on()
+        assert recover(chip_id).term == 9
 
 
 def test_erase_counts_survive_a_power_cut():
     """The power is cut between an erase and the write of the new count."""
-    chip, journal = journal_with_terms_below(4)
+    chip_id, journal = journal_with_terms_below(4)
     # Wipe the erase count of sector 7, which is stored before the header.
-    chip.image[7 * SECTOR : 7 * SECTOR + HEADER_AT] = ERASED[:HEADER_AT]
-    storage = RingStorage(chip)
+    chip_id.image[7 * SECTOR : 7 * SECTOR + HEADER_AT] = ERASED[:HEADER_AT]
+    storage = RingStorage(chip_id)
 
     storage.find()
 
@@ -491,19 +491,19 @@ class WeakBitReads:
         return n - 1 if self._programmed else 0
 
 
-def make_weak(chip, at):
+def make_weak(chip_id, at):
     """Make the programmed bits at `at` weak, as a power cut during programming does."""
-    programmed_bits = ~chip.image[at] & 0xFF  # On flash, a programmed bit is 0.
+    programmed_bits = ~chip_id.image[at] & 0xFF  # On flash, a programmed bit is 0.
     # A weak bit is stored as erased, but any read may see it as programmed.
-    chip.image[at] |= programmed_bits
-    chip.weak = {at: programmed_bits}
+    chip_id.image[at] |= programmed_bits
+    chip_id.weak = {at: programmed_bits}
 
 
 def test_weak_bit_is_resolved_at_the_next_boot():
     """`make powercuts` found a record that read as torn at one boot, and complete at the next."""
     for where in ("record", "header"):
         for is_programmed_first, is_programmed_later in ((True, False), (False, True)):
-            chip, journal = blank_journal()
+            chip_id, journal = blank_journal()
             while journal.storage.dirty:
                 journal.storage.background_erase()
             # This many records take two sectors.
@@ -513,27 +513,27 @@ def test_weak_bit_is_resolved_at_the_next_boot():
             if where == "record":
                 # The weak bit is in the checksum of the last record, which has no mark yet.
                 at = end_of(journal) - 2
-                chip.image[end_of(journal) - RECORD_SIZE] = 0xFF
+                chip_id.image[end_of(journal) - RECORD_SIZE] = 0xFF
             else:
                 # The weak bit is in the header of the newest sector.
                 start = newest * SECTOR
                 at = start + HEADER_AT
                 # The newest sector has no records yet, and the one before it is not closed.
-                chip.image[start + RECORDS_AT : start + SECTOR] = ERASED[RECORDS_AT:]
-                chip.image[first * SECTOR + CLOSED_MARK_AT] = 0xFF
-            make_weak(chip, at)
+                chip_id.image[start + RECORDS_AT : start + SECTOR] = ERASED[RECORDS_AT:]
+                chip_id.image[first * SECTOR + CLOSED_MARK_AT] = 0xFF
+            make_weak(chip_id, at)
             # The weak bit reads one way at the first boot, and the other way at the second. A term
             # that was saved between the two boots must survive.
-            chip._rng = WeakBitReads(is_programmed_first)
-            journal, state = open_journal(chip)
+            chip_id._rng = WeakBitReads(is_programmed_first)
+            journal, state = open_journal(chip_id)
             write_terms(journal, (1000,))
-            chip._rng = WeakBitReads(is_programmed_later)
+            chip_id._rng = WeakBitReads(is_programmed_later)
 
-            assert recover(chip).term == 1000, (where, is_programmed_first)
+            assert recover(chip_id).term == 1000, (where, is_programmed_first)
 
 
 def test_spool_survives_a_compaction_and_leaves_nothing_behind():
-    chip, journal = journal_with_identity()
+    chip_id, journal = journal_with_identity()
     spool = journal.storage.spool
     data = bytes(range(250)) * 20
 
@@ -547,23 +547,23 @@ def test_spool_survives_a_compaction_and_leaves_nothing_behind():
     assert spool.read(4060, 8) == data[4060:4068]
 
     # A restart keeps the journal, but discards the spool.
-    journal, state = open_journal(chip)
+    journal, state = open_journal(chip_id)
     assert state.term == 19
     assert not journal.storage.spool.size
 
     # These writes use every sector again.
     write_terms(journal, range(20, 100), compact_every=5)
-    assert recover(chip).term == 99
+    assert recover(chip_id).term == 99
     assert not journal.storage.bad
 
 
 def test_spool_does_not_return_to_a_sector_with_a_stuck_bit():
     """The spool must retry in another sector, even if the journal still ends in the same one."""
-    chip, journal = journal_with_terms_below(2, StuckBit)
+    chip_id, journal = journal_with_terms_below(2, StuckBit)
     storage = journal.storage
     data = bytes(100)
     # The stuck bit is in the sector that the spool tries first.
-    chip.at = (storage._newest + 1) * SECTOR + 50
+    chip_id.at = (storage._newest + 1) * SECTOR + 50
     is_intact = []
 
     for _ in range(2):

@@ -57,7 +57,7 @@ def test_replayed_hello_does_not_count_as_a_new_node():
 
     # These Hellos look like replays, because they do not echo the clock of node 1.
     for src, state in ((2, NEW), (3, READY)):
-        testbed.deliver_to(1, testbed.hello(src, incarnation=1, state=state, chip=1), ms=100)
+        testbed.deliver_to(1, testbed.hello(src, incarnation=1, state=state, chip_id=1), ms=100)
 
     assert testbed[1].state == NEW
 
@@ -91,7 +91,7 @@ def test_initial_voter_with_unknown_chip_is_admitted_promptly():
     The node then looks like another chip with the same id. It must not have to wait for
     `replace_ms`, which is ten minutes by default.
     """
-    testbed = Testbed(3, chips=False, **QUICK)
+    testbed = Testbed(3, chip_ids=False, **QUICK)
     testbed.boot(1, 2)
     testbed.run(2500)
 

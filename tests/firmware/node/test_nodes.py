@@ -87,7 +87,7 @@ def test_name_whose_hello_was_lost_is_requested():
 def test_board_with_a_duplicate_id_does_not_rename_the_node():
     testbed = start_named_nodes()
     # In a Hello, the byte 0xFF precedes the sender's name.
-    hello = make_message(HELLO, src=1, state=LOST, chip=7, data=b"\xffother")
+    hello = make_message(HELLO, src=1, state=LOST, chip_id=7, data=b"\xffother")
 
     testbed[5].driver.joining.on_hello(hello)
 
@@ -276,7 +276,7 @@ def test_returned_node_is_online_even_if_the_report_of_that_is_lost():
 def test_promotion_before_the_first_ack_is_to_be_retried():
     raft = testbeds.bootstrapped_testbed().leader().raft
     # Add node 4 as a learner. No such node is running, so it never acks.
-    membership.change(raft, member=4, incarnation=1, role=LEARNER, chip=4)
+    membership.change(raft, member=4, incarnation=1, role=LEARNER, chip_id=4)
     raft.commit(raft.log.last_index)
 
     raises(membership.ChangePending, membership.change_role, raft, 4, VOTER)

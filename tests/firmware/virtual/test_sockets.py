@@ -191,7 +191,7 @@ def test_output_is_off_in_time_wherever_a_name_is_looked_up(network, call):
 def test_mutant_that_uses_the_resolver_of_the_chip_runs_two_pumps(network, tmp_path):
     """The chip's resolver blocks the holder, so its output stays on after its lock has expired."""
     # Copy the firmware with one change, which is (function, old code, new code).
-    change = "getaddrinfo", "_look_up(host)", "chip.getaddrinfo(host, port)[0][-1][0]"
+    change = "getaddrinfo", "_look_up(host)", "lwip.getaddrinfo(host, port)[0][-1][0]"
     mutant = Mutant("the chip resolves names", __file__, "emulated ESP32s", [], [change])
     shutil.copy(ROOT / "boot.py", tmp_path)
     for folder in FOLDERS:

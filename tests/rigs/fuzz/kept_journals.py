@@ -28,7 +28,7 @@ class KeptJournals(Observer[SimulatedNode]):
     def booted(self, node: SimulatedNode) -> None:
         persistence = node.running.persistence
         reset = persistence.journal.reset
-        writer = node.config.cluster_id, node.config.id, node.identity.chip
+        writer = node.config.cluster_id, node.config.id, node.identity.chip_id
         if persistence.lost is None:
             self._writers[node] = writer
 

@@ -204,7 +204,7 @@ class _Chip(FakeChip):
 def names_on_fakes(chip: str) -> dict[str, Any]:
     """Return the names that a call can use, on a new simulated `chip`."""
     circuit = Circuit()
-    circuit.chip = chip
+    circuit.model = chip
     node = Surroundings(sources={"setup": _SETUP.encode()})
     return vars(Modules(_Chip(bytes(6), circuit, node), print).load("setup"))
 

@@ -412,7 +412,7 @@ class Network:
         """Start `node_id`, and have `leader` add it as a learner."""
         self.node_ids.append(node_id)
         self._start_member(node_id, durable=None)
-        change(self[leader], node_id, incarnation=1, role=LEARNER, chip=node_id)
+        change(self[leader], node_id, incarnation=1, role=LEARNER, chip_id=node_id)
         self.run_heartbeats(leader)
         assert self[node_id].configuration.contains(identity_of(node_id))
 
@@ -426,7 +426,7 @@ class Network:
     def replicate(self, node_id):
         """Let leader `node_id` send its new entries, collect acks, and announce the commit."""
         for _ in range(3):
-            self[node_id].heartbeat_at_ms = self.now_ms
+            self[node_id].send_at_ms = self.now_ms
             self.run(0, only=[node_id])
 
     def entries(self, node_id):

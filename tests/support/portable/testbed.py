@@ -33,7 +33,7 @@ CLIENT_INCARNATION = 77
 CLIENT = client_name(CLIENT_ID, CLIENT_INCARNATION, 1)
 
 
-def chip_of(number):
+def chip_id_of(number):
     """Return the chip id of the testbed's node `number`."""
     return 1000 + number
 
@@ -89,7 +89,7 @@ class DriverNode:
         self._values = {"id": node_id, "cluster": "demo", "secret": "30" * 16, "voters": voters}
         self.configure()
         self.storage = MemoryStorage()
-        self.identity = MemoryIdentity(chip_of(number))
+        self.identity = MemoryIdentity(chip_id_of(number))
         self.files = MemoryFiles()
         self.heap = None  # what `free_heap` returns
         self.boots = 0
@@ -210,14 +210,14 @@ class Testbed:
     __test__ = False
     check_ms = 0  # the least time between two checks of `until`
 
-    def __init__(self, n=3, chips=True, step_ms=5, **settings):
+    def __init__(self, n=3, chip_ids=True, step_ms=5, **settings):
         self.now_ms = 0
         self.step_ms = step_ms
         self.settings = settings
         ids = range(1, n + 1)
-        if chips:
+        if chip_ids:
             # Each voter is [id, incarnation, chip].
-            self.voters = [[node_id, 1, chip_of(node_id)] for node_id in ids]
+            self.voters = [[node_id, 1, chip_id_of(node_id)] for node_id in ids]
         else:
             self.voters = list(ids)
         self.nodes = {node_id: DriverNode(self, node_id, node_id, self.voters) for node_id in ids}
@@ -368,7 +368,7 @@ class Testbed:
         codec = new_codec(self.client_codec.cluster, FrameSealer(SECRET), src, incarnation, epoch=9)
         return self.seal(codec, type, fields)
 
-    def hello(self, src, incarnation, state, chip, answers=(), dst=EVERYONE):
+    def hello(self, src, incarnation, state, chip_id, answers=(), dst=EVERYONE):
         """Forge a Hello from node `src`.
 
         `answers` lists the numbers of the nodes that the Hello answers. It echoes their current
@@ -381,7 +381,7 @@ class Testbed:
                 HELLO, node.config.id, epoch=node.driver.transport.codec.epoch, seq=self.now_ms
             )
             data += echo(received)
-        fields = {"dst": dst, "state": state, "chip": chip, "data": data}
+        fields = {"dst": dst, "state": state, "chip_id": chip_id, "data": data}
         return self.forge(HELLO, src, incarnation, **fields)
 
     def seal(self, codec, type, fields):
@@ -454,9 +454,9 @@ def running_testbed(**settings):
     return Testbed(step_ms=1, **settings).start_all(ms=800)
 
 
-def bootstrapped_testbed(n=3, chips=True, **settings):
+def bootstrapped_testbed(n=3, chip_ids=True, **settings):
     """Return a Testbed of `n` nodes that bootstrapped together and have set key 0 to 7."""
-    testbed = Testbed(n, chips, **(QUICK | settings)).start_all(ms=1500)
+    testbed = Testbed(n, chip_ids, **(QUICK | settings)).start_all(ms=1500)
     testbed.write(7)
     assert all(node.state == JOINED for node in testbed.nodes.values())
     return testbed

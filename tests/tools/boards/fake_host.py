@@ -16,7 +16,7 @@ from esptool.targets import ESP32C3ROM
 
 from raftnow.host_ui.client.errors import UserError
 from raftnow.tools import build
-from raftnow.tools.boards.chip import Chip
+from raftnow.tools.boards.chip import SerialBootloader
 from raftnow.tools.boards.reporter import ConsoleReporter
 from raftnow.tools.boards.serial import SerialBoard
 from raftnow.tools.boards.usb import SerialUsb
@@ -107,14 +107,20 @@ class UsbHost(contextlib.ExitStack):
         patch.setattr(ESP32C3ROM, "get_minor_chip_version", lambda _: 4)
         # All mock bootloaders have the same MAC address, so report the virtual board's address
         # instead.
-        patch.setattr(Chip, "mac", lambda chip: chip._esp._port.device.board.virtual.mac.hex())
+        patch.setattr(
+            SerialBootloader, "mac", lambda chip: chip._esp._port.device.board.virtual.mac.hex()
+        )
 
         call_before(
             ConsoleReporter, "info", lambda _, port, text: self._react_to_output(port, text)
         )
         # Each call of these methods counts as one step. `run(kill_at=...)` kills the command at a
         # given step.
-        for owner, name in (Chip, "_write"), (SerialBoard, "run"), (SerialBoard, "_verify_digest"):
+        for owner, name in (
+            (SerialBootloader, "_write"),
+            (SerialBoard, "run"),
+            (SerialBoard, "_verify_digest"),
+        ):
             call_before(owner, name, lambda *_: self._count_step())
 
     def add(self, kind=UsbBoard, holds_boot=False, used=b"", **options) -> UsbBoard:
@@ -274,7 +280,7 @@ class UsbHost(contextlib.ExitStack):
 
 def _kind_of(board: UsbBoard) -> images.Kind:
     by_chip = {kind.name.replace("-", "").lower(): kind for kind in images.KINDS.values()}
-    return by_chip[board.chip]
+    return by_chip[board.mac]
 
 
 def parallel_map(function, items):

@@ -11,7 +11,7 @@ import pytest
 import serial
 from esptool.targets import ESP32ROM
 
-from raftnow.tools.boards.chip import Chip
+from raftnow.tools.boards.chip import SerialBootloader
 from raftnow.tools.image import images, partitions
 from tests.tools.boards.fake_host import small_image
 from tests.tools.boards.usb_boards import JtagC3, UsbBoard
@@ -76,7 +76,7 @@ def test_rebuild_listens_through_a_node_in_another_socket(owner):
 def test_update_that_has_half_written_a_voter_can_be_run_again(owner, monkeypatch, kinds, is_moved):
     owner.set_up(kinds)
     before = owner.state()
-    write = Chip._write
+    write = SerialBootloader._write
 
     def write_until_the_cable_slips(chip, *parts):
         address, data = parts[0]
@@ -86,7 +86,7 @@ def test_update_that_has_half_written_a_voter_can_be_run_again(owner, monkeypatc
         write(chip, *parts)
 
     with monkeypatch.context() as patch:
-        patch.setattr(Chip, "_write", write_until_the_cable_slips)
+        patch.setattr(SerialBootloader, "_write", write_until_the_cable_slips)
         assert "run this again" in owner.run("update", "--all", "--yes", version=2, code=1)
     (slipped,) = (board for board in owner.usb_host.usb.values() if board.device is None)
     slipped.plug_in()

@@ -2,7 +2,7 @@
 
 import pytest
 
-from raftnow.host_ui.client.config.chip_id import chip_of
+from raftnow.host_ui.client.config.chip_id import chip_id_of
 from raftnow.tools.boards import provision
 from raftnow.tools.boards.serial import SerialBoard
 from raftnow.tools.build import modules, start_files
@@ -28,16 +28,16 @@ def test_boards_of_one_batch_have_different_identities(batch):
     unique_ids = {batch.ask(name, "import machine; machine.unique_id()") for name in MACS}
     assert len(unique_ids) == 1, "the fake must reproduce the chip's duplicate ids"
     # Even so, both the firmware and the host can tell the two boards apart.
-    line = "from raftnow.firmware.board.identity import ChipIdentity; ChipIdentity().chip"
+    line = "from raftnow.firmware.board.identity import ChipIdentity; ChipIdentity().chip_id"
     assert len({batch.ask(name, line) for name in MACS}) == 2
 
     for name, mac in MACS.items():
         with SerialBoard(batch.port(name)) as board:
-            assert provision.identify(board).chip == mac.hex()
+            assert provision.identify(board).mac == mac.hex()
 
 
 def test_host_computes_the_same_chip_id_as_the_board(batch):
-    line = "from raftnow.firmware.board.identity import ChipIdentity; ChipIdentity().chip"
+    line = "from raftnow.firmware.board.identity import ChipIdentity; ChipIdentity().chip_id"
 
     for name, mac in MACS.items():
-        assert int(batch.ask(name, line)) == chip_of(mac)
+        assert int(batch.ask(name, line)) == chip_id_of(mac)

@@ -14,7 +14,7 @@ from raftnow.host_ui.client.config.cluster_config import BoardEntry, ClusterConf
 from raftnow.host_ui.client.usb.ports import Port
 from raftnow.tools.boards import Refusal, membership, plan
 from raftnow.tools.boards.actions import Action, Erasure, Loss
-from raftnow.tools.boards.facts import Board, BoardConfig, Heard, Options, Succession, Survey
+from raftnow.tools.boards.facts import BoardConfig, Heard, Options, PluggedBoard, Succession, Survey
 from raftnow.tools.boards.interfaces import Contents
 from raftnow.tools.boards.provision import BoardIdentity
 from raftnow.tools.boards.relation import Relation, relation_of
@@ -43,12 +43,12 @@ def running(number, config=None, has_joined=None, **fields):
     if has_joined is None:
         has_joined = bool(config and config.get("id"))
     identity = BoardIdentity(mac_of(number), "", has_joined=has_joined, number=ESP32.number)
-    board = Board(Port(f"port{number}"), identity.chip, kind=ESP32, identity=identity)
+    board = PluggedBoard(Port(f"port{number}"), identity.mac, kind=ESP32, identity=identity)
     return replace(board, config=config and BoardConfig(config), **fields)
 
 
 def in_bootloader(number, contents):
-    return Board(Port(f"port{number}"), mac_of(number), kind=ESP32, contents=contents)
+    return PluggedBoard(Port(f"port{number}"), mac_of(number), kind=ESP32, contents=contents)
 
 
 class Kind(NamedTuple):
@@ -60,7 +60,7 @@ class Kind(NamedTuple):
         may_have_store: Whether its journal may hold a store.
     """
 
-    board: Board
+    board: PluggedBoard
     cluster_id: int = 0
     name: str = ""
     may_have_store: bool = False
@@ -87,7 +87,7 @@ def kinds():
         "stock": Kind(stock),
         "half written": Kind(in_bootloader(2, Contents.RAFTNOW), may_have_store=True),
         "damaged": Kind(in_bootloader(3, Contents.DAMAGED), may_have_store=True),
-        "silent": Kind(Board(Port("port8"), problem="no ESP32 answers")),
+        "silent": Kind(PluggedBoard(Port("port8"), problem="no ESP32 answers")),
     }
 
 
@@ -336,7 +336,7 @@ def test_chip_without_long_range_mode_is_skipped():
     planned = flash(cluster, replace(blank(1), kind=images.KINDS["ESP32-C6"]), blank(2))
 
     assert "cannot send in long range mode" in planned.rows[0].board.problem
-    assert [entry.chip for entry in planned.cluster.boards] == [mac_of(2)]
+    assert [entry.mac for entry in planned.cluster.boards] == [mac_of(2)]
 
 
 def test_earlier_board_with_the_id_of_a_running_voter_does_not_count_as_that_voter():

@@ -416,7 +416,7 @@ def test_single_board_with_a_full_store_does_what_it_can_and_reveals_nothing(own
     owner.assert_as_before(before, health="degraded")  # The store is still full.
     cluster = owner.cluster
     private = cluster.secret.hex(), cluster.password, cluster.name + " ", "cellar", "flashed"
-    for text in *private, *VALUES, str(owner.folder), cluster.boards[0].chip:
+    for text in *private, *VALUES, str(owner.folder), cluster.boards[0].mac:
         assert text not in owner.report.replace("raftnow ", "")
     assert backup.load(owner.saved / selftest.PRIVATE / "backup.json").values == before["values"]
 

@@ -11,7 +11,7 @@ if TYPE_CHECKING:
 
 DEEPSLEEP = 4
 
-_CHIP = _chip.settings.get("chip", "ESP32")
+_CHIP = _chip.settings.get("model", "ESP32")
 MODEL = MODELS[_CHIP]
 
 

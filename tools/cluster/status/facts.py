@@ -170,7 +170,7 @@ def gather(cluster: ClusterConfig, seconds: float) -> Facts:
     def on_frame(received: ReceivedFrame) -> None:
         observe.apply_frame(model, received)
         if received.message is not None and received.message.type == HELLO:
-            hellos[received.message.src, received.message.chip] = received.message.state
+            hellos[received.message.src, received.message.chip_id] = received.message.state
 
     with Link.to(cluster, on_frame) as link:
         _wait_for_reports(link, model, seconds)
@@ -410,18 +410,18 @@ def _waiting_to_join(
     if leader is None or LOST not in hellos.values():
         return []
     members = link.query(link.read_node() or leader, queries.MEMBERS, READ_S) or ()
-    chips = {member.id: member.chip for member in members if member.role != REMOVED}
+    chip_ids = {member.id: member.chip_id for member in members if member.role != REMOVED}
 
     waiting = []
-    for node_id, chip in sorted(board for board, state in hellos.items() if state == LOST):
-        members_chip = chips.get(node_id, 0)  # 0 if unknown
-        if members_chip and members_chip != chip:
+    for node_id, chip_id in sorted(board for board, state in hellos.items() if state == LOST):
+        members_chip = chip_ids.get(node_id, 0)  # 0 if unknown
+        if members_chip and members_chip != chip_id:
             what = "cannot join, because another board has its id"
             remedy = (
                 f"if that one is gone, run 'raftnow cluster remove {node_id}';"
                 " otherwise flash the new one again, with the newest cluster file"
             )
-        elif node_id not in chips and len(chips) >= NODES_MAX:
+        elif node_id not in chip_ids and len(chip_ids) >= NODES_MAX:
             what = f"cannot join, because the cluster has {NODES_MAX} nodes already"
             remedy = (
                 "switch off one that you can spare, and remove it with 'raftnow cluster remove'"

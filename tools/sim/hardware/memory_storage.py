@@ -219,8 +219,8 @@ class MemoryIntegers:
 class MemoryIdentity:
     """A fake `firmware.board.identity.ChipIdentity`."""
 
-    def __init__(self, chip: int, joined: bool = False) -> None:
-        self.chip = chip
+    def __init__(self, chip_id: int, joined: bool = False) -> None:
+        self.chip_id = chip_id
         self.joined = joined
         self.numbers = MemoryIntegers()
 

@@ -165,18 +165,18 @@ class Operator:
         As long as the operator has a board, it must keep its files, and stay in the cluster file.
         """
         boards = {board.mac: board for board in self._deployment.boards}
-        entries = [entry for entry in ClusterConfig.load(self.file).boards if entry.chip in boards]
+        entries = [entry for entry in ClusterConfig.load(self.file).boards if entry.mac in boards]
         # Put a file on each board, to see afterwards whose files the command has deleted.
         for board in boards.values():
             board.files.put(_USER_FILE, b"")
 
         yield
 
-        listed = {entry.chip for entry in ClusterConfig.load(self.file).boards}
+        listed = {entry.mac for entry in ClusterConfig.load(self.file).boards}
         for entry in entries:
-            if entry.chip not in listed:
+            if entry.mac not in listed:
                 raise self._world.violation("data loss", f"the cluster file loses {entry.label}")
-            if _USER_FILE not in boards[entry.chip].files.contents:
+            if _USER_FILE not in boards[entry.mac].files.contents:
                 raise self._world.violation("data loss", f"{entry.label} loses its files")
 
     def _board_configs(self) -> list[dict]:
@@ -190,7 +190,7 @@ class Operator:
         cluster.save(self.file)
 
     def _entry(self, cluster: ClusterConfig, board: Board) -> BoardEntry:
-        return next(entry for entry in cluster.boards if entry.chip == board.mac)
+        return next(entry for entry in cluster.boards if entry.mac == board.mac)
 
     # Apps and settings
 
@@ -507,7 +507,9 @@ class Operator:
         # those that only the cluster file still lists.
         for member, _, role, chip in checks.configuration.members:
             # `chip` is 0 if the configuration does not name the member's board.
-            is_there = any(node.id == member and chip in (0, node.identity.chip) for node in nodes)
+            is_there = any(
+                node.id == member and chip in (0, node.identity.chip_id) for node in nodes
+            )
             if role != REMOVED and not is_there:
                 return partial(self._remove, member)
 

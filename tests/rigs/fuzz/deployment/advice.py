@@ -156,8 +156,8 @@ class Failure:
         return self._again_with([board for board, node in self._nodes.items() if node in named])
 
     def plug_in_voter(self) -> Next:
-        voters = {entry.chip for entry in self._file.boards if entry.id and entry.vote}
-        listed = {entry.chip for entry in self._file.boards}
+        voters = {entry.mac for entry in self._file.boards if entry.id and entry.vote}
+        listed = {entry.mac for entry in self._file.boards}
         boards = [board for board in self._pool.boards if board.mac in voters]
         spares = [board for board in self._pool.boards if board.mac not in listed]
         return self._again_with((boards or spares)[:1])

@@ -8,7 +8,7 @@ from raftnow.firmware.auth import FrameSealer
 from raftnow.firmware.board.crashes import Crashes
 from raftnow.firmware.config.values import CHANNELS
 from raftnow.firmware.frame_types import new_codec
-from raftnow.host_ui.client.config.chip_id import chip_of
+from raftnow.host_ui.client.config.chip_id import chip_id_of
 from raftnow.host_ui.client.config.cluster_config import BoardEntry, ClusterConfig
 from raftnow.raft.interfaces import Buffer
 from raftnow.raft.wire.framing import FRAME_MAX, Codec
@@ -104,7 +104,7 @@ class Board:
     def erase(self) -> None:
         """Erase the whole flash."""
         self.files = MemoryFiles()
-        self.identity = MemoryIdentity(chip_of(bytes.fromhex(self.mac)))
+        self.identity = MemoryIdentity(chip_id_of(bytes.fromhex(self.mac)))
         if self.node is not None:
             self.node.wipe()
 

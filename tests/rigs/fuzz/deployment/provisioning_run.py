@@ -107,7 +107,7 @@ class ErrorProneOperator:
     def _some_boards(self, file: Path) -> list[Board]:
         """Choose the boards to plug in: often those that `file` lists, and otherwise any."""
         boards = self._pool.boards
-        listed = {entry.chip for entry in ClusterConfig.load(file).boards} if file.exists() else ()
+        listed = {entry.mac for entry in ClusterConfig.load(file).boards} if file.exists() else ()
         if listed and self.random.random() < 0.5:
             return [board for board in boards if board.mac in listed] or boards
         return self.random.sample(boards, self.random.randint(1, len(boards)))
@@ -191,7 +191,7 @@ class ErrorProneOperator:
             plugged = self.random.choice((plugged, plugged, self._some_boards(file)))
             is_rebuilt = self._rebuild_once(file, plugged)
 
-        listed = {entry.chip for entry in ClusterConfig.load(file).boards if not entry.is_ready}
+        listed = {entry.mac for entry in ClusterConfig.load(file).boards if not entry.is_ready}
         others = [board for board in self._pool.boards if board.mac in listed]
         if others and self.random.random() < 0.5:
             self._pool.write_and_check()

@@ -63,7 +63,7 @@ def _content_of(file: Path) -> bytes:
 
 def _may_succeed(board: Board, file: ClusterConfig) -> bool:
     """Return True if `board` may serve a cluster that was rebuilt from that of `file`."""
-    is_awaited = any(entry.chip == board.mac and not entry.is_ready for entry in file.boards)
+    is_awaited = any(entry.mac == board.mac and not entry.is_ready for entry in file.boards)
     has_its_name = config_of(board).get("cluster") == file.name
     return has_its_name and cluster_of(board) != cluster_in(file) and not is_awaited
 
@@ -131,7 +131,7 @@ class Shell:
         self._accepted: list[str] = []
         self._random = Random(f"{pool.world.seed}/esptool")
         for entry in pool.first_file.boards:
-            entry.usb = self.port_identity(self.board_at(entry.chip))
+            entry.usb = self.port_identity(self.board_at(entry.mac))
         pool.first_file.save(self.main)
         self.versions = [self.main.read_bytes()]
 

@@ -183,7 +183,7 @@ class SimulatedBootloader(_Connection):
         self._usb.check_cable()
         if not keep_data:
             self._board.erase()
-        # Chip.write writes a new partition table last, and until then the flash counts as blank.
+        # The real one writes a new partition table last, and until then the flash counts as blank.
         self._usb.applications[self._board.mac] = _HALF_WRITTEN if keep_data else None
         self._usb.check_cable()
         _, self._usb.applications[self._board.mac] = image.application
