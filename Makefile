@@ -71,7 +71,7 @@ test-all: test lint other-images ## also run the linters and the slow tests
 lint: $(VENV)/lint.installed $(VENV)/test.installed $(VENV)/docs.installed $(VENV)/home-assistant.installed $(VENV)/stubs.installed ## check format, style, layers and types
 	@$(BIN)/ruff format --check --quiet .
 	@$(BIN)/ruff check --quiet .
-	@$(BIN)/lint-imports --no-cache --no-logo
+	@$(BIN)/lint-imports tests/project/layers.toml --no-cache --no-logo
 	@$(BIN)/basedpyright
 	@$(BIN)/basedpyright --project pyright-host.json --pythonpath $(BIN)/python
 

@@ -81,4 +81,4 @@ lock: ## update requirements/ from pyproject.toml; needs uv
 	$(EXPORT) --group build --output-file requirements/base.txt
 	for extra in viewer flash; do $(EXPORT) --extra $$extra --output-file requirements/$$extra.txt; done
 	for group in pip test docs home-assistant lint type-checkers stubs; do $(EXPORT) --only-group $$group --output-file requirements/$$group.txt; done
-	$(BIN)/python .ci/wheels
+	$(BIN)/python requirements/check_wheels.py

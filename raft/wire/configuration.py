@@ -130,7 +130,7 @@ class Configuration:
         return Configuration(others + [(member, incarnation, role, chip_id)])
 
     def with_chip_ids(self, chip_ids: dict[int, int]) -> "Configuration":
-        """Return a copy in which unknown chip ids are filled in from `chip_ids`, keyed by node id."""
+        """Return a copy in which unknown chip ids are filled in from `chip_ids`, by node id."""
         members = []
         for member, incarnation, role, chip_id in self.members:
             if chip_id == 0:

@@ -7,7 +7,7 @@ import pytest
 
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.tools import build
-from raftnow.tools.boards import provision
+from raftnow.tools.boards import installation
 from raftnow.tools.image import firmware
 from tests.rigs.chip.interpreter import STUB_HARDWARE, OfficialInterpreter, with_firmware
 
@@ -55,12 +55,12 @@ for name in "boot.py", "main.py":
 
 def test_imports_search_the_file_system_only_for_the_app_and_the_repl(tmp_path):
     (tmp_path / "app.py").write_text(APP)
-    flashed = provision.compiled_app(tmp_path / "app.py")
+    flashed = installation.compiled_app(tmp_path / "app.py")
     sources = {path.name: path.read_bytes() for path in STAND_INS}
-    frozen = firmware.app_modules(provision.modules_of(flashed))
+    frozen = firmware.app_modules(installation.modules_of(flashed))
     image = with_firmware(sources | {"start.py": BOARD.encode()}, frozen)
     files = {name: path.read_text() for name, path in build.start_files().items()}
-    files[provision.CONFIG] = json.dumps(ClusterConfig.create("alone", [1]).node_config(1))
+    files[installation.CONFIG] = json.dumps(ClusterConfig.create("alone", [1]).node_config(1))
     files["mine.py"] = "print('a module from a file')"
 
     for app, is_button_held, searched in (

@@ -9,7 +9,8 @@ from types import SimpleNamespace
 from unittest.mock import patch
 
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
-from raftnow.tools.boards import ports, reporter
+from raftnow.tools.boards import reporter
+from raftnow.tools.boards.hardware import ports
 from tests.rigs.fuzz.deployment.deployment import Board, Deployment, DeploymentNode
 from tests.rigs.fuzz.deployment.host import Host
 from tests.support.cli import output_of

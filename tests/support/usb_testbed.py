@@ -11,7 +11,7 @@ from serial.tools.list_ports_common import ListPortInfo
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.host_ui.client.connection.link import Link
 from raftnow.host_ui.client.protocol.requests import DONE
-from raftnow.tools.boards.usb import SerialUsb
+from raftnow.tools.boards.hardware.usb import SerialUsb
 from raftnow.tools.build import modules
 from tests.rigs.network.ports import free_udp_port
 from tests.rigs.virtual.boards import VirtualBoards

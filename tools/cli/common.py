@@ -68,7 +68,7 @@ def usb_session(
     context: typer.Context, named: str, ports: list[str] | None, reporter: "Reporter"
 ) -> Iterator["Session"]:
     """Provide the Session of a command on USB. The context's `obj` may replace the real boards."""
-    usb = context.obj or import_extra("raftnow.tools.boards.usb").SerialUsb()
+    usb = context.obj or import_extra("raftnow.tools.boards.hardware.usb").SerialUsb()
     from raftnow.tools.boards.session import Session
 
     with Session(own_cluster_file(named), reporter, usb, ports or (), bool(named)) as session:

@@ -22,7 +22,7 @@ from raftnow.host_ui.client.usb.cable import STEP_S, Cable, now_ms
 from raftnow.host_ui.client.usb.line import BOOT_MESSAGE, Notice
 from raftnow.host_ui.client.usb.ports import BoardError, Port
 from raftnow.host_ui.client.usb.radio import CableRadio
-from raftnow.tools.boards import serial
+from raftnow.tools.boards.hardware import serial
 
 _GONE_MS = 20_000  # Native USB is back sooner than this after a reset.
 _REOPEN_MS = 200

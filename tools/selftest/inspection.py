@@ -10,8 +10,9 @@ from esptool.targets import CHIP_DEFS
 
 from raftnow.host_ui.client.usb.ports import Port
 from raftnow.tools.app import chips
-from raftnow.tools.boards import BoardError, provision
-from raftnow.tools.boards.serial import SerialBoard, connect
+from raftnow.tools.boards import BoardError
+from raftnow.tools.boards.hardware import provision
+from raftnow.tools.boards.hardware.serial import SerialBoard, connect
 from raftnow.tools.image import images
 from raftnow.tools.rates import airtime_us
 from raftnow.tools.selftest.results import Row, left_out

@@ -2,8 +2,9 @@
 
 import pytest
 
-from raftnow.tools.boards import provision
-from raftnow.tools.boards.serial import SerialBoard
+from raftnow.tools.boards import installation
+from raftnow.tools.boards.hardware import provision
+from raftnow.tools.boards.hardware.serial import SerialBoard
 from tests.rigs.virtual.cluster import VirtualCluster
 from tests.support.app_folder import FILES, PRINTS, write
 from tests.support.cli import output_of
@@ -17,7 +18,7 @@ PAGE = {"www/en/index.html": "flashed", "rooms/names.py": "LAMP = open('www/en/i
 def test_folder_is_flashed_and_then_replaced_by_radio(tmp_path):
     with VirtualCluster("test-app-folder", nodes=1) as site:
         name = site.board(1)
-        files = provision.compiled_app(write(tmp_path, FILES | PAGE, compiled="lib/drivers"))
+        files = installation.compiled_app(write(tmp_path, FILES | PAGE, compiled="lib/drivers"))
         site.boards.wait_for(name, ", up")
 
         # Install the first version of the app over the serial port.

@@ -9,7 +9,7 @@ from raftnow.host_ui.client.connection.link import Link, clock_ms
 from raftnow.host_ui.client.operations import admin
 from raftnow.host_ui.client.protocol import queries
 from raftnow.raft.wire.message import ACK, STALE
-from raftnow.tools.boards.provision import logs
+from raftnow.tools.boards.hardware.provision import logs
 from raftnow.tools.build import ROOT, modules, start_files
 from raftnow.tools.cluster.status import collect
 from tests.rigs.virtual.cluster import VirtualCluster

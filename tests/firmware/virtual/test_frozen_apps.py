@@ -12,7 +12,7 @@ from raftnow.host_ui.client.operations import admin
 from raftnow.raft.wire.message import VOTER
 from raftnow.tools import build
 from raftnow.tools.app import packing
-from raftnow.tools.boards import provision
+from raftnow.tools.boards import installation
 from raftnow.tools.cluster.upload import send
 from raftnow.tools.image import firmware
 from tests.rigs.virtual.cluster import VirtualCluster
@@ -53,10 +53,12 @@ class FlashableCluster(VirtualCluster):
     def flash(self, node: int, folder: Path) -> None:
         """Do what `raftnow flash --app` does to a board of the cluster."""
         name = self.board(node)
-        files = provision.compiled_app(folder)
+        files = installation.compiled_app(folder)
         self.kill(node)
         self.boards.write_files(name, files)
-        self.boards.flash(name, build.modules() | firmware.app_modules(provision.modules_of(files)))
+        self.boards.flash(
+            name, build.modules() | firmware.app_modules(installation.modules_of(files))
+        )
         self.start(node)
 
 

@@ -9,7 +9,7 @@ from PyQt6.QtWidgets import QMessageBox
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.host_ui.model.state.report import UDP, USB
 from raftnow.host_ui.viewer.panels.empty_store import ADD
-from raftnow.tools.boards.usb import SerialUsb
+from raftnow.tools.boards.hardware.usb import SerialUsb
 from tests.host_ui.viewer.user import click_wall, cut_off, injected_faults
 from tests.rigs.blank.boards import BlankBoards
 from tests.rigs.blank.redirect import redirect

@@ -96,7 +96,7 @@ def test_new_cluster_file_accepts_every_documented_setting(tmp_path):
 def test_architecture_lists_all_layers_in_their_order():
     """The first column of its code map must match the contract of the import linter."""
     documented = re.findall(r"^\| `(.*?)` \|", ARCHITECTURE.split("## Code map")[1], re.M)
-    linter = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["importlinter"]
+    linter = tomllib.loads((ROOT / "tests/project/layers.toml").read_text())["tool"]["importlinter"]
 
     layers = linter["contracts"][0]["layers"]
     expected = [layer.removeprefix("raftnow.") for layer in layers]

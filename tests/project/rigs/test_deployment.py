@@ -6,7 +6,7 @@ from raftnow.firmware.home_assistant import entities
 from raftnow.firmware.wifi import station
 from raftnow.host_ui.client.status import home_assistant as gateway_status
 from raftnow.host_ui.client.usb.ports import Port
-from raftnow.tools.boards import BoardError, provision
+from raftnow.tools.boards import BoardError, installation
 from raftnow.tools.cli import store
 from raftnow.tools.cluster import status
 from raftnow.tools.sim.workloads.liveness import settle
@@ -49,7 +49,7 @@ def test_run_is_reproducible():
 def test_rejected_command_with_an_effect_is_detected_and_shrunk(monkeypatch, first_node):
     def write_and_deny(*_):
         """Act as a faulty command, which changes a board and then claims that it did not."""
-        first_node().write(provision.CONFIG, b"{}")
+        first_node().write(installation.CONFIG, b"{}")
         raise BoardError("nothing was changed")
 
     monkeypatch.setattr(store, "backup", write_and_deny)

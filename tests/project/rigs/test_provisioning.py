@@ -7,7 +7,9 @@ from unittest.mock import Mock
 import pytest
 
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
-from raftnow.tools.boards import Refusal, plan, writer
+from raftnow.tools.boards import Refusal
+from raftnow.tools.boards.planner import plan
+from raftnow.tools.boards.steps import writer
 from raftnow.tools.cluster import backup
 from raftnow.tools.cluster.saved_time import SavedTime
 from tests.rigs.fuzz import campaign

@@ -98,13 +98,12 @@ def write_documents(
 def _key_figures(rows: dict[str, list[dict]]) -> str:
     """Return the README's table, from the `rows` of all benchmarks.
 
-    Its numbers come from `flash_speed` and `old_boards`, which have a row for each flash clock.
+    Its numbers come from `old_boards`, which has a row for each flash clock.
     """
     columns = {}
-    for young, old in zip(rows["flash_speed"], rows["old_boards"], strict=True):
-        name = "ESP32" if young["flash_mhz"] == FLASH_MHZ else "with `fast_flash`"
-        columns[name] = young
-        columns[name + ", after 12.4 days"] = old
+    for row in rows["old_boards"]:
+        name = "ESP32" if row["flash_mhz"] == FLASH_MHZ else "with `fast_flash`"
+        columns[name] = row
     figures = (
         ("Write at a follower, median", "latency", "follower_median", "ms"),
         ("Peak throughput", "throughput", "committed", "writes/s"),

@@ -29,7 +29,7 @@ from raftnow.raft.state.sessions import SESSIONS_MAX, client_name, commands_entr
 from raftnow.raft.wire import message as codes
 from raftnow.raft.wire.framing import SRC_AT, TYPE_AT
 from raftnow.tools.app import packing
-from raftnow.tools.boards import provision
+from raftnow.tools.boards import installation
 from raftnow.tools.image import firmware
 from raftnow.tools.sim.hardware.radio import RXBUF_BYTES
 from raftnow.tools.sim.timing.model import MHZ
@@ -132,7 +132,7 @@ def _build(case: Case) -> tuple[bytes, dict[str, bytes]]:
                 "from raftnow.firmware.apps.run import STACK_BYTES", f"STACK_BYTES = {STACK_BYTES}"
             )
             (folder / (module + ".py")).write_text(source)
-        frozen = firmware.app_modules(provision.modules_of(provision.compiled_app(folder)))
+        frozen = firmware.app_modules(installation.modules_of(installation.compiled_app(folder)))
         return packing.load(folder).bundle, frozen
 
 

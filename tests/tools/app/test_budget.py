@@ -9,7 +9,7 @@ from raftnow.testing import Simulation
 from raftnow.tools.app import chips, packing
 from raftnow.tools.app.budget import Footprint, Target
 from raftnow.tools.board_sim.fakes import _models
-from raftnow.tools.boards import provision
+from raftnow.tools.boards import installation
 from raftnow.tools.build import ROOT
 from tests.rigs.downloads import libraries
 from tests.support.app_folder import MAIN, write
@@ -29,7 +29,7 @@ def test_heap_estimate_depends_on_the_chip_and_the_frozen_modules_of_each_node(
 ):
     monkeypatch.setattr(Target, "is_near_limit", lambda *_: True)
     write(tmp_path, {"lamp.py": "import font\n" + MAIN, "lib/font.py": FONT})
-    flashed_modules = provision.modules_of(provision.compiled_app(tmp_path))
+    flashed_modules = installation.modules_of(installation.compiled_app(tmp_path))
     digests = " ".join(packing.digests(flashed_modules).values())
     # Nodes 1, 2 and 5 were flashed with the app. Node 4 is an ESP32-C6, and node 5 is the
     # gateway.

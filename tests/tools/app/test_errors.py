@@ -7,7 +7,7 @@ import pytest
 from raftnow.host_ui.client.errors import UserError
 from raftnow.tools.app import subset
 from raftnow.tools.app.packing import load
-from raftnow.tools.boards import provision
+from raftnow.tools.boards import installation
 from raftnow.tools.build import ROOT
 from tests.support.app_folder import MAIN, write
 from tests.support.cli import run_cli
@@ -66,7 +66,7 @@ def test_an_app_that_boards_could_not_run_is_rejected(app_file, source, why, is_
     ],
 )
 def test_syntax_errors_and_misuse_of_the_api_are_reported_with_their_line(app_file, line, why):
-    for check in (load, provision.compiled_app):
+    for check in (load, installation.compiled_app):
         with pytest.raises(UserError, match=re.escape("lamp.py, line 2: " + why)):
             check(app_file(f"async def main(cluster):\n    {line}\n    pass\n", "lamp.py"))
 

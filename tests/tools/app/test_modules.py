@@ -16,7 +16,7 @@ from raftnow.testing import Simulation, SimulationFailure
 from raftnow.tools import build
 from raftnow.tools.app import modules
 from raftnow.tools.app.packing import load
-from raftnow.tools.boards import provision
+from raftnow.tools.boards import installation
 from tests.support.app_folder import FILES, MAIN, PRINTS, write
 from tests.support.cli import run_cli
 
@@ -57,7 +57,7 @@ def test_flashed_app_is_read_like_a_pushed_one(tmp_path, monkeypatch):
     app = write(
         tmp_path, {"a.py": f"import p.{long_name}\n" + MAIN, f"lib/p/{long_name}.py": "x = 1"}
     )
-    ((path, data),) = provision.compiled_app(app).items()
+    ((path, data),) = installation.compiled_app(app).items()
     monkeypatch.chdir(tmp_path)
     (tmp_path / path.removeprefix("/")).write_bytes(data)
     # The flashed app has the number 0.

@@ -16,10 +16,10 @@ from esptool.targets import ESP32C3ROM
 
 from raftnow.host_ui.client.errors import UserError
 from raftnow.tools import build
-from raftnow.tools.boards.chip import SerialBootloader
+from raftnow.tools.boards.hardware.bootloader import SerialBootloader
+from raftnow.tools.boards.hardware.serial import SerialBoard
+from raftnow.tools.boards.hardware.usb import SerialUsb
 from raftnow.tools.boards.reporter import ConsoleReporter
-from raftnow.tools.boards.serial import SerialBoard
-from raftnow.tools.boards.usb import SerialUsb
 from raftnow.tools.image import images, partitions
 from tests.rigs.simulated_time import clock
 from tests.rigs.virtual.boards import VirtualBoards

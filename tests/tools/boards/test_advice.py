@@ -11,7 +11,7 @@ import pytest
 import serial
 from esptool.targets import ESP32ROM
 
-from raftnow.tools.boards.chip import SerialBootloader
+from raftnow.tools.boards.hardware.bootloader import SerialBootloader
 from raftnow.tools.image import images, partitions
 from tests.tools.boards.fake_host import small_image
 from tests.tools.boards.usb_boards import JtagC3, UsbBoard

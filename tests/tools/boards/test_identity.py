@@ -3,8 +3,8 @@
 import pytest
 
 from raftnow.host_ui.client.config.chip_id import chip_id_of
-from raftnow.tools.boards import provision
-from raftnow.tools.boards.serial import SerialBoard
+from raftnow.tools.boards.hardware import provision
+from raftnow.tools.boards.hardware.serial import SerialBoard
 from raftnow.tools.build import modules, start_files
 from tests.rigs.virtual.boards import VirtualBoards
 

@@ -12,12 +12,20 @@ from raftnow.firmware.config import Config
 from raftnow.host_ui.client.config import cluster_config
 from raftnow.host_ui.client.config.cluster_config import BoardEntry, ClusterConfig
 from raftnow.host_ui.client.usb.ports import Port
-from raftnow.tools.boards import Refusal, membership, plan
-from raftnow.tools.boards.actions import Action, Erasure, Loss
-from raftnow.tools.boards.facts import BoardConfig, Heard, Options, PluggedBoard, Succession, Survey
+from raftnow.tools.boards import Refusal
+from raftnow.tools.boards.installation import BoardIdentity
 from raftnow.tools.boards.interfaces import Contents
-from raftnow.tools.boards.provision import BoardIdentity
-from raftnow.tools.boards.relation import Relation, relation_of
+from raftnow.tools.boards.planner import membership, plan
+from raftnow.tools.boards.planner.actions import Action, Erasure, Loss
+from raftnow.tools.boards.planner.facts import (
+    BoardConfig,
+    Heard,
+    Options,
+    PluggedBoard,
+    Succession,
+    Survey,
+)
+from raftnow.tools.boards.planner.relation import Relation, relation_of
 from raftnow.tools.image import images
 
 PATH = Path("cluster.toml")

@@ -7,7 +7,8 @@ import pytest
 
 from raftnow.host_ui.client.errors import UserError
 from raftnow.tools.boards import BoardError
-from raftnow.tools.boards.provision import CONFIG, compiled_app, provision
+from raftnow.tools.boards.hardware.provision import provision
+from raftnow.tools.boards.installation import CONFIG, compiled_app
 from tests.rigs.unix_port.interpreter import micropython
 
 START_FILES = {"/boot.py": b"begin()", "/main.py": b"start()"}

@@ -9,7 +9,10 @@ import pytest
 
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
-from raftnow.tools.boards import BoardError, ports, rebuild, survey
+from raftnow.tools.boards import BoardError
+from raftnow.tools.boards.commands import rebuild
+from raftnow.tools.boards.hardware import ports
+from raftnow.tools.boards.steps import survey
 from raftnow.tools.cluster import backup
 from tests.rigs.fuzz.deployment.deployment import Board
 from tests.rigs.fuzz.deployment.provisioning import BoardPool, ProvisioningHost, config_of

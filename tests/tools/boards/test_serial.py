@@ -1,4 +1,4 @@
-"""The serial port of a virtual board, used by the real mpremote and by tools.boards.serial."""
+"""The serial port of a virtual board, used by the real mpremote and by tools.boards.hardware.serial."""
 
 import itertools
 import os
@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
-from raftnow.tools.boards import serial
-from raftnow.tools.boards.serial import BoardError, SerialBoard
+from raftnow.tools.boards.hardware import serial
+from raftnow.tools.boards.hardware.serial import BoardError, SerialBoard
 from raftnow.tools.build import ROOT, modules, start_files
 from tests.rigs.simulated_time.clock import Thread, run_python, simulated_time
 from tests.rigs.virtual.boards import PROMPT, VirtualBoards

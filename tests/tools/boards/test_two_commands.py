@@ -9,7 +9,7 @@ import pytest
 from raftnow.host_ui.client.config.cluster_config import BoardEntry, ClusterConfig, editing
 from raftnow.host_ui.client.usb import cable, ports
 from raftnow.tools.boards.reporter import ConsoleReporter
-from raftnow.tools.boards.steps import Steps
+from raftnow.tools.boards.steps.sequence import Steps
 from tests.rigs.fuzz.deployment.provisioning import config_of
 from tests.support.cli import output_of
 from tests.support.cli_deployment import CliDeployment

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from raftnow.tools.boards.serial import SerialBoard
-from raftnow.tools.boards.usb import SerialUsb
+from raftnow.tools.boards.hardware.serial import SerialBoard
+from raftnow.tools.boards.hardware.usb import SerialUsb
 from raftnow.tools.cluster import backup
 from raftnow.tools.image import ImageError
 from tests.rigs.network.ports import free_udp_port

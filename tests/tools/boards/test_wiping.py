@@ -10,8 +10,9 @@ from raftnow.firmware.flash import nvs
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.host_ui.client.usb.ports import Port
-from raftnow.tools.boards import saved, wiping
-from raftnow.tools.boards.serial import SerialBoard
+from raftnow.tools.boards import saved
+from raftnow.tools.boards.hardware import wiping
+from raftnow.tools.boards.hardware.serial import SerialBoard
 from raftnow.tools.cli import usb
 from tests.rigs.fuzz.deployment.provisioning import BoardPool, ProvisioningHost
 from tests.support.usb_testbed import usb_testbed

@@ -367,7 +367,7 @@ def test_missing_optional_package_gives_an_install_hint(
     """The virtual environment has `files`. On Windows, no Makefile has created it."""
     # Unload the package and the modules that import it, then make its next import fail.
     for name in list(sys.modules):
-        imports_package = name.endswith((".boards.usb", ".boards.chip"))
+        imports_package = name.endswith((".boards.hardware.usb", ".boards.hardware.bootloader"))
         if imports_package or name.split(".")[0] == "esptool":
             monkeypatch.delitem(sys.modules, name)
     monkeypatch.setitem(sys.modules, "esptool", None)

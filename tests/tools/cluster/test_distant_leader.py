@@ -4,7 +4,8 @@ import pytest
 
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.host_ui.client.connection.link import LinkError
-from raftnow.tools.boards import summary, survey
+from raftnow.tools.boards.commands import summary
+from raftnow.tools.boards.steps import survey
 from raftnow.tools.cluster import backup
 from tests.support.demo_cluster import DemoCluster
 

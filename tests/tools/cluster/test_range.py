@@ -11,7 +11,8 @@ from raftnow.host_ui.model.history.marks import Mark
 from raftnow.host_ui.model.history.watch import Watch
 from raftnow.host_ui.model.presentation.player import Moment
 from raftnow.host_ui.model.presentation.scene import GONE, scene_of
-from raftnow.tools.boards import BoardError, update
+from raftnow.tools.boards import BoardError
+from raftnow.tools.boards.commands import update
 from raftnow.tools.cluster import radio, status
 from raftnow.tools.sim.scenario.recorder import Recorder
 from tests.support.cli import output_of, run_cli

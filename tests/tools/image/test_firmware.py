@@ -9,10 +9,10 @@ import pytest
 from raftnow.host_ui.client.config.cluster_config import BoardEntry, ClusterConfig
 from raftnow.host_ui.client.usb.ports import Port
 from raftnow.tools import build
-from raftnow.tools.boards import provision, usb
-from raftnow.tools.boards.facts import Options
-from raftnow.tools.boards.prepare import Preparer
+from raftnow.tools.boards.hardware import provision, usb
+from raftnow.tools.boards.planner.facts import Options
 from raftnow.tools.boards.session import Session
+from raftnow.tools.boards.steps.prepare import Preparer
 from raftnow.tools.image import ImageError, firmware, images, partitions
 from raftnow.tools.image.application import Application
 from raftnow.tools.image.firmware import firmware_image

@@ -11,7 +11,7 @@ from raftnow.firmware.apps import app_files
 from raftnow.tools import build
 from raftnow.tools.app import packing
 from raftnow.tools.app.budget import Footprint
-from raftnow.tools.boards import provision
+from raftnow.tools.boards import installation
 from raftnow.tools.image import firmware, images
 from raftnow.tools.image.freeze import freeze
 from tests.rigs.chip.interpreter import OfficialInterpreter
@@ -140,7 +140,7 @@ def test_package_that_cannot_be_frozen_is_loaded_from_the_file():
 
 
 def modules_of(folder: Path) -> dict[str, bytes]:
-    return provision.modules_of(provision.compiled_app(folder))
+    return installation.modules_of(installation.compiled_app(folder))
 
 
 def measure_import(flashed: dict[str, bytes], app: dict[str, bytes]) -> tuple[int, list[str]]:

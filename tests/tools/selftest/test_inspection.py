@@ -7,7 +7,7 @@ import pytest
 from raftnow.host_ui.client.connection.link import Link
 from raftnow.host_ui.client.usb.ports import Port
 from raftnow.tools.app import chips
-from raftnow.tools.boards.serial import BoardError, SerialBoard
+from raftnow.tools.boards.hardware.serial import BoardError, SerialBoard
 from raftnow.tools.rates import airtime_us
 from raftnow.tools.selftest import inspection
 from tests.rigs.virtual.cluster import VirtualCluster

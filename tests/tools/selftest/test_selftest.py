@@ -21,7 +21,7 @@ from raftnow.host_ui.client.protocol.requests import DONE
 from raftnow.host_ui.client.status.app_status import TEST_APP
 from raftnow.host_ui.model.history.timeline import load_history
 from raftnow.tools import build
-from raftnow.tools.boards.serial import SerialBoard
+from raftnow.tools.boards.hardware.serial import SerialBoard
 from raftnow.tools.cli.usb import GUARANTEE_FAILED
 from raftnow.tools.cluster import backup
 from raftnow.tools.cluster.upload import read_app_statuses

@@ -24,8 +24,8 @@ from raftnow.host_ui.client.operations.members import current_members
 from raftnow.host_ui.client.usb.ports import Port
 from raftnow.raft.wire.message import REMOVED
 from raftnow.tools.app.packing import pack
-from raftnow.tools.boards import flash as flashing
-from raftnow.tools.boards.facts import Options
+from raftnow.tools.boards.commands import flash as flashing
+from raftnow.tools.boards.planner.facts import Options
 from raftnow.tools.boards.reporter import ConsoleReporter
 from raftnow.tools.boards.session import Session
 from raftnow.tools.cli import apps as app_commands

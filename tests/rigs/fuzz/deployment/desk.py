@@ -15,7 +15,7 @@ from raftnow.host_ui.client.connection.route import Address, Route
 from raftnow.host_ui.client.connection.transport import Transport
 from raftnow.host_ui.client.usb import cable, ports, radio, server
 from raftnow.host_ui.client.usb.ports import BoardError, Port
-from raftnow.tools.boards.usb import SerialUsb
+from raftnow.tools.boards.hardware.usb import SerialUsb
 from tests.rigs.fuzz.deployment.deployment import Board
 from tests.rigs.fuzz.deployment.provisioning import (
     BoardPool,

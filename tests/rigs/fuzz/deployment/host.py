@@ -29,7 +29,8 @@ from raftnow.host_ui.client.operations import admin
 from raftnow.host_ui.client.protocol.requests import DONE, Command
 from raftnow.host_ui.client.usb.ports import Port
 from raftnow.raft.wire.message import COMMITTED, FIRST_CLIENT_ID
-from raftnow.tools.boards import BoardError, provision
+from raftnow.tools.boards import BoardError, installation
+from raftnow.tools.boards.hardware import provision
 from raftnow.tools.sim.collector_radio import CollectorRadio
 from tests.rigs.fuzz.deployment.deployment import Deployment
 from tests.rigs.fuzz.deployment.usb import SimulatedUsb
@@ -80,7 +81,7 @@ class Host:
         self._random = Random(f"{deployment.world.seed}/host")
         self._collector: Collector
         config = json.dumps(deployment.first_file.collector_config()).encode()
-        self.usb.repl(Port(deployment.collector.mac)).write(provision.CONFIG, config)
+        self.usb.repl(Port(deployment.collector.mac)).write(installation.CONFIG, config)
 
     def _new_usb(self) -> SimulatedUsb:
         return SimulatedUsb(self._deployment)

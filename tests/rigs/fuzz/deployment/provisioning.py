@@ -33,7 +33,7 @@ from raftnow.host_ui.client.config.cluster_config import ClusterConfig, fingerpr
 from raftnow.host_ui.client.usb import ports
 from raftnow.raft.wire.message import COMMITTED, LEADER, REMOVED
 from raftnow.tools.app import packing
-from raftnow.tools.boards import provision
+from raftnow.tools.boards import installation
 from raftnow.tools.boards.saved import decode_journal
 from raftnow.tools.cli import apps
 from raftnow.tools.sim.collector_radio import CollectorRadio
@@ -66,7 +66,7 @@ def config_of(board: Board) -> dict:
 
 def cluster_of(board: Board) -> str:
     """Return the fingerprint of the cluster for which `board` is flashed, or ""."""
-    return provision.fingerprint_on(config_of(board))
+    return installation.fingerprint_on(config_of(board))
 
 
 def cluster_in(file: ClusterConfig) -> str:

@@ -20,9 +20,10 @@ from raftnow.firmware.flash.ring_storage import SECTOR
 from raftnow.host_ui.client.config.cluster_config import NODE, ClusterConfig
 from raftnow.host_ui.client.usb.ports import Port, gone_text
 from raftnow.tools.board_sim.app_node import BOOT_MS
-from raftnow.tools.boards import BoardError, provision
+from raftnow.tools.boards import BoardError, installation
+from raftnow.tools.boards.hardware import provision
+from raftnow.tools.boards.hardware.serial import NotRunning
 from raftnow.tools.boards.interfaces import Contents, Say
-from raftnow.tools.boards.serial import NotRunning
 from raftnow.tools.image import ImageError, images, partitions
 from raftnow.tools.sim.hardware.journal import partition_with
 from tests.rigs.fuzz.deployment.deployment import Board, Deployment
@@ -206,10 +207,10 @@ class SimulatedRepl(_Connection):
         return self._board.files.open(path[1:], "rb").read()
 
     def write(self, path: str, data: bytes) -> None:
-        if path == provision.CONFIG:
+        if path == installation.CONFIG:
             self._usb.check_cable()
         self._board.files.put(path[1:], data)
-        if path == provision.CONFIG:
+        if path == installation.CONFIG:
             self._usb.check_cable()
 
     def delete(self, path: str) -> None:

@@ -10,11 +10,11 @@ from pathlib import Path
 from raftnow.host_ui.client.config.cluster_config import NODE, BoardEntry, ClusterConfig
 from raftnow.tools.app import chips
 from raftnow.tools.app.budget import WARNING, Footprint, Target
-from raftnow.tools.boards import BoardError, Refusal, provision
-from raftnow.tools.boards.actions import Action, Erasure, Loss, Plan, Row
+from raftnow.tools.boards import BoardError, Refusal, installation
 from raftnow.tools.boards.advice import how_to_erase, option
-from raftnow.tools.boards.facts import Options
-from raftnow.tools.boards.provision import Files
+from raftnow.tools.boards.installation import Files
+from raftnow.tools.boards.planner.actions import Action, Erasure, Loss, Plan, Row
+from raftnow.tools.boards.planner.facts import Options
 from raftnow.tools.boards.session import Session
 from raftnow.tools.image import ImageError, images
 
@@ -101,7 +101,7 @@ class Preparer:
         file = self.image_file(entry)
         key = kind, file, cluster.fast_flash, *app.values()
         if key not in self._images:
-            modules = provision.modules_of(app)
+            modules = installation.modules_of(app)
             image = self._session.usb.image(kind, modules, file, cluster.fast_flash)
             if image.version != images.VERSION:
                 self._session.reporter.info(

@@ -9,12 +9,14 @@ import tomlkit
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.host_ui.client.files import read_text
 from raftnow.host_ui.client.usb.ports import Port
-from raftnow.tools.boards import BoardError, apply, plan, saved, survey, writer
-from raftnow.tools.boards.actions import Action, Row
+from raftnow.tools.boards import BoardError, saved
 from raftnow.tools.boards.advice import how_to_erase
-from raftnow.tools.boards.facts import Options, PluggedBoard, Survey
+from raftnow.tools.boards.planner import plan
+from raftnow.tools.boards.planner.actions import Action, Row
+from raftnow.tools.boards.planner.facts import Options, PluggedBoard, Survey
 from raftnow.tools.boards.session import Session
-from raftnow.tools.boards.steps import Steps, changing_nothing
+from raftnow.tools.boards.steps import apply, survey, writer
+from raftnow.tools.boards.steps.sequence import Steps, changing_nothing
 
 _PURPOSE = survey.Purpose(writes_firmware=False, erases_unread=True)
 

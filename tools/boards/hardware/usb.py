@@ -9,9 +9,9 @@ from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.host_ui.client.usb import cable
 from raftnow.host_ui.client.usb.ports import Port, locate
 from raftnow.tools import build
-from raftnow.tools.boards.chip import SerialBootloader
+from raftnow.tools.boards.hardware.bootloader import SerialBootloader
+from raftnow.tools.boards.hardware.serial import SerialBoard, connect
 from raftnow.tools.boards.interfaces import Say
-from raftnow.tools.boards.serial import SerialBoard, connect
 from raftnow.tools.image import images
 from raftnow.tools.image.firmware import app_modules, firmware_image, with_fast_flash
 

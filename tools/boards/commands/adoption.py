@@ -37,9 +37,9 @@ from raftnow.host_ui.client.status.members import Member
 from raftnow.host_ui.client.usb.ports import Port, identity_of
 from raftnow.raft.wire.message import LINEARIZABLE, REMOVED, VOTER
 from raftnow.tools.boards import BoardError
-from raftnow.tools.boards.facts import BoardConfig, PluggedBoard
+from raftnow.tools.boards.installation import BoardIdentity
 from raftnow.tools.boards.interfaces import Say
-from raftnow.tools.boards.provision import BoardIdentity
+from raftnow.tools.boards.planner.facts import BoardConfig, PluggedBoard
 from raftnow.tools.boards.session import Session
 from raftnow.tools.cluster import settings
 from raftnow.tools.cluster.saved_time import NOT_KEPT

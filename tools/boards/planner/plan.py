@@ -12,13 +12,14 @@ from raftnow.host_ui.client.config.cluster_config import COLLECTOR, NODE, BoardE
 from raftnow.host_ui.client.text.printing import node_label
 from raftnow.tools.app import packing
 from raftnow.tools.app.budget import WARNING
-from raftnow.tools.boards import Refusal, membership, provision
-from raftnow.tools.boards.actions import Action, Departure, Erasure, Loss, Plan, Row
+from raftnow.tools.boards import Refusal, installation
 from raftnow.tools.boards.advice import how_to_erase, option
-from raftnow.tools.boards.facts import Options, PluggedBoard, Succession, Survey
+from raftnow.tools.boards.installation import Files
 from raftnow.tools.boards.interfaces import Contents
-from raftnow.tools.boards.provision import Files
-from raftnow.tools.boards.relation import Relation, contradiction, relation_of
+from raftnow.tools.boards.planner import membership
+from raftnow.tools.boards.planner.actions import Action, Departure, Erasure, Loss, Plan, Row
+from raftnow.tools.boards.planner.facts import Options, PluggedBoard, Succession, Survey
+from raftnow.tools.boards.planner.relation import Relation, contradiction, relation_of
 from raftnow.tools.cluster import settings
 from raftnow.tools.cluster.backup import count_keys
 from raftnow.tools.cluster.settings import labels
@@ -120,8 +121,8 @@ def _changes(
     if board.config is None:
         return ()
     pushed = board.config.pushed
-    old = provision.effective_settings(board.config.values, pushed)
-    new = provision.effective_settings(config, pushed if keeps_pushed else {})
+    old = installation.effective_settings(board.config.values, pushed)
+    new = installation.effective_settings(config, pushed if keeps_pushed else {})
     return tuple(settings.describe_changes(old, new))
 
 
@@ -270,7 +271,9 @@ def _flash_row(row: Row, survey: Survey, options: Options) -> Row:
         return row  # Whatever files it has, they stay, and it is planned again once they show.
 
     if row.app and board.has_app_source:
-        note = f"{where} has a file {provision.APP_SOURCE}, which would run instead of the new app."
+        note = (
+            f"{where} has a file {installation.APP_SOURCE}, which would run instead of the new app."
+        )
         row = _lose(row, Loss.SOURCE, note=note)
     keeps_identity = membership.own_id(board, survey.cluster) == entry.id
     # A listed board that has merely lost its config keeps its journal. If that is another
@@ -286,7 +289,7 @@ def _warn_of_dropped_libraries(row: Row) -> Row:
     if not (board.pushed_app and board.identity):
         return row
     main, *libraries = board.pushed_app
-    new_digests = packing.digests(provision.modules_of(row.app)).values()
+    new_digests = packing.digests(installation.modules_of(row.app)).values()
     dropped_digests = set(board.identity.frozen.split()) - set(new_digests)
     needed = ", ".join(name for name in libraries if board.pushed_app[name] in dropped_digests)
     if not needed:

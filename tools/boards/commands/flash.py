@@ -5,11 +5,14 @@ from dataclasses import replace
 
 from raftnow.host_ui.client.config.cluster_config import COLLECTOR
 from raftnow.host_ui.client.usb.ports import Port
-from raftnow.tools.boards import Refusal, adoption, apply, plan, survey
-from raftnow.tools.boards.facts import Options
+from raftnow.tools.boards import Refusal
+from raftnow.tools.boards.commands import adoption
 from raftnow.tools.boards.interfaces import Say
+from raftnow.tools.boards.planner import plan
+from raftnow.tools.boards.planner.facts import Options
 from raftnow.tools.boards.session import Session
-from raftnow.tools.boards.steps import Outcome, Steps, changing_nothing
+from raftnow.tools.boards.steps import apply, survey
+from raftnow.tools.boards.steps.sequence import Outcome, Steps, changing_nothing
 
 
 def flash(session: Session, ports: Sequence[Port], options: Options, say: Say) -> Outcome | None:

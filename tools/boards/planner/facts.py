@@ -7,9 +7,9 @@ from typing import Any
 
 from raftnow.host_ui.client.config.cluster_config import COLLECTOR, NODE, ClusterConfig
 from raftnow.host_ui.client.usb.ports import Port
-from raftnow.tools.boards import provision
+from raftnow.tools.boards import installation
+from raftnow.tools.boards.installation import BoardIdentity, Files
 from raftnow.tools.boards.interfaces import Contents
-from raftnow.tools.boards.provision import BoardIdentity, Files
 from raftnow.tools.cluster.backup import Backup, Values
 from raftnow.tools.image.images import Kind
 
@@ -24,7 +24,7 @@ class App:
     @classmethod
     def load(cls, path: Path | None) -> "App | None":
         """Compile the app at `path`, if there is one. Raises UserError if it has an error."""
-        return cls(path, provision.compiled_app(path)) if path else None
+        return cls(path, installation.compiled_app(path)) if path else None
 
 
 @dataclass(frozen=True)
@@ -103,7 +103,7 @@ class BoardConfig:
     @property
     def fingerprint(self) -> str:
         """The fingerprint of its secret, or "" if it has no valid one."""
-        return provision.fingerprint_on(self.values)
+        return installation.fingerprint_on(self.values)
 
     def belongs_to(self, cluster: ClusterConfig) -> bool:
         return self.values.get("cluster_id") == cluster.cluster_id
@@ -124,8 +124,8 @@ class PluggedBoard:
             case, the fields below are unknown.
         config: Its config, or None if it has none.
         app: Its flashed app.
-        has_start_files: Whether it has the present provision.start_files.
-        has_app_source: Whether it has a file provision.APP_SOURCE.
+        has_start_files: Whether it has the present installation.start_files.
+        has_app_source: Whether it has a file installation.APP_SOURCE.
         pushed_app: {module: digest} of its pushed app, beginning with the main module.
         files: All its files, if it runs other firmware than ours. They are saved before it is
             written.

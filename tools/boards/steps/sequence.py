@@ -4,13 +4,14 @@ import contextlib
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 
-from raftnow.tools.boards import BoardError, Refusal, apply, survey
-from raftnow.tools.boards.actions import Action, Plan
+from raftnow.tools.boards import BoardError, Refusal
 from raftnow.tools.boards.advice import how_to_erase
-from raftnow.tools.boards.confirm import Consent
-from raftnow.tools.boards.facts import Options, PluggedBoard, Survey
-from raftnow.tools.boards.prepare import Preparer
+from raftnow.tools.boards.planner.actions import Action, Plan
+from raftnow.tools.boards.planner.facts import Options, PluggedBoard, Survey
 from raftnow.tools.boards.session import Session
+from raftnow.tools.boards.steps import apply, survey
+from raftnow.tools.boards.steps.confirm import Consent
+from raftnow.tools.boards.steps.prepare import Preparer
 
 Planner = Callable[[Survey, Options], Plan]
 # A board's first image makes its files readable. They may call for a second, with another app, or

@@ -19,10 +19,12 @@ from raftnow.host_ui.client.protocol.mirror import Boot
 from raftnow.host_ui.client.usb.ports import Port, identity_of
 from raftnow.raft.wire.message import VOTER
 from raftnow.tools.app import chips
-from raftnow.tools.boards import BoardError, plan, survey
-from raftnow.tools.boards.facts import Heard, Options, Survey
+from raftnow.tools.boards import BoardError
+from raftnow.tools.boards.planner import plan
+from raftnow.tools.boards.planner.facts import Heard, Options, Survey
 from raftnow.tools.boards.session import Session
-from raftnow.tools.boards.steps import Steps
+from raftnow.tools.boards.steps import survey
+from raftnow.tools.boards.steps.sequence import Steps
 from raftnow.tools.image import images
 
 LEADER_S = 20

@@ -20,8 +20,8 @@ from esptool.util import flash_size_bytes
 from raftnow.host_ui.client.usb.ports import PORT_ERRORS, Port, gone_text, serial_of
 from raftnow.tools.boards import BUTTON_S, BoardError
 from raftnow.tools.boards.advice import option
+from raftnow.tools.boards.hardware.serial import NotRunning
 from raftnow.tools.boards.interfaces import Contents
-from raftnow.tools.boards.serial import NotRunning
 from raftnow.tools.image import images, partitions
 from raftnow.tools.image.partitions import TABLE_ADDRESS
 

@@ -16,10 +16,11 @@ from raftnow.host_ui.client.operations.members import heard_by_leader, known_mem
 from raftnow.host_ui.client.usb.ports import Port, identity_of
 from raftnow.raft.wire.message import REMOVED, VOTER
 from raftnow.tools.app import packing
-from raftnow.tools.boards import BoardError, provision
-from raftnow.tools.boards.facts import BoardConfig, Heard, PluggedBoard, Survey
+from raftnow.tools.boards import BoardError, installation
+from raftnow.tools.boards.hardware import provision
+from raftnow.tools.boards.hardware.serial import NotRunning
 from raftnow.tools.boards.interfaces import Contents, Repl
-from raftnow.tools.boards.serial import NotRunning
+from raftnow.tools.boards.planner.facts import BoardConfig, Heard, PluggedBoard, Survey
 from raftnow.tools.boards.session import Session
 from raftnow.tools.cluster import backup, saved_time, settings
 
@@ -295,8 +296,8 @@ def read_board(repl: Repl, port: Port, reads_own_files: bool = True) -> PluggedB
         app=provision.app_on(repl),
         has_start_files=all(
             path in paths and repl.holds(path, data)
-            for path, data in provision.start_files().items()
+            for path, data in installation.start_files().items()
         ),
-        has_app_source=provision.APP_SOURCE in paths,
+        has_app_source=installation.APP_SOURCE in paths,
         pushed_app=packing.digests(modules),
     )

@@ -19,12 +19,15 @@ from raftnow.host_ui.client.config.cluster_config import (
 )
 from raftnow.host_ui.client.connection.link import Link, LinkError
 from raftnow.host_ui.client.usb.ports import identity_of
-from raftnow.tools.boards import BoardError, membership, provision, writer
-from raftnow.tools.boards.actions import Action, Departure, Erasure, Loss, Plan, Row
-from raftnow.tools.boards.facts import PluggedBoard
-from raftnow.tools.boards.prepare import Preparer
-from raftnow.tools.boards.serial import START_S
+from raftnow.tools.boards import BoardError, installation
+from raftnow.tools.boards.hardware import provision
+from raftnow.tools.boards.hardware.serial import START_S
+from raftnow.tools.boards.planner import membership
+from raftnow.tools.boards.planner.actions import Action, Departure, Erasure, Loss, Plan, Row
+from raftnow.tools.boards.planner.facts import PluggedBoard
 from raftnow.tools.boards.session import Session
+from raftnow.tools.boards.steps import writer
+from raftnow.tools.boards.steps.prepare import Preparer
 from raftnow.tools.cluster.removal import remove_member
 from raftnow.tools.image import ImageError
 
@@ -94,9 +97,9 @@ def _provision(
                 membership.found(cluster, booted)
                 config = membership.enroll(cluster, board, has_joined)
 
-        count = provision.provision(repl, provision.start_files() | row.app, config)
+        count = provision.provision(repl, installation.start_files() | row.app, config)
         if Loss.SOURCE in row.losses:
-            repl.delete(provision.APP_SOURCE)
+            repl.delete(installation.APP_SOURCE)
 
         # Only now is the entry saved as ready, because only now does the board have its files.
         _record(session, row, identity, image_file)
@@ -107,7 +110,9 @@ def _provision(
     return board
 
 
-def _record(session: Session, row: Row, identity: provision.BoardIdentity, image_file: str) -> None:
+def _record(
+    session: Session, row: Row, identity: installation.BoardIdentity, image_file: str
+) -> None:
     """Save in the cluster file what the board of `row` has now."""
     with editing(session.path) as cluster:
         entry = _find_entry(cluster, row.board)

@@ -12,7 +12,7 @@ from raftnow.host_ui.client.config.cluster_config import NODE, BoardEntry, Clust
 from raftnow.raft.wire.message import FIRST_CLIENT_ID
 from raftnow.tools.boards import Refusal
 from raftnow.tools.boards.advice import option
-from raftnow.tools.boards.facts import Options, PluggedBoard, Survey
+from raftnow.tools.boards.planner.facts import Options, PluggedBoard, Survey
 
 
 def own_id(board: PluggedBoard, cluster: ClusterConfig) -> int | None:

@@ -5,9 +5,9 @@ from collections.abc import Iterable, Iterator
 from raftnow.host_ui.client.config.cluster_config import NODE, ClusterConfig
 from raftnow.host_ui.client.usb.ports import Port
 from raftnow.tools.boards import Reporter
-from raftnow.tools.boards.actions import Action, Erasure, Loss, Plan, Row
 from raftnow.tools.boards.interfaces import Contents
-from raftnow.tools.boards.relation import Relation
+from raftnow.tools.boards.planner.actions import Action, Erasure, Loss, Plan, Row
+from raftnow.tools.boards.planner.relation import Relation
 
 _HEADINGS = "port", "board", "action", "loses"
 _WITHOUT_CONFIG = {

@@ -12,8 +12,8 @@ from raftnow.firmware.board import crashes
 from raftnow.firmware.flash import nvs
 from raftnow.firmware.flash.ring_storage import SECTOR
 from raftnow.tools.boards import BoardError
+from raftnow.tools.boards.installation import APP, BOOT_LOG, CONFIG, PUSHED, RESERVE
 from raftnow.tools.boards.interfaces import Repl
-from raftnow.tools.boards.provision import APP, BOOT_LOG, CONFIG, PUSHED, RESERVE
 from raftnow.tools.image import partitions
 
 _READS = 4  # Some adapters lose a byte now and then, so a block gets this many attempts.

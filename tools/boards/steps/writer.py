@@ -12,13 +12,15 @@ from pathlib import Path
 
 from raftnow.host_ui.client.usb.ports import Port
 from raftnow.tools.app.budget import WARNING
-from raftnow.tools.boards import BoardError, survey, wiping
-from raftnow.tools.boards.actions import Erasure, Row
+from raftnow.tools.boards import BoardError
 from raftnow.tools.boards.advice import how_to_erase
-from raftnow.tools.boards.facts import PluggedBoard
+from raftnow.tools.boards.hardware import wiping
+from raftnow.tools.boards.hardware.serial import NotRunning
 from raftnow.tools.boards.interfaces import Bootloader, Contents, Repl
-from raftnow.tools.boards.serial import NotRunning
+from raftnow.tools.boards.planner.actions import Erasure, Row
+from raftnow.tools.boards.planner.facts import PluggedBoard
 from raftnow.tools.boards.session import Session, WrittenImage
+from raftnow.tools.boards.steps import survey
 from raftnow.tools.image import images, partitions
 
 # A short capture of the console suffices, because a board in a boot loop repeats its output.

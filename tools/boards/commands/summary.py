@@ -7,7 +7,7 @@ from raftnow.firmware.config.collector import ACCESS_POINT
 from raftnow.host_ui.client.config.cluster_config import NODE, PATH, ClusterConfig
 from raftnow.host_ui.client.connection.link import Link, LinkError
 from raftnow.host_ui.client.text.printing import node_label, programs_under_make, shell_words
-from raftnow.tools.boards.steps import Outcome
+from raftnow.tools.boards.steps.sequence import Outcome
 from raftnow.tools.cluster import status
 
 _FORM_S = 15  # A node that has to search all channels finds its cluster within this time.

@@ -7,7 +7,7 @@ board's own config decides whose board it is.
 import enum
 
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig, fingerprint
-from raftnow.tools.boards.facts import PluggedBoard
+from raftnow.tools.boards.planner.facts import PluggedBoard
 
 
 class Relation(enum.Enum):

@@ -1,48 +1,35 @@
-"""Provisioning of a board's files: the boot files, the config and the user's app.
-
-The firmware's modules are not files: they are frozen into MicroPython (tools/image/firmware.py).
-The app's modules are frozen too, and are also kept in one file. That file tells the firmware what
-to run, and tells the next `raftnow flash` what to freeze into the new image.
-"""
+"""Provisioning of a board's files: the boot files, the config and the user's app."""
 
 import contextlib
-import io
 import json
 import re
 from collections.abc import Mapping
-from pathlib import Path
-from types import SimpleNamespace
-from typing import Any, NamedTuple
+from typing import Any
 
-from raftnow.firmware.apps import app_files, settings_files
-from raftnow.firmware.auth import discovery_key_of
+from raftnow.firmware.apps import app_files
 from raftnow.firmware.board import crashes
 from raftnow.firmware.flash import nvs
-from raftnow.firmware.flash.records import APP_FOLDER
-from raftnow.host_ui.client.config.cluster_config import COLLECTOR, fingerprint
 from raftnow.host_ui.client.config.node_settings import json_for_board
-from raftnow.host_ui.client.status.app_status import read_modules
 from raftnow.host_ui.client.usb.ports import Port
-from raftnow.tools import build
-from raftnow.tools.app import chips, packing
 from raftnow.tools.boards import BoardError
+from raftnow.tools.boards.hardware.serial import FlashFull, SerialBoard
+from raftnow.tools.boards.installation import (
+    APP,
+    BOOT_LOG,
+    CONFIG,
+    DIGEST_BYTES,
+    PUSHED,
+    RESERVE,
+    BoardIdentity,
+    Files,
+    modules_of,
+)
 from raftnow.tools.boards.interfaces import Repl
-from raftnow.tools.boards.serial import FlashFull, SerialBoard
 from raftnow.tools.image import images, partitions
 
-CONFIG = "/" + settings_files.FLASHED
-APP_SOURCE = "/app.py"
-APP = "/" + app_files.FLASHED
-PUSHED = "/" + APP_FOLDER
-RESERVE = "/raftnow-reserve"  # see firmware.board.files
-BOOT_LOG = "/raftnow-boot.log"
 _LOGS = (BOOT_LOG, "/" + crashes.OLD_LOG, "/" + crashes.LOG)
 _UP = ", up"  # A board prints this once the firmware is running.
 _UP_S = 10
-_DIGEST_BYTES = 32
-# A config has these settings too, beside those that `raftnow config push` compares.
-_FLASHED_SETTINGS = ("cluster", "channel", "link", "ssid", "password", "udp_port")
-
 # A script that runs on a board, and prints the fields of BoardIdentity as a JSON list. The running
 # application has a header of 24 bytes, segments with a header of 8 bytes each, padding to 16 bytes
 # that includes a checksum, and then its SHA-256 (esptool's manual, "Firmware Image Format").
@@ -74,7 +61,7 @@ if is_ours and head[0] == {images.MAGIC}:
     end = 24
     for _ in range(head[1]):
         end += 8 + int.from_bytes(read(end + 4, 4), "little")
-    digest = read(end // 16 * 16 + 16, {_DIGEST_BYTES})
+    digest = read(end // 16 * 16 + 16, {DIGEST_BYTES})
 print(json.dumps([
     binascii.hexlify(network.WLAN(network.STA_IF).config("mac")).decode(),
     os.uname().machine,
@@ -89,52 +76,6 @@ print(json.dumps([
     binascii.hexlify(digest).decode(),
 ]))
 """
-
-Files = dict[str, bytes]  # {path on the board: data}
-
-
-class BoardIdentity(NamedTuple):
-    """A board's identity and state, as reported by MicroPython."""
-
-    mac: str  # the Wi-Fi MAC in hex
-    # The hardware for which MicroPython was built.
-    machine: str
-    # Whether the board has the raftnow firmware and partition table, and a mounted file system.
-    is_ours: bool = True
-    # Whether the board has had a journal since its flash was erased.
-    has_joined: bool = True
-    # The chip model, as in images.Kind.
-    number: int = -1
-    has_psram: bool = False
-    # The digests of the app's frozen modules, separated by spaces.
-    frozen: str = ""
-    # If the board runs a pushed app, `pushed_app` is that app's number.
-    pushed_app: int = 0
-    # The number of the pushed settings that it has confirmed, or 0.
-    pushed_settings: int = 0
-    # The channel on which it has last known its cluster to be, or 0.
-    channel: int = 0
-    # The SHA-256 of the running application in hex, if that is ours.
-    digest: str = ""
-
-    def runs(self, image: images.Image) -> bool:
-        """Return whether the board runs the application of `image`."""
-        _, application = image.application
-        return self.digest == application[-_DIGEST_BYTES:].hex()
-
-    @property
-    def kind(self) -> images.Kind | None:
-        """The chip model, or None if we have no image for it."""
-        return images.BY_NUMBER.get(self.number)
-
-    @property
-    def model(self) -> str:
-        """The name of the chip for `chips.model`, or "" if it is unknown."""
-        if self.kind is None:
-            return ""
-        if self.has_psram:
-            return self.kind.name + chips.WITH_PSRAM
-        return self.kind.name
 
 
 def identify(board: Repl) -> BoardIdentity:
@@ -156,29 +97,10 @@ def config_of(board: Repl) -> dict[str, Any]:
     return _read_json_object(board, CONFIG) if CONFIG in board.files() else {}
 
 
-def fingerprint_on(config: Mapping[str, Any]) -> str:
-    """Return the fingerprint of the secret in a board's config, or "" if it has no valid one."""
-    try:
-        if config.get("role") == COLLECTOR:
-            return fingerprint(bytes.fromhex(config["discovery_key"]))
-        return fingerprint(discovery_key_of(bytes.fromhex(config["secret"])))
-    except (KeyError, TypeError, ValueError):
-        return ""
-
-
 def pushed_settings(board: Repl) -> dict[int, dict[str, Any]]:
     """Return {number: values} of the settings that were pushed to a board."""
     matches = [re.fullmatch(PUSHED + r"/(\d+)\.json", path) for path in board.files()]
     return {int(match[1]): _read_json_object(board, match[0]) for match in matches if match}
-
-
-def effective_settings(
-    config: Mapping[str, object], pushed: Mapping[str, object]
-) -> dict[str, object]:
-    """Return the user's settings, by name, on a board with `config` that has confirmed `pushed`."""
-    values = settings_files.merged(dict(config), _files_of(json_for_board(pushed)), number=1)
-    flashed = {name: values[name] for name in _FLASHED_SETTINGS if name in values}
-    return settings_files.comparable(values) | flashed
 
 
 def _read_json_object(board: Repl, path: str) -> dict[str, Any]:
@@ -188,23 +110,6 @@ def _read_json_object(board: Repl, path: str) -> dict[str, Any]:
     except ValueError:
         return {}
     return values if isinstance(values, dict) else {}
-
-
-def compiled_app(path: Path) -> Files:
-    """Compile the app in the file or folder `path`. A board has too little memory to compile.
-
-    Returns:
-        {path on the board: data}. The whole app is one file, so that it is replaced atomically.
-
-    Raises:
-        BoardError: The app is too large, or has an error. The message names the line.
-    """
-    return {APP: app_files.file_data(packing.load(path).bundle)}
-
-
-def start_files() -> Files:
-    """Return the files with which a board starts the firmware."""
-    return {path: source.read_bytes() for path, source in build.start_files().items()}
 
 
 def app_on(board: Repl) -> Files:
@@ -218,20 +123,6 @@ def pushed_modules(board: Repl, number: int) -> dict[str, bytes]:
     if path not in board.files():
         return {}
     return modules_of({APP: board.read(path)})
-
-
-def modules_of(app: Files) -> dict[str, bytes]:
-    """Return {module path: .mpy data} of a `compiled_app`, or {} if it is empty or damaged."""
-    try:
-        # The number 0 selects the flashed app.
-        return read_modules(app_files.load(_files_of(app.get(APP, b"")), 0))
-    except app_files.READ_ERRORS:
-        return {}
-
-
-def _files_of(data: bytes) -> Any:
-    """Return a stand-in for a board's file system, in which the firmware finds only `data`."""
-    return SimpleNamespace(open=lambda name, mode: io.BytesIO(data))
 
 
 def logs(port: Port) -> dict[str, str]:

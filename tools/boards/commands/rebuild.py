@@ -29,11 +29,13 @@ from raftnow.host_ui.client.config.cluster_config import (
 from raftnow.host_ui.client.connection.link import Link, LinkError
 from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.usb.ports import Port
-from raftnow.tools.boards import BoardError, Refusal, plan, saved, survey
-from raftnow.tools.boards.actions import Plan, Row
-from raftnow.tools.boards.facts import Options, PluggedBoard, Succession, Survey
+from raftnow.tools.boards import BoardError, Refusal, saved
+from raftnow.tools.boards.planner import plan
+from raftnow.tools.boards.planner.actions import Plan, Row
+from raftnow.tools.boards.planner.facts import Options, PluggedBoard, Succession, Survey
 from raftnow.tools.boards.session import Session
-from raftnow.tools.boards.steps import Steps, changing_nothing
+from raftnow.tools.boards.steps import survey
+from raftnow.tools.boards.steps.sequence import Steps, changing_nothing
 from raftnow.tools.cluster import backup
 
 _FOLDER = "rebuild"

@@ -4,10 +4,10 @@ import enum
 from dataclasses import dataclass, field
 
 from raftnow.host_ui.client.config.cluster_config import BoardEntry, ClusterConfig
-from raftnow.tools.boards.facts import PluggedBoard
+from raftnow.tools.boards.installation import APP_SOURCE, Files
 from raftnow.tools.boards.interfaces import Contents
-from raftnow.tools.boards.provision import APP_SOURCE, Files
-from raftnow.tools.boards.relation import Relation
+from raftnow.tools.boards.planner.facts import PluggedBoard
+from raftnow.tools.boards.planner.relation import Relation
 from raftnow.tools.image.images import Image
 
 

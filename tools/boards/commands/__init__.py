@@ -1,0 +1,1 @@
+"""The commands `flash`, `update`, `cluster rebuild` and `cluster destroy`."""

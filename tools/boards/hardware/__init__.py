@@ -1,0 +1,1 @@
+"""Talks to a board, through its bootloader (esptool) or its REPL (mpremote)."""
