@@ -1,4 +1,4 @@
-"""The serial port of a virtual board, used by the real mpremote and by tools.boards.hardware.serial."""
+"""The serial port of a virtual board, used by the real mpremote and by SerialBoard."""
 
 import itertools
 import os
