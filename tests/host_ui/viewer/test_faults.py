@@ -322,8 +322,10 @@ def test_actions_explain_that_they_need_live_mode(window, qtbot):
     for name in ("power", "heal", "write", "menu"):
         window.commands.by_name[name].trigger()
 
-    assert len(message_boxes(window)) == 4
-    assert all("press End" in text for text in message_boxes(window))
+        (box,) = [each for each in window.findChildren(QMessageBox) if each.isVisible()]
+        assert "press End" in box.text()
+        box.close()
+
     assert injected_faults(window) == []
 
 
