@@ -6,7 +6,6 @@ each run has its own fake chip, and its own asyncio loop on the simulated clock.
 
 import asyncio
 import contextlib
-import operator
 import re
 import sys
 from collections.abc import Callable, Coroutine, Generator, Iterable, Iterator
@@ -30,6 +29,7 @@ from raftnow.tools.board_sim import stack, stdlib
 from raftnow.tools.board_sim.app_thread import PausableCall
 from raftnow.tools.board_sim.circuit import Circuit
 from raftnow.tools.board_sim.fake_chip import Blocked, FakeChip, Modules, Reset, Surroundings
+from raftnow.tools.board_sim.fakes._mp_args import get_int
 from raftnow.tools.sim.node import SimulatedNode
 from raftnow.tools.sim.workloads.histories import recording_replica
 from raftnow.tools.sim.world import World
@@ -459,7 +459,7 @@ class SimulatedPlatform:
         """
         chip = self._chip
         runner = self._runner
-        end_us = chip.ticks_us() + 1000 * operator.index(ms)
+        end_us = chip.ticks_us() + 1000 * get_int(ms)
         thread = self._app_thread  # None if the app runs without a thread, and so cannot pause.
         may_pause = not (chip.is_in_handler or chip.times_blocked or chip.halted)
         node_must_run = must_serve(ms, chip.slice_ms())
@@ -766,6 +766,6 @@ class SimulatedPlatform:
 
     def deepsleep(self, *time_ms: int) -> None:
         """Implement machine.deepsleep([time_ms]). Without a time, the sleep has no limit."""
-        ms = max(0, operator.index(*time_ms)) if time_ms else None
+        ms = max(0, get_int(*time_ms)) if time_ms else None
         self._circuit.check_wake_sources()
         self._sleep(ms)

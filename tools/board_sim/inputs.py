@@ -36,9 +36,11 @@ class Inputs:
             node.set_input(parts[0].pin, value)
 
     def require(self, node: AppNode, which: int | str) -> None:
-        """Raise ValueError unless the button `which` exists now, so that an app can see a click."""
+        """Raise ValueError unless the button `which` exists now, and is not pressed."""
         if mistake := self._mistake(node, which, 1):
             raise ValueError(mistake)
+        if any(node.circuit.user_inputs.get(part.pin) == 1 for part in _find(node, which)):
+            raise ValueError(f"the button {which!r} is held down: release it first")
 
     def early_mistakes(self) -> Iterator[str]:
         """Yield the mistakes that `set` could not see, because the apps had not started."""

@@ -5,7 +5,7 @@ import inspect
 
 import pytest
 
-from raftnow.testing import Simulation
+from raftnow.testing import Simulation, SimulationFailure
 from raftnow.tools.app import subset
 from tests.rigs.subset import calls
 from tests.support.app_folder import MAIN, write
@@ -76,6 +76,9 @@ def test_table_has_a_call_of_every_public_function_class_and_method():
         ("PWM(pin, duty_u16=65535 // 5, invert=True)", 0.8),
         ("PWM(pin, invert=True).duty(1023)", 0),
         ("PWM(pin, invert=True).deinit()", 1),
+        ("PWM(pin, duty=1023); pin.off()", 1),
+        ("pin.off(); PWM(pin).deinit(); pin.on()", 0),
+        ("PWM(pin).deinit(); pin.init(Pin.OUT); pin.on()", 1),
     ],
 )
 def test_output_has_the_level_that_it_would_have_on_a_board(tmp_path, line, level):
@@ -93,6 +96,14 @@ def test_output_has_the_level_that_it_would_have_on_a_board(tmp_path, line, leve
         ("strip = NeoPixel(pin, 8); strip[-1] = 1, 2, 3; result = strip[7]", (1, 2, 3)),
         ("result = time.gmtime(time.mktime((2026, 13, 1, 0, 0, 0, 0, 0)))[:3]", (2027, 1, 1)),
         ("result = time.gmtime(time.mktime((2026, 0, 1, 0, 0, 0, 0, 0)))[:3]", (2025, 12, 1)),
+        ("PWM(pin, 50); result = PWM(pin).freq()", 50),
+        ("import array; a = array.array('H', [7, 7]); spi.readinto(a); result = list(a)", [0, 0]),
+        ("import dht; result = dht.DHT22(4).temperature()", 0),
+        (
+            "RTC().datetime((2026, 1, 2, 0, 22, 0, 0, 0)); uart = UART(1); uart.write('a');"
+            " uart.flush(); RTC().datetime((2026, 1, 2, 0, 6, 0, 0, 0)); result = uart.txdone()",
+            True,
+        ),
         # A slider starts at half of its range.
         ("result = ADC(34).read_uv()", 1_550_000),
         ("result = ADC(34, atten=ADC.ATTN_0DB).read_uv()", 475_000),
@@ -105,3 +116,24 @@ def test_call_has_the_result_that_it_would_have_on_a_board(line, result):
     exec(line, names)
 
     assert names["result"] == result
+
+
+@pytest.mark.parametrize(
+    "line, error",
+    [
+        ("[PWM(number) for number in range(7)]", "out of PWM channels"),
+        ("[PWM(number, 100 + number) for number in range(5)]", "out of PWM timers"),
+        ("I2C(-1, scl=4, sda=5)", "use SoftI2C"),
+        ("SPI(-1, sck=4, mosi=5, miso=2)", "use SoftSPI"),
+    ],
+)
+def test_call_is_rejected_with_its_reason(line, error):
+    with pytest.raises((RuntimeError, ValueError), match=error):
+        exec(line, calls.names_on_fakes("ESP32-C3"))
+
+
+def test_deep_sleep_of_a_month_overflows(app_file):
+    app = app_file(f"import machine\n{MAIN}    cluster.node.id > 1 and machine.deepsleep(2**31)\n")
+
+    with pytest.raises(SimulationFailure, match="Overflow"), Simulation(app, 1, learners=1) as sim:
+        sim.run(3)

@@ -32,6 +32,7 @@ MISTAKES = {
     "node.displays(21)": "must be a string",
     "sim.kill(node), node.get(None)": "a key must be",
     "node.click(0, seconds=0)": "more than 0",
+    "node.press(0), node.click('button')": "release it first",
     "node.press(None)": "has no input None",
     "node.set_sensor(0, '1')": "0 or 1",
     "node.board.output('pump')": "number of a pin",

@@ -6,6 +6,7 @@ because the node would run during an app's `time.sleep_ms`.
 """
 
 import errno
+import struct
 import time
 
 import _chip
@@ -51,7 +52,7 @@ def _block(bits: int, hz: int) -> None:
 
 
 def _fill(buffer: bytearray, data: bytes) -> None:
-    buffer[:] = data
+    struct.pack_into("%ds" % len(data), buffer, 0, data)  # `buffer` may be an array.
 
 
 class SoftI2C:
@@ -128,7 +129,7 @@ class SoftI2C:
 
     @no_keywords
     def readfrom_into(self, addr: int, buf: bytearray, stop: bool = True) -> None:
-        _fill(buf, self.readfrom(addr, len(buf)))
+        _fill(buf, self.readfrom(addr, len(get_buffer(buf))))
 
     def readfrom_mem(self, addr: int, memaddr: int, nbytes: int, *, addrsize: int = 8) -> bytes:
         # A write without data selects the register at which the read begins.
@@ -138,7 +139,7 @@ class SoftI2C:
     def readfrom_mem_into(
         self, addr: int, memaddr: int, buf: bytearray, *, addrsize: int = 8
     ) -> None:
-        _fill(buf, self.readfrom_mem(addr, memaddr, len(buf), addrsize=addrsize))
+        _fill(buf, self.readfrom_mem(addr, memaddr, len(get_buffer(buf)), addrsize=addrsize))
 
 
 class I2C(SoftI2C):
@@ -156,7 +157,7 @@ class I2C(SoftI2C):
         timeout: int = 50000,
     ) -> None:
         if get_int(id) not in range(len(MODEL.i2c)):
-            raise ValueError("I2C(%d) doesn't exist" % id)
+            raise ValueError("I2C(%d) doesn't exist: use SoftI2C, without a number" % id)
         default_scl, default_sda = MODEL.i2c[id]
         scl = default_scl if scl is OMITTED else scl
         sda = default_sda if sda is OMITTED else sda
@@ -213,7 +214,7 @@ class SoftSPI:
 
     @no_keywords
     def readinto(self, buf: bytearray, write: int = 0) -> None:
-        _fill(buf, self.read(len(buf), write))
+        _fill(buf, self.read(len(get_buffer(buf)), write))
 
     @no_keywords
     def write_readinto(self, write_buf: bytes, read_buf: bytearray) -> None:
@@ -229,7 +230,7 @@ class SPI(SoftSPI):
 
     def __init__(self, id: int, baudrate: int = -1, **options: "Any") -> None:
         if not 1 <= get_int(id) <= MODEL.spis:
-            raise ValueError("SPI(%d) doesn't exist" % id)
+            raise ValueError("SPI(%d) doesn't exist: use SoftSPI, without a number" % id)
         self._hz = 500000
         self.init(baudrate, **options)
 
@@ -252,9 +253,9 @@ class UART:
     RTS = 1
     CTS = 2
 
-    def __init__(self, id: int, *args: "Any", **options: "Any") -> None:
-        if not 0 <= get_int(id) < MODEL.uarts:
-            raise ValueError("UART(%d) does not exist" % id)
+    def __init__(self, id_: int, *args: "Any", **options: "Any") -> None:
+        if not 0 <= get_int(id_) < MODEL.uarts:
+            raise ValueError("UART(%d) does not exist" % id_)
         self._timeout_ms = 0
         self._txbuf = 256
         # When the UART will finish sending its last byte.
@@ -309,13 +310,13 @@ class UART:
 
     def _backlog_us(self) -> int:
         """Return the time until all written bytes have been sent."""
-        return max(0, self._sent_at_us - time.time_ns() // 1000)
+        return max(0, self._sent_at_us - _chip.ticks_us())
 
     @no_keywords
     def write(self, buf: bytes | bytearray | str) -> int:
         count = len(get_buffer(buf))
         backlog_us = self._backlog_us() + count * self._byte_us
-        self._sent_at_us = time.time_ns() // 1000 + backlog_us
+        self._sent_at_us = _chip.ticks_us() + backlog_us
         # Block until the unsent bytes fit in the buffers.
         buffer_bytes = self._txbuf + _UART_FIFO
         backlog_that_fits_us = buffer_bytes * self._byte_us

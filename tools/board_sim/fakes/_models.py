@@ -34,6 +34,8 @@ class Peripherals:
         spis: The number of hardware SPI buses (machine_hw_spi.c).
         uarts: The number of UARTs, including a low-power one (machine_uart.c).
         adc_bits: The widths that the ADC can have. The last is the default (adc.h).
+        pwm_channels: The number of PWM outputs (docs/esp32/quickref.rst).
+        pwm_timers: The number of different frequencies that those can have.
     """
 
     def __init__(
@@ -53,6 +55,8 @@ class Peripherals:
         spis: int = 1,
         uarts: int = 3,
         adc_bits: tuple[int, ...] = (12,),
+        pwm_channels: int = 6,
+        pwm_timers: int = 4,
     ) -> None:
         self.pins = _pins(pins)
         self.input_only = _pins(input_only)
@@ -69,6 +73,8 @@ class Peripherals:
         self.spis = spis
         self.uarts = uarts
         self.adc_bits = adc_bits
+        self.pwm_channels = pwm_channels
+        self.pwm_timers = pwm_timers
 
 
 _RTC = "0 2 4 12-15 25-27 32-39"
@@ -86,6 +92,8 @@ MODELS = {
         i2c=(_BUS, (25, 26)),
         spis=2,
         adc_bits=(9, 10, 11, 12),
+        pwm_channels=16,
+        pwm_timers=8,
         input_only="34-39",
         flash="6-8 11",
         usually_flash="9-10",
@@ -100,6 +108,7 @@ MODELS = {
         spis=2,
         uarts=2,
         adc_bits=(13,),
+        pwm_channels=8,
         input_only="46",
         pulled_down="46",
         ext0="0-21",
@@ -110,6 +119,7 @@ MODELS = {
         analog="1-20",
         timers=4,
         i2c=(_NEWER_BUS, _NEWER_BUS),
+        pwm_channels=8,
         spis=2,
         ext0="0-21",
         ext1="0-21",

@@ -1,6 +1,8 @@
 """Convert arguments as MicroPython's C functions do, and with their errors.
 
 The names are those of py/obj.c: `get_int` is `mp_obj_get_int`.
+
+A parameter like `id_` has its underscore because a board takes it by position only.
 """
 
 TYPE_CHECKING = False  # MicroPython has no module `typing`

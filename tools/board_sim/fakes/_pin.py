@@ -13,6 +13,8 @@ DEEPSLEEP = 4
 
 _CHIP = _chip.settings.get("model", "ESP32")
 MODEL = MODELS[_CHIP]
+# These pins ignore their `Pin` until it gets a mode again, even after `PWM.deinit`.
+routed_to_pwm: "set[int]" = set()
 
 
 def pin_error(text: str, pin: object, problem: str) -> ValueError:
@@ -69,25 +71,25 @@ class Pin:
     _pins: "dict[int, Pin]" = {}
     _id: int
 
-    def __new__(cls, id: "Pin | int", *args: int, **options: object) -> "Pin":
-        """Return the one Pin object for `id`, as a board does. It is created on first use."""
-        if isinstance(id, Pin):
-            return id
-        if not isinstance(id, int) or get_int(id) not in MODEL.pins:
-            raise pin_error("invalid pin", id, "does not exist")
-        pin = cls._pins.get(id)
+    def __new__(cls, id_: "Pin | int", *args: int, **options: object) -> "Pin":
+        """Return the one Pin object for `id_`, as a board does. It is created on first use."""
+        if isinstance(id_, Pin):
+            return id_
+        if not isinstance(id_, int) or get_int(id_) not in MODEL.pins:
+            raise pin_error("invalid pin", id_, "does not exist")
+        pin = cls._pins.get(id_)
         if pin is None:
             pin = object.__new__(cls)
-            pin._id = id
+            pin._id = id_
             # An output that was high before a reset stays high.
-            pin._level = 1 if id in _chip.settings.get("high_pins", ()) else 0
+            pin._level = 1 if id_ in _chip.settings.get("high_pins", ()) else 0
             pin._mode = None
             pin._pull = None
             pin._handler = None
-            cls._pins[id] = pin
+            cls._pins[id_] = pin
         return pin
 
-    def __init__(self, id: "Pin | int", *args: int | None, **options: "Any") -> None:
+    def __init__(self, id_: "Pin | int", *args: int | None, **options: "Any") -> None:
         self.init(*args, **options)
 
     def init(
@@ -114,10 +116,13 @@ class Pin:
             _chip.tell({"pin": self._id, "level": 0})
         if mode is not None:
             self._mode = mode
+            routed_to_pwm.discard(self._id)
         if pull != -1:
             self._pull = pull
         if value is not OMITTED:
             self._level = 1 if value else 0
+        if self._id in routed_to_pwm:
+            return
 
         # Register the pin as a part of the board: an output is a lamp, and an input is a button.
         if self._mode in _OUTPUTS:
@@ -138,7 +143,7 @@ class Pin:
     def _set(self, level: int) -> None:
         is_change = level != self._level
         self._level = level
-        if is_change and self._mode in _OUTPUTS:
+        if is_change and self._mode in _OUTPUTS and self._id not in routed_to_pwm:
             _chip.tell({"pin": self._id, "level": level})
             self._set_pad()
 

@@ -12,8 +12,8 @@ _MEASURE_US = 272_000
 class DHTBase:
     """A sensor at `pin`. The user sets its temperature, and its humidity is always 50 %."""
 
-    def __init__(self, pin: _pin.Pin) -> None:
-        _pin.claim(pin, is_output=True)  # The chip begins each measurement.
+    def __init__(self, pin: _pin.Pin | int) -> None:
+        self._number = _pin.claim(pin, is_output=True)  # The chip begins each measurement.
         self.pin = pin
         self._celsius = 0
         self._percent = 0
@@ -21,7 +21,7 @@ class DHTBase:
         self._ambient_celsius()
 
     def _ambient_celsius(self) -> float:
-        return _chip.read_input(_pin.number_of(self.pin), "thermometer", 21.0)
+        return _chip.read_input(self._number, "thermometer", 21.0)
 
     def measure(self) -> None:
         time.sleep_us(_MEASURE_US)

@@ -165,19 +165,19 @@ class Timer:
     _timers: "dict[int, Timer]" = {}
     _id: int
 
-    def __new__(cls, id: int, **options: object) -> "Timer":
-        """Return the one Timer object for `id`, as a board does. It is created on first use."""
-        if not 0 <= get_int(id) < _pin.MODEL.timers:
+    def __new__(cls, id_: int, **options: object) -> "Timer":
+        """Return the one Timer object for `id_`, as a board does. It is created on first use."""
+        if not 0 <= get_int(id_) < _pin.MODEL.timers:
             raise ValueError("invalid Timer number")
-        if id not in cls._timers:
+        if id_ not in cls._timers:
             timer = object.__new__(cls)
-            cls._timers[id] = timer
-            timer._id = id
+            cls._timers[id_] = timer
+            timer._id = id_
             timer._mode = Timer.ONE_SHOT
             timer._period_ms = 0
-        return cls._timers[id]
+        return cls._timers[id_]
 
-    def __init__(self, id: int, **options: Unpack[_TimerOptions]) -> None:
+    def __init__(self, id_: int, **options: Unpack[_TimerOptions]) -> None:
         if options:
             self.init(**options)
 
@@ -229,6 +229,7 @@ class RTC:
     def __repr__(self) -> str:
         return "<RTC>"
 
+    @no_keywords
     def memory(self, data: bytes | str = OMITTED) -> bytes | None:
         """Return the contents of the RTC memory, or replace them with `data`."""
         # The first two bytes of the memory hold the length of the data, which follows.
@@ -318,8 +319,10 @@ def _wait_for_level(pin: Pin, level: int, timeout_us: int) -> int | None:
 class PWM:
     """A PWM output, such as a dimmed lamp or a buzzer (ports/esp32/machine_pwm.c)."""
 
-    def __init__(self, dest: Pin | int, freq: int = -1, **options: int) -> None:
-        self._pin = _pin.number_of(dest if isinstance(dest, Pin) else Pin(dest, Pin.OUT))
+    _frequencies: "dict[int, int]" = {}  # by pin, for the active outputs
+
+    def __init__(self, pin_: Pin | int, freq: int = -1, **options: int) -> None:
+        self._pin = _pin.number_of(pin_ if isinstance(pin_, Pin) else Pin(pin_, Pin.OUT))
         if self._pin in _pin.MODEL.input_only:
             raise ValueError("invalid pin")
         _pin.claim(self._pin, is_output=True)
@@ -328,7 +331,7 @@ class PWM:
 
     def _reset(self) -> None:
         self._duty = _U16_MAX // 2 + 1  # The default is 50 %.
-        self._hz = 0  # The output is inactive.
+        self._hz = PWM._frequencies.get(self._pin, 0)  # 0 if the output is inactive
         self._is_inverted = False
 
     def __repr__(self) -> str:
@@ -354,6 +357,7 @@ class PWM:
             self._duty = min(duty_ns * hz * _U16_MAX // _SECOND_NS, _U16_MAX)
         elif duty >= 0:
             self._duty = _check_duty(duty, _U10_MAX) * _U16_MAX // _U10_MAX
+        self._claim_channel(hz)
         self._hz = hz
         if invert is not OMITTED:
             self._is_inverted = bool(invert)
@@ -362,7 +366,17 @@ class PWM:
         _chip.tell({"pin": self._pin, "level": high / _U16_MAX, "hz": hz})
         _chip.set_pad(self._pin, high / _U16_MAX, 0)
 
+    def _claim_channel(self, hz: int) -> None:
+        others = [each for pin, each in PWM._frequencies.items() if pin != self._pin]
+        if len(others) >= _pin.MODEL.pwm_channels:
+            raise RuntimeError("out of PWM channels:%d" % _pin.MODEL.pwm_channels)
+        if len(set(others + [hz])) > _pin.MODEL.pwm_timers:
+            raise RuntimeError("out of PWM timers:%d" % _pin.MODEL.pwm_timers)
+        PWM._frequencies[self._pin] = hz
+        _pin.routed_to_pwm.add(self._pin)
+
     def deinit(self) -> None:
+        PWM._frequencies.pop(self._pin, None)
         idle_level = 1 if self._is_inverted else 0
         self._reset()
         _chip.tell({"pin": self._pin, "level": idle_level})
@@ -431,8 +445,8 @@ class ADC:
     WIDTH_12BIT = 12
     WIDTH_13BIT = 13
 
-    def __init__(self, pin: Pin | int, *, atten: int = -1) -> None:
-        self._pin = _pin.number_of(pin if isinstance(pin, Pin) else Pin(pin))
+    def __init__(self, pin_: Pin | int, *, atten: int = -1) -> None:
+        self._pin = _pin.number_of(pin_ if isinstance(pin_, Pin) else Pin(pin_))
         if self._pin not in _pin.MODEL.analog:
             raise _pin.pin_error("invalid pin", self._pin, "has no ADC that works with the radio")
         self.init(atten=atten)
