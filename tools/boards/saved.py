@@ -22,6 +22,7 @@ from raftnow.raft.state.sessions import Sessions
 from raftnow.raft.state.snapshot_data import unpack
 from raftnow.tools.boards import BoardError
 from raftnow.tools.cluster import backup
+from raftnow.tools.cluster.backup_record import count_keys
 from raftnow.tools.sim.hardware.memory_flash import MemoryFlash
 
 STORE = "store.json"
@@ -129,7 +130,7 @@ class Archive:
         contents = backup.new(cluster_name, journal.last_index, journal.values)
         path = self.save(mac, {STORE: backup.encode(contents)}) / STORE
         self._copies.append((journal, path))
-        return f"saved its {backup.count_keys(journal.values)} in {path}"
+        return f"saved its {count_keys(journal.values)} in {path}"
 
     def describe_newest_copies(self) -> Iterator[str]:
         """Yield a line for each cluster of which `save_journal` has saved a store."""

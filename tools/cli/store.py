@@ -28,6 +28,7 @@ from raftnow.tools.boards.reporter import ConsoleReporter
 from raftnow.tools.cli.common import ClusterFile, Json, Yes, connect, fail, progress
 from raftnow.tools.cluster import backup as backups
 from raftnow.tools.cluster import table
+from raftnow.tools.cluster.backup_record import count_keys
 
 group = typer.Typer()
 T = TypeVar("T")
@@ -283,7 +284,7 @@ def backup(
     backups.save(contents, file)
     if stale:
         progress(f"warning: writes after entry {contents.applied_index} may be missing")
-    progress(f"{backups.count_keys(contents.values)} saved in {file}")
+    progress(f"{count_keys(contents.values)} saved in {file}")
 
 
 @group.command()

@@ -6,9 +6,11 @@ status/             reports cluster health, with advice
 fault_tolerance.py  finds how many voters may fail, for status/
 radio.py            reports link quality between the nodes
 backup.py           backs up and restores the store
+backup_record.py    holds the contents of a backup
 removal.py          removes a dead node from the cluster and its file
 upload.py           sends an app or settings to the nodes, and waits until they have it
 settings.py         compares the nodes' settings with the cluster file, and changes them
+settings_text.py    words those differences
 node_time.py        asks the nodes for the time of day
 saved_time.py       carries the time of day over a restart of all nodes
 """

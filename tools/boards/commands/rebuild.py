@@ -37,6 +37,7 @@ from raftnow.tools.boards.session import Session
 from raftnow.tools.boards.steps import survey
 from raftnow.tools.boards.steps.sequence import Steps, changing_nothing
 from raftnow.tools.cluster import backup
+from raftnow.tools.cluster.backup_record import count_keys
 
 _FOLDER = "rebuild"
 _USERS_CHOICE = backup.NO_INDEX  # marks our copy of a backup that was named with --from
@@ -79,7 +80,7 @@ def rebuild(session: Session, ports: Sequence[Port], options: Options) -> list[s
     with _on_failure(f"the store is restored, so finish with {command}"):
         _add_app(session, steps, nodes, Options(app=options.app))
         _install(session, steps, _rows_of(rebuilding, COLLECTOR), Options())
-    return list(_report(session, facts.cluster, backup.count_keys(values), options))
+    return list(_report(session, facts.cluster, count_keys(values), options))
 
 
 # Before the question

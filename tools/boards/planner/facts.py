@@ -10,7 +10,7 @@ from raftnow.host_ui.client.usb.ports import Port
 from raftnow.tools.boards import installation
 from raftnow.tools.boards.installation import BoardIdentity, Files
 from raftnow.tools.boards.interfaces import Contents
-from raftnow.tools.cluster.backup import Backup, Values
+from raftnow.tools.cluster.backup_record import Backup, Values
 from raftnow.tools.image.images import Kind
 
 

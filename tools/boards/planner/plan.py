@@ -20,9 +20,8 @@ from raftnow.tools.boards.planner import membership
 from raftnow.tools.boards.planner.actions import Action, Departure, Erasure, Loss, Plan, Row
 from raftnow.tools.boards.planner.facts import Options, PluggedBoard, Succession, Survey
 from raftnow.tools.boards.planner.relation import Relation, contradiction, relation_of
-from raftnow.tools.cluster import settings
-from raftnow.tools.cluster.backup import count_keys
-from raftnow.tools.cluster.settings import labels
+from raftnow.tools.cluster.backup_record import count_keys
+from raftnow.tools.cluster.settings_text import describe_changes, labels
 from raftnow.tools.image import images
 
 CABLE_IS_ENOUGH = "You need no collector to watch the cluster: one node's USB cable is enough."
@@ -123,7 +122,7 @@ def _changes(
     pushed = board.config.pushed
     old = installation.effective_settings(board.config.values, pushed)
     new = installation.effective_settings(config, pushed if keeps_pushed else {})
-    return tuple(settings.describe_changes(old, new))
+    return tuple(describe_changes(old, new))
 
 
 def _new_app(entry: BoardEntry, options: Options) -> Files:
