@@ -69,8 +69,14 @@ def _heap_cell(heap: chips.Heap) -> str:
 
 def first_boards_tables() -> dict[str, str]:
     """Return {name: Markdown} for the generated parts of docs/tutorial/first-boards.md."""
+    patterns = {
+        "is the leader": led.LEADS,
+        "follows a leader": led.FOLLOWS,
+        "campaigns": led.CAMPAIGNS,
+        "has no leader, or is not a member": led.ALONE,
+    }
     rows = []
-    for state, pattern in led.PATTERNS:
+    for state, pattern in patterns.items():
         steps = [led.is_on(pattern, n * led.STEP_MS) for n in range(led.STEPS)]
         picture = "".join("#" if is_on else "." for is_on in steps)
         rows.append((state, f"`{picture}`"))

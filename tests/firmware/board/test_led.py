@@ -1,6 +1,6 @@
 """Each state has its own LED pattern: the number and the length of the flashes differ."""
 
-from raftnow.firmware.board.led import PATTERNS, Led, is_on, pattern_of
+from raftnow.firmware.board.led import ALONE, CAMPAIGNS, FOLLOWS, LEADS, Led, is_on, pattern_of
 from raftnow.raft.wire.configuration import Configuration
 from raftnow.raft.wire.message import (
     CANDIDATE,
@@ -14,7 +14,6 @@ from raftnow.raft.wire.message import (
 )
 
 _PERIOD_MS = 2000
-LEADS, FOLLOWS, CAMPAIGNS, ALONE = [pattern for _, pattern in PATTERNS]
 
 
 class FakeRaft:
@@ -41,8 +40,7 @@ def test_each_state_has_its_pattern():
     assert count_flashes(FOLLOWS) == (1, 125)
     assert count_flashes(CAMPAIGNS) == (8, 1000)
     assert count_flashes(ALONE) == (2, 250)
-    assert len(PATTERNS) == 4
-    for _, pattern in PATTERNS:
+    for pattern in LEADS, FOLLOWS, CAMPAIGNS, ALONE:
         assert count_flashes(pattern, 12_345_678_000) == count_flashes(pattern), "days later"
 
 

@@ -240,6 +240,7 @@ def test_new_epoch_without_a_restart_repeats_no_line():
     node.kill()
     node.epoch_left_ms = 6000
     node.start()
+    boot_epoch = node.running.transport.codec.epoch
     node.console.end = 0  # An old node has printed much, which the reader would report as missing.
     world.run(2000)
     reader.lines.clear()
@@ -248,7 +249,7 @@ def test_new_epoch_without_a_restart_repeats_no_line():
     world.run(6000)
     stop_apps(world)
 
-    assert node.running.transport.codec.epoch > node.boot_epoch
+    assert node.running.transport.codec.epoch > boot_epoch
     assert texts_of(reader, node.id) == [text for source, text in printed if source == node.id]
 
 

@@ -12,6 +12,7 @@ from raftnow.host_ui.model.history.recording import RecordingError
 from raftnow.tools.sim.environment import Violation
 from raftnow.tools.sim.scenario.recorder import Recorder
 from raftnow.tools.sim.world import World
+from tests.rigs.common.digest import digest_of
 from tests.rigs.common.workers import workers
 from tests.rigs.fuzz.kept_journals import KeptJournals
 from tests.rigs.fuzz.profiles import FAULTS_S, PROFILES, plan_run
@@ -115,7 +116,7 @@ def _play(
         "events": world.events,
         **{kind: world.checks.counts[kind] if world.is_checked else 0 for kind in KINDS},
         "operations": len(world.history.proposals) + len(world.history.readings),
-        "hash": world.hash(),
+        "hash": digest_of(world),
     }
     if violation is not None:
         result["violation"] = vars(violation)

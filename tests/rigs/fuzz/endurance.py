@@ -18,6 +18,7 @@ from raftnow.firmware.services import channels
 from raftnow.raft.wire.configuration import NODES_MAX, Configuration
 from raftnow.raft.wire.message import COMMITTED, VOTER, id_of
 from raftnow.tools.sim.node import SimulatedNode
+from raftnow.tools.sim.observer import Observer
 from raftnow.tools.sim.workloads.liveness import demand, settle
 from raftnow.tools.sim.workloads.writes import unconditional_command
 from raftnow.tools.sim.world import World
@@ -58,6 +59,20 @@ def _has_given_up_collector(node: SimulatedNode) -> bool:
 TIMERS = ("epoch", "reverification", "verification", "collector", "promotion", "replacement")
 
 
+class _Epochs(Observer[SimulatedNode]):
+    """Tells whether a node has begun another epoch since its boot."""
+
+    def __init__(self) -> None:
+        self._at_boot: dict[int, int] = {}
+
+    def booted(self, node: SimulatedNode) -> None:
+        self._at_boot[node.id] = node.running.transport.codec.epoch
+
+    def has_new_one(self, node: SimulatedNode) -> bool:
+        epoch = node.running.transport.codec.epoch
+        return epoch > self._at_boot.setdefault(node.id, epoch)
+
+
 class Endurance:
     """The endurance phase of `world`, which lasts `seconds`; 0 skips it.
 
@@ -69,6 +84,8 @@ class Endurance:
         self.world = world
         self.expired: set[str] = set()
         self._seconds = seconds
+        self._epochs = _Epochs()
+        world.observers.append(self._epochs)
         self._random = Random(f"{world.seed}/endurance")
         # The source and the destination of the link that is cut, or () if none is.
         self._cut_link = ()
@@ -261,7 +278,7 @@ class Endurance:
         # "promotion" and "replacement" count only in long runs, as short runs shorten those timers.
         is_long = self._seconds >= LONG_S
         has_expired = {
-            "epoch": any(node.running.transport.codec.epoch > node.boot_epoch for node in nodes),
+            "epoch": any(map(self._epochs.has_new_one, nodes)),
             "reverification": any(age_ms >= peers.VERIFIED_MS // 2 for age_ms in proof_ages_ms),
             "verification": any(age_ms >= peers.VERIFIED_MS for age_ms in proof_ages_ms),
             "collector": any(map(_has_given_up_collector, nodes)),

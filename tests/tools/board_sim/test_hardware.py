@@ -477,7 +477,8 @@ def test_demo_shows_a_sleeping_learner_and_its_controls():
     cluster = ClusterConfig.create("demo", [1])
     output = Output()
     cluster.boards.append(BoardEntry("02", "node", 2, vote=False))
-    world = LiveCluster(cluster, 1, observers=[output]).world
+    world = LiveCluster(cluster, 1).world
+    world.observers.append(output)
     world.own_app = example_app("sleeper")
     door = Board(world.nodes[2]).button("door", latching=True)
 

@@ -23,27 +23,22 @@ class LinkActions(Actions):
     def cut(self, a: int, b: int) -> None:
         """Cut the link in one direction: no frame from A reaches B."""
         self.environment.air.cut(self.nodes[a].mac, self.nodes[b].mac)
-        self.environment.note_links(f"{a} is not heard by {b}")
 
     @action("mend A -> B")
     def mend(self, a: int, b: int) -> None:
         """Restore the link from A to B."""
         self.environment.air.heal(self.nodes[a].mac, self.nodes[b].mac)
-        self.environment.note_links(f"{a} is heard by {b} again")
 
     @action("heal")
     def heal(self) -> None:
         """Undo every cut and partition."""
         self.environment.air.heal()
-        self.environment.note_links("the radio is whole")
 
     @action("partition GROUPS")
     def partition(self, groups: list[list[int]]) -> None:
         """Partition the network, as in `1 2 | 3 4 5`. A node may be in several groups."""
         macs = [[self.nodes[node_id].mac for node_id in group] for group in groups]
         self.environment.air.partition(macs)
-        texts = [", ".join(map(str, group)) for group in groups]
-        self.environment.note_links("the radio is split: " + " | ".join(texts))
 
     @action("row", "row N")
     def row(self, reach: int = 1) -> None:
@@ -58,16 +53,12 @@ class LinkActions(Actions):
                 self.environment.air.cut(src, dst)
             else:
                 self.environment.air.heal(src, dst)
-        self.environment.note_links(
-            f"the nodes are in a row, and each reaches {reach} on either side"
-        )
 
     @action("cut A - B")
     def cut_link(self, a: int, b: int) -> None:
         """Cut the link in both directions: A and B are out of each other's range."""
         self.environment.air.cut(self.nodes[a].mac, self.nodes[b].mac)
         self.environment.air.cut(self.nodes[b].mac, self.nodes[a].mac)
-        self.environment.note_links(f"{a} and {b} are out of each other's range")
 
     @action("lose SHARE")
     def lose(self, share: float) -> None:
@@ -99,7 +90,6 @@ class LinkActions(Actions):
         """Jam the channel for this time: nodes must wait before they send."""
         now_us = self.environment.now_us
         self.environment.air.jam(now_us, now_us + round(ms * 1000))
-        self.environment.note_links(f"the radio is jammed for {int(ms)} ms")
 
     @action("hear A HEX")
     def disturb(self, node_id: int, frame: bytes) -> None:

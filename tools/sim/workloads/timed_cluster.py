@@ -91,8 +91,7 @@ class TimedCluster:
     def _power_up(self) -> None:
         """Run until the new nodes have elected a leader, have all joined, and have equal logs."""
         world = self.world
-        # Includes any leaders that were deposed before all voters followed them.
-        self.first_leaders = self.elect()
+        self.elect()
         # All nodes were switched on at time 0, so the current time is how long the election took.
         self.first_leader_ms = world.now_ms
         self.wait(lambda: len(self._members()) == len(world.nodes))
@@ -115,14 +114,12 @@ class TimedCluster:
         """Update `last_us` for the frame's sender."""
         self.last_us[frame[SRC_AT]] = self.world.now_us
 
-    def elect(self) -> int:
-        """Run until all voters follow one leader. Return how many leaders there were until then."""
+    def elect(self) -> None:
+        """Run until all voters follow one leader."""
         world = self.world
-        leaders_before = len(world.checks.leaders)
         self.wait(world.leader)
         voters = list(map(id_of, world.nodes[self.leader()].raft.configuration.voters))
         self.wait(lambda: all(world.nodes[voter].raft.leader == world.leader() for voter in voters))
-        return len(world.checks.leaders) - leaders_before
 
     def wait_until_settled(self) -> None:
         """Run until there is a leader and all logs are equal."""

@@ -9,6 +9,7 @@ from raftnow.host_ui.model.presentation.lessons import FREE_PLAY, LESSONS, Lesso
 from raftnow.host_ui.model.presentation.scenario_player import ScenarioPlayer
 from raftnow.raft.wire.message import LEADER
 from raftnow.tools.sim.scenario.scenario import run_scenario
+from tests.rigs.common.digest import digest_of
 from tests.support.free_play import play_on, random_click, random_rules
 from tests.support.scenario_files import write_scenario
 
@@ -50,7 +51,7 @@ def test_random_clicks_and_forks_keep_the_past_and_can_be_saved(name, tmp_path):
 
     saved = write_scenario(tmp_path, player.run.text).record()  # It ends with `check`.
     assert saved.is_free
-    assert saved.runner.world.hash() == player.run.runner.world.hash()
+    assert digest_of(saved.runner.world) == digest_of(player.run.runner.world)
 
 
 @pytest.mark.parametrize("name", LESSONS)
