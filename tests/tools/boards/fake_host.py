@@ -280,7 +280,7 @@ class UsbHost(contextlib.ExitStack):
 
 def _kind_of(board: UsbBoard) -> images.Kind:
     by_chip = {kind.name.replace("-", "").lower(): kind for kind in images.KINDS.values()}
-    return by_chip[board.mac]
+    return by_chip[board.chip]
 
 
 def parallel_map(function, items):
