@@ -57,6 +57,8 @@ class BoardIdentity(NamedTuple):
     channel: int = 0
     # The SHA-256 of the running application in hex, if that is ours.
     digest: str = ""
+    # False if `raftnow flash` has built its image.
+    is_own_build: bool = False
 
     def runs(self, image: images.Image) -> bool:
         """Return whether the board runs the application of `image`."""

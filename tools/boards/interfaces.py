@@ -48,7 +48,7 @@ class Repl(Protocol):
 
 
 class Bootloader(Protocol):
-    """A connection to a bootloader (SerialBootloader). Leaving a `with` block restarts the board."""
+    """A connection to a bootloader. Leaving a `with` block restarts the board."""
 
     kind: Kind
     flash_bytes: int

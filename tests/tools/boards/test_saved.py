@@ -67,7 +67,7 @@ class TestCopies:
             f"Of the boards in this run, the newest copy of the erased store is {newer}." in output
         )
         assert "may be outdated or incomplete" in output
-        assert "To get the cluster back, run 'raftnow flash --all" in output
+        assert "To get the data back, run 'raftnow flash --all" in output
 
     @pytest.mark.parametrize(
         ("command", "contents", "is_erased"),

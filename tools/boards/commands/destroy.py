@@ -72,9 +72,7 @@ def destroy(session: Session, ports: Sequence[Port]) -> Destruction:
     if erased:
         flash = session.command("flash", same_boards=True)
         restore = session.command("restore", "FILE")
-        lines.append(
-            f"To get the cluster back, run {flash}, and then {restore} with a saved store."
-        )
+        lines.append(f"To get the data back, run {flash}, and then {restore} with a saved store.")
     reached = {row.board.mac for row in destruction.rows}
     if missed := [entry.label for entry in cluster.boards if entry.mac not in reached]:
         lines.append(

@@ -51,6 +51,11 @@ try:
     frozen = " ".join(__import__({app_files.FROZEN!r}).DIGESTS)
 except ImportError:
     frozen = ""
+try:
+    import official_inisetup  # Only tools.image.firmware makes this module.
+    is_own_build = False
+except ImportError:
+    is_own_build = True
 def read(at, size):
     data = bytearray(size)
     esp32.Partition(esp32.Partition.RUNNING).readblocks(at // 4096, data, at % 4096)
@@ -74,8 +79,13 @@ print(json.dumps([
     number({nvs.SETTINGS!r}),
     number("channel"),
     binascii.hexlify(digest).decode(),
+    is_own_build,
 ]))
 """
+
+
+class NotIdentified(BoardError):
+    """A REPL answers, but not as that of MicroPython on an ESP32 does."""
 
 
 def identify(board: Repl) -> BoardIdentity:
@@ -86,7 +96,10 @@ def identify(board: Repl) -> BoardIdentity:
             return identity
     except (ValueError, TypeError):
         pass
-    raise BoardError(f"the board at {board.port} did not identify itself: run this again")
+    except BoardError as error:
+        if "ImportError" not in str(error):
+            raise
+    raise NotIdentified(f"the board at {board.port} did not identify itself: run this again")
 
 
 def config_of(board: Repl) -> dict[str, Any]:

@@ -83,9 +83,11 @@ class Preparer:
         # Each image contains the name of the hardware for which it was built.
         is_other_variant = identity is not None and identity.machine.encode() not in image.data
         if identity and identity.is_ours and is_other_variant and not self.image_file(entry):
+            if can_stay and identity.is_own_build:
+                return row
             note = (
                 f"The board at {board.port.name} has another MicroPython ({identity.machine}),"
-                " which only --image can keep. The usual one replaces it."
+                " which only `flash` with --image can keep. The usual one replaces it."
             )
             row = replace(row, losses=(*row.losses, Loss.VARIANT), notes=(*row.notes, note))
         return replace(row, image=image)
@@ -142,11 +144,12 @@ class Preparer:
     # Memory
 
     def _check_store(self, plan: Plan) -> None:
-        # Only MicroPython can tell whether a custom image uses PSRAM.
+        # Whether a custom image uses PSRAM is known only once it runs.
         undecided = {
             row.entry.id
             for row in plan.rows
-            if row.entry and row.board.identity is None and (self._file or row.entry.image)
+            if row.entry and (self._file or row.entry.image)
+            if not (row.board.identity and row.board.identity.is_ours)
         }
         for entry in plan.cluster.boards:
             if entry.role == NODE and entry.id not in undecided:

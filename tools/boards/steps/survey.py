@@ -17,6 +17,7 @@ from raftnow.host_ui.client.usb.ports import Port, identity_of
 from raftnow.raft.wire.message import REMOVED, VOTER
 from raftnow.tools.app import packing
 from raftnow.tools.boards import BoardError, installation
+from raftnow.tools.boards.advice import how_to_erase
 from raftnow.tools.boards.hardware import provision
 from raftnow.tools.boards.hardware.serial import NotRunning
 from raftnow.tools.boards.interfaces import Contents, Repl
@@ -242,6 +243,11 @@ def _ask_micropython(session: Session, port: Port, purpose: Purpose) -> PluggedB
             if error.output:
                 port.is_unknown = False  # An ESP32 has reported that its flash is blank.
             return PluggedBoard(port)
+        except provision.NotIdentified as error:
+            raise BoardError(
+                f"{error}. If that persists, it may run other firmware, such as CircuitPython:"
+                f" copy its files, and {how_to_erase(port)}"
+            ) from None
 
         if purpose.is_rolling:
             stack.pop_all()
