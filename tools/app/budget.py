@@ -222,7 +222,12 @@ class Footprint:
             yield f"the code of {self._name} takes about {size} of heap, and {target.budget}"
         yield from self._warnings(target, sizes)
 
-    def forecast(self, may_be_gateway: bool = False, long_timeouts: bool = False) -> Iterator[str]:
+    def forecast(
+        self,
+        may_be_gateway: bool = False,
+        long_timeouts: bool = False,
+        bytes_max: int = kvstore.BYTES_MAX,
+    ) -> Iterator[str]:
         """Yield what a user should know before the app runs on a plain ESP32.
 
         Near the heap's limit, the first line compares flashing the app with pushing it. The
@@ -230,7 +235,7 @@ class Footprint:
         """
         app_wifi = bool(self.wifi_import)
         frozen = self._digests.values()
-        target = Target(chips.ESP32, may_be_gateway, frozen, app_wifi, long_timeouts)
+        target = Target(chips.ESP32, may_be_gateway, frozen, app_wifi, long_timeouts, bytes_max)
         if target.is_near_limit(max(self.flashed_bytes, self.pushed_bytes)):
             yield (
                 f"the code of {self._name} takes about {_kb_text(self.flashed_bytes)} of heap if it"

@@ -12,7 +12,8 @@ from collections.abc import Collection, Iterator
 Parents = dict[ast.AST, ast.AST]  # of each node in a syntax tree
 _FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef)
 # Without `gather`: the tasks that are passed to it run even if it is not awaited.
-_OF_ASYNCIO = re.compile(r"u?asyncio\.(sleep|wait_for)(_ms)?")
+_OF_ASYNCIO = ("sleep", "sleep_ms", "wait_for", "wait_for_ms")
+_ASYNCIO = ("asyncio", "uasyncio")
 # A direct child of one of these AST nodes is discarded, or used as a plain value.
 _PLAIN_USES = (
     ast.Expr,
@@ -47,7 +48,7 @@ def mistakes(
             continue
         name = ast.unparse(node)
         is_own = name in own_names and not _may_be_inherited(node, parents)
-        if not (is_own or _OF_ASYNCIO.fullmatch(name) or node in api_coroutines):
+        if not (is_own or node in api_coroutines):
             continue
 
         call = parents[node]
@@ -63,8 +64,8 @@ def mistakes(
 
 
 def _own_coroutine_functions(tree: ast.Module, parents: Parents) -> set[str]:
-    """Return the names, like "blink" and "self.blink", that can only mean an `async def`."""
-    names = set()
+    """Return the names, like "blink" and "self.blink", whose calls must be awaited."""
+    names = {f"{module}.{name}" for module in _ASYNCIO for name in _OF_ASYNCIO}
     other_meanings = set(dir(builtins))
     for node in ast.walk(tree):
         match node:
@@ -76,14 +77,22 @@ def _own_coroutine_functions(tree: ast.Module, parents: Parents) -> set[str]:
                 other_meanings.add(name)
             case ast.Attribute(attr=name, ctx=ast.Store()):
                 other_meanings.add(f"self.{name}")
+            case ast.alias(name, asname) if name in _ASYNCIO and asname:
+                names.update(f"{asname}.{each}" for each in _OF_ASYNCIO)
+            case ast.alias(name, asname) if _is_from_asyncio(parents[node]) and name in _OF_ASYNCIO:
+                names.add(asname or name)
             case ast.alias():
                 other_meanings.add(node.asname or node.name)
     return names - other_meanings
 
 
+def _is_from_asyncio(statement: ast.AST) -> bool:
+    return isinstance(statement, ast.ImportFrom) and statement.module in _ASYNCIO
+
+
 def _may_be_inherited(function: ast.Name | ast.Attribute, parents: Parents) -> bool:
     """Return True for a method of `self` that the class around it does not define itself."""
-    if isinstance(function, ast.Name):
+    if isinstance(function, ast.Name) or ast.unparse(function.value) != "self":
         return False
     scope = _scope_of(function, parents)
     while not isinstance(scope, ast.ClassDef | ast.Module):

@@ -12,6 +12,8 @@ An app sees only what MicroPython has, and no clock but the simulated one.
     circuit.py       the pins, wiring and sleep state of a board, which outlast its app
     filesystem.py    `open` and `os`
     hardware.py      `attach(board)`, with which users add their own hardware
+    inputs.py        sets the inputs for a test
+    outputs.py       finds the outputs that only a test uses
     networking.py    `network`, sockets, and the libraries that need them
     part_names.py    the label of a part, from the app's name for it
     stdlib.py        MicroPython's standard library, made from CPython's

@@ -16,7 +16,6 @@ from raftnow.tools.board_sim.fakes._models import (
 )
 from raftnow.tools.sim.environment import Environment
 from raftnow.tools.sim.node import SimulatedNode
-from raftnow.tools.sim.observer import Observer
 from raftnow.tools.sim.timing.model import Timing
 from raftnow.tools.sim.world import World
 
@@ -25,16 +24,6 @@ BOOT_MS = 700
 CLICK_MS = 150  # A button stays pressed for at least this time.
 # The user's simulated hardware can drive input pins. Those pins are polled at this interval.
 _POLL_MS = 10
-
-
-class Output(Observer[SimulatedNode]):
-    """An observer that keeps what the nodes print in `lines`, as (node id, text)."""
-
-    def __init__(self) -> None:
-        self.lines: list[tuple[int, str]] = []
-
-    def printed(self, node: SimulatedNode, text: str) -> None:
-        self.lines.append((node.id, text))
 
 
 class AppNode(SimulatedNode):

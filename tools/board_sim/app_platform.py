@@ -28,6 +28,7 @@ from raftnow.host_ui.client.status.app_status import split_app, with_blocking_ad
 from raftnow.tools.board_sim import stack, stdlib
 from raftnow.tools.board_sim.app_thread import PausableCall
 from raftnow.tools.board_sim.circuit import Circuit
+from raftnow.tools.board_sim.dropped_coroutines import WATCH
 from raftnow.tools.board_sim.fake_chip import Blocked, FakeChip, Modules, Reset, Surroundings
 from raftnow.tools.board_sim.fakes._mp_args import get_int
 from raftnow.tools.sim.node import SimulatedNode
@@ -108,6 +109,9 @@ class _AppTask(asyncio.Task[object]):
         self._backend = run.backend
 
     def cancel(self, msg: object = None) -> bool:
+        is_from_app = WATCH in sys._getframe(1).f_builtins  # noqa: SLF001  documented
+        if is_from_app and self is asyncio.current_task(self.get_loop()):
+            raise RuntimeError("can't cancel self")
         if (children := self._backend.children) is not None:
             others = asyncio.all_tasks(self.get_loop()) - {self}
             waiters = [task for task in others if awaits(task, self)]

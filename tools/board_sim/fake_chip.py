@@ -228,6 +228,8 @@ class FakeChip:
         As on a chip, any pin handlers that the change triggers run at once.
         """
         self.circuit.pads[pin] = output, pull
+        if pin in self.circuit.outputs:  # A test's condition may read the pad.
+            self.node.on_output(self.circuit.outputs[pin])
         self.circuit.settle()
         if self._pending_handlers:
             self.node.run_handlers()
@@ -350,7 +352,7 @@ class FakeChip:
     def checkpoint(self) -> None:
         """Re-raise a pending halt, and resume line counting.
 
-        Every `except` and `finally` block of an app starts with this call. An app therefore cannot
+        An app's `except`, `finally` and `__exit__` all start with this call. So the app cannot
         catch a reset or a power cut, or evade the line limit by catching Blocked.
         """
         if self.halted is not None:
@@ -679,6 +681,8 @@ def _compile_app(source: bytes, file: str) -> CodeType:
         blocks = []
         if isinstance(node, ast.Try):
             blocks = [node.finalbody, *(handler.body for handler in node.handlers)]
+        elif isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
+            blocks = [node.body] if node.name in ("__exit__", "__aexit__") else []
         elif isinstance(node, ast.While) and node.lineno == node.end_lineno:
             # A one-line loop such as `while True: pass` is never traced, so it needs a checkpoint.
             blocks = [node.body]

@@ -228,9 +228,13 @@ class Networking:
         self,
         method: str,
         url: str,
-        *others: object,
+        data: object = None,
+        json: object = None,
+        headers: object = None,
+        stream: object = None,
+        auth: object = None,
         timeout: float | None = None,
-        **options: object,
+        parse_headers: object = True,
     ) -> NoReturn:
         """Implement `requests.request`, which always fails to connect."""
         self.connect(urlsplit(url).hostname or "", timeout, _LIBRARY_CALLS)

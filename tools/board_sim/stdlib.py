@@ -419,11 +419,21 @@ class ThreadSafeFlag:
 
     def __init__(self) -> None:
         self._event = asyncio.Event()
+        self._waiter: asyncio.Task[object] | None = None
         self.set = self._event.set
         self.clear = self._event.clear
 
     async def wait(self) -> None:
-        await self._event.wait()
+        # A board would forget the first waiter. A cancelled one is no longer waiting.
+        if self._waiter is not None and not self._waiter.cancelling():
+            raise RuntimeError("only one task can wait for a ThreadSafeFlag: use one for each")
+        waiter = asyncio.current_task()
+        self._waiter = waiter
+        try:
+            await self._event.wait()
+        finally:
+            if self._waiter is waiter:
+                self._waiter = None
         self._event.clear()
 
 
@@ -439,7 +449,15 @@ def _as_task(awaitable: Any) -> asyncio.Task[object]:
 
 async def _gather(*awaitables: Any, return_exceptions: bool = False) -> list[object]:
     """Imitate MicroPython's `gather`, which starts nothing until it is awaited."""
-    return await asyncio.gather(*map(_as_task, awaitables), return_exceptions=return_exceptions)
+    tasks = list(map(_as_task, awaitables))
+    try:
+        return await asyncio.gather(*tasks, return_exceptions=return_exceptions)
+    finally:
+        # CPython would hide the error of a task that fails after `gather` has ended.
+        for task in tasks:
+            for callback, _ in task._callbacks or ():  # noqa: SLF001  no public call lists them
+                if getattr(callback, "__qualname__", "").startswith("gather."):
+                    task.remove_done_callback(callback)
 
 
 async def _wait_for(aw: Any, timeout: float | None) -> Any:

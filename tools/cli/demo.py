@@ -194,7 +194,8 @@ def _choose_settings(
     footprint = Footprint(app)
     if footprint.wifi_import:
         shared["app_wifi"] = True
-    return _Settings(shared, gateway, list(footprint.forecast(bool(gateway), long_timeouts)))
+    forecast = footprint.forecast(bool(gateway), long_timeouts, bytes_max)
+    return _Settings(shared, gateway, list(forecast))
 
 
 def _parse_layout(nodes: str, learners: str, is_row: bool, cuts: list[str]) -> _Layout:

@@ -7,6 +7,6 @@ live.py          a simulated world that follows real time, and its controls
 node.py          the kind of node in that world
 reporter.py      reports the nodes' true state to viewers
 collector.py     bridges the nodes to hosts, and forwards controls: buttons and power
-gateway.py       simulated Wi-Fi and settings for the MQTT gateway
+home_assistant.py   simulated Wi-Fi and settings for the MQTT gateway
 bugs.py          a demo with one deliberately buggy node, for teaching
 """

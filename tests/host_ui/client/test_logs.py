@@ -9,9 +9,10 @@ from raftnow.firmware.board import crashes
 from raftnow.firmware.frame_types import STATUS
 from raftnow.firmware.node.admin import LOGS
 from raftnow.host_ui.client.operations import logs
-from raftnow.tools.board_sim.app_node import AppNode, Output
+from raftnow.tools.board_sim.app_node import AppNode
 from raftnow.tools.sim.world import World
 from tests.rigs.bench.viewer import POLL_US, Viewer
+from tests.rigs.common.output import Output
 from tests.support.cli import output_of, run_cli
 from tests.support.demo_cluster import DemoCluster
 from tests.support.harness.marks import slow_except

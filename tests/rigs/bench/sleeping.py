@@ -1,7 +1,8 @@
 """The benchmark of apps that call time.sleep, which must not disturb the cluster."""
 
-from raftnow.tools.board_sim.app_node import AppNode, Output
+from raftnow.tools.board_sim.app_node import AppNode
 from tests.rigs.bench.cluster import BenchCluster, longest_gap_ms
+from tests.rigs.common.output import Output
 
 SLEEPS = (5, 750, 5000)
 APP = """

@@ -13,9 +13,10 @@ from raftnow.host_ui.client.errors import UserError
 from raftnow.testing import Simulation
 from raftnow.tools.app import packing
 from raftnow.tools.app.budget import Footprint
-from raftnow.tools.board_sim.app_node import AppNode, Output
+from raftnow.tools.board_sim.app_node import AppNode
 from raftnow.tools.sim.timing.model import Timing
 from raftnow.tools.sim.world import World
+from tests.rigs.common.output import Output
 from tests.support.app_folder import MAIN, write
 from tests.support.worlds import settled_world
 

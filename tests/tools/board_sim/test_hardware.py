@@ -15,11 +15,11 @@ from raftnow.host_ui.model.presentation.player import Moment
 from raftnow.host_ui.model.presentation.scene import scene_of
 from raftnow.testing import AppDisabled, Board, Simulation, SimulationFailure
 from raftnow.tools.app import chips
-from raftnow.tools.board_sim.app_node import Output
 from raftnow.tools.board_sim.fakes._models import MODELS, TIMER_WAKE
 from raftnow.tools.cluster import status
 from raftnow.tools.demo.demo import Demo
 from raftnow.tools.demo.live import LiveCluster, example_app
+from tests.rigs.common.output import Output
 from tests.support.harness.waiting import wait_until
 
 _HEAD = "import asyncio, esp32, machine, time\nfrom machine import Pin\nasync def main(cluster):\n"

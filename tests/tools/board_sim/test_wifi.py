@@ -7,11 +7,12 @@ import pytest
 from raftnow.firmware.frame_types import ADMIN_REQUEST
 from raftnow.raft.wire.framing import TYPE_AT
 from raftnow.testing import Simulation
-from raftnow.tools.board_sim.app_node import AppNode, Output
+from raftnow.tools.board_sim.app_node import AppNode
 from raftnow.tools.sim.medium.wifi_driver import AccessPoint
 from raftnow.tools.sim.timing.model import Timing
 from raftnow.tools.sim.world import World
 from tests.rigs.bench.router import LAYOUTS, RouterCluster
+from tests.rigs.common.output import Output
 from tests.rigs.network.wifi import GATEWAY_SETTINGS, Wifi
 from tests.support.app_folder import write
 

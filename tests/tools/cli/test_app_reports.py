@@ -9,9 +9,9 @@ from raftnow.firmware.apps.restart_policy import version_text
 from raftnow.host_ui.client.protocol import queries
 from raftnow.host_ui.client.protocol.client import Client
 from raftnow.tools.app import chips
-from raftnow.tools.board_sim.app_node import Output
 from raftnow.tools.board_sim.app_platform import SimulatedPlatform
 from raftnow.tools.demo.demo import Demo
+from tests.rigs.common.output import Output
 from tests.support.app_folder import MAIN
 from tests.support.cli import DEGRADED, output_of
 from tests.support.demo_cluster import DemoCluster

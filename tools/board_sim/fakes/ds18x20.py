@@ -49,6 +49,7 @@ class DS18X20:
     def convert_temp(self) -> None:
         """Start a conversion, which takes 750 ms at the full resolution."""
         block(1, 2)
+        self._finish_conversion()
         # The full resolution is 1/16 degree. Each dropped bit halves the number of steps.
         steps_per_degree = 16 >> self._dropped_bits()
         self._next_celsius = round(self._ambient_celsius() * steps_per_degree) / steps_per_degree
@@ -57,9 +58,12 @@ class DS18X20:
     def read_temp(self, rom: bytes) -> float:
         """Return the last converted temperature, in degrees Celsius."""
         block(2, 2 + len(rom) + 9)  # two commands, the address and the scratchpad
+        self._finish_conversion()
+        return self._celsius
+
+    def _finish_conversion(self) -> None:
         if self._begun_ms is not None:  # A conversion has begun.
             # Each dropped bit halves the time that a conversion takes.
             conversion_ms = _CONVERSION_MS >> self._dropped_bits()
             if time.ticks_diff(time.ticks_ms(), self._begun_ms) >= conversion_ms:
                 self._celsius = self._next_celsius
-        return self._celsius

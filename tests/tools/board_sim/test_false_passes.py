@@ -1,0 +1,77 @@
+"""What goes wrong on a board, but not in CPython, also goes wrong in a simulation."""
+
+import pytest
+
+from raftnow.host_ui.client.errors import UserError
+from raftnow.testing import Simulation, SimulationFailure
+
+APP = """
+import asyncio, ds18x20, machine, onewire, os, requests, time
+import uasyncio as aio
+from asyncio import sleep
+async def fail(seconds):
+    await sleep(seconds)
+    raise OSError(seconds)
+async def both():
+    try:
+        await asyncio.gather(fail(0.05), fail(0.15))
+    except OSError:
+        pass
+class Marker:
+    def __enter__(self):
+        open("busy", "w").close()
+    def __exit__(self, *_):
+        os.remove("busy")
+flag = asyncio.ThreadSafeFlag()
+async def main(cluster):
+    %s
+"""
+
+
+@pytest.mark.parametrize(
+    "line, error",
+    [
+        ("await both()", r"OSError\(0.15\)"),
+        ("asyncio.current_task().cancel()", "can't cancel self"),
+        ("await asyncio.gather(flag.wait(), flag.wait())", "only one task can wait"),
+        ("sleep(1)", "needs `await`"),
+        ("aio.sleep_ms(1)", "needs `await`"),
+        ("requests.get('http://a.org/', params={})", "unexpected keyword argument 'params'"),
+        ("conversion = 0\n    if conversion: asyncio.Queue()", "Queue"),
+    ],
+)
+def test_mistake_fails_the_test(app_file, line, error):
+    with pytest.raises((SimulationFailure, UserError), match=error):
+        with Simulation(app_file(APP % line), 1) as sim:
+            sim.run(0.5)
+
+
+@pytest.mark.parametrize("wait", ["await sleep(9)", "time.sleep(9)"])
+def test_power_cut_runs_no_context_manager_to_its_end(app_file, wait):
+    with Simulation(app_file(APP % f"with Marker(): {wait}"), 1) as sim:
+        sim.run(0.5)
+
+        sim.kill(1)
+
+        assert "busy" in sim.node(1).files
+
+
+def test_condition_sees_the_output_of_a_board_at_once(app_file):
+    seen = []
+    with Simulation(app_file(APP % "machine.Pin(4, 3, value=1); print('on')"), 1) as sim:
+        node = sim.node(1)
+        sim.always(lambda: seen.append((node.board.output(4), len(node.output))) or True)
+
+    assert (1, 0) in seen
+
+
+def test_thermometer_keeps_its_last_result_during_the_next_conversion(app_file):
+    line = (
+        "d = ds18x20.DS18X20(onewire.OneWire(machine.Pin(4))); d.convert_temp(); await sleep(1);"
+        " d.convert_temp(); print(d.read_temp(d.scan()[0]))"
+    )
+    with Simulation(app_file(APP % line), 1) as sim:
+        sim.node(1).set_sensor(4, 19)
+        sim.run(1.5)
+
+    assert sim.node(1).output == ["19.0"]
