@@ -2,6 +2,7 @@
 
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.core import Busy
+from raftnow.raft.membership import change
 from raftnow.raft.replication import on_append
 from raftnow.raft.settings import Settings
 from raftnow.raft.snapshot import BURST
@@ -12,6 +13,7 @@ from raftnow.raft.wire.message import (
     APPEND,
     COMMAND,
     EVERYONE,
+    LEARNER,
     NOBODY,
     OPEN_SESSION,
     SESSION_COMMAND,
@@ -97,6 +99,9 @@ def test_full_log_of_a_new_leader_fits_followers_with_half_its_limit():
         network.isolate(1)
         while leader.log.size + len(command) <= 2048:
             leader.propose(command)
+        # A configuration is appended even to a full log.
+        change(leader, member=4, incarnation=1, role=LEARNER, chip_id=4)
+        assert leader.log.size > 2048
         network.flush(1)
         leader.become_follower(leader.term, NOBODY)
 

@@ -595,3 +595,17 @@ def test_journal_takes_precedence_over_the_spool():
     spool.write(0, b"lost")
     assert not spool.size
     assert spool.read(0, 4) == b""
+
+
+def test_read_buffer_of_a_damaged_journal_is_freed():
+    flash = MemoryFlash(16)
+    journal = Journal(RingStorage(flash))
+    journal.recover()
+    journal.reset(member=1, incarnation=1, chip_id=77)
+    flash.writeblocks(journal.storage._chain[0], b"\0", 41)  # in the first record
+    journal = Journal(RingStorage(flash))
+    raises(JournalDamaged, journal.recover)
+
+    journal.reset(member=1, incarnation=2, chip_id=77)
+
+    assert journal.storage._buffer is None
