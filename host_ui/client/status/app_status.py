@@ -115,7 +115,7 @@ class AppStatus:
         """The error to show to the user; empty if there is none."""
         if self.name == TEST_APP:
             return IN_TEST
-        if self.desired_app and not self.running_app and not self.error:
+        if self.desired_app and self.running_app != self.desired_app and not self.error:
             return "does not run the cluster's app, which it has not received yet"
         if not self.failed:
             return self.error

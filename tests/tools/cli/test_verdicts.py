@@ -1,0 +1,119 @@
+"""Commands report neither a success nor a failure that they have not seen."""
+
+import asyncio
+
+import pytest
+
+import raftnow
+from raftnow.firmware.store.kvstore import set_command
+from raftnow.host_ui.client.config.cluster_config import editing
+from raftnow.tools.app import packing
+from raftnow.tools.cli import apps
+from raftnow.tools.cluster import settings
+from raftnow.tools.sim.observer import Observer
+from tests.support.cli import DEGRADED, output_of
+from tests.support.demo_cluster import DemoCluster
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture
+def demo():
+    with DemoCluster(3, learners=["battery"]) as running:
+        running.sleep(3)
+        yield running
+
+
+@pytest.fixture
+def push(demo, app_file, monkeypatch):
+    """Provide `push(version)`. These nodes pass for boards, but run only source code."""
+    monkeypatch.setattr(apps, "load", lambda file, is_source: packing.load(file, is_source=True))
+
+    def push_version(version, code=0):
+        app = app_file(f"async def main(cluster):\n    print({version})\n")
+        return output_of("app", "push", str(app), on=demo, code=code)
+
+    return push_version
+
+
+def test_status_names_a_node_that_has_no_space_for_the_new_app(demo, push):
+    push(1)
+    demo.kill(3)
+    demo.nodes[3].files.capacity_kb = 6
+    push(2)
+    demo.revive(3)
+    demo.sleep(5)
+
+    assert "has not received yet" in output_of("status", on=demo, code=DEGRADED)
+
+
+def test_push_fails_if_a_learner_that_never_sleeps_falls_silent(demo, push, monkeypatch):
+    def kill_and_wait(*arguments):
+        demo.kill(4)
+        await_switch(*arguments)
+
+    with editing(demo.cluster.path) as cluster:
+        cluster.boards[3].vote = True
+    await_switch = apps.await_switch
+    monkeypatch.setattr(apps, "await_switch", kill_and_wait)
+
+    assert "does not answer" in push(1, code=1)
+
+
+def test_restart_of_the_app_needs_a_sleeping_node_only_if_that_is_named(demo):
+    demo.kill(4)
+
+    output_of("app", "restart", on=demo, code=0)
+    output_of("app", "restart", "4", on=demo, code=1)
+
+
+def test_rollback_does_not_take_a_silent_leader_for_one_without_a_previous_app(demo, monkeypatch):
+    monkeypatch.setattr(apps, "read_app_statuses", lambda _, nodes: dict.fromkeys(nodes))
+
+    assert "has not answered" in output_of("app", "rollback", on=demo, code=1)
+
+
+def test_push_of_settings_fails_if_the_restarted_nodes_are_no_longer_heard(demo, monkeypatch):
+    class Fading(Observer):
+        def booted(self, node):
+            demo.live.radio.unheard.add(node.id)
+
+    monkeypatch.setattr(settings, "STALLED_S", 15)
+    demo.world.observers.append(Fading())
+    with editing(demo.cluster.path) as cluster:
+        cluster.settings["txpower"] = 8
+
+    assert "has stalled" in output_of("config", "push", "--yes", on=demo, code=1)
+
+
+def test_radio_names_a_node_that_only_this_host_hears(demo):
+    for other in (1, 2, 4):
+        demo.world.links.cut_link(3, other)
+    demo.sleep(2)
+
+    assert "node 3 has no link" in output_of("radio", "--seconds", "4", on=demo)
+
+
+def test_following_the_logs_outlasts_a_gap_in_the_link(demo):
+    demo.world.after(4_000_000, setattr, demo.network, "is_down", True)
+    demo.world.after(11_000_000, setattr, demo.network, "is_down", False)
+
+    output = output_of("logs", "--follow", "--seconds", "15", on=demo)
+
+    assert output.count("no answer from the collector") == 1
+
+
+def test_watch_takes_no_value_from_a_diverged_follower():
+    async def first_value():
+        async with raftnow.connect(demo.cluster.path) as cluster:
+            await cluster.sleep(2)
+            preferred = next(node for node in cluster._client.nodes if node != 1)
+            demo.nodes[preferred].running.state_machine.apply(set_command("0", 666))
+            await cluster.sleep(4)
+            demo.live.radio.unheard.add(1)
+            await cluster.sleep(2)
+            async for _, value in cluster.watch("0"):
+                return value
+
+    with DemoCluster(5) as demo:
+        assert asyncio.run(first_value()) == 0
