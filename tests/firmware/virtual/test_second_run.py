@@ -76,3 +76,30 @@ def test_app_is_reported_and_started_again(source, report):
         wait_until(lambda: running.console(1).count("BEGINS") == 2)
 
         assert report in running.console(1)
+
+
+IMPORTS_IN_A_HANDLER = """\
+import machine, sys
+def tick(timer):
+    import limits
+    print("TICK")
+async def main(cluster):
+    import limits
+    print("SEES", limits.MAX)
+    if limits.MAX == 1:
+        machine.Timer(0, period=500, callback=tick)
+        sys.exit()
+"""
+
+
+def test_module_that_a_handler_imports_between_runs_does_not_outlast_a_push(tmp_path):
+    (tmp_path / "pump.py").write_text(IMPORTS_IN_A_HANDLER)
+    with one_board("async def main(cluster): pass") as running:
+        (tmp_path / "limits.py").write_text("MAX = 1")
+        output_of("app", "push", str(tmp_path), on=running, code=1)
+        wait_until(lambda: "TICK" in running.console(1))
+
+        (tmp_path / "limits.py").write_text("MAX = 2")
+        output_of("app", "push", str(tmp_path), on=running)
+
+        assert "SEES 2" in running.console(1)

@@ -123,3 +123,14 @@ def test_port_is_identified_although_another_device_vanishes_during_the_listing(
     monkeypatch.setattr("serial.tools.list_ports.comports", Mock(side_effect=listings))
 
     assert ports.identity_of("cu.usbserial-0") == "0403:6010 at 20-1"
+
+
+def test_tap_does_not_echo_a_frame_of_the_host(monkeypatch):
+    monkeypatch.setattr(usb_tap.Tap, "_flush", lambda tap: None)
+    radio = Mock(send=lambda frame: tap.copy(frame, len(frame), usb_tap.OWN_FRAME))
+    tap = usb_tap.Tap(Mock(), radio, None)
+
+    tap._handle_input(usb_tap.encode(b"a" * 100), 0)
+
+    assert len(tap.frames) == 1
+    assert len(tap._backlog) < 100

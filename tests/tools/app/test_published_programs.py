@@ -70,6 +70,8 @@ def outer():
     "line, why",
     [
         ("import umqtt.simple as m; m.MQTTClient('a', 'b', ssl=True)", "too little memory for TLS"),
+        ("os.chdir('/sd')", "use full paths"),
+        ("import asyncio; asyncio.new_event_loop()", "use get_event_loop"),
         ("open('main.py', 'w')", "start the node"),
         ("os.rename('new.txt', '/boot.py')", "start the node"),
         (LOCKED + "machine.UART(1, timeout=5000)", "an output may stay on"),
