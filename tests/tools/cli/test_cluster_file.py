@@ -43,6 +43,11 @@ def test_command_on_usb_never_uses_the_file_of_the_demo(demo_file, command):
     assert demo_file.exists()
 
 
+@pytest.mark.parametrize("command", ["use-port nowhere", "logs --port nowhere"])
+def test_command_for_one_port_never_uses_the_file_of_the_demo(demo_file, command):
+    assert "belongs to the demo" in output_of(*command.split(), "--cluster", demo_file, code=1)
+
+
 @pytest.fixture
 def another_user(tmp_path, monkeypatch):
     """Make all files seem to belong to another user."""
