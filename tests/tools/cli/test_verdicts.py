@@ -45,6 +45,7 @@ def test_status_names_a_node_that_has_no_space_for_the_new_app(demo, push):
     demo.sleep(5)
 
     assert "has not received yet" in output_of("status", on=demo, code=DEGRADED)
+    assert "has not received yet" in output_of("app", "restart", on=demo, code=1)
 
 
 def test_push_fails_if_a_learner_that_never_sleeps_falls_silent(demo, push, monkeypatch):
@@ -117,3 +118,40 @@ def test_watch_takes_no_value_from_a_diverged_follower():
 
     with DemoCluster(5) as demo:
         assert asyncio.run(first_value()) == 0
+
+
+@pytest.mark.parametrize("node", [3, 4], ids=["voter", "spare"])
+def test_status_names_a_follower_whose_frames_reach_no_other_node(demo, node):
+    with editing(demo.cluster.path) as cluster:
+        cluster.boards[3].vote = node == 4
+    for other in demo.nodes.keys() - {node}:
+        demo.world.links.cut(node, other)
+    demo.sleep(5)
+
+    output = output_of("status", on=demo, code=DEGRADED)
+
+    assert output.count("follows no leader") == 1
+    assert ("only 2 follow" in output) == (node == 3)
+
+
+def test_radio_shows_no_link_that_only_an_earlier_run_has_seen(demo):
+    output_of("radio", "--seconds", "2", on=demo)
+    for other in (1, 2, 4):
+        demo.world.links.cut_link(3, other)
+    demo.sleep(2)
+
+    assert "node 3 has no link" in output_of("radio", "--seconds", "4", on=demo)
+
+
+def test_transfer_succeeds_if_this_host_does_not_hear_the_new_leader(demo):
+    demo.live.radio.unheard.add(3)
+
+    assert "node 3 is the leader" in output_of("transfer", "3", on=demo)
+
+
+def test_push_of_settings_warns_of_a_silent_member_that_the_file_lacks(demo):
+    demo.kill(4)
+    with editing(demo.cluster.path) as cluster:
+        del cluster.boards[3]
+
+    assert "lacks node 4" in output_of("config", "push", on=demo, code=1)

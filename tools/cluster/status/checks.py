@@ -197,7 +197,6 @@ def node_report(facts: Facts, node: Node) -> Problems:
 
 def following(facts: Facts, node: Node) -> Problems:
     if facts.leader and not node.is_led:
-        # A node follows a leader only after a two-way handshake (firmware.node.peers).
         what = f"{node.label} follows no leader: its frames do not reach the others"
         yield what, "move it closer, or restart it"
 

@@ -73,6 +73,7 @@ class _LeaderFindings(TypedDict, total=False):
     distant: Collection[int]  # These members work with the leader, but this host misses them.
     maybe_distant: list[int]  # The leader has not said whether it hears these silent members.
     out_of_range: list[Pair]  # of voters
+    cut_off: list[int]  # These members hear the leader, but get no answer from it.
 
 
 class Findings(_GeneralFindings, _LeaderFindings):
@@ -192,7 +193,7 @@ def gather(cluster: ClusterConfig, seconds: float) -> Facts:
             heard = set(_heard_nodes(link, model)).difference(cluster.sleepers)
             unasked = heard.difference(restarts)  # These have appeared meanwhile.
             found["unanswered"] = sorted(unasked | heard.intersection(found["unanswered"]))
-            is_complete = present == asked and not found["unanswered"]
+            is_complete = present == asked and not found["unanswered"] and "cut_off" not in found
             if is_complete or is_second_round:
                 break
             is_second_round = True
@@ -254,6 +255,12 @@ def _ask_nodes(
         "waiting": _waiting_to_join(link, leader, hellos),
         "dropped_frames": _dropped_frames(link, model),
     }
+    if leader:
+        excused = {leader, *cluster.sleepers, *unanswered, *found["diverged"]}
+        admitted = {node_id for node_id in reachable if members.get(node_id, REMOVED) != REMOVED}
+        led = [node_id for node_id in admitted - excused if model.nodes[node_id].leader != NOBODY]
+        if cut_off := _cut_off(link, sorted(led)):
+            found["cut_off"] = cut_off
     return found, restarts
 
 
@@ -334,6 +341,14 @@ def _leader_findings(
         found["distant"] = distant
     found["out_of_range"] = _voters_out_of_range(link, members, reachable, distant)
     return found
+
+
+def _cut_off(link: Link, nodes: Collection[int]) -> list[int]:
+    """Return the `nodes` that cannot serve a linearizable read, for which they ask the leader.
+
+    A node names its leader for as long as it hears it, even if its own frames are lost.
+    """
+    return [node for node in nodes if not link.query(node, queries.MEMBERS, READ_S, LINEARIZABLE)]
 
 
 def _missing_members(
@@ -469,6 +484,8 @@ def combine(
         seen = model.nodes.get(node_id)
         node.name = (seen.name if seen else names.get(node_id)) or None
         node.restarts = (restarts or {}).get(node_id)
+        if node_id in found.get("cut_off", ()):
+            node.is_led = False
         if found["dropped_frames"]:
             # The host's own link has dropped frames, so the radio's loss rate cannot be known.
             node.loss = None
@@ -547,7 +564,7 @@ def _classify_voters(
             return True
         # None means that the node has not yet reported whom it follows.
         reported_leader = model.nodes[node.id].leader
-        return reported_leader in (leader, None) and not node.is_refused(agreed)
+        return node.is_led and reported_leader in (leader, None) and not node.is_refused(agreed)
 
     voters = [node for node in nodes if node.member == "voter"]
     # Incarnation 0 means that a node has no identity yet, for example because it was erased. Such a
