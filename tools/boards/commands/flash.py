@@ -34,7 +34,10 @@ def flash(session: Session, ports: Sequence[Port], options: Options, say: Say) -
         facts = survey.read_file(session)
         if facts.cluster.restore_from:
             command = session.command("cluster", "rebuild", app=options.app_path, same_boards=True)
-            raise Refusal(f"a rebuild has not restored the store yet: run {command} again")
+            raise Refusal(
+                f"a rebuild has not restored the store yet: run {command} again. But if this file"
+                " was copied during a rebuild that has finished, use the newer file"
+            )
         if session.path.exists():
             # Only a node's departure is worth the seconds that asking each blank board takes.
             asked = ports if options.role == COLLECTOR else ()

@@ -214,6 +214,7 @@ REMEDIES: dict[str, Callable[..., Next]] = {
     # Interrupted commands
     rf"The rebuild is unfinished: run {_COMMAND} again": Failure.run_instead,
     rf"the store is restored, so finish with {_COMMAND}": Failure.run_instead,
+    r"a rebuild that has finished, use the newer file": Failure.use_newer_file,
     rf"has not restored the store yet: run {_COMMAND} again": Failure.run_first,
     rf"stays: run {_COMMAND} again": Failure.run_instead,
     r"plug it in again, and run this again": Failure.run_again,
