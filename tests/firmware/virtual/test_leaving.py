@@ -144,3 +144,14 @@ def test_body_that_stays_in_a_lost_lock_is_ended_by_force(body):
 
         assert holder not in pumps.active_boards()
         assert LEFT_ON not in pumps.boards.log(holder).read_text(errors="replace")
+
+
+def test_inner_lock_does_not_hide_the_loss_of_the_outer_one():
+    with Pumps(lock_apps.NESTED_RETRIES % "await asyncio.sleep(600)", nodes=3) as pumps:
+        [holder] = pumps.active_boards()
+
+        pumps.boards.isolate(holder)
+        wait_until(lambda: set(pumps.active_boards()) - {holder})
+
+        assert "lost outer" in pumps.console(int(holder[-1]))
+        assert pumps.boots() == [1, 1, 1]

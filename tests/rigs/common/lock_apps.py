@@ -153,3 +153,28 @@ def source(name: str, ttl: float | None = None) -> str:
     `ttl` is the time to live of the app's lock, in seconds.
     """
     return _APP % (OUTPUT, LEFT_ON, ttl, indent((BODIES | CALLERS)[name], 4 * " "))
+
+
+# Retries an inner lock while it holds an outer one. Insert the statement in which it waits.
+NESTED_RETRIES = f"""\
+import asyncio, raftnow, time
+from machine import Pin
+async def main(cluster):
+    pump = Pin({OUTPUT}, Pin.OUT, value=0)
+    while True:
+        try:
+            async with cluster.lock("pump"):
+                try:
+                    while True:
+                        try:
+                            async with cluster.lock("valve"):
+                                await asyncio.sleep(2)
+                                pump.on()
+                                %s
+                        except raftnow.LockLost:
+                            print("lost inner")
+                finally:
+                    pump.off()
+        except raftnow.LockLost:
+            print("lost outer")
+"""

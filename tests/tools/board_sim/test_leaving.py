@@ -239,3 +239,15 @@ async def main(cluster):
     assert pumps.active_nodes() == []
     pumps.world.run(1000)
     assert pumps.lines[-1] == "0"
+
+
+@pytest.mark.costly
+def test_inner_lock_does_not_hide_the_loss_of_the_outer_one():
+    pumps = Pumps(lock_apps.NESTED_RETRIES % "time.sleep(600)")
+    pumps.world.run(1000)
+
+    pumps.cut_off_holder()
+    pumps.world.run(4000)
+
+    assert "lost outer" in str(pumps.lines)
+    assert not pumps.overlaps
