@@ -10,6 +10,7 @@ import re
 import sys
 from collections.abc import Callable, Coroutine, Generator, Iterable, Iterator
 from dataclasses import replace
+from functools import partial
 from random import Random
 from traceback import walk_tb
 from types import CoroutineType, ModuleType
@@ -440,7 +441,7 @@ class SimulatedPlatform:
                 self.print_line(f"a handler of the last run has failed: {describe(error)}")
                 self._report_later_error(error)
             else:
-                self._fail(self._run, error, self.classify(error))
+                self._run.fail(error, self.classify(error))
         finally:
             sys.settrace(host_trace)
 
@@ -448,7 +449,7 @@ class SimulatedPlatform:
         """Fail `run`. It keeps only its first error, but a test must also learn of the others."""
         if run.error not in (None, error):
             self._report_later_error(error)
-        run.fail(error, violation)
+        Run.fail(run, error, violation)
 
     def _report_later_error(self, error: BaseException) -> None:
         if isinstance(error, Exception) and self.chip is not None and not self.chip.halted:
@@ -613,11 +614,11 @@ class SimulatedPlatform:
                 return
             error = task.exception()
             if error is not None:
-                self._fail(run, error)
+                run.fail(error)
 
         def on_error(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
             if "exception" in context:
-                self._fail(run, context["exception"])
+                run.fail(context["exception"])
 
         loop.set_task_factory(task_factory)
         loop.set_exception_handler(on_error)
@@ -627,6 +628,7 @@ class SimulatedPlatform:
         """Create the event loop, the chip and the modules for a new run of the app."""
         node = self._node
         circuit = self._circuit
+        run.fail = partial(self._fail, run)  # The run itself calls this for an error in `main`.
         self._loop = self._new_loop(run)
         self._can_pause = any(map(_MAY_SLEEP.search, self._sources.values()))
         self._has_warned_of_stack = False

@@ -148,6 +148,7 @@ class FakeChip:
             "wake_reason": circuit.wake_reason,
             "uptime_us": node.uptime_us,
             "high_pins": [pin for pin, out in circuit.outputs.items() if out.level == 1],
+            "colours": {pin: out.colours for pin, out in circuit.outputs.items() if out.colours},
         }
         self.coroutines = DroppedCoroutines()
         # The contents of machine.mem32.
@@ -584,7 +585,7 @@ class Modules:
         fakes = {}
         for dotted_name, fake in self._user_fakes.items():
             module, _, attribute = dotted_name.rpartition(".")
-            if module == name:
+            if name in (module, subset.module_named(module)):
                 fakes[attribute] = fake
         return fakes
 
@@ -675,6 +676,7 @@ def _compile_app(source: bytes, file: str) -> CodeType:
     for node in ast.walk(tree):
         if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
             node.decorator_list = evaluated_decorators(node)
+    tree = stdlib.PrivateConstants().visit(tree)
     tree = WatchCalls(file).visit(tree)
     tree = stdlib.Checks().visit(tree)
     for node in ast.walk(tree):

@@ -17,6 +17,7 @@ class ChipSettings(TypedDict, total=False):
     wake_reason: int
     uptime_us: int
     high_pins: Sequence[int]
+    colours: Mapping[int, Sequence[Sequence[int]]]  # of each NeoPixel strip, by pin
 
 
 @final

@@ -119,7 +119,7 @@ class Networking:
                 return {"open_connection": self._open_connection, "start_server": _start_server}
             case "requests":
                 methods = "get head post put patch delete".split()
-                shortcuts = {method: partial(self._request, method) for method in methods}
+                shortcuts = {method: partial(self._shortcut, method) for method in methods}
                 return shortcuts | {"request": self._request}
             case "webrepl":
                 return {"start": _do_nothing, "stop": _do_nothing}
@@ -224,6 +224,10 @@ class Networking:
             raise os_error(_NO_SUCH_HOST)
         return [(_SOCKET["AF_INET"], _SOCKET["SOCK_STREAM"], 0, host, (host, port))]
 
+    def _shortcut(self, method: str, /, url: str, **options: Any) -> NoReturn:
+        """Implement `requests.post` and the like, which take only the URL by position."""
+        self._request(method, url, **options)
+
     def _request(
         self,
         method: str,
@@ -237,6 +241,8 @@ class Networking:
         parse_headers: object = True,
     ) -> NoReturn:
         """Implement `requests.request`, which always fails to connect."""
+        if not url.startswith(("http://", "https://")):
+            raise ValueError("Unsupported protocol: begin the URL with http:// or https://")
         self.connect(urlsplit(url).hostname or "", timeout, _LIBRARY_CALLS)
 
     async def _open_connection(self, host: str, *others: object, **options: object) -> NoReturn:

@@ -234,6 +234,8 @@ def contents(
             names |= dict.fromkeys(("alloc_emergency_exception_buf", "mem_info"), _do_nothing)
         case "random":
             names = {attribute: getattr(random, attribute) for attribute in subset.names_in(name)}
+            # Without a number, CPython would take the host's entropy, and no run would repeat.
+            names["seed"] = lambda n=None, /: None if n is None else random.seed(n)
         case "struct":
             names = {
                 attribute: _adapt_struct_function(getattr(struct, attribute))
@@ -493,6 +495,31 @@ _ASYNCIO = {
     "wait_for": _wait_for,
     "wait_for_ms": lambda aw, timeout: _wait_for(aw, timeout / 1000),
 }
+
+
+# Constants
+
+
+class PrivateConstants(ast.NodeTransformer):
+    """Hides each `_NAME = const(...)`, which MicroPython substitutes in the rest of its file.
+
+    A board stores such a name nowhere: it cannot be imported, and is no attribute of its class.
+    """
+
+    def __init__(self) -> None:
+        self._hidden: dict[str, str] = {}
+
+    def visit_Assign(self, node: ast.Assign) -> ast.AST | list[ast.AST]:
+        match node:
+            case ast.Assign([ast.Name(name)], ast.Call(ast.Name("const"))) if name[0] == "_":
+                self._hidden[name] = f"_const_{node.lineno}{name}"
+                declaration = ast.copy_location(ast.Global([self._hidden[name]]), node)
+                return [declaration, self.generic_visit(node)]
+        return self.generic_visit(node)
+
+    def visit_Name(self, node: ast.Name) -> ast.AST:
+        node.id = self._hidden.get(node.id, node.id)
+        return node
 
 
 # The built-in types

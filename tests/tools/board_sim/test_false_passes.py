@@ -6,7 +6,7 @@ from raftnow.host_ui.client.errors import UserError
 from raftnow.testing import Simulation, SimulationFailure
 
 APP = """
-import asyncio, ds18x20, machine, onewire, os, requests, time
+import asyncio, ds18x20, machine, neopixel, onewire, os, random, requests, time
 import uasyncio as aio
 from asyncio import sleep
 async def fail(seconds):
@@ -18,6 +18,7 @@ async def both():
     except OSError:
         pass
 class Marker:
+    _LIMIT = const(3)
     def __enter__(self):
         open("busy", "w").close()
     def __exit__(self, *_):
@@ -38,6 +39,11 @@ async def main(cluster):
         ("aio.sleep_ms(1)", "needs `await`"),
         ("requests.get('http://a.org/', params={})", "unexpected keyword argument 'params'"),
         ("conversion = 0\n    if conversion: asyncio.Queue()", "Queue"),
+        ("flag.wait(); machine.reset()", "never runs"),
+        ("try: machine.reset()\n    finally: flag.sett()", "sett"),
+        ("requests.post('http://a.org/', 'text')", "positional arguments"),
+        ("requests.get('a.org/')", "Unsupported protocol"),
+        ("Marker._LIMIT", "no attribute '_LIMIT'"),
     ],
 )
 def test_mistake_fails_the_test(app_file, line, error):
@@ -75,3 +81,45 @@ def test_thermometer_keeps_its_last_result_during_the_next_conversion(app_file):
         sim.run(1.5)
 
     assert sim.node(1).output == ["19.0"]
+
+
+def test_allowed_error_hides_no_mistake_in_main(app_file):
+    line = "asyncio.create_task(fail(0))\n    try: await sleep(9)\n    finally: flag.sett()"
+    with pytest.raises(SimulationFailure, match="sett"):
+        with Simulation(app_file(APP % line), 1, allow=OSError) as sim:
+            sim.run(0.5)
+
+
+def test_private_constant_of_a_class_is_known_in_the_rest_of_its_file(app_file):
+    with Simulation(app_file(APP % "print(_LIMIT)"), 1) as sim:
+        sim.run(0.5)
+
+    assert sim.node(1).output == ["3"]
+
+
+def test_strip_stays_lit_until_the_next_run_writes_to_it(app_file):
+    line = (
+        "s = neopixel.NeoPixel(machine.Pin(4), 1)\n    if 'ran' not in os.listdir():"
+        " os.mkdir('ran'); s.fill((9, 0, 0)); s.write(); raise OSError"
+    )
+    with Simulation(app_file(APP % line), 1, allow=OSError) as sim:
+        sim.run(2)
+
+        assert sim.node(1).pixels(4) == [(9, 0, 0)]
+
+
+def test_run_repeats_although_the_app_seeds_its_random_numbers(app_file):
+    app = app_file(APP % "random.seed(); print(random.random())")
+    outputs = []
+    for _ in range(2):
+        with Simulation(app, 1) as sim:
+            outputs.append(sim.node(1).output)
+
+    assert outputs[0] == outputs[1] != []
+
+
+def test_fake_may_have_the_legacy_name_of_its_module(app_file):
+    with Simulation(app_file(APP % "import urequests; print(urequests.get('a'))"), 1) as sim:
+        sim.node(1).board.modules["urequests.get"] = str.upper
+
+    assert sim.node(1).output == ["A"]

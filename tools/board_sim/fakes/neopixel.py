@@ -6,6 +6,9 @@ import _chip
 import _pin
 from _mp_args import get_int
 
+# A strip keeps its colours until the next `write`, also while its app restarts.
+_shown = dict(_chip.settings.get("colours", {}))
+
 
 class NeoPixel:
     """A strip of `n` LEDs at `pin`. `bpp` is 3 (RGB) or 4 (RGBW)."""
@@ -46,9 +49,10 @@ class NeoPixel:
     def write(self) -> None:
         """Show the colours that were set. ports/esp32/machine_bitstream.c waits for each bit."""
         time.sleep_us(self.n * self.bpp * self._byte_us)
+        _shown[_pin.number_of(self.pin)] = list(self._colours)
         self._show()
 
     def _show(self) -> None:
-        _chip.tell(
-            {"pin": _pin.number_of(self.pin), "colours": [list(colour) for colour in self._colours]}
-        )
+        pin = _pin.number_of(self.pin)
+        colours = _shown.get(pin, self._colours)
+        _chip.tell({"pin": pin, "colours": [list(colour) for colour in colours]})
