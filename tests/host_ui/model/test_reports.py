@@ -105,3 +105,13 @@ def test_recording_has_the_boards_and_the_way_although_their_items_are_evicted(
     assert scene.way.way == SIMULATED
     assert (scene.nodes[1].title, scene.nodes[1].parts) == ("hall", [lamp])
     assert scene.nodes[2].word == "switched off"
+
+
+def test_delay_of_a_report_does_not_refill_the_ring():
+    live = Live(CLUSTER, 0)
+
+    for sent_ms, received_ms in (0, 1000), (100, 1103):
+        line = json.dumps(STATE | {"at_ms": sent_ms, "election_at_ms": 300})
+        live.take([ReceivedReport(received_ms, sent_ms, line)])
+
+    assert scene_of(Moment(live.model, 1150)).nodes[1].timer == 0.5
