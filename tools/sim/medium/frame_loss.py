@@ -65,9 +65,13 @@ class Links:
             for mac in group:
                 self._groups[mac] = self._groups.get(mac, frozenset()) | {number}
 
+    def is_cut(self, src: bytes, dst: bytes) -> bool:
+        """Return True if a cut or a partition keeps the frames of `src` from `dst`."""
+        return (src, dst) in self._cuts or not self._share_a_group(src, dst)
+
     def passes(self, src: bytes, dst: bytes) -> bool:
         """Return True if a frame gets through on this link; otherwise count the loss."""
-        if (src, dst) in self._cuts or not self._share_a_group(src, dst):
+        if self.is_cut(src, dst):
             self.lose(src, dst, "cut")
             return False
         loss = self._loss.get((src, dst), self._loss_of_all)

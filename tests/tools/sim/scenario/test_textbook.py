@@ -7,6 +7,7 @@ import pytest
 from raftnow.host_ui.model.history import marks
 from raftnow.host_ui.model.presentation.lessons import FREE_TOPICS
 from raftnow.host_ui.model.presentation.log_table import log_table
+from raftnow.host_ui.model.presentation.scene import scene_of
 from raftnow.host_ui.model.state.rules import RULES
 from raftnow.raft.wire.message import CANDIDATE, FOLLOWER, LEADER, PRE_CANDIDATE
 from raftnow.tools.sim.scenario.scenario import ScenarioError, manual
@@ -57,6 +58,18 @@ def test_every_follower_acks_every_heartbeat():
     for follower in 2, 3, 4, 5:
         acks = sum((mark.kind, mark.src) == (marks.ACK, follower) for mark in sent)
         assert acks >= beats - 1 > 4
+
+
+@pytest.mark.parametrize("wall", ["partition 5 | 1 2 3 4", "cut 1 -> 5"])
+@pytest.mark.parametrize("flown_ms", [0, 10])
+def test_new_wall_stops_the_frames_in_flight(wall, flown_ms):
+    player = play("append 1 x=1", flown_ms, wall, 2)
+    flights = scene_of(player.moment()).flights
+    assert {one.dst for one in flights if one.src == 1 and not one.is_lost} == {2, 3, 4}
+
+    play_on(player, 30)
+
+    assert player.model.holders(3, 1) == [1, 2, 3, 4]
 
 
 def test_boards_take_the_papers_rules_in_the_middle_of_a_run(tmp_path):
