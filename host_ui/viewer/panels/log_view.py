@@ -46,8 +46,8 @@ NAME_GAP = 16  # with room for the dot of the match index 0
 _OUTLINES = {APPENDED: "text", STORED: "good", SUPERSEDED: "bad"}
 _LEGEND = {
     APPENDED: "not committed",
-    STORED: "committed, but this\nnode does not know",
-    SUPERSEDED: "not committed, and\nwill be overwritten",
+    STORED: "committed, but its\nnode does not know",
+    SUPERSEDED: "conflicts with a\ncommitted entry",
 }
 
 
@@ -60,16 +60,21 @@ class _Line(NamedTuple):
 
 
 class _Column(NamedTuple):
-    """A column and its cells. `index` is None for the one with all earlier entries.
+    """A column and its cells. `index` is None for a fold, which may have several `indexes`.
 
     A narrow column shows only the terms of its entries.
     """
 
     index: int | None
+    indexes: range
     cells: list[LogCell | None]
     width: float
     is_narrow: bool = False
     left: float = 0
+
+
+def _head_of(indexes: range) -> str:
+    return f"{indexes.start} to {indexes[-1]}" if len(indexes) > 1 else str(indexes.start)
 
 
 class LogView(Canvas):
@@ -110,7 +115,7 @@ class LogView(Canvas):
             overflow = self._total(columns) - self._room
             if overflow <= 0:
                 break
-            too_many = math.ceil(overflow / columns[1].width)
+            too_many = math.ceil(overflow / columns[len(self.table.folds)].width)
             self.table = log_table(model, max(1, len(self.table.indexes) - too_many), self._shows)
 
         shown = self.table, self._heads, self.highlighted, theme.look.name
@@ -183,29 +188,24 @@ class LogView(Canvas):
             return [_Line("term", 0.7), _Line(str(cell.term))]
         return [_Line(cell.text), _Line(f"term {cell.term}, {cell.note}".removesuffix(", "), 0.8)]
 
-    def _head_of(self, index: int | None) -> str:
-        last_earlier = self.table.indexes.start - 1
-        return f"1 to {last_earlier}" if index is None and last_earlier > 1 else str(index or 1)
-
-    def _column(self, index: int | None, cells: list[LogCell | None], is_narrow: bool) -> _Column:
-        widths = [text_width(self._head_of(index), self._px)]
+    def _column(self, indexes: range, cells: list[LogCell | None], is_narrow: bool) -> _Column:
+        widths = [text_width(_head_of(indexes), self._px)]
         for cell in set(filter(None, cells)):
             lines = self._lines_of(cell, is_narrow)
             widths += [text_width(text, ems * self._px, is_bold) for text, ems, is_bold in lines]
-        return _Column(index, cells, max(widths) + (10 if is_narrow else 18), is_narrow)
+        index = indexes.start if indexes.start in self.table.indexes else None
+        return _Column(index, indexes, cells, max(widths) + (10 if is_narrow else 18), is_narrow)
 
     def _fitted(self) -> list[_Column]:
         """Return the columns, of which as many older ones are narrow as is needed to fit."""
         table = self.table
-        columns = [
-            self._column(index, [row[position] for row in table.rows.values()], False)
-            for position, index in enumerate(table.indexes)
-        ]
-        if any(table.earlier.values()):
-            columns.insert(0, self._column(None, list(table.earlier.values()), False))
-        for position, (index, cells, *_) in enumerate(columns[:-WIDE_MIN]):
+        columns = [self._column(*fold, is_narrow=False) for fold in table.folds]
+        for position, index in enumerate(table.indexes):
+            cells = [row[position] for row in table.rows.values()]
+            columns.append(self._column(range(index, index + 1), cells, is_narrow=False))
+        for position, (index, indexes, cells, *_) in enumerate(columns[:-WIDE_MIN]):
             if index and index not in self.highlighted and self._total(columns) > self._room:
-                columns[position] = self._column(index, cells, is_narrow=True)
+                columns[position] = self._column(indexes, cells, is_narrow=True)
         return columns
 
     def _columns(self) -> list[_Column]:
@@ -246,33 +246,56 @@ class LogView(Canvas):
             draw_circle(painter, at, 0.42 * self._px, "crown", pen_of("text", 1.2))
 
     def match_marks(self) -> dict[int, QPointF]:
-        """Return {node id: the point in its row that follows the entry at its match index}."""
+        """Return {node id: the point in its row that follows the entry at its match index}.
+
+        There is no such point within a fold.
+        """
         columns = self._columns()
         marks = {}
         for row, node_id in enumerate(self.table.rows):
             match = self.table.matches.get(node_id)
             if match is None or not columns:
                 continue
-            matched = [column for column in columns if (column.index or 1) <= match]
+            if any(match in column.indexes[:-1] for column in columns):
+                continue
+            matched = [column for column in columns if column.indexes.start <= match]
             box = self._cell_box(matched[-1] if matched else columns[0], row)
             x = box.right() + GAP / 2 if matched else box.left() - GAP / 2
             marks[node_id] = QPointF(x, box.center().y())
         return marks
 
     def _paint_legend(self, painter: QPainter, columns: list[_Column]) -> None:
-        """Explain the outlines that are shown, as far as there is space beside the columns."""
-        px = self._px
+        """Explain the outlines that are shown, if there is space beside the columns.
+
+        Without its frame and its title, the legend would read as a remark on the row beside it.
+        """
+        px = self.fontInfo().pixelSize()
         states = {cell.state for column in columns for cell in column.cells if cell}
-        sample = QRectF(columns[-1].left + columns[-1].width + px, self._margin, 1.4 * px, 1.4 * px)
-        for state, text in _LEGEND.items():
-            lines = text.splitlines()
-            width = max(text_width(line, px) for line in lines) + 4
-            box = QRectF(sample.right() + px / 2, sample.top(), width, sample.height())
-            if state in states and box.right() <= self.width():
-                draw_box(painter, sample, 4, None, pen_of(_OUTLINES[state], 1.8, True))
-                for row, line in enumerate(lines):
-                    draw_text(painter, box.translated(0, row * box.height()), line, "text", px)
-                sample.translate(0, (len(lines) + 0.5) * sample.height())
+        legend = {state: text.splitlines() for state, text in _LEGEND.items() if state in states}
+        widths = [text_width(line, px) for lines in legend.values() for line in lines]
+        if not widths:
+            return
+        line_height = 1.3 * px
+        padding = px / 2
+        indent = line_height + padding
+        height = (1 + len(widths)) * line_height + (2 + len(legend)) * padding
+        frame = QRectF(0, 2, indent + max(widths) + 3 * padding, height)
+        frame.moveRight(self.width() - theme.MARGIN)
+        is_beside_columns = frame.left() > columns[-1].left + columns[-1].width + padding
+        if not is_beside_columns or frame.bottom() > self.height() - self._margin:
+            return
+
+        draw_box(painter, frame, 6, "window", pen_of("edge"))
+        row = frame.adjusted(padding, padding, -padding, 0)
+        row.setHeight(line_height)
+        draw_text(painter, row, "Legend", "dim", px)
+        for state, lines in legend.items():
+            row.translate(0, padding)
+            sample = QRectF(row.left(), row.bottom(), line_height, line_height)
+            draw_box(painter, sample, 4, None, pen_of(_OUTLINES[state], 1.8, True))
+            for line in lines:
+                row.translate(0, line_height)
+                draw_text(painter, row.adjusted(indent, 0, 0, 0), line, "text", px)
 
     def _paint_column(self, painter: QPainter, column: _Column) -> None:
         is_named = column.index in self.highlighted
@@ -282,7 +305,7 @@ class LogView(Canvas):
             draw_box(painter, whole, 7, faded("text", 0.12), pen_of("text", 1.4))
         px = self.fontInfo().pixelSize()
         shade = "text" if is_named else "dim"
-        draw_text(painter, head, self._head_of(column.index), shade, px, CENTRE, bold=is_named)
+        draw_text(painter, head, _head_of(column.indexes), shade, px, CENTRE, bold=is_named)
         for row, cell in enumerate(column.cells):
             if cell:
                 self._paint_cell(painter, cell, self._cell_box(column, row), column)
@@ -309,7 +332,7 @@ class LogView(Canvas):
     def _paint_commit_line(self, painter: QPainter, columns: list[_Column]) -> None:
         """Draw the line after the last committed entry, and count the copies of the next one."""
         table = self.table
-        later = [column for column in columns if (column.index or 0) > table.commit_index]
+        later = [column for column in columns if column.indexes.start > table.commit_index]
         x = (later[0].left if later else columns[-1].left + columns[-1].width) - GAP / 2
         footer_top = self._margin + len(self._heads) * self._row_height
         footer = QRectF(0, footer_top, x - 8, self._margin - 2)

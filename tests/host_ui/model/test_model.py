@@ -161,7 +161,7 @@ def test_learners_have_no_vote(source):
     source.append(1, term=2, prev=2, prev_term=2, commit=1)
     for node in 4, 5:
         source.says(node, ACK, term=2, flags=SUCCESS, index=2, applied_index=1)
-    assert log_table(source.model, 9).copies_text == "leader + 0 acks, 2 needed"
+    assert log_table(source.model, 9).copies_text == "leader + 0 acks, needs 1 more"
 
 
 def test_silent_nodes_count_towards_the_needed_copies(source):
@@ -175,7 +175,7 @@ def test_silent_nodes_count_towards_the_needed_copies(source):
     source.says(2, ACK, flags=SUCCESS, index=1, applied_index=0)
     assert [node_id for node_id, node in source.model.nodes.items() if node.silent] == [3, 4, 5]
 
-    assert log_table(source.model, 9).copies_text == "leader + 1 ack, 3 needed"
+    assert log_table(source.model, 9).copies_text == "leader + 1 ack, needs 1 more"
 
 
 def app_status(text, missing=b""):

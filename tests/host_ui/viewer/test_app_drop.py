@@ -15,7 +15,7 @@ from raftnow.tools.cli.view import load
 from raftnow.tools.cluster.upload import read_app_statuses
 from raftnow.tools.demo.demo import Demo
 from tests.host_ui.viewer.user import event_words, message_boxes, node_fact
-from tests.support.cli import run_cli
+from tests.support.cli import output_of, run_cli
 from tests.support.demo_cluster import DemoCluster
 
 STEP_S = 0.05
@@ -168,6 +168,30 @@ def test_broken_push_is_named_and_degrades_the_header(open_window, qtbot, tmp_pa
     assert window.panels.logs.table.rows[1][-1].text == "app pushed"
     version = short_version(window.model.nodes[3].app_number)
     assert f"The app is pushed (version {version})" in event_words(window)
+
+
+@pytest.mark.slow
+def test_rollback_is_named_before_and_after_its_commit(open_window, qtbot, tmp_path):
+    app = tmp_path / "good.py"
+    app.write_text("async def main(cluster):\n    pass\n")
+    labels = set()
+
+    def has_event(start):
+        rows = window.panels.logs.table.rows.values()
+        labels.update(cell.text for row in rows for cell in row if cell)
+        return any(words.startswith(start) for words in event_words(window))
+
+    with Demo(3, app={"app": app.read_bytes()}, file=tmp_path / "cluster.toml") as running:
+        window = open_window(running, load=load)
+        qtbot.waitUntil(lambda: "3 of 3 nodes are up" in window.header.label.text())
+        drop(window, app)
+        qtbot.waitUntil(lambda: has_event("The app is pushed"))
+
+        output_of("app", "rollback", on=running)
+        qtbot.waitUntil(lambda: has_event("The app is rolled back"))
+
+    assert {"app pushed", "app rolled back"} <= labels
+    assert "cluster settings" not in labels
 
 
 def test_dropped_web_link_deploys_nothing(open_window, qtbot):

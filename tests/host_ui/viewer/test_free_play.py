@@ -47,7 +47,7 @@ def test_write_is_committed_in_the_order_of_the_paper(student):
 
     student.sees("the followers ack", lambda: student.in_flight("2 has #3"))
     assert student.states(3) == dict.fromkeys((1, *followers), APPENDED)
-    assert (copies(), student.values()) == ("leader + 0 acks, 3 needed", ["0"] * 5)
+    assert (copies(), student.values()) == ("leader + 0 acks, needs 2 more", ["0"] * 5)
 
     student.sees("the leader commits", lambda: student.values()[0] == "1")
     assert student.states(3) == {1: COMMITTED} | dict.fromkeys(followers, STORED)
