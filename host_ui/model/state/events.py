@@ -30,6 +30,7 @@ class Event:
         text: The full description, with indexes and terms.
         is_detail: True if only a user who asks for details should see the event.
         brief: The description in a user's words, if that differs from `text`.
+        index: The log index of a COMMIT, otherwise 0.
     """
 
     at_ms: int
@@ -38,6 +39,7 @@ class Event:
     text: str
     is_detail: bool = False
     brief: str = ""
+    index: int = 0
 
     @property
     def words(self) -> str:

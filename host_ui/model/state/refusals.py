@@ -4,6 +4,8 @@ No frame tells the result of an app's write. So this host applies the entries be
 stores to the earlier one, and trusts the results only if it arrives at the later one.
 """
 
+from dataclasses import replace
+
 from raftnow.firmware.store.kvstore import BYTES_MAX, KeyValueStore
 from raftnow.firmware.store.results import RESULT_TEXTS
 from raftnow.host_ui.client.text.store_text import commands_of
@@ -32,9 +34,18 @@ def find_refusals(model: Model, node: NodeState, now_ms: int) -> None:
     for index, (what, why) in _replay(model, before, after, bytes_max).items():
         model.refusals[index] = why
         if why:
+            _make_commit_a_detail(model, index)
             text = f"{what or 'a write'} is refused, as entry {index}: {why}"
             model.add_event(now_ms, REFUSAL, None, text, not what, f"{what} is refused: {why}")
     model.refusals = {i: why for i, why in model.refusals.items() if i > after.index - _KEPT}
+
+
+def _make_commit_a_detail(model: Model, index: int) -> None:
+    """Keep the commit of a refused entry from reading as a write that has succeeded."""
+    for position, event in enumerate(model.events):
+        if event.index == index:
+            model.events[position] = replace(event, is_detail=True)
+            return
 
 
 def _replay(

@@ -55,13 +55,14 @@ def rules_text(names: Container[str] | None) -> str:
     """Say that the rules `names` are on. None stands for the unchanged firmware."""
     if names is None:
         return "Rules: as on real boards"
-    titles = [
-        f"{rule.title} (unsafe)" if rule.is_unsafe else rule.title
-        for name, rule in RULES.items()
-        if name in names
-    ]
+    titles = [rule.title for name, rule in RULES.items() if name in names and not rule.is_unsafe]
+    unsafe = unsafe_rules(names)
+    if len(unsafe) > 1:  # Their titles would not fit into one line.
+        titles.append(f"{len(unsafe)} unsafe rules")
+    elif unsafe:
+        titles.append(f"{unsafe[0].title} (unsafe)")
     return " + ".join(["Rules: as in the paper", *titles])
 
 
-def are_unsafe(names: Container[str] | None) -> bool:
-    return any(rule.is_unsafe and name in (names or ()) for name, rule in RULES.items())
+def unsafe_rules(names: Container[str] | None) -> list[Rule]:
+    return [rule for name, rule in RULES.items() if rule.is_unsafe and name in (names or ())]

@@ -10,7 +10,7 @@ from raftnow.host_ui.model.history.recording import RecordingError
 from raftnow.host_ui.model.presentation.scenario_player import ScenarioPlayer
 from raftnow.host_ui.model.presentation.scene import WRITE, Flight
 from raftnow.host_ui.model.state.alarms import PROPERTIES
-from raftnow.host_ui.model.state.rules import ON_BOARDS, RULES
+from raftnow.host_ui.model.state.rules import ON_BOARDS, RULES, unsafe_rules
 from raftnow.host_ui.viewer.source.recordings import ask_to_save_scenario
 from raftnow.host_ui.viewer.stage.topology import TopologyView
 from raftnow.host_ui.viewer.widgets.banner import Banner
@@ -36,6 +36,9 @@ class ViolationBanner(Banner):
         text = f"<b>{escape(violation)}.</b>" if violation else ""
         if guarantee := PROPERTIES.get(name.lower()):
             text += f"<br>Raft guarantees that {guarantee}."
+        if violation and (rules := unsafe_rules(self._player.model.used_rules)):
+            titles = " and ".join(f"<i>{rule.title}</i> ({rule.source})" for rule in rules)
+            text += f"<br>Unsafe in this game: {titles}."
         self.show_text(text)
 
 

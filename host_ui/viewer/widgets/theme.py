@@ -82,6 +82,9 @@ class Theme(SimpleNamespace):
             QMenuBar::item:selected, QMenu::item:selected {{ background: {self.line}; }}
             QMenu {{ background: {self.panel}; border: 1px solid {self.line}; padding: 4px; }}
             QMenu::item {{ padding: 5px 24px; }}
+            QMenu::indicator {{ width: 14px; height: 14px; left: 10px; }}
+            QMenu::indicator:non-exclusive:unchecked {{ width: 12px; height: 12px;
+                border: 1px solid {self.dim}; border-radius: 3px; }}
             QScrollArea#side {{ border: none; border-left: 1px solid {self.line}; }}
             QFrame#head, QFrame#guide, QFrame#lesson, QFrame#alarm, QFrame#fault, QFrame#error,
                 QFrame#section, QFrame#menus {{ background: {self.panel};

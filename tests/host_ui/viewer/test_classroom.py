@@ -90,6 +90,9 @@ def test_late_release_of_a_lock_does_not_seem_to_release_its_next_holder(window,
     qtbot.waitUntil(lambda: newest_cell(window).is_refused)
 
     assert newest_cell(window)[2:4] == ("unlock pump", "if node 2 holds pump: refused")
+    taken, refused = event_words(window)[-2:]
+    assert taken == "lock pump"
+    assert refused.startswith("unlock pump is refused")
 
 
 def test_viewer_that_opens_during_a_partition_draws_its_wall(open_window, cluster, qtbot):

@@ -199,3 +199,22 @@ def test_nodes_are_unknown_once_the_demo_has_ended(open_window, qtbot, tmp_path)
 
     qtbot.waitUntil(lambda: "No connection" in window.header.label.text(), 10)
     assert {node.word for node in window.topology.scene.nodes.values()} == {"unknown"}
+
+
+@pytest.mark.costly
+def test_pump_lists_its_lock_as_taken_once(window, qtbot):
+    window.demo.choices["pump"].trigger()
+    qtbot.waitUntil(lambda: window.model.lock_holders() and window.model.example_index)
+    wait_until_calm(window, qtbot)
+
+    taken, *others = event_words(window)
+    assert taken == "lock pump"
+    assert all(words.startswith("lock pump is refused") for words in others)
+
+
+@pytest.mark.costly
+def test_change_of_example_is_no_event(window, qtbot):
+    window.demo.choices[NO_APP].trigger()
+    qtbot.waitUntil(lambda: window.model.example_index)
+
+    assert not [event for event in window.model.events if "example" in event.text]

@@ -8,8 +8,10 @@ import pytest
 from raftnow.host_ui.model.presentation.log_table import APPENDED, COMMITTED
 from raftnow.host_ui.model.presentation.scene import TIME_OUT, WRITE
 from raftnow.host_ui.model.state.rules import COMMIT_OLD, NO_OP, PRE_VOTE_RULE, RULES, VOTE_BLINDLY
+from tests.host_ui.viewer.picture import Shapes
 from tests.host_ui.viewer.student import Student
-from tests.host_ui.viewer.user import LEFT, message_boxes
+from tests.host_ui.viewer.user import LEFT, event_words, message_boxes
+from tests.support.free_play import play_on
 
 pytestmark = [pytest.mark.costly, pytest.mark.needs("font")]
 
@@ -167,3 +169,71 @@ def test_menu_and_footer_show_the_rules_of_the_displayed_moment(student):
     student.rewind(before_ms)
     student.sees("the earlier rules", lambda: "Rules: as in the paper" in student.texts())
     assert not any(action.isChecked() for action in switches.values())
+
+
+def test_counting_old_entries_may_be_switched_on_in_a_pause_at_c(student, qtbot):
+    play_to_c(student)
+    student.switch_rule(COMMIT_OLD)
+
+    bring_back_node_5(student)
+
+    assert_game_stops(student, qtbot, "node 5 leads term 5, and lacks committed entry 3")
+
+
+@pytest.fixture
+def broken(student, qtbot):
+    """Return a game that blind votes have stopped. The rule was switched off while they flew."""
+    player = student.window.player
+    for commands, ms in (
+        (["partition 1 | 2 3 4 5", "append 1 x=1", "timeout 2"], 50),
+        (["append 2 x=2"], 80),
+        (["crash 1 2", "heal", "restart 1", "rules vote_blindly", "timeout 1", "timeout 1"], 30),
+        (["rules"], 30),
+    ):
+        for command in commands:
+            player.act(command)
+        play_on(player, ms)
+    qtbot.waitUntil(student.window.violation.isVisible)
+    qtbot.wait(200)
+    return student.window
+
+
+def test_banner_names_the_unsafe_rule(broken):
+    assert RULES[VOTE_BLINDLY].title in broken.violation.label.text()
+    assert RULES[COMMIT_OLD].title not in broken.violation.label.text()
+
+
+def test_events_list_a_violation_once(broken):
+    assert "".join(event_words(broken)).lower().count("leader completeness") == 1
+
+
+def test_legend_has_its_own_frame_and_does_not_predict_which_entry_survives(broken):
+    shapes = Shapes(broken.panels.logs)
+
+    framed = [" ".join(shapes.texts_in(box)) for box in shapes.boxes]
+
+    (legend,) = [text for text in framed if text.startswith("Legend")]
+    assert legend.endswith("conflicts with a committed entry")
+
+
+@pytest.mark.parametrize("left_out", [None, COMMIT_OLD, VOTE_BLINDLY])
+def test_footer_has_space_for_many_rules(student, qtbot, left_out):
+    student.window.player.act(" ".join(["rules", *RULES.keys() - {left_out}]))
+    qtbot.wait(100)
+
+    (footer,) = [text for text in student.texts() if text.startswith("Rules")]
+
+    assert "unsafe" in footer
+    assert "…" not in footer
+
+
+def test_rule_that_is_off_has_an_empty_box(student):
+    menu = student.window.free_play.menu
+    menu.popup(student.window.pos())
+    row = menu.actionGeometry(student.window.free_play.switches[NO_OP])
+
+    image = menu.grab().toImage()
+
+    before_text = [image.pixel(row.left() + x, row.center().y()) for x in range(28)]
+    left, right = [x for x, pixel in enumerate(before_text) if pixel != before_text[0]]
+    assert right - left >= 10
