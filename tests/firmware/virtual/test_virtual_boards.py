@@ -302,3 +302,19 @@ def test_only_the_owner_can_read_the_files_of_virtual_boards(tmp_path):
         boards.add("board", {"secret": "hidden"})
 
     assert (tmp_path / "board").stat().st_mode & 0o077 == 0
+
+
+def test_a_press_interrupts_a_running_board_on_both_edges(boards):
+    source = """
+import machine, time
+button = machine.Pin(4, machine.Pin.IN, machine.Pin.PULL_UP)
+button.irq(lambda pin: print("level", pin.value()))
+print("ready")
+time.sleep(60)
+"""
+    run_main(boards, source)
+    boards.wait_for("board", "ready")
+
+    boards.press("board", 4)
+
+    assert "ready\nlevel 0\nlevel 1" in boards.wait_for("board", "level 1")

@@ -316,6 +316,11 @@ class VirtualBoards:
         """Hold down the buttons at `pins`, and no others, from the next boot on."""
         self._boards[name].options["held"] = pins
 
+    def press(self, name: str, pin: int) -> None:
+        """Press the button at `pin` of a running board. It is released a moment later."""
+        with self._lock:
+            self._boards[name].press(pin)
+
     def move_router(self, channel: int) -> None:
         """Move all routers to another channel.
 

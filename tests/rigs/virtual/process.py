@@ -53,10 +53,12 @@ _CTRL_C = b"\x03"
 # The raw REPL prints these control characters, which are left out of the log.
 _CONTROLS = bytes(set(range(32)) - set(b"\t\n\x1b"))
 _RTC_BYTES = 2050
+# How long a finger holds a button down.
+_PRESS_US = 200_000
 
 
 class _Timer(NamedTuple):
-    """A running machine.Timer."""
+    """A running machine.Timer, or the next move of a button."""
 
     due_us: float
     # The period is NEVER if the timer fires only once.
@@ -111,10 +113,13 @@ class VirtualBoard:
         # True if the board is computing while simulated time passes, and not sleeping.
         self._is_computing = False
         self._timers: dict[int, _Timer] = {}
+        # The coming moves of buttons, in order, and the address of the function that makes them.
+        self._button_moves: list[_Timer] = []
+        self._on_button = 0
         # True if Ctrl-C interrupts the running code.
         self._can_interrupt = False
         # True if the REPL is in raw mode. The mode survives a soft reset.
-        self._is_raw = False
+        self.is_raw = False
         # The Wi-Fi state, which survives a soft reset.
         self._wlan = None
         self._cause = "power"
@@ -148,7 +153,7 @@ class VirtualBoard:
         self._terminal, terminal = _open_terminal()
 
         path = self._write_settings(cause, rtc, supervisor)
-        if cause == "soft" and self._is_raw:
+        if cause == "soft" and self.is_raw:
             # Ctrl-A puts the new REPL into raw mode, which survives a soft reset on a chip.
             os.write(self._terminal, _CTRL_A)
 
@@ -186,8 +191,9 @@ class VirtualBoard:
         self._is_booting = True
         self._started_at = self._clock.now_us
         self._wakes_at = self._clock.now_us
-        # Every reset except a soft one stops the watchdog.
+        # Every reset except a soft one stops the watchdog, and ends raw mode.
         if cause != "soft":
+            self.is_raw = False
             self._watchdog_timeout_us = NEVER
         self._feed_watchdog()
 
@@ -206,7 +212,7 @@ class VirtualBoard:
         }
         settings |= self.options
         if cause == "soft":
-            settings |= {"wlan": self._wlan, "raw": self._is_raw}
+            settings |= {"wlan": self._wlan, "raw": self.is_raw}
 
         path = self._directory / "settings.json"
         path.write_bytes(json_for_board(settings))
@@ -225,6 +231,8 @@ class VirtualBoard:
         self._wakes_at = NEVER
         self._interrupts_at = NEVER
         self._timers = {}
+        self._button_moves = []
+        self._on_button = 0
         self._typed = b""
         if state == "off":
             self.pins = {}
@@ -245,6 +253,23 @@ class VirtualBoard:
         if self.process is not None:
             self._typed += text
             self._wakes_at = self._clock.now_us
+
+    def press(self, pin: int) -> None:
+        """Press the button at `pin`, and release it. A board that is not running misses that."""
+        if not self._on_button:
+            return
+        now_us = self._clock.now_us
+        self._button_moves += [
+            _Timer(now_us, NEVER, (self._on_button, pin)),
+            _Timer(now_us + _PRESS_US, NEVER, (self._on_button, ~pin)),
+        ]
+        self._button_moves.sort()
+        self._wakes_at = now_us
+
+    @property
+    def is_pressed(self) -> bool:
+        """Whether a button is yet to be released after `press`."""
+        return bool(self._button_moves)
 
     def stall(self, time_us: int) -> None:
         """Suspend the board for `time_us`, as if it were blocked in a driver."""
@@ -314,7 +339,8 @@ class VirtualBoard:
         # The next turn comes when the wait ends or a timer fires. It comes earlier if input is
         # pending and the board is only sleeping.
         due_us, self._is_computing = WAIT.unpack(request)
-        self._wakes_at = min([due_us, *(timer.due_us for timer in self._timers.values())])
+        timers = *self._timers.values(), *self._button_moves
+        self._wakes_at = min([due_us, *(timer.due_us for timer in timers)])
         if self._has_pending_input() and not self._is_computing:
             self._wakes_at = min(self._wakes_at, self._clock.now_us + _RETRY_US)
 
@@ -361,6 +387,8 @@ class VirtualBoard:
 
         Returns (0, 0) if no timer has expired.
         """
+        if self._button_moves and self._button_moves[0].due_us <= self._clock.now_us:
+            return self._button_moves.pop(0).call
         for number, timer in self._timers.items():
             if timer.due_us <= self._clock.now_us:
                 self._timers[number] = timer._replace(due_us=timer.due_us + timer.period_us)
@@ -375,7 +403,7 @@ class VirtualBoard:
             self.port.write(text)
             # The REPL's prompt shows whether it is in raw mode.
             if _RAW_PROMPT in text or PROMPT in text:
-                self._is_raw = _RAW_PROMPT in text
+                self.is_raw = _RAW_PROMPT in text
 
     def _handle_messages(self) -> None:
         """Handle the messages of the fake chip."""
@@ -408,6 +436,8 @@ class VirtualBoard:
                     period_us if message["is_periodic"] else NEVER,
                     message["call"],
                 )
+            elif "on_button" in message:
+                self._on_button = message["on_button"]
             elif "level" in message:
                 self.pins[message["pin"]] = message["level"]
             elif "reset" in message:

@@ -53,6 +53,10 @@ i2c = {}
 # Maps each pin to (output level, level of the pull resistor). The output level is None if the chip
 # does not drive the pin.
 pads = {}
+# The pins whose buttons are held down.
+held = set()
+# Maps a pin to the function that takes its new level when its button moves.
+_watchers = {}
 # The wake sources are ignored: only the timer ends a virtual board's deep sleep.
 wake_sources = {}
 # The heap has to grow again when more than this many bytes are in use.
@@ -87,7 +91,7 @@ def end(reason: str, **details: object) -> None:
 
 def read_input(pin: int, kind: str, usual: object) -> object:
     """Return the input at `pin`: 1 if its button is held down, otherwise `usual`."""
-    return 1 if kind == "button" and pin in settings.get("held", ()) else usual
+    return 1 if kind == "button" and pin in held else usual
 
 
 def set_pad(pin: int, output: float | None, pull: int) -> None:
@@ -107,7 +111,26 @@ def read_pin(pin: int) -> int:
 
 
 def watch(pin: int, on_edge: object) -> None:
-    """Do nothing, because buttons never change while a virtual board runs."""
+    """Call `on_edge(level)` whenever a button changes the level at `pin`."""
+    _watchers[pin] = on_edge
+
+
+def interrupt(handler: object, pin: object) -> None:
+    """Call `handler(pin)`. A chip schedules it (machine_pin.c), as `on_button` has been already."""
+    handler(pin)
+
+
+def on_button(event: int) -> None:
+    """Move a button. The supervisor schedules this with its pin to press, and ~pin to release."""
+    pin = max(event, ~event)
+    before = read_pin(pin)
+    if event == pin:
+        held.add(pin)
+    else:
+        held.discard(pin)
+    level = read_pin(pin)
+    if level != before and pin in _watchers:
+        _watchers[pin](level)
 
 
 def explain(text: str, advice: str) -> str:
