@@ -213,10 +213,16 @@ def ram(
 def boards(
     nodes: Annotated[int, typer.Option(min=1, max=20, help="The boards for the cluster.")] = 3,
 ) -> None:
-    """Open a shell in which blank virtual boards take the place of those on USB."""
-    from tests.rigs.blank.shell import run_shell
+    """Open a shell in which blank virtual boards take the place of those on USB.
 
-    run_shell(nodes)
+    Without a terminal or piped commands, play a tour of that shell, and exit with 1 if it fails.
+    """
+    from tests.rigs.blank import shell
+
+    if shell.has_input():
+        shell.run_shell(nodes)
+    else:
+        shell.run_tour(nodes)
 
 
 @group.command()

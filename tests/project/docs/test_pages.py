@@ -36,7 +36,7 @@ parser_of = functools.cache(typer.main.get_command)
 def commands_in_blocks(page):
     """Return the commands in a page's code blocks, in order, as lists of words."""
     text = "".join(re.findall(r"```sh\n(.*?) *```", (ROOT / page).read_text(), re.S))
-    return [shlex.split(line, comments=True) for line in text.splitlines()]
+    return [shlex.split(line.removesuffix(" &"), comments=True) for line in text.splitlines()]
 
 
 def check_command(words):

@@ -1,18 +1,26 @@
-"""The shell of `make boards`. tests/host_ui/viewer/test_real_boards.py flashes its boards."""
+"""The shell of `make boards`, its command `boards`, and its tour."""
 
+import contextlib
 import os
+import pty
+import re
+import shutil
+import socket
 import subprocess
 import sys
 
 import pytest
 
+from raftnow.collector.protocol import PORT
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.tools.build import ROOT
-from tests.rigs.blank import shell
+from tests.rigs.blank import shell, tour
 from tests.rigs.blank.boards import BlankBoards
+from tests.rigs.blank.redirect import UDP_PORT_FILE
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 
+MAKE_BOARDS = [sys.executable, "-m", "tests.rigs", "boards"]
 REFUSED = "this shell has only virtual boards"
 LIST_PORTS = "from raftnow.host_ui.client.usb import ports; print(len(ports.find()))"
 
@@ -81,7 +89,7 @@ def test_real_collectors_are_out_of_reach(type_in_shell):
 
 
 def test_a_command_that_cannot_be_redirected_does_not_run(type_in_shell, tmp_path):
-    (tmp_path / "boards" / "spare" / "port").unlink()
+    (tmp_path / "boards" / UDP_PORT_FILE).unlink()
 
     output = type_in_shell("python", "-c", "print('running')")
 
@@ -91,10 +99,10 @@ def test_a_command_that_cannot_be_redirected_does_not_run(type_in_shell, tmp_pat
 
 @pytest.mark.needs("bash")
 def test_the_shell_says_what_to_type_and_what_is_pretended_and_leaves_nothing_behind():
-    command = [sys.executable, "-m", "tests.rigs", "boards"]
     typed = "echo $VIRTUAL_BOARDS"
+    with_screen = os.environ | {"DISPLAY": ":0"}
 
-    output = subprocess.check_output(command, cwd=ROOT, input=typed, text=True)
+    output = subprocess.check_output(MAKE_BOARDS, cwd=ROOT, env=with_screen, input=typed, text=True)
 
     assert output.index("make flash") < output.index("make collector") < output.index("make viewer")
     assert "no chip executes it" in output
@@ -118,3 +126,80 @@ def test_make_flash_suggests_the_virtual_boards_only_if_there_is_no_board(type_i
     output = type_in_shell(*failing_flash)
     assert "make boards" in output
     assert "Error 1" in output
+
+
+@pytest.mark.needs("bash")
+def test_an_unplugged_board_has_no_port_and_no_button_until_it_is_plugged_in():
+    typed = f"""
+        exec 2>&1
+        boards unplug board2
+        python -c '{LIST_PORTS}'
+        boards press board2
+        boards plug
+        python -c '{LIST_PORTS}'
+        boards unplug 7
+    """
+
+    output = subprocess.check_output(MAKE_BOARDS, cwd=ROOT, input=typed, text=True)
+
+    assert output.splitlines()[-6:] == [
+        "board2 is unplugged",
+        "2",
+        "boards: board2 is unplugged: type 'boards plug' first",
+        "board2 is plugged in",
+        "3",
+        "boards: there is no node or board '7': type 'boards' to list them",
+    ]
+
+
+@pytest.mark.parametrize(("open_ends", "has_input"), [(pty.openpty, True), (os.pipe, False)])
+def test_a_silent_terminal_gets_the_shell_and_a_silent_pipe_the_tour(
+    open_ends, has_input, monkeypatch, simulated_time
+):
+    reader, writer = open_ends()
+    with open(reader) as stdin, open(writer, "w"):
+        monkeypatch.setattr(sys, "stdin", stdin)
+
+        assert shell.has_input() == has_input
+
+
+@pytest.mark.needs("images", "make", "executable files")
+def test_the_tour_flashes_the_boards_and_survives_a_failover_beside_a_demo(tmp_path):
+    # This make never installs into the venv, which other tests are using.
+    make = tmp_path / "make"
+    make.write_text(f'#!/bin/sh\nexec {shutil.which("make")} -o build/venv/flash.installed "$@"\n')
+    make.chmod(0o755)
+    environment = os.environ | {"PATH": f"{tmp_path}:{os.environ['PATH']}"}
+
+    with socket.socket(type=socket.SOCK_DGRAM) as demo:
+        with contextlib.suppress(OSError):  # A real demo has the port.
+            demo.bind(("127.0.0.1", PORT))
+        done = subprocess.run(
+            MAKE_BOARDS, cwd=ROOT, env=environment, input="", capture_output=True, text=True
+        )
+
+    assert done.returncode == 0, done.stdout + done.stderr
+    output = " ".join(done.stdout.split())
+    assert "seen through the collector" in output
+    assert "node 3 on 2" in output
+    assert "2 of 3 voters reachable" in output
+
+
+@pytest.mark.parametrize(
+    ("step", "error"),
+    [
+        (tour.Step("raftnow status", "find no cluster"), "exited with 1 instead of 0"),
+        (tour.Step("python -V", "switch nothing", lamps="on"), "the lamp is not on at board1"),
+    ],
+)
+def test_the_tour_fails_if_a_step_has_the_wrong_result(tmp_path, step, error):
+    with BlankBoards(tmp_path, 1) as boards, pytest.raises(tour.TourError, match=error):
+        tour.play(boards, shell.environment(tmp_path), (step,))
+
+
+def test_the_tutorial_has_the_steps_of_the_welcome():
+    page = (ROOT / "docs/tutorial/getting-started.md").read_text()
+
+    commands = "".join(re.findall(r"```sh\n(.*?)```", page, re.S))
+
+    assert "\n".join(["make boards", *(step.command for step in tour.STEPS)]) in commands

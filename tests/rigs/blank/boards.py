@@ -5,6 +5,7 @@ raftnow's partition table, the board runs this clone's firmware on MicroPython's
 """
 
 import struct
+from collections.abc import Callable
 from pathlib import Path
 
 from esp32_mock_bootloader import protocol, server
@@ -12,7 +13,10 @@ from esptool.targets import ESP32ROM
 
 from raftnow.tools import build
 from raftnow.tools.image import partitions
-from tests.rigs.blank.redirect import SPARE
+from tests.rigs.blank.control import BoardState, ControlServer
+from tests.rigs.blank.pace import PaceMonitor
+from tests.rigs.blank.redirect import SPARE, UDP_PORT_FILE
+from tests.rigs.network.ports import free_udp_port
 from tests.rigs.virtual.boards import VirtualBoards
 from tests.rigs.virtual.bootloader import Bootloader
 from tests.rigs.virtual.port import SerialPort
@@ -28,6 +32,8 @@ class BlankBoards(VirtualBoards):
 
     def __init__(self, folder: Path, nodes: int, real_time: bool = False) -> None:
         super().__init__(folder, real_time=real_time)
+        self._unplugged: set[VirtualBoard] = set()
+        (folder / UDP_PORT_FILE).write_text(str(free_udp_port()))
         modules = build.modules()
         for name in *(f"board{number}" for number in range(1, nodes + 1)), SPARE:
             with self._lock:
@@ -35,6 +41,62 @@ class BlankBoards(VirtualBoards):
                 board.image.write_bytes(_ERASED)
                 board.port.close()
                 board.port = _BootloaderPort(board)
+
+    def serve(self, warn: Callable[[str], None]) -> None:
+        """Answer the command `boards` from now on, and `warn` if this computer cannot keep up."""
+        actions = {"press": self.press, "unplug": self.pull_plug, "plug": self.plug_in}
+        server = ControlServer(self.directory, actions, self.states)
+        self._stack.callback(server.close)
+        for task in server, PaceMonitor(self._clock, warn, self._is_flashing):
+            self._clock.add(task)
+            self._stack.callback(self._clock.remove, task)
+
+    def _is_flashing(self) -> bool:
+        ports = (board.port for board in self._boards.values() if board not in self._unplugged)
+        return any(isinstance(port, _BootloaderPort) and port.is_flashing for port in ports)
+
+    def now_s(self) -> float:
+        """Return the time on the boards' clock."""
+        return self._clock.now_us / 1e6
+
+    def states(self) -> list[BoardState]:
+        with self._lock:
+            return [
+                BoardState(
+                    name,
+                    board.mac.hex(),
+                    is_plugged_in=board not in self._unplugged,
+                    is_pressed=board.is_pressed,
+                    high_pins=sorted(pin for pin, level in board.pins.items() if level),
+                )
+                for name, board in self._boards.items()
+            ]
+
+    def pull_plug(self, name: str) -> None:
+        """Take away a board's power and its serial port."""
+        self._remove(self._boards[name])
+
+    def plug_in(self, name: str) -> None:
+        """Undo `pull_plug`."""
+        board = self._boards[name]
+        with self._lock:
+            if board in self._unplugged:
+                self._unplugged.remove(board)
+                board.port = _BootloaderPort(board)
+                self._clock.add(board)
+                _boot_if_flashed(board)
+
+    def _remove(self, board: VirtualBoard) -> None:
+        with self._lock:
+            if board not in self._unplugged:
+                self._unplugged.add(board)
+                super()._remove(board)
+
+
+def _boot_if_flashed(board: VirtualBoard) -> None:
+    table = partitions.pack(partitions.RAFTNOW)
+    if board.image.read_bytes().startswith(table, partitions.TABLE_ADDRESS):
+        board.start()
 
 
 class _BootloaderPort(SerialPort):
@@ -50,6 +112,11 @@ class _BootloaderPort(SerialPort):
         self._flash = server.FlashImage()
         self._bootloader: Bootloader | None = None
         self._is_in_packet = False
+
+    @property
+    def is_flashing(self) -> bool:
+        """Whether the host is writing an image, or files through the raw REPL."""
+        return self._bootloader is not None or (self._board.is_raw and self.is_open())
 
     def close(self) -> None:
         self._leave_bootloader()
@@ -71,7 +138,7 @@ class _BootloaderPort(SerialPort):
         is_text = data and not self._is_in_packet and data[0] != protocol.SLIP_END
         if is_text or not self.is_open():
             self._leave_bootloader()
-            self._boot()
+            _boot_if_flashed(self._board)
         elif data:
             # The byte SLIP_END both begins and ends a packet.
             if data.count(protocol.SLIP_END) % 2:
@@ -91,11 +158,6 @@ class _BootloaderPort(SerialPort):
             self._board.image.write_bytes(self._flash.data)
         self._bootloader = None
         self._is_in_packet = False
-
-    def _boot(self) -> None:
-        table = partitions.pack(partitions.RAFTNOW)
-        if self._flash.data.startswith(table, partitions.TABLE_ADDRESS):
-            self._board.start()
 
     def _mac_response(self, packet: bytes) -> bytes:
         """Answer `packet` if it reads an eFuse of the MAC address. All mocks have the same one."""

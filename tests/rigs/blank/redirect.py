@@ -1,17 +1,21 @@
 """Make raftnow use the blank boards in a folder, instead of those on USB."""
 
 from collections.abc import Callable
+from functools import partialmethod
 from pathlib import Path
 
 from serial.tools import list_ports
 from serial.tools.list_ports_common import ListPortInfo
 
 from raftnow.host_ui.client.config import cluster_config
+from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.host_ui.client.connection import transport
 from raftnow.tools.demo import running_demo
 
 # The name of the board that is left for the collector.
 SPARE = "spare"
+# Holds the collector's UDP port. The usual one may belong to the demo, or to another such shell.
+UDP_PORT_FILE = "udp_port"
 _CP2102 = 0x10C4, 0xEA60  # The USB vendor and product of a common serial adapter.
 
 
@@ -22,11 +26,14 @@ def redirect(folder: Path, replace: Callable[[object, str, object], None] = seta
     It sees the board SPARE only if that file exists already, so the first `flash` leaves it blank.
     """
     cluster_file = folder / "cluster.toml"
-    ports = sorted(folder.glob("*/port"))
-    if not cluster_file.exists():
-        ports.remove(folder / SPARE / "port")
+    udp_port = int((folder / UDP_PORT_FILE).read_text())
+    hidden = None if cluster_file.exists() else folder / SPARE / "port"
 
-    replace(list_ports, "comports", lambda: [_describe(port) for port in ports])
+    def comports() -> list[ListPortInfo]:
+        return [_describe(port) for port in sorted(folder.glob("*/port")) if port != hidden]
+
+    replace(list_ports, "comports", comports)
+    replace(ClusterConfig, "__init__", partialmethod(ClusterConfig.__init__, port=udp_port))
     replace(cluster_config, "PATH", cluster_file)
     replace(running_demo, "CLUSTER_FILE", folder / "demo" / "cluster.toml")
     replace(transport, "NEAR", ("127.0.0.1",))

@@ -1,46 +1,100 @@
 """The shell of `make boards`, in which blank virtual boards are the only devices on USB."""
 
+import contextlib
+import fcntl
 import os
+import select
 import subprocess
 import sys
 import tempfile
+import termios
+from collections.abc import Iterator
 from pathlib import Path
 
 from raftnow.host_ui.client.text.printing import echo
+from raftnow.tools.build import ROOT
+from raftnow.tools.cli.common import has_screen, progress
+from tests.rigs.blank import tour
 from tests.rigs.blank.boards import BlankBoards
 
+_HERE = Path(__file__).parent
+# SSH and CI jobs may leave a pipe open as standard input, and never write to it.
+_FIRST_COMMAND_S = 3
+
 _WELCOME = """\
-This shell has {nodes} blank virtual boards on USB. Once you have flashed them, one more is plugged
-in for the collector. Type:
+This shell has {nodes} blank virtual boards on USB. Once you have flashed them, a spare one appears
+for the collector. Type:
 
-  make flash APP=examples/standby.py   make a cluster of the boards
-  make collector                       make the last board the bridge; you need not join its Wi-Fi
-  make viewer                          watch them
-  exit                                 leave, and delete the boards and their cluster file
+{steps}
 
-The other commands work too, such as 'raftnow status', 'raftnow cluster rebuild' and 'mpremote'.
-Here, none of them can reach a real board, another computer or your own cluster.toml.
-
-What is pretended: the real esptool writes and verifies the image, but no chip executes it. Each
-board runs raftnow's modules on MicroPython's Unix port, with a simulated radio.
+The other commands work too, such as 'raftnow cluster rebuild' and 'mpremote'. Unless you change
+PYTHONPATH, they cannot reach a real board, another computer or your own cluster.toml. But this is
+no sandbox: an app on a virtual board can use your network.
 """
+_EXIT = tour.Step("exit", "leave, and delete the boards and their cluster file")
+_TOUR = """\
+There is no terminal, so this is a tour of {nodes} blank virtual boards and a spare one.
+To type the commands yourself, run 'make boards' in a terminal.
+"""
+_PRETENDED = """\
+What is pretended: the real esptool writes and verifies the image, but no chip executes it. Each
+board runs raftnow's modules on MicroPython's Unix port, with a simulated radio."""
 
 
 def environment(folder: Path) -> dict[str, str]:
     """Return the environment of a shell whose boards are in `folder`."""
     # Otherwise the options of `make boards` would apply to each `make` in the shell.
     inherited = {name: value for name, value in os.environ.items() if not name.startswith("MAKE")}
+    programs = _HERE / "bin", Path(sys.executable).parent
     return inherited | {
         "VIRTUAL_BOARDS": str(folder.resolve()),
         "VIRTUAL_BOARDS_VENV": sys.prefix,
-        "PYTHONPATH": str(Path(__file__).with_name("startup")),
-        "PATH": os.pathsep.join([str(Path(sys.executable).parent), os.environ["PATH"]]),
+        "PYTHONPATH": os.pathsep.join([str(_HERE / "startup"), str(ROOT)]),
+        "PATH": os.pathsep.join([*map(str, programs), os.environ["PATH"]]),
         "PS1": "(virtual boards) $ ",
     }
 
 
+def has_input() -> bool:
+    """Return whether standard input is a terminal or holds commands, without consuming any."""
+    if sys.stdin is None:
+        return False
+    if sys.stdin.isatty():
+        return True
+    select.select([sys.stdin], [], [], _FIRST_COMMAND_S)
+    try:
+        unread = fcntl.ioctl(sys.stdin, termios.FIONREAD, bytes(4))
+    except OSError:  # /dev/null
+        return False
+    return int.from_bytes(unread, sys.byteorder) > 0
+
+
 def run_shell(nodes: int) -> None:
     """Run a shell with `nodes` blank boards and a spare one, until the user leaves it."""
-    with tempfile.TemporaryDirectory() as name, BlankBoards(Path(name), nodes, real_time=True):
-        echo(_WELCOME.format(nodes=nodes), sys.stdout)
-        subprocess.run(["bash", "--norc"], env=environment(Path(name)))
+    steps = [step for step in (*tour.STEPS, _EXIT) if has_screen() or not step.needs_screen]
+    lines = "\n".join(f"  {step.command:<34}{step.purpose}" for step in steps)
+    with _running_boards(nodes) as boards:
+        echo(_WELCOME.format(nodes=nodes, steps=lines))
+        echo(f"{_PRETENDED}\n", sys.stdout)
+        subprocess.run(["bash", "--norc"], env=environment(boards.directory))
+
+
+def run_tour(nodes: int) -> None:
+    """Play the steps of the shell's welcome. Raises TourError if one fails."""
+    if nodes < tour.NODES_MIN:
+        raise tour.TourError(f"a failover needs more nodes: pass NODES={tour.NODES_MIN}")
+    with _running_boards(nodes) as boards:
+        echo(_TOUR.format(nodes=nodes))
+        echo(_PRETENDED)
+        tour.play(boards, environment(boards.directory))
+    echo("\nThe tour has passed: the cluster has survived the loss of its leader.")
+
+
+@contextlib.contextmanager
+def _running_boards(nodes: int) -> Iterator[BlankBoards]:
+    with (
+        tempfile.TemporaryDirectory() as folder,
+        BlankBoards(Path(folder), nodes, real_time=True) as boards,
+    ):
+        boards.serve(warn=progress)
+        yield boards

@@ -48,7 +48,7 @@ def _confine(folder: str) -> None:
 def _start() -> None:
     folder = os.environ["VIRTUAL_BOARDS"]
     _confine(folder)
-    if sys.prefix == os.environ["VIRTUAL_BOARDS_VENV"]:
+    if os.path.samefile(sys.prefix, os.environ["VIRTUAL_BOARDS_VENV"]):
         from pathlib import Path
 
         from tests.rigs.blank.redirect import redirect

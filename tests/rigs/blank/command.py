@@ -1,0 +1,112 @@
+"""The command `boards`, which does to virtual boards what hands do to real ones."""
+
+import os
+import sys
+import time
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from raftnow.host_ui.client.config import cluster_config
+from raftnow.host_ui.client.config.cluster_config import BoardEntry, ClusterConfig
+from raftnow.host_ui.client.connection.link import Link
+from raftnow.host_ui.client.errors import UserError
+from raftnow.host_ui.client.text.printing import echo
+from tests.rigs.blank import control
+from tests.rigs.blank.control import BoardState
+
+_LEADER_WAIT_S = 10
+_POLL_S = 0.05
+_ROW = "{:<9} {:<11} {:<11} {}"
+_BOARD = typer.Argument(help="A node's id or name, 'leader', 'collector', or a board's name.")
+
+group = typer.Typer(add_completion=False, pretty_exceptions_enable=False)
+
+
+@group.callback(invoke_without_command=True)
+def show(context: typer.Context) -> None:
+    """Handle the virtual boards. Without a command, list them with their nodes and high pins."""
+    if context.invoked_subcommand:
+        return
+    echo(_ROW.format("board", "runs", "power", "high pins"))
+    for board in _request():
+        power = "on" if board.is_plugged_in else "unplugged"
+        pins = ", ".join(map(str, board.high_pins))
+        echo(_ROW.format(board.name, _role(board) or "-", power, pins or "-"))
+
+
+@group.command()
+def press(
+    board: Annotated[str, _BOARD],
+    pin: Annotated[int, typer.Option(min=0, max=39, help="The button's pin; 0 is BOOT.")] = 0,
+) -> None:
+    """Press a button, and release it."""
+    chosen = _find(board)
+    if not chosen.is_plugged_in:
+        raise UserError(f"{_label(chosen)} is unplugged: type 'boards plug' first")
+    _request("press", chosen.name, pin)
+    while any(each.is_pressed for each in _request()):
+        time.sleep(_POLL_S)
+    echo(f"pressed the button at pin {pin} of {_label(chosen)}")
+
+
+@group.command()
+def unplug(board: Annotated[str, _BOARD]) -> None:
+    """Pull a board's USB plug, which cuts its power."""
+    chosen = _find(board)
+    _request("unplug", chosen.name)
+    echo(f"{_label(chosen)} is unplugged")
+
+
+@group.command()
+def plug(board: Annotated[str, _BOARD] = "") -> None:
+    """Plug a board in again; by default, all that are unplugged."""
+    chosen = [_find(board)] if board else [each for each in _request() if not each.is_plugged_in]
+    if not chosen:
+        echo("no board is unplugged")
+    for each in chosen:
+        _request("plug", each.name)
+        echo(f"{_label(each)} is plugged in")
+
+
+def _request(*action: str | int) -> list[BoardState]:
+    return control.request(Path(os.environ["VIRTUAL_BOARDS"]), *action)
+
+
+def _find(word: str) -> BoardState:
+    """Return the board that the user means by `word`."""
+    if word == "leader":
+        with Link.to(ClusterConfig.load(cluster_config.PATH)) as link:
+            word = str(link.wait_leader(_LEADER_WAIT_S))
+    for board in _request():
+        entry = _entry(board)
+        if word == board.name or (entry and word in (str(entry.id), _role(board))):
+            return board
+    raise UserError(f"there is no node or board {word!r}: type 'boards' to list them")
+
+
+def _entry(board: BoardState) -> BoardEntry | None:
+    if not cluster_config.PATH.exists():
+        return None
+    entries = ClusterConfig.load(cluster_config.PATH).boards
+    return next((entry for entry in entries if entry.mac == board.mac), None)
+
+
+def _role(board: BoardState) -> str:
+    """Return the label of the board's node, "collector", or "" if it is in no cluster."""
+    entry = _entry(board)
+    if entry is None:
+        return ""
+    return entry.label if entry.role == "node" else entry.role
+
+
+def _label(board: BoardState) -> str:
+    return _role(board) or board.name
+
+
+if __name__ == "__main__":
+    try:
+        group(prog_name="boards")
+    except UserError as error:
+        sys.exit(f"boards: {error}")
