@@ -32,12 +32,12 @@ class KeptJournals(Observer[SimulatedNode]):
         if persistence.lost is None:
             self._writers[node] = writer
 
-        def checked_reset(member: int, incarnation: int, chip: int) -> None:
+        def checked_reset(member: int, incarnation: int, chip_id: int) -> None:
             has_identity = node.durable.identity and self._writers.get(node) == writer
             if has_identity and node not in self._repairing:
                 facts = f"node {node.id} resets its journal unasked: {persistence.lost}"
                 raise node.world.violation("kept journal", facts)
-            reset(member, incarnation, chip)
+            reset(member, incarnation, chip_id)
             self._writers[node] = writer
             self._repairing.discard(node)
 
