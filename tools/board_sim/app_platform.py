@@ -21,7 +21,7 @@ from raftnow.firmware.apps import app_files
 from raftnow.firmware.apps.child_tasks import DELAY_ADVICE
 from raftnow.firmware.apps.lock_guard import guarded_timer
 from raftnow.firmware.apps.restart_policy import describe
-from raftnow.firmware.apps.run import BLOCKED, SLOW_MS, Run, must_serve
+from raftnow.firmware.apps.run import BLOCKED, SLOW_MS, ResetRequest, Run, SleepRequest, must_serve
 from raftnow.firmware.apps.runner import IDLE_APP_MS, Runner
 from raftnow.host_ui.client.config.node_settings import has_long_timeouts
 from raftnow.host_ui.client.protocol.simulated import INPUT_KINDS, Part
@@ -41,6 +41,7 @@ STEP_MS = 10
 _ITERATIONS_MAX = 8  # maximum number of asyncio loop iterations per step
 _Coroutine = Coroutine[object, None, object]
 _Task = asyncio.Task[object]
+_REQUESTS = SystemExit | ResetRequest | SleepRequest  # These end a run, but are no failures.
 # An app can block in a sleep only if its source contains one of these names, or awaits `items`.
 _MAY_SLEEP = re.compile(
     rb"\b(u?time|network|u?socket|ntptime|u?requests|umqtt|open_connection|await \S+\.items)\b"
@@ -291,10 +292,7 @@ class SimulatedPlatform:
             if (took_ms := self._chip.slice_ms()) >= SLOW_MS:
                 runner.note_blocking(self._node.clock_ms(), took_ms, self._chip.busy_at)
 
-            # sys.exit(), a reset and deep sleep also set `run.error`, but are not failures.
-            has_failed = run.violation or isinstance(run.error, Exception | asyncio.CancelledError)
-            if has_failed and not had_failed:
-                assert run.error is not None
+            if not (had_failed or run.error is None or isinstance(run.error, _REQUESTS)):
                 stdlib.explain(run.error)
                 self.report_failure(run.error)
 
@@ -452,7 +450,9 @@ class SimulatedPlatform:
         Run.fail(run, error, violation)
 
     def _report_later_error(self, error: BaseException) -> None:
-        if isinstance(error, Exception) and self.chip is not None and not self.chip.halted:
+        if isinstance(error, _REQUESTS | Blocked | Reset | asyncio.CancelledError):
+            return  # These only end the run.
+        if self.chip is not None and not self.chip.halted:
             self.report_failure(error)
 
     def sleep_ms(self, ms: int, call: str = "time.sleep", library_calls: int = 0) -> None:
@@ -622,6 +622,7 @@ class SimulatedPlatform:
 
         loop.set_task_factory(task_factory)
         loop.set_exception_handler(on_error)
+        loop.set_exception_handler = lambda handler: None  # The app's own would hide errors.
         return loop
 
     def open(self, run: Run) -> None:

@@ -508,6 +508,7 @@ class Modules:
         fake_time.time_ns = self._running_clock(fake_time.time_ns, resolution_us=1)
         fake_time.gmtime = app_time.gmtime
         fake_time.localtime = app_time.gmtime
+        vars(fake_time).update(self._user_fakes_in("time"))
 
     def _running_clock(self, read: Callable[[], int], resolution_us: int) -> Callable[[], int]:
         """Return the clock `read`, made to count the time that the app's own code takes."""

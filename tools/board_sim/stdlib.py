@@ -454,6 +454,12 @@ async def _gather(*awaitables: Any, return_exceptions: bool = False) -> list[obj
     tasks = list(map(_as_task, awaitables))
     try:
         return await asyncio.gather(*tasks, return_exceptions=return_exceptions)
+    except asyncio.CancelledError:
+        # CPython would hide the error of a task that fails while it is being cancelled.
+        for task in tasks:
+            if task.cancelling() and task.done() and not task.cancelled() and task.exception():
+                task.get_loop().call_exception_handler({"exception": task.exception()})
+        raise
     finally:
         # CPython would hide the error of a task that fails after `gather` has ended.
         for task in tasks:

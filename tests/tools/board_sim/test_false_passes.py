@@ -17,6 +17,11 @@ async def both():
         await asyncio.gather(fail(0.05), fail(0.15))
     except OSError:
         pass
+async def untidy():
+    try:
+        await sleep(9)
+    finally:
+        flag.sett()
 class Marker:
     _LIMIT = const(3)
     def __enter__(self):
@@ -43,6 +48,17 @@ async def main(cluster):
         ("try: machine.reset()\n    finally: flag.sett()", "sett"),
         ("requests.post('http://a.org/', 'text')", "positional arguments"),
         ("requests.get('a.org/')", "Unsupported protocol"),
+        ("raise BaseException('odd')", "odd"),
+        ("try: machine.reset()\n    finally: raise BaseException('odd')", "odd"),
+        (
+            "t = aio.create_task(aio.gather(fail(9), untidy())); await sleep(0.1); t.cancel()",
+            "sett",
+        ),
+        (
+            "aio.get_event_loop().set_exception_handler(print);"
+            " machine.Timer(0, period=50, callback=lambda _: flag.sett())",
+            "sett",
+        ),
         ("Marker._LIMIT", "no attribute '_LIMIT'"),
     ],
 )
@@ -123,3 +139,37 @@ def test_fake_may_have_the_legacy_name_of_its_module(app_file):
         sim.node(1).board.modules["urequests.get"] = str.upper
 
     assert sim.node(1).output == ["A"]
+
+
+def test_fake_can_fail_the_test(app_file):
+    with pytest.raises(SimulationFailure, match="forbidden"):
+        with Simulation(app_file(APP % "requests.get('forbidden')"), 1) as sim:
+            sim.node(1).board.modules["requests.get"] = pytest.fail
+
+
+def test_app_cannot_catch_the_failure_of_a_condition(app_file):
+    line = "p = machine.Pin(4, 3)\n    try: p.on()\n    except: p.off()"
+    with pytest.raises(SimulationFailure, match="forbidden"):
+        with Simulation(app_file(APP % line), 1) as sim:
+            sim.always(lambda: not sim.node(1).pin(4) or pytest.fail("forbidden"))
+
+
+def test_fake_of_localtime_is_used(app_file):
+    with Simulation(app_file(APP % "print(time.localtime())"), 1) as sim:
+        sim.node(1).board.modules["time.localtime"] = lambda: "night"
+
+    assert sim.node(1).output == ["night"]
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "machine.PWM(machine.Pin(4))",
+        "if 'ran' not in os.listdir(): os.mkdir('ran'); machine.Pin(4, 3, value=1); raise OSError",
+    ],
+)
+def test_output_that_becomes_an_input_is_off(app_file, line):
+    with Simulation(app_file(APP % f"{line}\n    machine.Pin(4, 1)"), 1, allow=OSError) as sim:
+        sim.run(2)
+
+        assert sim.node(1).pin(4) == 0

@@ -110,7 +110,8 @@ class Pin:
         claim(self, is_output=mode in _OUTPUTS)
         _check_pull(self._id, pull)
 
-        if mode == Pin.IN and self._mode in _OUTPUTS:
+        is_left_high = self._mode is None and self._level  # by the last run
+        if mode == Pin.IN and (self._mode in _OUTPUTS or self._id in routed_to_pwm or is_left_high):
             # The simulator shows an output pin as a lamp. Switch that lamp off, because the pin is
             # now an input.
             _chip.tell({"pin": self._id, "level": 0})
