@@ -335,6 +335,16 @@ def test_expired_session_is_reopened_and_the_command_resent(client, node):
     assert command.state == requests.DONE
 
 
+def test_write_that_gets_no_new_session_counts_as_unanswered(client, node):
+    open_session(client, node)
+    command = client.set(node=3, key=0, value=7, now_ms=0)
+    client.datagram(result(node, client, command, NO_SESSION), now_ms=10)
+
+    client.tick(6000)
+
+    assert (command.state, command.code) == (requests.STATE_REJECTED, 0)
+
+
 @pytest.mark.parametrize("used_index", [30, 31])
 def test_retransmitted_command_gets_a_new_session_only_if_it_cannot_have_been_applied(used_index):
     """A NO_SESSION result carries `used_index`, the last index that the session may have used."""

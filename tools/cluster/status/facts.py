@@ -194,7 +194,9 @@ def gather(cluster: ClusterConfig, seconds: float) -> Facts:
             unasked = heard.difference(restarts)  # These have appeared meanwhile.
             found["unanswered"] = sorted(unasked | heard.intersection(found["unanswered"]))
             is_complete = present == asked and not found["unanswered"] and "cut_off" not in found
-            if is_complete or is_second_round:
+            # Without a leader, the questions about the store and the gateway were left out.
+            is_leader_unasked = present and not asked
+            if is_complete or (is_second_round and not is_leader_unasked):
                 break
             is_second_round = True
         now_ms = link.now_ms()
