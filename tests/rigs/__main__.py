@@ -220,9 +220,8 @@ def boards(
     from tests.rigs.blank import shell
 
     if shell.has_input():
-        shell.run_shell(nodes)
-    else:
-        shell.run_tour(nodes)
+        raise typer.Exit(shell.run_shell(nodes))
+    shell.run_tour(nodes)
 
 
 @group.command()

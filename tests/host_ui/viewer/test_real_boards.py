@@ -14,6 +14,7 @@ from tests.host_ui.viewer.user import click_wall, cut_off, injected_faults
 from tests.rigs.blank.boards import BlankBoards
 from tests.rigs.blank.redirect import redirect
 from tests.support.cli import output_of
+from tests.support.harness.marks import nightly_except
 from tests.support.usb_testbed import usb_testbed
 from tests.tools.boards.fake_host import parallel_map
 
@@ -129,8 +130,7 @@ def test_dragged_line_partitions_real_boards_and_a_click_heals_them(
 
 
 @pytest.mark.needs("images")
-@pytest.mark.nightly
-@pytest.mark.parametrize("is_rebuilt", [False, True])
+@pytest.mark.parametrize("is_rebuilt", nightly_except([False], [False, True]))
 def test_blank_boards_are_flashed_and_the_viewer_shows_what_their_app_writes(
     open_window, qtbot, tmp_path, monkeypatch, is_rebuilt
 ):

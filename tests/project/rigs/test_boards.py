@@ -140,9 +140,10 @@ def test_an_unplugged_board_has_no_port_and_no_button_until_it_is_plugged_in():
         boards unplug 7
     """
 
-    output = subprocess.check_output(MAKE_BOARDS, cwd=ROOT, input=typed, text=True)
+    done = subprocess.run(MAKE_BOARDS, cwd=ROOT, input=typed, stdout=subprocess.PIPE, text=True)
 
-    assert output.splitlines()[-6:] == [
+    assert done.returncode == 1  # that of the last command
+    assert done.stdout.splitlines()[-6:] == [
         "board2 is unplugged",
         "2",
         "boards: board2 is unplugged: type 'boards plug' first",
@@ -150,6 +151,17 @@ def test_an_unplugged_board_has_no_port_and_no_button_until_it_is_plugged_in():
         "3",
         "boards: there is no node or board '7': type 'boards' to list them",
     ]
+
+
+@pytest.mark.needs("bash")
+def test_the_shell_leaves_the_users_history_alone(tmp_path):
+    history = tmp_path / ".bash_history"
+    history.write_text("ls\n" * 2000)
+    environment = shell.environment(tmp_path) | {"HOME": str(tmp_path)}
+
+    subprocess.run(["bash", "--norc", "-i"], env=environment, input=b"true", start_new_session=True)
+
+    assert history.read_text().count("\n") == 2000
 
 
 @pytest.mark.parametrize(("open_ends", "has_input"), [(pty.openpty, True), (os.pipe, False)])
@@ -163,6 +175,7 @@ def test_a_silent_terminal_gets_the_shell_and_a_silent_pipe_the_tour(
         assert shell.has_input() == has_input
 
 
+@pytest.mark.nightly  # It runs in real time, so an overloaded computer can fail it.
 @pytest.mark.needs("images", "make", "executable files")
 def test_the_tour_flashes_the_boards_and_survives_a_failover_beside_a_demo(tmp_path):
     # This make never installs into the venv, which other tests are using.
@@ -183,6 +196,8 @@ def test_the_tour_flashes_the_boards_and_survives_a_failover_beside_a_demo(tmp_p
     assert "seen through the collector" in output
     assert "node 3 on 2" in output
     assert "2 of 3 voters reachable" in output
+    # The loss of a follower gives the same exit codes, but no election.
+    assert int(re.findall(r"leads, term (\d+)", output)[-1]) > 1
 
 
 @pytest.mark.parametrize(

@@ -77,6 +77,8 @@ def _request(*action: str | int) -> list[BoardState]:
 def _find(word: str) -> BoardState:
     """Return the board that the user means by `word`."""
     if word == "leader":
+        if not cluster_config.PATH.exists():
+            raise UserError("there is no cluster yet: type 'make flash' first")
         with Link.to(ClusterConfig.load(cluster_config.PATH)) as link:
             word = str(link.wait_leader(_LEADER_WAIT_S))
     for board in _request():

@@ -52,6 +52,8 @@ def environment(folder: Path) -> dict[str, str]:
         "PYTHONPATH": os.pathsep.join([str(_HERE / "startup"), str(ROOT)]),
         "PATH": os.pathsep.join([*map(str, programs), os.environ["PATH"]]),
         "PS1": "(virtual boards) $ ",
+        # Without the user's .bashrc, bash would cut their history file to 500 lines.
+        "HISTFILE": "",
     }
 
 
@@ -69,14 +71,18 @@ def has_input() -> bool:
     return int.from_bytes(unread, sys.byteorder) > 0
 
 
-def run_shell(nodes: int) -> None:
-    """Run a shell with `nodes` blank boards and a spare one, until the user leaves it."""
+def run_shell(nodes: int) -> int:
+    """Run a shell with `nodes` blank boards and a spare one, until the user leaves it.
+
+    Return the exit code of the last piped command, or 0 at a terminal.
+    """
     steps = [step for step in (*tour.STEPS, _EXIT) if has_screen() or not step.needs_screen]
     lines = "\n".join(f"  {step.command:<34}{step.purpose}" for step in steps)
     with _running_boards(nodes) as boards:
         echo(_WELCOME.format(nodes=nodes, steps=lines))
         echo(f"{_PRETENDED}\n", sys.stdout)
-        subprocess.run(["bash", "--norc"], env=environment(boards.directory))
+        code = subprocess.call(["bash", "--norc"], env=environment(boards.directory))
+    return 0 if sys.stdin.isatty() else code
 
 
 def run_tour(nodes: int) -> None:
