@@ -14,7 +14,8 @@ from unittest.mock import patch
 
 import typer
 
-from raftnow.host_ui.client.config.cluster_config import NODE, ClusterConfig
+from raftnow.host_ui.client.config.chip_id import chip_id_of
+from raftnow.host_ui.client.config.cluster_config import NODE, ClusterConfig, stand_in_address
 from raftnow.host_ui.client.usb.ports import Port, identity_of
 from raftnow.tools.board_sim.app_node import BOOT_MS
 from raftnow.tools.boards.reporter import ConsoleReporter
@@ -63,7 +64,9 @@ def _content_of(file: Path) -> bytes:
 
 def _may_succeed(board: Board, file: ClusterConfig) -> bool:
     """Return True if `board` may serve a cluster that was rebuilt from that of `file`."""
-    is_awaited = any(entry.mac == board.mac and not entry.is_ready for entry in file.boards)
+    # An adoption knows an absent board only by its chip id.
+    addresses = board.mac, stand_in_address(chip_id_of(bytes.fromhex(board.mac)))
+    is_awaited = any(entry.mac in addresses and not entry.is_ready for entry in file.boards)
     has_its_name = config_of(board).get("cluster") == file.name
     return has_its_name and cluster_of(board) != cluster_in(file) and not is_awaited
 
