@@ -4,7 +4,11 @@ import pytest
 
 from raftnow.firmware.node.metadata import ON_TRIAL
 from raftnow.host_ui.model.state.metadata_changes import change_of, read_fields
+from raftnow.host_ui.model.state.model import Model
+from raftnow.host_ui.model.state.observe import apply_report
+from raftnow.host_ui.model.state.report import Report, ReportedEntry
 from raftnow.raft.state.sessions import metadata_entry
+from raftnow.raft.wire.message import LEADER, METADATA
 
 RUNNING = 1, 7, 6, 0, 0, 0, 0
 PUSHED = 1, 8, 7 | ON_TRIAL, 0, 0, 0, 0
@@ -29,3 +33,16 @@ def test_change_is_named(before, after, label):
 
 def test_malformed_entry_has_no_fields():
     assert read_fields(b"short") is None
+
+
+def test_change_is_named_if_its_content_arrives_after_its_commit():
+    push = ReportedEntry(2, METADATA, metadata_entry(PUSHED).hex())
+    rollback = ReportedEntry(3, METADATA, metadata_entry(RUNNING).hex())
+    model = Model()
+    for last, entries in (1, []), (2, [push]), (3, []), (3, [push, rollback]):
+        terms = [0] + [1] * last
+        report = Report(0, 1, 1, 1, 0, terms, last, role=LEADER, commit_index=last, entries=entries)
+        apply_report(model, report)
+
+    assert model.metadata_labels == {2: "app pushed", 3: "app rolled back"}
+    assert "rolled back" in model.events[-1].words

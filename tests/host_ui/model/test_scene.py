@@ -3,11 +3,13 @@
 import pytest
 
 from raftnow.host_ui.client.protocol.simulated import Part
+from raftnow.host_ui.model.presentation.log_table import log_table
 from raftnow.host_ui.model.presentation.player import Moment
 from raftnow.host_ui.model.presentation.scene import label_of, scene_of
 from raftnow.host_ui.model.state.model import FAULT_NOTE, Model
 from raftnow.host_ui.model.state.node_state import NodeState
 from raftnow.raft.wire.message import CANDIDATE, FOLLOWER, LEADER, PRE_CANDIDATE
+from tests.support.free_play import play, play_on
 
 
 def scene(model, **options):
@@ -69,3 +71,31 @@ def test_headline_names_an_out_of_range_leader_if_a_majority_follows_it():
     # Now only node 1 follows node 3.
     model.nodes[2].leader = None
     assert (scene(model).headline, scene(model).colour) == ("No leader", "bad")
+
+
+@pytest.mark.parametrize("then", [[], ["crash 5", "heal"]])
+def test_leader_works_on_while_an_unreachable_node_has_a_newer_term(then):
+    player = play("partition 5 | 1 2 3 4", "timeout 5", *then, "append 1 x=7", 25)
+    table = log_table(player.model, 12, ["log"])
+    assert table.copies
+    assert not table.note
+
+    play_on(player, 80)
+    assert scene(player.model).headline == "Node 1 leads"
+    assert scene(player.model).summary.startswith("term 1")
+    assert "x = 7 is committed" in [event.words for event in player.model.events]
+
+
+def test_nodes_that_a_scenario_does_not_list_form_their_own_side():
+    assert scene(play("partition 2 3 | 1").model).groups == [[2, 3], [1], [4, 5]]
+
+
+def test_crashed_node_keeps_the_entries_in_its_snapshot():
+    player = play()
+    while not player.run.runner.world.nodes[2].durable.base:
+        player.act("append 1 x=1")
+        play_on(player, 12)
+    play_on(player, 100)
+    player.act("crash 2")
+
+    assert all(log_table(player.model, 12, ["log"]).rows[2])

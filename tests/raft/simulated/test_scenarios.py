@@ -41,6 +41,7 @@ def test_a_scenario_explains_itself_and_ends_with_a_check(scenario):
     [
         ("fly 1", "unknown command 'fly'"),
         ("nodes 3\ncrash 4", "there is no node '4', there are 1..3"),
+        ("nodes 3\n  \npartition 1 2 | 4", "there is no node '4'"),
         ("crash 1", "begin with 'nodes 5'"),
         ("nodes 3 heart=7", "unknown setting 'heart'"),
         ("nodes 3\nrun 5", "cannot parse 'run 5': write 'run 300ms'"),
