@@ -73,3 +73,12 @@ def test_advice_for_a_lost_cluster_keeps_the_app(tmp_path, app_file):
     app = app_file("async def main(cluster):\n    pass\n")
 
     assert "--from BACKUP --app" in shell.run(command.with_options("--app", str(app)))
+
+
+def test_flash_advises_a_rebuild_once_most_voters_were_erased(tmp_path):
+    shell, command = command_for_the_lab(tmp_path, "flash", voters=3)
+    boards = tuple(shell.pool.boards[:3])
+    for board in boards[:2]:
+        shell.esptool(f"esptool --port {board.mac} erase-flash", board)
+
+    assert "Too many voters were erased" in follow_advice_of(shell, replace(command, boards=boards))

@@ -6,19 +6,22 @@ from pathlib import Path
 from raftnow.firmware.config.collector import ACCESS_POINT
 from raftnow.host_ui.client.config.cluster_config import NODE, PATH, ClusterConfig
 from raftnow.host_ui.client.connection.link import Link, LinkError
+from raftnow.host_ui.client.operations.members import known_members
 from raftnow.host_ui.client.text.printing import node_label, programs_under_make, shell_words
+from raftnow.raft.wire.message import VOTER
 from raftnow.tools.boards.steps.sequence import Outcome
 from raftnow.tools.cluster import status
 
 _FORM_S = 15  # A node that has to search all channels finds its cluster within this time.
 
 
-def report(path: Path, outcome: Outcome, say: Callable[[str], object]) -> bool:
+def report(path: Path, outcome: Outcome, rebuild: str, say: Callable[[str], object]) -> bool:
     """Describe the result of a run.
 
     Args:
         path: The cluster file, which exists if any board was flashed.
         outcome: What has become of the boards.
+        rebuild: The command that would rebuild the cluster on these boards.
         say: Prints a line.
 
     Returns:
@@ -28,11 +31,11 @@ def report(path: Path, outcome: Outcome, say: Callable[[str], object]) -> bool:
     if failed_ports := [board.port.name for board in outcome.failed]:
         say(f"Not flashed: {', '.join(sorted(failed_ports))}. The lines above say why.")
     macs = [board.mac for board in outcome.finished]
-    return not macs or _describe_cluster(ClusterConfig.load(path), macs, say)
+    return not macs or _describe_cluster(ClusterConfig.load(path), macs, rebuild, say)
 
 
 def _describe_cluster(
-    cluster: ClusterConfig, macs: Collection[str], say: Callable[[str], object]
+    cluster: ClusterConfig, macs: Collection[str], rebuild: str, say: Callable[[str], object]
 ) -> bool:
     flashed = [board for board in cluster.boards if board.mac in macs]
     flashed_nodes = {board.id for board in flashed if board.role == NODE}
@@ -54,14 +57,19 @@ def _describe_cluster(
             _wait_until_joined(link, flashed_nodes - set(cluster.sleepers))
             heard = set(link.client.nodes)
             health = status.collect(cluster) if link.read_node() else None
+            erased = set() if health else _erased_majority(link)
     except LinkError as error:
         say(f"The boards have started, but this host cannot watch them: {error}")
         return True
 
     if health is None or health["leader"] is None:
-        say(
-            f"There is no leader after {_FORM_S} s. {_likely_reason(cluster, heard, flashed_nodes)}"
-        )
+        reason = _likely_reason(cluster, heard, flashed_nodes)
+        if erased:
+            reason = (
+                "Too many voters were erased, and only a leader can admit them again:"
+                f" {_labels(cluster, erased)}. To keep the store, run {rebuild}."
+            )
+        say(f"There is no leader after {_FORM_S} s. {reason}")
         say("'raftnow status' looks again.")
         # Fail only if this run has flashed every node. Otherwise some may simply be unplugged.
         has_flashed_all = flashed_nodes == cluster.node_ids
@@ -87,6 +95,13 @@ def _wait_until_joined(link: Link, nodes: set[int]) -> None:
         return link.read_node() is not None and nodes - {link.distant_leader()} <= joined
 
     link.run(has_formed, _FORM_S)
+
+
+def _erased_majority(link: Link) -> set[int]:
+    """Return the voters that have lost their identity, if the others are no majority."""
+    voters = {node for node, role in known_members(link).items() if role == VOTER}
+    waiting = {node for node, seen in link.client.nodes.items() if not seen.boot.incarnation}
+    return voters & waiting if len(voters - waiting) <= len(voters) // 2 else set()
 
 
 def _labels(cluster: ClusterConfig, nodes: Collection[int]) -> str:

@@ -245,6 +245,7 @@ REMEDIES: dict[str, Callable[..., Next]] = {
     rf"run {_COMMAND}\. Without a backup, run {_COMMAND}": Failure.rebuild_or_begin_anew,
     r"(.*does not start, so it cannot tell whose it is.*)": Failure.erase_outdated,
     # No link, or no leader
+    rf"Too many voters were erased.* run {_COMMAND}": Failure.run_instead,
     rf"if (\w+) is a node, run {_COMMAND} once": Failure.use_port_if_node,
     r"is this host in (?:the|its) network": Failure.join_network,
     r"plug (?:a|another) node into the socket at which it was flashed": Failure.plug_in_node,
