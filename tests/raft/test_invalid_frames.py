@@ -156,7 +156,8 @@ def with_full_follower(**settings):
 
 def test_follower_log_is_bounded_in_bytes_and_entries():
     _, raft = with_full_follower(log_bytes=1024)
-    assert raft.log.size == 2 * 1024, "a follower allows twice the leader's limit"
+    # Twice the leader's limit, and the two entries that fit in the space for a configuration.
+    assert raft.log.size == 2 * 1024 + 2 * 64
 
     _, raft = with_full_follower(window=10)
     assert raft.log.last_index - raft.log.base_index == raft.settings.uncommitted_max

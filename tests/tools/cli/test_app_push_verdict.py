@@ -5,6 +5,7 @@ from types import SimpleNamespace
 import pytest
 import typer
 
+from raftnow.host_ui.client.config.cluster_config import NODE, BoardEntry, ClusterConfig
 from raftnow.host_ui.client.protocol.requests import DONE, Reading
 from raftnow.host_ui.client.status.app_status import AppStatus
 from raftnow.raft.wire.message import LEARNER, LINEARIZABLE, VOTER
@@ -13,6 +14,7 @@ from raftnow.tools.cli import apps
 OLD = 11
 NEW = 22
 ROLES = {1: VOTER, 2: VOTER, 3: LEARNER}
+SLEEPER = BoardEntry("aa", NODE, 3, is_ready=True, vote=False)
 
 
 def app_status(running_app, desired_app, error="", failed=""):
@@ -42,7 +44,7 @@ def verdict(capsys, answers, current=NEW, holders=(1, 2, 3)):
         wait=lambda seconds: None,
         now_ms=lambda: 0,
         query=lambda node, query, timeout_s, level: read(node, 0, level, query).values,
-        config=None,
+        config=ClusterConfig.create("house", [1, 2], boards=[SLEEPER]),
         client=SimpleNamespace(read=read, names={}),
     )
     with pytest.raises((typer.Exit, SystemExit)) as ended:
