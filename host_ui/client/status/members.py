@@ -12,7 +12,7 @@ class Member(NamedTuple):
     id: int
     incarnation: int
     role: int  # VOTER, LEARNER or REMOVED (raft.wire.message)
-    chip_id: int  # the chip id of its board
+    chip_id: int  # of its board
 
 
 def decode_members(data: bytes) -> tuple[Member, ...]:

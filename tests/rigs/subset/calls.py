@@ -79,19 +79,19 @@ class Call:
 
     Attributes:
         source: The line, without marks.
-        judges: The heading above it in calls.txt.
+        section: The heading above it in calls.txt.
         expected: OK or the name of an error, if MicroPython's source tells.
         may_be_rejected: Whether the fake may raise although a board does not.
     """
 
     source: str
-    judges: str
+    section: str
     expected: str | None
     may_be_rejected: bool = False
 
     @property
     def chip(self) -> str:
-        return "ESP32" if self.judges.endswith("on an ESP32") else "ESP32-C3"
+        return "ESP32" if self.section.endswith("on an ESP32") else "ESP32-C3"
 
 
 def load() -> list[Call]:
@@ -111,13 +111,13 @@ def valid_calls() -> list[Call]:
 
 def _lines() -> Iterator[tuple[Call, str | None]]:
     """Yield each call of the table, and its text with the marks if it is to be varied."""
-    judges = ""
+    section = ""
     for line in Path(__file__).with_suffix(".txt").read_text().splitlines():
         if line.startswith("["):
-            judges = line.strip("[]")
+            section = line.strip("[]")
         elif line and not line.startswith("#"):
             text, _, outcome = line.partition(" -> ")
-            call = Call(_without_marks(text), judges, outcome or OK)
+            call = Call(_without_marks(text), section, outcome or OK)
             # A call without arguments may be valid and still raise, as `soft_reset` does.
             is_varied = not outcome or text.endswith("()")
             yield call, text if is_varied else None
@@ -131,7 +131,7 @@ def _variants(call: Call, marked: str) -> Iterator[Call]:
             if expected != _SKIP:
                 text = marked[: argument.col_offset] + repr(value)
                 text += marked[argument.end_col_offset :]
-                yield Call(_without_marks(text), call.judges, expected, mark == "STRICT")
+                yield Call(_without_marks(text), call.section, expected, mark == "STRICT")
 
     match ast.parse(call.source).body[0]:
         case ast.Expr(ast.Call() as last):
@@ -176,7 +176,7 @@ def _without_marks(text: str) -> str:
 
 def on_image(call: Call, emulator: Emulator) -> str | None:
     """Return OK or the name of the error on the official image, or None if it has no verdict."""
-    if not call.judges.startswith("image"):
+    if not call.section.startswith("image"):
         return None
     try:
         outcome = emulator.run(_SETUP + _ON_IMAGE.format(source=call.source)).split()[-1]
