@@ -216,13 +216,22 @@ async def work(depth):
         await random.choice(STARTS + (directly,) if depth else WAITS)(depth - 1)
     finally:
         way = random.randrange(4)
-        if way == 1:
-            await asyncio.sleep(0.02)
-        elif way == 2:
-            await asyncio.wait_for(later(0.01, int), 600)
-        elif way == 3:
-            time.sleep_ms(20)
+        try:
+            if way == 1:
+                await asyncio.sleep(0.02)
+            elif way == 2:
+                await asyncio.wait_for(later(0.01, int), 600)
+            elif way == 3:
+                time.sleep_ms(20)
+        except asyncio.CancelledError:
+            if is_cancelled_by_both():
+                use(-1)
+            raise
         use(-1)
+
+def is_cancelled_by_both():
+    # Only CPython counts cancellations.
+    return has_cancelled and hasattr(holder, "cancelling") and holder.cancelling() > 1
 
 async def directly(depth):
     await asyncio.create_task(work(depth))
@@ -265,14 +274,16 @@ async def body():
 entered = asyncio.Event()
 
 async def main(cluster):
+    global holder, has_cancelled
     while True:
         entered.clear()
+        has_cancelled = False
         holder = asyncio.create_task(hold(cluster.lock("pump", ttl=%r)))
         await entered.wait()
         await asyncio.sleep(%r * random.random())
         if random.randrange(4) == 0:
             raise raftnow.Unavailable("the app starts again")
-        holder.cancel()
+        has_cancelled = holder.cancel()
         await asyncio.gather(holder, return_exceptions=True)
         time.sleep(0.1)
 """
@@ -288,6 +299,10 @@ def random_tasks(longest_s: float, ttl: float | None = None) -> str:
 
     The output is on until the last of them has finished its `finally` block. Within `longest_s`,
     the holder is cancelled or the whole app is stopped.
+
+    Against the advice of docs/reference/locks.md, those blocks await before they switch off. A
+    needless second cancellation thus leaves the output on. One case is excused: the app and the
+    firmware have each cancelled the holder, since neither knows of the other's cancellation.
     """
     return _HEAD + _RANDOM_TASKS % (ttl, longest_s)
 
