@@ -295,6 +295,7 @@ class Gateway(Appointer):
             if connection is not None:
                 connection.close()
             if stream is not None:
+                # Without a DISCONNECT, the broker keeps the session for the next gateway.
                 stream.close()
         if self.is_appointed():
             # The broker may have dropped us because a new gateway has connected. Before

@@ -327,10 +327,6 @@ class MqttClient:
         self._in = self._in[end:]
         return kind, body
 
-    def close(self) -> None:
-        """Close without a DISCONNECT, so that the broker keeps the session for another node."""
-        self._stream.close()
-
 
 def _encode_string(text: str) -> bytes:
     """Encode an MQTT string: its length as u16, and its UTF-8 bytes."""

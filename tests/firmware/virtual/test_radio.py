@@ -28,12 +28,17 @@ SEND_OVERSIZED = "radio.espnow.send(b'\\xff'*6, bytes(300)); time.sleep_ms(20)"
 
 
 def start(boards, name, **options):
-    """Start a board at the REPL, with an EspNowRadio `radio` and a `frame` of 40 bytes."""
+    """Start a board at the REPL, with an EspNowRadio `radio` and a `frame` of 40 bytes.
+
+    The list `restarts` gets an item whenever the radio restarts ESP-NOW.
+    """
     boards.boot_to_repl(name, modules=modules(), **options)
     for line in (
         "import time",
         "from raftnow.firmware.board.espnow import EspNowRadio",
         "radio=EspNowRadio(6)",
+        "restarts=[]; restart=radio.restart_espnow",
+        "radio.restart_espnow=lambda: restarts.append(restart())",
         FRAME,
     ):
         boards.ask(name, line)
@@ -80,11 +85,12 @@ def test_the_radio_notices_that_a_router_changes_the_channel(boards):
 
 def test_sending_a_burst_never_blocks(boards):
     start(boards, "A")
-    burst = "sum([radio.send(frame) for i in range(200)]), (radio.sent, radio.busy, radio.failed)"
-    accepted, counts = eval(answer(boards, "A", burst))
+    burst = "sum([radio.send(frame) for i in range(200)]), radio.sent, radio.is_silent"
+    accepted, sent, is_silent = eval(answer(boards, "A", burst))
     # The queue holds 24 frames. While it is full, `send` refuses a frame instead of waiting.
     assert 24 <= accepted < 200
-    assert counts == (accepted, 200 - accepted, 0)
+    assert sent == accepted
+    assert not is_silent
 
     answer(boards, "A", "time.sleep_ms(300)")
     assert answer(boards, "A", "radio.send(frame)") == "True"
@@ -98,14 +104,14 @@ def test_first_burst_on_a_busy_channel_is_not_taken_for_a_stall(boards):
     boards.ask("A", "import raftnow.firmware.board.espnow as m")
     boards.ask("A", "m.time=type('T', (), dict(ticks_ms=lambda: 5000, ticks_diff=time.ticks_diff))")
 
-    queued, resets = eval(
-        answer(boards, "A", "sum([radio.send(frame) for i in range(30)]), radio.resets")
+    queued, restarts = eval(
+        answer(boards, "A", "sum([radio.send(frame) for i in range(30)]), len(restarts)")
     )
     assert queued == 24, "the queue is full"
-    assert resets == 0
+    assert restarts == 0
 
 
-BURST_OF_40 = "sum([radio.send(frame) for i in range(40)]), radio.failed, radio.is_silent"
+BURST_OF_40 = "sum([radio.send(frame) for i in range(40)]), radio._failures, radio.is_silent"
 
 
 def test_a_c5_on_a_jammed_channel_queues_no_more_frames_than_it_has_buffers(boards):
@@ -130,15 +136,15 @@ def test_stalled_transmitter_is_detected_after_one_frame(boards):
     start(boards, "A", leak_after=30)
 
     def send(count):
-        """Send `count` frames, and return the radio's counters (sent, busy, failed)."""
+        """Send `count` frames, and return how many have been sent and have failed in all."""
         loop = f"for i in range({count}): radio.send(frame); time.sleep_ms(3)"
-        return eval(answer(boards, "A", f"exec({loop!r}); radio.sent, radio.busy, radio.failed"))
+        return eval(answer(boards, "A", f"exec({loop!r}); radio.sent, radio._failures"))
 
-    assert send(30) == (30, 0, 0)
+    assert send(30) == (30, 0)
     assert answer(boards, "A", "radio.is_silent") == "False"
 
-    # Frame 31 fails. The other nine are not even tried, and count as busy.
-    assert send(10) == (30, 9, 1)
+    # Frame 31 fails. The other nine are not even tried.
+    assert send(10) == (30, 1)
     assert answer(boards, "A", "radio.is_silent") == "True"
 
 
@@ -151,7 +157,7 @@ def test_oversized_frame_loses_at_most_the_receive_buffer(boards):
     boards.ask("other", SEND_OVERSIZED)
     boards.ask("other", "radio.send(frame); time.sleep_ms(20)")
     # `radio.receive()` returns the length of the next frame, or 0 if there is none.
-    receive = "[radio.receive() for i in range(3)], radio.resets"
+    receive = "[radio.receive() for i in range(3)], len(restarts)"
     # The old driver stores the length modulo 256. That corrupts its buffer, so the radio is reset.
     assert eval(answer(boards, "old", receive)) == ([44, 0, 0], 1)
     assert eval(answer(boards, "new", receive)) == ([300, 40, 0], 0)
@@ -166,7 +172,7 @@ def test_no_frame_is_read_before_it_is_complete(boards):
     start(boards, "other")
 
     # The receiver must get 100 frames of 40 bytes, without resetting its radio.
-    boards.type("receiver", "n=0; exec('while n < 4000: n += radio.receive()'); n, radio.resets\n")
+    boards.type("receiver", "n=0; exec('while n < 4000: n += radio.receive()'); n, len(restarts)\n")
     boards.ask("other", "exec('for i in range(100): radio.send(frame); time.sleep_ms(3)')")
     boards.wait_for("receiver", "(4000, 0)", WAIT_S)
 
