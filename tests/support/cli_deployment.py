@@ -9,6 +9,7 @@ from types import SimpleNamespace
 from unittest.mock import patch
 
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
+from raftnow.host_ui.client.usb.port_record import Port
 from raftnow.tools.boards import reporter
 from raftnow.tools.boards.hardware import ports
 from tests.rigs.fuzz.deployment.deployment import Board, Deployment, DeploymentNode
@@ -86,7 +87,7 @@ class CliDeployment(Deployment):
         """
         if not usb:
             usb = [*self.boards, self.collector]
-        plugged = [ports.Port(board.mac) for board in usb]
+        plugged = [Port(board.mac) for board in usb]
         with (
             self.host.in_simulation(),
             patch.object(ports, "choose", return_value=plugged),

@@ -3,7 +3,7 @@
 import os
 
 from raftnow.host_ui.client.text.printing import programs_under_make, shell_words
-from raftnow.host_ui.client.usb.ports import Port
+from raftnow.host_ui.client.usb.port_record import Port
 
 
 def how_to_erase(port: Port | None) -> str:

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Protocol, Self, TypeVar
 
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
-from raftnow.host_ui.client.usb.ports import Port
+from raftnow.host_ui.client.usb.port_record import Port
 from raftnow.tools.image.images import Image, Kind
 
 _Item = TypeVar("_Item")

@@ -15,12 +15,13 @@ from typing import Protocol
 from raftnow.collector.bridge import Collector
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.host_ui.client.connection.link import Link
+from raftnow.host_ui.client.errors import BoardError
 from raftnow.host_ui.client.protocol.client import ReceivedFrame
 from raftnow.host_ui.client.protocol.simulated import ReceivedReport
-from raftnow.host_ui.client.usb import cable
+from raftnow.host_ui.client.usb import cable, ports
 from raftnow.host_ui.client.usb.cable import STEP_S, Cable, now_ms
 from raftnow.host_ui.client.usb.line import BOOT_MESSAGE, Notice
-from raftnow.host_ui.client.usb.ports import BoardError, Port
+from raftnow.host_ui.client.usb.port_record import Port
 from raftnow.host_ui.client.usb.radio import CableRadio
 from raftnow.tools.boards.hardware import serial
 
@@ -77,7 +78,7 @@ class _Board:
 
     def open_now(self) -> None:
         """Open the port, or raise BoardError."""
-        if not self.port.find_again():
+        if not ports.find_again(self.port):
             raise BoardError(f"the board at {self.port.name} is gone")
         self.cable = self._opened.enter_context(cable.opened(self.port.name))
 

@@ -8,7 +8,7 @@ from typing import Any
 
 from esptool.targets import CHIP_DEFS
 
-from raftnow.host_ui.client.usb.ports import Port
+from raftnow.host_ui.client.usb.port_record import Port
 from raftnow.tools.app import chips
 from raftnow.tools.boards import BoardError
 from raftnow.tools.boards.hardware import provision

@@ -7,8 +7,10 @@ from collections.abc import Iterable, Iterator
 from raftnow.firmware.auth import cluster_hash
 from raftnow.firmware.board import usb_tap
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
+from raftnow.host_ui.client.errors import BoardError
 from raftnow.host_ui.client.usb import ports
 from raftnow.host_ui.client.usb.line import SILENT_MS, Line, NodeState, Notice
+from raftnow.host_ui.client.usb.port_record import Port
 
 STEP_S = 0.005  # Ports are polled, because `select` cannot wait for them on Windows.
 _READ_BYTES = 4096
@@ -161,10 +163,10 @@ def identify(port: str, cluster: ClusterConfig) -> int:
     with opened(port) as cable:
         if node := cable.wait_for_node(cluster):
             return node
-        raise ports.BoardError(cable.refusal_text(cluster) or cable.silence_text())
+        raise BoardError(cable.refusal_text(cluster) or cable.silence_text())
 
 
-def find_nodes(candidates: Iterable[ports.Port], cluster: ClusterConfig) -> dict[ports.Port, int]:
+def find_nodes(candidates: Iterable[Port], cluster: ClusterConfig) -> dict[Port, int]:
     """Return {port: node id} for those `candidates` at which a node of `cluster` answers.
 
     Opening a port restarts some boards, such as the ESP32-CAM. The search ends at the first board
@@ -172,7 +174,7 @@ def find_nodes(candidates: Iterable[ports.Port], cluster: ClusterConfig) -> dict
     """
     nodes = {}
     for port in candidates:
-        with contextlib.suppress(ports.BoardError), opened(port.name) as cable:
+        with contextlib.suppress(BoardError), opened(port.name) as cable:
             if node := cable.wait_for_node(cluster):
                 nodes[port] = node
             if cable.line.was_reset:

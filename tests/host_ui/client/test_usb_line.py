@@ -111,9 +111,9 @@ def ft2232_channel(name):
 def test_port_is_not_confused_with_the_other_channel_of_its_adapter(monkeypatch):
     system_ports = [ft2232_channel("cu.usbserial-0"), ft2232_channel("cu.usbserial-1")]
     monkeypatch.setattr("serial.tools.list_ports.comports", lambda: system_ports)
-    port = ports.Port.named("cu.usbserial-1")
+    port = ports.named("cu.usbserial-1")
 
-    assert port.find_again()
+    assert ports.find_again(port)
     assert port.name == "cu.usbserial-1"
 
 

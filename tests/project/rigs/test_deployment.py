@@ -5,7 +5,7 @@ import pytest
 from raftnow.firmware.home_assistant import entities
 from raftnow.firmware.wifi import station
 from raftnow.host_ui.client.status import home_assistant as gateway_status
-from raftnow.host_ui.client.usb.ports import Port
+from raftnow.host_ui.client.usb.port_record import Port
 from raftnow.tools.boards import BoardError, installation
 from raftnow.tools.cli import store
 from raftnow.tools.cluster import status

@@ -11,7 +11,7 @@ import pytest
 from raftnow.firmware.config import Config
 from raftnow.host_ui.client.config import cluster_config
 from raftnow.host_ui.client.config.cluster_config import BoardEntry, ClusterConfig
-from raftnow.host_ui.client.usb.ports import Port
+from raftnow.host_ui.client.usb.port_record import Port
 from raftnow.tools.boards import Refusal
 from raftnow.tools.boards.installation import BoardIdentity
 from raftnow.tools.boards.interfaces import Contents

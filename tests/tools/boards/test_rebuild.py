@@ -9,6 +9,7 @@ import pytest
 
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
+from raftnow.host_ui.client.usb.port_record import Port
 from raftnow.tools.boards import BoardError
 from raftnow.tools.boards.commands import rebuild
 from raftnow.tools.boards.hardware import ports
@@ -52,7 +53,7 @@ class RebuildPool(BoardPool):
 
     def run(self, words: str, *usb: Board, answers: str = "y", code: int = 0) -> str:
         """Run `raftnow WORDS` with the boards `usb` plugged in, and return its output."""
-        plugged = [ports.Port(board.mac) for board in usb]
+        plugged = [Port(board.mac) for board in usb]
         with self.host.in_simulation(), patch.object(ports, "choose", return_value=plugged):
             with terminal():
                 words = *shlex.split(words), "--cluster", self.file

@@ -9,7 +9,7 @@ import pytest
 from raftnow.firmware.flash import nvs
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
-from raftnow.host_ui.client.usb.ports import Port
+from raftnow.host_ui.client.usb.port_record import Port
 from raftnow.tools.boards import saved
 from raftnow.tools.boards.hardware import wiping
 from raftnow.tools.boards.hardware.serial import SerialBoard

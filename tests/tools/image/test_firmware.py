@@ -7,7 +7,7 @@ import struct
 import pytest
 
 from raftnow.host_ui.client.config.cluster_config import BoardEntry, ClusterConfig
-from raftnow.host_ui.client.usb.ports import Port
+from raftnow.host_ui.client.usb.port_record import Port
 from raftnow.tools import build
 from raftnow.tools.boards.hardware import provision, usb
 from raftnow.tools.boards.planner.facts import Options

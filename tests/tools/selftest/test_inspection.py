@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from raftnow.host_ui.client.connection.link import Link
-from raftnow.host_ui.client.usb.ports import Port
+from raftnow.host_ui.client.usb.port_record import Port
 from raftnow.tools.app import chips
 from raftnow.tools.boards.hardware.serial import BoardError, SerialBoard
 from raftnow.tools.rates import airtime_us

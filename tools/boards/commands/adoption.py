@@ -34,7 +34,8 @@ from raftnow.host_ui.client.connection.link import Link, LinkError
 from raftnow.host_ui.client.operations.members import LEADER_S, MEMBERS_S
 from raftnow.host_ui.client.protocol import queries
 from raftnow.host_ui.client.status.members import Member
-from raftnow.host_ui.client.usb.ports import Port, identity_of
+from raftnow.host_ui.client.usb.port_record import Port
+from raftnow.host_ui.client.usb.ports import identity_of
 from raftnow.raft.wire.message import LINEARIZABLE, REMOVED, VOTER
 from raftnow.tools.boards import BoardError
 from raftnow.tools.boards.installation import BoardIdentity

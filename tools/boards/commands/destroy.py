@@ -8,7 +8,7 @@ import tomlkit
 
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.host_ui.client.files import read_text
-from raftnow.host_ui.client.usb.ports import Port
+from raftnow.host_ui.client.usb.port_record import Port
 from raftnow.tools.boards import BoardError, saved
 from raftnow.tools.boards.advice import how_to_erase
 from raftnow.tools.boards.planner import plan

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from raftnow.host_ui.client.config.cluster_config import COLLECTOR
-from raftnow.host_ui.client.usb.ports import Port
+from raftnow.host_ui.client.usb.port_record import Port
 from raftnow.tools.boards import Refusal
 from raftnow.tools.boards.commands import adoption
 from raftnow.tools.boards.interfaces import Say

@@ -28,7 +28,7 @@ from raftnow.host_ui.client.config.cluster_config import (
 )
 from raftnow.host_ui.client.connection.link import Link, LinkError
 from raftnow.host_ui.client.errors import UserError
-from raftnow.host_ui.client.usb.ports import Port
+from raftnow.host_ui.client.usb.port_record import Port
 from raftnow.tools.boards import BoardError, Refusal, saved
 from raftnow.tools.boards.planner import plan
 from raftnow.tools.boards.planner.actions import Plan, Row

@@ -5,7 +5,7 @@ from pathlib import Path
 
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.host_ui.client.text.printing import node_label
-from raftnow.host_ui.client.usb.ports import Port
+from raftnow.host_ui.client.usb.port_record import Port
 from raftnow.tools.boards.interfaces import Usb
 from raftnow.tools.boards.planner.plan import CABLE_IS_ENOUGH
 

@@ -16,7 +16,8 @@ from raftnow.host_ui.client.connection.link import Link, LinkError
 from raftnow.host_ui.client.operations import admin
 from raftnow.host_ui.client.operations.members import all_members, heard_by_leader
 from raftnow.host_ui.client.protocol.mirror import Boot
-from raftnow.host_ui.client.usb.ports import Port, identity_of
+from raftnow.host_ui.client.usb.port_record import Port
+from raftnow.host_ui.client.usb.ports import identity_of
 from raftnow.raft.wire.message import VOTER
 from raftnow.tools.app import chips
 from raftnow.tools.boards import BoardError

@@ -17,7 +17,8 @@ from esptool import loader
 from esptool.logger import log
 from esptool.util import flash_size_bytes
 
-from raftnow.host_ui.client.usb.ports import PORT_ERRORS, Port, gone_text, serial_of
+from raftnow.host_ui.client.usb.port_record import Port
+from raftnow.host_ui.client.usb.ports import PORT_ERRORS, gone_text, opened, serial_of
 from raftnow.tools.boards import BUTTON_S, BoardError
 from raftnow.tools.boards.advice import option
 from raftnow.tools.boards.hardware.serial import NotRunning
@@ -140,7 +141,7 @@ class SerialBootloader:
         """
         self.close()
         serial_port: Any = serial_of(
-            self._opened.enter_context(self._port.opened(_TIMEOUT_S, _TIMEOUT_S))
+            self._opened.enter_context(opened(self._port, _TIMEOUT_S, _TIMEOUT_S))
         )
         serial_port.open = _refuse_to_reopen
         try:

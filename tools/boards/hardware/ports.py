@@ -11,7 +11,7 @@ from os import PathLike
 
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.host_ui.client.usb import ports
-from raftnow.host_ui.client.usb.ports import Port
+from raftnow.host_ui.client.usb.port_record import Port
 from raftnow.tools.boards import BoardError, Reporter
 from raftnow.tools.boards.advice import option
 
@@ -38,7 +38,7 @@ def choose(
         BoardError: No board was found, or several without `want_all`, or the user has declined.
     """
     if named:
-        chosen = [Port.named(name) for name in named]
+        chosen = [ports.named(name) for name in named]
     else:
         chosen = _require_boards(path, discover(path, reporter), want_all, suggests_all)
     if pick:
@@ -51,7 +51,7 @@ def choose_if_any(
     named: list[str] | None, path: str | PathLike[str], reporter: Reporter
 ) -> list[Port]:
     """Like `choose`, but return the ports of all boards, of which there may be none."""
-    chosen = [Port.named(name) for name in named] if named else discover(path, reporter)
+    chosen = [ports.named(name) for name in named] if named else discover(path, reporter)
     _confirm_unknown(chosen, reporter)
     return chosen
 

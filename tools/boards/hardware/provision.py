@@ -10,7 +10,7 @@ from raftnow.firmware.apps import app_files
 from raftnow.firmware.board import crashes
 from raftnow.firmware.flash import nvs
 from raftnow.host_ui.client.config.node_settings import json_for_board
-from raftnow.host_ui.client.usb.ports import Port
+from raftnow.host_ui.client.usb.port_record import Port
 from raftnow.tools.boards import BoardError
 from raftnow.tools.boards.hardware.serial import FlashFull, SerialBoard
 from raftnow.tools.boards.installation import (

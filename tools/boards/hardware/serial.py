@@ -21,7 +21,7 @@ from mpremote import transport_serial
 from mpremote.transport import TransportError, TransportExecError
 
 from raftnow.host_ui.client.usb import ports
-from raftnow.host_ui.client.usb.ports import Port
+from raftnow.host_ui.client.usb.port_record import Port
 from raftnow.tools.boards import BUTTON_S, BoardError
 
 # The host waits this long for a board to start. That is also enough for a board to wake from a
@@ -83,7 +83,7 @@ class SerialBoard:
     """
 
     def __init__(self, port: Port | str) -> None:
-        self._port = port if isinstance(port, Port) else Port.named(port)
+        self._port = port if isinstance(port, Port) else ports.named(port)
         self._opened = contextlib.ExitStack()
         self._is_stopped = False
         self._is_stopping = False
@@ -92,7 +92,7 @@ class SerialBoard:
         self._open()
 
     def _open(self) -> None:
-        self._transport = self._opened.enter_context(self._port.opened(_READ_S, _WRITE_S))
+        self._transport = self._opened.enter_context(ports.opened(self._port, _READ_S, _WRITE_S))
 
     @property
     def port(self) -> str:

@@ -7,7 +7,8 @@ from typing import TypeVar
 
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.host_ui.client.usb import cable
-from raftnow.host_ui.client.usb.ports import Port, locate
+from raftnow.host_ui.client.usb.port_record import Port
+from raftnow.host_ui.client.usb.ports import locate
 from raftnow.tools import build
 from raftnow.tools.boards.hardware.bootloader import SerialBootloader
 from raftnow.tools.boards.hardware.serial import SerialBoard, connect

@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 
 from raftnow.host_ui.client.config.cluster_config import COLLECTOR, NODE, ClusterConfig
-from raftnow.host_ui.client.usb.ports import Port
+from raftnow.host_ui.client.usb.port_record import Port
 from raftnow.tools.boards import installation
 from raftnow.tools.boards.installation import BoardIdentity, Files
 from raftnow.tools.boards.interfaces import Contents

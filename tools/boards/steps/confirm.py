@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Iterator
 
 from raftnow.host_ui.client.config.cluster_config import NODE, ClusterConfig
-from raftnow.host_ui.client.usb.ports import Port
+from raftnow.host_ui.client.usb.port_record import Port
 from raftnow.tools.boards import Reporter
 from raftnow.tools.boards.interfaces import Contents
 from raftnow.tools.boards.planner.actions import Action, Erasure, Loss, Plan, Row

@@ -13,7 +13,8 @@ from raftnow.host_ui.client.connection.diagnostics import NODES_SPEAK_MS
 from raftnow.host_ui.client.connection.link import Link, LinkError
 from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.operations.members import heard_by_leader, known_members
-from raftnow.host_ui.client.usb.ports import Port, identity_of
+from raftnow.host_ui.client.usb.port_record import Port
+from raftnow.host_ui.client.usb.ports import identity_of
 from raftnow.raft.wire.message import REMOVED, VOTER
 from raftnow.tools.app import packing
 from raftnow.tools.boards import BoardError, installation

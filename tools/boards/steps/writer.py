@@ -10,7 +10,7 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
-from raftnow.host_ui.client.usb.ports import Port
+from raftnow.host_ui.client.usb.port_record import Port
 from raftnow.tools.app.budget import WARNING
 from raftnow.tools.boards import BoardError
 from raftnow.tools.boards.advice import how_to_erase

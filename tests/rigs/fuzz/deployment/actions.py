@@ -21,7 +21,7 @@ from raftnow.firmware.node.metadata import APP, SETTINGS
 from raftnow.firmware.store.kvstore import KeyValueStore, set_command
 from raftnow.host_ui.client.config.cluster_config import BoardEntry, ClusterConfig
 from raftnow.host_ui.client.operations.members import current_members
-from raftnow.host_ui.client.usb.ports import Port
+from raftnow.host_ui.client.usb.port_record import Port
 from raftnow.raft.wire.message import REMOVED
 from raftnow.tools.app.packing import pack
 from raftnow.tools.boards.commands import flash as flashing

@@ -27,7 +27,7 @@ from raftnow.host_ui.client.connection import link, transport
 from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.operations import admin
 from raftnow.host_ui.client.protocol.requests import DONE, Command
-from raftnow.host_ui.client.usb.ports import Port
+from raftnow.host_ui.client.usb.port_record import Port
 from raftnow.raft.wire.message import COMMITTED, FIRST_CLIENT_ID
 from raftnow.tools.boards import BoardError, installation
 from raftnow.tools.boards.hardware import provision

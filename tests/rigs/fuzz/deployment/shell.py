@@ -16,7 +16,8 @@ import typer
 
 from raftnow.host_ui.client.config.chip_id import chip_id_of
 from raftnow.host_ui.client.config.cluster_config import NODE, ClusterConfig, stand_in_address
-from raftnow.host_ui.client.usb.ports import Port, identity_of
+from raftnow.host_ui.client.usb.port_record import Port
+from raftnow.host_ui.client.usb.ports import identity_of
 from raftnow.tools.board_sim.app_node import BOOT_MS
 from raftnow.tools.boards.reporter import ConsoleReporter
 from raftnow.tools.cli import main

@@ -18,7 +18,8 @@ from typing import Any, Self, cast
 
 from raftnow.firmware.flash.ring_storage import SECTOR
 from raftnow.host_ui.client.config.cluster_config import NODE, ClusterConfig
-from raftnow.host_ui.client.usb.ports import Port, gone_text
+from raftnow.host_ui.client.usb.port_record import Port
+from raftnow.host_ui.client.usb.ports import gone_text
 from raftnow.tools.board_sim.app_node import BOOT_MS
 from raftnow.tools.boards import BoardError, installation
 from raftnow.tools.boards.hardware import provision
