@@ -38,7 +38,7 @@ class Curve(TimeChart):
         self._left = max(widths, default=0) + 2 * theme.GAP
         self.update()
 
-    def paint(self, painter: QPainter) -> None:
+    def paint_data(self, painter: QPainter) -> None:
         steps = self.steps()
         line_height = self.fontMetrics().height()
         if not steps:

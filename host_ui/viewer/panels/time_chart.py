@@ -3,12 +3,12 @@
 import math
 
 from PyQt6.QtCore import QPointF, QSize, Qt, pyqtSignal
-from PyQt6.QtGui import QColor, QKeyEvent, QMouseEvent, QPainter, QPaintEvent, QPen, QWheelEvent
-from PyQt6.QtWidgets import QWidget
+from PyQt6.QtGui import QColor, QKeyEvent, QMouseEvent, QPainter, QPen, QWheelEvent
 
 from raftnow.host_ui.model.history.output import clock_time
 from raftnow.host_ui.model.presentation.player import Player
 from raftnow.host_ui.viewer.widgets import theme
+from raftnow.host_ui.viewer.widgets.drawing import Canvas
 from raftnow.host_ui.viewer.widgets.theme import look
 
 SPANS_S = (2, 5, 10, 30, 60, 120, 300, 600, 1800, 3600)  # the zoom levels
@@ -16,8 +16,8 @@ TICKS_S = (1, *SPANS_S)  # the intervals between labels of the axis
 TICK = 4  # px
 
 
-class TimeChart(QWidget):
-    """A chart over the history of `player`. A subclass implements `paint` and `left_px`.
+class TimeChart(Canvas):
+    """A chart over the history of `player`. A subclass implements `paint_data` and `left_px`.
 
     The mouse wheel and the Up and Down keys zoom. Emits `moved(ms)` when the user clicks a time.
     """
@@ -36,7 +36,7 @@ class TimeChart(QWidget):
     def sizeHint(self) -> QSize:
         return QSize(300, 180)
 
-    def paint(self, painter: QPainter) -> None:
+    def paint_data(self, painter: QPainter) -> None:
         """Draw the contents, above `bottom_px`."""
         raise NotImplementedError
 
@@ -109,14 +109,8 @@ class TimeChart(QWidget):
 
     # Qt event handlers.
 
-    def paintEvent(self, _event: QPaintEvent) -> None:
-        with QPainter(self) as painter:
-            self._paint_all(painter)
-
-    def _paint_all(self, painter: QPainter) -> None:
+    def paint(self, painter: QPainter) -> None:
         """Draw the time axis, the chart's contents, and a line at the playback position."""
-        painter.setRenderHint(QPainter.RenderHint.Antialiasing)
-
         bottom = self.bottom_px()
         metrics = self.fontMetrics()
         painter.setPen(QColor(look.dim))
@@ -126,7 +120,7 @@ class TimeChart(QWidget):
             left = x - metrics.horizontalAdvance(text) / 2
             painter.drawText(QPointF(left, bottom + TICK + metrics.ascent()), text)
 
-        self.paint(painter)
+        self.paint_data(painter)
         x = self.x_of(self.player.at_ms)
         painter.setPen(QPen(QColor(look.text), 2))
         painter.drawLine(QPointF(x, 0), QPointF(x, bottom))
