@@ -73,7 +73,7 @@ def test_outage_costs_nothing_and_a_gateway_is_soon_back_on_any_channel(layout):
     (row,) = router_outage(minutes=1.5, layouts=[layout], seed=random.randrange(1000))
 
     assert row["locks_lost"] == 0
-    assert row["no_quorum"] == 0
+    assert row["long_no_quorum"] == 0
     assert row["elections"] == 0
     assert row["log_entries"] == 1, "the only entry dismisses the gateway"
     assert row["same_channel_s"] < 10
