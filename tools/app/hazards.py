@@ -19,7 +19,7 @@ _CALLS = {
     " continuous one can leave the node deaf: scan briefly, with a window far below the interval",
     r"(u?machine\.)?freq\([24]0000000\)": "the radio needs a CPU frequency of 80 MHz or more, and"
     " only USB can reach a node without it: use the setting cpu_mhz",
-    r"(u?os\.)?chdir\((?!'/'\)).*": "a board returns to / whenever the app waits: use full paths",
+    r"(u?os\.)?chdir\((?!'/'\)).*": "a board returns to / at each `await`: use full paths",
     r"(u?asyncio\.)?new_event_loop\(\)": "a new event loop drops the node's own task: remove the"
     " call, or use get_event_loop",
     _CHANGES_START_FILE: "main.py and boot.py start the node, which needs USB if they change:"
