@@ -100,6 +100,11 @@ class AppNode(SimulatedNode):
         if self.alive:  # The app may have restarted the node, or put it to sleep.
             self.wake()
 
+    def app_time_us(self) -> int:
+        """Return the time that the app has reached. While it blocks, that is ahead of the world."""
+        chip = self.platform.chip
+        return max(self.world.now_us, chip.ticks_us() if chip else 0)
+
     def _is_idle(self) -> bool:
         replica = self.running.replica
         has_work = self.has_input() or replica.jobs or replica.is_dirty

@@ -56,9 +56,8 @@ class Board:
         chip = self._node.platform.chip
         if chip:
             chip.catch_up()
-        chip_us = chip.ticks_us() if chip else 0
         # `max` includes the previous result, so that the time never goes backwards.
-        self._now_us = max(self._now_us, self._node.world.now_us, chip_us)
+        self._now_us = max(self._now_us, self._node.app_time_us())
         return self._now_us
 
     def set_chip(self, name: str) -> None:

@@ -1,6 +1,6 @@
-"""Finds the outputs that a test reads, but no app uses. These are off whatever the app does."""
+"""The outputs as a test sees them. One that no app uses is a mistake, since it is always off."""
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 from raftnow.host_ui.client.protocol.simulated import PartKind
 from raftnow.tools.board_sim.app_node import AppNode
@@ -12,13 +12,41 @@ _USES = {"lamp": "as an output", "lights": "for a NeoPixel strip"}
 class Outputs(Observer[AppNode]):
     """The outputs of all nodes together, because a standby may never create its own."""
 
-    def __init__(self) -> None:
+    def __init__(self, on_change: Callable[[], object]) -> None:
+        self._on_change = on_change
+        self._switching: AppNode | None = None  # the node for which `on_change` is running
         self._used: set[tuple[PartKind, int]] = set()
         self._expected: set[tuple[PartKind, int]] = set()
         self._expects_display = False
+        # An app that blocks runs ahead of the other nodes. So each node's latest changes are kept,
+        # as (the time in µs, the level of each pin from then on).
+        self._changes: dict[AppNode, list[tuple[int, dict[int, float]]]] = {}
 
     def output_changed(self, node: AppNode) -> None:
         self._used.update((part.kind, pin) for pin, part in node.circuit.outputs.items())
+        changes = self._changes.setdefault(node, [(0, {})])
+        levels = {pin: part.level for pin, part in node.circuit.outputs.items()}
+        changes.append((node.app_time_us(), levels))
+        while len(changes) > 1 and changes[1][0] <= node.world.now_us:
+            del changes[0]
+
+        self._switching = node
+        try:
+            self._on_change()
+        finally:
+            self._switching = None
+
+    def died(self, node: AppNode, how: str) -> None:
+        self._changes.pop(node, None)
+
+    def level(self, node: AppNode, pin: int) -> float:
+        """Return the level of `pin`. During `on_change`, that is its level at that change."""
+        if self._switching is not None and self._switching is not node:
+            now_us, _ = self._changes[self._switching][-1]
+            for since_us, levels in reversed(self._changes.get(node, [])):
+                if since_us <= now_us:
+                    return levels.get(pin, 0)
+        return node.output_level(pin)
 
     def expect(self, node: AppNode, kind: PartKind, pin: int) -> None:
         """Note that the test reads this output. Raises as `Circuit.check_pin` does."""

@@ -236,6 +236,9 @@ def contents(
             names = {attribute: getattr(random, attribute) for attribute in subset.names_in(name)}
             # Without a number, CPython would take the host's entropy, and no run would repeat.
             names["seed"] = lambda n=None, /: None if n is None else random.seed(n)
+            # Python 3.11 would accept a float like 64.0.
+            names["randint"] = lambda a, b, /: random.randint(*map(operator.index, (a, b)))
+            names["randrange"] = lambda *limits: random.randrange(*map(operator.index, limits))
         case "struct":
             names = {
                 attribute: _adapt_struct_function(getattr(struct, attribute))
@@ -410,10 +413,10 @@ class _Sleep:
                 f"MicroPython cannot sleep for over {_SLEEP_MAX_MS // 1000} s: use"
                 " a loop, or `asyncio.Event().wait()`"
             )
-        self._seconds = ms / 1000
+        self.seconds = ms / 1000
 
     def __await__(self) -> Generator[Any, None, None]:
-        return asyncio.sleep(self._seconds).__await__()
+        return asyncio.sleep(self.seconds).__await__()
 
 
 class ThreadSafeFlag:
@@ -468,11 +471,16 @@ async def _gather(*awaitables: Any, return_exceptions: bool = False) -> list[obj
                     task.remove_done_callback(callback)
 
 
-async def _wait_for(aw: Any, timeout: float | None) -> Any:
+def _sleep(t: float) -> _Sleep:
+    return _Sleep(int(1000 * t))
+
+
+async def _wait_for(aw: Any, timeout: Any, sleep: Callable[[Any], _Sleep] = _sleep) -> Any:
     """Imitate MicroPython's `wait_for`, which always starts a task. CPython's does not always."""
     task = _as_task(aw)
     if timeout is None:
         return await task
+    seconds = sleep(timeout).seconds  # A timeout has the limits of a sleep.
 
     def mark_as_awaited(task: asyncio.Task[object]) -> None:
         """Retrieve the exception of `task`, so that its failure does not end the app."""
@@ -481,7 +489,7 @@ async def _wait_for(aw: Any, timeout: float | None) -> Any:
 
     task.add_done_callback(mark_as_awaited)
     try:
-        await asyncio.wait([task], timeout=timeout)
+        await asyncio.wait([task], timeout=seconds)
     finally:
         # `cancel` returns False if the task has already finished.
         has_timed_out = task.cancel()
@@ -496,10 +504,10 @@ _ASYNCIO = {
     "ThreadSafeFlag": ThreadSafeFlag,
     "create_task": _create_task,
     "gather": _gather,
-    "sleep": lambda t: _Sleep(int(1000 * t)),
+    "sleep": _sleep,
     "sleep_ms": _Sleep,
     "wait_for": _wait_for,
-    "wait_for_ms": lambda aw, timeout: _wait_for(aw, timeout / 1000),
+    "wait_for_ms": lambda aw, timeout: _wait_for(aw, timeout, _Sleep),
 }
 
 

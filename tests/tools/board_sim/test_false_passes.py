@@ -1,5 +1,7 @@
 """What goes wrong on a board, but not in CPython, also goes wrong in a simulation."""
 
+import random
+
 import pytest
 
 from raftnow.host_ui.client.errors import UserError
@@ -59,6 +61,11 @@ async def main(cluster):
             " machine.Timer(0, period=50, callback=lambda _: flag.sett())",
             "sett",
         ),
+        ("random.randint(0, 128 / 2)", "TypeError"),
+        ("random.randrange(128 / 2)", "TypeError"),
+        ("await aio.wait_for_ms(flag.wait(), 1.5 * 1000)", "TypeError"),
+        ("await aio.wait_for(flag.wait(), 7 * 86400)", "cannot sleep"),
+        ("await aio.wait_for_ms(fail(0), None)", r"OSError\(0\)"),
         ("Marker._LIMIT", "no attribute '_LIMIT'"),
     ],
 )
@@ -85,6 +92,38 @@ def test_condition_sees_the_output_of_a_board_at_once(app_file):
         sim.always(lambda: seen.append((node.board.output(4), len(node.output))) or True)
 
     assert (1, 0) in seen
+
+
+PULSES = """
+import asyncio, machine, time
+async def pulse(pump):
+    pump.on()
+    time.sleep_ms(15)
+    pump.off()
+async def main(cluster):
+    pump = machine.Pin(4, machine.Pin.OUT)
+    while True:
+        %s await pulse(pump)
+        await asyncio.sleep_ms(20)
+"""
+
+
+def run_with_one_pump_at_most(app) -> None:
+    with Simulation(app, seed=random.getrandbits(30)) as sim:
+        sim.always(lambda: sum(node.pin(4) for node in sim.nodes) <= 1)
+        sim.run(3)
+        sim.chaos(10)
+
+
+def test_condition_sees_that_the_pulses_of_blocked_nodes_overlap(app_file):
+    with pytest.raises(SimulationFailure, match="not always true"):
+        run_with_one_pump_at_most(app_file(PULSES % "if True:"))
+
+
+@pytest.mark.costly
+@pytest.mark.filterwarnings("ignore:.*wears out")
+def test_pulses_inside_a_lock_do_not_overlap(app_file):
+    run_with_one_pump_at_most(app_file(PULSES % "async with cluster.lock('pump'):"))
 
 
 def test_thermometer_keeps_its_last_result_during_the_next_conversion(app_file):
