@@ -15,11 +15,11 @@ from typing import Any
 from raftnow.tools.app.packing import pack
 from raftnow.tools.board_sim.app_node import AppNode
 from raftnow.tools.sim.faults.random_faults import AssumedFaults, Faults, isolate
-from raftnow.tools.sim.observer import Observer
 from raftnow.tools.sim.workloads.holders import TTLS_MS
 from raftnow.tools.sim.workloads.liveness import demand, settle
 from raftnow.tools.sim.world import World
 from tests.rigs.common import child_apps, lock_apps
+from tests.rigs.common.overlaps import OverlapFinder
 from tests.rigs.fuzz.faults import RandomFaults
 
 ONE_OUTPUT = "one output"
@@ -46,12 +46,13 @@ _STAYING = (
 )
 
 
-class OutputRun(Observer[AppNode]):
+class OutputRun(OverlapFinder):
     """Apps that compete for one lock, and the last phase of their run. It takes World's options."""
 
     expired = ()  # No long timer of the firmware expires in this short phase.
 
     def __init__(self, seed: int, **options: Any) -> None:
+        super().__init__()
         self._random = Random(f"{seed}/outputs")
         # Each of these groups of apps is drawn equally often.
         self._app_groups = [_STAYING, list(lock_apps.BODIES)]
@@ -64,18 +65,9 @@ class OutputRun(Observer[AppNode]):
         self.world.network.silent_servers.add(lock_apps.SILENT_SERVER)
         self.world.own_app = {"app": self._random_app()}
 
-    def nodes_with_output_on(self) -> list[int]:
-        """Return the nodes whose output is on, whether or not their firmware runs."""
-        return [
-            node.id for node in self.world.nodes.values() if node.output_level(lock_apps.OUTPUT)
-        ]
-
-    def output_changed(self, node: AppNode) -> None:
-        """Check that at most one output is on. If exactly one is, count a lock acquisition."""
-        node_ids = self.nodes_with_output_on()
-        if len(node_ids) == 1:
-            self.world.checks.counts["locks"] += 1
-        elif len(node_ids) > 1:
+    def switched_on(self, node_ids: list[int]) -> None:
+        self.world.checks.counts["locks"] += 1
+        if len(node_ids) > 1:
             self.world.after(0, self._raise_violation, f"the outputs of nodes {node_ids} are on")
 
     def printed(self, node: AppNode, text: str) -> None:
@@ -109,7 +101,7 @@ class OutputRun(Observer[AppNode]):
         # The appended comment makes this a new app, even if the nodes already run "careful".
         self._push(lock_apps.source("careful").encode() + b"# the last\n")
         self.world.run(_CUT_OFF_MS)
-        demand(self.world, self.nodes_with_output_on, "an output that is on")
+        demand(self.world, self.active_nodes, "an output that is on")
         settle(self.world)
 
     def _random_app(self) -> bytes:
@@ -130,7 +122,7 @@ class OutputRun(Observer[AppNode]):
 
         The node is isolated, or reset, or both. A reset is either an orderly restart or a crash.
         """
-        for holder in self.nodes_with_output_on():
+        for holder in self.active_nodes():
             fault = self._random.choice(("isolation", "isolation", "restart", "crash"))
             should_reset = fault in ("restart", "crash")
             # Half of the resets come with an isolation.

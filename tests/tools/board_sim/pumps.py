@@ -1,32 +1,29 @@
 """Simulated nodes whose app drives an output that only one of them may switch on."""
 
 from raftnow.tools.board_sim.app_node import AppNode
-from raftnow.tools.sim.observer import Observer
 from raftnow.tools.sim.world import World
-from tests.rigs.common.lock_apps import LEFT_ON, OUTPUT
+from tests.rigs.common.lock_apps import LEFT_ON
+from tests.rigs.common.overlaps import OverlapFinder
 from tests.support.app_worlds import app_statuses
 
 
-class Pumps(Observer):
+class Pumps(OverlapFinder):
     """Three nodes that run `source`, one of which has switched its output on."""
 
     def __init__(self, source: str):
+        super().__init__()
         self.lines: list[str] = []
         self.overlaps: list[list[int]] = []
         self.world = World(1, 3, kind=AppNode, observers=[self], is_checked=False)
         self.world.own_app = {"app": source.encode()}
         [self.first] = self.world.run_until_true(self.active_nodes, 5000)
 
-    def active_nodes(self) -> list[int]:
-        """Return the nodes whose output is on, whether or not their firmware runs."""
-        return [node.id for node in self.world.nodes.values() if node.output_level(OUTPUT)]
-
     def printed(self, node, text) -> None:
         self.lines.append(text)
 
-    def output_changed(self, node) -> None:
-        if len(self.active_nodes()) > 1:
-            self.overlaps.append(self.active_nodes())
+    def switched_on(self, node_ids: list[int]) -> None:
+        if len(node_ids) > 1:
+            self.overlaps.append(node_ids)
 
     def cut_off_holder(self) -> None:
         """Partition the first holder from the other nodes."""
