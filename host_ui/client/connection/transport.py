@@ -91,7 +91,8 @@ class Transport:
             udp.setsockopt(socket.SOL_SOCKET, socket.SO_BROADCAST, 1)
             udp.bind(("", 0))
         else:
-            candidates = socket.getaddrinfo(self.host, self.port, type=socket.SOCK_DGRAM)
+            # A collector has no IPv6.
+            candidates = socket.getaddrinfo(self.host, self.port, socket.AF_INET, socket.SOCK_DGRAM)
             family, kind, _, _, address = candidates[0]
             udp = socket.socket(family, kind)
             # Only a connected socket reports ICMP port unreachable.

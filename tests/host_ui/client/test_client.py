@@ -664,3 +664,20 @@ def test_the_old_version_of_a_node_is_forgotten_after_its_update(client, node):
 
     client.datagram(node.says(ACK, 1), now_ms=0)
     assert client.other_versions == {}
+
+
+def test_write_of_an_expired_session_does_not_wait_for_writes_of_the_next_one(client, node):
+    open_session(client, node)
+    for index in range(8, 308):
+        client.datagram(result(node, client, client.set(3, 0, 0, 0), COMMITTED, index), now_ms=0)
+    answered, unanswered = client.set(3, 0, 1, now_ms=0), client.set(3, 1, 1, now_ms=0)
+    discard_sent(client)
+    client.datagram(result(node, client, answered, NO_SESSION), now_ms=0)
+    (opening,) = sent(client)
+    client.datagram(result(node, client, opening, COMMITTED, index=900), now_ms=0)
+    discard_sent(client)
+
+    client.tick(RESEND_MS)
+
+    expected = commands_entry(6, unanswered.sequence, 0, unanswered.data)
+    assert expected in [message.data for message in sent(client)]

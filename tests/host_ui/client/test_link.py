@@ -254,3 +254,22 @@ def test_collector_is_searched_for_on_every_interface(monkeypatch, simulated_tim
         link.wait_leader(WAIT_S)
 
     assert asked == {*transport.NEAR, "192.168.1.255"}
+
+
+def test_link_uses_the_ipv4_address_of_a_name_that_also_has_an_ipv6_address(monkeypatch):
+    """Most systems list ::1 first for "localhost", but a collector listens only on IPv4."""
+
+    def getaddrinfo(host, port, family=0, type=0):
+        addresses = {socket.AF_INET6: "::1", socket.AF_INET: "127.0.0.1"}
+        families = [family] if family else addresses
+        return [(each, type, 0, "", (addresses[each], port)) for each in families]
+
+    monkeypatch.setattr(socket, "getaddrinfo", getaddrinfo)
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as collector:
+        collector.bind(("127.0.0.1", 0))
+        collector.settimeout(WAIT_S)
+        _, port = collector.getsockname()
+        with Link("localhost", port, "test", bytes(16)) as link:
+            link.wait(0.01)
+
+            assert collector.recv(1500)
