@@ -3,6 +3,8 @@
 saved/<MAC address>/<date>/     a node's store, or the files of a board's earlier firmware
 saved/rebuild/<date>/           the store that a rebuild restores, and the old cluster file
 saved/destroy/<date>/           the cluster file
+saved/console/<date>/           the output of a board that has crashed with its new image
+saved/selftest-<date>/          the results of a self-test
 """
 
 import contextlib

@@ -16,6 +16,7 @@ from raftnow.host_ui.client.operations.faults import (
 )
 from raftnow.host_ui.client.operations.naming import with_names
 from raftnow.host_ui.client.operations.simulation_control import SimulationControl
+from raftnow.host_ui.client.protocol.requests import DONE
 from raftnow.host_ui.client.text.printing import echo
 from raftnow.tools.boards.reporter import ConsoleReporter
 from raftnow.tools.cli.common import ClusterFile, Yes, connect, fail
@@ -91,7 +92,7 @@ def fault(
     if wanted == Fault("heal"):
         for node in sorted(link.listed_nodes - {command.node for command in commands}):
             echo(f"{link.client.label(node)}: no answer")
-    raise typer.Exit(0 if all(command.state == "committed" for command in commands) else 1)
+    raise typer.Exit(0 if all(command.state == DONE for command in commands) else 1)
 
 
 def _heal_silent_nodes(link: Link, injector: FaultInjector, nodes: set[int]) -> None:

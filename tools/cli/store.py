@@ -219,7 +219,7 @@ def change(
     try:
         echo(run(cluster, node, write_and_describe))
     except KeyboardInterrupt:
-        fail("interrupted: the change may or may not be committed. 'raftnow get' tells which")
+        fail("interrupted: the change may or may not be committed. Check later with 'raftnow get'")
 
 
 def print_changes(cluster: str, key: str | None, seconds: float, as_json: bool) -> None:

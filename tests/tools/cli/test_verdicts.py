@@ -5,11 +5,16 @@ import asyncio
 import pytest
 
 import raftnow
+from raftnow.collector import protocol
+from raftnow.firmware.frame_types import ADMIN_REQUEST
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.host_ui.client.config.cluster_config import editing
+from raftnow.host_ui.client.protocol.client import Client
+from raftnow.raft.wire.framing import TYPE_AT
 from raftnow.tools.app import packing
 from raftnow.tools.cli import apps
 from raftnow.tools.cluster import settings
+from raftnow.tools.cluster.status import facts
 from raftnow.tools.sim.observer import Observer
 from tests.support.cli import DEGRADED, output_of
 from tests.support.demo_cluster import DemoCluster
@@ -155,3 +160,32 @@ def test_push_of_settings_warns_of_a_silent_member_that_the_file_lacks(demo):
         del cluster.boards[3]
 
     assert "lacks node 4" in output_of("config", "push", on=demo, code=1)
+
+
+def test_removal_of_a_learner_fails_if_it_is_lost_with_the_leader(demo):
+    def isolate_leader(datagram):
+        is_frame = protocol.kind_of(datagram) == protocol.SEND
+        if is_frame and datagram[protocol.CONTENT_AT + TYPE_AT] == ADMIN_REQUEST:
+            demo.world.links.cut_link(1, 2)
+            demo.world.links.cut_link(1, 3)
+
+    demo.kill(4)
+    demo.network.loses = isolate_leader
+    before = demo.cluster.path.read_text("utf-8")
+
+    assert "still a member" in output_of("cluster", "remove", "4", "--yes", on=demo, code=1)
+    assert demo.cluster.path.read_text("utf-8") == before
+
+
+def test_status_counts_a_frame_with_another_secret_during_its_questions(demo, monkeypatch):
+    def hear_stranger(link, *arguments):
+        link.client._receive((0, 0, bytes(6), received.frame), link.now_ms())
+        return find_time(link, *arguments)
+
+    stranger = Client(demo.name, bytes(32), bytes)
+    stranger.read(1, now_ms=0)
+    (received,) = stranger.received()
+    find_time = facts._find_time
+    monkeypatch.setattr(facts, "_find_time", hear_stranger)
+
+    assert "another secret" in output_of("status", on=demo, code=DEGRADED)

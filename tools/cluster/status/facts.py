@@ -200,6 +200,9 @@ def gather(cluster: ClusterConfig, seconds: float) -> Facts:
                 break
             is_second_round = True
         now_ms = link.now_ms()
+        # These have gone on counting during the questions.
+        found["lost_datagrams"] = link.client.subscription.lost
+        found["wrong_secret_frames"] = link.client.wrong_secret_frames
 
     leader = present.node if present else None
     if present and present.is_distant:
