@@ -1,52 +1,68 @@
 """The outputs as a test sees them. One that no app uses is a mistake, since it is always off."""
 
+from collections import defaultdict, deque
 from collections.abc import Callable, Iterator
 
-from raftnow.host_ui.client.protocol.simulated import PartKind
+from raftnow.host_ui.client.protocol.simulated import Part, PartKind
 from raftnow.tools.board_sim.app_node import AppNode
 from raftnow.tools.sim.observer import Observer
 
+_Parts = dict[int, Part]
 _USES = {"lamp": "as an output", "lights": "for a NeoPixel strip"}
 
 
 class Outputs(Observer[AppNode]):
-    """The outputs of all nodes together, because a standby may never create its own."""
+    """The outputs of all nodes together, because a standby may never create its own.
 
-    def __init__(self, on_change: Callable[[], object]) -> None:
-        self._on_change = on_change
-        self._switching: AppNode | None = None  # the node for which `on_change` is running
+    A step in which an app blocks is simulated at once, so its outputs run ahead of the other
+    nodes'. `check` sees each change only when the world's time has reached it.
+    """
+
+    def __init__(self, check: Callable[[], object]) -> None:
+        self._check = check
+        self._is_checking = False
+        self._reached: dict[AppNode, _Parts] = {}
+        self._ahead: defaultdict[AppNode, deque[_Parts]] = defaultdict(deque)
         self._used: set[tuple[PartKind, int]] = set()
         self._expected: set[tuple[PartKind, int]] = set()
         self._expects_display = False
-        # An app that blocks runs ahead of the other nodes. So each node's latest changes are kept,
-        # as (the time in µs, the level of each pin from then on).
-        self._changes: dict[AppNode, list[tuple[int, dict[int, float]]]] = {}
 
-    def output_changed(self, node: AppNode) -> None:
-        self._used.update((part.kind, pin) for pin, part in node.circuit.outputs.items())
-        changes = self._changes.setdefault(node, [(0, {})])
-        levels = {pin: part.level for pin, part in node.circuit.outputs.items()}
-        changes.append((node.app_time_us(), levels))
-        while len(changes) > 1 and changes[1][0] <= node.world.now_us:
-            del changes[0]
+    def of(self, node: AppNode) -> _Parts:
+        """Return the outputs of `node`, by pin."""
+        if self._is_checking and self._ahead[node]:
+            return self._reached[node]
+        return node.circuit.outputs
 
-        self._switching = node
+    def check(self) -> None:
+        """Call the constructor's `check`, with the outputs of all nodes at the world's time."""
+        self._is_checking = True
         try:
-            self._on_change()
+            self._check()
         finally:
-            self._switching = None
+            self._is_checking = False
+
+    def booted(self, node: AppNode) -> None:
+        self._reached[node] = dict(node.circuit.outputs)  # Outputs survive a reset.
 
     def died(self, node: AppNode, how: str) -> None:
-        self._changes.pop(node, None)
+        self._ahead.pop(node, None)
+        self.check()
 
-    def level(self, node: AppNode, pin: int) -> float:
-        """Return the level of `pin`. During `on_change`, that is its level at that change."""
-        if self._switching is not None and self._switching is not node:
-            now_us, _ = self._changes[self._switching][-1]
-            for since_us, levels in reversed(self._changes.get(node, [])):
-                if since_us <= now_us:
-                    return levels.get(pin, 0)
-        return node.output_level(pin)
+    def output_changed(self, node: AppNode) -> None:
+        parts = dict(node.circuit.outputs)
+        self._used.update((part.kind, pin) for pin, part in parts.items())
+        ahead = self._ahead[node]
+        if ahead or node.app_time_us() > node.world.now_us:
+            ahead.append(parts)
+            node.world.at(node.app_time_us(), self._reach_next, node, ahead)
+        else:
+            self._reached[node] = parts
+        self.check()  # also if it is ahead: a condition may read the user's hardware
+
+    def _reach_next(self, node: AppNode, ahead: deque[_Parts]) -> None:
+        if ahead is self._ahead[node]:  # Otherwise the node has died since.
+            self._reached[node] = ahead.popleft()
+            self.check()
 
     def expect(self, node: AppNode, kind: PartKind, pin: int) -> None:
         """Note that the test reads this output. Raises as `Circuit.check_pin` does."""

@@ -1,6 +1,8 @@
 """What goes wrong on a board, but not in CPython, also goes wrong in a simulation."""
 
 import random
+from contextlib import nullcontext
+from itertools import combinations
 
 import pytest
 
@@ -124,6 +126,37 @@ def test_condition_sees_that_the_pulses_of_blocked_nodes_overlap(app_file):
 @pytest.mark.filterwarnings("ignore:.*wears out")
 def test_pulses_inside_a_lock_do_not_overlap(app_file):
     run_with_one_pump_at_most(app_file(PULSES % "async with cluster.lock('pump'):"))
+
+
+TIMED_PULSE = """
+import asyncio, machine, time
+async def main(cluster):
+    pump = machine.Pin(4, machine.Pin.OUT)
+    start = machine.Pin(5, machine.Pin.IN)
+    on_ms, off_ms = %r[cluster.node.id - 1]
+    while not start.value():
+        await asyncio.sleep_ms(1)
+    time.sleep_us(1000 * on_ms)
+    pump.on()
+    time.sleep_us(1000 * (off_ms - on_ms))
+    pump.off()
+"""
+
+
+@pytest.mark.costly
+def test_condition_fails_exactly_if_two_pulses_overlap(app_file):
+    edges_ms = set(random.sample(range(0, 60, 2), 4))
+    for chosen in combinations(edges_ms, 2):
+        first, second = sorted(chosen), sorted(edges_ms.difference(chosen))
+        overlaps = max(first[0], second[0]) < min(first[1], second[1])
+        verdict = pytest.raises(SimulationFailure, match="always") if overlaps else nullcontext()
+
+        with verdict, Simulation(app_file(TIMED_PULSE % [first, second]), nodes=2) as sim:
+            sim.always(lambda: sum(node.pin(4) for node in sim.nodes) <= 1)
+            sim.run(2)
+            for node in sim.nodes:
+                node.press(5)
+            sim.run(0.2)
 
 
 def test_thermometer_keeps_its_last_result_during_the_next_conversion(app_file):
