@@ -136,7 +136,7 @@ def remove_before(departure: Departure, cluster: ClusterConfig) -> None:
     """Remove a node that `must_leave_first`, while it still runs. Raises BoardError."""
     try:
         with Link.to(cluster) as link:
-            remove_member(link, departure.node)
+            remove_member(link, departure.node, may_rejoin=True)
     except LinkError as error:
         text = f"{departure.label} can leave only while the other voter is on: {error}"
         raise BoardError(text) from None

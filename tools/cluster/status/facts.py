@@ -52,8 +52,6 @@ class Waiting(Problem):
 class _GeneralFindings(TypedDict):
     """What the link, the cluster file and the gateway tell."""
 
-    lost_datagrams: int
-    wrong_secret_frames: int
     restore_from: str | None  # the backup that an unfinished rebuild must restore
     bytes_max: int  # according to the cluster file
     may_sleep: list[int]
@@ -85,6 +83,8 @@ class Findings(_GeneralFindings, _LeaderFindings):
     differences: list[Problem]  # between the nodes' settings and the cluster file
     waiting: list[Waiting]
     dropped_frames: int
+    lost_datagrams: int
+    wrong_secret_frames: int
 
 
 @dataclass
@@ -200,9 +200,6 @@ def gather(cluster: ClusterConfig, seconds: float) -> Facts:
                 break
             is_second_round = True
         now_ms = link.now_ms()
-        # These have gone on counting during the questions.
-        found["lost_datagrams"] = link.client.subscription.lost
-        found["wrong_secret_frames"] = link.client.wrong_secret_frames
 
     leader = present.node if present else None
     if present and present.is_distant:
@@ -259,6 +256,9 @@ def _ask_nodes(
         "differences": settings_problems(cluster, settings),
         "waiting": _waiting_to_join(link, leader, hellos),
         "dropped_frames": _dropped_frames(link, model),
+        # These two come last, because they go on counting during the questions.
+        "lost_datagrams": link.client.subscription.lost,
+        "wrong_secret_frames": link.client.wrong_secret_frames,
     }
     if leader:
         excused = {leader, *cluster.sleepers, *unanswered, *found["diverged"]}
@@ -300,8 +300,6 @@ def _general_findings(
     link: Link, cluster: ClusterConfig, leader: int | None, members: dict[int, int]
 ) -> _GeneralFindings:
     found: _GeneralFindings = {
-        "lost_datagrams": link.client.subscription.lost,
-        "wrong_secret_frames": link.client.wrong_secret_frames,
         "restore_from": cluster.restore_from,
         "bytes_max": cluster.bytes_max,
         "may_sleep": cluster.sleepers,
