@@ -107,8 +107,6 @@ class TimeChart(Canvas):
                 ticks.append((x, clock_time(unix_ms, with_ms=False)))
         return ticks
 
-    # Qt event handlers.
-
     def paint(self, painter: QPainter) -> None:
         """Draw the time axis, the chart's contents, and a line at the playback position."""
         bottom = self.bottom_px()
@@ -124,6 +122,8 @@ class TimeChart(Canvas):
         x = self.x_of(self.player.at_ms)
         painter.setPen(QPen(QColor(look.text), 2))
         painter.drawLine(QPointF(x, 0), QPointF(x, bottom))
+
+    # Qt event handlers.
 
     def wheelEvent(self, event: QWheelEvent) -> None:
         """Zoom in when the wheel turns up, and out when it turns down."""

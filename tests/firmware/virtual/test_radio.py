@@ -136,7 +136,7 @@ def test_stalled_transmitter_is_detected_after_one_frame(boards):
     start(boards, "A", leak_after=30)
 
     def send(count):
-        """Send `count` frames, and return how many have been sent and have failed in all."""
+        """Send `count` frames, and return (frames sent so far, failures in a row)."""
         loop = f"for i in range({count}): radio.send(frame); time.sleep_ms(3)"
         return eval(answer(boards, "A", f"exec({loop!r}); radio.sent, radio._failures"))
 
