@@ -121,11 +121,6 @@ class AppNode(SimulatedNode):
 
     # Pins
 
-    def output_level(self, pin: int) -> float:
-        """Return the level or duty cycle of an output, whether or not the firmware is running."""
-        output = self.circuit.outputs.get(pin)
-        return output.level if output else 0
-
     def set_input(self, pin: int, value: float) -> None:
         self.circuit.user_inputs[pin] = float(value)
         self._check_inputs()

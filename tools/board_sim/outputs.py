@@ -14,13 +14,14 @@ _USES = {"lamp": "as an output", "lights": "for a NeoPixel strip"}
 class Outputs(Observer[AppNode]):
     """The outputs of all nodes together, because a standby may never create its own.
 
-    A step in which an app blocks is simulated at once, so its outputs run ahead of the other
-    nodes'. `check` sees each change only when the world's time has reached it.
+    `check` is called at each change. But a step in which an app blocks is simulated at once, so
+    two nodes' pulses would never meet. The changes of such a step are therefore replayed: `check`
+    is called again when the world reaches their time, and sees all outputs as of that time.
     """
 
     def __init__(self, check: Callable[[], object]) -> None:
         self._check = check
-        self._is_checking = False
+        self._is_replaying = False
         self._reached: dict[AppNode, _Parts] = {}
         self._ahead: defaultdict[AppNode, deque[_Parts]] = defaultdict(deque)
         self._used: set[tuple[PartKind, int]] = set()
@@ -29,40 +30,46 @@ class Outputs(Observer[AppNode]):
 
     def of(self, node: AppNode) -> _Parts:
         """Return the outputs of `node`, by pin."""
-        if self._is_checking and self._ahead[node]:
+        if self._is_replaying and self._ahead[node]:
             return self._reached[node]
         return node.circuit.outputs
 
-    def check(self) -> None:
-        """Call the constructor's `check`, with the outputs of all nodes at the world's time."""
-        self._is_checking = True
-        try:
-            self._check()
-        finally:
-            self._is_checking = False
+    def skip_replay(self, node: AppNode) -> None:
+        """Do not replay the changes that `node` has made so far."""
+        self._ahead.pop(node, None)
+        self._reached[node] = dict(node.circuit.outputs)
 
     def booted(self, node: AppNode) -> None:
-        self._reached[node] = dict(node.circuit.outputs)  # Outputs survive a reset.
+        self.skip_replay(node)
 
     def died(self, node: AppNode, how: str) -> None:
-        self._ahead.pop(node, None)
-        self.check()
+        self.skip_replay(node)
 
     def output_changed(self, node: AppNode) -> None:
         parts = dict(node.circuit.outputs)
         self._used.update((part.kind, pin) for pin, part in parts.items())
+        self._check()
+
         ahead = self._ahead[node]
         if ahead or node.app_time_us() > node.world.now_us:
             ahead.append(parts)
             node.world.at(node.app_time_us(), self._reach_next, node, ahead)
         else:
             self._reached[node] = parts
-        self.check()  # also if it is ahead: a condition may read the user's hardware
+            if any(self._ahead.values()):
+                self._check_reached()
 
     def _reach_next(self, node: AppNode, ahead: deque[_Parts]) -> None:
-        if ahead is self._ahead[node]:  # Otherwise the node has died since.
+        if ahead is self._ahead[node]:  # Otherwise this replay has been skipped.
             self._reached[node] = ahead.popleft()
-            self.check()
+            self._check_reached()
+
+    def _check_reached(self) -> None:
+        self._is_replaying = True
+        try:
+            self._check()
+        finally:
+            self._is_replaying = False
 
     def expect(self, node: AppNode, kind: PartKind, pin: int) -> None:
         """Note that the test reads this output. Raises as `Circuit.check_pin` does."""

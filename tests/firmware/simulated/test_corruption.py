@@ -13,6 +13,7 @@ from raftnow.firmware.store.kvstore import add_command, set_command
 from raftnow.tools.board_sim.app_node import AppNode
 from raftnow.tools.build import ROOT
 from raftnow.tools.sim.world import World
+from tests.rigs.common.outputs import output_level
 from tests.support.harness.marks import slow_except
 
 WAIT_MS = 10_000
@@ -25,7 +26,7 @@ def unchecked_world(seed: int, nodes: int, voters: int) -> World[AppNode]:
 
 
 def pumping_nodes(world: World[AppNode]) -> list[int]:
-    return [node.id for node in world.alive() if node.output_level(PUMP_PIN)]
+    return [node.id for node in world.alive() if output_level(node, PUMP_PIN)]
 
 
 def diverged_nodes(world: World[AppNode]) -> list[int]:

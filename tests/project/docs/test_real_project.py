@@ -15,6 +15,7 @@ from raftnow.tools.board_sim.hardware import attach
 from raftnow.tools.build import ROOT
 from raftnow.tools.demo.demo import Demo
 from tests.project.docs.documents import python_files
+from tests.rigs.common.outputs import output_level
 from tests.support.cli import run_cli
 
 PAGE = ROOT / "docs" / "tutorial" / "a-real-project.md"
@@ -80,7 +81,7 @@ def test_logs_show_the_fault_and_the_pushed_fix_ends_it(simulated_time):
         east.set_input(slider, percent)
         # Wait for the app's next measurement, and for the fan to react.
         time.sleep(6.5)
-        return fan.output_level(FAN)
+        return output_level(fan, FAN)
 
     with demo:
         # The first version has a flaw: the fan switches every time the humidity crosses 65%.

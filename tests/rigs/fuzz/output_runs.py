@@ -19,7 +19,7 @@ from raftnow.tools.sim.workloads.holders import TTLS_MS
 from raftnow.tools.sim.workloads.liveness import demand, settle
 from raftnow.tools.sim.world import World
 from tests.rigs.common import child_apps, lock_apps
-from tests.rigs.common.overlaps import OverlapFinder
+from tests.rigs.common.outputs import OverlapFinder
 from tests.rigs.fuzz.faults import RandomFaults
 
 ONE_OUTPUT = "one output"

@@ -3,7 +3,7 @@
 from raftnow.tools.board_sim.app_node import AppNode
 from raftnow.tools.sim.world import World
 from tests.rigs.common.lock_apps import LEFT_ON
-from tests.rigs.common.overlaps import OverlapFinder
+from tests.rigs.common.outputs import OverlapFinder
 from tests.support.app_worlds import app_statuses
 
 

@@ -159,6 +159,23 @@ def test_condition_fails_exactly_if_two_pulses_overlap(app_file):
             sim.run(0.2)
 
 
+SWITCHES_LATE = "pump = machine.Pin(4, machine.Pin.OUT); time.sleep_ms(15); pump.off(); pump.on()"
+
+
+def test_condition_sees_a_change_in_the_last_step_of_a_test(app_file):
+    app = app_file(APP % SWITCHES_LATE)
+    with pytest.raises(SimulationFailure, match="always"), Simulation(app, nodes=1) as sim:
+        sim.always(lambda: not sim.node(1).pin(4))
+        sim.run_until(lambda: sim.node(1).pin(4))
+
+
+def test_new_condition_is_not_shown_changes_that_the_test_has_already_seen(app_file):
+    with Simulation(app_file(APP % SWITCHES_LATE), nodes=1) as sim:
+        sim.run_until(lambda: sim.node(1).pin(4))
+        sim.always(lambda: sim.node(1).pin(4))
+        sim.run(0.1)
+
+
 def test_thermometer_keeps_its_last_result_during_the_next_conversion(app_file):
     line = (
         "d = ds18x20.DS18X20(onewire.OneWire(machine.Pin(4))); d.convert_temp(); await sleep(1);"

@@ -3,6 +3,7 @@
 import pytest
 
 from raftnow.testing import Simulation, SimulationFailure
+from tests.rigs.common.outputs import output_level
 from tests.support.app_worlds import IDLE, boots, push, texts, world_running
 from tests.support.second_runs import BUTTON, ENDINGS, LAMP, LEAVES_HANDLERS, VALVE
 
@@ -20,8 +21,8 @@ def test_handlers_run_until_the_next_start_and_pins_keep_their_levels():
 
     assert {"OLD TIMER", "OLD HANDLER"} <= set(texts(output))
     assert texts(output)[-2:] == ["SECOND RUN", "DONE"]
-    assert node.output_level(VALVE) == 0
-    assert node.output_level(LAMP) == 1
+    assert output_level(node, VALVE) == 0
+    assert output_level(node, LAMP) == 1
 
 
 def test_timers_of_an_app_that_has_exited_run_until_the_next_push():
@@ -37,7 +38,7 @@ def test_timers_of_an_app_that_has_exited_run_until_the_next_push():
 def test_app_that_is_out_of_memory_loses_its_timers_at_once():
     world, _ = world_running(LEAVES_HANDLERS.replace(OUTAGE, "MemoryError"), for_ms=700)
 
-    assert world.nodes[1].output_level(VALVE) == 1
+    assert output_level(world.nodes[1], VALVE) == 1
 
 
 def test_power_cut_between_two_runs_stops_the_timers():

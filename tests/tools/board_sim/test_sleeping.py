@@ -10,6 +10,7 @@ from raftnow.tools.app.packing import pack
 from raftnow.tools.board_sim import app_platform
 from tests.rigs.bench.sleeping import SLEEPS, measure
 from tests.rigs.common import lock_apps
+from tests.rigs.common.outputs import output_level
 from tests.support import sleeping_apps
 from tests.support.app_worlds import IDLE, app_statuses, boots, push, texts, world_running
 from tests.support.cli import output_of
@@ -109,7 +110,7 @@ def test_holders_that_never_await_are_replaced(slow_chip, work):
 
     world.admin.push(pack({"idle": IDLE.encode()}).bundle)
     assert world.run_until_true(lambda: texts(output).count("idle") == 3, 20_000), output
-    assert not any(node.output_level(lock_apps.OUTPUT) for node in world.alive())
+    assert not any(output_level(node, lock_apps.OUTPUT) for node in world.alive())
 
 
 @pytest.mark.parametrize(

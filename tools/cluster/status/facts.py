@@ -256,7 +256,7 @@ def _ask_nodes(
         "differences": settings_problems(cluster, settings),
         "waiting": _waiting_to_join(link, leader, hellos),
         "dropped_frames": _dropped_frames(link, model),
-        # These two come last, because they go on counting during the questions.
+        # These two have gone on counting during the questions above.
         "lost_datagrams": link.client.subscription.lost,
         "wrong_secret_frames": link.client.wrong_secret_frames,
     }

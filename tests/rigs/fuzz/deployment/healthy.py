@@ -13,6 +13,7 @@ from raftnow.firmware.store.kvstore import delete_command
 from raftnow.raft.wire.message import COMMITTED
 from raftnow.tools.cluster.status import Report
 from raftnow.tools.sim.world import CLUSTER
+from tests.rigs.common.outputs import output_level
 from tests.rigs.fuzz.deployment import apps
 from tests.rigs.fuzz.deployment.deployment import Deployment
 from tests.rigs.fuzz.deployment.invariants import Invariants
@@ -63,7 +64,7 @@ def _pass_on(claim: Claim, lock: str) -> None:
 
     claim.note(f"node {holder.id} leaves the {lock}")
     holder.set_input(apps.MUST_LEAVE, True)
-    claim.demand("end of the holder's body", lambda: not holder.output_level(apps.LOCKS[lock]))
+    claim.demand("end of the holder's body", lambda: not output_level(holder, apps.LOCKS[lock]))
     deployment.world.run(_RETRY_MS)  # The standbys get the first try.
     holder.set_input(apps.MUST_LEAVE, False)
     claim.demand(f"holder of the free {lock}", lambda: claim.invariants.holders(lock))

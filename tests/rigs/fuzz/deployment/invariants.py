@@ -21,6 +21,7 @@ from raftnow.tools.sim.checks.invariants import Checks
 from raftnow.tools.sim.checks.safety import Seen
 from raftnow.tools.sim.observer import Observer
 from raftnow.tools.sim.workloads.histories import check_linearizability, recording_replica
+from tests.rigs.common.outputs import output_level
 from tests.rigs.fuzz.deployment import apps
 from tests.rigs.fuzz.deployment.deployment import Deployment, DeploymentNode
 
@@ -169,7 +170,7 @@ class Invariants(Observer[DeploymentNode]):
 
     def holders(self, lock: str) -> list[DeploymentNode]:
         """Return the nodes that have the output of `lock` on."""
-        return [node for node in self.world.nodes.values() if node.output_level(apps.LOCKS[lock])]
+        return [node for node in self.world.nodes.values() if output_level(node, apps.LOCKS[lock])]
 
     def output_changed(self, node: DeploymentNode) -> None:
         """For each lock, check that at most one node has the lock's output switched on."""

@@ -1,10 +1,16 @@
-"""Finds the moments at which several simulated nodes have the output of lock_apps.py on."""
+"""The outputs of simulated nodes, and when several nodes have that of lock_apps.py on."""
 
 from raftnow.tools.board_sim.app_node import BOOT_MS, AppNode
 from raftnow.tools.board_sim.fake_chip import Reset
 from raftnow.tools.sim.observer import Observer
 from raftnow.tools.sim.world import World
 from tests.rigs.common.lock_apps import OUTPUT
+
+
+def output_level(node: AppNode, pin: int) -> float:
+    """Return the level or duty cycle of an output, whether or not the firmware is running."""
+    output = node.circuit.outputs.get(pin)
+    return output.level if output else 0
 
 
 class OverlapFinder(Observer[AppNode]):
@@ -26,11 +32,11 @@ class OverlapFinder(Observer[AppNode]):
 
     def active_nodes(self) -> list[int]:
         """Return the nodes whose output is on, whether or not their firmware runs."""
-        return [node.id for node in self.world.nodes.values() if node.output_level(OUTPUT)]
+        return [node.id for node in self.world.nodes.values() if output_level(node, OUTPUT)]
 
     def output_changed(self, node: AppNode) -> None:
         now_us = node.app_time_us()
-        if not node.output_level(OUTPUT):
+        if not output_level(node, OUTPUT):
             self._note_off(node)
         elif node.id not in self._on:
             self._on.add(node.id)
