@@ -15,13 +15,14 @@ class Outputs(Observer[AppNode]):
     """The outputs of all nodes together, because a standby may never create its own.
 
     `check` is called at each change. But a step in which an app blocks is simulated at once, so
-    two nodes' pulses would never meet. The changes of such a step are therefore replayed: `check`
-    is called again when the world reaches their time, and sees all outputs as of that time.
+    two nodes' pulses would never meet. If another node switches during such a step, the changes are
+    replayed: `check` is called again at the time of each, and sees all outputs as of that time.
     """
 
     def __init__(self, check: Callable[[], object]) -> None:
         self._check = check
         self._is_replaying = False
+        self._must_replay = False
         self._reached: dict[AppNode, _Parts] = {}
         self._ahead: defaultdict[AppNode, deque[_Parts]] = defaultdict(deque)
         self._used: set[tuple[PartKind, int]] = set()
@@ -50,14 +51,16 @@ class Outputs(Observer[AppNode]):
         self._used.update((part.kind, pin) for pin, part in parts.items())
         self._check()
 
+        blocked = {each for each, changes in self._ahead.items() if changes}
+        if blocked != {node}:
+            self._must_replay = bool(blocked)
         ahead = self._ahead[node]
         if ahead or node.app_time_us() > node.world.now_us:
             ahead.append(parts)
             node.world.at(node.app_time_us(), self._reach_next, node, ahead)
         else:
             self._reached[node] = parts
-            if any(self._ahead.values()):
-                self._check_reached()
+            self._check_reached()
 
     def _reach_next(self, node: AppNode, ahead: deque[_Parts]) -> None:
         if ahead is self._ahead[node]:  # Otherwise this replay has been skipped.
@@ -65,6 +68,8 @@ class Outputs(Observer[AppNode]):
             self._check_reached()
 
     def _check_reached(self) -> None:
+        if not self._must_replay:
+            return
         self._is_replaying = True
         try:
             self._check()

@@ -2,7 +2,7 @@
 
 import random
 from contextlib import nullcontext
-from itertools import combinations
+from itertools import combinations, groupby
 
 import pytest
 
@@ -159,21 +159,33 @@ def test_condition_fails_exactly_if_two_pulses_overlap(app_file):
             sim.run(0.2)
 
 
-SWITCHES_LATE = "pump = machine.Pin(4, machine.Pin.OUT); time.sleep_ms(15); pump.off(); pump.on()"
+SWITCHES_LATE = (
+    "pump = machine.Pin(4, machine.Pin.OUT); await sleep(0.5);"
+    " time.sleep_us(80_000); pump.off(); pump.on()"
+)
 
 
 def test_condition_sees_a_change_in_the_last_step_of_a_test(app_file):
     app = app_file(APP % SWITCHES_LATE)
-    with pytest.raises(SimulationFailure, match="always"), Simulation(app, nodes=1) as sim:
+    with pytest.raises(SimulationFailure, match="not always true"), Simulation(app, nodes=1) as sim:
         sim.always(lambda: not sim.node(1).pin(4))
         sim.run_until(lambda: sim.node(1).pin(4))
 
 
 def test_new_condition_is_not_shown_changes_that_the_test_has_already_seen(app_file):
-    with Simulation(app_file(APP % SWITCHES_LATE), nodes=1) as sim:
-        sim.run_until(lambda: sim.node(1).pin(4))
+    with Simulation(app_file(APP % SWITCHES_LATE)) as sim:
+        sim.run_until(lambda: all(node.pin(4) for node in sim.nodes))
         sim.always(lambda: sim.node(1).pin(4))
         sim.run(0.1)
+
+
+def test_condition_sees_the_changes_of_a_single_blocked_node_once_and_in_order(app_file):
+    levels = []
+    with Simulation(app_file(APP % (SWITCHES_LATE + "; pump.off()")), nodes=1) as sim:
+        sim.always(lambda: levels.append(sim.node(1).pin(4)) is None)
+        sim.run(1)
+
+    assert [level for level, _ in groupby(levels)] == [0, 1, 0]
 
 
 def test_thermometer_keeps_its_last_result_during_the_next_conversion(app_file):
