@@ -91,6 +91,9 @@ class MqttUser(MqttClient):
         self.until(self.has_space)
         self.subscribe({self._base + "#": STATE_OPTIONS, "homeassistant/#": STATE_OPTIONS})
 
+    def close(self) -> None:
+        self._stream.close()
+
     @staticmethod
     def _now_ms() -> int:
         return int(time.monotonic() * 1000)
