@@ -118,4 +118,4 @@ def test_counter_that_ends_below_an_acknowledged_sum_has_lost_a_write():
 def test_final_state_of_a_write_becomes_its_result_code(state, code, recorded):
     command = Command(1, 2, 0, "", state=state, code=code)
 
-    assert write_of("a", 10, command).code == recorded
+    assert write_of("a", 10, 20, command).code == recorded
