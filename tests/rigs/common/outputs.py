@@ -20,7 +20,7 @@ class OverlapFinder(Observer[AppNode]):
     Here, that output counts as on until the time that its own node had reached.
     """
 
-    world: World
+    world: World[AppNode]
 
     def __init__(self) -> None:
         self._on: set[int] = set()
