@@ -1,5 +1,7 @@
 """An output that a lock guards goes off, no matter how the body, the app or the firmware ends."""
 
+import time
+
 import pytest
 
 from tests.firmware.virtual.pumps import Pumps
@@ -77,6 +79,20 @@ def test_ctrl_c_runs_every_finally_wherever_it_arrives(statement):
         assert app_endings.cleaned_up_tasks(console.splitlines()) == app_endings.TASKS
 
 
+@pytest.mark.parametrize("statement", ["await forever()", "time.sleep(1000)"])
+def test_repeated_ctrl_c_does_not_cut_a_finally_block_short(statement):
+    source = app_with_lock_body(statement)
+    slowly_off = "    for relay in range(30): time.sleep_ms(10)\n            pump.off()"
+    with Pumps(source.replace("    pump.off()", slowly_off)) as pumps:
+        for _ in range(20):
+            time.sleep(0.047)
+            pumps.boards.type("node1", "\x03")
+        pumps.boards.wait_for("node1", STOPPED)
+
+        assert not pumps.active_boards()
+        assert pumps.boots() == [1]
+
+
 def test_ctrl_c_forcibly_ends_a_lock_body_that_ignores_its_cancellation():
     with Pumps(lock_apps.source("bare except", TTL_S)) as pumps:
         press_ctrl_c(pumps, until=LATE)
@@ -111,6 +127,18 @@ def test_output_is_off_before_the_chip_is_reset(statement):
 
         assert LATE not in console
         assert LEFT_ON not in console
+        assert not pumps.active_boards()
+
+
+@pytest.mark.parametrize(
+    "statement",
+    ["machine._chip.panic()", "machine.WDT(timeout=1); time.sleep_us(50_000)"],
+    ids=["panic", "watchdog"],
+)
+def test_output_is_released_if_crashes_keep_the_app_from_starting(statement):
+    with Pumps(app_with_lock_body(f"await asyncio.sleep(0.5); {statement}")) as pumps:
+        pumps.boards.wait_for("node1", "has crashed repeatedly")
+
         assert not pumps.active_boards()
 
 
