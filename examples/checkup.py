@@ -14,6 +14,7 @@ BUTTON = 0
 
 
 async def main(cluster):
+    # Not declared with `cluster.output`, because this app tests that force releases a plain pin.
     led = Pin(LED, Pin.OUT, value=0)
     button = Pin(BUTTON, Pin.IN, Pin.PULL_UP)
     hangs = False

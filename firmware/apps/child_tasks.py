@@ -186,7 +186,10 @@ class ChildTasks:
             is_resuming = child.awaited and child.awaited.done()
             if is_orphan and not is_resuming and not self.is_cleaning_up(child.task):
                 orphans.append(child)
-                text = "the task of %s ends with the lock %r: to keep it, start it outside"
+                text = (
+                    "the task of %s ends with the lock %r: to keep it, start it outside,"
+                    " but only if its pins are declared with cluster.output"
+                )
                 self._warn(text, child)
 
         # A task that waits for an older one then passes its cancellation on before that one runs.

@@ -94,6 +94,7 @@ class StubPin:
 
     handler = None
     __init__ = nothing
+    __call__ = nothing
 
     def irq(self, handler: object) -> None:
         StubPin.handler = handler
@@ -132,6 +133,8 @@ def put_modules(
             RTC=Fake(memory=lambda *data: b"", datetime=nothing),
             Timer=StubTimer,
             Pin=StubPin,
+            Signal=None,
+            PWM=None,
             freq=nothing,
         ),
         esp32=Fake(

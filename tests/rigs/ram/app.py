@@ -1,10 +1,12 @@
-"""The app of `make ram`. It holds a lock, prints, and its tasks keep writing.
+"""The app of `make ram`. It holds a lock with an output, prints, and its tasks keep writing.
 
 The rig sets the keys `tasks`, `pause` (ms), `held` (bytes), `leak` (bytes per 10 ms) and `wifi`.
 If `alive` is "no lock", the app takes no lock. The rig sees the app's progress in the store.
 """
 
 import asyncio
+
+from machine import Pin
 
 import raftnow
 
@@ -23,9 +25,11 @@ async def write(cluster: raftnow.Cluster, key: str, pause_ms: int) -> None:
 
 
 async def keep_lock(cluster: raftnow.Cluster) -> None:
+    pump = cluster.output(Pin(4), lock="pump")
     while True:
         try:
             async with cluster.lock("pump"):
+                pump.on()
                 await cluster.set("alive", True, ephemeral=True)
                 await asyncio.sleep(3600)
         except raftnow.Error:
