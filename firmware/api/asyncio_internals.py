@@ -2,7 +2,7 @@
 
 MicroPython's asyncio has no public way to see what is due or awaited, or to survive an interrupt.
 Importing this module checks that the private names still exist. A simulated node runs on CPython,
-where only `awaited_by`, `awaits`, `is_cancelling` and `cancel` work.
+where only the public functions from `awaited_by` to `uncancel` work.
 """
 
 # ruff: noqa: SLF001
@@ -17,6 +17,9 @@ if TYPE_CHECKING:
     from typing import Any
 
 WAIT_FOR_HELPER = const("wake_if_waiting()")  # how `Platform.origin_of` names that task
+
+# The tasks of `watch_for_cancel`, each until other code cancels it.
+_watched: "list[Any]" = []
 
 
 def _require(owner: object, names: str) -> None:
@@ -54,7 +57,7 @@ if sys.implementation.name == "micropython":
     _require(asyncio, "__getattr__ core Task")
     _core: "Any" = asyncio.core  # type: ignore[not in the stubs]
     _require(_core, "cur_task create_task run_until_complete _exc_context _io_queue _task_queue")
-    _require(_core._io_queue, "map")
+    _require(_core._io_queue, "map wait_io_event")
     _require(_core._task_queue, "peek push remove")
     _require(_core.Task(None), "coro data ph_key")
     _sleeper: "Any" = asyncio.sleep_ms(0)  # All sleeps share this object.
@@ -94,8 +97,8 @@ def is_cancelling(task: "Any") -> bool:
                 return True
         elif task.data is asyncio.CancelledError:
             return True
-        elif task.done():
-            return type(task.data) is asyncio.CancelledError
+        elif type(task.data) is asyncio.CancelledError:
+            return task.done() or not task.data.args  # Arguments are a result of `wait_for`.
         task = awaited_by(task)
     return False
 
@@ -114,6 +117,46 @@ def cancel(task: "Any", kind: type[asyncio.CancelledError]) -> None:
     task = _innermost(task)
     if task.data is not asyncio.CancelledError and task.cancel():
         task.data = kind
+
+
+def watch_for_cancel(task: "Any") -> None:
+    """Note from now until `uncancel` whether other code cancels `task`.
+
+    The exception does not show that: `helper.cancel(); await helper` raises a CancelledError too.
+    CPython counts a task's cancellations, but MicroPython must be watched between its tasks' steps.
+    """
+    if not hasattr(task, "uncancel"):  # Only CPython's tasks have this method.
+        _watched.append(task)
+        _core._io_queue.wait_io_event = _between_steps  # The event loop calls this before each.
+
+
+def _between_steps(timeout_ms: int) -> None:
+    """Stop watching each task that another has just cancelled. Then poll, as asyncio does."""
+    cancelled = [task for task in _watched if _innermost(task).data is asyncio.CancelledError]
+    for task in cancelled:
+        if awaits(task, _core.cur_task):
+            # It has begun to await a cancelled task. A further `cancel` would restore the class.
+            _innermost(task).data = asyncio.CancelledError()
+        else:
+            _watched.remove(task)
+
+    queue = _core._io_queue
+    if not _watched:
+        del queue.wait_io_event
+    type(queue).wait_io_event(queue, timeout_ms)
+
+
+def uncancel(task: "Any", earlier_count: int) -> bool:
+    """Take back our cancellation of a watched `task`. Return False if other code has added one.
+
+    `earlier_count` is how many of CPython's `task.cancelling()` to ignore, as in asyncio.timeout.
+    """
+    if hasattr(task, "uncancel"):
+        return task.uncancel() <= earlier_count
+    if task not in _watched:
+        return False
+    _watched.remove(task)
+    return True
 
 
 def throw(task: "asyncio.Task", error: BaseException) -> None:

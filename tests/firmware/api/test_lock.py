@@ -157,6 +157,69 @@ def test_cancellation_from_outside_stays_a_cancellation_when_the_lock_is_lost_to
         assert errors_of_a_holder(body, ["cancel", "lose"]) == [asyncio.CancelledError]
 
 
+def error_after_stopping_a_helper(is_outside, pauses, cancel_after):
+    """Lose a lock whose `finally` block cancels and awaits a helper. Return the error's type.
+
+    That block and the helper's each yield `pauses` times. Unless `cancel_after` is None, the app
+    cancels the holder that many turns after the loss. The result is None if that comes too late.
+    """
+    nodes = Nodes()
+    cluster = nodes[nodes.follower()]
+    lines = []
+    cluster._backend.print_line = lines.append
+
+    async def wait_then_pause():
+        try:
+            await asyncio.Event().wait()
+        finally:
+            for _ in range(pauses):
+                await asyncio.sleep(0)
+
+    async def hold(helper):
+        try:
+            async with cluster.lock("pump", ttl=1), cluster.lock("inner", ttl=1):
+                helper = helper or asyncio.create_task(wait_then_pause())
+                try:
+                    await wait_then_pause()
+                finally:
+                    helper.cancel()
+                    await helper
+        except raftnow.LockLost:
+            assert not lines
+            return raftnow.LockLost
+        except asyncio.CancelledError:
+            assert ["not LockLost" in line for line in lines] == [True]
+            return asyncio.CancelledError
+
+    async def main():
+        holder = asyncio.create_task(hold(is_outside and asyncio.create_task(wait_then_pause())))
+        await nodes.sleep(400)
+        nodes.isolate(cluster.node.id)
+        nodes.run(600)
+        if cancel_after is not None:
+            for _ in range(cancel_after):
+                await asyncio.sleep(0)
+            if not holder.cancel():
+                return None
+        return await holder
+
+    return nodes.do(main(), ms=1000)
+
+
+def test_lost_lock_raises_lock_lost_even_if_the_body_awaits_a_helper_that_it_has_cancelled():
+    for is_outside in False, True:
+        for pauses in 0, 2:
+            assert error_after_stopping_a_helper(is_outside, pauses, None) is raftnow.LockLost
+
+
+def test_cancellation_from_outside_stays_a_cancellation_at_each_turn_of_stopping_a_helper():
+    turns = 0
+    while error := error_after_stopping_a_helper(False, 1, turns):
+        assert error is asyncio.CancelledError, turns
+        turns += 1
+    assert turns >= 4
+
+
 def test_update_with_a_lock_commits_only_while_it_is_held():
     nodes = Nodes()
     cluster = nodes[nodes.follower()]

@@ -1,15 +1,21 @@
 """On MicroPython too, a task that is started inside a lock ends before the lock is released."""
 
+import random
+import time
+
 import pytest
 
 from tests.firmware.virtual.pumps import Pumps
 from tests.rigs.common import child_apps
 from tests.rigs.common.child_apps import ENDING, LEFT, STAYING, WAITING
-from tests.rigs.common.lock_apps import LEFT_ON
+from tests.rigs.common.lock_apps import LEFT_ON, declared
 from tests.rigs.virtual.cluster import VirtualCluster
+from tests.support.cli import output_of
 from tests.support.harness.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
+
+FAULTS = 50
 
 
 def cut_off_holder(pumps: Pumps) -> str:
@@ -65,6 +71,51 @@ def test_random_tasks_all_finish_their_finally_blocks_inside_the_lock():
         assert LEFT_ON not in pumps.console(1)
         assert "Traceback" not in pumps.console(1)
         assert pumps.boots() == [1]
+
+
+@pytest.mark.nightly
+def test_random_tasks_never_run_two_pumps_and_every_node_competes_after_the_faults():
+    with Pumps(declared(child_apps.random_tasks(longest_s=6)), nodes=3) as pumps:
+        boards = pumps.boards
+        everyone = {pumps.board(node) for node in pumps.cluster.nodes}
+
+        def step() -> None:
+            time.sleep(0.005)
+            assert len(pumps.active_boards()) <= 1
+
+        def await_holder_among(names: set[str]) -> str:
+            wait_until(lambda: names.intersection(pumps.active_boards()), step=step)
+            return pumps.active_boards()[0]
+
+        def cut_off_until_replaced(holder: str) -> None:
+            boards.isolate(holder)
+            await_holder_among(everyone - {holder})
+            boards.air.heal()
+
+        for _ in range(FAULTS):
+            for _ in range(random.randrange(100)):
+                step()
+            holder = await_holder_among(everyone)
+            fault = random.choice(("cut off", "cut off", "cut off", "power cut", "reboot"))
+            if fault == "power cut":
+                boards.restart(holder)
+            elif fault == "reboot":
+                output_of("fault", "--yes", "reboot", holder.removeprefix("node"), on=pumps)
+            cut_off_until_replaced(holder)
+
+        # The lock is not fair, so cut off each holder until all have had their turn.
+        waiting = set(everyone)
+        for _ in range(FAULTS):
+            holder = await_holder_among(everyone)
+            waiting.discard(holder)
+            if not waiting:
+                break
+            cut_off_until_replaced(holder)
+
+        assert not waiting
+        for node in pumps.cluster.nodes:
+            assert LEFT_ON not in pumps.console(node)
+            assert "did not leave" not in pumps.console(node)
 
 
 def test_task_belongs_to_the_innermost_lock_of_the_task_that_starts_it():

@@ -254,6 +254,14 @@ async def cancelled(depth):
         task.cancel()
     await forever()
 
+async def joined(depth):
+    task = asyncio.create_task(work(depth))
+    try:
+        await forever()
+    finally:
+        task.cancel()
+        await task
+
 async def poll(depth):
     while True:
         await asyncio.sleep(0.005)
@@ -264,7 +272,7 @@ async def follow_timer(depth):
     while True:
         await flag.wait()
 
-STARTS = with_timeout, gathered, forgotten, cancelled
+STARTS = with_timeout, gathered, forgotten, cancelled, joined
 WAITS = poll, follow_timer, lambda depth: forever()
 
 async def body():
@@ -281,6 +289,12 @@ async def main(cluster):
         holder = asyncio.create_task(hold(cluster.lock("pump", ttl=%r)))
         await entered.wait()
         await asyncio.sleep(%r * random.random())
+        if holder.done():
+            try:
+                await holder
+            except asyncio.CancelledError:
+                print("gives up")
+                return
         if random.randrange(4) == 0:
             raise raftnow.Unavailable("the app starts again")
         has_cancelled = holder.cancel()
@@ -298,7 +312,8 @@ def random_tasks(longest_s: float, ttl: float | None = None) -> str:
     """Return an app that starts a new random tree of tasks whenever it enters the lock.
 
     The output is on until the last of them has finished its `finally` block. Within `longest_s`,
-    the holder is cancelled or the whole app is stopped.
+    the holder is cancelled or the whole app is stopped. Like the guide's app, this one competes
+    again after a LockLost, but not after a CancelledError that it has not caused.
 
     Against the advice of docs/reference/locks.md, those blocks await before they switch off. A
     needless second cancellation thus leaves the output on. One case is excused: the app and the

@@ -155,6 +155,32 @@ def source(name: str, ttl: float | None = None) -> str:
     return _APP % (OUTPUT, LEFT_ON, ttl, indent((BODIES | CALLERS)[name], 4 * " "))
 
 
+_MAIN = "async def main(cluster):\n"
+_DECLARES = """\
+    global pump
+    pump = cluster.output(pump, lock="pump")
+
+    async def stray():
+        while True:
+            await asyncio.sleep(0.13)
+            pump.on()
+    asyncio.create_task(stray())
+    machine.Timer(1, period=170, callback=lambda timer: pump.on())
+    wire = machine.Pin(18, machine.Pin.OUT)
+    wire.irq(lambda pin: pump.on())
+    machine.Timer(2, period=290, callback=lambda timer: wire.toggle())
+"""
+
+
+def declared(app: str) -> str:
+    """Make an `app` of this module or of child_apps.py declare its pin, and never switch it off.
+
+    A stray task, a timer and a pin handler keep switching it on, inside the lock and outside.
+    """
+    app = app.replace("pump.off()", "pass").replace("pump.value(users > 0)", "pump.on()")
+    return app.replace(_MAIN, _MAIN + _DECLARES)
+
+
 # Retries an inner lock while it holds an outer one. Insert the statement in which it waits.
 NESTED_RETRIES = f"""\
 import asyncio, raftnow, time

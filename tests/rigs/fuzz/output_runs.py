@@ -2,16 +2,20 @@
 
 The faults are those that an app must tolerate. Meanwhile, apps are replaced, and nodes restart and
 crash, most often the holder. With an even seed, some apps call silent servers inside the lock.
-Only the pins are checked:
+Half of the apps declare their pin. Only the pins are checked:
 
-    one output   No two nodes have their output on at the same time. Nor does an app find its output
-                 on when it starts: a board can take longer to boot than a lease lasts.
+    one output        No two nodes have their output on at the same time. Nor does an app find its
+                      output on when it starts: a board can take longer to boot than a lease lasts.
+    declared output   A declared pin is on only while the body runs, and until the node finds the
+                      lock lost.
 """
 
 from contextlib import AbstractContextManager, nullcontext
+from functools import partial
 from random import Random
 from typing import Any
 
+from raftnow.firmware.apps.run import Run
 from raftnow.tools.app.packing import pack
 from raftnow.tools.board_sim.app_node import AppNode
 from raftnow.tools.sim.faults.random_faults import AssumedFaults, Faults, isolate
@@ -19,10 +23,11 @@ from raftnow.tools.sim.workloads.holders import TTLS_MS
 from raftnow.tools.sim.workloads.liveness import demand, settle
 from raftnow.tools.sim.world import World
 from tests.rigs.common import child_apps, lock_apps
-from tests.rigs.common.outputs import OverlapFinder
+from tests.rigs.common.outputs import OverlapFinder, output_level
 from tests.rigs.fuzz.faults import RandomFaults
 
 ONE_OUTPUT = "one output"
+DECLARED_OUTPUT = "declared output"
 
 _APP_S = 6  # the mean time between two pushes
 _TROUBLE_S = 3  # the mean time between two faults of the holder
@@ -54,6 +59,7 @@ class OutputRun(OverlapFinder):
     def __init__(self, seed: int, **options: Any) -> None:
         super().__init__()
         self._random = Random(f"{seed}/outputs")
+        self._last_runs: dict[int, Run] = {}  # by node id
         # Each of these groups of apps is drawn equally often.
         self._app_groups = [_STAYING, list(lock_apps.BODIES)]
         # Runs with an even seed also have apps that use the network.
@@ -65,18 +71,42 @@ class OutputRun(OverlapFinder):
         self.world.network.silent_servers.add(lock_apps.SILENT_SERVER)
         self.world.own_app = {"app": self._random_app()}
 
+    def added(self, node: AppNode) -> None:
+        node.platform.on_start = partial(self._last_runs.__setitem__, node.id)
+
     def switched_on(self, node_ids: list[int]) -> None:
         self.world.checks.counts["locks"] += 1
         if len(node_ids) > 1:
-            self.world.after(0, self._raise_violation, f"the outputs of nodes {node_ids} are on")
+            self._violate(ONE_OUTPUT, f"the outputs of nodes {node_ids} are on")
 
     def printed(self, node: AppNode, text: str) -> None:
         if text == lock_apps.LEFT_ON:
-            self.world.after(0, self._raise_violation, f"the output of node {node.id} was left on")
+            self._violate(ONE_OUTPUT, f"the output of node {node.id} was left on")
 
-    def _raise_violation(self, facts: str) -> None:
-        """Raise the violation. This runs as an event of its own, where no app can catch it."""
-        raise self.world.violation(ONE_OUTPUT, facts)
+    def output_changed(self, node: AppNode) -> None:
+        super().output_changed(node)
+        self._check_declared_output(node)
+
+    def stepped(self, node: AppNode) -> None:
+        self._check_declared_output(node)
+
+    def _check_declared_output(self, node: AppNode) -> None:
+        run = self._last_runs.get(node.id)
+        if not (run and run.backend.outputs and output_level(node, lock_apps.OUTPUT)):
+            return
+        lock = run.backend.held_lock()
+        if lock is None or lock.last_child is not None:
+            self._violate(DECLARED_OUTPUT, f"node {node.id} has its output on outside the body")
+        elif lock._leave_ms is not None:  # noqa: SLF001  `is_lost` would switch the output off.
+            self._violate(DECLARED_OUTPUT, f"node {node.id} has its output on in a lost lock")
+
+    def _violate(self, invariant: str, facts: str) -> None:
+        """Raise a violation in an event of its own, where no app can catch it."""
+
+        def violate() -> None:
+            raise self.world.violation(invariant, facts)
+
+        self.world.after(0, violate)
 
     def disturb_for(self, seconds: float) -> None:
         """Over the next `seconds`, push random apps and inject faults at the lock's holder."""
@@ -107,9 +137,11 @@ class OutputRun(OverlapFinder):
     def _random_app(self) -> bytes:
         ttl = self._random.choice(TTLS_MS) / 1000
         if self._random.random() < _TASK_TREES:
-            return child_apps.random_tasks(_TROUBLE_S, ttl).encode()
-        group = self._random.choice(self._app_groups)
-        return lock_apps.source(self._random.choice(group), ttl).encode()
+            app = child_apps.random_tasks(_TROUBLE_S, ttl)
+        else:
+            group = self._random.choice(self._app_groups)
+            app = lock_apps.source(self._random.choice(group), ttl)
+        return self._random.choice((app, lock_apps.declared(app))).encode()
 
     def _push(self, source: bytes) -> None:
         self.world.admin.push(pack({"app": source}).bundle)
