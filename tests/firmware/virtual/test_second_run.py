@@ -4,6 +4,7 @@ import re
 
 import pytest
 
+from raftnow.tools.build import modules, start_files
 from tests.rigs.virtual.cluster import VirtualCluster
 from tests.support.cli import output_of
 from tests.support.harness.waiting import wait_until
@@ -68,6 +69,75 @@ def test_handler_of_an_app_that_has_filled_the_heap_causes_no_restart():
         running.boards.wait_for("node1", "restarts in 2 s")
 
         assert running.boots() == [1]
+
+
+SLEEPS_OVER_BUDGET = """\
+import gc, machine, time
+from machine import Pin
+from raftnow.firmware.board.loop import free_for_app
+
+# This observer has its own globals, so that it does not keep the app in memory.
+exec('''
+def end(reason, original=chip.end, **details):
+    print(reason, sorted(chip.wake_sources), "ENDS")
+    original(reason, **details)
+chip.end = end
+''', {"chip": machine._chip})
+data = []
+
+def exceed_budget():
+    gc.collect()
+    for _ in range((free_for_app() + 2000) // 500):
+        data.append(bytes(1450))
+    time.sleep_ms(10)
+
+async def main(cluster):
+    await cluster.set("door", "open")
+    Pin(33, Pin.IN).irq(trigger=Pin.WAKE_HIGH, wake=machine.DEEPSLEEP)
+    try:
+        %s
+    finally:
+        %s
+"""
+EXCEED = "exceed_budget()"
+SLEEP = "machine.deepsleep(3_600_000)"
+
+
+def start_battery_node(running: VirtualCluster, source: str) -> None:
+    config = running.cluster.node_config(2) | {"voters": [], "vote": False}
+    files = start_files() | {"/app.py": source}
+    running.boards.add("node2", config, files=files, modules=modules())
+    running.boards.start("node2")
+
+
+@pytest.mark.parametrize(
+    "statements",
+    [(EXCEED, SLEEP), (SLEEP, EXCEED), (f"{REFERENCES['pin handler']}; {EXCEED}", SLEEP)],
+    ids=["before the request", "after the request", "with a handler"],
+)
+def test_sleeper_that_exceeds_its_heap_budget_keeps_its_wake_up_pin(statements):
+    with VirtualCluster("test-second-run", nodes=1) as running:
+        start_battery_node(running, SLEEPS_OVER_BUDGET % statements)
+
+        assert "deepsleep ['ext0'] ENDS" in running.boards.wait_for("node2", "ENDS")
+
+
+def test_app_that_is_being_stopped_for_lack_of_memory_restarts_instead_of_sleeping():
+    with VirtualCluster("test-second-run", nodes=1) as running:
+        start_battery_node(running, SLEEPS_OVER_BUDGET % (f"{EXCEED}; time.sleep(5)", SLEEP))
+        console = running.boards.wait_for("node2", "restarts in 2 s")
+
+        assert "ran out of memory" in console
+        assert "ENDS" not in console
+
+
+def test_app_that_exceeds_its_heap_budget_loses_its_handlers_if_its_sleep_is_rejected():
+    timer = "machine.Timer(0, period=20, callback=lambda timer: print('TICK'))"
+    with one_board(SLEEPS_OVER_BUDGET % (f"{timer}; {EXCEED}", SLEEP)) as running:
+        running.boards.wait_for("node1", "must not deep-sleep")
+        output_of("set", "door", "closed", on=running)  # Lets time pass.
+
+        assert "TICK" not in running.console(1).partition("must not deep-sleep")[2]
 
 
 @pytest.mark.parametrize("source, report", ENDINGS.values(), ids=ENDINGS)
