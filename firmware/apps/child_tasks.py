@@ -96,27 +96,38 @@ class ChildTasks:
     def _track_cancellation(self, child: _Child, coroutine: "Any") -> "Any":
         """Run `coroutine`, and note when it is cancelled. MicroPython's tasks forget that."""
         error = None
-        while True:
-            try:
-                if error is None:
-                    coroutine.send(None)
-                else:
-                    coroutine.throw(error)
-            except StopIteration as stop:
-                return stop.value
+        try:
+            while True:
+                try:
+                    if error is None:
+                        coroutine.send(None)
+                    else:
+                        coroutine.throw(error)
+                except StopIteration as stop:
+                    return stop.value
 
-            # `other.cancel(); await other` raises CancelledError in a task that is not cancelled.
-            awaited = awaited_by(child.task)
-            child.awaited = awaited if awaited and not self.is_cleaning_up(awaited) else None
-            error = None
+                # `other.cancel(); await other` raises CancelledError in an uncancelled task.
+                awaited = awaited_by(child.task)
+                child.awaited = awaited if awaited and not self.is_cleaning_up(awaited) else None
+                error = None
+                try:
+                    yield
+                except BaseException as thrown:
+                    error = thrown
+                # `wait_for` delivers its result as the arguments of a CancelledError.
+                is_direct = type(error) is asyncio.CancelledError and not error.args
+                if is_direct or (child.awaited and is_cancelling(child.awaited)):
+                    child.was_cancelled = True
+        except KeyboardInterrupt:
+            # It may have hit this loop instead of `coroutine`, whose `finally` blocks must run too.
             try:
-                yield
-            except BaseException as thrown:
-                error = thrown
-            # `wait_for` delivers its result as the arguments of a CancelledError.
-            is_direct = type(error) is asyncio.CancelledError and not error.args
-            if is_direct or (child.awaited and is_cancelling(child.awaited)):
-                child.was_cancelled = True
+                coroutine.close()
+            except Exception:  # One of them has awaited or failed, so an output may still be on.
+                self._backend.switch_off()
+                why = "restarting, because an interrupt has cut a `finally` block short"
+                self._platform.print_line(why)
+                self._platform.force_restart(why)
+            raise
 
     def is_cleaning_up(self, task: "Any") -> bool:
         """Return True if `task` has been cancelled, or awaits a task that has."""

@@ -93,6 +93,39 @@ def test_repeated_ctrl_c_does_not_cut_a_finally_block_short(statement):
         assert pumps.boots() == [1]
 
 
+@pytest.mark.parametrize(
+    "statement, outcome",
+    [("pass", STOPPED), ("await asyncio.sleep(0.05)", "has cut a `finally` block short")],
+    ids=["prompt finally", "awaits in finally"],
+)
+def test_ctrl_c_just_after_a_task_of_a_lock_has_yielded_switches_its_output_off(statement, outcome):
+    source = """
+import asyncio, machine, time
+def sleep_with_ctrl_c():
+    next(asyncio.sleep_ms(500))
+    machine._chip.tell({"ctrl_c": True})
+    # Wait without a branch, at which MicroPython would raise the KeyboardInterrupt.
+    max(map(lambda _: time.ticks_ms(), range(6000)))
+    yield
+async def fill(pump):
+    try:
+        pump.on()
+        await asyncio.sleep(0.3)
+        await sleep_with_ctrl_c()
+    finally:
+        %s
+        pump.off()
+async def main(cluster):
+    pump = machine.Pin(5, machine.Pin.OUT, value=0)
+    async with cluster.lock("pump"):
+        await asyncio.wait_for(fill(pump), 60)
+"""
+    with Pumps(source % statement) as pumps:
+        pumps.boards.wait_for("node1", outcome)
+
+        wait_until(lambda: not pumps.active_boards())
+
+
 def test_ctrl_c_forcibly_ends_a_lock_body_that_ignores_its_cancellation():
     with Pumps(lock_apps.source("bare except", TTL_S)) as pumps:
         press_ctrl_c(pumps, until=LATE)
