@@ -37,6 +37,28 @@ def test_lost_lock_is_reported_only_after_its_tasks_have_ended(body):
         assert pumps.boots() == [1, 1, 1]
 
 
+def test_task_that_begins_to_sleep_after_its_lock_is_lost_is_cancelled_without_force():
+    source = """
+import asyncio, machine, time
+async def work(seconds):
+    while True:
+        time.sleep(seconds)
+        await asyncio.sleep(0.1)
+async def main(cluster):
+    pump = machine.Pin(5, machine.Pin.OUT, value=0)
+    async with cluster.lock("pump"):
+        try:
+            pump.on()
+            await asyncio.gather(work(2), work(0.4))
+        finally:
+            pump.off()
+"""
+    with Pumps(source, nodes=3) as pumps:
+        cut_off_holder(pumps)
+
+        assert pumps.boots() == [1, 1, 1]
+
+
 @pytest.mark.parametrize("body", STAYING.values(), ids=STAYING)
 def test_task_that_stays_in_a_lost_lock_is_ended_by_force(body):
     with Pumps(child_apps.source(body), nodes=3) as pumps:
