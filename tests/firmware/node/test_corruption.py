@@ -52,6 +52,23 @@ def test_damage_is_found_on_a_follower_and_on_the_leader():
         assert node.values == {"0": -1}
 
 
+def test_diverged_leader_yields_so_that_a_lagging_voter_gets_a_snapshot():
+    testbed = bootstrapped_testbed()
+    leader = testbed.leader()
+    lagging = testbed.follower()
+    testbed[lagging].off()
+    for value in range(30):
+        leader.propose(set_command(1, value))
+        testbed.run(100)
+
+    leader.driver.replica.find(CorruptionCheck).mark_diverged()
+    testbed.boot(lagging)
+    testbed.run(5000)
+
+    assert testbed.leader() is not leader
+    assert testbed[lagging].values["1"] == 29
+
+
 def test_learners_that_are_awake_decide_between_two_voters():
     """The voters 1 and 2 disagree. Node 3 is the only learner left, and breaks the tie."""
     testbed = bootstrapped_testbed(5)
