@@ -70,8 +70,10 @@ class GatewayWriter:
 
     def write(self, command: bytes) -> None:
         """Propose `command`. Call this only after the previous write has got its `result`."""
-        self.result = None  # The write is in flight.
-        self.replica.propose(command, self._on_result, metadata_fence(GATEWAY, self.appointment))
+        fence = metadata_fence(GATEWAY, self.appointment)
+        # Propose first: after a MemoryError, no result would ever arrive.
+        if self.replica.propose(command, self._on_result, fence) is not None:
+            self.result = None  # The write is in flight.
 
     def _on_result(self, code: int, index: int, term: int, output: int) -> None:
         self.result = code

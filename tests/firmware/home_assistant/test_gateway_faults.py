@@ -648,3 +648,21 @@ def test_removed_node_loses_its_entity():
 
     assert config not in testbed.broker.retained
     assert testbed.retained("node/%d" % number) is None
+
+
+def test_gateway_writes_again_after_a_proposal_has_run_out_of_memory():
+    testbed = GatewayTestbed(1)
+    testbed.write_by_mqtt(1, "9")
+    replica = testbed[testbed.gateway_id()].driver.replica
+
+    def fail_once(*arguments):
+        del replica.propose
+        raise MemoryError
+
+    replica.propose = fail_once
+    testbed.request_write(1, "1")
+    testbed.run(80_000)
+    testbed.request_write(1, "2")
+    testbed.run(1000)
+
+    assert replica.state_machine.get(1) == 2
