@@ -41,7 +41,7 @@ class Platform(Protocol):
     def clean_up(self) -> None:
         """Remove the last run's timers, pin handlers and mounts, which keep it in memory.
 
-        Pins keep their levels, and no driver is touched. The ext0 wake-up pin counts as a handler.
+        Pins keep their levels. The ext0 wake-up pin and a driver's pin interrupt count as handlers.
         """
         ...
 
