@@ -175,6 +175,15 @@ def test_output_is_released_if_crashes_keep_the_app_from_starting(statement):
         assert not pumps.active_boards()
 
 
+def test_output_is_released_if_the_app_fails_after_a_single_panic():
+    fails_after_reset = "import machine\nassert machine.reset_cause() == machine.PWRON_RESET\n"
+    source = app_with_lock_body("await asyncio.sleep(0.5); machine._chip.panic()")
+    with Pumps(fails_after_reset + source) as pumps:
+        pumps.boards.wait_for("node1", "AssertionError")
+
+        assert not pumps.active_boards()
+
+
 def test_holder_whose_node_hangs_is_ended_by_force():
     work = "cluster._raft.tick = lambda *arguments: time.sleep(1000); await forever()"
     source = lock_apps.source("careful").replace("await forever()", work)

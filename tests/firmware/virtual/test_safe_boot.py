@@ -330,8 +330,8 @@ def test_a_driver_that_makes_no_progress_is_restarted(boards, text):
     start_board(boards, plant_in_step(text), watchdog_s=2)
     console = wait_for_prompt(boards)
     assert console.count("watchdog got triggered") == CRASHES_MAX
-    # After each of the last two crashes, one more boot releases the pins.
-    assert boards.boots("board") == 1 + CRASHES_MAX + 2
+    # After each crash, one more boot releases the pins.
+    assert boards.boots("board") == 1 + 2 * CRASHES_MAX
     assert f"safe mode: {CRASHES_MAX} crashes" in console
 
     entries = stop_and_read_crash_log(boards)
