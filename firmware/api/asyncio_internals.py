@@ -2,7 +2,7 @@
 
 MicroPython's asyncio has no public way to see what is due or awaited, or to survive an interrupt.
 Importing this module checks that the private names still exist. A simulated node runs on CPython,
-where only the public functions from `awaited_by` to `uncancel` work.
+where only the public functions from `awaited_by` to `stop_watching` work.
 """
 
 # ruff: noqa: SLF001
@@ -115,23 +115,37 @@ def cancel(task: "Any", kind: type[asyncio.CancelledError]) -> None:
 
     # MicroPython cancels the innermost awaited task, by storing the exception class in its `data`.
     task = _innermost(task)
-    if task.data is not asyncio.CancelledError and task.cancel():
+    if not is_cancelling(task) and task.cancel():
         task.data = kind
 
 
-def watch_for_cancel(task: "Any") -> None:
-    """Note from now until `uncancel` whether other code cancels `task`.
+def watch_for_cancel(task: "Any") -> int:
+    """Note from now on whether other code cancels `task`. Return a count for `stop_watching`.
 
     The exception does not show that: `helper.cancel(); await helper` raises a CancelledError too.
     CPython counts a task's cancellations, but MicroPython must be watched between its tasks' steps.
     """
-    if not hasattr(task, "uncancel"):  # Only CPython's tasks have this method.
-        _watched.append(task)
-        _core._io_queue.wait_io_event = _between_steps  # The event loop calls this before each.
+    if hasattr(task, "uncancel"):  # Only CPython's tasks have this method.
+        return task.cancelling()
+    _core._io_queue.wait_io_event = _between_steps  # The event loop calls this before each step.
+    _watched.append(task)
+    return 0
 
 
 def _between_steps(timeout_ms: int) -> None:
-    """Stop watching each task that another has just cancelled. Then poll, as asyncio does."""
+    """Poll, as asyncio does. Then look for a new cancellation, which alone allocates."""
+    queue = _core._io_queue
+    if not _watched:
+        del queue.wait_io_event
+    type(queue).wait_io_event(queue, timeout_ms)
+    for task in _watched:
+        if _innermost(task).data is asyncio.CancelledError:
+            _note_cancellations()
+            return
+
+
+def _note_cancellations() -> None:
+    """Stop watching each task that another has cancelled in the last step."""
     cancelled = [task for task in _watched if _innermost(task).data is asyncio.CancelledError]
     for task in cancelled:
         if awaits(task, _core.cur_task):
@@ -140,23 +154,23 @@ def _between_steps(timeout_ms: int) -> None:
         else:
             _watched.remove(task)
 
-    queue = _core._io_queue
-    if not _watched:
-        del queue.wait_io_event
-    type(queue).wait_io_event(queue, timeout_ms)
 
+def stop_watching(task: "Any", count: int, have_cancelled: bool, has_our_error: bool) -> bool:
+    """Return True if other code has cancelled `task` since `watch_for_cancel` returned `count`.
 
-def uncancel(task: "Any", earlier_count: int) -> bool:
-    """Take back our cancellation of a watched `task`. Return False if other code has added one.
-
-    `earlier_count` is how many of CPython's `task.cancelling()` to ignore, as in asyncio.timeout.
+    Args:
+        task: The watched task.
+        count: The cancellations that CPython had counted before.
+        have_cancelled: True if we have cancelled it too. As in asyncio.timeout, that is taken back.
+        has_our_error: True if it is raising the `kind` of `cancel`. On MicroPython, it has then
+            caught any other cancellation, which may have been meant for a task that it awaited.
     """
     if hasattr(task, "uncancel"):
-        return task.uncancel() <= earlier_count
+        return (task.uncancel() if have_cancelled else task.cancelling()) > count
     if task not in _watched:
-        return False
+        return not has_our_error
     _watched.remove(task)
-    return True
+    return False
 
 
 def throw(task: "asyncio.Task", error: BaseException) -> None:

@@ -106,7 +106,7 @@ def errors_of_a_holder(body, steps):
     """Let a lock's lease run out during `body`. Return the types of the holder's exceptions.
 
     The holder is the task that holds the lock. `steps` lists what happens before it runs again:
-    "cancel" cancels it from outside, and "lose" lets its node notice the expiry.
+    "cancel" cancels it from outside, and "lose" lets its node notice the expiry. "run" lets it run.
     """
     nodes = Nodes()
     raised = []
@@ -129,6 +129,8 @@ def errors_of_a_holder(body, steps):
         for step in steps:
             if step == "cancel":
                 holder.cancel()
+            elif step == "run":
+                await asyncio.sleep(0)
             else:  # "lose"
                 cluster._backend.wake_tasks()
 
@@ -155,6 +157,35 @@ def test_cancellation_from_outside_stays_a_cancellation_when_the_lock_is_lost_to
         assert errors_of_a_holder(body, ["lose"]) == [raftnow.LockLost]
         assert errors_of_a_holder(body, ["lose", "cancel"]) == [asyncio.CancelledError]
         assert errors_of_a_holder(body, ["cancel", "lose"]) == [asyncio.CancelledError]
+
+
+def test_cancellation_before_the_loss_stays_a_cancellation_if_the_body_stops_a_helper():
+    async def body():
+        helper = asyncio.create_task(asyncio.Event().wait())
+        try:
+            await asyncio.Event().wait()
+        finally:
+            try:
+                await asyncio.Event().wait()
+            finally:
+                helper.cancel()
+                await helper
+
+    assert errors_of_a_holder(body, ["cancel", "run", "lose"]) == [asyncio.CancelledError]
+
+
+def test_lock_lost_is_raised_if_another_task_passes_the_locks_cancellation_on_to_a_helper():
+    async def body():
+        helper = asyncio.create_task(asyncio.Event().wait())
+        try:
+            await together(asyncio.wait_for(helper, 60))
+        finally:
+            try:
+                await helper
+            except asyncio.CancelledError:
+                pass
+
+    assert errors_of_a_holder(body, ["lose"]) == [raftnow.LockLost]
 
 
 def error_after_stopping_a_helper(is_outside, pauses, cancel_after):

@@ -37,7 +37,10 @@ BUGS = {
     "test_each_press_rings_once_despite_a_partition": ("waiting += 1", "waiting = 1"),
     "test_heater_outlasts_neither_a_sensor_nor_a_command": (", ephemeral=True", ""),
     "test_west_sees_the_flow_that_east_causes": ("flow.value()", "1"),
-    "test_at_most_one_output_is_on": ("output.off()", "pass"),
+    "test_at_most_one_output_is_on": (
+        'cluster.output(Pin(4, Pin.OUT, value=0), lock="pump")',
+        "Pin(4, Pin.OUT, value=0)",
+    ),
     "test_mailbox": (" or machine.wake_reason() == machine.EXT0_WAKE", ""),
     "test_lamp_is_on_from_sunset_in_berlin": ("horizon=-0.833", "horizon=0"),
     "test_clock_chip_sets_the_time": ("r - 6 * (r >> 4)", "r"),
