@@ -17,8 +17,8 @@ export RAFTNOW_MICROPYTHON := $(MICROPYTHON)
 # Debian installs Mosquitto in this folder, which is only on root's PATH.
 export PATH := $(PATH):/usr/sbin
 
-.PHONY: nightly flaky bare sim fuzz shrink spec powercuts mutants soak home-assistant bench costs ram \
-	platforms platform-windows regen screenshots lock
+.PHONY: nightly flaky bare sim fuzz shrink spec powercuts timelines mutants soak home-assistant bench \
+	costs ram platforms platform-windows regen screenshots lock
 
 nightly: $(VENV)/test.installed other-images libraries ## run the tests that are too slow for test-all, such as those of the published figures
 	@$(PYTEST) -m nightly $(ARGS)
@@ -43,6 +43,9 @@ spec: $(VENV)/base.installed ## check the TLA+ specification, and runs against i
 
 powercuts: $(VENV)/base.installed ## cut the power before and during every flash write
 	@$(RIGS) powercuts $(SEEDS:%=--seeds %) $(SEED:%=--first-seed %) $(ARGS)
+
+timelines: $(VENV)/base.installed ## test raftnow.testing with RUNS=n random apps whose true verdict is known
+	@$(RIGS) timelines $(RUNS:%=--runs %) $(SEED:%=--seed %) $(ARGS)
 
 mutants: $(VENV)/test.installed ## put known bugs into the firmware: the tests must detect each
 	@$(RIGS) mutants $(if $(ONLY),--only "$(ONLY)") $(ARGS)

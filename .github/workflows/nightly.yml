@@ -19,6 +19,7 @@ jobs:
           - fuzz RUNS=2000
           - fuzz RUNS=300 PROFILE=provisioning
           - powercuts SEEDS=600
+          - timelines
           - soak MINUTES=10
           - flaky RUNS=3
           - nightly ARGS=--no-skips

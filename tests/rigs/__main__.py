@@ -164,6 +164,17 @@ def powercuts(
 
 
 @group.command()
+def timelines(
+    runs: Annotated[int, typer.Option(min=1, help="The number of runs.")] = 2000,
+    seed: FirstSeed = 0,
+) -> None:
+    """Test raftnow.testing with random apps whose true verdict is known."""
+    from tests.rigs.fuzz import timelines
+
+    report(timelines.campaign(runs, seed or int(time.time()), progress))
+
+
+@group.command()
 def bench(
     name: Annotated[
         list[str] | None, typer.Option(help="Only this benchmark. Repeat it for more.")

@@ -22,7 +22,7 @@ class Inputs:
     def set(self, node: AppNode, which: int | str, value: float) -> None:
         """Set the input with the pin or name `which`. Raises ValueError if that is a mistake."""
         presets = node.circuit.presets
-        is_expected = self._world.now_ms < _STARTED_MS or which in presets
+        is_expected = self._world.now_ms < _STARTED_MS or node.is_starting or which in presets
         if is_expected and not _find(node, which):
             self._unchecked.append((node, which, value))
         elif mistake := self._mistake(node, which, value):

@@ -20,13 +20,15 @@ from types import AsyncGeneratorType, ModuleType, SimpleNamespace
 from typing import Any, NoReturn
 
 from raftnow.tools.app import subset
+from raftnow.tools.board_sim.fakes._models import MODELS
 from raftnow.tools.board_sim.fakes._mp_args import check_ints, get_int, get_str
 from raftnow.tools.board_sim.filesystem import errno, os_error
 from raftnow.tools.image import partitions
 
 HOW_TO_SUPPLY = "in your `attach(board)`: see docs/how-to/simulate-hardware.md"
-# For the ValueErrors that published drivers often meet.
+# For the errors that published drivers and libraries often meet.
 _ADVICE = {
+    "asyncio.run() cannot be called from a running event loop": "await its coroutine instead",
     "byte must be in range(0, 256)": "only a board cuts the number off, so write `& 0xFF`",
     "invalid Timer number": "count from 0, since an ESP32 has few timers, and no virtual Timer(-1)",
 }
@@ -81,9 +83,14 @@ def why_absent(owner: str, name: str) -> str | None:
     if name not in subset.names_in(owner) and not has_unknown_contents:
         return None
 
+    path = f"{owner}.{name}"
+    if path in ("esp32.wake_on_ext0", "esp32.wake_on_ext1"):  # Simulated wherever they exist.
+        source = name.removeprefix("wake_on_")
+        chips = [chip for chip, model in MODELS.items() if not getattr(model, source)]
+        return f"an {' or '.join(chips)} has no `{path}`: use `esp32.wake_on_gpio`"
+
     # The attribute may exist on a real board, so suggest a fake. A function can be faked on its
     # own. To fake a method, the user must fake its whole class.
-    path = f"{owner}.{name}"
     fake_path = path if subset.module_named(owner) else owner
     return why_not_simulated(path, fake_path)
 
@@ -139,7 +146,7 @@ def explain(error: BaseException | None) -> None:
         why = f"only boards can run `{error.name}`: supply a fake of this module {HOW_TO_SUPPLY}"
     elif isinstance(error, NameError) and hasattr(builtins, error.name or ""):
         why = why_absent(subset.BUILTINS, error.name or "")
-    elif type(error) is ValueError:
+    elif type(error) in (ValueError, RuntimeError):
         known = (text for text in _ADVICE if error.args == (text,))
         why = next((f"{text}: {_ADVICE[text]}" for text in known), None)
     elif isinstance(error, AttributeError) and error.name:

@@ -88,6 +88,7 @@ def test_ntptime_needs_wifi(tmp_path):
         (f"requests.get('http://{SILENT_SERVER}/', timeout=0.2)", 3),
     ],
 )
+@pytest.mark.filterwarnings("ignore:.*blocked this node")
 def test_node_keeps_running_in_a_wait_up_to_the_documented_call_depth_and_warns_beyond_it(
     tmp_path, call, calls
 ):

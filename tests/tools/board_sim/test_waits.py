@@ -45,6 +45,7 @@ def test_call_blocks_the_node(call, ms):
     assert round(chip.held_us / 1000) == ms
 
 
+@pytest.mark.filterwarnings("ignore:.*blocked this node")
 def test_dht22_causes_elections_and_its_warning_names_the_cure(app_file):
     with pytest.warns(UserWarning, match="line 3: .*long_timeouts = true"):
         simulation = Simulation(app_file(READS_A_DHT22), allow=raftnow.Error)
