@@ -4,6 +4,9 @@ from collections.abc import Awaitable, Callable, Iterator
 from inspect import iscoroutinefunction
 from pathlib import Path
 
+# A condition must hold for this long to restart its grace period. A moment does not stop a pump.
+_RECOVERED_S = 0.05
+
 
 class Condition:
     """The user's `function`. Raises TypeError unless that is a plain function."""
@@ -43,28 +46,29 @@ class Invariant(Condition):
     """A condition that may be false for at most `grace_s` at a time.
 
     Attributes:
-        false_since_s: When it became false, or None while it holds.
+        false_since_s: When it became false, or None once it has recovered.
     """
 
     def __init__(self, function: Callable[[], object], grace_s: float) -> None:
         super().__init__(function)
         self.grace_s = grace_s
         self.false_since_s: float | None = None
+        self._true_since_s: float | None = None
 
-    def violation(self, now_s: float, is_after_event: bool) -> str | None:
-        """Evaluate the condition, and return how it is violated, or None.
-
-        Only a state that outlasts its event restarts the grace period. `pump.off(); pump.on()` does
-        not stop a pump.
-        """
-        since_s = self.false_since_s
-        if since_s is not None and round(now_s - since_s, 6) > self.grace_s:
-            return f"{self} has been false for over {self.grace_s:g} s"
-        if self.is_true():
-            if is_after_event:
-                self.false_since_s = None
-        elif not self.grace_s:
+    def violation(self, now_s: float) -> str | None:
+        """Evaluate the condition, and return how it is violated, or None."""
+        was_true = self._true_since_s is not None
+        is_true = self.is_true()
+        if not (is_true or self.grace_s):
             return f"{self} is not always true"
-        elif since_s is None:
-            self.false_since_s = now_s
+
+        if self._true_since_s is not None and now_s - self._true_since_s >= _RECOVERED_S:
+            self.false_since_s = None
+        if is_true and was_true:
+            return None
+        self._true_since_s = now_s if is_true else None
+        if self.false_since_s is None:
+            self.false_since_s = None if is_true else now_s
+        elif round(now_s - self.false_since_s, 6) > self.grace_s:
+            return f"{self} has been false for over {self.grace_s:g} s"
         return None
