@@ -208,6 +208,10 @@ def test_wear_is_levelled_and_counted():
     # That is rounded up to 1.
     assert storage.years(60) == 1, "0 would be reported as unknown"
 
+    for sector in range(sectors):
+        storage._erases[sector] = 95_000
+    assert storage.years(20 * uptime_s) == lifetime_s // year_s, "a twentieth is left"
+
 
 def test_storage_requests_background_erase_before_a_write_would_block():
     chip_id, journal = journal_with_identity()
