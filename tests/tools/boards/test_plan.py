@@ -299,6 +299,14 @@ def test_new_board_does_not_get_the_id_of_a_member_that_the_cluster_file_lacks()
     assert "lacks node 4" in planned.warnings[0]
 
 
+def test_node_that_may_be_silent_has_no_vote_and_its_board_is_told_only_that():
+    cluster = flash(files()["missing"], blank(1), may_be_silent=True).cluster
+
+    assert cluster.boards[0].may_be_silent
+    assert cluster.own_settings(1) == {"vote": False}
+    assert not flash(cluster, blank(1), vote=True).cluster.boards[0].may_be_silent
+
+
 def test_flash_sets_name_and_vote_and_keeps_them():
     cluster = flash(files()["missing"], blank(1), name="shed", vote=False).cluster
 

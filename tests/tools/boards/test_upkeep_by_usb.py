@@ -12,6 +12,7 @@ from raftnow.tools.boards.hardware.usb import SerialUsb
 from raftnow.tools.cluster import backup
 from raftnow.tools.image import ImageError
 from tests.rigs.network.ports import free_udp_port
+from tests.support.cli import DEGRADED
 from tests.support.harness.waiting import WAIT_S
 from tests.tools.boards.usb_boards import Mode, UsbBoard
 from tests.tools.selftest.owner import AHEAD_S, PIN, TIME_SPREADS_S, VALUES, owner_in
@@ -307,3 +308,19 @@ def test_command_that_has_interrupted_a_boot_leaves_no_crash_to_show(owner):
         board.write("/raftnow-boot.log", b"KeyboardInterrupt: ")
 
     assert "KeyboardInterrupt" not in owner.run("logs", "--all")
+
+
+def test_flashing_one_node_with_another_app_is_warned_of_and_not_healthy(tmp_path):
+    with owner_in(tmp_path) as owner:
+        for _ in range(2):
+            owner.usb_host.add()
+        app = tmp_path / "app.py"
+        app.write_text("async def main(cluster):\n    print(1)\n")
+        assert "different app" not in owner.run("flash", "--all", "--yes", "--app", app)
+        assert "healthy" in owner.run("status")
+
+        app.write_text("async def main(cluster):\n    print(2)\n")
+        output = owner.run("flash", "--yes", "--app", app, names=["board2"])
+
+        assert "warning: other nodes were flashed with a different app" in output
+        assert "flashed with different apps" in owner.run("status", code=DEGRADED)

@@ -232,6 +232,8 @@ def _take_settings(
         else:
             vote = "" if entry.vote else ", and has vote = false for now"
             yield f"the name and own settings of {entry.label}, which does not answer{vote}"
+        if not entry.vote:
+            yield f"whether {entry.label} sleeps: if so, give it may_be_silent = true"
 
 
 def _take_gateway(cluster: ClusterConfig, values: dict[int, NodeSettings]) -> Iterator[str]:

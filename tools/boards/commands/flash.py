@@ -5,6 +5,7 @@ from dataclasses import replace
 
 from raftnow.host_ui.client.config.cluster_config import COLLECTOR
 from raftnow.host_ui.client.usb.port_record import Port
+from raftnow.tools.app.budget import WARNING
 from raftnow.tools.boards import Refusal
 from raftnow.tools.boards.commands import adoption
 from raftnow.tools.boards.interfaces import Say
@@ -60,5 +61,10 @@ def flash(session: Session, ports: Sequence[Port], options: Options, say: Say) -
         session.reporter.show(
             "the cluster has an app from 'raftnow app push', which takes precedence:"
             f" {session.command('app', 'push', str(options.app.path))} replaces it"
+        )
+    elif options.app and len(set(session.load(()).flashed_apps.values())) > 1:
+        session.reporter.show(
+            f"{WARNING}other nodes were flashed with a different app. Unless you have pushed one,"
+            f" run {session.command('app', 'push', str(options.app.path))}, or flash them too"
         )
     return outcome

@@ -51,6 +51,11 @@ def register(
             entry.name = options.name
         if options.vote is not None:
             entry.vote = options.vote
+        if options.vote:
+            entry.may_be_silent = False
+        if options.may_be_silent:
+            entry.vote = False
+            entry.may_be_silent = True
 
     try:
         if cluster.node_ids - nodes_before:

@@ -140,7 +140,10 @@ def _entry_of(row: Row, cluster: ClusterConfig) -> BoardEntry:
 
 def check_flash_options(options: Options, port_count: int) -> None:
     """Raise Refusal if `options` contradict each other, or the number of boards."""
-    if options.role == COLLECTOR and (options.name or options.vote is not None):
+    if options.vote and options.may_be_silent:
+        raise Refusal("a node that may be silent cannot vote: leave out one of these options")
+    is_for_nodes = options.name or options.vote is not None or options.may_be_silent
+    if options.role == COLLECTOR and is_for_nodes:
         raise Refusal("a collector has no name and no vote: those options are for nodes")
     if options.role == COLLECTOR and port_count > 1:
         raise Refusal(f"one collector is enough: choose its board with {option('--port', 'PORT')}")

@@ -272,16 +272,20 @@ class Operator:
 
         `old_file` is the path of an outdated cluster file to use instead of the current one.
         """
+        may_be_silent = vote is False and board.is_on_battery
 
         def flash() -> None:
             path = Path(old_file or self.file)
             with Session(path, ConsoleReporter(), self.host.usb) as session:
-                outcome = flashing.flash(session, [Port(board.mac)], Options(vote=vote), print)
+                options = Options(vote=vote, may_be_silent=may_be_silent)
+                outcome = flashing.flash(session, [Port(board.mac)], options, print)
             if outcome is None or outcome.failed:
                 raise SystemExit(1)
 
         command_line = "flash"
-        if vote is False:
+        if may_be_silent:
+            command_line += " --may-be-silent"
+        elif vote is False:
             command_line += " --no-vote"
         if old_file:
             command_line += " --cluster old.toml"

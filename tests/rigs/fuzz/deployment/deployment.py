@@ -308,8 +308,10 @@ class Deployment(Observer[DeploymentNode]):
         file.gateway = GATEWAY_SETTINGS["gateway"] if "gateway" in self.features else {}
         file.boards = [BoardEntry(self.collector.mac, "collector", 0, is_ready=True)]
         for node_id, board in enumerate(self.boards, 1):
-            vote = not board.is_on_battery
-            file.boards.append(BoardEntry(board.mac, "node", node_id, is_ready=True, vote=vote))
+            entry = BoardEntry(board.mac, "node", node_id, is_ready=True)
+            entry.vote = not board.is_on_battery
+            entry.may_be_silent = board.is_on_battery
+            file.boards.append(entry)
         file.begin(list(range(1, voters + 1)))
         return file
 
