@@ -116,10 +116,15 @@ class _Board:
 
 
 class Cables(CableRadio):
-    """The Boards on USB. One of them at a time lends its radio to the link."""
+    """The Boards on USB. One of them at a time lends its radio to the link.
+
+    Attributes:
+        node_at: {port name: the node that has answered there when the port was added}.
+    """
 
     def __init__(self, cluster: ClusterConfig) -> None:
         super().__init__(cluster)
+        self.node_at: dict[str, int] = {}
         self._boards: dict[int, _Board] = {}
         self._linked = 0  # the node whose cable was chosen last
 
@@ -152,6 +157,7 @@ class Cables(CableRadio):
                 raise BoardError(opened.refusal_text(self.cluster) or opened.silence_text())
             board.open().end_tap()
             self._boards[node] = board
+            self.node_at[port.name] = node
             on_failure.pop_all()
 
     def _identify(self, board: _Board) -> int | None:
@@ -240,6 +246,10 @@ class Cables(CableRadio):
         time.sleep(_BOOT_MESSAGE_S)
         board.has_reset_line = BOOT_MESSAGE in opened.read_output() or opened.is_broken
         return board.has_reset_line
+
+    def avoid_reset_line(self, node: int) -> None:
+        """From now on, treat the board of `node` like one without a reset line."""
+        self._boards[node].has_reset_line = False
 
     def stop(self, nodes: Collection[int]) -> None:
         """Hold the boards in reset. Without a reset line, interrupt their firmware instead."""

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from statistics import quantiles
 
 import raftnow
-from raftnow.tools.selftest.results import FAILED, NOT_TESTED, PASSED, Check, Row
+from raftnow.tools.selftest.results import FAILED, NOT_TESTED, PASSED, Check, Row, ids
 from raftnow.tools.selftest.speed import Latencies
 
 _HEADINGS = Row("figure", "measured", "model")
@@ -27,6 +27,7 @@ class Results:
     Attributes:
         setup: Sentences on the cluster and the run.
         checks: The verdict on each guarantee.
+        absent: The members that have taken no part.
         rows: The main figures.
         remarks: Sentences on what was left out, and advice.
         details: {heading: rows} of further tables for the report.
@@ -37,6 +38,7 @@ class Results:
 
     setup: list[str] = field(default_factory=list)
     checks: list[Check] = field(default_factory=list)
+    absent: set[int] = field(default_factory=set)
     rows: list[Row] = field(default_factory=list)
     remarks: list[str] = field(default_factory=list)
     details: dict[str, list[Row]] = field(default_factory=dict)
@@ -50,12 +52,19 @@ class Results:
 
     @property
     def verdict(self) -> str:
+        if self.absent:
+            return f"{self._summary()} The test has left out {ids(self.absent)}."
+        return self._summary()
+
+    def _summary(self) -> str:
         count = len(self.checks)
         passed = sum(1 for check in self.checks if check.result == PASSED)
         ending = f"The test was not completed, because {self.cause}. " if self.cause else ""
         if self.failures:
             failed = "; ".join(check.guarantee for check in self.failures)
             return f"{ending}{len(self.failures)} of {count} checks FAILED: {failed}."
+        if not self.checks:
+            return f"{ending}Nothing was checked."
         if ending:
             return f"{ending}Until then, no check had failed."
         if passed < count:
