@@ -23,3 +23,4 @@ class ImageError(UserError):
         " ESP32, S2, S3, C3, C5 and C6, from micropython.org/download",
     ) -> None:
         super().__init__(f"{why}: {instead}")
+        self.why = why

@@ -29,6 +29,10 @@ _IMAGE_BYTES_MIN = 128 * 1024
 _OTHER_NETWORK = "try again later or on another network"
 
 
+class ChecksumError(ImageError):
+    """A download has arrived, but is not the image that SHA256 names."""
+
+
 class Kind(NamedTuple):
     """A supported chip model.
 
@@ -174,6 +178,7 @@ def download(kind: Kind, timeout_s: float = 30) -> bytes:
 
     Raises:
         ImageError: The download has failed, or has made no progress for `timeout_s`.
+        ChecksumError: Something else than the official image has arrived.
     """
     path = cache_path(kind)
     try:
@@ -189,7 +194,8 @@ def download(kind: Kind, timeout_s: float = 30) -> bytes:
         advice = _OTHER_NETWORK
 
     if not _is_official(kind, data):
-        raise ImageError(
+        error_type = ChecksumError if data else ImageError
+        raise error_type(
             f"MicroPython cannot be downloaded from micropython.org ({why})",
             f"{advice}, or download {path.name} from the files of raftnow's release,"
             f" and put it in {CACHE}",

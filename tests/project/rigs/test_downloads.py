@@ -118,6 +118,34 @@ def test_images_come_from_the_pinned_wheel_if_their_makers_fail(index, makers, m
     assert official_images.missing_images() == []
 
 
+@pytest.mark.costly
+def test_image_with_another_digest_is_named_before_the_wheel_replaces_it(
+    index, makers, monkeypatch, capfd
+):
+    monkeypatch.setattr(image_wheel, "SHA256", publish_wheel(index))
+    name = images.cache_path(images.KINDS["ESP32"]).name
+    (makers / name).write_text("Please log in")
+
+    official_images.main()
+
+    assert f"{name} from micropython.org has the wrong checksum" in capfd.readouterr().err
+    assert official_images.missing_images() == []
+
+
+@pytest.mark.parametrize(("content", "reason"), [(b"another image", "checksum"), (None, "404")])
+def test_release_stops_unless_the_makers_send_each_image_again(makers, content, reason):
+    for kind in images.KINDS.values():
+        (makers / images.cache_path(kind).name).write_bytes(IMAGE)
+    official_images.download_anew()  # Fills the cache.
+    file = makers / images.cache_path(images.KINDS["ESP32-C6"]).name
+    file.unlink()
+    if content:
+        file.write_bytes(content)
+
+    with pytest.raises(SystemExit, match=f"{file.name}.*{reason}"):
+        official_images.download_anew()
+
+
 def test_silent_makers_are_asked_only_once(makers, monkeypatch):
     monkeypatch.setattr(official_images, "TIMEOUT_S", 0.1)
     monkeypatch.setattr(image_wheel, "extract", lambda *_: None)
