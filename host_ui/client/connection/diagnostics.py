@@ -8,6 +8,7 @@ from raftnow.host_ui.client.config.cluster_config import ClusterConfig, ClusterE
 from raftnow.host_ui.client.connection.transport import Transport
 from raftnow.host_ui.client.protocol.client import Client
 from raftnow.host_ui.client.text.node_names import node_names
+from raftnow.raft.wire.framing import VERSION
 
 FILE_EVERY_MS = 1000  # the minimum interval between two reads of the cluster file
 NODES_SPEAK_MS = 1500  # Every node in range sends a frame within this time.
@@ -85,6 +86,11 @@ class Diagnostics:
         if not self._are_nodes_overdue():
             return ""  # A node has been seen, or one may still appear.
 
+        if client.other_versions:
+            return (
+                f"the nodes use version {max(client.other_versions.values())} of the protocol,"
+                f" this host {VERSION}: update the older one"
+            )
         if client.wrong_secret_frames:
             return (
                 f"{client.wrong_secret_frames} frames of this cluster have another secret:"
