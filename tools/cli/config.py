@@ -81,11 +81,14 @@ def _report(config: ClusterConfig, outcome: settings.Outcome) -> None:
 def _check_gateway(link: Link, config: ClusterConfig) -> None:
     """Wait for the gateway, and print its state. If it has a problem, print that and exit."""
     progress("waiting for the gateway")
-    state = settings.await_gateway(link, config)
+    state, is_confirmed = settings.await_gateway(link, config)
     if state is None:
         fail("the leader does not report on the gateway: see 'raftnow status'")
     problem = state["what"]
     if problem:
         echo(f"! {problem}: {state['do']}")
         raise typer.Exit(EXIT_CODES[DEGRADED])
+    if not is_confirmed:
+        echo("the leader has not confirmed that the gateway stays active: see 'raftnow status'")
+        return
     echo(home_assistant.format_active(state, config.names.get(state["active"])))

@@ -181,7 +181,8 @@ def update_one_by_one(
         # Record each node's current boot, and the leader's applied index. They show later whether
         # the updated node has restarted and caught up.
         boots_before = {node: seen.boot for node, seen in link.client.nodes.items()}
-        committed = link.read(link.wait_leader(LEADER_S), READ_S).applied_index
+        reading = link.read(link.wait_leader(LEADER_S), READ_S)
+        committed = None if reading.values is None else reading.applied_index
         node = board.install()
         waiting.remove(board)
 
@@ -248,10 +249,11 @@ def _is_in_range(link: Link, node: int) -> bool:
 
 
 def _wait_until_back(
-    link: Link, node: int, old_boot: Boot | None, committed: int, may_sleep: bool
+    link: Link, node: int, old_boot: Boot | None, committed: int | None, may_sleep: bool
 ) -> str:
     """Wait until `node` reports a later boot than `old_boot`, and has applied index `committed`.
 
+    `committed` is None if the leader has not told it.
     Of a node that is out of this host's range, it must suffice that the leader hears it again.
     Return a phrase that says which has happened.
     """
@@ -262,11 +264,13 @@ def _wait_until_back(
             return False
         applied_index, _ = seen.known
         has_restarted = old_boot is None or seen.boot > old_boot
-        return has_restarted and applied_index >= committed
+        return has_restarted and applied_index >= (committed or 0)
 
     end_s = link.passed_s() + BACK_S
     while link.passed_s() < end_s:
         if link.run(is_back, READ_S):
+            if committed is None:
+                return "is back, but whether it has caught up was not checked"
             return "is back, and has caught up"
         if may_sleep:
             return "has started, but was not heard catching up: it may be asleep again"
