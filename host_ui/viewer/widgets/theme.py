@@ -1,7 +1,7 @@
 """The viewer's light and dark themes.
 
-Each bright colour has one meaning: gold leads, violet campaigns, green is committed or healthy, red
-is a fault, and light blue is in flight. Terms have deeper colours. Colour is never the
+Each bright colour has one meaning: gold leads, violet campaigns, green is committed or confirmed,
+red is a fault, and light blue is in flight. Terms have deeper colours. Colour is never the
 only cue: there is always a shape or a label, too.
 """
 

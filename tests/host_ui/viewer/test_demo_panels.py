@@ -59,7 +59,7 @@ def test_first_screen_has_few_controls_and_its_hint_works(window, qtbot):
 
     leader = window.model.leader()
     click_switch(window, qtbot, leader)
-    qtbot.waitUntil(lambda: "4 of 5 nodes are up · 1 may fail" in window.header.label.text())
+    qtbot.waitUntil(lambda: "4 of 5 nodes are up · 3 are a majority" in window.header.label.text())
 
     click_switch(window, qtbot, leader)
     qtbot.waitUntil(lambda: "has restarted" in window.panels.output.toPlainText())
