@@ -9,7 +9,6 @@ from collections.abc import Callable, Iterator
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.host_ui.client.text.printing import echo, printable
 from raftnow.host_ui.model.history.watch import POLL_S, Watch
-from raftnow.host_ui.model.state.alarms import PROPERTIES
 from raftnow.host_ui.model.state.events import Event
 from raftnow.host_ui.model.state.trace_checker import TraceChecker
 
@@ -59,10 +58,9 @@ def watch(
 
 
 def invariant_report(checker: TraceChecker, first_ms: int) -> Iterator[str]:
-    """Yield which invariants hold, and the frames behind each alarm, timed from `first_ms`."""
-    for name, invariant in PROPERTIES.items():
-        sign = "✘" if name in checker.broken else "✔"
-        yield f"{sign} {name:21} {invariant}"
+    """Yield each invariant's finding, and the frames behind each alarm, timed from `first_ms`."""
+    for sign, name, text, doubt in checker.findings():
+        yield printable(f"{sign} {name:21} {doubt or text}")
 
     for alarm in checker.alarms:
         yield f"✘ {alarm.property}: {alarm.text}"

@@ -30,6 +30,19 @@ PROPERTIES = {
     READS: "a read shows every change that was confirmed before",
     DURABILITY: "a confirmed change is never lost",
 }
+# An invariant counts as examined once the frames have shown this.
+EVIDENCE = {
+    ELECTION: "two frames from a leader",
+    VOTES: "a vote in an election",
+    APPEND_ONLY: "a leader that names an entry twice",
+    MATCHING: "an entry that is sent twice",
+    COMMIT_RULE: "a new commit",
+    COMPLETENESS: "a commit, and then a new leader",
+    STATE_MACHINE_SAFETY: "two nodes at the same index",
+    MONOTONICITY: "two frames from a node",
+    READS: "a client's write, and then a read",
+    DURABILITY: "a client's write, and then a new leader",
+}
 
 
 @dataclass(slots=True)

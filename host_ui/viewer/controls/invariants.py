@@ -36,10 +36,13 @@ class InvariantBanner(Banner):
     def refresh(self) -> None:
         """Update the banner and the summary button for the displayed time."""
         checker = self._player.model.checker
-        if broken := self._broken():
-            text = f"✘ violated: {', '.join(broken)}"
-        elif checker.frames:
+        unexamined = PROPERTIES.keys() - checker.examined
+        if checker.broken:
+            text = f"✘ violated: {', '.join(checker.broken)}"
+        elif not unexamined:
             text = "✔ invariants hold"
+        elif checker.examined:
+            text = f"invariants: {len(checker.examined)} ✔, {len(unexamined)} not examined"
         else:
             text = "– nothing checked"
         self.summary.setText(text)
@@ -51,12 +54,6 @@ class InvariantBanner(Banner):
         # The oldest undismissed alarm is shown, because it is usually the cause of the others.
         self._alarm = checker.alarms[-undismissed] if undismissed > 0 else None
         self.show_text(self._alarm_html(self._alarm) if self._alarm else "")
-
-    def _broken(self) -> dict[str, str]:
-        """Return {invariant: how it is violated}, by either checker."""
-        model = self._player.model
-        name, _, facts = model.violation.partition(": ")
-        return model.checker.broken | ({name.lower(): facts} if name else {})
 
     def _alarm_html(self, alarm: Alarm) -> str:
         """Return HTML with the violated invariant and the two claims that contradict each other."""
@@ -80,14 +77,11 @@ class InvariantBanner(Banner):
     def table(self) -> str:
         """Return an HTML table of all invariants and whether each holds."""
         checker = self._player.model.checker
-        broken = self._broken()
         rows = ""
-        has_checked_frames = checker.frames > 0
-        sign_if_unbroken = "✔" if has_checked_frames else "–"
-        for name, invariant in PROPERTIES.items():
-            sign = "✘" if name in broken else sign_if_unbroken
-            # If the invariant is violated, the row describes the violation instead.
-            text = broken.get(name, invariant)
-            rows += f"<tr><td>{sign}</td><td><b>{name}</b>&nbsp;</td><td>{escape(text)}</td></tr>"
+        for sign, name, text, doubt in checker.findings():
+            cell = escape(text)
+            if doubt:
+                cell += f"<br><i>{escape(doubt)}</i>"
+            rows += f"<tr><td>{sign}</td><td><b>{escape(name)}</b>&nbsp;</td><td>{cell}</td></tr>"
         summary = f"This host has checked {checker.frames} frames, and missed {checker.missed}."
         return f"<table cellpadding='2'>{rows}</table><p>{summary}</p>"

@@ -28,6 +28,7 @@ from tests.rigs.fuzz.profiles import plan_run
 from tests.rigs.fuzz.runs import FaultRun
 from tests.support.cli import run_cli
 from tests.support.frame_sequence import CLIENT_ID, FrameSequence, append_frame, digest_ack
+from tests.support.free_play import play
 from tests.support.random_recording import CLUSTER
 
 
@@ -126,6 +127,26 @@ CASES = {
         trace_checker.COMPLETENESS,
         [append_frame(1, 3, 0, 0, [3, 3], 2), append_frame(2, 4, 0, 0, [3, 4])],
         [append_frame(1, 3, 0, 0, [3, 3], 1), append_frame(2, 4, 0, 0, [3, 4])],
+    ),
+    "a leader lacks entries that were committed before the recording": (
+        trace_checker.COMPLETENESS,
+        [append_frame(1, 3, 7, 3, commit=7), append_frame(2, 4, 2, 3, [4, 4])],
+        [
+            append_frame(1, 3, 7, 3, commit=7),
+            # A candidate may still receive the entries that it lacks.
+            (2, VOTE_REQUEST, 4, {"last_index": 2, "last_term": 3}),
+            append_frame(2, 4, 7, 3, [4]),
+        ],
+    ),
+    "a leader lacks entries that a follower has committed": (
+        trace_checker.COMPLETENESS,
+        [status(1, 3, 7), append_frame(2, 4, 7, 4)],
+        [status(1, 4, 7), append_frame(2, 4, 7, 4)],
+    ),
+    "a leader reports too short a log": (
+        trace_checker.COMPLETENESS,
+        [status(1, 3, 7), status(2, 4, role=LEADER, last_index=6)],
+        [status(1, 3, 7), status(2, 4, role=LEADER, last_index=7)],
     ),
     "an old leader commits a replaced entry": (
         trace_checker.STATE_MACHINE_SAFETY,
@@ -251,9 +272,82 @@ def test_a_recording_is_checked_when_it_is_opened(case, tmp_path):
         live.record(path).close()
         result = run_cli("check", path)
         assert result.exit_code == code, result.output
-        is_shown_violated = f"✘ {name}: node " in result.stdout
-        is_shown_intact = f"✔ {name} " in result.stdout
-        assert is_shown_violated != is_shown_intact, "exactly one verdict is shown"
+        assert (f"✘ {name}: node " in result.stdout) == (code == 1)
+
+
+def check_history(history, folder):
+    """Save `history`, and return the result of `raftnow check`."""
+    path = folder / "saved.raftlog"
+    history.record(path).close()
+    return run_cli("check", path)
+
+
+@pytest.mark.parametrize("prev_index, entry_term", [(2, 4), (4, 4), (4, 2)])
+def test_leader_without_a_confirmed_write_violates_durability(prev_index, entry_term):
+    frames = [CONFIRM, append_frame(2, 4, prev_index, 2, [entry_term])]
+
+    checker, _ = check_frames(FrameSequence(frames).received)
+
+    assert set(checker.broken) == {trace_checker.COMPLETENESS, trace_checker.DURABILITY}
+
+
+def test_check_fails_a_game_that_the_simulator_has_stopped(tmp_path):
+    player = play(
+        "rules vote_blindly", "partition 5 | 1 2 3 4", "append 1 x=1", 100, "heal", "timeout 5", 200
+    )
+    _, _, facts = player.model.violation.partition(": ")
+
+    result = check_history(player.history, tmp_path)
+
+    assert result.exit_code == 1
+    assert f"✘ leader completeness   {facts}" in result.stdout
+
+
+def test_check_names_a_violation_for_which_it_has_no_rule(tmp_path):
+    player = play()
+    player.run.note("broken: No Node Fails: node 2 has crashed")
+
+    result = check_history(player.history, tmp_path)
+
+    assert result.exit_code == 1
+    assert "✘ no node fails         node 2 has crashed" in result.stdout
+
+
+def test_check_names_the_lines_that_it_cannot_read(tmp_path):
+    path = tmp_path / "damaged.raftlog"
+    path.write_bytes(b"".join(play().history.encode_recording()) + b"damaged\n")
+
+    result = run_cli("check", path)
+
+    assert result.exit_code == 0
+    assert "not examined: 1 of the file's lines" in result.stdout
+
+
+# For each invariant, frames of which only the last one puts it to the test.
+EXAMINATIONS = {
+    trace_checker.ELECTION: [append_frame(1, 3), append_frame(1, 3)],
+    trace_checker.VOTES: [append_frame(1, 3), append_frame(1, 3), votes(3, 4, 2)],
+    trace_checker.APPEND_ONLY: [append_frame(1, 3, 0, 0, [3]), append_frame(1, 3, 1, 3)],
+    trace_checker.MATCHING: [append_frame(1, 3, 4, 2, [SET]), append_frame(2, 4, 4, 2, [SET])],
+    trace_checker.COMMIT_RULE: [append_frame(1, 3, 1, 3), append_frame(1, 3, 1, 3, commit=1)],
+    trace_checker.COMPLETENESS: [CONFIRM, append_frame(2, 4, 9, 4), append_frame(2, 4, 5, 3, [4])],
+    trace_checker.STATE_MACHINE_SAFETY: [status(1, 3, 8), status(1, 3, 8), status(2, 3, 8)],
+    trace_checker.MONOTONICITY: [status(1, 3), status(2, 3), status(1, 3)],
+    trace_checker.READS: [CONFIRM, READ, status(2, 3, 5, request=7)],
+    trace_checker.DURABILITY: [CONFIRM, append_frame(2, 4, 5, 3, [4])],
+}
+
+
+@pytest.mark.parametrize("name", PROPERTIES)
+@pytest.mark.parametrize("end, sign", [(-1, "–"), (None, "✔")])
+def test_only_an_examined_invariant_gets_a_tick(name, end, sign, tmp_path):
+    live = Live(CLUSTER, 1000)
+    live.take(FrameSequence(EXAMINATIONS[name][:end]).received)
+
+    result = check_history(live, tmp_path)
+
+    assert result.exit_code == 0
+    assert f"{sign} {name} " in result.stdout
 
 
 def test_entries_that_contradict_each_other_are_shown_as_text():

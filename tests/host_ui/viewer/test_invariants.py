@@ -21,7 +21,9 @@ def test_missed_frame_raises_no_alarm(window):
     # Node 6 sends heartbeats in term 90, of which the viewer misses one.
     deliver(window, [append_frame(6, 90), append_frame(6, 90, lost=1)])
 
-    assert "invariants hold" in window.invariants.summary.text()
+    assert "not examined" in window.invariants.summary.text()
+    assert "✔</td><td><b>election safety" in window.invariants.table()
+    assert "–</td><td><b>durability" in window.invariants.table()
     assert window.invariants.isHidden()
 
 

@@ -327,7 +327,9 @@ def test_output_survives_a_legacy_code_page(garden, tmp_path):
     command = [sys.executable, "-m", "raftnow", "check", record]
     environment = os.environ | {"PYTHONIOENCODING": "cp1252"}
 
-    done = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True)
+    done = subprocess.run(
+        command, cwd=ROOT, env=environment, capture_output=True, encoding="cp1252"
+    )
 
     assert done.returncode == 0, done.stderr
     assert "frames were checked" in done.stdout, done.stderr
