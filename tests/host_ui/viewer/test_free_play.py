@@ -313,7 +313,9 @@ def test_pause_stops_the_nodes_and_acting_in_the_past_forks(student, qtbot, monk
     path = tmp_path / "story.txt"
     monkeypatch.setattr(QFileDialog, "getSaveFileName", lambda *_: (str(path), ""))
     qtbot.mouseClick(window.free_play.buttons["Save…"], LEFT)
-    assert "crash 1\ncheck\n----\n1 leads term 1\nsafe;" in run_cli("play", str(path)).stdout
+    output = run_cli("play", str(path)).stdout
+    assert "crash 1\ncheck\n----\n1 leads term 1\nnot examined: the final logs" in output
+    assert "\nsafe;" in output
 
 
 @pytest.mark.costly

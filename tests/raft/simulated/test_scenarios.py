@@ -98,7 +98,9 @@ check
     scenario.rewrite()
 
     assert scenario.path.read_text() == template.format(
-        elect_output="1 leads term 1\n", check_output="safe; 0 committed; terms led: 1 by 1\n"
+        elect_output="1 leads term 1\n",
+        check_output="not examined: the final logs, because a node is off or has not converged\n"
+        "safe; 0 committed; terms led: 1 by 1\n",
     )
     assert Scenario(scenario.path).play() == scenario.path.read_text()
 
