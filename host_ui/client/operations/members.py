@@ -81,5 +81,6 @@ def explain_silence(link: Link, node: int, advice: str) -> str:
     """Say why `node` has not answered. `advice` is for a node that the leader misses too."""
     label = link.client.label(node)
     if node == link.distant_leader() or heard_by_leader(link, [node]):
-        return f"{label} works, but is out of this host's range: use a board nearer to it"
+        what = f"{label} reaches the others, but is out of this host's range"
+        return f"{what}: use a board nearer to it"
     return f"{label} does not answer: {advice}"
