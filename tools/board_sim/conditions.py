@@ -62,7 +62,8 @@ class Invariant(Condition):
         if not (is_true or self.grace_s):
             return f"{self} is not always true"
 
-        if self._true_since_s is not None and now_s - self._true_since_s >= _RECOVERED_S:
+        true_s = 0 if self._true_since_s is None else round(now_s - self._true_since_s, 6)
+        if true_s >= _RECOVERED_S:
             self.false_since_s = None
         if is_true and was_true:
             return None
@@ -70,5 +71,8 @@ class Invariant(Condition):
         if self.false_since_s is None:
             self.false_since_s = None if is_true else now_s
         elif round(now_s - self.false_since_s, 6) > self.grace_s:
-            return f"{self} has been false for over {self.grace_s:g} s"
+            return (
+                f"{self} has been false for over {self.grace_s:g} s"
+                f" (being true for under {_RECOVERED_S} s does not count)"
+            )
         return None

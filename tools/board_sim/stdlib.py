@@ -139,7 +139,7 @@ def why_no_module(name: str) -> str:
     return f"{text}: {advice}" if advice else text
 
 
-def explain(error: BaseException | None) -> None:
+def explain(error: BaseException) -> None:
     """Add advice to `error`, or say whether a real board has the name that it misses."""
     why = None
     if isinstance(error, NameError) and error.name in subset.VIPER_CASTS:
@@ -159,7 +159,7 @@ def explain(error: BaseException | None) -> None:
             why = why_absent(owner, error.name)
             if why:
                 break
-    if error is not None and why:
+    if why:
         error.args = (why,)
 
 

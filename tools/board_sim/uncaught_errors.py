@@ -7,6 +7,7 @@ from types import TracebackType
 # An exception may take this long to get out: a `finally` block can wait 3 s for the store. One that
 # is older has probably ended without an `except`, as it does in `gather(return_exceptions=True)`.
 UNWIND_S = 5
+_KEPT = 100  # more than the tasks that fit in a board
 
 
 class UncaughtErrors:
@@ -23,20 +24,20 @@ class UncaughtErrors:
         self._raised: list[tuple[BaseException, int]] = []  # each with its time in us
 
     def __contains__(self, error: object) -> bool:
-        return any(error is each for each in self.errors())
+        return any(error is each for each, _ in self._raised)
 
     def errors(self) -> list[BaseException]:
         """Return those that may still get out."""
         oldest_us = self._now_us() - 1_000_000 * UNWIND_S
-        self._raised = [(error, at_us) for error, at_us in self._raised if at_us > oldest_us]
-        return [error for error, _ in self._raised]
+        return [error for error, at_us in self._raised if at_us > oldest_us]
 
     def add(self, error: BaseException, trace: TracebackType, app_files: Container[str]) -> None:
         """Note that `error` has reached a line of the app."""
-        if error in self:
+        if any(error is each for each in self.errors()):
             return
         if isinstance(error, Exception):
             self._raised.append((error, self._now_us()))
+            del self._raised[:-_KEPT]
         if isinstance(error, AssertionError) or type(error).__name__ == "Failed":
             *_, (origin, _) = walk_tb(trace)
             if origin.f_code.co_filename not in app_files:
