@@ -37,11 +37,11 @@ EVIDENCE = {
     APPEND_ONLY: "a leader that names an entry twice",
     MATCHING: "an entry that is sent twice",
     COMMIT_RULE: "a new commit",
-    COMPLETENESS: "a commit, and then a new leader",
+    COMPLETENESS: "a commit, and each later leader's first entry",
     STATE_MACHINE_SAFETY: "two nodes at the same index",
     MONOTONICITY: "two frames from a node",
     READS: "a client's write, and then a read",
-    DURABILITY: "a client's write, and then a new leader",
+    DURABILITY: "a client's write, and each later leader's first entry",
 }
 
 

@@ -350,6 +350,14 @@ def test_only_an_examined_invariant_gets_a_tick(name, end, sign, tmp_path):
     assert f"{sign} {name} " in result.stdout
 
 
+@pytest.mark.parametrize("name", [trace_checker.COMPLETENESS, trace_checker.DURABILITY])
+def test_tick_is_withdrawn_if_the_first_entry_of_a_later_leader_is_missed(name, tmp_path):
+    live = Live(CLUSTER, 1000)
+    live.take(FrameSequence([*EXAMINATIONS[name], append_frame(3, 5, 12, 5)]).received)
+
+    assert f"– {name} " in check_history(live, tmp_path).stdout
+
+
 def test_entries_that_contradict_each_other_are_shown_as_text():
     """The text names the keys, and the raw bytes show any other difference."""
     one, other = (set_command("lamp", value) for value in ("on", "off"))
