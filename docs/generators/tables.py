@@ -151,7 +151,8 @@ def _heap_details() -> str:
     fewer_kb = chips.APP_KB.worst - chips.LARGE_APP_KB
     return (
         f"- A task takes {task_bytes} bytes, or {waiting_bytes} bytes while it waits in `set`."
-        " Inside a lock it takes more, and the first such task also loads a module.\n"
+        " Inside a lock it takes more, and the first such task also loads a module."
+        " So does the first `cluster.output`.\n"
         "- A node that uses a router has no room for eight writing tasks. Its worst case has"
         f" {chips.WIFI_TASKS} with `app_wifi`. A gateway's has {chips.GATEWAY_TASKS} on every node,"
         " because an old gateway cannot keep up with eight on each.\n"

@@ -24,7 +24,7 @@ class Heap(NamedTuple):
 
 
 # All of the following budgets are for a plain ESP32.
-APP_KB = Heap(21, 7)
+APP_KB = Heap(21, 6)
 # The budget with the setting `app_wifi`.
 WIFI_APP_KB = Heap(13, 3)
 # The budget on a node that may be the MQTT gateway.
@@ -34,7 +34,7 @@ GATEWAY_APP_KB = Heap(7, 1)
 WIFI_TASKS = 4
 GATEWAY_TASKS = 1
 # The worst-case budget in a cluster of 15 nodes instead of five.
-LARGE_APP_KB = 4
+LARGE_APP_KB = 3
 
 ESP32 = "ESP32"
 # Follows the name of a chip whose image uses external RAM.

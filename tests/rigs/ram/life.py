@@ -48,6 +48,7 @@ _GATEWAY = {"wifi": "Home", "broker": "10.0.0.5"}
 _VOTERS = 5
 # The heap that `network.WLAN` takes. It is charged to the app, as a library's heap would be.
 _WLAN_BYTES = 1024
+_OUTPUT_BYTES = 368  # So is its first declared output, as measured on the official image.
 # A peer's task pauses this long between its writes.
 _PEER_PAUSE_MS = 1000
 # The pause is longer while the board leads. With a crowded heap, more writes would overload the
@@ -240,10 +241,11 @@ class _Life(Workload):
             self._fill_store()
 
         bundle, self._frozen = _build(case)
-        # The app should use `app_bytes` in total. The bundle and Wi-Fi count towards that, and the
-        # app allocates the rest as ballast.
+        # The app should use `app_bytes` in total. The bundle, Wi-Fi and the lock's output count
+        # towards that, and the app allocates the rest as ballast.
         wlan_bytes = _WLAN_BYTES if case.app_wifi else 0
-        self._held_bytes = max(0, case.app_bytes - len(bundle) - wlan_bytes)
+        output_bytes = 0 if case.is_ordinary else _OUTPUT_BYTES
+        self._held_bytes = max(0, case.app_bytes - len(bundle) - wlan_bytes - output_bytes)
         world.admin.push(bundle)
         self._run_peers_until(lambda: self._peer().apps.running_app)
         self._boot_us = world.now_us
