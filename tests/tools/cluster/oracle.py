@@ -283,8 +283,9 @@ class Experiment:
         judged = self._apps.pushed_to - self._demo.live.radio.unheard
         truth = self._find_truth()
         has_failed = truth.state == DOWN or not judged or judged & truth.broken
-        is_app_sound = not set(self._faults) & set(_APP_FAULTS)
-        must_pass = is_app_sound and self._is_sound_and_in_range(truth)
+        # An app travels in long frames. A leader may work without receiving any.
+        can_work = not set(self._faults) & {*_APP_FAULTS, *_LONG_FRAMES}
+        must_pass = can_work and self._is_sound_and_in_range(truth)
         return truth, {
             "the push passes wrongly": exit_code == 0 and has_failed,
             "the push fails wrongly": exit_code != 0 and must_pass,
@@ -336,7 +337,8 @@ class Experiment:
         powered = [node for node in self._voters if demo.nodes[node].has_power]
         powered.sort(key=lambda node: node != self._world.leader())
         choices = list(combinations(powered, count)) if count else []
-        for victims in choices[:1] if set(self._faults) <= set(_SYMMETRIC) else choices:
+        # The leader goes last. It may never catch up again, which would spoil the later trials.
+        for victims in choices[:1] if set(self._faults) <= set(_SYMMETRIC) else choices[::-1]:
             demo.kill(*victims)
             if not self._writers(_SURVIVE_S, enough=1):
                 self.log.append(f"down without {victims}")
