@@ -630,7 +630,8 @@ def _builtin_class_providing(value: object, name: str) -> type | None:
             if is_set_by_app or not hasattr(kind, name):
                 return None
             return kind
-        if name in vars(kind):  # The app's own class defines the attribute.
+        # The app's own class may define the attribute. But a task's class is the simulator's.
+        if name in vars(kind) and not issubclass(kind, asyncio.Task):
             return None
     return None
 
