@@ -23,7 +23,8 @@ ODD_VALUES = (
     + ["", "Visitors", "x" * 300, b"", b"\xff", bytes(300), bytearray(b"\x01"), memoryview(b"ab")]
     + [[], [300], ("a",), {}, {1}, object(), int, len]
 )
-PUBLIC_NAMES = [name for name in dir(Cluster) if not name.startswith("_")]
+# These nodes have no pins. tests/tools/board_sim/test_outputs.py tries the arguments of `output`.
+PUBLIC_NAMES = [name for name in dir(Cluster) if not name.startswith("_") and name != "output"]
 
 
 async def use(cluster, name, arguments):
