@@ -7,7 +7,7 @@ from types import TracebackType
 # An exception may take this long to get out: a `finally` block can wait 3 s for the store. One that
 # is older has probably ended without an `except`, as it does in `gather(return_exceptions=True)`.
 UNWIND_S = 5
-_KEPT = 100  # more than the tasks that fit in a board
+_KEPT = 100  # more than the tasks that fit in an ESP32 without PSRAM
 
 
 class UncaughtErrors:

@@ -1,6 +1,6 @@
 """Compares our verdicts on random clusters with the truth, which it finds by experiment.
 
-A cluster gets lasting faults, and then the viewer and `status` or `app push` judge it. Afterwards,
+A cluster gets lasting faults, and then the viewer and `status` or `app push` check it. Afterwards,
 every node tries to write, and voters are switched off. The faults keep to the two limits of
 docs/reference/health.md: no app runs for 4 s between restarts, and none waits for a write.
 """
@@ -154,9 +154,9 @@ class Experiment:
         is_green = self._watch_the_faults()
         self._upset()
         if self._is_pushed:
-            truth, found = self._judge_push()
+            truth, found = self._check_push()
         else:
-            truth, found = self._judge_status()
+            truth, found = self._check_status()
             found["the viewer is green, but the cluster is down"] = is_green and truth.state == DOWN
         found["the viewer is not green without a fault"] = not (is_green or self._faults)
         return [name for name, is_found in found.items() if is_found]
@@ -257,7 +257,7 @@ class Experiment:
         self.log.append(f"{words[0]} exits with {done.exit_code}: {done.exception}")
         return done.exit_code, done.stdout
 
-    def _judge_status(self) -> tuple[Truth, dict[str, object]]:
+    def _check_status(self) -> tuple[Truth, dict[str, object]]:
         exit_code, output = self._run("status", "--json")
         report = json.loads(output) if output else {"state": DOWN, "may_fail": 0, "problems": []}
         state = report["state"]
@@ -273,16 +273,16 @@ class Experiment:
             "too many may fail": not self._survives(report["may_fail"]),
         }
 
-    def _judge_push(self) -> tuple[Truth, dict[str, object]]:
+    def _check_push(self) -> tuple[Truth, dict[str, object]]:
         file = Path(self._demo.cluster.path).with_name("app.py")
         file.write_text(self._app())
         with patch("raftnow.tools.cli.apps.load", lambda path, **_: load(path, is_source=True)):
             exit_code, output = self._run("app", "push", file)
         self.log.append(output)
         # A node that has not received the app, as far as the host can know, is no failure.
-        judged = self._apps.pushed_to - self._demo.live.radio.unheard
+        checked = self._apps.pushed_to - self._demo.live.radio.unheard
         truth = self._find_truth()
-        has_failed = truth.state == DOWN or not judged or judged & truth.broken
+        has_failed = truth.state == DOWN or not checked or checked & truth.broken
         # An app travels in long frames. A leader may work without receiving any.
         can_work = not set(self._faults) & {*_APP_FAULTS, *_LONG_FRAMES}
         must_pass = can_work and self._is_sound_and_in_range(truth)
@@ -350,7 +350,7 @@ class Experiment:
 
 
 def mistakes(seed: int) -> str:
-    """Return how the verdicts on the cluster of `seed` are wrong, with its story. Or return ""."""
+    """Return how the verdicts on the cluster of `seed` are wrong, with its faults. Or return ""."""
     random = Random(seed)
     voters, others = random.choice(_SHAPES)
     learners = [kind for kind in others if kind != "spare"]
