@@ -89,6 +89,12 @@ def pytest_make_collect_report(collector):
 
 
 @pytest.fixture(autouse=True)
+def no_chosen_cluster(monkeypatch):
+    """Forget the cluster of an earlier test's command, as a new process would."""
+    monkeypatch.setattr("raftnow.host_ui.client.text.advice._chosen_file", None)
+
+
+@pytest.fixture(autouse=True)
 def short_waits(request, monkeypatch):
     """Let a fast test fail quickly."""
     if marks.runs_like_a_fast_test(request.node):

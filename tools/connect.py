@@ -11,6 +11,7 @@ from raftnow.host_ui.client.connection.connection import Connection
 from raftnow.host_ui.client.connection.link import Link
 from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.operations.naming import resolve_node
+from raftnow.host_ui.client.text.advice import command_line
 from raftnow.tools.demo.running_demo import CLUSTER_FILE, is_running
 
 
@@ -39,8 +40,8 @@ def _chosen_file(cluster_file: str | os.PathLike[str] | None, demo: bool) -> Pat
         return CLUSTER_FILE
     if not cluster_file and not nearest_cluster_file().exists():
         raise Unavailable(
-            f"there is no {PATH} in this folder or above: run 'raftnow flash', name the file,"
-            " or use connect(demo=True) for the demo"
+            f"there is no {PATH} in this folder or above: run {command_line('flash')}, name the"
+            " file, or use connect(demo=True) for the demo"
         )
     return Path(cluster_file or nearest_cluster_file())
 

@@ -48,7 +48,7 @@ def mount(files: "Files", number: int, free_bytes: int) -> tuple[list[str], bool
     else:
         folder.umount()  # Closes the bundle.
         if folder.heap_bytes:  # Some modules are not frozen, and they do not fit.
-            text = "%s.py needs USB ('raftnow flash --app'): %d KB are not frozen, %d KB are free"
+            text = "%s.py must be flashed by USB: %d KB are not frozen, %d KB are free"
             raise MemoryError(text % (folder.names[0], folder.heap_bytes >> 10, free_bytes >> 10))
     for digest in folder.frozen:
         assert index is not None

@@ -1,11 +1,22 @@
 """Running the `raftnow` command in the test's process."""
 
+import re
+
 from typer.testing import CliRunner, Result
 
 from raftnow.host_ui.client.errors import UserError
-from raftnow.tools.cli.main import app
+from raftnow.tools.cli.common import cluster_words
+from raftnow.tools.cli.main import MODULES, app
 
 DEGRADED = 3  # the exit code for a cluster that works, but has a problem
+# The start of a command line that takes --cluster, in a quote or at the end of a sentence.
+ADVICE = rf"(?:'|: |/)raftnow (?!demo|play|replay|lesson|check|app add)(?:{'|'.join(MODULES)})\b"
+
+
+def misdirected_commands(output: str, file: object) -> list[str]:
+    """Return the command lines in `output` that would not act on the cluster of `file`."""
+    lines = re.findall(ADVICE + "[^'\n]*", output.replace(cluster_words(file), "THE_FILE"))
+    return [line for line in lines if not line.endswith(" THE_FILE")]
 
 
 def run_cli(*words: object, on=None, typed: str = "", usb=None) -> Result:
@@ -19,9 +30,14 @@ def run_cli(*words: object, on=None, typed: str = "", usb=None) -> Result:
 
 
 def output_of(*words: object, on=None, code: int = 0, typed: str = "", usb=None) -> str:
-    """Like `run_cli`, for a command that must exit with `code`. Return its output and error."""
+    """Like `run_cli`, for a command that must exit with `code`. Return its output and error.
+
+    Any advice must name the cluster file of `on`. That option is left out of the result.
+    """
     done = run_cli(*words, on=on, typed=typed, usb=usb)
     assert done.exit_code == code, done.output + str(done.exception)
-    if isinstance(done.exception, UserError):
-        return done.output + str(done.exception)
-    return done.output
+    output = done.output + (str(done.exception) if isinstance(done.exception, UserError) else "")
+    if not on:
+        return output
+    assert not misdirected_commands(output, on.cluster.path)
+    return output.replace(f" {cluster_words(on.cluster.path)}'", "'")

@@ -15,6 +15,7 @@ from raftnow.firmware.apps.run import OUT_OF_MEMORY
 from raftnow.firmware.apps.wlan import NEEDS_APP_WIFI, NO_SCAN
 from raftnow.firmware.store import kvstore
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
+from raftnow.host_ui.client.text.advice import command_line
 from raftnow.host_ui.client.text.node_names import node_names
 from raftnow.tools.app import chips, files, hazards, modules, mpy, packing
 
@@ -32,7 +33,7 @@ _POOL_BYTES = 100
 _STORE_FACTOR = 1 + (1 + 2 / 8) / kvstore.BYTES_PER_KEY
 _DHT_BLOCKS = (
     "`dht` blocks its node for over 0.25 s, which causes elections: write long_timeouts = true"
-    " under [settings] in cluster.toml, and flash all nodes. To try that, give the demo"
+    " under [settings] in the cluster file, and flash all nodes. To try that, give the demo"
     " --long-timeouts, or a Simulation long_timeouts=True"
 )
 _TLS = ("ssl", "ussl", "tls")
@@ -247,7 +248,10 @@ class Footprint:
         limit_bytes = 1024 * target.app_kb.worst
         fits_only_if_flashed = self.flashed_bytes <= limit_bytes < self.pushed_bytes
         if fits_only_if_flashed:
-            yield "so use 'raftnow flash --app' once: a push then loads only the changed modules"
+            yield (
+                f"so use {command_line('flash --app APP')} once: a push then loads only the"
+                " changed modules"
+            )
         yield from self._warnings(target, self.module_bytes(target.frozen))
 
     def _warnings(self, target: Target, sizes: dict[str, int]) -> Iterator[str]:
@@ -281,7 +285,8 @@ class Footprint:
             advice = "use fewer modules, or a chip with more memory"
             fits_if_flashed = self.flashed_bytes <= 1024 * ordinary_kb
             if fits_if_flashed:
-                advice = "'raftnow flash --app' reduces that to " + _kb_text(self.flashed_bytes)
+                flash = command_line("flash --app APP")
+                advice = f"{flash} reduces that to {_kb_text(self.flashed_bytes)}"
             yield WARNING + (
                 f"the code of {self._name} is too large for {target}, even in an ordinary cluster"
                 f" ({ordinary_kb} KB), mostly because of {listed}: {advice}"
@@ -289,7 +294,7 @@ class Footprint:
         elif size_kb > worst_kb:
             yield (
                 f"that exceeds the {worst_kb} KB of the worst case, but not the {ordinary_kb} KB"
-                " of an ordinary cluster: watch the free memory in 'raftnow status'"
+                f" of an ordinary cluster: watch the free memory in {command_line('status')}"
             )
 
 

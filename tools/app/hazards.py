@@ -23,7 +23,7 @@ _CALLS = {
     r"(u?asyncio\.)?new_event_loop\(\)": "a new event loop drops the node's own task: remove the"
     " call, or use get_event_loop",
     _CHANGES_START_FILE: "main.py and boot.py start the node, which needs USB if they change:"
-    " update the app with 'raftnow app push'",
+    " to update the app, push it",
 }
 _NO_TIMER_RUNS = (
     f"can wait for over {LEAVE_MS} ms where nothing interrupts it, so an output may stay on after"

@@ -1,8 +1,10 @@
 """Remedies that several messages name, in the form in which the user must type them."""
 
 import os
+from pathlib import Path
 
-from raftnow.host_ui.client.text.printing import programs_under_make, shell_words
+from raftnow.host_ui.client.text.advice import program, programs_under_make
+from raftnow.host_ui.client.text.printing import shell_words
 from raftnow.host_ui.client.usb.port_record import Port
 
 
@@ -14,9 +16,12 @@ def how_to_erase(port: Port | None) -> str:
     # On native USB, the serial number is the MAC address. Such boards may swap the names of their
     # ports when they restart, as they do after the survey.
     if port is None or (port.mac and port.serial_number == port.mac):
-        return "unplug all other boards, and erase it with 'esptool erase-flash'"
-    command = shell_words("esptool", "--port", port.name, "erase-flash")
-    return f"erase it with '{command}'"
+        return f"unplug all other boards, and erase it with {program('esptool', 'erase-flash')}"
+    return "erase it with " + program("esptool", "--port", port.name, "erase-flash")
+
+
+def app_option(app: Path | None) -> list[str]:
+    return ["--app", str(app)] if app else []
 
 
 def option(name: str, value: str = "") -> str:

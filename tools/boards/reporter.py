@@ -8,7 +8,7 @@ import typer
 from rich.console import Console
 from rich.progress import BarColumn, Progress, TaskID, TaskProgressColumn, TextColumn
 
-from raftnow.host_ui.client.text.printing import printable, with_program_paths
+from raftnow.host_ui.client.text.printing import printable
 from raftnow.tools.boards import BoardError
 from raftnow.tools.boards.advice import option
 
@@ -43,7 +43,7 @@ class ConsoleReporter:
 
     def show(self, line: str) -> None:
         with self._lock:
-            self._bars.console.print(printable(with_program_paths(line)), markup=False)
+            self._bars.console.print(printable(line), markup=False)
 
     def progress(self, port: str, done: int, of: int) -> None:
         """Update the progress bar of `port`, and hide it when it is complete.
@@ -85,7 +85,7 @@ class ConsoleReporter:
             )
         with self._lock:
             self._bars.stop()
-            return typer.confirm(printable(with_program_paths(question)), err=True)
+            return typer.confirm(printable(question), err=True)
 
     def confirm(self, question: str) -> None:
         """Ask `question`, and raise BoardError unless the user confirms."""

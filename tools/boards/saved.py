@@ -2,6 +2,7 @@
 
 saved/<MAC address>/<date>/     a node's store, or the files of a board's earlier firmware
 saved/rebuild/<date>/           the store that a rebuild restores, and the old cluster file
+saved/restore/<date>/           the store that a restore replaces
 saved/destroy/<date>/           the cluster file
 saved/console/<date>/           the output of a board that has crashed with its new image
 saved/selftest-<date>/          the results of a self-test
@@ -144,6 +145,6 @@ class Archive:
         for path in newest.values():
             yield (
                 f"Of the boards in this run, the newest copy of the erased store is {path}. It is a"
-                " backup for 'raftnow restore', but may be outdated or incomplete, or end with"
+                " backup that you can restore, but may be outdated or incomplete, or end with"
                 " writes that were never committed."
             )

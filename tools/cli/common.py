@@ -14,6 +14,7 @@ import typer
 from raftnow.host_ui.client.config.cluster_config import PATH, ClusterConfig
 from raftnow.host_ui.client.connection.link import Link
 from raftnow.host_ui.client.operations.naming import resolve_node
+from raftnow.host_ui.client.text.advice import choose_cluster
 from raftnow.host_ui.client.text.printing import echo, shell_words
 from raftnow.tools.connect import nearest_cluster_file
 from raftnow.tools.demo.running_demo import CLUSTER_FILE, is_running
@@ -29,7 +30,10 @@ def find_cluster(named: str) -> str:
     The first choice is `named`, then the running demo's file, then the nearest file. Preferring the
     demo keeps experiments away from real boards. A script must not switch to the demo unnoticed,
     though. So without a terminal, the command fails if it finds both a demo and a nearby file.
+
+    All later advice is about this file.
     """
+    choose_cluster(named)
     if named:
         return named
 
@@ -44,6 +48,7 @@ def find_cluster(named: str) -> str:
                 f" {cluster_words(nearest)} for your own boards"
             )
         progress(f"using the running demo; for your own boards, add {cluster_words(nearest)}")
+        choose_cluster(str(CLUSTER_FILE))
     return str(CLUSTER_FILE)
 
 
@@ -55,11 +60,12 @@ def cluster_words(path: pathlib.Path | None) -> str:
 def own_cluster_file(named: str) -> pathlib.Path:
     """Return the cluster file for a command on USB: `named`, or else the nearest.
 
-    It is never the demo's, whose nodes are simulated.
+    It is never the demo's, whose nodes are simulated. All later advice is about this file.
     """
     path = pathlib.Path(named or nearest_cluster_file())
     if path.resolve() == CLUSTER_FILE.resolve():
         fail(f"{path} belongs to the demo, which has no boards: name another file with --cluster")
+    choose_cluster(str(path) if named or is_running(CLUSTER_FILE) else "")
     return path
 
 
@@ -71,7 +77,7 @@ def usb_session(
     usb = context.obj or import_extra("raftnow.tools.boards.hardware.usb").SerialUsb()
     from raftnow.tools.boards.session import Session
 
-    with Session(own_cluster_file(named), reporter, usb, ports or (), bool(named)) as session:
+    with Session(own_cluster_file(named), reporter, usb, ports or ()) as session:
         yield session
 
 

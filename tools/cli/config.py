@@ -5,6 +5,7 @@ import typer
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.host_ui.client.connection.link import Link
 from raftnow.host_ui.client.status import home_assistant
+from raftnow.host_ui.client.text.advice import command_line
 from raftnow.host_ui.client.text.printing import echo
 from raftnow.tools.app.budget import WARNING
 from raftnow.tools.boards.reporter import ConsoleReporter
@@ -36,7 +37,10 @@ def push(yes: Yes = False, cluster: ClusterFile = "") -> None:
         plan = settings.plan(link, config)
         if plan.usb_changes:
             _print_changes(config, plan, plan.usb_changes)
-            fail("nothing was changed, because that needs USB: undo it, or run 'raftnow flash'")
+            fail(
+                "nothing was changed, because that needs USB: undo it, or run"
+                f" {command_line('flash')}"
+            )
         if not plan.changes and not plan.silent:
             echo("all nodes have the settings of the file. A collector's settings need USB")
             return
@@ -71,7 +75,7 @@ def _report(config: ClusterConfig, outcome: settings.Outcome) -> None:
     if outcome.failed:
         result = "only the others have them" if outcome.is_kept else "the nodes went back"
         failed = settings.labels(config, outcome.failed)
-        fail(f"the new settings failed on {failed}, so {result}: 'raftnow logs' says why")
+        fail(f"the new settings failed on {failed}, so {result}: {command_line('logs')} says why")
     if not outcome.is_kept:
         fail("a node has failed with the new settings, or another push has replaced them")
     which = "the other" if outcome.late else "all"
@@ -83,12 +87,15 @@ def _check_gateway(link: Link, config: ClusterConfig) -> None:
     progress("waiting for the gateway")
     state, is_confirmed = settings.await_gateway(link, config)
     if state is None:
-        fail("the leader does not report on the gateway: see 'raftnow status'")
+        fail(f"the leader does not report on the gateway: see {command_line('status')}")
     problem = state["what"]
     if problem:
         echo(f"! {problem}: {state['do']}")
         raise typer.Exit(EXIT_CODES[DEGRADED])
     if not is_confirmed:
-        echo("the leader has not confirmed that the gateway stays active: see 'raftnow status'")
+        echo(
+            "the leader has not confirmed that the gateway stays active: see"
+            f" {command_line('status')}"
+        )
         return
     echo(home_assistant.format_active(state, config.names.get(state["active"])))

@@ -17,6 +17,7 @@ from raftnow.host_ui.client.operations.faults import (
 from raftnow.host_ui.client.operations.naming import with_names
 from raftnow.host_ui.client.operations.simulation_control import SimulationControl
 from raftnow.host_ui.client.protocol.requests import DONE
+from raftnow.host_ui.client.text.advice import command_line
 from raftnow.host_ui.client.text.printing import echo
 from raftnow.tools.boards.reporter import ConsoleReporter
 from raftnow.tools.cli.common import ClusterFile, Yes, connect, fail
@@ -109,7 +110,7 @@ def _heal_silent_nodes(link: Link, injector: FaultInjector, nodes: set[int]) -> 
 def _await_power_change(link: Link, simulated: SimulationControl, fault: Fault) -> None:
     """Wait until the demo confirms a `kill` or a `start`, and print the result."""
     if fault.kind == "start" and _has_switched(simulated, fault):
-        echo(f"{fault}: already on; 'raftnow status' shows which nodes are off")
+        echo(f"{fault}: already on; {command_line('status')} shows which nodes are off")
         return
     if not link.run(lambda: _has_switched(simulated, fault), WAIT_S):
         fail(f"the demo has not confirmed '{fault}': it may or may not be in effect")

@@ -7,6 +7,7 @@ import json
 import math
 import sys
 from collections.abc import Awaitable, Callable
+from pathlib import Path
 from typing import Annotated, TypeVar
 
 import typer
@@ -15,7 +16,9 @@ import raftnow
 from raftnow.firmware.store.text import format_text
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.host_ui.client.connection.connection import Connection
-from raftnow.host_ui.client.connection.link import LinkError
+from raftnow.host_ui.client.connection.link import Link, LinkError
+from raftnow.host_ui.client.errors import UserError
+from raftnow.host_ui.client.text.advice import command_line
 from raftnow.host_ui.client.text.printing import echo, printable
 from raftnow.host_ui.client.text.store_text import (
     key_text,
@@ -134,7 +137,7 @@ def _suggest_keys(missing: str, keys: list[str]) -> str:
         return f"{hint}: {listed}"
     if close := difflib.get_close_matches(missing, keys, n=1):
         return f"did you mean {value_text(close[0])}?"
-    return "'raftnow get' shows all keys"
+    return f"{command_line('get')} shows all keys"
 
 
 @group.command(name="set", context_settings=NUMBERS)
@@ -219,7 +222,10 @@ def change(
     try:
         echo(run(cluster, node, write_and_describe))
     except KeyboardInterrupt:
-        fail("interrupted: the change may or may not be committed. Check later with 'raftnow get'")
+        fail(
+            "interrupted: the change may or may not be committed. Check later with"
+            f" {command_line('get')}"
+        )
 
 
 def print_changes(cluster: str, key: str | None, seconds: float, as_json: bool) -> None:
@@ -295,20 +301,39 @@ def restore(
 ) -> None:
     """Restore a backup. Shows the differences and asks first.
 
-    If the backup does not fit into the store, nothing is changed. The cluster
-    stays available. It is safe to interrupt this and run it again.
+    The present store is saved first, in the folder saved/ next to the cluster
+    file. If that fails, or the backup does not fit, nothing is changed. The
+    cluster stays available. It is safe to interrupt this and run it again.
     """
-    wanted = backups.load(file).values
+    wanted = backups.load(file)
+    config = ClusterConfig.load(cluster)
+    target = f"cluster {config.name} ({cluster})"
     with connect(cluster) as link:
-        changes = backups.plan(link, ClusterConfig.load(cluster), wanted)
+        changes = backups.plan(link, config, wanted.values)
         if not changes:
-            progress("nothing to restore: the store has these values already")
+            progress(f"nothing to restore: {target} has these values already")
             return
 
         for planned in changes:
             progress(planned.description)
+        progress(f"These changes are for {target}.")
+        if wanted.cluster not in ("", config.name):
+            progress(f"The backup is from another cluster, {wanted.cluster}.")
         ConsoleReporter(yes).confirm("Make these changes?")
+        _save_present_store(link, config, Path(cluster))
 
         with typer.progressbar(length=len(changes), file=sys.stderr) as bar:
             backups.apply(link, changes, lambda: bar.update(1))
     progress("restored: all of these changes are committed")
+
+
+def _save_present_store(link: Link, config: ClusterConfig, cluster_file: Path) -> None:
+    """Read the store anew, as it may have changed during the question. Save it, or exit."""
+    from raftnow.tools.boards.saved import STORE, Archive
+
+    try:
+        data = backups.encode(backups.take(link, config))
+        path = Archive(cluster_file).save("restore", {STORE: data}) / STORE
+    except UserError as error:
+        fail(f"nothing was changed, because the present store was not saved: {error}")
+    progress(f"the present store is saved. To get it back: {command_line('restore', path)}")

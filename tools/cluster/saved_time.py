@@ -14,11 +14,11 @@ from raftnow.host_ui.client.connection.link import Link, LinkError
 from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.operations import admin
 from raftnow.host_ui.client.operations.members import known_members
+from raftnow.host_ui.client.text.advice import command_line
 from raftnow.raft.wire.message import REMOVED
 from raftnow.tools.cluster import node_time
 
-NOT_KEPT = "the time of day may be lost, if one was set: then run 'raftnow time set' afterwards"
-NO_ANSWER = f"no node answers, so {NOT_KEPT}"
+NOT_KEPT = "the time of day may be lost, if one was set"
 _BOOT_S = 15  # A node that has to search all channels finds its cluster within this time.
 
 
@@ -44,7 +44,7 @@ class SavedTime:
             if _ask_nodes(link, ignored=link.config.sleepers if link.config else ()) is None:
                 admin.set_time(link, _BOOT_S, self.offset_s + link.now_ms() / 1000)
         except LinkError as error:
-            raise LinkError(f"{NOT_KEPT} ({error})") from None
+            raise LinkError(f"{not_kept()} ({error})") from None
 
 
 @contextlib.contextmanager
@@ -60,7 +60,7 @@ def keeping_the_time(path: str | PathLike[str], say: Callable[[str], object]) ->
             with Link.to(cluster) as link:
                 saved = take(link, cluster, say)
         except LinkError:
-            say(NO_ANSWER)
+            say(no_answer())
     try:
         yield
     finally:
@@ -73,13 +73,13 @@ def take(link: Link, cluster: ClusterConfig, say: Callable[[str], object]) -> Sa
     try:
         saved = SavedTime(link)
     except LinkError:
-        say(NO_ANSWER)
+        say(no_answer())
         return None
     if saved.offset_s is not None:
         return saved
     # A silent node may run with another secret, and be the only one that knows the time.
     if cluster.node_ids - link.client.nodes.keys() - set(cluster.sleepers):
-        say(f"not every node answers, so {NOT_KEPT}")
+        say(f"not every node answers, so {not_kept()}")
     return None
 
 
@@ -89,7 +89,7 @@ def give_back(saved: SavedTime, path: str | PathLike[str], say: Callable[[str], 
         with Link.to(ClusterConfig.load(path)) as link:
             saved.restore(link)
     except UserError:
-        say(NOT_KEPT)
+        say(not_kept())
 
 
 def may_run(cluster: ClusterConfig) -> bool:
@@ -111,3 +111,12 @@ def _ask_nodes(link: Link, ignored: Collection[int] = ()) -> float | None:
         with contextlib.suppress(LinkError):
             answer = node_time.ask(link, sorted(members.difference(asked, ignored)))
     return answer.unix_s if isinstance(answer, NodeTime) else None
+
+
+def not_kept() -> str:
+    """Return the warning NOT_KEPT, with its remedy."""
+    return f"{NOT_KEPT}: then run {command_line('time set')} afterwards"
+
+
+def no_answer() -> str:
+    return f"no node answers, so {not_kept()}"

@@ -19,6 +19,7 @@ _TEMPLATE = """\
 # The settings of a raftnow cluster: see docs/reference/cluster-toml.md.
 # This file has the cluster's secret, so keep it private, and back it up.
 # After an edit, run 'raftnow config push'. It says which changes need 'raftnow flash' instead.
+# Unless this is the nearest cluster.toml, name it in each command, with --cluster.
 
 # Boards hear each other only if they have the same name. After a change, flash all of them.
 name = ""

@@ -2,11 +2,13 @@
 
 import contextlib
 from collections.abc import Callable
+from pathlib import Path
 
 from raftnow.firmware.config.collector import ACCESS_POINT, ACCESS_POINT_CHANNELS, STATION
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig, ClusterError
 from raftnow.host_ui.client.connection.transport import Transport
 from raftnow.host_ui.client.protocol.client import Client
+from raftnow.host_ui.client.text.advice import command_line
 from raftnow.host_ui.client.text.node_names import node_names
 from raftnow.raft.wire.framing import VERSION
 
@@ -49,9 +51,16 @@ class Diagnostics:
             return f"{label} leads, but is out of this host's range: move {board} closer to it"
         nodes = node_names(self._client.nodes, count=0, names=self._client.names)
         verb = "is" if len(self._client.nodes) == 1 else "are"
-        status = self._config.command("status") if self._config else "'raftnow status'"
-        why = self.explain() or f"{nodes} {verb} up; run {status} for details"
+        why = self.explain() or f"{nodes} {verb} up; {self.how_to_learn_more()}"
         return f"no leader within {timeout_s:g} s: {why}"
+
+    def how_to_learn_more(self) -> str:
+        return f"run {command_line('status', file=self.file)} for details"
+
+    @property
+    def file(self) -> Path | None:
+        """The path of the cluster file, for advice."""
+        return self._config.path if self._config else None
 
     def advice_without_nodes(self) -> str:
         """Return what to do if the link works, but no node is heard through it."""

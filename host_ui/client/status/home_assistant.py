@@ -19,6 +19,7 @@ from raftnow.firmware.node import admin
 from raftnow.firmware.wifi.wifi_reports import LOST, NO_ADDRESS, NOT_FOUND, WRONG_PASSWORD
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.host_ui.client.status.query import Query
+from raftnow.host_ui.client.text.advice import command_line
 from raftnow.host_ui.client.text.printing import node_label
 
 _BAD_CREDENTIALS = (0x86, 0x87)  # MQTT reason codes for a wrong user name or password
@@ -28,8 +29,6 @@ _SESSION_TAKEN_OVER = 0x8E
 # settings imply, or too weak (ESP-IDF's esp_wifi_types_generic.h).
 _UNSUITABLE_SECURITY = (210, 211)
 _WEAK_SIGNAL = 212  # another WLAN status
-
-_CORRECT_AND_PUSH = "correct it in cluster.toml, then run 'raftnow config push'"
 
 
 class GatewayReport(NamedTuple):
@@ -91,12 +90,12 @@ def _diagnose(kind: int, number: int, label: str, cluster: ClusterConfig) -> tup
     if kind == NO_BROKER and number == UNKNOWN_NAME:
         return (
             f"the nodes cannot look up the broker's name, {broker}",
-            "is it on? Is the name right in cluster.toml? You can also give its IP address",
+            "is it on? Is the name right in the cluster file? You can also give its IP address",
         )
     if kind == NO_BROKER:
         return (
             f"the broker at {broker} does not answer",
-            "is it on? Is the address right in cluster.toml?",
+            "is it on? Is the address right in the cluster file?",
         )
     if kind == REJECTED and number == DENIED:
         who = f"the user '{user}'" if user else "anonymous clients"
@@ -109,29 +108,34 @@ def _diagnose(kind: int, number: int, label: str, cluster: ClusterConfig) -> tup
     if kind == NO_NODE:
         return (
             "no node that may be the gateway is reachable",
-            "switch one on, or add to `nodes` under [gateway] and run 'raftnow config push'",
+            "switch one on, or add to `nodes` under [gateway] and run"
+            f" {command_line('config push')}",
         )
     if kind == CONNECTING:
         return "there is no active gateway yet", "wait a moment"
-    return f"{label} cannot be the gateway", "'raftnow logs' says why: report it"
+    return f"{label} cannot be the gateway", f"{command_line('logs')} says why: report it"
+
+
+def _correct_and_push() -> str:
+    return f"correct it in the cluster file, then run {command_line('config push')}"
 
 
 def _diagnose_wifi(status: int, wifi: str) -> tuple[str, str]:
     """Return (problem, remedy) for the WLAN `status` of a node that cannot join `wifi`."""
     if status in WRONG_PASSWORD:
-        return f"the router rejects the password of the Wi-Fi {wifi}", _CORRECT_AND_PUSH
+        return f"the router rejects the password of the Wi-Fi {wifi}", _correct_and_push()
     if status == NO_ADDRESS:
         return "the router gives the nodes no address", "is its DHCP server on, or is it full?"
     if status in _UNSUITABLE_SECURITY:
         return (
             f"the security of the Wi-Fi {wifi} does not suit the nodes",
-            "set the router to WPA2 Personal, and check that cluster.toml has its password",
+            "set the router to WPA2 Personal, and check that the cluster file has its password",
         )
     if status not in (0, LOST, NOT_FOUND, _WEAK_SIGNAL):
         return f"the router rejects the nodes: Wi-Fi's reason {status}", "is it full? Restart it"
     return (
         f"no node finds the Wi-Fi {wifi}",
-        "is the router on, near a node, and at 2.4 GHz? Is the name right in cluster.toml?",
+        "is the router on, near a node, and at 2.4 GHz? Is the name right in the cluster file?",
     )
 
 
@@ -142,7 +146,7 @@ def _diagnose_rejection(code: int, broker: str, user: str) -> tuple[str, str]:
     if code in NO_MQTT_5:
         return f"{broker} is a broker without MQTT 5", "update it: Mosquitto 1.6 has it"
     if code in _BAD_CREDENTIALS:
-        return f"the broker rejects the user '{user}' or the password", _CORRECT_AND_PUSH
+        return f"the broker rejects the user '{user}' or the password", _correct_and_push()
     return f"the broker rejects the nodes, with MQTT code {code}", "the log of the broker says why"
 
 

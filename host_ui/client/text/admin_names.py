@@ -2,6 +2,7 @@
 
 from raftnow.firmware.node import admin
 from raftnow.firmware.store.results import RESULT_TEXTS
+from raftnow.host_ui.client.text.advice import command_line
 
 ADMIN_TEXTS = {
     admin.ADMIN_TRANSFER: "transfer leadership",
@@ -74,13 +75,23 @@ ALL_RESULT_TEXTS = RESULT_TEXTS | {
     admin.BAD_ADMIN_REQUEST: "rejected: this firmware does not support the admin request",
     admin.BAD_CHANGE: (
         "rejected: the node is not a member or already has that role, or there would be too many"
-        " voters, or too few voters that are reachable: see 'raftnow status'"
+        " voters, or too few voters that are reachable"
     ),
-    admin.MAY_NOT_VOTE: (
-        "rejected: that node has vote = false, or has not answered the leader: switch it on, or"
-        " correct the cluster file and run 'raftnow config push'"
-    ),
+    admin.MAY_NOT_VOTE: "rejected: that node has vote = false, or has not answered the leader",
     admin.NOT_NOW: "rejected: a membership change is in progress, or the leader is new: try again",
     admin.NO_HEAP: "rejected: the node has too little heap to inject faults: use a smaller app",
-    admin.DIVERGED: "rejected: the store of that node has diverged: see 'raftnow status'",
+    admin.DIVERGED: "rejected: the store of that node has diverged",
 }
+
+
+def rejection_text(code: int) -> str:
+    """Return why a command was rejected with the result `code`, and what to do."""
+    text = ALL_RESULT_TEXTS.get(code, f"rejected: code {code}")
+    if code == admin.MAY_NOT_VOTE:
+        return (
+            f"{text}: switch it on, or correct the cluster file and run"
+            f" {command_line('config push')}"
+        )
+    if code in (admin.BAD_CHANGE, admin.DIVERGED):
+        return f"{text}: see {command_line('status')}"
+    return text

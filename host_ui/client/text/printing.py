@@ -2,15 +2,10 @@
 
 import errno
 import json
-import os
-import re
 import shlex
 import subprocess
 import sys
 from typing import TextIO
-
-# The start of a quoted command that runs one of the programs which are installed with raftnow.
-_COMMAND_START = re.compile(r"(?<=')(?=(raftnow|esptool|mpremote) )")
 
 
 def printable(text: str) -> str:
@@ -23,17 +18,6 @@ def node_label(node_id: int, name: str | None) -> str:
     return printable(name) if name else f"node {node_id}"
 
 
-def programs_under_make() -> str:
-    """Return the folder of our programs if our Makefile has started this one, or else ""."""
-    return os.environ.get("RAFTNOW_MAKE", "")
-
-
-def with_program_paths(text: str) -> str:
-    """Make the quoted commands in `text` work for a user of make, whose PATH may lack them."""
-    folder = programs_under_make()
-    return _COMMAND_START.sub(f"{folder}/", text) if folder else text
-
-
 def echo(text: str, file: TextIO | None = None) -> None:
     """Print `text` with its control characters escaped, except for newlines.
 
@@ -42,7 +26,7 @@ def echo(text: str, file: TextIO | None = None) -> None:
     Raises:
         BrokenPipeError: The reader, such as `head`, has closed the pipe.
     """
-    lines = map(printable, with_program_paths(text).split("\n"))
+    lines = map(printable, text.split("\n"))
     try:
         print("\n".join(lines), file=file or sys.stdout, flush=file is not None)
     except OSError as error:

@@ -8,6 +8,7 @@ from raftnow.firmware.auth import cluster_hash
 from raftnow.firmware.board import usb_tap
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.host_ui.client.errors import BoardError
+from raftnow.host_ui.client.text.advice import command_line
 from raftnow.host_ui.client.usb import ports
 from raftnow.host_ui.client.usb.line import SILENT_MS, Line, NodeState, Notice
 from raftnow.host_ui.client.usb.port_record import Port
@@ -112,7 +113,7 @@ class Cable:
         if self.line.notice == Notice.AT_REPL:
             return (
                 f"the board at {self.port} is in safe mode, or was stopped: press its RESET button,"
-                f" or see 'raftnow logs --port {self.port}'"
+                f" or see {command_line('logs --port', self.port, file=cluster.path)}"
             )
         if self.line.node and not self.node_of(cluster):
             return f"the board at {self.port} belongs to another cluster"

@@ -132,7 +132,7 @@ def test_node_that_cannot_hold_the_app_reports_that_it_needs_usb(tmp_path):
         done = run_cli("app", "push", tmp_path, on=site)
 
         assert done.exit_code == 1, done.output
-        assert re.search(r"node 2: .* main.py needs USB \('raftnow flash --app'\)", done.output)
+        assert re.search(r"node 2: .* main.py must be flashed by USB", done.output)
         assert "VERSION 2 5000" in site.console(1)
         assert "VERSION" not in site.console(2)
 

@@ -54,7 +54,7 @@ def test_heap_estimate_depends_on_the_chip_and_the_frozen_modules_of_each_node(
     ordinary_kb, worst_kb = ESP32.app_kb()
     assert f"hold {ordinary_kb} KB ({worst_kb} KB in the worst case) on" in unflashed_line
     assert re.match(r"node 3: warning: .* because of font.py \(\d+\.\d KB\), lamp.py", warning)
-    assert "'raftnow flash --app' reduces that to 0.2 KB" in warning
+    assert "'raftnow flash --app APP' reduces that to 0.2 KB" in warning
 
     # The ESP32-C6 and the gateway each have a budget of their own.
     ordinary_kb, worst_kb = chips.MODELS["ESP32-C6"].app_kb()

@@ -6,6 +6,7 @@ import subprocess
 
 import pytest
 
+from raftnow.host_ui.client.text.advice import program
 from raftnow.tools.boards import BoardError
 from raftnow.tools.boards.reporter import ConsoleReporter
 from raftnow.tools.build import ROOT
@@ -27,13 +28,14 @@ def test_make_passes_on_the_advised_option_with_the_earlier_ones(monkeypatch, ta
 
 
 @pytest.mark.needs("make")
-@pytest.mark.parametrize("program", ["raftnow", "esptool"])
-def test_advice_names_a_program_with_its_path(monkeypatch, capsys, program):
+@pytest.mark.parametrize("name", ["raftnow", "esptool"])
+def test_advice_names_a_program_with_its_path(monkeypatch, capsys, name):
     make = "make", "--silent", "--old-file=build/venv/flash.installed", "selftest"
     folder = subprocess.check_output([*make, "RAFTNOW=echo $$RAFTNOW_MAKE; :"], cwd=ROOT, text=True)
     monkeypatch.setenv("RAFTNOW_MAKE", folder.strip())
 
-    progress(f"run '{program} version'")
-    ConsoleReporter().show(f"run '{program} version'")
+    progress(program(name, "version"))
+    progress(f"a value: '{name} version'")
 
-    assert capsys.readouterr().err == f"run 'build/venv/bin/{program} version'\n" * 2
+    printed = capsys.readouterr().err.splitlines()
+    assert printed == [f"'build/venv/bin/{name} version'", f"a value: '{name} version'"]

@@ -43,7 +43,7 @@ from raftnow.tools.boards.interfaces import Say
 from raftnow.tools.boards.planner.facts import BoardConfig, PluggedBoard
 from raftnow.tools.boards.session import Session
 from raftnow.tools.cluster import settings
-from raftnow.tools.cluster.saved_time import NOT_KEPT
+from raftnow.tools.cluster.saved_time import not_kept
 
 _NODE_FIELDS = {"id", "cluster_id", "channel"}
 
@@ -83,7 +83,7 @@ def offer(session: Session, plugged: Sequence[PluggedBoard], say: Say) -> bool:
     names = sorted({board.config.cluster_name for board in boards if board.is_node})
     if not names:
         return False
-    say(f"The boards had to restart, so {NOT_KEPT}.")
+    say(f"The boards had to restart, so {not_kept()}.")
     question = (
         f"There is no {path}, but boards on USB belong to cluster {' and '.join(names)}. Adopt it?"
         " That writes the file again, and changes no board."

@@ -8,6 +8,7 @@ import tomlkit
 
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.host_ui.client.files import read_text
+from raftnow.host_ui.client.text.advice import command_line
 from raftnow.host_ui.client.usb.port_record import Port
 from raftnow.tools.boards import BoardError, saved
 from raftnow.tools.boards.advice import how_to_erase
@@ -57,7 +58,7 @@ def destroy(session: Session, ports: Sequence[Port]) -> Destruction:
     for board in failed:
         session.reporter.info(board.port.name, board.problem)
     if failed := failed + [board for board in skipped if _may_be_member(board, cluster)]:
-        command = session.command("cluster", "destroy", same_boards=True)
+        command = session.for_same_boards("cluster destroy")
         raise BoardError(
             f"not erased: {', '.join(board.port.name for board in failed)}. So {session.path}"
             f" stays: run {command} again, or unplug those boards first"
@@ -70,8 +71,8 @@ def destroy(session: Session, ports: Sequence[Port]) -> Destruction:
         session.path.unlink()
     lines = [f"{session.path} is deleted. Its copy in {folder} still holds the secret."]
     if erased:
-        flash = session.command("flash", same_boards=True)
-        restore = session.command("restore", "FILE")
+        flash = session.for_same_boards("flash")
+        restore = command_line("restore FILE")
         lines.append(f"To get the data back, run {flash}, and then {restore} with a saved store.")
     reached = {row.board.mac for row in destruction.rows}
     if missed := [entry.label for entry in cluster.boards if entry.mac not in reached]:

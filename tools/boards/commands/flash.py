@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from raftnow.host_ui.client.config.cluster_config import COLLECTOR
+from raftnow.host_ui.client.text.advice import command_line
 from raftnow.host_ui.client.usb.port_record import Port
 from raftnow.tools.app.budget import WARNING
 from raftnow.tools.boards import Refusal
@@ -34,7 +35,7 @@ def flash(session: Session, ports: Sequence[Port], options: Options, say: Say) -
         plan.check_flash_options(options, len(ports))
         facts = survey.read_file(session)
         if facts.cluster.restore_from:
-            command = session.command("cluster", "rebuild", app=options.app_path, same_boards=True)
+            command = session.for_same_boards("cluster rebuild", options.app_path)
             raise Refusal(
                 f"a rebuild has not restored the store yet: run {command} again. But if this file"
                 " was copied during a rebuild that has finished, use the newer file"
@@ -59,12 +60,12 @@ def flash(session: Session, ports: Sequence[Port], options: Options, say: Say) -
     has_pushed_app = any(board.identity and board.identity.pushed_app for board in outcome.finished)
     if options.app and has_pushed_app:
         session.reporter.show(
-            "the cluster has an app from 'raftnow app push', which takes precedence:"
-            f" {session.command('app', 'push', str(options.app.path))} replaces it"
+            "the cluster has a pushed app, which takes precedence:"
+            f" {command_line('app push', options.app.path)} replaces it"
         )
     elif options.app and len(set(session.load(()).flashed_apps.values())) > 1:
         session.reporter.show(
             f"{WARNING}other nodes were flashed with a different app. Unless you have pushed one,"
-            f" run {session.command('app', 'push', str(options.app.path))}, or flash them too"
+            f" run {command_line('app push', options.app.path)}, or flash them too"
         )
     return outcome

@@ -28,8 +28,10 @@ from raftnow.host_ui.client.config.cluster_config import (
 )
 from raftnow.host_ui.client.connection.link import Link, LinkError
 from raftnow.host_ui.client.errors import UserError
+from raftnow.host_ui.client.text.advice import command_line
 from raftnow.host_ui.client.usb.port_record import Port
 from raftnow.tools.boards import BoardError, Refusal, saved
+from raftnow.tools.boards.advice import app_option
 from raftnow.tools.boards.planner import plan
 from raftnow.tools.boards.planner.actions import Plan, Row
 from raftnow.tools.boards.planner.facts import Options, PluggedBoard, Succession, Survey
@@ -67,8 +69,8 @@ def rebuild(session: Session, ports: Sequence[Port], options: Options) -> list[s
 
     is_saved = bool(succession.source) and not options.backup
     _replace_file(session, facts, rebuilding.cluster, None if is_saved else contents)
-    again = ["cluster", "rebuild", *(["--ignore-others"] if options.ignores_others else [])]
-    command = session.command(*again, app=options.app_path, same_boards=True)
+    again = "cluster rebuild --ignore-others" if options.ignores_others else "cluster rebuild"
+    command = session.for_same_boards(again, options.app_path)
     with _on_failure(f"run {command} again, which restores the backup"):
         nodes = _install(session, steps, bare_nodes, Options())
         with Link.to(session.load(())) as link:
@@ -76,7 +78,7 @@ def rebuild(session: Session, ports: Sequence[Port], options: Options) -> list[s
         with editing(session.path) as cluster:
             cluster.restore_from = ""
 
-    command = session.command("flash", app=options.app_path, same_boards=True)
+    command = session.for_same_boards("flash", options.app_path)
     with _on_failure(f"the store is restored, so finish with {command}"):
         _add_app(session, steps, nodes, Options(app=options.app))
         _install(session, steps, _rows_of(rebuilding, COLLECTOR), Options())
@@ -232,9 +234,9 @@ def _report(session: Session, old: ClusterConfig, keys: str, options: Options) -
     new = session.load(())
     yield f"Rebuilt cluster {new.name}, with {keys}. Replace your other copies of {new.path}."
     if absent := [entry.label for entry in new.boards if not entry.is_ready]:
-        command = session.command("flash", app=options.app_path)
+        command = command_line("flash", *app_option(options.app_path))
         yield f"Add these with {command}, one at a time: {', '.join(absent)}."
-        removal = session.command("cluster", "remove", "NODE")
+        removal = command_line("cluster remove NODE")
         yield f"For a node that is gone for good, run {removal}."
     is_collector_flashed = any(entry.role == COLLECTOR and entry.is_ready for entry in new.boards)
     if is_collector_flashed and new.password != old.password:

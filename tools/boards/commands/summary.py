@@ -4,10 +4,11 @@ from collections.abc import Callable, Collection
 from pathlib import Path
 
 from raftnow.firmware.config.collector import ACCESS_POINT
-from raftnow.host_ui.client.config.cluster_config import NODE, PATH, ClusterConfig
+from raftnow.host_ui.client.config.cluster_config import NODE, ClusterConfig
 from raftnow.host_ui.client.connection.link import Link, LinkError
 from raftnow.host_ui.client.operations.members import known_members
-from raftnow.host_ui.client.text.printing import node_label, programs_under_make, shell_words
+from raftnow.host_ui.client.text.advice import cluster_option, command_line, programs_under_make
+from raftnow.host_ui.client.text.printing import node_label, shell_words
 from raftnow.raft.wire.message import VOTER
 from raftnow.tools.boards.steps.sequence import Outcome
 from raftnow.tools.cluster import status
@@ -42,7 +43,7 @@ def _describe_cluster(
     if not flashed_nodes:
         # This run has flashed only a collector.
         say(_how_to_join(cluster))
-        say(_next_command(cluster))
+        say(_next_command())
         return True
 
     count = len(cluster.node_ids)
@@ -70,7 +71,7 @@ def _describe_cluster(
                 f" {_labels(cluster, erased)}. To keep the store, run {rebuild}."
             )
         say(f"There is no leader after {_FORM_S} s. {reason}")
-        say("'raftnow status' looks again.")
+        say(f"{command_line('status')} looks again.")
         # Fail only if this run has flashed every node. Otherwise some may simply be unplugged.
         has_flashed_all = flashed_nodes == cluster.node_ids
         return not has_flashed_all
@@ -79,10 +80,10 @@ def _describe_cluster(
     say(_describe_fault_tolerance(cluster, health))
     for problem in health["problems"]:
         say(f"! {problem['what']}: {problem['do']}")
-    say(_next_command(cluster))
-    say(f"To test the boards in five minutes: {_command_line(cluster, 'selftest', 'selftest')}")
+    say(_next_command())
+    say(f"To test the boards in five minutes: {_target_or_command('selftest', 'selftest')}")
     if not cluster.has_collector:
-        make_collector = _command_line(cluster, "collector", "flash --role collector")
+        make_collector = _target_or_command("collector", "flash --role collector")
         say(f"To watch without a cable, plug in one more board, and run: {make_collector}")
     return True
 
@@ -145,17 +146,16 @@ def _how_to_join(cluster: ClusterConfig) -> str:
     return f"The collector is ready. It joins the network {cluster.ssid!r}: join that too."
 
 
-def _next_command(cluster: ClusterConfig) -> str:
-    return f"Next, watch the cluster: {_command_line(cluster, 'viewer', 'viewer')}"
+def _next_command() -> str:
+    return f"Next, watch the cluster: {_target_or_command('viewer', 'viewer')}"
 
 
-def _command_line(cluster: ClusterConfig, target: str, words: str) -> str:
+def _target_or_command(target: str, words: str) -> str:
     """Return a command line for the user to type: `raftnow` followed by `words`.
 
     If our Makefile has started this program, return `make` followed by `target` instead.
     """
-    is_here = cluster.path in (PATH, PATH.absolute())
-    option = "" if is_here else shell_words("--cluster", str(cluster.path))
+    option = shell_words(*cluster_option())
     if not programs_under_make():
         return f"raftnow {words} {option}".rstrip()
     return f'make {target} ARGS="{option}"' if option else f"make {target}"

@@ -16,6 +16,7 @@ from raftnow.host_ui.client.connection.link import Link, LinkError
 from raftnow.host_ui.client.operations import admin
 from raftnow.host_ui.client.operations.members import all_members, heard_by_leader
 from raftnow.host_ui.client.protocol.mirror import Boot
+from raftnow.host_ui.client.text.advice import command_line
 from raftnow.host_ui.client.usb.port_record import Port
 from raftnow.host_ui.client.usb.ports import identity_of
 from raftnow.raft.wire.message import VOTER
@@ -277,6 +278,6 @@ def _wait_until_back(
         if heard_by_leader(link, [node]) and not _is_in_range(link, node):
             return "is back, but out of this host's range"
     raise BoardError(
-        f"{link.client.label(node)} did not come back within {BACK_S} s, so the remaining"
-        " boards were not updated: see 'raftnow logs --port PORT', then run this again"
+        f"{link.client.label(node)} did not come back within {BACK_S} s, so the remaining boards"
+        f" were not updated: see {command_line('logs --port PORT')}, then run this again"
     )

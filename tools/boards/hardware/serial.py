@@ -20,6 +20,7 @@ import serial
 from mpremote import transport_serial
 from mpremote.transport import TransportError, TransportExecError
 
+from raftnow.host_ui.client.text.advice import command_line
 from raftnow.host_ui.client.usb import ports
 from raftnow.host_ui.client.usb.port_record import Port
 from raftnow.tools.boards import BUTTON_S, BoardError
@@ -151,7 +152,7 @@ class SerialBoard:
                 self._reopen(deadline_s=time.monotonic())
         raise NotRunning(
             f"the board at {self.port} does not answer: press its RESET button, then run this"
-            " again. 'raftnow flash' installs MicroPython on a board that has none"
+            f" again. {command_line('flash')} installs MicroPython on a board that has none"
         )
 
     def _enter_raw_repl(self, soft_reset: bool) -> None:

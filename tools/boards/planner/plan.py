@@ -9,11 +9,12 @@ from dataclasses import replace
 from raftnow.firmware.config.values import FARTHEST
 from raftnow.host_ui.client.config.board_config import CollectorConfig, NodeConfig
 from raftnow.host_ui.client.config.cluster_config import COLLECTOR, NODE, BoardEntry, ClusterConfig
+from raftnow.host_ui.client.text.advice import command_line
 from raftnow.host_ui.client.text.printing import node_label
 from raftnow.tools.app import packing
 from raftnow.tools.app.budget import WARNING
 from raftnow.tools.boards import Refusal, installation
-from raftnow.tools.boards.advice import how_to_erase, option
+from raftnow.tools.boards.advice import app_option, how_to_erase, option
 from raftnow.tools.boards.installation import Files
 from raftnow.tools.boards.interfaces import Contents
 from raftnow.tools.boards.planner import membership
@@ -202,10 +203,10 @@ def _has_all_files(row: Row, config: NodeConfig | CollectorConfig) -> bool:
 
 
 def _describe_lost_cluster(survey: Survey, options: Options) -> str:
-    app = ["--app", str(options.app_path)] if options.app_path else []
+    app = app_option(options.app_path)
     ports = [word for board in survey.boards for word in ("--port", board.port.name)]
-    rebuild = survey.cluster.command("cluster", "rebuild", "--from", "BACKUP", *app, *ports)
-    destroy = survey.cluster.command("cluster", "destroy", *ports)
+    rebuild = command_line("cluster rebuild --from BACKUP", *app, *ports)
+    destroy = command_line("cluster destroy", *ports)
     doubt = ""
     if not survey.heard.members:
         doubt = (
@@ -373,7 +374,7 @@ def update(survey: Survey, options: Options) -> Plan:
 
 def _why_not_updatable(row: Row, survey: Survey) -> str:
     board = row.board
-    flash = survey.cluster.command("flash", "--port", board.port.name)
+    flash = command_line("flash --port", board.port.name)
     if not survey.cluster.entry_of(board.mac):
         return f"is not in {survey.path}: unplug it, or add it with {flash}. Then run this again"
     if board.config and not row.relation.is_ours:
@@ -384,7 +385,7 @@ def _why_not_updatable(row: Row, survey: Survey) -> str:
     if board.contents in _UNUSABLE:
         return (
             f"{_UNUSABLE[board.contents]}, so it cannot be updated: save the data with"
-            f" {survey.cluster.command('backup', 'FILE')}, then let {flash} erase the board"
+            f" {command_line('backup FILE')}, then let {flash} erase the board"
         )
     if board.config is None and not board.is_unread:
         return f"has lost its config: set it up again with {flash}"
@@ -588,7 +589,7 @@ def _store_warnings(
             remedy = "set them again afterwards, because that cluster lacks other keys"
         yield (
             "The unfinished cluster has other values, which may be newer. To keep them, save them"
-            f" with {old.command('backup', 'FILE')}, and {remedy}."
+            f" with {command_line('backup FILE')}, and {remedy}."
         )
     yield "You lose all later writes, the locks, ephemeral and expiring keys, and the apps' files."
     yield "Fencing tokens begin again at a low number."

@@ -18,6 +18,7 @@ from raftnow.host_ui.client.config.cluster_config import (
     editing,
 )
 from raftnow.host_ui.client.connection.link import Link, LinkError
+from raftnow.host_ui.client.text.advice import command_line
 from raftnow.host_ui.client.usb.ports import identity_of
 from raftnow.tools.boards import BoardError, installation
 from raftnow.tools.boards.hardware import provision
@@ -148,7 +149,7 @@ def remove_after(session: Session, departure: Departure) -> None:
         with Link.to(session.load(())) as link:
             remove_member(link, departure.node)
     except LinkError:
-        command = session.command("cluster", "remove", str(departure.node))
+        command = command_line("cluster remove", departure.node)
         session.say(f"once you reach the cluster, run {command}")
     else:
         session.say(f"node {departure.node} has left the cluster")

@@ -8,10 +8,11 @@ from dataclasses import replace
 from pathlib import Path
 
 from raftnow.host_ui.client.config.cluster_config import NODE, BoardEntry, ClusterConfig
+from raftnow.host_ui.client.text.advice import command_line
 from raftnow.tools.app import chips
 from raftnow.tools.app.budget import WARNING, Footprint, Target
 from raftnow.tools.boards import BoardError, Refusal, installation
-from raftnow.tools.boards.advice import how_to_erase, option
+from raftnow.tools.boards.advice import app_option, how_to_erase, option
 from raftnow.tools.boards.installation import Files
 from raftnow.tools.boards.planner.actions import Action, Erasure, Loss, Plan, Row
 from raftnow.tools.boards.planner.facts import Options
@@ -71,7 +72,7 @@ class Preparer:
         if board.lacks_second_core and not self.image_file(entry):
             file = f"{board.kind.release}-UNICORE-{images.RELEASE}.bin"
             words = "--port", board.port.name, "--role", entry.role, "--image", file
-            command = self._session.command("flash", *words, app=self._app)
+            command = command_line("flash", *words, *app_option(self._app))
             raise BoardError(
                 f"the ESP32 at {board.port.name} has one core, and the usual image needs two:"
                 f" download {images.URL}{file} and run {command}"

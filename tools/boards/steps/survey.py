@@ -71,7 +71,7 @@ def listen(
             heard = replace(_listen_through(session, via, for_rebuild), via=via)
 
     if not heard.running and saved_time.may_run(cluster):
-        session.say(saved_time.NO_ANSWER)
+        session.say(saved_time.no_answer())
     return heard
 
 

@@ -10,6 +10,7 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
+from raftnow.host_ui.client.text.advice import command_line
 from raftnow.host_ui.client.usb.port_record import Port
 from raftnow.tools.app.budget import WARNING
 from raftnow.tools.boards import BoardError
@@ -201,7 +202,7 @@ def _unused_psram_hint(kind: images.Kind, psram: str) -> str:
     if variant := images.psram_variant(kind, psram):
         file = f"{kind.release}-{variant}-{images.RELEASE}.bin"
         text += (
-            f". For more heap, download {images.URL}{file} and run 'raftnow flash --image {file}'"
-            " for it"
+            f". For more heap, download {images.URL}{file} and run"
+            f" {command_line('flash --image', file)} for it"
         )
     return text

@@ -223,7 +223,7 @@ REMEDIES: dict[str, Callable[..., Next]] = {
     r"If an update has left it half written, plug it into": Failure.plug_in_if_half_written,
     # A busy cluster
     r"on trial: try again (?:later|in two minutes)": Failure.wait_for_trial,
-    r"a self-test is running: wait for it, or run 'raftnow selftest --end'": Failure.end_selftest,
+    r"a self-test is running: wait for it, or run 'raftnow selftest --end": Failure.end_selftest,
     # The wrong file
     r"name your cluster's file with --cluster": Failure.name_existing_file,
     r"the board at (\w+) belongs to [^.]*\. Use the newer file": Failure.use_newer_file,

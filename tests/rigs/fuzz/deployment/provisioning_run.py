@@ -310,6 +310,10 @@ class ErrorProneOperator:
             self._flash(self._copy, self._some_boards(self._copy))
         return True
 
+    def ask_status(self) -> None:
+        """Run `status`, whose advice is checked, but not followed."""
+        self._shell.run(Command("status", self._some_file()))
+
     def _edit_settings(self, file: Path) -> bool:
         if file.exists():
             edited = ClusterConfig.load(file)
@@ -396,3 +400,4 @@ class ProvisioningRun:
                 if getattr(operator, "do_" + name)():
                     self._succeeded[name] += 1
                 self._pool.write_and_check()
+            operator.ask_status()

@@ -21,7 +21,7 @@ from raftnow.host_ui.client.usb.ports import identity_of
 from raftnow.tools.board_sim.app_node import BOOT_MS
 from raftnow.tools.boards.reporter import ConsoleReporter
 from raftnow.tools.cli import main
-from raftnow.tools.cli.common import connect
+from raftnow.tools.cli.common import connect, find_cluster
 from raftnow.tools.cluster import backup
 from raftnow.tools.cluster.saved_time import NOT_KEPT
 from raftnow.tools.selftest import selftest
@@ -35,6 +35,7 @@ from tests.rigs.fuzz.deployment.provisioning import (
     config_of,
 )
 from tests.rigs.fuzz.deployment.rebuilds import WatchedRebuild
+from tests.support.cli import misdirected_commands
 
 _SETTLE_MS = BOOT_MS + 800  # After a command, the boards get this long to boot and elect.
 REBUILD = "cluster rebuild"
@@ -268,7 +269,7 @@ class Shell:
 
     def _call(self, command: Command) -> None:
         if command.function:
-            command.function(str(command.file))
+            command.function(find_cluster(str(command.file)))
         elif code := main.app(command.words, obj=self.host.usb, standalone_mode=False):
             raise typer.Exit(code)
 
@@ -335,6 +336,8 @@ class Shell:
             self.note("  fails: " + error)
         self._world.run(_SETTLE_MS)
 
+        for line in misdirected_commands(f"{self.host.printed}\n{error}", file):
+            raise self._world.violation("advice", f"{line} does not name {file.name}")
         pool.check_saved(self._saved)
         if _UNCHANGED in error.lower() and _content_of(file) != content:
             self._fail(f"changes {file.name}")
