@@ -358,6 +358,15 @@ def test_tick_is_withdrawn_if_the_first_entry_of_a_later_leader_is_missed(name, 
     assert f"– {name} " in check_history(live, tmp_path).stdout
 
 
+@pytest.mark.parametrize("index", [6, 7])
+def test_write_that_an_old_leader_confirms_after_the_new_ones_first_entry_is_lost(index):
+    late = 1, RESULT, 3, {**CONFIRM[3], "index": index}
+
+    checker, _ = check_frames(FrameSequence([append_frame(2, 4, 5, 3, [4]), late]).received)
+
+    assert checker.broken.keys() == {trace_checker.COMPLETENESS, trace_checker.DURABILITY}
+
+
 def test_entries_that_contradict_each_other_are_shown_as_text():
     """The text names the keys, and the raw bytes show any other difference."""
     one, other = (set_command("lamp", value) for value in ("on", "off"))
