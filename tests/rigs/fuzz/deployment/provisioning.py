@@ -12,6 +12,7 @@
                      their files. It runs no app or gateway on a store that is not restored, and
                      leaves no old majority running unless it is told to.
     advice           The advice of a command that fails leads to its aim: see advice.py.
+                     Each command line that is printed names the file of the command that prints it.
 
 The checks tell clusters apart by their secrets, because the commands go by their ids.
 """
