@@ -12,6 +12,7 @@ from raftnow.tools.boards.planner import plan
 from raftnow.tools.boards.steps import writer
 from raftnow.tools.cluster import backup
 from raftnow.tools.cluster.saved_time import SavedTime
+from raftnow.tools.cluster.status import checks
 from tests.rigs.fuzz import campaign
 
 pytestmark = pytest.mark.slow
@@ -56,6 +57,12 @@ def test_rebuild_that_forgets_the_channel_is_detected(monkeypatch):
     monkeypatch.setattr(plan, "_channel_of", lambda surveys: surveys[0].cluster.channel)
 
     assert "channel" in first_violation("set_channel,renew_secret")["facts"]
+
+
+def test_advice_of_status_that_names_no_cluster_is_detected(monkeypatch):
+    monkeypatch.setattr(checks, "command_line", lambda words, *_: f"'raftnow {words}'")
+
+    assert "does not name" in first_violation("switch_off", nodes=3)["facts"]
 
 
 def test_lost_time_of_day_is_detected(monkeypatch):
