@@ -65,7 +65,9 @@ _BOOTS = Use("a boot every 10 s", 1 / 10)
 _WRITES = Use("full load: 150 writes a second", 150)
 _FRAMES = _per_second(200, "frames")
 _ELECTIONS = Use("an election a second", 1)
-_DATAGRAMS = _per_second(1000 // bridge._BATCH_MS, "datagrams")
+_CLIENT_FRAMES_PER_S = 1000 // bridge._FRAME_EVERY_MS
+# A client's frame is passed on to the other clients at once, and so is its result.
+_DATAGRAMS = _per_second(1000 // bridge._BATCH_MS + 2 * _CLIENT_FRAMES_PER_S, "datagrams")
 
 LIMITS = [
     # Flash
@@ -382,7 +384,7 @@ LIMITS = [
     Limit(
         "Numbers of a subscriber's datagrams",
         _U32,
-        _DATAGRAMS,
+        _per_second(_CLIENT_FRAMES_PER_S, "datagrams"),
         "The program on the host fails. Start it again",
     ),
 ]

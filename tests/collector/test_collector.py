@@ -10,7 +10,8 @@ from raftnow.firmware.auth import discovery_key_of
 from raftnow.firmware.frame_types import ADMIN_REQUEST
 from raftnow.host_ui.client.connection.link import Link, clock_ms
 from raftnow.host_ui.client.protocol.subscription import Subscription
-from raftnow.raft.wire.message import APPEND
+from raftnow.raft.wire.framing import DST_AT, TYPE_AT
+from raftnow.raft.wire.message import APPEND, FIRST_CLIENT_ID, RESULT
 from raftnow.tools.build import modules, start_files
 from tests.rigs.network.ports import free_udp_port
 from tests.rigs.virtual.cluster import VirtualCluster
@@ -89,8 +90,11 @@ class FakeNetwork:
 
     channel = 1
     ticks_ms = 0
+    rssi = -50
+    mac = bytes(6)
 
     def __init__(self):
+        self.overheard = []
         self.sent = []
         self.incoming = []
         self.replies = []
@@ -98,8 +102,8 @@ class FakeNetwork:
         self.collector = Collector(self, self, DISCOVERY_KEY, 7, os.urandom)
 
     def receive(self):
-        """Act as a radio that never has a frame."""
-        return 0
+        self.frame = self.overheard.pop(0) if self.overheard else b""
+        return len(self.frame)
 
     def send(self, frame):
         self.sent.append(bytes(frame))
@@ -151,6 +155,24 @@ def test_clients_receive_frames_from_other_clients():
     assert received[sender_address] == (datagram_number, []), (
         "the sender gets no copy, and sees no gap"
     )
+
+
+@pytest.mark.parametrize(
+    ("kind", "dst", "datagrams"),
+    [(RESULT, FIRST_CLIENT_ID, 1), (RESULT, 2, 0), (APPEND, FIRST_CLIENT_ID, 0)],
+)
+def test_only_a_result_for_a_client_does_not_wait_for_its_batch(kind, dst, datagrams):
+    network = FakeNetwork()
+    network.subscribe(("10.0.0.1", 5))
+    network.replies.clear()
+    frame = bytearray(40)
+    frame[TYPE_AT] = kind
+    frame[DST_AT] = dst
+    network.overheard += [b"?", frame, frame]
+
+    network.collector.step(0)
+
+    assert len(network.replies) == datagrams
 
 
 def test_client_beyond_the_limit_does_not_evict_a_subscriber():
