@@ -3,7 +3,7 @@
 from itertools import permutations
 
 from raftnow.tools.sim.actions.action import Actions, action
-from raftnow.tools.sim.environment import Interception
+from raftnow.tools.sim.environment import OUTSIDER, Interception
 from raftnow.tools.sim.node import mac_of
 
 # A frame that bypasses the air arrives with this signal strength.
@@ -36,9 +36,11 @@ class LinkActions(Actions):
 
     @action("partition GROUPS")
     def partition(self, groups: list[list[int]]) -> None:
-        """Partition the network, as in `1 2 | 3 4 5`. A node may be in several groups."""
+        """Partition the network, as in `1 2 | 3 4 5`. A node may be in several groups.
+        Clients still reach all nodes.
+        """
         macs = [[self.nodes[node_id].mac for node_id in group] for group in groups]
-        self.environment.air.partition(macs)
+        self.environment.air.partition(macs, in_all=OUTSIDER)
 
     @action("row", "row N")
     def row(self, reach: int = 1) -> None:

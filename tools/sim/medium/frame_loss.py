@@ -55,15 +55,18 @@ class Links:
             self._groups = {}
         self._cuts.discard((src, dst))
 
-    def partition(self, groups: list[list[bytes]]) -> None:
+    def partition(self, groups: list[list[bytes]], in_all: bytes = b"") -> None:
         """Partition the stations: two can communicate only if they share a group.
 
         A station may be in several groups. Unlisted stations form one additional group.
+        The station `in_all` is in every group.
         """
         self._groups = {}
         for number, group in enumerate(groups):
             for mac in group:
                 self._groups[mac] = self._groups.get(mac, frozenset()) | {number}
+        if in_all:
+            self._groups[in_all] = _IN_NONE.union(range(len(groups)))
 
     def is_cut(self, src: bytes, dst: bytes) -> bool:
         """Return True if a cut or a partition keeps the frames of `src` from `dst`."""

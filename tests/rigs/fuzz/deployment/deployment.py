@@ -459,7 +459,7 @@ class Deployment(Observer[DeploymentNode]):
 
     def fault_isolation(self, random: Random, seconds: float) -> str:
         victim = self._choose_victim(random)
-        self.world.links.partition([[victim.id]])
+        self.world.air.partition([[victim.mac]])  # from the collector too
         return f"node {victim.id} is cut off"
 
     def fault_long_frames(self, random: Random, seconds: float) -> str:
