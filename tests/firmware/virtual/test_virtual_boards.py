@@ -318,3 +318,23 @@ time.sleep(60)
     boards.press("board", 4)
 
     assert "ready\nlevel 0\nlevel 1" in boards.wait_for("board", "level 1")
+
+
+def test_held_switch_and_analog_value_outlast_a_power_cut(boards):
+    source = """
+import machine, time
+switch = machine.Pin(4, machine.Pin.IN, machine.Pin.PULL_UP)
+while True:
+    print("inputs", switch.value(), machine.ADC(34).read())
+    time.sleep(1)
+"""
+    run_main(boards, source)
+    boards.wait_for("board", "inputs 1 2048")
+
+    boards.set_input("board", 4, 1)
+    boards.wait_for("board", "inputs 0 2048")
+    boards.kill("board")
+    boards.set_input("board", 34, 0.2)
+    boards.start("board")
+
+    boards.wait_for("board", "inputs 0 819")

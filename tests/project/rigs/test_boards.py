@@ -109,6 +109,18 @@ def test_the_shell_says_what_to_type_and_what_is_pretended_and_leaves_nothing_be
     assert not os.path.exists(output.splitlines()[-1])
 
 
+@pytest.mark.needs("bash")
+def test_the_welcome_fits_a_small_terminal_and_help_shows_it_again(monkeypatch):
+    monkeypatch.setenv("DISPLAY", ":0")
+    lines = shell.welcome(3).splitlines()
+
+    output = subprocess.check_output(MAKE_BOARDS, cwd=ROOT, input="boards help", text=True)
+
+    assert output.splitlines() == 2 * lines
+    assert len(lines) < 24
+    assert max(map(len, lines)) <= 80
+
+
 @pytest.mark.needs("make")
 def test_make_flash_suggests_the_virtual_boards_only_if_there_is_no_board(type_in_shell, tmp_path):
     failing_flash = (
@@ -204,6 +216,7 @@ def test_the_tour_flashes_the_boards_and_survives_a_failover_beside_a_demo(tmp_p
     ("step", "error"),
     [
         (tour.Step("raftnow status", "find no cluster"), "exited with 1 instead of 0"),
+        (tour.Step("python -V", "read nothing", prints="34"), "has not printed 34"),
         (tour.Step("python -V", "switch nothing", lamps="on"), "the lamp is not on at board1"),
     ],
 )

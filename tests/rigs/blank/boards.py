@@ -44,7 +44,12 @@ class BlankBoards(VirtualBoards):
 
     def serve(self, warn: Callable[[str], None]) -> None:
         """Answer the command `boards` from now on, and `warn` if this computer cannot keep up."""
-        actions = {"press": self.press, "unplug": self.pull_plug, "plug": self.plug_in}
+        actions = {
+            "press": self.press,
+            "set": self.set_input,
+            "unplug": self.pull_plug,
+            "plug": self.plug_in,
+        }
         server = ControlServer(self.directory, actions, self.states)
         self._stack.callback(server.close)
         for task in server, PaceMonitor(self._clock, warn, self._is_flashing):
@@ -66,7 +71,7 @@ class BlankBoards(VirtualBoards):
                     name,
                     board.mac.hex(),
                     is_plugged_in=board not in self._unplugged,
-                    is_pressed=board.is_pressed,
+                    is_input_moving=board.is_input_moving,
                     high_pins=sorted(pin for pin, level in board.pins.items() if level),
                 )
                 for name, board in self._boards.items()

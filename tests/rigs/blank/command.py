@@ -20,6 +20,7 @@ _LEADER_WAIT_S = 10
 _POLL_S = 0.05
 _ROW = "{:<9} {:<11} {:<11} {}"
 _BOARD = typer.Argument(help="A node's id or name, 'leader', 'collector', or a board's name.")
+_BUTTON_PIN = typer.Option(min=0, max=39, help="The button's pin; 0 is BOOT.")
 
 group = typer.Typer(add_completion=False, pretty_exceptions_enable=False)
 
@@ -37,18 +38,43 @@ def show(context: typer.Context) -> None:
 
 
 @group.command()
-def press(
-    board: Annotated[str, _BOARD],
-    pin: Annotated[int, typer.Option(min=0, max=39, help="The button's pin; 0 is BOOT.")] = 0,
-) -> None:
+def press(board: Annotated[str, _BOARD], pin: Annotated[int, _BUTTON_PIN] = 0) -> None:
     """Press a button, and release it."""
     chosen = _find(board)
     if not chosen.is_plugged_in:
         raise UserError(f"{_label(chosen)} is unplugged: type 'boards plug' first")
-    _request("press", chosen.name, pin)
-    while any(each.is_pressed for each in _request()):
-        time.sleep(_POLL_S)
+    _move_input("press", chosen.name, pin)
     echo(f"pressed the button at pin {pin} of {_label(chosen)}")
+
+
+@group.command()
+def hold(board: Annotated[str, _BOARD], pin: Annotated[int, _BUTTON_PIN] = 0) -> None:
+    """Close a button or a switch, until you release it."""
+    chosen = _find(board)
+    _move_input("set", chosen.name, pin, 1)
+    echo(f"holding the button at pin {pin} of {_label(chosen)}")
+
+
+@group.command()
+def release(board: Annotated[str, _BOARD], pin: Annotated[int, _BUTTON_PIN] = 0) -> None:
+    """Open a button or a switch again."""
+    chosen = _find(board)
+    _move_input("set", chosen.name, pin, 0)
+    echo(f"released the button at pin {pin} of {_label(chosen)}")
+
+
+@group.command()
+def analog(
+    board: Annotated[str, _BOARD],
+    value: Annotated[float, typer.Argument(help="From 0 to 1, which is the ADC's full scale.")],
+    pin: Annotated[int, typer.Option(min=32, max=39, help="The ADC's pin.")],
+) -> None:
+    """Set an analog input. It begins at 0.5."""
+    if not 0 <= value <= 1:
+        raise UserError(f"give a value from 0 to 1, not {value:g}")
+    chosen = _find(board)
+    _move_input("set", chosen.name, pin, value)
+    echo(f"set pin {pin} of {_label(chosen)} to {value:g}")
 
 
 @group.command()
@@ -70,7 +96,21 @@ def plug(board: Annotated[str, _BOARD] = "") -> None:
         echo(f"{_label(each)} is plugged in")
 
 
-def _request(*action: str | int) -> list[BoardState]:
+@group.command("help")
+def show_welcome() -> None:
+    """Show the shell's welcome again."""
+    from tests.rigs.blank.shell import welcome  # Its imports would slow down every command.
+
+    echo(welcome(nodes=len(_request()) - 1))
+
+
+def _move_input(*action: str | float) -> None:
+    _request(*action)
+    while any(each.is_input_moving for each in _request()):
+        time.sleep(_POLL_S)
+
+
+def _request(*action: str | float) -> list[BoardState]:
     return control.request(Path(os.environ["VIRTUAL_BOARDS"]), *action)
 
 

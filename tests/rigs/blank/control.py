@@ -19,11 +19,11 @@ class BoardState(NamedTuple):
     name: str
     mac: str  # in hexadecimal, as in the cluster file
     is_plugged_in: bool
-    is_pressed: bool
+    is_input_moving: bool
     high_pins: list[int]
 
 
-def request(folder: Path, *action: str | int) -> list[BoardState]:
+def request(folder: Path, *action: str | float) -> list[BoardState]:
     """Return the states of the boards in `folder`, after an optional action and its arguments."""
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as client:
         client.bind("")  # Linux chooses an address for the response.

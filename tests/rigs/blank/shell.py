@@ -22,23 +22,28 @@ _HERE = Path(__file__).parent
 _FIRST_COMMAND_S = 3
 
 _WELCOME = """\
-This shell has {nodes} blank virtual boards on USB. Once you have flashed them, a spare one appears
-for the collector. Type:
+This shell has {nodes} blank virtual boards on USB, and later a spare one. Type:
 
 {steps}
 
-The other commands work too, such as 'raftnow cluster rebuild' and 'mpremote'. Unless you change
-PYTHONPATH, they cannot reach a real board, another computer or your own cluster.toml. But this is
-no sandbox: an app on a virtual board can use your network.
-"""
-_EXIT = tour.Step("exit", "leave, and delete the boards and their cluster file")
+'boards help' shows this again, and 'boards --help' what else your hands can do.
+Commands here cannot reach your real boards, but an app can use your network.
+{pretended}"""
+_EXIT = tour.Step("exit", "delete the boards and their cluster file")
 _TOUR = """\
 There is no terminal, so this is a tour of {nodes} blank virtual boards and a spare one.
 To type the commands yourself, run 'make boards' in a terminal.
 """
 _PRETENDED = """\
-What is pretended: the real esptool writes and verifies the image, but no chip executes it. Each
-board runs raftnow's modules on MicroPython's Unix port, with a simulated radio."""
+What is pretended: the real esptool writes the image, but no chip executes it.
+Each board runs raftnow on MicroPython's Unix port, with a simulated radio."""
+
+
+def welcome(nodes: int) -> str:
+    """Return the shell's first screen. With the prompt, it fits a terminal of 80 by 24."""
+    steps = [step for step in (*tour.STEPS, _EXIT) if has_screen() or not step.needs_screen]
+    lines = "\n".join(f"  {step.command:<33}{step.purpose}" for step in steps)
+    return _WELCOME.format(nodes=nodes, steps=lines, pretended=_PRETENDED)
 
 
 def environment(folder: Path) -> dict[str, str]:
@@ -76,11 +81,8 @@ def run_shell(nodes: int) -> int:
 
     Return the exit code of the last piped command, or 0 at a terminal.
     """
-    steps = [step for step in (*tour.STEPS, _EXIT) if has_screen() or not step.needs_screen]
-    lines = "\n".join(f"  {step.command:<34}{step.purpose}" for step in steps)
     with _running_boards(nodes) as boards:
-        echo(_WELCOME.format(nodes=nodes, steps=lines))
-        echo(f"{_PRETENDED}\n", sys.stdout)
+        echo(welcome(nodes), sys.stdout)
         code = subprocess.call(["bash", "--norc"], env=environment(boards.directory))
     return 0 if sys.stdin.isatty() else code
 

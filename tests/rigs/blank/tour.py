@@ -27,12 +27,15 @@ class Step(NamedTuple):
     needs_screen: bool = False
     health: str = ""  # what 'raftnow status' must come to report
     lamps: str = ""  # "on" or "off", on all nodes that have power
+    prints: str = ""  # a line of its output
 
 
 STEPS = (
     Step("make flash APP=examples/lamp.py", "make a cluster that runs the lamp app", asks=True),
     Step("make collector", "start the collector; do not join its Wi-Fi", asks=True),
     Step("make viewer &", "watch the nodes in a window", needs_screen=True),
+    Step("raftnow set 1 34 --node 2", "set the integer at index 1, through node 2"),
+    Step("raftnow get 1 --node 3", "read it from node 3", prints="34"),
     Step("boards press 1", "press the button of node 1", lamps="on"),
     Step("boards", f"list the boards: each lamp, at pin {_LAMP_PIN}, is on"),
     Step("boards unplug leader", "pull the leader's plug"),
@@ -52,14 +55,14 @@ def play(boards: BlankBoards, environment: dict[str, str], steps: tuple[Step, ..
     """Run the steps that need no screen, and show each command with its output.
 
     Raises:
-        TourError: A command has failed, or the lamps have not followed it.
+        TourError: A command has failed, or its output or the lamps are wrong.
     """
     for number, step in enumerate((step for step in steps if not step.needs_screen), 1):
         echo(f"\n{number}. {step.purpose[0].upper()}{step.purpose[1:]}.")
         command = f"{step.command} ARGS=--yes" if step.asks else step.command
         wanted_code = EXIT_CODES[step.health] if step.health else 0
         deadline_s = boards.now_s() + _WAIT_S
-        while (code := _run(command, environment)) != wanted_code:
+        while (code := _run(command, environment, step.prints)) != wanted_code:
             # On a busy computer, the status may be taken before the nodes have settled.
             if not step.health or boards.now_s() > deadline_s:
                 raise TourError(f"'{command}' has exited with {code} instead of {wanted_code}")
@@ -67,15 +70,22 @@ def play(boards: BlankBoards, environment: dict[str, str], steps: tuple[Step, ..
             _wait_for_lamps(boards, step.lamps)
 
 
-def _run(command: str, environment: dict[str, str]) -> int:
+def _run(command: str, environment: dict[str, str], prints: str) -> int:
     echo(f"$ {command}", sys.stdout)
-    return subprocess.call(
+    done = subprocess.run(
         command.split(),
         cwd=ROOT,
         env=environment,
         stdin=subprocess.DEVNULL,
+        stdout=subprocess.PIPE if prints else None,
         stderr=subprocess.STDOUT,
+        text=True,
     )
+    if prints:
+        echo(done.stdout.strip(), sys.stdout)
+        if prints not in done.stdout.splitlines():
+            raise TourError(f"'{command}' has not printed {prints}")
+    return done.returncode
 
 
 def _wait_for_lamps(boards: BlankBoards, wanted: str) -> None:

@@ -321,6 +321,11 @@ class VirtualBoards:
         with self._lock:
             self._boards[name].press(pin)
 
+    def set_input(self, name: str, pin: int, value: float) -> None:
+        """Set the analog input at `pin`, from 0 to 1. For a button, 1 holds it down."""
+        with self._lock:
+            self._boards[name].set_input(pin, value)
+
     def move_router(self, channel: int) -> None:
         """Move all routers to another channel.
 

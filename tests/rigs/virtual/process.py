@@ -113,9 +113,10 @@ class VirtualBoard:
         # True if the board is computing while simulated time passes, and not sleeping.
         self._is_computing = False
         self._timers: dict[int, _Timer] = {}
-        # The coming moves of buttons, in order, and the address of the function that makes them.
-        self._button_moves: list[_Timer] = []
-        self._on_button = 0
+        self._inputs: dict[int, float] = {}
+        # The coming moves of inputs, in order, and the address of the function that makes them.
+        self._input_moves: list[_Timer] = []
+        self._on_input = 0
         # True if Ctrl-C interrupts the running code.
         self._can_interrupt = False
         # True if the REPL is in raw mode. The mode survives a soft reset.
@@ -231,8 +232,8 @@ class VirtualBoard:
         self._wakes_at = NEVER
         self._interrupts_at = NEVER
         self._timers = {}
-        self._button_moves = []
-        self._on_button = 0
+        self._input_moves = []
+        self._on_input = 0
         self._typed = b""
         if state == "off":
             self.pins = {}
@@ -256,20 +257,22 @@ class VirtualBoard:
 
     def press(self, pin: int) -> None:
         """Press the button at `pin`, and release it. A board that is not running misses that."""
-        if not self._on_button:
-            return
-        now_us = self._clock.now_us
-        self._button_moves += [
-            _Timer(now_us, NEVER, (self._on_button, pin)),
-            _Timer(now_us + _PRESS_US, NEVER, (self._on_button, ~pin)),
-        ]
-        self._button_moves.sort()
-        self._wakes_at = now_us
+        self.set_input(pin, 1)
+        self.set_input(pin, 0, _PRESS_US)
+
+    def set_input(self, pin: int, value: float, delay_us: int = 0) -> None:
+        """Move the button or slider at `pin` to a `value` from 0 to 1. That outlasts a reboot."""
+        self._inputs[pin] = value
+        if self._on_input:
+            call = self._on_input, 256 * round(1e6 * value) + pin
+            self._input_moves.append(_Timer(self._clock.now_us + delay_us, NEVER, call))
+            self._input_moves.sort(key=lambda move: move.due_us)
+            self._wakes_at = self._clock.now_us
 
     @property
-    def is_pressed(self) -> bool:
-        """Whether a button is yet to be released after `press`."""
-        return bool(self._button_moves)
+    def is_input_moving(self) -> bool:
+        """Whether the board has yet to see the end of a `press` or a `set_input`."""
+        return bool(self._input_moves)
 
     def stall(self, time_us: int) -> None:
         """Suspend the board for `time_us`, as if it were blocked in a driver."""
@@ -339,7 +342,7 @@ class VirtualBoard:
         # The next turn comes when the wait ends or a timer fires. It comes earlier if input is
         # pending and the board is only sleeping.
         due_us, self._is_computing = WAIT.unpack(request)
-        timers = *self._timers.values(), *self._button_moves
+        timers = *self._timers.values(), *self._input_moves
         self._wakes_at = min([due_us, *(timer.due_us for timer in timers)])
         if self._has_pending_input() and not self._is_computing:
             self._wakes_at = min(self._wakes_at, self._clock.now_us + _RETRY_US)
@@ -387,8 +390,8 @@ class VirtualBoard:
 
         Returns (0, 0) if no timer has expired.
         """
-        if self._button_moves and self._button_moves[0].due_us <= self._clock.now_us:
-            return self._button_moves.pop(0).call
+        if self._input_moves and self._input_moves[0].due_us <= self._clock.now_us:
+            return self._input_moves.pop(0).call
         for number, timer in self._timers.items():
             if timer.due_us <= self._clock.now_us:
                 self._timers[number] = timer._replace(due_us=timer.due_us + timer.period_us)
@@ -436,8 +439,10 @@ class VirtualBoard:
                     period_us if message["is_periodic"] else NEVER,
                     message["call"],
                 )
-            elif "on_button" in message:
-                self._on_button = message["on_button"]
+            elif "on_input" in message:
+                self._on_input = message["on_input"]
+                for pin, value in self._inputs.items():
+                    self.set_input(pin, value)
             elif "level" in message:
                 self.pins[message["pin"]] = message["level"]
             elif "reset" in message:

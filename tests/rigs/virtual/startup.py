@@ -89,8 +89,8 @@ def install(settings: dict) -> object:
 
     _chip.settings = settings
     _chip.supervisor = open(settings["supervisor_fd"], "w")
-    _chip.held.update(settings.get("held", ()))
-    _chip.tell({"on_button": id(_chip.on_button)})
+    _chip.inputs.update((pin, 1) for pin in settings.get("held", ()))
+    _chip.tell({"on_input": id(_chip.on_input)})
     _chip.flash = nor.NorFlash(
         settings["image"], settings.get("program_us", 0), settings.get("erase_us", 0)
     )

@@ -53,8 +53,8 @@ i2c = {}
 # Maps each pin to (output level, level of the pull resistor). The output level is None if the chip
 # does not drive the pin.
 pads = {}
-# The pins whose buttons are held down.
-held = set()
+# Maps a pin to the value that the user has set, from 0 to 1. A button that is held down has 1.
+inputs = {}
 # Maps a pin to the function that takes its new level when its button moves.
 _watchers = {}
 # The wake sources are ignored: only the timer ends a virtual board's deep sleep.
@@ -90,8 +90,8 @@ def end(reason: str, **details: object) -> None:
 
 
 def read_input(pin: int, kind: str, usual: object) -> object:
-    """Return the input at `pin`: 1 if its button is held down, otherwise `usual`."""
-    return 1 if kind == "button" and pin in held else usual
+    """Return the input at `pin`: the position of its button or slider, otherwise `usual`."""
+    return inputs.get(pin, usual) if kind in ("button", "slider") else usual
 
 
 def set_pad(pin: int, output: float | None, pull: int) -> None:
@@ -106,7 +106,7 @@ def read_pin(pin: int) -> int:
     output_at_boot = 1 if pin in settings.get("high_pins", ()) else None
     output, pull = pads.get(pin, (output_at_boot, 0))
     if output is None:  # The chip does not drive the pin, so it is an input.
-        return pull ^ read_input(pin, "button", 0)
+        return pull ^ round(read_input(pin, "button", 0))
     return 1 if output > 0 else 0
 
 
@@ -116,18 +116,15 @@ def watch(pin: int, on_edge: object) -> None:
 
 
 def interrupt(handler: object, pin: object) -> None:
-    """Call `handler(pin)`. A chip schedules it (machine_pin.c), as `on_button` has been already."""
+    """Call `handler(pin)`. A chip schedules it (machine_pin.c), as `on_input` has been already."""
     handler(pin)
 
 
-def on_button(event: int) -> None:
-    """Move a button. The supervisor schedules this with its pin to press, and ~pin to release."""
-    pin = max(event, ~event)
+def on_input(event: int) -> None:
+    """Set an input. A scheduled call has one argument, so `event` is 256 * millionths + pin."""
+    millionths, pin = divmod(event, 256)
     before = read_pin(pin)
-    if event == pin:
-        held.add(pin)
-    else:
-        held.discard(pin)
+    inputs[pin] = millionths / 1e6
     level = read_pin(pin)
     if level != before and pin in _watchers:
         _watchers[pin](level)
