@@ -1,22 +1,13 @@
 """Running the `raftnow` command in the test's process."""
 
-import re
-
 from typer.testing import CliRunner, Result
 
 from raftnow.host_ui.client.errors import UserError
 from raftnow.tools.cli.common import cluster_words
-from raftnow.tools.cli.main import MODULES, app
+from raftnow.tools.cli.main import app
+from tests.rigs.common.advice import misdirected_commands
 
 DEGRADED = 3  # the exit code for a cluster that works, but has a problem
-# The start of a command line that takes --cluster, in a quote or at the end of a sentence.
-ADVICE = rf"(?:'|: |/)raftnow (?!demo|play|replay|lesson|check|app add)(?:{'|'.join(MODULES)})\b"
-
-
-def misdirected_commands(output: str, file: object) -> list[str]:
-    """Return the command lines in `output` that would not act on the cluster of `file`."""
-    lines = re.findall(ADVICE + "[^'\n]*", output.replace(cluster_words(file), "THE_FILE"))
-    return [line for line in lines if not line.endswith(" THE_FILE")]
 
 
 def run_cli(*words: object, on=None, typed: str = "", usb=None) -> Result:

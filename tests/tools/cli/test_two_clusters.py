@@ -15,7 +15,8 @@ from raftnow.host_ui.client.text.advice import command_line
 from raftnow.tools.boards.reporter import ConsoleReporter
 from raftnow.tools.build import ROOT
 from raftnow.tools.cli import common
-from tests.support.cli import ADVICE, DEGRADED, output_of
+from tests.rigs.common.advice import ADVICE
+from tests.support.cli import DEGRADED, output_of
 from tests.support.demo_cluster import DemoCluster
 
 LAB = "--cluster", "lab.toml"

@@ -25,6 +25,7 @@ from raftnow.tools.cli.common import connect, find_cluster
 from raftnow.tools.cluster import backup
 from raftnow.tools.cluster.saved_time import NOT_KEPT
 from raftnow.tools.selftest import selftest
+from tests.rigs.common.advice import misdirected_commands
 from tests.rigs.fuzz.deployment import provisioning
 from tests.rigs.fuzz.deployment.deployment import Board
 from tests.rigs.fuzz.deployment.desk import Desk
@@ -35,7 +36,6 @@ from tests.rigs.fuzz.deployment.provisioning import (
     config_of,
 )
 from tests.rigs.fuzz.deployment.rebuilds import WatchedRebuild
-from tests.support.cli import misdirected_commands
 
 _SETTLE_MS = BOOT_MS + 800  # After a command, the boards get this long to boot and elect.
 REBUILD = "cluster rebuild"
