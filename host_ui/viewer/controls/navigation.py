@@ -7,6 +7,7 @@ from raftnow.host_ui.model.presentation.scene import GONE, UNKNOWN, SceneNode
 from raftnow.host_ui.model.state.events import Event
 from raftnow.host_ui.viewer.controls.demo_panels import DemoBanner
 from raftnow.host_ui.viewer.controls.faults import IN_THE_PAST
+from raftnow.host_ui.viewer.panels.empty_store import ADD
 from raftnow.host_ui.viewer.panels.panels import Panels
 from raftnow.host_ui.viewer.stage.topology import TopologyView
 from raftnow.host_ui.viewer.widgets.actions import Actions
@@ -42,6 +43,8 @@ class Navigation:
 
         write = Row("write", VIEW, "&Change the store", "W", self._open_form)
         actions.add([write], is_enabled=panels.form is not None)
+        if panels.offer is not None:
+            actions.add([Row("integers", VIEW, ADD, "", panels.offer.add)])
         actions.add_digits(self.select)
 
         topology.picked.connect(self.select)

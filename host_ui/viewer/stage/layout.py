@@ -13,7 +13,8 @@ Places = tuple[tuple[float, float], ...]  # x and y of each card, from 0 to 1
 _GAP = 22
 _ROOMY_GAP = 70
 _ZOOM_MIN = 0.1  # Between many walls, the margins alone may fill an area.
-_ZOOM_MAX = 2.5
+# The next two zooms are relative to the font's.
+_ZOOM_MAX = 1.5
 _RING_ZOOM_MIN = 0.8  # Below this zoom, a ring is not worth its empty corners.
 _RING_PREFERENCE = 1.15  # The user's zoom breaks up a ring once it asks for this much more.
 _STRETCH_MAX = 1.8  # the largest ratio of a ring's width to its height
@@ -34,19 +35,21 @@ def arrange(
     areas: tuple[Area, ...],
     card: tuple[float, float],
     boost: float,
-    zoom_max: float,
+    text_zoom: float,
 ) -> tuple[float, list[list[tuple[float, float]]]]:
     """Place `counts[i]` cards in `areas[i]`. `card` is their (width, height) at zoom 1.
 
-    `boost` is the user's zoom. The cards follow it until they nearly touch, or reach `zoom_max`.
+    `boost` is the user's zoom. The cards follow it until they nearly touch. `text_zoom` is that of
+    the font, which follows both `boost` and the size of the window.
 
     Returns:
         The zoom, and the centres of the cards in each area.
     """
     choices = [
-        _best_places(count, area, card, boost) for count, area in zip(counts, areas, strict=True)
+        _best_places(count, area, card, boost, text_zoom)
+        for count, area in zip(counts, areas, strict=True)
     ]
-    zoom = max(_ZOOM_MIN, min(zoom_max, *(its_zoom for its_zoom, _ in choices)))
+    zoom = max(_ZOOM_MIN, min(_ZOOM_MAX * text_zoom, *(its_zoom for its_zoom, _ in choices)))
     width, height = card[0] * zoom, card[1] * zoom
 
     centres = []
@@ -62,7 +65,7 @@ def arrange(
 
 
 def _best_places(
-    count: int, area: Area, card: tuple[float, float], boost: float
+    count: int, area: Area, card: tuple[float, float], boost: float, text_zoom: float
 ) -> tuple[float, Places]:
     """Return (zoom, places) of the arrangement that shows `count` cards best."""
     circle = tuple(ring(count))
@@ -70,9 +73,10 @@ def _best_places(
         circle = ((0, 0.5), (1, 0.5))
 
     ring_zoom = _zoom(circle, area, card, _GAP)
-    wanted = boost
-    if ring_zoom >= _RING_ZOOM_MIN:
-        wanted *= max(_RING_ZOOM_MIN, min(_zoom(circle, area, card, _ROOMY_GAP), _ZOOM_MAX))
+    ring_zoom_min = _RING_ZOOM_MIN * text_zoom / boost
+    wanted = text_zoom
+    if ring_zoom >= ring_zoom_min:
+        wanted = boost * max(ring_zoom_min, _zoom(circle, area, card, _ROOMY_GAP))
         if wanted <= _RING_PREFERENCE * ring_zoom:
             return min(wanted, ring_zoom), circle
     others = [(_zoom(places, area, card, _GAP), places) for places in _rectangles(count)]

@@ -68,7 +68,7 @@ class Card(NamedTuple):
 
 
 def read_cards(topology) -> dict[int, Card]:
-    """Return {node id: its card} in a lesson or a game. The cards must have stopped gliding."""
+    """Return {node id: its card}. The cards must have stopped gliding."""
     shapes = Shapes(topology)
     cards = {}
     for area in topology.boxes.values():
@@ -81,6 +81,16 @@ def read_cards(topology) -> dict[int, Card]:
             sum(share for centre, share in shapes.rings if area.contains(centre)),
         )
     return cards
+
+
+def read_values(topology) -> dict[int, dict[str, str]]:
+    """Return {node id: {key: value}}, as the cards of a cluster without an app show them."""
+    shapes = Shapes(topology)
+    values = {}
+    for node_id, area in topology.boxes.items():
+        fields = [box for box in shapes.boxes if area.adjusted(1, 1, -1, -1).contains(box)]
+        values[node_id] = dict(map(shapes.texts_in, fields))
+    return values
 
 
 class Cell(NamedTuple):

@@ -76,12 +76,10 @@ def test_radio_frames_keep_off_the_udp_line(window, qtbot):
 
 
 @pytest.mark.parametrize("size", [(1280, 720), (1920, 1080)], ids=["720", "1080"])
-def test_no_name_of_three_nodes_is_larger_than_the_headline(open_window, qtbot, tmp_path, size):
+def test_three_cards_grow_with_the_window(open_window, qtbot, tmp_path, size):
     with Demo(3, file=tmp_path / "cluster.toml") as demo:
         window = open_window(demo)
         window.resize(*size)
         qtbot.waitUntil(lambda: "3 of 3 nodes are up" in window.header.label.text())
 
-    headline, _ = drawn_texts(window.header.label)
-    name = next(drawn for drawn in drawn_texts(window.topology) if drawn.text == "node 1")
-    assert name.height <= headline.height
+    assert window.topology.boxes[1].width() > window.topology.width() / 3

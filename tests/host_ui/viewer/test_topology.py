@@ -1,9 +1,10 @@
 """The picture at any size: no text overlaps or is cut off, and no mark crosses a card."""
 
 from itertools import combinations
+from unittest.mock import Mock
 
 import pytest
-from PyQt6.QtCore import QRectF
+from PyQt6.QtCore import QLineF, QPoint, QRectF
 
 from raftnow.host_ui.client.protocol.simulated import Part
 from raftnow.host_ui.model.history.marks import ACK, ENTRY, WRITE, Mark
@@ -117,3 +118,49 @@ def test_cards_keep_a_size_between_many_walls(qtbot, width):
 
     assert len(topology.marks_in_flight()) == 1
     assert all(box.width() > 0 for box in topology.boxes.values())
+
+
+def test_idle_view_repaints_only_its_pulses_and_still_shows_each_change(
+    window, cluster, qtbot, monkeypatch
+):
+    view = window.topology
+    qtbot.wait(5000)
+    painted = Mock(wraps=view._paint_still)
+    monkeypatch.setattr(view, "_paint_still", painted)
+
+    qtbot.wait(2000)
+    assert painted.call_count <= 1
+
+    cluster.kill(5)
+    qtbot.wait(5000)
+    on_screen = window.screen().grabWindow(window.winId()).toImage()
+    area = view.boxes[5].toRect().translated(view.mapTo(window, QPoint()))
+    assert on_screen.copy(area) == window.grab(area).toImage()
+
+
+def test_minimized_window_draws_nothing_but_checks_and_then_shows_the_present(
+    window, cluster, qtbot
+):
+    window.showMinimized()
+    scene = window.topology.scene
+    frames = window.history.model.checker.frames
+
+    cluster.kill(1)
+    qtbot.waitUntil(lambda: window.history.model.leader() not in (None, 1))
+    assert window.topology.scene is scene
+    assert window.history.model.checker.frames > frames
+
+    window.showNormal()
+    assert window.topology.scene.headline == f"Node {cluster.world.leader()} leads"
+
+
+@pytest.mark.parametrize("size", [(1280, 720), (1920, 1080)])
+def test_clients_write_passes_behind_no_card(open_window, qtbot, size):
+    window = open_window(lesson="one_write")
+    window.resize(*size)
+    qtbot.wait(1500)
+
+    boxes = window.topology._ends()
+    way = QLineF(boxes.pop(FIRST_CLIENT_ID).center(), boxes.pop(1).center())
+
+    assert not any(box.contains(way.pointAt(at / 50)) for at in range(50) for box in boxes.values())

@@ -1,5 +1,6 @@
 """What the viewer draws agrees with the simulated nodes themselves."""
 
+from contextlib import ExitStack
 from functools import partial
 from random import Random
 
@@ -7,13 +8,14 @@ import pytest
 
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.host_ui.client.protocol.client import ReceivedFrame
-from raftnow.host_ui.model.presentation.examples import EXAMPLES
+from raftnow.host_ui.model.presentation.examples import EXAMPLES, NO_APP
 from raftnow.host_ui.model.presentation.lessons import FREE_PLAY, LESSONS
 from raftnow.raft.core import Raft
+from raftnow.raft.wire.message import PRE_CANDIDATE
 from raftnow.tools.demo.demo import Demo
 from raftnow.tools.sim.scenario import runner
 from raftnow.tools.sim.world import World
-from tests.host_ui.viewer.picture import read_cards, read_log
+from tests.host_ui.viewer.picture import read_cards, read_log, read_values
 from tests.host_ui.viewer.truth import (
     Truth,
     check_cards,
@@ -170,3 +172,73 @@ def test_example_never_draws_as_committed_what_is_not(open_window, qtbot, tmp_pa
 
         demo.live.heal()
         qtbot.waitUntil(lambda: "bad" not in outlines(leader), timeout_s=30)
+
+
+@pytest.fixture
+def open_demo(open_window, qtbot, tmp_path, monkeypatch):
+    """Yield a function that opens the five integers in real time, and returns (world, window)."""
+    monkeypatch.setattr("raftnow.host_ui.viewer.stage.topology.GLIDE_SHARE", 1)
+
+    def open_integers(nodes):
+        demo = Demo(nodes, file=tmp_path / "cluster.toml", awaits_client=True)
+        demo.world.observers.append(Truth())
+        demo.live.run_example(NO_APP)
+        window = open_window(stack.enter_context(demo))
+        window.resize(*SIZE)
+        window.setUpdatesEnabled(False)
+        window.player.set_paced(False)
+        qtbot.waitUntil(lambda: len(window.model.keys()) == 5)
+        return demo.world, window
+
+    with ExitStack() as stack:
+        yield open_integers
+
+
+@pytest.mark.parametrize("nodes", [3, 5, 9])
+def test_card_shows_each_key_with_its_value_or_counts_it(open_demo, qtbot, nodes):
+    world, window = open_demo(nodes)
+    random = Random()
+    keys = [*"01234", "lamp", "temperature", *"abcdefg"]
+    changes = [(random.choice(keys), random.randrange(10**digits)) for digits in [*range(10)] * 2]
+
+    for number, (key, value) in enumerate([("1", 100), *changes]):
+        world.admin.touch(world.leader(), partial(Raft.propose, data=set_command(key, value)))
+        qtbot.wait(300)
+
+        for node_id, shown in read_values(window.topology).items():
+            store = world.stores()[node_id]
+            others = int(shown.pop("more", 0))
+            assert all(text == str(store[key.strip("[]")]) for key, text in shown.items())
+            assert len(shown) + others == len(store)
+            assert number or not others, "five small integers fit on every card"
+
+
+@pytest.mark.parametrize("elections", [4, pytest.param(30, marks=pytest.mark.nightly)])
+def test_no_ring_empties_before_that_of_the_first_candidate(
+    open_demo, qtbot, monkeypatch, elections
+):
+    # On a busy host, the nodes' time falls behind the viewer's.
+    step = Demo._step
+    monkeypatch.setattr(Demo, "_step", lambda demo, now_s: step(demo, 0.7 * now_s))
+    world, window = open_demo(5)
+    player = window.player
+    states = world.find(Truth).states
+
+    for _ in range(elections):
+        old = world.leader()
+        began_ms = player.history.last_ms
+        del states[:-1]
+        world.nodes[old].kill()
+        qtbot.waitUntil(lambda old=old: world.leader() not in (None, old))
+        world.nodes[old].start()
+        qtbot.wait(2500)
+        roles = ((n, node.role) for state in states for n, node in state.nodes.items())
+        first = next(node_id for node_id, role in roles if role == PRE_CANDIDATE)
+
+        for at_ms in range(began_ms, player.history.last_ms, 5):
+            player.hold_at(at_ms)
+            window.tick()
+            cards = read_cards(window.topology)
+            if empty := {n for n, card in cards.items() if n != old and not card.ring}:
+                break
+        assert first in empty, cards

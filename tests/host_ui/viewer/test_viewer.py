@@ -21,6 +21,7 @@ from raftnow.host_ui.viewer.source.status import StatusMonitor
 from raftnow.host_ui.viewer.widgets import theme
 from raftnow.tools.build import ROOT
 from tests.host_ui.viewer.user import column, fill, node_fact, show_panel, submit
+from tests.support.cli import output_of
 from tests.support.demo_cluster import DemoCluster, is_forward
 from tests.support.harness.waiting import REAL_WAIT_S
 
@@ -322,3 +323,16 @@ def test_a_signal_closes_the_window_with_exit_code_0(tmp_path, signal_number):
 
     assert child.returncode == 0, err
     assert "Traceback" not in err, err
+
+
+def test_menu_adds_only_the_missing_integers(window, cluster, qtbot):
+    add = window.commands.by_name["integers"]
+    assert not add.isEnabled()
+    output_of("set", "1", "34", on=cluster)
+    output_of("delete", "3", on=cluster)
+    qtbot.waitUntil(add.isEnabled)
+    assert not window.panels.offer.isVisible()
+
+    add.trigger()
+
+    qtbot.waitUntil(lambda: cluster.world.stores()[1] == dict.fromkeys("0234", 0) | {"1": 34})
