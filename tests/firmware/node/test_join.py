@@ -1,7 +1,8 @@
 """Cluster bootstrap by new nodes (docs/design/protocol.md, "Joining")."""
 
-from raftnow.firmware.frame_types import DISCOVER, HELLO, JOINED, NEW, READY
-from raftnow.raft.wire.message import VOTE_REQUEST
+from raftnow.firmware.frame_types import DISCOVER, HELLO, JOINED, LOST, NEW, READY
+from raftnow.raft.membership import change_role
+from raftnow.raft.wire.message import REMOVED, VOTE_REQUEST
 from tests.support.portable.testbed import QUICK, Testbed
 
 
@@ -88,29 +89,27 @@ def test_hellos_back_off():
 def test_initial_voter_with_unknown_chip_is_admitted_promptly():
     """If the first leader missed a node's Hello, the configuration records its chip as 0.
 
-    The node then looks like another chip with the same id. It must not have to wait for
-    `replace_ms`, which is ten minutes by default.
+    The node then looks like another chip with the same id. It must not have to wait for a removal.
     """
     testbed = Testbed(3, chip_ids=False, **QUICK)
     testbed.boot(1, 2)
     testbed.run(2500)
 
     testbed.boot(3)
-    # Node 3 gets less than `replace_ms` to join, so the test fails if it has to wait that long.
-    testbed.run(QUICK["replace_ms"] - 2500)
+    testbed.run(2500)
 
     assert testbed[3].state == JOINED
 
 
-def test_new_chip_gets_id_of_dead_node_although_leaders_keep_changing():
+def test_new_chip_gets_the_id_of_a_dead_node_only_after_its_removal():
     testbed = Testbed(**QUICK).start_all(ms=1500)
     dead = testbed.follower()
     testbed[dead].wipe()
 
     testbed.join(number=4, node_id=dead)
-    # Change the leader every two seconds, until 2 * `replace_ms` have passed.
-    for _ in range(2 * QUICK["replace_ms"] // 2000):
-        testbed.run(2000)
-        testbed.leader().for_update().transfer_to_successor()
+    testbed.run(2 * QUICK["replace_ms"])
+    assert testbed[4].state == LOST
 
+    testbed.at_leader(change_role, dead, REMOVED)
+    testbed.run(2000)
     assert testbed[4].state == JOINED

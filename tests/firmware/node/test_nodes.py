@@ -3,7 +3,7 @@
 import raftnow
 from raftnow.firmware.api.backend import Backend
 from raftnow.firmware.config import ConfigError
-from raftnow.firmware.frame_types import ADMIN_REQUEST, HELLO, LOST
+from raftnow.firmware.frame_types import ADMIN_REQUEST, HELLO, JOINED, LOST
 from raftnow.firmware.node import admin
 from raftnow.firmware.store.encoding import NAME_MAX_BYTES
 from raftnow.raft import membership
@@ -86,12 +86,14 @@ def test_name_whose_hello_was_lost_is_requested():
 
 def test_board_with_a_duplicate_id_does_not_rename_the_node():
     testbed = start_named_nodes()
-    # In a Hello, the byte 0xFF precedes the sender's name.
-    hello = make_message(HELLO, src=1, state=LOST, chip_id=7, data=b"\xffother")
 
-    testbed[5].driver.joining.on_hello(hello)
+    # A new board is LOST. A retired one is JOINED, with an earlier incarnation.
+    for state in (LOST, JOINED):
+        # In a Hello, the byte 0xFF precedes the sender's name.
+        hello = make_message(HELLO, src=1, incarnation=0, state=state, chip_id=7, data=b"\xffother")
+        testbed[5].driver.joining.on_hello(hello)
 
-    assert name_at(testbed[5], member_id=1) == "shed"
+        assert name_at(testbed[5], member_id=1) == "shed"
 
 
 def test_bad_names_are_rejected():
