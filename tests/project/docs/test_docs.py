@@ -209,6 +209,12 @@ def test_the_path_of_a_write_names_functions_that_exist():
 
 
 @pytest.mark.needs("git")
+@pytest.mark.parametrize("name", ["cluster.toml", "lab.toml", "attic.toml", "lab.toml~"])
+def test_git_ignores_the_cluster_files_of_the_guides(name):
+    assert subprocess.run(["git", "check-ignore", "-q", name], cwd=ROOT).returncode == 0
+
+
+@pytest.mark.needs("git")
 @pytest.mark.costly
 def test_no_file_names_a_machine_or_a_package_host():
     tracked = subprocess.run(
