@@ -271,6 +271,7 @@ def test_flash_with_the_file_from_before_a_rebuild_is_refused(pool):
     output = pool.run("flash --yes", *pool.boards, code=1)
 
     assert "may be from before a rebuild" in output
+    assert "adopt the cluster with 'raftnow flash --all" in output
     assert pool.file.read_bytes() == old
     assert not config_of(pool.boards[3])
     assert pool.store_on(pool.hall) == VALUES
@@ -341,7 +342,9 @@ def test_cluster_without_survivors_is_rebuilt_from_a_backup(tmp_path):
     new_board = pool.boards[3]
     pool.run(f"backup '{tmp_path}/monday.json'")
     pool.switch_off(*pool.boards[:3])
-    assert "name a backup with --from" in pool.run("cluster rebuild", new_board, code=1)
+    refusal = pool.run("cluster rebuild", new_board, code=1)
+    assert "name a backup with --from" in refusal
+    assert "If only a sleeping node has it" in refusal
 
     pool.run(f"cluster rebuild --from '{tmp_path}/monday.json'", new_board)
 

@@ -111,7 +111,8 @@ def _survey(session: Session, ports: Sequence[Port], options: Options) -> tuple[
     if values is None:
         raise Refusal(
             f"the store is not saved: {heard.error}. If no node has it any more, name a backup"
-            " with --from"
+            " with --from. If only a sleeping node has it,"
+            f" {command_line('cluster destroy')} saves it before it erases that board"
         )
     boards = survey.examine(session, ports, _PURPOSE)
     facts = survey.with_boards(session, Survey(session.path, cluster, heard), boards)

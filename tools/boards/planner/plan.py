@@ -45,7 +45,8 @@ def _begin(survey: Survey) -> list[Row]:
             raise Refusal(
                 f"{survey.path} may be from before a rebuild: the board at {board.port.name}"
                 f" belongs to another cluster that is called {survey.cluster.name} too. Use the"
-                " newer file. If you are sure that the board is outdated,"
+                " newer file. If there is none, move this one away, and adopt the cluster with"
+                f" {command_line('flash --all')}. If you are sure that the board is outdated,"
                 f" {how_to_erase(board.port)}"
             )
         action = Action.SKIP if board.problem else Action.LEAVE
