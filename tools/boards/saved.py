@@ -1,6 +1,6 @@
 """The folder `saved` next to the cluster file, with a copy of what the commands erase or replace.
 
-saved/<MAC address>/<date>/     a node's store, or the files of a board's earlier firmware
+saved/<MAC address>/<date>/     a node's store, or the user's files from a board
 saved/rebuild/<date>/           the store that a rebuild restores, and the old cluster file
 saved/restore/<date>/           the store that a restore replaces
 saved/destroy/<date>/           the cluster file

@@ -13,15 +13,15 @@ from raftnow.tools.image.application import Application
 from raftnow.tools.image.freeze import freeze
 from raftnow.tools.image.images import KINDS, Image
 
+BLANK_MAIN = "print('raftnow: this board is in no cluster yet. To add it, run: raftnow flash')"
 # MicroPython calls `setup` on the first boot of a blank board, to create the file system.
-BLANK = """
+BLANK = f"""
 from official_inisetup import setup as begin
 
 def setup():
     begin()
     with open("main.py", "w") as file:
-        file.write("print('raftnow: this board is in no cluster yet. To add it, run:"
-            " raftnow flash')")
+        file.write({BLANK_MAIN!r})
 """
 
 

@@ -156,6 +156,10 @@ def check_row(command, cluster, kind, row):
         assert Loss.STORE in row.losses, "the store's copy is announced"
     if row.erasure in (Erasure.DATA, Erasure.FLASH) and kind.board.contents != Contents.NOTHING:
         assert {Loss.FILES, Loss.OWN_FILES, Loss.UNREAD_FILES} & set(row.losses)
+    if is_erased and kind.board.has_joined:
+        assert Loss.APPS in row.losses
+    if is_written and kind.board.is_unread and not row.is_listed:
+        assert row.losses, "it may be a stranger, so the question comes first"
     if kind.board.problem:
         assert row.action == Action.SKIP
     if command == "update":

@@ -13,6 +13,7 @@ from raftnow.tools.cluster import backup
 from tests.rigs.fuzz.deployment.usb import SimulatedBootloader, journal_partition
 from tests.support.cli_deployment import CliDeployment
 
+WORK = b"print('the work of a weekend')"
 APP = b"""
 import asyncio
 async def main(cluster):
@@ -95,6 +96,30 @@ class TestCopies:
         (copy,) = tmp_path.glob(f"saved/{shed.mac}/*/store.json")
         assert backup.load(copy).values == {"motto": "permanent"}
         assert ("its copy of the store (saved first)" in output) == is_erased
+
+    @pytest.mark.parametrize(
+        ("command", "name"),
+        [
+            ("flash", "main.py"),
+            ("update", "boot.py"),
+            ("flash --app {app}", "app.py"),
+            ("cluster destroy", "main.py"),
+        ],
+    )
+    def test_own_program_on_a_node_is_replaced_only_after_a_yes_and_a_copy(
+        self, deployment, tmp_path, app_file, command, name
+    ):
+        shed = deployment.boards[3]
+        shed.files.put(name, WORK)
+        command = command.format(app=app_file("async def main(cluster): pass").as_posix())
+
+        deployment.run(command, "n", usb=[shed], code=1)
+        assert shed.files.open(name, "rb").read() == WORK
+        output = deployment.run(command, "y", usb=[shed])
+
+        (copy,) = tmp_path.glob(f"saved/{shed.mac}/*/{name}")
+        assert copy.read_bytes() == WORK
+        assert str(copy.parent) in output
 
     @pytest.mark.parametrize("offset", [12, 40])  # in the sector's header, and in its first record
     def test_journal_that_cannot_be_decoded_is_saved_as_it_is(self, deployment, tmp_path, offset):

@@ -14,6 +14,7 @@ from raftnow.tools.image import ImageError
 from tests.rigs.network.ports import free_udp_port
 from tests.support.cli import DEGRADED
 from tests.support.harness.waiting import WAIT_S
+from tests.tools.boards.small_freeze import frozen_app
 from tests.tools.boards.usb_boards import Mode, UsbBoard
 from tests.tools.selftest.owner import AHEAD_S, PIN, TIME_SPREADS_S, VALUES, owner_in
 
@@ -193,6 +194,21 @@ def test_sleeping_node_is_updated_without_its_button(owner, sleeper):
 
     assert "node 2 restarts" in output
     assert "RESET" not in output
+
+
+def test_sleeping_node_of_another_cluster_is_not_written_before_the_question(owner, sleeper):
+    lab = owner.folder / "lab.toml"
+    replace(owner.cluster, name="lab", cluster_id=7, path=None).save(lab)
+    before = frozen_app(bytes(sleeper.flash.data))
+
+    output = owner.usb_host.run("flash", "--cluster", lab, names=["board2"], code=1)
+
+    assert "belongs to another cluster" in output
+    assert frozen_app(bytes(sleeper.flash.data)) == before
+
+
+def test_sleeping_node_is_renamed_without_its_button(owner, sleeper):
+    assert "RESET" not in owner.run("flash", "--name", "mailbox", names=["board2"])
 
 
 def test_sleeping_node_is_destroyed_too(owner, sleeper):

@@ -19,7 +19,7 @@ from raftnow.tools.boards.session import Session
 from raftnow.tools.boards.steps import apply, survey, writer
 from raftnow.tools.boards.steps.sequence import Steps, changing_nothing
 
-_PURPOSE = survey.Purpose(writes_firmware=False, erases_unread=True)
+_PURPOSE = survey.Purpose(writes_firmware=False)
 
 
 @dataclass(frozen=True)

@@ -43,7 +43,6 @@ from raftnow.tools.cluster.backup_record import count_keys
 
 _FOLDER = "rebuild"
 _USERS_CHOICE = backup.NO_INDEX  # marks our copy of a backup that was named with --from
-_PURPOSE = survey.Purpose(erases_unread=True)
 
 
 def rebuild(session: Session, ports: Sequence[Port], options: Options) -> list[str]:
@@ -114,7 +113,7 @@ def _survey(session: Session, ports: Sequence[Port], options: Options) -> tuple[
             " with --from. If only a sleeping node has it,"
             f" {command_line('cluster destroy')} saves it before it erases that board"
         )
-    boards = survey.examine(session, ports, _PURPOSE)
+    boards = survey.examine(session, ports, survey.Purpose())
     facts = survey.with_boards(session, Survey(session.path, cluster, heard), boards)
     return facts, Succession(facts.cluster.successor(), values, source, earlier)
 

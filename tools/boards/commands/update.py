@@ -56,7 +56,7 @@ class UsbTarget:
 
     def install(self) -> int:
         session, steps = self._session, self._steps
-        boards = survey.examine(session, [self._port], survey.Purpose(is_rolling=True))
+        boards = survey.examine(session, [self._port], survey.Purpose(waits_at_repl=True))
         facts = survey.with_boards(session, Survey(session.path, session.load(())), boards)
         updating = steps.plan(plan.update, facts)
         steps.confirm(updating, facts)

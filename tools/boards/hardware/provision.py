@@ -3,7 +3,7 @@
 import contextlib
 import json
 import re
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from typing import Any
 
 from raftnow.firmware.apps import app_files
@@ -15,6 +15,7 @@ from raftnow.tools.boards import BoardError
 from raftnow.tools.boards.hardware.serial import FlashFull, SerialBoard
 from raftnow.tools.boards.installation import (
     APP,
+    APP_SOURCE,
     BOOT_LOG,
     CONFIG,
     DIGEST_BYTES,
@@ -23,13 +24,23 @@ from raftnow.tools.boards.installation import (
     BoardIdentity,
     Files,
     modules_of,
+    start_files,
 )
 from raftnow.tools.boards.interfaces import Repl
 from raftnow.tools.image import images, partitions
+from raftnow.tools.image.firmware import BLANK_MAIN
 
 _LOGS = (BOOT_LOG, "/" + crashes.OLD_LOG, "/" + crashes.LOG)
 _UP = ", up"  # A board prints this once the firmware is running.
 _UP_S = 10
+# The boot.py that MicroPython creates on a blank board (ports/esp32/modules/inisetup.py).
+_BLANK_BOOT = b"""\
+# This file is executed on every boot (including wake-boot from deepsleep)
+#import esp
+#esp.osdebug(None)
+#import webrepl
+#webrepl.start()
+"""
 # A script that runs on a board, and prints the fields of BoardIdentity as a JSON list. The running
 # application has a header of 24 bytes, segments with a header of 8 bytes each, padding to 16 bytes
 # that includes a checksum, and then its SHA-256 (esptool's manual, "Firmware Image Format").
@@ -128,6 +139,18 @@ def _read_json_object(board: Repl, path: str) -> dict[str, Any]:
 def app_on(board: Repl) -> Files:
     """Return a board's flashed app as {path on the board: data}, or {} if there is none."""
     return {APP: board.read(APP)} if APP in board.files() else {}
+
+
+def own_scripts(board: Repl, paths: Collection[str]) -> Files:
+    """Return those of the board's `paths` that flashing replaces, and that may be a user's work."""
+    changed = [
+        path
+        for path, data in start_files().items()
+        if path in paths and not board.holds(path, data)
+    ]
+    scripts = {path: board.read(path) for path in (*changed, APP_SOURCE) if path in paths}
+    blank = _BLANK_BOOT, BLANK_MAIN.encode()
+    return {path: data for path, data in scripts.items() if data not in blank}
 
 
 def pushed_modules(board: Repl, number: int) -> dict[str, bytes]:

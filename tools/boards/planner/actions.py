@@ -43,7 +43,8 @@ class Loss(enum.Enum):
     VARIANT = "its variant of MicroPython"
     MEMBERSHIP = "its membership"
     NEWER_CONFIG = "its newer config"
-    SOURCE = APP_SOURCE
+    START_FILES = "its version of boot.py or main.py (saved first)"
+    SOURCE = f"{APP_SOURCE} (saved first)"
     LIBRARIES = "frozen libraries"
 
 

@@ -127,7 +127,7 @@ class PluggedBoard:
         config: Its config, or None if it has none.
         app: Its flashed app.
         has_start_files: Whether it has the present installation.start_files.
-        has_app_source: Whether it has a file installation.APP_SOURCE.
+        own_scripts: Its installation.APP_SOURCE, and any start files that differ from ours.
         pushed_app: {module: digest} of its pushed app, beginning with the main module.
         files: All its files, if it runs other firmware than ours. They are saved before it is
             written.
@@ -143,7 +143,7 @@ class PluggedBoard:
     config: BoardConfig | None = None
     app: Files = field(default_factory=dict)
     has_start_files: bool = False
-    has_app_source: bool = False
+    own_scripts: Files = field(default_factory=dict)
     pushed_app: Mapping[str, str] = field(default_factory=dict)
     files: Files = field(default_factory=dict)
 

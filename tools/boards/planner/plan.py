@@ -77,7 +77,7 @@ def _erase(row: Row, erasure: Erasure) -> Row:
     is_unknown = board.is_unread or board.contents == Contents.DAMAGED or row.may_hide_store
     if is_node or board.has_joined or is_unknown:
         row = _lose(row, Loss.STORE)
-    if is_node:
+    if is_node or board.has_joined:
         row = _lose(row, Loss.APPS)
     if erasure == Erasure.STATE or board.contents == Contents.NOTHING:
         return row
@@ -87,6 +87,11 @@ def _erase(row: Row, erasure: Erasure) -> Row:
     if board.files:
         return _lose(row, Loss.OWN_FILES)
     return _lose(row, Loss.FILES if board.identity else Loss.UNREAD_FILES)
+
+
+def _replace_start_files(row: Row) -> Row:
+    has_own = row.board.own_scripts.keys() - {installation.APP_SOURCE}
+    return _lose(row, Loss.START_FILES) if has_own else row
 
 
 def _warn_if_newer(row: Row, survey: Survey) -> Row:
@@ -271,10 +276,14 @@ def _flash_row(row: Row, survey: Survey, options: Options) -> Row:
         return _lose(_erase(row, Erasure.FLASH), note=f"{where} {why}.")
     if board.contents in _UNUSABLE:
         return _lose(_erase(row, Erasure.DATA), note=f"{where} {_UNUSABLE[board.contents]}.")
+    if board.is_unread and not row.is_listed:
+        note = f"{where} does not start, so it may belong to another cluster."
+        row = _lose(row, Loss.FIRMWARE, note=note)
     if board.identity is None:
         return row  # Whatever files it has, they stay, and it is planned again once they show.
 
-    if row.app and board.has_app_source:
+    row = _replace_start_files(row)
+    if row.app and installation.APP_SOURCE in board.own_scripts:
         note = (
             f"{where} has a file {installation.APP_SOURCE}, which would run instead of the new app."
         )
@@ -370,7 +379,7 @@ def update(survey: Survey, options: Options) -> Plan:
         replace(row, action=Action.UPDATE, entry=_entry_of(row, cluster), app=row.board.app)
         for row in rows
     )
-    return Plan(cluster, tuple(updates))
+    return Plan(cluster, tuple(map(_replace_start_files, updates)))
 
 
 def _why_not_updatable(row: Row, survey: Survey) -> str:

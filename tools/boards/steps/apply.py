@@ -88,6 +88,8 @@ def _provision(
         if config != (board.config.values if board.config else {}):
             raise BoardError(f"the board at {port.name} has changed meanwhile: run this again")
 
+        if Loss.START_FILES in row.losses or Loss.SOURCE in row.losses:
+            writer.save_files(session, board, board.own_scripts)
         if row.erasure == Erasure.STATE:
             writer.forget(session, board, repl)
         if row.action == Action.FLASH:

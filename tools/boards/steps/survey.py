@@ -43,14 +43,11 @@ class Purpose:
     Attributes:
         writes_firmware: A board without our firmware is examined in its bootloader, and waits
             there.
-        erases_unread: The command erases boards before their firmware has run. So a silent board
-            that has our files, and may only sleep, is restarted to have them read.
-        is_rolling: The board waits at its REPL, which saves it a restart.
+        waits_at_repl: The board stays stopped until the next step, which saves it a restart.
     """
 
     writes_firmware: bool = True
-    erases_unread: bool = False
-    is_rolling: bool = False
+    waits_at_repl: bool = False
 
 
 # The radio
@@ -221,23 +218,39 @@ def examine(session: Session, ports: Sequence[Port], purpose: Purpose) -> list[P
 def _examine(session: Session, port: Port, purpose: Purpose) -> PluggedBoard:
     session.reporter.info(port.name, "probing")
     try:
-        board = _ask_micropython(session, port, purpose)
-        if board.identity and (board.identity.is_ours or not purpose.writes_firmware):
+        board = _ask_micropython(session, port, session.usb.repl(port), purpose)
+        if not _needs_bootloader(board, purpose):
             return board
         board = _ask_bootloader(session, board)
-        if board.is_unread and purpose.erases_unread:
-            session.release(port)
-            with contextlib.suppress(NotRunning), session.usb.wait_for_repl(port, None) as repl:
-                return replace(read_board(repl, port), kind=board.kind)
+        # An S2 that cannot boot would lose its port by a restart.
+        if board.is_unread and board.model != "ESP32-S2":
+            return _wake(session, board, purpose)
         return board
     except BoardError as error:
         return PluggedBoard(port, port.mac, problem=str(error))
 
 
-def _ask_micropython(session: Session, port: Port, purpose: Purpose) -> PluggedBoard:
+def _needs_bootloader(board: PluggedBoard, purpose: Purpose) -> bool:
+    return board.identity is None or (purpose.writes_firmware and not board.identity.is_ours)
+
+
+def _wake(session: Session, board: PluggedBoard, purpose: Purpose) -> PluggedBoard:
+    """Restart a silent board that has our files, and read them. It may only have been asleep."""
+    port = board.port
+    session.release(port)
+    try:
+        repl = session.usb.wait_for_repl(port, None)
+    except NotRunning:
+        return board
+    # After another restart, it would fall asleep again.
+    woken = _ask_micropython(session, port, repl, replace(purpose, waits_at_repl=True))
+    return _ask_bootloader(session, woken) if _needs_bootloader(woken, purpose) else woken
+
+
+def _ask_micropython(session: Session, port: Port, repl: Repl, purpose: Purpose) -> PluggedBoard:
     """Return what MicroPython tells. Without MicroPython, the board has no `identity`."""
     with contextlib.ExitStack() as stack:
-        repl = stack.enter_context(session.usb.repl(port))
+        stack.enter_context(repl)
         try:
             board = read_board(repl, port, purpose.writes_firmware)
         except NotRunning as error:
@@ -250,11 +263,11 @@ def _ask_micropython(session: Session, port: Port, purpose: Purpose) -> PluggedB
                 f" copy its files, and {how_to_erase(port)}"
             ) from None
 
-        if purpose.is_rolling:
+        if board.config and not session.path.exists():
+            provision.restart(repl)  # An adoption needs the node to be up.
+        elif purpose.waits_at_repl:
             stack.pop_all()
             session.keep_repl(port, repl)
-        elif board.config and not session.path.exists():
-            provision.restart(repl)  # An adoption needs the node to be up.
         return board
 
 
@@ -305,6 +318,6 @@ def read_board(repl: Repl, port: Port, reads_own_files: bool = True) -> PluggedB
             path in paths and repl.holds(path, data)
             for path, data in installation.start_files().items()
         ),
-        has_app_source=installation.APP_SOURCE in paths,
+        own_scripts=provision.own_scripts(repl, paths),
         pushed_app=packing.digests(modules),
     )

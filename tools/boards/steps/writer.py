@@ -17,6 +17,7 @@ from raftnow.tools.boards import BoardError
 from raftnow.tools.boards.advice import how_to_erase
 from raftnow.tools.boards.hardware import wiping
 from raftnow.tools.boards.hardware.serial import NotRunning
+from raftnow.tools.boards.installation import Files
 from raftnow.tools.boards.interfaces import Bootloader, Contents, Repl
 from raftnow.tools.boards.planner.actions import Erasure, Row
 from raftnow.tools.boards.planner.facts import PluggedBoard
@@ -35,7 +36,7 @@ def destroy(session: Session, board: PluggedBoard) -> None:
     """Erase the whole flash of `board`."""
     with session.bootloader(board.port) as bootloader:
         board.port.check_board(bootloader.mac())
-        _save_files(session, board)
+        save_files(session, board, board.own_scripts)
         _erase_flash(session, board, bootloader)
 
 
@@ -75,14 +76,15 @@ def install(session: Session, row: Row, file: Path | None, is_fast: bool) -> Plu
             session.keep_bootloader(port, bootloader)
             return replace(board, contents=contents)
 
-        _save_files(session, board)
+        keep_data = contents == Contents.RAFTNOW and row.erasure != Erasure.FLASH
+        if not keep_data:
+            save_files(session, board, board.files or board.own_scripts)
         if contents == Contents.OTHER and row.is_listed:
             _save_journal(session, board, partial(_read_journal, bootloader))
         if row.erasure == Erasure.FLASH:
             _erase_flash(session, board, bootloader)
         elif contents == Contents.DAMAGED:
             _save_journal(session, board, partial(_read_journal, bootloader))
-        keep_data = contents == Contents.RAFTNOW and row.erasure != Erasure.FLASH
 
         flash_mb = bootloader.flash_bytes // (1024 * 1024)
         what = f"{bootloader.kind.name} with {flash_mb} MB of flash"
@@ -95,7 +97,7 @@ def install(session: Session, row: Row, file: Path | None, is_fast: bool) -> Plu
     with restoring_official_on_crash(session, port), contextlib.ExitStack() as stack:
         repl = stack.enter_context(session.repl(port))
         board = survey.read_board(repl, port)
-        if board.config and board.config.may_sleep:
+        if board.own_scripts or (board.config and board.config.may_sleep):
             # After a restart, it could be asleep before the next step.
             stack.pop_all()
             session.keep_repl(port, repl)
@@ -129,18 +131,19 @@ def _save_journal(session: Session, board: PluggedBoard, read: Callable[[], byte
         session.reporter.info(board.port.name, text)
 
 
-def _save_files(session: Session, board: PluggedBoard) -> None:
-    """Save the files of a board that has run other firmware than ours."""
-    if not board.files:
+def save_files(session: Session, board: PluggedBoard, files: Files) -> None:
+    """Save `files`, which were read from `board`. Raises BoardError."""
+    if not files:
         return
     try:
-        folder = session.archive.save(board.mac, board.files)
+        folder = session.archive.save(board.mac, files)
     except BoardError as error:
         raise BoardError(
             f"{error}: free some space or, if you do not need the board's files,"
             f" {how_to_erase(board.port)}"
         ) from None
-    session.reporter.info(board.port.name, f"saved its {len(board.files)} files in {folder}")
+    what = ", ".join(files) if files == board.own_scripts else f"{len(files)} files"
+    session.reporter.info(board.port.name, f"saved its {what} in {folder}")
 
 
 @contextlib.contextmanager
