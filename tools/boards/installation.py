@@ -59,6 +59,8 @@ class BoardIdentity(NamedTuple):
     digest: str = ""
     # False if `raftnow flash` has built its image.
     is_own_build: bool = False
+    # Whether it has the raftnow partition table, but could not mount its file system.
+    is_damaged: bool = False
 
     def runs(self, image: images.Image) -> bool:
         """Return whether the board runs the application of `image`."""

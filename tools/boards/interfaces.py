@@ -18,7 +18,7 @@ Say = Callable[[str], object]
 
 
 class Contents(enum.Enum):
-    """What a board's flash holds, as far as its bootloader can tell."""
+    """What a board's flash holds. Some damage shows only when MicroPython tries to mount it."""
 
     NOTHING = enum.auto()  # It is blank, or an interrupted run has begun to write it.
     RAFTNOW = enum.auto()  # our partition table, and a file system that MicroPython can mount

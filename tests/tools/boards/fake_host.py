@@ -32,7 +32,8 @@ from tests.tools.boards.usb_bus import Bus, HostKilled
 KILLED = -9
 _TABLE_MAGIC = b"\xaaP"  # the first bytes of a partition table
 _NO_IMAGE = b"invalid header: 0xffffffff\r\n"
-_HAS_DATA = b"data"  # This mark at the end of the bootloader's flash stands for the board's data.
+_HAS_DATA = b"data"  # This mark in the bootloader's flash stands for the board's data.
+_MARK = slice(0x9000, 0x9000 + len(_HAS_DATA))  # in the NVS partition, which every erasure includes
 _real_official = images._load_official
 
 
@@ -224,7 +225,7 @@ class UsbHost(contextlib.ExitStack):
 
     def _copy_journal(self, name: str, board: UsbBoard) -> None:
         """Let the bootloader of `board` find the journal that the virtual board has written."""
-        if board.flash.data.endswith(_HAS_DATA):
+        if board.flash.data[_MARK] == _HAS_DATA:
             journal = slice(partitions.JOURNAL.address, partitions.JOURNAL.end)
             board.flash.data[journal] = self.boards.image(name).read_bytes()[journal]
 
@@ -255,8 +256,8 @@ class UsbHost(contextlib.ExitStack):
             return _NO_IMAGE
 
         # The virtual board keeps its data in a flash image of its own, until the mark is erased.
-        if not flash.endswith(_HAS_DATA):
-            flash[-len(_HAS_DATA) :] = _HAS_DATA
+        if flash[_MARK] != _HAS_DATA:
+            flash[_MARK] = _HAS_DATA
             create_blank(self.boards.image(name), partitions.unpack(table))
         with self.boards.image(name).open("r+b") as file:
             file.seek(start)

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from raftnow.host_ui.client.config.cluster_config import BoardEntry
 from raftnow.tools.boards.hardware.serial import SerialBoard
 from raftnow.tools.boards.hardware.usb import SerialUsb
 from raftnow.tools.cluster import backup
@@ -216,6 +217,23 @@ def test_sleeping_node_is_destroyed_too(owner, sleeper):
 
     assert "does not start" not in output
     assert set(sleeper.flash.data) == {0xFF}
+
+
+@pytest.mark.parametrize("command", ["flash", "cluster destroy"])
+def test_store_is_saved_from_a_board_that_cannot_mount_its_file_system(owner, command):
+    """Only MicroPython sees the damage, and the bootloader does not."""
+    owner.set_up([UsbBoard])
+    cluster = owner.cluster
+    cluster.boards.append(BoardEntry("02aabbccdd02", "node", 2, is_ready=True))
+    cluster.save(owner.file)
+    with SerialBoard(owner.usb_host.port("board1")) as board:
+        board.write("/boot.py", b"import os; os.umount('/')")
+
+    output = owner.run(*command.split(), "--yes")
+
+    assert "node 1, damaged  erase" in output
+    (copy,) = owner.folder.glob("saved/*/*/store.json")
+    assert backup.load(copy).values == VALUES
 
 
 def test_node_that_becomes_the_collector_leaves_a_copy_of_its_store(owner):

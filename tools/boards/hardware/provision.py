@@ -47,11 +47,12 @@ _BLANK_BOOT = b"""\
 _IDENTIFY = f"""
 import binascii, esp32, json, network, os
 raft = esp32.Partition.find(esp32.Partition.TYPE_DATA, label="raft")
+has_journal = bool(raft) and raft[0].info()[:4] == {partitions.JOURNAL[:4]!r}
+is_damaged = has_journal and os.statvfs("/")[0] == 0
 try:
     import raftnow
-    is_ours = ".frozen" in raftnow.__path__ and raft[0].info()[:4] == {partitions.JOURNAL[:4]!r}
-    is_ours = is_ours and os.statvfs("/")[0] > 0
-except (ImportError, IndexError):
+    is_ours = ".frozen" in raftnow.__path__ and has_journal and not is_damaged
+except ImportError:
     is_ours = False
 def number(name):
     try:
@@ -91,6 +92,7 @@ print(json.dumps([
     number("channel"),
     binascii.hexlify(digest).decode(),
     is_own_build,
+    is_damaged,
 ]))
 """
 

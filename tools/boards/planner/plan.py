@@ -420,7 +420,7 @@ def _destroy_row(row: Row, survey: Survey) -> Row:
     board = row.board
     if row.action == Action.SKIP:
         return row
-    if board.identity is None and board.contents in (Contents.RAFTNOW, Contents.DAMAGED):
+    if board.is_unread or board.contents == Contents.DAMAGED:
         if row.is_listed:
             note = (
                 f"The board at {board.port.name} does not start, so only the file says whose it is."

@@ -121,7 +121,8 @@ class Steps:
     def _give_up(self, board: PluggedBoard) -> PluggedBoard:
         problem = (
             f"the board at {board.port.name} does not keep what is written to it:"
-            f" {how_to_erase(board.port)}. Then run this again"
+            f" {how_to_erase(board.port)}. That deletes its files and its store. Then run this"
+            " again"
         )
         self._session.reporter.info(board.port.name, problem)
         return replace(board, problem=problem)

@@ -231,7 +231,8 @@ def _examine(session: Session, port: Port, purpose: Purpose) -> PluggedBoard:
 
 
 def _needs_bootloader(board: PluggedBoard, purpose: Purpose) -> bool:
-    return board.identity is None or (purpose.writes_firmware and not board.identity.is_ours)
+    # Of a damaged file system, the bootloader knows less than MicroPython.
+    return board.identity is None or (purpose.writes_firmware and board.contents == Contents.OTHER)
 
 
 def _wake(session: Session, board: PluggedBoard, purpose: Purpose) -> PluggedBoard:
@@ -299,6 +300,8 @@ def read_board(repl: Repl, port: Port, reads_own_files: bool = True) -> PluggedB
     identity = provision.identify(repl)
     port.check_board(identity.mac)
     board = PluggedBoard(port, identity.mac, kind=identity.kind, identity=identity)
+    if identity.is_damaged:
+        return replace(board, contents=Contents.DAMAGED)
     if values := provision.config_of(repl):
         pushed = provision.pushed_settings(repl)
         revision = max((each.get("revision", 0) for each in pushed.values()), default=0)

@@ -30,6 +30,7 @@ _CONSOLE_S = 5
 # ESP-IDF's panic handler and bootloaders print these messages when an image fails to run.
 _CRASH = re.compile(r"Guru Meditation|abort\(\) was|No bootable app|invalid header|flash read err")
 _BROWNOUT = "Brownout detector"
+_WITH_JOURNAL = Contents.RAFTNOW, Contents.DAMAGED
 
 
 def destroy(session: Session, board: PluggedBoard) -> None:
@@ -37,6 +38,8 @@ def destroy(session: Session, board: PluggedBoard) -> None:
     with session.bootloader(board.port) as bootloader:
         board.port.check_board(bootloader.mac())
         save_files(session, board, board.own_scripts)
+        if bootloader.contents() in _WITH_JOURNAL:
+            _save_journal(session, board, partial(_read_journal, bootloader))
         _erase_flash(session, board, bootloader)
 
 
@@ -70,21 +73,19 @@ def install(session: Session, row: Row, file: Path | None, is_fast: bool) -> Plu
         bootloader = stack.enter_context(session.bootloader(port))
         port.check_board(bootloader.mac())
         contents = bootloader.contents()
-        is_unusable = contents in (Contents.DAMAGED, Contents.OTHER)
-        if is_unusable and row.erasure not in (Erasure.DATA, Erasure.FLASH):
+        may_erase = row.erasure in (Erasure.DATA, Erasure.FLASH)
+        if contents in (Contents.DAMAGED, Contents.OTHER) and not may_erase:
             stack.pop_all()
             session.keep_bootloader(port, bootloader)
             return replace(board, contents=contents)
 
-        keep_data = contents == Contents.RAFTNOW and row.erasure != Erasure.FLASH
+        keep_data = contents == Contents.RAFTNOW and not may_erase
         if not keep_data:
             save_files(session, board, board.files or board.own_scripts)
-        if contents == Contents.OTHER and row.is_listed:
-            _save_journal(session, board, partial(_read_journal, bootloader))
+            if contents in _WITH_JOURNAL or (contents == Contents.OTHER and row.is_listed):
+                _save_journal(session, board, partial(_read_journal, bootloader))
         if row.erasure == Erasure.FLASH:
             _erase_flash(session, board, bootloader)
-        elif contents == Contents.DAMAGED:
-            _save_journal(session, board, partial(_read_journal, bootloader))
 
         flash_mb = bootloader.flash_bytes // (1024 * 1024)
         what = f"{bootloader.kind.name} with {flash_mb} MB of flash"
@@ -107,8 +108,6 @@ def install(session: Session, row: Row, file: Path | None, is_fast: bool) -> Plu
 
 
 def _erase_flash(session: Session, board: PluggedBoard, bootloader: Bootloader) -> None:
-    if bootloader.contents() in (Contents.RAFTNOW, Contents.DAMAGED):
-        _save_journal(session, board, partial(_read_journal, bootloader))
     session.reporter.info(board.port.name, "erasing the flash")
     bootloader.erase()
 
