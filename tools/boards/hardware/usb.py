@@ -51,7 +51,7 @@ class SerialUsb:
     def map(self, function: Callable[[_Item], _Result], items: Collection[_Item]) -> list[_Result]:
         if len(items) < 2:
             return [function(item) for item in items]
-        # Ctrl-C stops the threads of a ThreadPool, but not those of concurrent.futures.
+        # After Ctrl-C, the process would wait for the threads of concurrent.futures to finish.
         with ThreadPool(len(items)) as pool:
             job = pool.map_async(function, items)
             while not job.ready():

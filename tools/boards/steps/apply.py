@@ -59,7 +59,11 @@ def write_images(session: Session, plan: Plan, preparer: Preparer) -> list[Plugg
         file = preparer.image_file(row.entry)
         return writer.install(session, row, file, plan.cluster.fast_flash)
 
-    return for_each(session, plan.rows, install)
+    try:
+        return for_each(session, plan.rows, install)
+    except KeyboardInterrupt:
+        session.reporter.show("interrupted: the boards may not start until you run this again")
+        raise
 
 
 def provision_boards(session: Session, plan: Plan, image_file: str) -> list[PluggedBoard]:
@@ -69,7 +73,8 @@ def provision_boards(session: Session, plan: Plan, image_file: str) -> list[Plug
     """
     rows = plan.active_rows
     booted = [row.board.mac for row in rows]
-    return for_each(session, rows, lambda row: _provision(session, row, booted, image_file))
+    with session.deferring_ctrl_c():
+        return for_each(session, rows, lambda row: _provision(session, row, booted, image_file))
 
 
 def _provision(

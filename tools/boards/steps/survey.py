@@ -208,7 +208,8 @@ def check_file_is_unchanged(session: Session, survey: Survey, outcome: str) -> N
 
 def examine(session: Session, ports: Sequence[Port], purpose: Purpose) -> list[PluggedBoard]:
     """Return the facts about the boards at `ports`. A board that has two ports appears once."""
-    found = session.usb.map(lambda port: _examine(session, port, purpose), ports)
+    with session.deferring_ctrl_c():
+        found = session.usb.map(lambda port: _examine(session, port, purpose), ports)
     boards: dict[object, PluggedBoard] = {}
     for board in sorted(found, key=lambda board: bool(board.problem)):
         boards.setdefault(board.mac or board.port, board)
