@@ -18,6 +18,8 @@ SECONDS :=
 SEED :=
 FOR := viewer flash
 
+# zsh does not expand the tilde in APP=~/app.py.
+APP_OPTION = $(if $(APP),--app "$(APP:~/%=$(HOME)/%)")
 # Without a screen, the demo prints text and does not need Qt.
 SCREEN := $(DISPLAY)$(WAYLAND_DISPLAY)$(filter Darwin,$(shell uname))
 PYTEST = PYTHONHASHSEED=$(or $(SEED),1) $(BIN)/python -X utf8 -m pytest -n auto --maxprocesses 8 --dist loadgroup
@@ -35,7 +37,7 @@ DEMO_weather := --app build/weather --hardware examples/host/weather_hardware.py
 DEMO_alarm := --app build/alarm --hardware examples/host/alarm_hardware.py --nodes panel,siren,kitchen --learners door
 
 demo: $(VENV)/base.installed $(if $(SCREEN),qt) $(if $(DEMO_$(EXAMPLE)),libraries) ## try it without hardware; APP=file runs your app, EXAMPLE=weather one of ours
-	@$(RAFTNOW) demo $(if $(APP),--app "$(APP)") $(or $(DEMO_$(EXAMPLE)),$(EXAMPLE:%=--example %)) $(NODES:%=--nodes %) $(SECONDS:%=--seconds %) $(ARGS)
+	@$(RAFTNOW) demo $(APP_OPTION) $(or $(DEMO_$(EXAMPLE)),$(EXAMPLE:%=--example %)) $(NODES:%=--nodes %) $(SECONDS:%=--seconds %) $(ARGS)
 
 boards: $(VENV)/test.installed images $(if $(SCREEN),qt) ## open a shell with blank virtual boards, to try the next targets on Linux; NODES=n
 	@$(RIGS) boards $(NODES:%=--nodes %)
@@ -49,7 +51,7 @@ SUGGEST_BOARDS := import sys; from raftnow.host_ui.client.usb import ports; \
 OR_SUGGEST_BOARDS := || { code=$$?; $(BIN)/python -c '$(SUGGEST_BOARDS)'; exit $$code; }
 
 flash: $(VENV)/flash.installed ## make a cluster of the boards on USB; APP=file, PORT=one serial port
-	@$(RAFTNOW) flash $(if $(PORT),--port "$(PORT)",--all) $(if $(APP),--app "$(APP)") $(ARGS) $(OR_SUGGEST_BOARDS)
+	@$(RAFTNOW) flash $(if $(PORT),--port "$(PORT)",--all) $(APP_OPTION) $(ARGS) $(OR_SUGGEST_BOARDS)
 
 viewer: qt ## show your cluster in the desktop viewer
 	@$(RAFTNOW) viewer $(ARGS)

@@ -39,3 +39,11 @@ def test_advice_names_a_program_with_its_path(monkeypatch, capsys, name):
 
     printed = capsys.readouterr().err.splitlines()
     assert printed == [f"'build/venv/bin/{name} version'", f"a value: '{name} version'"]
+
+
+@pytest.mark.needs("make")
+@pytest.mark.parametrize("target", ["flash", "demo"])
+def test_make_expands_the_tilde_that_zsh_leaves(target):
+    make = "make", "--dry-run", target, "APP=~/my app.py", "HOME=/my home"
+
+    assert '--app "/my home/my app.py"' in subprocess.check_output(make, cwd=ROOT, text=True)

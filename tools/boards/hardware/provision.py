@@ -33,6 +33,8 @@ from raftnow.tools.image.firmware import BLANK_MAIN
 _LOGS = (BOOT_LOG, "/" + crashes.OLD_LOG, "/" + crashes.LOG)
 _UP = ", up"  # A board prints this once the firmware is running.
 _UP_S = 10
+# A stopped program no longer feeds its watchdog, which only a reset can disable.
+_WATCHDOG_MS = 86_400_000
 # The boot.py that MicroPython creates on a blank board (ports/esp32/modules/inisetup.py).
 _BLANK_BOOT = b"""\
 # This file is executed on every boot (including wake-boot from deepsleep)
@@ -45,7 +47,8 @@ _BLANK_BOOT = b"""\
 # application has a header of 24 bytes, segments with a header of 8 bytes each, padding to 16 bytes
 # that includes a checksum, and then its SHA-256 (esptool's manual, "Firmware Image Format").
 _IDENTIFY = f"""
-import binascii, esp32, json, network, os
+import binascii, esp32, json, machine, network, os
+machine.WDT(timeout={_WATCHDOG_MS})
 raft = esp32.Partition.find(esp32.Partition.TYPE_DATA, label="raft")
 has_journal = bool(raft) and raft[0].info()[:4] == {partitions.JOURNAL[:4]!r}
 is_damaged = has_journal and os.statvfs("/")[0] == 0
@@ -102,7 +105,7 @@ class NotIdentified(BoardError):
 
 
 def identify(board: Repl) -> BoardIdentity:
-    """Ask a board for its identity."""
+    """Ask a board for its identity, and keep its watchdog from firing while it is stopped."""
     try:
         identity = BoardIdentity(*json.loads(board.run(_IDENTIFY)))
         if re.fullmatch("[0-9a-f]{12}", identity.mac):

@@ -241,7 +241,9 @@ class SimulatedRepl(_Connection):
             "os": self._os(),
             "esp32": self._esp32(application),
             # The restart that ends each session is a power cut, which clears the RTC memory.
-            "machine": SimpleNamespace(RTC=lambda: SimpleNamespace(memory=lambda data: None)),
+            "machine": SimpleNamespace(
+                RTC=lambda: SimpleNamespace(memory=lambda data: None), WDT=lambda timeout: None
+            ),
         }
 
         def import_fake(name: str, *_: object) -> object:
