@@ -21,6 +21,7 @@ from raftnow.firmware.flash.ring_storage import SECTOR, RingStorage
 from raftnow.firmware.store.kvstore import BYTES_MAX, KeyValueStore
 from raftnow.host_ui.client import files
 from raftnow.host_ui.client.config.cluster_config import PATH, SAVED
+from raftnow.host_ui.client.text.printing import shell_words
 from raftnow.raft.state.sessions import Sessions
 from raftnow.raft.state.snapshot_data import unpack
 from raftnow.tools.boards import BoardError
@@ -90,7 +91,11 @@ class Archive:
             with contextlib.suppress(FileExistsError):
                 files.save(self.folder, ".gitignore", b"*\n")
         except OSError as error:
-            raise BoardError(f"cannot create {self.folder} ({error})") from None
+            text = f"cannot create {self.folder} ({error})"
+            if isinstance(error, PermissionError) and self.folder.exists():
+                folder = shell_words(str(self.folder))
+                text += f". If you have made it with sudo, run 'sudo chown -R $USER {folder}'"
+            raise BoardError(text) from None
 
     def save(self, name: str, contents: dict[str, bytes]) -> Path:
         """Save `contents`, {path: data}, in a new folder under `name`, and return that folder.
@@ -98,6 +103,7 @@ class Archive:
         Raises:
             BoardError: A file cannot be written.
         """
+        self.create()
         stamp = time.strftime("%Y-%m-%d-%H%M%S")
         folder = self.folder / name / stamp
         count = 1
@@ -106,7 +112,6 @@ class Archive:
             count += 1
             folder = folder.with_name(f"{stamp}-{count}")
 
-        self.create()
         for path, data in contents.items():
             try:
                 files.save(folder, path, data)
@@ -144,7 +149,7 @@ class Archive:
         newest = {journal.cluster_id: path for journal, path in oldest_first}
         for path in newest.values():
             yield (
-                f"Of the boards in this run, the newest copy of the erased store is {path}. It is a"
-                " backup that you can restore, but may be outdated or incomplete, or end with"
-                " writes that were never committed."
+                f"Of the boards in this run, the newest copy of the erased store is {path}. It may"
+                " be outdated or incomplete, or end with writes that were never committed. Restore"
+                " it only if no running cluster has the data."
             )

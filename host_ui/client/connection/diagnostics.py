@@ -14,6 +14,7 @@ from raftnow.raft.wire.framing import VERSION
 
 FILE_EVERY_MS = 1000  # the minimum interval between two reads of the cluster file
 NODES_SPEAK_MS = 1500  # Every node in range sends a frame within this time.
+_LAST_CHANNEL_AT_2_4_GHZ = 14
 
 
 class Diagnostics:
@@ -68,6 +69,8 @@ class Diagnostics:
             return self.advice
         if self._transport.is_usb:
             return "the node on USB waits for a leader, so switch the other nodes on"
+        if (self._client.subscription.channel or 0) > _LAST_CHANNEL_AT_2_4_GHZ:
+            return "the collector has joined its router at 5 GHz: give it a network of 2.4 GHz"
         if self._transport.is_simulated:
             return "switch the nodes on. If they are on, look for a loop without await in the app"
         if self._config and self._config.link == STATION:

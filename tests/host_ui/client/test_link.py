@@ -175,6 +175,12 @@ def test_collector_is_not_reported_as_silent_after_the_host_has_paused(cluster, 
     assert link.run(lambda: "no answer from the collector" in link.diagnostics.explain(), 3)
 
 
+def test_collector_at_5_ghz_is_told_to_change_its_band(link):
+    link.client.subscription.channel = 44
+
+    assert "2.4 GHz" in link.diagnostics.advice_without_nodes()
+
+
 def test_no_diagnosis_during_startup(link):
     diagnoses = set()
 

@@ -1,7 +1,6 @@
 """Everything in the window shows one moment: no effect is drawn before its cause."""
 
 import contextlib
-import re
 from random import Random
 
 import pytest
@@ -209,7 +208,7 @@ def stages_until_calm(window, qtbot):
         scene = window.topology.scene
         shown = {flight.mark.kind for flight in scene.flights}
         badges = [node.badge.text for node in scene.nodes.values() if node.badge]
-        shown |= {re.sub(r" that 3 nodes have #\d+", "", badge) for badge in badges}
+        shown |= {badge.removesuffix(" a majority itself") for badge in badges}
         if any(flight.is_overheard for flight in scene.flights):
             shown.add("overheard")
         if any(0 < (node.timer or 0) < 0.5 for node in scene.nodes.values()):

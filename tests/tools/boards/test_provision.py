@@ -7,7 +7,7 @@ import pytest
 
 from raftnow.host_ui.client.errors import UserError
 from raftnow.tools.boards import BoardError
-from raftnow.tools.boards.hardware.provision import provision
+from raftnow.tools.boards.hardware.provision import config_of, provision
 from raftnow.tools.boards.installation import CONFIG, compiled_app
 from tests.rigs.unix_port.interpreter import micropython
 
@@ -29,6 +29,9 @@ class FakeBoard:
 
     def holds(self, path, data):
         return self.content[path] == data
+
+    def read(self, path):
+        return self.content[path]
 
     def write(self, path, data):
         self._step()
@@ -71,6 +74,11 @@ def test_micropython_reads_an_emoji_in_the_config_unchanged():
 
     code = f"import json; print(json.loads({board.content[CONFIG]!r})['ssid'])"
     assert subprocess.check_output(micropython("-c", code)).strip() == "Café 🏠".encode()
+
+
+@pytest.mark.parametrize("config", [{"revision": "1"}, {"revision": None}, {"id": [1]}])
+def test_config_with_a_wrong_type_counts_as_lost(config):
+    assert config_of(FakeBoard({CONFIG: json.dumps(config).encode()})) == {}
 
 
 def test_missing_or_oversized_app_is_rejected(tmp_path):

@@ -528,3 +528,22 @@ def test_flash_with_nothing_to_change_restarts_each_node_once(tmp_path):
     pool.run("flash", *pool.boards[:3])
 
     assert restarted == pool.boards[:3]
+
+
+def test_rebuild_without_any_store_names_the_way_to_begin_anew(pool):
+    new_board = pool.boards[3]
+    pool.switch_off(*pool.boards[:3])
+
+    output = pool.run("cluster rebuild", new_board, code=1)
+
+    assert "Without one, run 'raftnow cluster destroy" in output
+
+
+def test_second_attempt_to_make_a_collector_names_the_member_that_is_left(pool):
+    with patch("raftnow.tools.boards.steps.apply.remove_after", side_effect=KeyboardInterrupt):
+        pool.run("flash --role collector", pool.attic, code=130)
+
+    output = pool.run("flash --role collector", pool.attic)
+
+    assert "if this board was node 2, run 'raftnow cluster remove 2" in output
+    pool.run("cluster remove 2")

@@ -43,6 +43,15 @@ def test_folder_is_private_and_ignored_by_git(tmp_path):
     assert (archive.folder / ".gitignore").read_text() == "*\n"
 
 
+def test_folder_that_sudo_has_made_gets_advice(tmp_path, monkeypatch):
+    monkeypatch.setattr("raftnow.host_ui.client.files.save", Mock(side_effect=PermissionError))
+    archive = Archive(tmp_path / "cluster.toml")
+    archive.folder.mkdir()
+
+    with pytest.raises(BoardError, match="sudo chown -R .*saved"):
+        archive.save("destroy", {"cluster.toml": b"secret"})
+
+
 @pytest.mark.costly
 class TestCopies:
     @pytest.fixture
@@ -68,6 +77,7 @@ class TestCopies:
             f"Of the boards in this run, the newest copy of the erased store is {newer}." in output
         )
         assert "may be outdated or incomplete" in output
+        assert "only if no running cluster has the data" in output
         assert "To get the data back, run 'raftnow flash --all" in output
 
     @pytest.mark.parametrize(
@@ -150,3 +160,11 @@ class TestCopies:
         assert f"esptool --port {hall.mac} erase-flash" in output
         assert f"So {deployment.file} stays" in output
         assert deployment.host.config_of(hall.mac)["cluster_id"] == deployment.cluster.cluster_id
+
+    def test_destroy_deletes_the_file_behind_a_link(self, deployment, tmp_path):
+        target = deployment.file.rename(tmp_path / "house.toml")
+        deployment.file.symlink_to(target)
+
+        deployment.run("cluster destroy --yes", usb=deployment.boards[:1])
+
+        assert not list(tmp_path.glob("*.toml"))

@@ -68,7 +68,8 @@ def destroy(session: Session, ports: Sequence[Port]) -> Destruction:
         survey.check_file_is_unchanged(session, facts, "only the boards are erased")
         content = _without_restore_from(session.path)
         folder = session.archive.save("destroy", {saved.CLUSTER_FILE: content})
-        session.path.unlink()
+        session.path.resolve().unlink()
+        session.path.unlink(missing_ok=True)  # It may have been a symbolic link.
     lines = [f"{session.path} is deleted. Its copy in {folder} still holds the secret."]
     if erased:
         flash = session.for_same_boards("flash")

@@ -56,6 +56,11 @@ def flash(session: Session, ports: Sequence[Port], options: Options, say: Say) -
     outcome = steps.install(plan.flash, facts, first_plan)
     if departure and departure.node not in session.load(()).node_ids:
         apply.remove_after(session, departure)
+    elif options.role == COLLECTOR:
+        # An interrupted run may have taken the node out of the file, but not out of the cluster.
+        for node in sorted(facts.heard.members - facts.cluster.node_ids):
+            command = command_line("cluster remove", node)
+            session.say(f"if this board was node {node}, run {command}")
 
     has_pushed_app = any(board.identity and board.identity.pushed_app for board in outcome.finished)
     if options.app and has_pushed_app:

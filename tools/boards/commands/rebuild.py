@@ -110,8 +110,8 @@ def _survey(session: Session, ports: Sequence[Port], options: Options) -> tuple[
     if values is None:
         raise Refusal(
             f"the store is not saved: {heard.error}. If no node has it any more, name a backup"
-            " with --from. If only a sleeping node has it,"
-            f" {command_line('cluster destroy')} saves it before it erases that board"
+            f" with --from. Without one, run {session.for_same_boards('cluster destroy')}, then"
+            " flash the boards again. It first saves any store on them, also a sleeping node's"
         )
     boards = survey.examine(session, ports, survey.Purpose())
     facts = survey.with_boards(session, Survey(session.path, cluster, heard), boards)

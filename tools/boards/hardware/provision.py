@@ -133,12 +133,15 @@ def pushed_settings(board: Repl) -> dict[int, dict[str, Any]]:
 
 
 def _read_json_object(board: Repl, path: str) -> dict[str, Any]:
-    """Return the JSON object in the board's file `path`, or {} if the file holds none."""
+    """Return the JSON object in the board's file `path`, or {} if the file holds no valid one."""
     try:
         values = json.loads(board.read(path))
     except ValueError:
         return {}
-    return values if isinstance(values, dict) else {}
+    is_valid = isinstance(values, dict) and all(
+        isinstance(values.get(name, 0), int) for name in ("id", "revision")
+    )
+    return values if is_valid else {}
 
 
 def app_on(board: Repl) -> Files:
