@@ -344,7 +344,7 @@ def test_cluster_without_survivors_is_rebuilt_from_a_backup(tmp_path):
     pool.switch_off(*pool.boards[:3])
     refusal = pool.run("cluster rebuild", new_board, code=1)
     assert "name a backup with --from" in refusal
-    assert "If only a sleeping node has it" in refusal
+    assert "also a sleeping node's" in refusal
 
     pool.run(f"cluster rebuild --from '{tmp_path}/monday.json'", new_board)
 
