@@ -1,35 +1,59 @@
-"""The trace checker detects bugs planted in a node, without the viewer."""
+"""The trace checker detects a really faulty node, from its frames and without the viewer."""
 
 import time
 
 import pytest
 
+from raftnow.firmware.store.kvstore import set_command
 from raftnow.host_ui.model.history.timeline import load_history
 from raftnow.host_ui.model.history.watch import POLL_S, Watch
-from raftnow.tools.demo import bugs
-from tests.support.cli import run_cli
+from raftnow.host_ui.model.state import trace_checker
+from tests.support.broken import inject
+from tests.support.cli import output_of
+from tests.support.demo_cluster import DemoCluster
 
-pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("simulated_time")]
+pytestmark = pytest.mark.slow
 
 
-@pytest.mark.parametrize("name", bugs.BUGS)
-def test_bug_in_one_node_is_detected_live_and_in_the_recording(name, tmp_path):
+def watch_for(watching, seconds):
+    for _ in range(round(seconds / POLL_S)):
+        watching.poll()
+        time.sleep(POLL_S)
+
+
+def store_a_wrong_value(demo, watching, monkeypatch):
+    store = demo.world.nodes[3].running.state_machine
+    apply = store.apply
+    monkeypatch.setattr(store, "apply", lambda _: apply(set_command(0, 35)))
+    watching.link.client.set(None, 0, 34, watching.link.now_ms())
+
+
+def forget_the_vote(demo, watching, monkeypatch):
+    inject("the vote is not persisted", monkeypatch)
+    demo.kill(demo.world.leader())
+    watch_for(watching, 3)
+    voter = next(node.id for node in demo.world.alive() if node.id != demo.world.leader())
+    demo.kill(voter)
+    demo.revive(voter)
+
+
+@pytest.mark.parametrize(
+    ("misbehave", "invariant"),
+    [
+        (store_a_wrong_value, trace_checker.STATE_MACHINE_SAFETY),
+        (forget_the_vote, trace_checker.VOTES),
+    ],
+)
+def test_bug_is_detected_live_and_in_the_recording(misbehave, invariant, tmp_path, monkeypatch):
     record = str(tmp_path / "x.raftlog")
-    with bugs.BrokenDemo(name, file=tmp_path / "cluster.toml") as demo:
-        with Watch(demo.cluster, record) as watching:
-            # Keep recording until the checker detects the bug.
-            end = time.monotonic() + 60
-            while not watching.live.model.alarms and time.monotonic() < end:
-                watching.poll()
-                time.sleep(POLL_S)
-            alarms = watching.live.model.checker.alarms
-            event_texts = [event.text for event in watching.live.model.events]
+    with DemoCluster(nodes=3) as demo, Watch(demo.cluster, record) as watching:
+        alarms = watching.live.model.checker.alarms
+        watch_for(watching, 2)
+        assert not alarms
 
-    assert alarms, "\n".join(event_texts[-60:])
-    assert alarms[0].property == bugs.BUGS[name].property
+        misbehave(demo, watching, monkeypatch)
+        watch_for(watching, 5)
+
+    assert alarms[0].property == invariant
     assert load_history(record).model.checker.alarms == alarms
-
-    # `raftnow check` finds the same violation in the recording.
-    result = run_cli("check", record)
-    assert result.exit_code == 1
-    assert "✘ " + bugs.BUGS[name].property in result.stdout
+    assert f"✘ {invariant}" in output_of("check", record, code=1)
