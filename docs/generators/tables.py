@@ -285,7 +285,7 @@ def hardware_parts() -> dict[str, str]:
     for name, model in SIMULATED_CHIPS.items():
         flash = sorted(model.flash + model.usually_flash)
         pins = model.pins, flash, model.input_only, model.analog, model.ext0, model.ext1, model.gpio
-        rows.append((name, *map(_format_ranges, pins), model.timers))
+        rows.append((name, *map(_format_ranges, pins), chips.model(name).timers))
     wakes = ("`wake_on_ext0`", "`wake_on_ext1`", "`wake_on_gpio`")
     example = (ROOT / "examples" / "host" / "weather_hardware.py").read_text()
     return {

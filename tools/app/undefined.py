@@ -1,14 +1,13 @@
 """Finds the undefined names of a module, with Pyflakes."""
 
 import ast
-import re
 from collections.abc import Collection, Iterable, Iterator
 from pathlib import Path
 
 from pyflakes.checker import Checker
 from pyflakes.messages import UndefinedLocal, UndefinedName
 
-from raftnow.tools.app import source, subset
+from raftnow.tools.app import portability, source, subset
 
 # Code that uses one of these functions can create any name in its own module.
 _DYNAMIC = {"exec", "execfile", "globals", "locals"}
@@ -84,7 +83,7 @@ def _excuses(node: ast.AST, name: str, line: int) -> bool:
         return False
     match node:
         case ast.If(test):
-            return bool(re.search("platform|implementation", ast.unparse(test)))
+            return bool(portability.TESTS_PLATFORM.search(ast.unparse(test)))
         case ast.ExceptHandler():
             # Pyflakes assumes that a function in the handler runs after the name has been deleted.
             return node.name == name

@@ -1,7 +1,7 @@
 """What the modules in fakes/ need of their chip. They import it as the module `_chip`."""
 
 from collections.abc import Callable, Mapping, Sequence
-from typing import BinaryIO, NotRequired, Protocol, TypedDict, TypeVar, final
+from typing import BinaryIO, NotRequired, Protocol, Required, TypedDict, TypeVar, final
 
 from raftnow.host_ui.client.protocol.simulated import PartKind
 
@@ -12,6 +12,7 @@ class ChipSettings(TypedDict, total=False):
     """The chip's model, and its state at boot."""
 
     model: str  # a key of fakes._models.MODELS
+    timers: Required[int]
     has_eui64: bool
     reset_cause: int
     wake_reason: int

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from raftnow.host_ui.client.config.node_settings import json_for_board
+from raftnow.tools.app import chips
 from tests.rigs.simulated_time.clock import NEVER, Clock
 from tests.rigs.unix_port.interpreter import library
 from tests.rigs.virtual import image
@@ -208,6 +209,7 @@ class VirtualBoard:
             "mac": self.mac.hex(),
             "air_port": self._air.port,
             "supervisor_fd": supervisor_fd,
+            "timers": chips.model(self.options.get("model", chips.ESP32)).timers,
             "reset_cause": CAUSES[cause],
             "high_pins": [pin for pin, level in self.pins.items() if level == 1],
         }

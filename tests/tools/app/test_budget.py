@@ -8,7 +8,6 @@ from raftnow.host_ui.client.config.cluster_config import BoardEntry, ClusterConf
 from raftnow.testing import Simulation
 from raftnow.tools.app import chips, packing
 from raftnow.tools.app.budget import Footprint, Target
-from raftnow.tools.board_sim.fakes import _models
 from raftnow.tools.boards import installation
 from raftnow.tools.build import ROOT
 from tests.rigs.downloads import libraries
@@ -146,11 +145,6 @@ def test_second_timer_is_refused_on_a_chip_that_has_only_two(tmp_path):
     assert footprint.problem_on(Target("ESP32-S3")) is None
     problem = footprint.problem_on(Target("ESP32-C3"))
     assert "line 2: on an ESP32-C3, Timer(1) belongs to the node" in problem
-
-
-def test_host_and_fakes_agree_on_the_number_of_timers():
-    of_fakes = {name: model.timers for name, model in _models.MODELS.items()}
-    assert {name: model.timers for name, model in chips.MODELS.items()} == of_fakes
 
 
 def test_watchdog_scan_and_wifi_without_app_wifi_each_get_a_warning(tmp_path):

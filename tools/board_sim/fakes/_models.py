@@ -15,7 +15,7 @@ def _pins(text: str) -> tuple[int, ...]:
 
 
 class Peripherals:
-    """The pins, timers and buses of a chip model.
+    """The pins and buses of a chip model.
 
     Attributes:
         pins: The pins that exist (machine_pin.h).
@@ -28,7 +28,6 @@ class Peripherals:
         ext0: The pins that `esp32.wake_on_ext0` takes; none if the chip lacks it (modesp32.h).
         ext1: The same for `wake_on_ext1`.
         gpio: The pins with which `wake_on_gpio` can end a deep sleep.
-        timers: The number of hardware timers.
         max_mhz: The highest CPU frequency (modmachine.c).
         i2c: The default (SCL, SDA) of each hardware I2C bus (machine_i2c.h).
         spis: The number of hardware SPI buses (machine_hw_spi.c).
@@ -42,7 +41,6 @@ class Peripherals:
         self,
         pins: str,
         analog: str,
-        timers: int,
         i2c: tuple[tuple[int, int], ...],
         input_only: str = "",
         ext0: str = "",
@@ -67,7 +65,6 @@ class Peripherals:
         self.ext0 = _pins(ext0)
         self.ext1 = _pins(ext1)
         self.gpio = _pins(gpio)
-        self.timers = timers
         self.max_mhz = max_mhz
         self.i2c = i2c
         self.spis = spis
@@ -88,7 +85,6 @@ MODELS = {
     "ESP32": Peripherals(
         pins="0-23 25-27 32-39",
         analog="32-39",
-        timers=4,
         i2c=(_BUS, (25, 26)),
         spis=2,
         adc_bits=(9, 10, 11, 12),
@@ -103,7 +99,6 @@ MODELS = {
     "ESP32-S2": Peripherals(
         pins="0-21 33-46",
         analog="1-20",
-        timers=4,
         i2c=(_BUS, _NEWER_BUS),
         spis=2,
         uarts=2,
@@ -117,7 +112,6 @@ MODELS = {
     "ESP32-S3": Peripherals(
         pins="0-21 33-48",
         analog="1-20",
-        timers=4,
         i2c=(_NEWER_BUS, _NEWER_BUS),
         pwm_channels=8,
         spis=2,
@@ -127,7 +121,6 @@ MODELS = {
     "ESP32-C3": Peripherals(
         pins="0-13 20-21",
         analog="0-4",
-        timers=2,
         i2c=(_NEWER_BUS,),
         uarts=2,
         gpio="0-5",
@@ -135,12 +128,11 @@ MODELS = {
         max_mhz=160,
     ),
     "ESP32-C5": Peripherals(
-        pins="0-12 23-28", analog="1-6", timers=2, i2c=(_BUS,), ext1=_SHARED_RTC, gpio="0-6"
+        pins="0-12 23-28", analog="1-6", i2c=(_BUS,), ext1=_SHARED_RTC, gpio="0-6"
     ),
     "ESP32-C6": Peripherals(
         pins="0-11 14-23",
         analog="0-6",
-        timers=2,
         i2c=(_BUS,),
         ext1=_SHARED_RTC,
         gpio="0-7",

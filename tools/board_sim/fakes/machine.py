@@ -168,7 +168,7 @@ class Timer:
 
     def __new__(cls, id_: int, **options: object) -> "Timer":
         """Return the one Timer object for `id_`, as a board does. It is created on first use."""
-        if not 0 <= get_int(id_) < _pin.MODEL.timers:
+        if not 0 <= get_int(id_) < _chip.settings["timers"]:
             raise ValueError("invalid Timer number")
         if id_ not in cls._timers:
             timer = object.__new__(cls)
