@@ -248,10 +248,7 @@ class Footprint:
         limit_bytes = 1024 * target.app_kb.worst
         fits_only_if_flashed = self.flashed_bytes <= limit_bytes < self.pushed_bytes
         if fits_only_if_flashed:
-            yield (
-                f"so use {command_line('flash --app APP')} once: a push then loads only the"
-                " changed modules"
-            )
+            yield "so flash it by USB once: a push then loads only the changed modules"
         yield from self._warnings(target, self.module_bytes(target.frozen))
 
     def _warnings(self, target: Target, sizes: dict[str, int]) -> Iterator[str]:
@@ -285,8 +282,7 @@ class Footprint:
             advice = "use fewer modules, or a chip with more memory"
             fits_if_flashed = self.flashed_bytes <= 1024 * ordinary_kb
             if fits_if_flashed:
-                flash = command_line("flash --app APP")
-                advice = f"{flash} reduces that to {_kb_text(self.flashed_bytes)}"
+                advice = f"flashing it by USB reduces that to {_kb_text(self.flashed_bytes)}"
             yield WARNING + (
                 f"the code of {self._name} is too large for {target}, even in an ordinary cluster"
                 f" ({ordinary_kb} KB), mostly because of {listed}: {advice}"

@@ -65,7 +65,9 @@ def own_cluster_file(named: str) -> pathlib.Path:
     path = pathlib.Path(named or nearest_cluster_file())
     if path.resolve() == CLUSTER_FILE.resolve():
         fail(f"{path} belongs to the demo, which has no boards: name another file with --cluster")
-    choose_cluster(str(path) if named or is_running(CLUSTER_FILE) else "")
+    # If this file is destroyed or moved, the next command finds one that is further up.
+    hides_another = any((folder / PATH).exists() for folder in path.parent.parents)
+    choose_cluster(str(path) if named or hides_another or is_running(CLUSTER_FILE) else "")
     return path
 
 

@@ -83,7 +83,7 @@ ALL_RESULT_TEXTS = RESULT_TEXTS | {
 
 
 def rejection_text(code: int) -> str:
-    """Return why a command was rejected with the result `code`, and what to do."""
+    """Return why a request was rejected with the result `code`, and what to do."""
     text = ALL_RESULT_TEXTS.get(code, f"rejected: code {code}")
     if code == admin.MAY_NOT_VOTE:
         return (

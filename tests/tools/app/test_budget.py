@@ -53,7 +53,7 @@ def test_heap_estimate_depends_on_the_chip_and_the_frozen_modules_of_each_node(
     ordinary_kb, worst_kb = ESP32.app_kb()
     assert f"hold {ordinary_kb} KB ({worst_kb} KB in the worst case) on" in unflashed_line
     assert re.match(r"node 3: warning: .* because of font.py \(\d+\.\d KB\), lamp.py", warning)
-    assert "'raftnow flash --app APP' reduces that to 0.2 KB" in warning
+    assert "flashing it by USB reduces that to 0.2 KB" in warning
 
     # The ESP32-C6 and the gateway each have a budget of their own.
     ordinary_kb, worst_kb = chips.MODELS["ESP32-C6"].app_kb()
@@ -104,7 +104,7 @@ def test_simulation_warns_only_if_flashing_does_not_help(tmp_path, capsys):
     Simulation(write(tmp_path, {"lamp.py": "import big\n" + MAIN, "big.py": FONT}))
     estimate, advice = capsys.readouterr().out.splitlines()
     assert "takes about 0.2 KB of heap if it is flashed" in estimate
-    assert "flash --app" in advice
+    assert "flash it by USB" in advice
 
     with pytest.warns(UserWarning, match="for an ESP32, even in an ordinary cluster .* of big.py"):
         Simulation(write(tmp_path, {"big.py": FUNCTIONS}))

@@ -15,6 +15,7 @@ from raftnow.host_ui.client.text.advice import command_line
 from raftnow.tools.boards.reporter import ConsoleReporter
 from raftnow.tools.build import ROOT
 from raftnow.tools.cli import common
+from raftnow.tools.image import firmware
 from tests.rigs.common.advice import ADVICE
 from tests.support.cli import DEGRADED, output_of
 from tests.support.demo_cluster import DemoCluster
@@ -91,6 +92,23 @@ def test_advice_names_the_default_file_only_beside_a_demo(lab, monkeypatch, choo
 
     option = " " + common.cluster_words(file) if has_demo else ""
     assert command_line("status") == f"'raftnow status{option}'"
+
+
+def test_advice_on_usb_names_a_file_that_hides_another(lab, tmp_path, monkeypatch):
+    """Once a command has destroyed this cluster, the nearest file is that of the house."""
+    (tmp_path / "lab").mkdir()
+    file = Path("lab.toml").rename(tmp_path / "lab/cluster.toml")
+    monkeypatch.chdir("lab")
+
+    common.own_cluster_file("")
+
+    assert common.cluster_words(file) in command_line("flash")
+
+
+def test_dry_run_chooses_the_cluster_too(lab, monkeypatch):
+    monkeypatch.setattr(firmware, "describe_dry_run", lambda: [command_line("status")])
+
+    assert "'raftnow status --cluster lab.toml'" in output_of("flash", "--dry-run", *LAB)
 
 
 def test_advice_for_a_script_names_the_file_of_each_link(lab):

@@ -22,7 +22,8 @@ from raftnow.host_ui.client.text.advice import command_line
 from raftnow.host_ui.client.usb.ports import identity_of
 from raftnow.tools.boards import BoardError, installation
 from raftnow.tools.boards.hardware import provision
-from raftnow.tools.boards.hardware.serial import START_S
+from raftnow.tools.boards.hardware.serial import START_S, NotRunning
+from raftnow.tools.boards.interfaces import Repl
 from raftnow.tools.boards.planner import membership
 from raftnow.tools.boards.planner.actions import Action, Departure, Erasure, Loss, Plan, Row
 from raftnow.tools.boards.planner.facts import PluggedBoard
@@ -113,9 +114,19 @@ def _provision(
         _record(session, row, identity, image_file)
 
         repl.restart()
-        line = repl.wait_for(_UP[config["role"]], START_S)
+        line = _wait_until_up(repl, config["role"], may_sleep=not config.get("vote", True))
     session.reporter.info(port.name, f"{line} ({count} files sent)")
     return board
+
+
+def _wait_until_up(repl: Repl, role: str, may_sleep: bool) -> str:
+    """Return a line on the board's start. On native USB, a node can sleep before it is heard."""
+    try:
+        return repl.wait_for(_UP[role], START_S)
+    except NotRunning as error:
+        if error.output.strip() or not may_sleep:
+            raise
+    return "its start was not checked, because it is silent and may be asleep"
 
 
 def _record(

@@ -274,7 +274,7 @@ def _ask_micropython(session: Session, port: Port, repl: Repl, purpose: Purpose)
 
 
 def _ask_bootloader(session: Session, board: PluggedBoard) -> PluggedBoard:
-    """Add what the bootloader tells. The board waits there, so no button is needed twice."""
+    """Add what the bootloader tells. The board waits there, which may save a button press."""
     port = board.port
     with contextlib.ExitStack() as on_failure:
         bootloader = on_failure.enter_context(session.bootloader(port))
