@@ -80,6 +80,13 @@ def test_the_output_of_the_last_command_must_be_in_the_file(tmp_path):
         write_scenario(tmp_path, "nodes 3\ncheck\n").play()
 
 
+@pytest.mark.parametrize("added", ["elect 2", "# A comment\nelect 2"])
+def test_command_right_below_the_output_is_run(tmp_path, added):
+    scenario = write_scenario(tmp_path, f"nodes 3\n----\nok\n{added}\n----\n")
+
+    assert scenario.play() == scenario.text + "2 leads term 1\n"
+
+
 def test_rewriting_changes_only_the_output(tmp_path):
     template = """\
 # A scenario

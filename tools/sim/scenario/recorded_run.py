@@ -212,7 +212,8 @@ class RecordedRun(Observer[SimulatedNode]):
     @property
     def text(self) -> str:
         commands = [line.text for line in self._lines]
-        return "\n".join([f"# {self.title}", "", *commands, "check", "----", ""])
+        # An empty line ends the output, so that a misspelled command below it gets an error.
+        return "\n".join([f"# {self.title}", "", *commands, "check", "----", "", ""])
 
 
 def _end_us(at_ms: int) -> int:
