@@ -164,6 +164,7 @@ def window_of(
             # A caller's `app` may never write a key.
             wait(window, lambda: app or window.model.keys(), "the first values")
             yield demo, window
+            window.abandon_game()
             window.close()
 
 

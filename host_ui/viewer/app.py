@@ -64,7 +64,8 @@ def _show(link: Link | None, title: str, seconds: float = 0, **options: Any) -> 
         window = Window(link, title, preferences=Preferences.of_user(), **options)
 
         def close_after(ms: float) -> None:
-            QTimer.singleShot(round(min(ms, TIMER_MAX_MS)), app.closeAllWindows)
+            # Unlike `quit`, `exit` ends open dialogs too, and no window can refuse it.
+            QTimer.singleShot(round(min(ms, TIMER_MAX_MS)), app.exit)
 
         for signal_number in (signal.SIGINT, signal.SIGTERM):
             # Only schedule the close, because Python may run this handler during a paint event.
@@ -75,6 +76,8 @@ def _show(link: Link | None, title: str, seconds: float = 0, **options: Any) -> 
             close_after(1000 * seconds)
         with ExceptionReporter(window.messages.show_error) as exceptions:
             exit_code = app.exec()
+            window.abandon_game()
+            window.close()
         return 1 if exceptions.has_reported else exit_code
     finally:
         for signal_number, handler in old_handlers.items():

@@ -46,6 +46,7 @@ class FreePlayBanner(Banner):
     """Says how to play, and carries out the user's clicks in `topology`.
 
     Attributes:
+        is_unsaved: True while ending the game needs the user's consent.
         menu: The Rules menu.
         switches: {key of RULES: its action in that menu}.
     """
@@ -56,7 +57,7 @@ class FreePlayBanner(Banner):
         super().__init__("guide", {"Save…": self._save})
         self._player = player
         self._show_error = show_error
-        self._is_unsaved = False
+        self.is_unsaved = False
         topology.can_drop = True
         topology.touched.connect(self._on_touch)
         topology.switched.connect(self._switch)
@@ -86,7 +87,7 @@ class FreePlayBanner(Banner):
 
     def may_discard(self) -> bool:
         """Return True if the game may end. If the user has acted since it was saved, ask."""
-        if not self._is_unsaved:
+        if not self.is_unsaved:
             return True
         button = QMessageBox.StandardButton
         choices = button.Discard | button.Cancel
@@ -96,7 +97,7 @@ class FreePlayBanner(Banner):
     def _act(self, command: str) -> None:
         try:
             self._player.act(command)
-            self._is_unsaved = True
+            self.is_unsaved = True
         except ValueError as error:
             self._show_error(str(error))
 
@@ -124,6 +125,6 @@ class FreePlayBanner(Banner):
     def _save(self) -> None:
         try:
             if ask_to_save_scenario(self, self._player.run.text):
-                self._is_unsaved = False
+                self.is_unsaved = False
         except RecordingError as error:
             self._show_error(str(error))

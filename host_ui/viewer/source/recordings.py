@@ -1,4 +1,4 @@
-"""Opening and saving recordings, and saving scenarios."""
+"""Opening and saving recordings and scenarios."""
 
 import time
 from pathlib import Path
@@ -12,8 +12,9 @@ FILTER = f"Recording (*{SUFFIX})"
 
 
 def ask_to_open(parent: QWidget) -> str:
-    """Let the user choose a recording, and return its path, or "" if the user cancels."""
-    path, _ = QFileDialog.getOpenFileName(parent, "Open recording", "", FILTER)
+    """Let the user choose a recording or a scenario, and return its path, or "" for none."""
+    filters = f"Recording or scenario (*{SUFFIX} *.txt);;All files (*)"
+    path, _ = QFileDialog.getOpenFileName(parent, "Open", "", filters)
     return path
 
 

@@ -87,7 +87,7 @@ def open_window(qapp, qtbot, tmp_path):
         link = links.enter_context(Link.to(demo.cluster)) if demo else None
         options |= {"run_scenario": run_scenario, "recordings": tmp_path / "recordings"}
         window = Window(link, "raftnow", look, **options)
-        qtbot.addWidget(window)
+        qtbot.addWidget(window, before_close_func=Window.abandon_game)
         window.show()
         window.activateWindow()
         qapp.processEvents()

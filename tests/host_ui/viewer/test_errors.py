@@ -36,6 +36,31 @@ owner, method = sys.argv[1].split(".")
 setattr(getattr(window, owner), method, fail)
 sys.exit(app.teach(window.FREE_PLAY, run_scenario))
 """
+# Changes a game, and runs the statement in the first argument. Then a signal arrives.
+SIGNALLED_GAME = """
+import signal, sys
+from PyQt6.QtCore import QTimer
+from raftnow.host_ui.viewer import app
+from raftnow.tools.sim.scenario.scenario import run_scenario
+
+def play(window):
+    window.topology.switched.emit(1, False)
+    QTimer.singleShot(0, lambda: signal.raise_signal(signal.SIGTERM))
+    exec(sys.argv[1])
+
+app.Window.showEvent = lambda window, _: QTimer.singleShot(0, lambda: play(window))
+sys.exit(app.teach("free_play", run_scenario))
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("statement", ["pass", "window.close()"], ids=["playing", "asking"])
+def test_signal_ends_the_viewer_despite_an_unsaved_game(statement):
+    command = [sys.executable, "-c", SIGNALLED_GAME, statement]
+
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=REAL_WAIT_S)
+
+    assert done.returncode == 0, done.stderr
 
 
 @pytest.mark.slow

@@ -16,7 +16,7 @@ from raftnow.host_ui.viewer.controls.header import FREE_PLAY_BUTTON
 from raftnow.host_ui.viewer.widgets import theme
 from tests.host_ui.viewer import user
 from tests.host_ui.viewer.student import Student
-from tests.host_ui.viewer.user import LEFT, drawn_texts, event_words
+from tests.host_ui.viewer.user import LEFT, drawn_texts, event_words, message_boxes
 from tests.support.cli import run_cli
 from tests.support.free_play import play_on, random_click
 
@@ -291,6 +291,61 @@ def test_game_is_discarded_only_if_the_user_agrees(student, monkeypatch):
     window.header.buttons[FREE_PLAY_BUTTON].click()
 
     assert window.player is not game
+
+
+def test_quit_asks_before_it_discards_a_game(student, monkeypatch):
+    window = student.window
+    answers = [QMessageBox.StandardButton.Discard, QMessageBox.StandardButton.Cancel]
+    monkeypatch.setattr(QMessageBox, "question", lambda *_: answers.pop())
+    student.press(1, WRITE)
+
+    window.commands.by_name["quit"].trigger()
+    assert window.isVisible()
+    student.sees("the game goes on", lambda: student.in_flight("2 has #3"))
+    window.commands.by_name["quit"].trigger()
+
+    assert not window.isVisible()
+
+
+@pytest.fixture
+def chosen_file(monkeypatch, tmp_path):
+    """Return the path that the user chooses in every file dialog."""
+    path = tmp_path / "story.txt"
+    for dialog in ("getOpenFileName", "getSaveFileName"):
+        monkeypatch.setattr(QFileDialog, dialog, lambda *_: (str(path), ""))
+    return path
+
+
+def test_saved_game_opens_with_a_command_added_to_its_file(student, chosen_file):
+    window = student.window
+    student.switch(3)
+    window.free_play.buttons["Save…"].click()
+    chosen_file.write_text(chosen_file.read_text() + "crash 4\n")
+
+    window.commands.by_name["open"].trigger()
+
+    assert message_boxes(window) == []
+    assert [node.node_id for node in window.history.model.nodes.values() if node.is_off] == [3, 4]
+
+
+@pytest.mark.parametrize(
+    "content, error",
+    [
+        (b"milk", "story.txt:1: there are no nodes yet"),
+        (b"", "story.txt has no nodes"),
+        (b"\xff", "story.txt: it is not UTF-8"),
+        (None, "story.txt: No such file"),
+    ],
+)
+def test_bad_file_gets_an_error_and_the_game_stays(student, chosen_file, content, error):
+    game = student.window.player
+    if content is not None:
+        chosen_file.write_bytes(content)
+
+    student.window.commands.by_name["open"].trigger()
+
+    assert error in message_boxes(student.window)[0]
+    assert student.window.player is game
 
 
 @pytest.mark.costly
