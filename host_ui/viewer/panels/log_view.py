@@ -34,7 +34,7 @@ from raftnow.host_ui.viewer.widgets.drawing import (
 )
 
 ENTRIES_MAX = 12
-WIDE_MIN = 2  # So many of the newest entries always show what they write.
+WIDE_MIN = 2  # So many of the newest known entries always show what they write.
 TWO_LINES_EMS = 2.15  # A lower row has one line of text.
 TERM_ON_TOP_EMS = 2.6  # the same for a scenario, whose terms are large
 LARGE_ROW_EMS = 5
@@ -203,8 +203,11 @@ class LogView(Canvas):
         for position, index in enumerate(table.indexes):
             cells = [row[position] for row in table.rows.values()]
             columns.append(self._column(range(index, index + 1), cells, is_narrow=False))
-        for position, (index, indexes, cells, *_) in enumerate(columns[:-WIDE_MIN]):
-            if index and index not in self.highlighted and self._total(columns) > self._room:
+        # An entry whose frame this host has missed has only a term to show.
+        with_text = [index for index, _, cells, *_ in columns if any(c and c.text for c in cells)]
+        wide = {*with_text[-WIDE_MIN:], *self.highlighted}
+        for position, (index, indexes, cells, *_) in enumerate(columns):
+            if index and index not in wide and self._total(columns) > self._room:
                 columns[position] = self._column(indexes, cells, is_narrow=True)
         return columns
 

@@ -14,15 +14,20 @@ from raftnow.host_ui.client.status.counters import Wear
 from raftnow.host_ui.model.history.output import clock_time
 from raftnow.host_ui.model.history.recording import RecordingWriter
 from raftnow.host_ui.model.history.timeline import Live, load_history
-from raftnow.host_ui.model.presentation.player import Player
+from raftnow.host_ui.model.presentation.player import Moment, Player
+from raftnow.host_ui.model.presentation.scene import scene_of
 from raftnow.host_ui.model.presentation.store_table import UNKNOWN
 from raftnow.host_ui.model.state.model import Model
 from raftnow.host_ui.model.state.node_state import NodeState
 from raftnow.host_ui.viewer.panels import events, tables
+from raftnow.host_ui.viewer.panels.log_view import LogView
 from raftnow.host_ui.viewer.widgets import theme
 from raftnow.host_ui.viewer.widgets.preferences import Preferences
+from raftnow.raft.wire.message import COMMAND
+from tests.host_ui.model.frame_source import FrameSource
 from tests.host_ui.viewer.user import (
     close_popup,
+    drawn_texts,
     fill,
     log_texts,
     message_boxes,
@@ -380,3 +385,21 @@ def test_error_box_replaces_the_previous_one(window):
         window.messages.show_error(text)
 
     assert message_boxes(window) == ["three"]
+
+
+@pytest.mark.needs("font")
+def test_log_shows_a_write_although_this_host_has_missed_the_newest_entries(qtbot):
+    source = FrameSource()
+    for index in range(12):
+        entry = 1, COMMAND, set_command("temperature", index)
+        source.append(1, prev=index, prev_term=min(index, 1), commit=index, entries=[entry])
+    for missed in (13, 14):
+        source.append(1, prev=missed, prev_term=1, commit=missed)
+    logs = LogView()
+    qtbot.addWidget(logs)
+    logs.resize(520, 200)
+
+    logs.refresh(source.model, scene_of(Moment(source.model, source.now_ms, [], False)))
+
+    assert logs.table.indexes[-1] == 14
+    assert "temperature = 11" in {drawn.text for drawn in drawn_texts(logs)}
