@@ -11,6 +11,7 @@ from raftnow.host_ui.viewer.widgets import theme
 from raftnow.host_ui.viewer.widgets.drawing import Canvas, draw_circle, draw_text, text_width
 
 BACK = "Back to the cluster"
+BACK_TO_LESSON = "Back to the lesson"
 FREE_PLAY_BUTTON = "Free play"
 
 

@@ -138,6 +138,24 @@ def test_back_shows_each_earlier_step_as_it_was_and_asks_again(open_window, qtbo
     assert current_step() == steps[0]
 
 
+@pytest.mark.parametrize("past_step_ms", [0, 3])
+def test_one_click_returns_from_a_game_to_the_step_taken_over(open_window, qtbot, past_step_ms):
+    window = open_lesson("one_write", open_window)
+    while "Not quite" not in window.lesson.label.text():
+        window.lesson.buttons["&Yes" if window.lesson.lesson.asks else "&Continue"].click()
+        wait_for_step(window, qtbot)
+    step = window.windowTitle(), window.lesson.label.text(), picture(window)
+    window.player.go(window.player.at_ms + past_step_ms)
+    window.lesson.buttons["&Take over"].click()
+    window.topology.switched.emit(1, False)
+    qtbot.wait(1000)
+
+    window.header.buttons["Back to the lesson"].click()
+
+    wait_for_step(window, qtbot)
+    assert (window.windowTitle(), window.lesson.label.text(), picture(window)) == step
+
+
 def test_right_key_skips_no_step(open_window, qtbot):
     window = open_lesson("figure_8_e", open_window)
     lesson = window.lesson.lesson
