@@ -202,7 +202,7 @@ def test_remote_leads_through_a_lesson_whose_answer_nothing_gives_away(open_wind
 
 def test_no_timer_rises_in_the_second_lesson_before_its_node_votes(open_window):
     player = open_window(lesson="leader_dies").player
-    _, crashed_ms, _, voted_ms, *_ = player.stops.values()
+    _, _, crashed_ms, _, voted_ms, *_ = player.stops.values()
     deadlines = set()
 
     for at_ms in range(crashed_ms, voted_ms):

@@ -10,7 +10,7 @@ from raftnow.host_ui.viewer.controls.header import BACK
 from raftnow.host_ui.viewer.window import TEXT_MS
 from raftnow.raft.wire.message import LEADER
 from raftnow.tools.sim.scenario.scenario import Scenario, path_of, run_scenario
-from tests.host_ui.viewer.user import column
+from tests.host_ui.viewer.user import column, drawn_texts
 from tests.support.lesson_claims import Entry, Node, Picture, disagreements
 
 
@@ -37,8 +37,9 @@ def picture(window):
     if store.isVisible():
         assert store.horizontalScrollBar().maximum() == store.verticalScrollBar().maximum() == 0
 
-    for node_id, card in window.topology.scene.nodes.items():
-        cells = filter(None, logs.table.rows[node_id]) if logs.isVisible() else ()
+    for row, (node_id, card) in enumerate(window.topology.scene.nodes.items()):
+        folded = [fold.cells[row] for fold in logs.table.folds for _ in fold.indexes]
+        cells = filter(None, folded + logs.table.rows[node_id]) if logs.isVisible() else ()
         log = [Entry(cell.term, cell.is_committed, cell.tip) for cell in cells]
         nodes[node_id] = Node.from_card(card.lines, card.term, log)
 
@@ -89,6 +90,21 @@ def test_viewer_shows_what_each_step_says(name, open_window, qtbot):
     assert next_lesson.isVisible() == (name != list(LESSONS)[-1])
     # The lesson on a split vote needs no logs, so it hides the Log panel.
     assert window.panels.logs.isVisible() == (name != "split_vote")
+
+
+@pytest.mark.needs("font")
+def test_first_screen_of_the_first_lesson_has_only_the_basics(open_window, qtbot):
+    window = open_lesson("one_write", open_window)
+    wait_for_step(window, qtbot)
+    logs = window.panels.logs
+    scene = window.topology.scene
+
+    texts = {drawn.text for drawn in drawn_texts(logs) if not drawn.text.startswith("node")}
+    assert texts == {"index", "1 to 2", "start-up", "3", "[0] = 0 and 4 more", "committed"}
+    assert not logs.match_marks()
+    assert not scene.flights
+    cards = {(card.term, card.timer, len(card.values)) for card in scene.nodes.values()}
+    assert cards == {(None, None, 5)}
 
 
 def test_text_is_shown_only_at_its_step_and_the_question_cannot_be_skipped(open_window, qtbot):

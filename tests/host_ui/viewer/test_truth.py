@@ -55,9 +55,10 @@ def check_window(window, state=None):
     player.playing = False
     window.tick()
     state = state or player.run.runner.world.find(Truth).at(player.at_ms)
+    is_basic = "basics" in window._shows
     if window.panels.logs.isVisible():
-        check_log(read_log(window.panels.logs), state)
-    check_cards(read_cards(window.topology), state, player.at_ms)
+        check_log(read_log(window.panels.logs), state, is_basic)
+    check_cards(read_cards(window.topology), state, player.at_ms, is_basic)
 
 
 @pytest.mark.parametrize("name", LESSONS)

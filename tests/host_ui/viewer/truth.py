@@ -92,17 +92,18 @@ class Truth(Observer[SimulatedNode]):
         self.states.append(State(at_ms, nodes | {node.id: true}, committed | own))
 
 
-def check_cards(cards: dict[int, Card], state: State, at_ms: float) -> None:
+def check_cards(cards: dict[int, Card], state: State, at_ms: float, is_basic: bool) -> None:
+    """Check cards that must show `state`, without terms and timers if the lesson `is_basic`."""
     assert cards.keys() == state.nodes.keys(), f"there are cards for {list(cards)}"
     for node_id, card in cards.items():
         node = state.nodes[node_id]
         facts = f"of node {node_id} at {at_ms} ms: {card}, but {node}"
         assert card.role in _ROLE_WORDS[node.role], f"the role {facts}"
         assert card.has_crown == (node.role == LEADER), f"the crown {facts}"
-        assert card.term == node.term, f"the term {facts}"
+        assert card.term == (None if is_basic else node.term), f"the term {facts}"
         # Most lessons leave the match index out.
         assert card.match_index in (None, _match_index(state, node_id)), f"the match index {facts}"
-        if node.role in (FOLLOWER, CANDIDATE) and card.role not in _NON_VOTERS:
+        if node.role in (FOLLOWER, CANDIDATE) and card.role not in _NON_VOTERS and not is_basic:
             set_ms, due_ms = node.timer
             error_ms = card.ring * (due_ms - set_ms) - max(0, due_ms - at_ms)
             assert abs(error_ms) <= _RING_ERROR_MS, f"the ring {facts}"
@@ -133,8 +134,8 @@ def check_nothing_is_committed_early(log: Log, state: State) -> None:
             assert is_committed or not cell.is_committed, f"node {node_id} has {cell} too early"
 
 
-def check_log(log: Log, state: State) -> None:
-    """Check a log that must show exactly `state`."""
+def check_log(log: Log, state: State, is_basic: bool) -> None:
+    """Check a log that must show exactly `state`, without match indexes if it `is_basic`."""
     last = max(state.committed, default=0)
     assert log.commit_index == last, f"the commit line follows {log.commit_index}, not {last}"
     # A dot can only stand at the edge of a column.
@@ -150,7 +151,7 @@ def check_log(log: Log, state: State) -> None:
 
         match = _match_index(state, node_id)
         dot = log.matches.get(node_id)
-        expected = match if match in edges else None
+        expected = match if match in edges and not is_basic else None
         assert dot == expected, f"the dot follows {dot}, and {match} is the match index {facts}"
 
 
