@@ -11,6 +11,7 @@ from hypothesis import strategies as st
 from raftnow.firmware.auth import cluster_hash
 from raftnow.firmware.frame_types import FIELDS
 from raftnow.host_ui.client.protocol.client import ReceivedFrame
+from raftnow.host_ui.model.history import timeline
 from raftnow.host_ui.model.history.recording import (
     Note,
     Recording,
@@ -20,7 +21,7 @@ from raftnow.host_ui.model.history.recording import (
     header,
     pack,
 )
-from raftnow.host_ui.model.history.timeline import apply, load_history
+from raftnow.host_ui.model.history.timeline import Cursor, Live, apply, load_history
 from raftnow.host_ui.model.state.model import Model
 from raftnow.host_ui.watch import watch
 from raftnow.raft.wire.framing import HEADER_FIELDS
@@ -158,7 +159,7 @@ def test_arbitrary_line_content_does_not_crash(valid_line, name, value):
         (b"", "is not a recording of raftnow"),
         (b"\x7fELF" + bytes(90), "is not a recording of raftnow"),
         (b"[" * 5000, "is not a recording of raftnow"),
-        (b'{"raftnow":"recording 1"}\n', "is a recording 1, and this raftnow reads a recording 4"),
+        (b'{"raftnow":"recording 1"}\n', "is a recording 1, and this raftnow reads a recording 5"),
         (HEADER.replace(b"77", b"1e999"), "first line of .* is damaged"),
         (None, "No such file"),
     ],
@@ -205,6 +206,36 @@ def test_lines_that_go_back_in_time_are_skipped(tmp_path):
     RecordingWriter(path, [HEADER, *map(pack, notes)]).close()
 
     assert [event.at_ms for event in load_history(path).events] == [10, 20, 20, 30]
+
+
+def test_recording_keeps_what_only_evicted_items_told(tmp_path, monkeypatch):
+    def follow(seconds):
+        for _ in range(20 * seconds):
+            cluster.sleep(0.05)
+            live.follow(link, link.now_ms())
+
+    def nodes_of(model):
+        return {
+            node_id: (node.name, node.votes, node.silent, node.settings, node.store)
+            for node_id, node in model.nodes.items()
+        }
+
+    monkeypatch.setattr(timeline, "CHECKPOINT_EVERY", 20)
+    names = ["hall", "shed", "roof"]
+    with DemoCluster(3, names, learners=["barn"]) as cluster, cluster.link() as link:
+        live = Live(cluster.name, link.now_ms(), keep_ms=1000)
+        follow(3)
+        cluster.kill(3)
+        follow(4)
+    path = tmp_path / "late.raftlog"
+
+    RecordingWriter(path, live.encode_recording()).close()
+
+    replay = load_history(path)
+    start = Cursor(replay)
+    start.go(replay.first_ms)
+    assert nodes_of(start.model) == nodes_of(replay.model) == nodes_of(live.model)
+    assert replay.model.keys() == list("01234")
 
 
 def test_watch_can_record(tmp_path, capsys):
