@@ -299,7 +299,10 @@ class Frames(QSplitter):
     def _show_fields(self, index: QModelIndex) -> None:
         if not index.isValid():
             return
-        _, self.received = self.list.model.rows[index.row()]
+        _, received = self.list.model.rows[index.row()]
+        if received is self.received:
+            return  # Each refresh selects the row again, which must not scroll the fields.
+        self.received = received
         rows = "".join(
             f"<tr><td align='right'>{name}</td><td><b>{escape(value)}</b></td>"
             f"<td>{escape(meaning)}</td></tr>"

@@ -101,6 +101,20 @@ def test_click_on_a_log_entry_shows_its_frame(window, qtbot):
     assert fields[fields.index("entry 5") + 1] == "set key 2 to 34"
 
 
+def test_new_frames_do_not_scroll_the_fields_of_the_selected_frame(window, qtbot):
+    show_panel(window, "frames")
+    frames = window.panels.frames
+    qtbot.waitUntil(lambda: frames.list.model.rows)
+    frames.list.view.setCurrentIndex(frames.list.model.index(len(frames.list.model.rows) - 1))
+    qtbot.wait(50)
+    bar = frames.fields.verticalScrollBar()
+    bar.setValue(10)
+
+    qtbot.wait(500)
+
+    assert bar.value() == 10
+
+
 def test_frame_search_after_a_click_is_time_limited(qtbot, monkeypatch):
     history = Live(CLUSTER, 0)
     read_numbers = []
