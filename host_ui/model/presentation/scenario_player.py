@@ -30,11 +30,14 @@ class ScenarioRun(Protocol):
     Attributes:
         shows: The `lessons.TOPICS` that the scenario is about.
         is_free: True for free play. Only then may `run_to` and `act` be called.
+        flights_after: Frames up to this item number are not drawn in flight. They took less than
+            FLIGHT_MS, so their effects would show before they arrive.
     """
 
     title: str
     shows: Collection[str]
     is_free: bool
+    flights_after: int
 
     @property
     def history(self) -> History: ...
@@ -78,7 +81,8 @@ class ScenarioPlayer(Player):
         at_ms = self.at_ms
         marks = self.history.marks.back_from(self.number)
         recent = takewhile(lambda mark: at_ms - mark.at_ms < FLIGHT_MS, marks)
-        in_flight = [(mark, (at_ms - mark.at_ms) / FLIGHT_MS) for mark in recent]
+        drawn = (mark for mark in recent if mark.number > self.run.flights_after)
+        in_flight = [(mark, (at_ms - mark.at_ms) / FLIGHT_MS) for mark in drawn]
         return Moment(self.model, at_ms, in_flight, True, shown_ms=at_ms, is_free=self.run.is_free)
 
     @property

@@ -60,6 +60,7 @@ class RecordedRun(Observer[SimulatedNode]):
         self.title = title
         self.shows = shows
         self.is_free = False
+        self.flights_after = 0
         self.violation: Violation | None = None
         self.runner = ScenarioRunner()
         self.runner.on_loss = self._note_loss
@@ -129,6 +130,7 @@ class RecordedRun(Observer[SimulatedNode]):
             self._lines.append(_Line(text, -1, 0, [text]))
             return run_line(self.runner, text)
 
+        is_too_fast_to_draw = self.runner.latency_ms < FLIGHT_MS
         line = _Line(text, self.history.count, self.runner.world.now_us, self._start_of(text))
         if command in _NOTES:
             rest = " ".join(words[1:]).replace("=", " = ")
@@ -139,6 +141,8 @@ class RecordedRun(Observer[SimulatedNode]):
         except Violation as violation:
             output = []
             self._stop(violation)
+        if is_too_fast_to_draw:
+            self.flights_after = self.history.count
         if command not in _NARRATION:
             self._lines.append(line)
         self._report_all()
@@ -180,8 +184,8 @@ class RecordedRun(Observer[SimulatedNode]):
         filters = [text for text in texts if text.startswith(("drop ", "hold ", "let pass"))]
         if filters and filters[-1] != "let pass":
             self.run_line("let pass")
-        if (latency := f"latency {FLIGHT_MS}ms") not in texts:
-            self.run_line(latency)
+        if self.runner.latency_ms != FLIGHT_MS:
+            self.run_line(f"latency {FLIGHT_MS}ms")
 
     def run_to(self, at_ms: int) -> None:
         world = self.runner.world

@@ -7,10 +7,10 @@ import pytest
 from raftnow.host_ui.client.protocol.client import ReceivedFrame
 from raftnow.host_ui.model.presentation.lessons import FREE_PLAY, LESSONS, Lesson
 from raftnow.host_ui.model.presentation.scenario_player import ScenarioPlayer
-from raftnow.raft.wire.message import LEADER
+from raftnow.raft.wire.message import CANDIDATE, LEADER
 from raftnow.tools.sim.scenario.scenario import run_scenario
 from tests.rigs.common.digest import digest_of
-from tests.support.free_play import play_on, random_click, random_rules
+from tests.support.free_play import play, play_on, random_click, random_rules
 from tests.support.scenario_files import write_scenario
 
 
@@ -98,3 +98,25 @@ def test_impossible_command_in_the_past_discards_nothing(command):
         player.act(command)
 
     assert player.run is run
+
+
+@pytest.mark.parametrize("rules", ["rules", "rules pre_vote"])
+def test_many_clicks_on_time_out_do_not_stop_the_game(rules):
+    player = play(rules, "partition 5 | 1 2 3 4", *["timeout 5", 5] * 90)
+
+    assert not player.run.is_stopped
+
+
+@pytest.mark.parametrize("latency, is_drawn", [("", False), ("latency 20ms", True)])
+def test_vote_request_is_not_drawn_in_flight_once_its_sender_leads(tmp_path, latency, is_drawn):
+    lines = ["nodes 3", "run 150ms", latency, "elect 1", "run 50ms", "----"]
+    player = ScenarioPlayer(write_scenario(tmp_path, "\n".join(lines)).record())
+    request = next(mark for mark in player.history.marks.after(0) if mark.is_election)
+
+    roles = set()
+    for at_ms in range(request.at_ms, player.history.last_ms):
+        player.go(at_ms)
+        if any(mark is request for mark, _ in player.moment().marks):
+            roles.add(player.model.nodes[1].role)
+
+    assert roles == ({CANDIDATE} if is_drawn else set())
