@@ -20,6 +20,7 @@ from raftnow.host_ui.client.protocol.client import Client, ReceivedFrame
 from raftnow.host_ui.client.protocol.requests import DONE, STATE_INDETERMINATE, Command
 from raftnow.host_ui.model.history.timeline import Live
 from raftnow.host_ui.model.state.model import FAULT_NOTE
+from raftnow.raft.wire.message import RESULT, Message
 
 NOTICED_MS = 3000  # A partition takes at most this long to show up in every voter's frames.
 
@@ -53,6 +54,8 @@ class NodeActions:
         # {node: the nodes whose frames another host has told it to drop}
         self._deaf: dict[int, frozenset[int]] = {}
         self._told_ms = 0
+        # {node: the last FAULT frame to it from an unverified host}
+        self._unverified: dict[int, Message] = {}
         # A partition, and the requests that end the previous one.
         self._queued: tuple[Fault, list[Command]] | None = None
         history.on_frame = self._overhear
@@ -154,9 +157,9 @@ class NodeActions:
         """Add a note when the FAULT frames of another host partition the nodes, or heal them."""
         # The frames that follow may already be effects of this host's own faults.
         self._note_begun_faults(received.at_ms)
-        message = received.message
+        message = self._fresh_fault(received)
         # A node on USB also hears this client's own frames.
-        if message is None or message.type != FAULT or message.src == self._injector.client.id:
+        if message is None or message.src == self._injector.client.id:
             return
         now_ms = received.at_ms
         model = self._history.model
@@ -176,6 +179,21 @@ class NodeActions:
             noted_ms = model.active_faults(now_ms).get(fault) if fault else None
             if fault and (noted_ms is None or now_ms - noted_ms > NOTICED_MS):
                 self._note(str(fault), now_ms)
+
+    def _fresh_fault(self, received: ReceivedFrame) -> Message | None:
+        """Return the FAULT message that `received` is, or that it proves to be no replay.
+
+        A command may end before its handshake with this host does. A node's answer is then the
+        proof, because a node does not answer a replay.
+        """
+        message = received.message
+        if received.unverified and received.unverified.type == FAULT:
+            self._unverified[received.unverified.dst] = received.unverified
+        elif message and message.type == RESULT:
+            asked = self._unverified.get(message.src)
+            if asked and (asked.src, asked.request) == (message.dst, message.request):
+                return self._unverified.pop(message.src)
+        return message if message and message.type == FAULT else None
 
     def _overheard_groups(self) -> tuple[tuple[int, ...], ...]:
         """Return the sides of the partition that `_deaf` describes, or () if it is no partition."""

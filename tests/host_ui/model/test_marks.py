@@ -5,6 +5,8 @@ import pytest
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.host_ui.model.history import marks
 from raftnow.host_ui.model.presentation.pacing import Pacing
+from raftnow.host_ui.model.state.model import FAULT_NOTE
+from raftnow.host_ui.model.state.report import Hardware
 from raftnow.raft.wire.message import (
     ACK,
     COMMAND,
@@ -85,3 +87,26 @@ def test_ack_is_notable_even_if_its_sender_has_already_told_a_client_of_the_comm
     source.says(2, ACK, flags=SUCCESS, index=1)
 
     assert notable(source)[-2:] == [(2, "#1 is committed"), (2, "2 has #1")]
+
+
+@pytest.mark.parametrize(
+    "fault, missed",
+    [("deafen 2", {2}), ("cut 1 to 3", {3}), ("cut 3 to 1", set()), ("deafen 2 30%", set())],
+)
+def test_mark_is_lost_for_a_node_that_a_fault_makes_drop_it(source, fault, missed):
+    source.live.note(source.now_ms, None, FAULT_NOTE + fault)
+    source.append(1, entries=LAMP_ON)
+    source.live.note(source.now_ms, None, FAULT_NOTE + "heal")
+    source.append(1, entries=LAMP_ON)
+
+    assert [set(mark.lost_ms) for mark in drawn(source)] == [missed, set()]
+
+
+def test_deaf_node_receives_again_after_a_power_cut(source):
+    source.live.note(source.now_ms, None, FAULT_NOTE + "deafen 2")
+    for has_power in (True, False, True):
+        source.live.report(Hardware(source.now_ms, 2, [], has_power=has_power))
+
+    source.append(1, entries=LAMP_ON)
+
+    assert not drawn(source)[0].lost_ms

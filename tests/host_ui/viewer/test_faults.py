@@ -6,12 +6,14 @@ import pytest
 from PyQt6.QtCore import QPointF, Qt
 from PyQt6.QtWidgets import QDialog, QMessageBox
 
+from raftnow.collector import protocol
 from raftnow.firmware import frame_types
 from raftnow.firmware.node.admin import NO_HEAP
 from raftnow.host_ui.client.operations.faults import KINDS, POWER, FaultInjector, parse
 from raftnow.host_ui.model.presentation.scene import GONE
 from raftnow.host_ui.model.state.model import FAULT_NOTE, Model
 from raftnow.host_ui.viewer.widgets.keys import NODE
+from raftnow.raft.wire.framing import TAG_SIZE, TYPE_AT
 from raftnow.tools.cli.faults import DISCOVER_S
 from raftnow.tools.demo.demo import Demo
 from tests.host_ui.viewer.user import (
@@ -22,6 +24,7 @@ from tests.host_ui.viewer.user import (
     injected_faults,
     message_boxes,
 )
+from tests.support.cli import output_of
 
 
 @pytest.fixture
@@ -252,6 +255,30 @@ def test_wall_stays_if_another_host_renews_its_partition(window, qtbot, cluster)
 
     assert window.model.nodes[5].leader != window.model.leader()
     assert window.topology.scene.groups == [[1, 2, 3, 4], [5]]
+
+
+def test_partition_by_a_command_that_ends_before_its_handshake_draws_a_wall(window, qtbot, cluster):
+    # The window stands still while a command runs.
+    output_of("fault", "partition 1 2 / 3 4 5", "--yes", on=cluster)
+    qtbot.wait(200)
+    assert window.topology.scene.groups == [[1, 2], [3, 4, 5]]
+
+
+def test_replayed_partition_draws_no_wall(open_window, qtbot, cluster):
+    datagrams = []
+    cluster.network.loses = datagrams.append
+    output_of("fault", "partition 1 2 / 3 4 5 for 1 s", "--yes", on=cluster)
+    sent = [one for one in datagrams if protocol.kind_of(one) == protocol.SEND]
+    window = open_window(cluster)
+    qtbot.wait(1500)
+
+    for datagram in sent:
+        cluster.live.radio.transmitted(1, datagram[protocol.CONTENT_AT : -TAG_SIZE])
+    qtbot.wait(500)
+
+    frames = [item.frame for item in window.player.history.items() if hasattr(item, "frame")]
+    assert any(frame[TYPE_AT] == frame_types.FAULT for frame in frames)
+    assert not window.player.history.model.faults
 
 
 def open_fault_dialog(window):
