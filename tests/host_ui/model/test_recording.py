@@ -200,6 +200,12 @@ def test_full_disk_raises_a_recording_error(tmp_path):
         writer.close()
 
 
+def test_note_may_name_a_file_whose_name_is_not_utf8():
+    line = pack(Note(0, None, "café \udce9.raftlog"))
+
+    assert Unpacker(HASH).unpack(line) == Note(0, None, "café ?.raftlog")
+
+
 def test_lines_that_go_back_in_time_are_skipped(tmp_path):
     path = tmp_path / "back.raftlog"
     notes = [Note(at_ms, None, "x") for at_ms in (10, 20, 15, 20, 30)]

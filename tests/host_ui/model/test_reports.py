@@ -29,15 +29,18 @@ STATE = json.loads(pack(Report(0, 1, 1, 0, 0, [0, 1], 1, role=FOLLOWER)))
         BOARD | {"parts": [{"kind": "lights", "pin": 1, "colours": {}}]},
         BOARD | {"parts": [{"kind": "slider", "pin": 1, "value": HUGE}]},
         BOARD | {"parts": [{"kind": "slider", "pin": 1, "value": 1, "range": [HUGE, HUGE + 1]}]},
-        BOARD | {"parts": [{"kind": "lamp", "pin": 1}]},
         BOARD | {"parts": [{"kind": "motor", "pin": 1, "value": 1}]},
         BOARD | {"parts": ["lamp"]},
         STATE | {"entries": [[1, 0]]},
         STATE | {"election_at_ms": HUGE},
+        STATE | {"term": "1"},
+        STATE | {"unknown": 1},
+        {"at_ms": 0, "node": 1, "seq": 1, "missed": [[2]]},
+        {"at_ms": 0, "known": 1, "settings": {"bytes_max": 1}},
     ],
 )
 def test_line_that_cannot_be_drawn_is_corrupt(values):
-    with pytest.raises(ValueError, match="not "):
+    with pytest.raises(ValueError, match="validation error"):
         Unpacker(0).unpack(json.dumps(values).encode())
 
 
@@ -50,6 +53,7 @@ def test_line_that_cannot_be_drawn_is_corrupt(values):
         (Part("display", 2, "a", rows=["8f" * 16]), {"rows": ["8f" * 16]}),
         (Part("button", 2, "a", value=1), {"value": 1}),
         (Part("button", 2, "a", latching=False), {"value": 0, "latching": False}),
+        (Part("button", 2, "a", value=True, latching=1), {"value": 1, "latching": True}),
         (Part("slider", 2, "a", value=3, range=(1, 5)), {"value": 3, "range": [1, 5]}),
         (Part("thermometer", 2, "a", value=21.5), {"value": 21.5}),
     ],
@@ -63,7 +67,7 @@ def test_part_is_recorded_with_only_the_fields_of_its_kind(part, state):
     assert Unpacker(0).unpack(line) == hardware
 
 
-@pytest.mark.parametrize("line", ["{", "[]", '{"at_ms": 0, "text": "a note"}'])
+@pytest.mark.parametrize("line", ["{", "[]", '{"at_ms": 0, "node": 1, "text": "a note"}'])
 def test_malformed_report_is_skipped(line):
     live = Live(CLUSTER, 0)
 
