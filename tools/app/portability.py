@@ -19,7 +19,8 @@ from raftnow.tools.app import source, subset
 
 # Matches a condition that tests on which platform the code runs.
 TESTS_PLATFORM = re.compile(
-    r"(?i)TYPE_CHECKING|__name__|(has|get)attr|platform|implementation|(?<![a-z])version|uname|python"
+    r"(?i)TYPE_CHECKING|__name__|(has|get)attr|platform|implementation|uname|python"
+    r"|(?<![a-z'])version"
     # Libraries such as mqtt_as set flags with these names from `sys.platform`.
     r"|esp8266|esp32\b(?!\.)|pyboard|rp2"
 )

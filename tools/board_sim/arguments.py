@@ -40,7 +40,7 @@ def _settings_of(
     return [{**settings, "name": name} for name in nodes]
 
 
-def unix_time(when: str | datetime | int, day: date, zone: tzinfo) -> int:
+def unix_time(when: str | datetime | int, day: date, zone: tzinfo | None) -> int:
     """Return `when` in seconds since 1970. `day` and `zone` apply unless it has its own."""
     error_message = f'{when!r} is not a time from 2025 to 2058, like "2026-06-01 05:59" or "05:59"'
     try:
