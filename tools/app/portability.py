@@ -18,9 +18,11 @@ from raftnow.firmware.apps.lock_guard import NO_TIMER
 from raftnow.tools.app import source, subset
 
 # Matches a condition that tests on which platform the code runs.
-TESTS_PLATFORM = re.compile(
-    r"(?i)TYPE_CHECKING|__name__|(has|get)attr|platform|implementation|uname|python"
-    r"|(?<![a-z'])version"
+TESTS_PLATFORM = re.compile("platform|implementation")
+# Also matches a condition that may do so. That excuses a missing feature, but no misspelt name.
+MAY_TEST_PLATFORM = re.compile(
+    rf"(?i){TESTS_PLATFORM.pattern}"
+    r"|TYPE_CHECKING|__name__|(has|get)attr|(?<![a-z])version|uname|python"
     # Libraries such as mqtt_as set flags with these names from `sys.platform`.
     r"|esp8266|esp32\b(?!\.)|pyboard|rp2"
 )
@@ -135,7 +137,7 @@ def _max_reach(node: ast.AST, field: str, function_reach: Reach) -> Reach:
         test = node if isinstance(node, ast.BoolOp) else node.test
         # A branch is GUARDED if its condition tests the platform. Other branches get the same Reach
         # as a function's body: at most CERTAIN in an app's own code, and POSSIBLE in a library.
-        return Reach.GUARDED if TESTS_PLATFORM.search(ast.unparse(test)) else function_reach
+        return Reach.GUARDED if MAY_TEST_PLATFORM.search(ast.unparse(test)) else function_reach
     if isinstance(node, ast.Try) and field != "finalbody":
         caught = _caught_exceptions(node)
         # Catching an error such as ImportError shows that the app expects a name to be missing.

@@ -18,6 +18,7 @@ def warnings_about(folder, code, library=""):
     "code",
     [
         "if input():\n    motr.on()",
+        "if input() == 'config_version':\n    motr.on()",
         "if input() == 'version':\n    motr.on()",
         "try:\n    motr.on()\nexcept Exception:\n    pass",
         "try:\n    motr.on()\nexcept:\n    pass",
