@@ -179,7 +179,7 @@ class LogView(Canvas):
         row_ems = self._row_height / self._px
         text = "" if is_narrow else cell.text
         if "basics" in self._shows:
-            return [_Line(text)]
+            return [_Line(text or "…")]
         if cell.text and row_ems < (TERM_ON_TOP_EMS if self._shows else TWO_LINES_EMS):
             return [_Line(f"T{cell.term}  {text}".strip())]
         if self._shows and text:
