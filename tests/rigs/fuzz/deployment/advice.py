@@ -276,6 +276,8 @@ def follow(shell: Shell, command: Command, message: str) -> None:
         except _Impossible as reason:
             shell.note(f"  gives up: {reason}")
             return
+        # If the advice is to use another file, that also holds for the commands that wait.
+        waiting = [replace(each, file=waiting[0].file) for each in waiting]
         board = _ABOUT_A_BOARD.search(message)
         subject = board[1] if board else "the cluster"
         steps[subject] += 1

@@ -57,6 +57,7 @@ _PERMITS = {
     _LOSES_STORE: {provisioning.JOURNAL},
     "its apps": {provisioning.FLASHED_APP, provisioning.PUSHED_APP},
     "its files": {provisioning.FILES},
+    "all of its data": {provisioning.FILES, provisioning.FLASHED_APP, provisioning.PUSHED_APP},
 }
 
 
