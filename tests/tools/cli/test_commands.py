@@ -664,10 +664,14 @@ def test_time_is_unknown_after_a_power_cut_until_the_host_sets_it(garden, monkey
         return frame_type == bytes([ADMIN_REQUEST]) and time.monotonic() < began_s + 4
 
     # The host's clock starts at noon UTC, which is 14:00:00 in Berlin. The host's requests are lost
-    # for 4 s. Each retry must carry the current time, so the cluster's clock is set to 14:00:04.
+    # for 4 s, and then while the lone node searches other channels. Each retry must carry the
+    # current time.
     garden.network.loses = is_early_admin_request
     output = output_of("time", "set")
-    assert output.startswith("the time is 2026-06-01 14:00:04 CEST, set by a host")
+    shown = re.match(r"the time is 2026-06-01 14:00:(\d\d) CEST, set by a host", output)
+    assert shown, output
+    assert int(shown[1]) >= 4
+    assert int(shown[1]) == pytest.approx(time.monotonic() - began_s, abs=1)
     report = json.loads(output_of("status", "--json", code=1))
     assert abs(report["time"]["ahead_s"]) <= 1
 
