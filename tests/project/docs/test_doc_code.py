@@ -86,6 +86,24 @@ def test_each_test_in_the_guides_fails_for_a_broken_app(page, file, test, tmp_pa
         runpy.run_path(file)[test]()
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "bug",
+    [
+        ('"pump"', "cluster.node.name"),
+        ("pump.value(not", "pump.on(); await asyncio.sleep(0.3); pump.value(not"),
+    ],
+    ids=["no common lock", "short bursts"],
+)
+def test_tank_test_finds_more_than_a_slow_app(bug, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    files = python_files(ROOT / "docs" / "how-to" / "testing-your-app.md")
+    write_files(files | {"tank.py": files["tank.py"].replace(*bug)})
+
+    with pytest.raises(AssertionError, match="always"):
+        run_tests_in("test_tank.py")
+
+
 def write_files(files):
     for name, source in files.items():
         Path(name).parent.mkdir(exist_ok=True)
