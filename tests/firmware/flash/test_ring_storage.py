@@ -211,6 +211,7 @@ def test_wear_is_levelled_and_counted():
     for sector in range(sectors):
         storage._erases[sector] = 95_000
     assert storage.years(20 * uptime_s) == lifetime_s // year_s, "a twentieth is left"
+    assert storage.years(0) == 1, "a worn flash is reported even before its rate is known"
 
 
 def test_storage_requests_background_erase_before_a_write_would_block():

@@ -167,3 +167,12 @@ def test_lost_acks_do_not_count_in_a_scenario(command, senders, colour):
     player = play(*map(command.format, senders), 2000)
 
     assert scene_of(player.moment()).colour == colour
+
+
+def test_new_viewer_does_not_take_a_leader_without_followers_for_the_only_node():
+    with DemoCluster(5, **LONG_TIMEOUTS) as cluster:
+        cluster.live.reporter.look_at_all = lambda: None  # Boards send no reports.
+        cluster.sleep(3)
+        cluster.kill(2, 3, 4, 5)
+        with Watch(cluster.cluster) as watch:
+            assert "good" not in colours(look(cluster, watch, 3))
