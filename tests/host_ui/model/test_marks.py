@@ -2,9 +2,12 @@
 
 import pytest
 
+from raftnow.firmware.frame_types import STATUS
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.host_ui.model.history import marks
 from raftnow.host_ui.model.presentation.pacing import Pacing
+from raftnow.host_ui.model.presentation.player import Moment
+from raftnow.host_ui.model.presentation.scene import scene_of
 from raftnow.host_ui.model.state.model import FAULT_NOTE
 from raftnow.host_ui.model.state.report import Hardware
 from raftnow.raft.wire.message import (
@@ -110,3 +113,27 @@ def test_deaf_node_receives_again_after_a_power_cut(source):
     source.append(1, entries=LAMP_ON)
 
     assert not drawn(source)[0].lost_ms
+
+
+def test_ack_that_is_cut_off_is_drawn_as_lost_while_the_playhead_waits_at_an_earlier_one(source):
+    source.append(1, entries=LAMP_ON)
+    source.live.note(source.now_ms, None, FAULT_NOTE + "cut 3 to 1")
+    for follower in 2, 3:
+        source.now_ms += 2
+        source.says(follower, ACK, dst=1, flags=SUCCESS, index=1)
+    first, second = drawn(source)[-2:]
+
+    scene = scene_of(Moment(source.model, first.at_ms, [(first, 0.9), (second, 0.9)]))
+
+    assert {each.src: each.is_lost for each in scene.flights if each.dst == 1} == {
+        2: False,
+        3: True,
+    }
+
+
+def test_card_marks_values_that_its_node_has_replaced_since(source):
+    source.status(2, {"a": 1}, index=1)
+    assert not scene_of(Moment(source.model, source.now_ms)).nodes[2].is_outdated
+
+    source.says(2, STATUS, dst=FIRST_CLIENT_ID, applied_index=2, digest=7)
+    assert scene_of(Moment(source.model, source.now_ms)).nodes[2].is_outdated
