@@ -5,6 +5,7 @@ from collections.abc import Collection, Sequence
 from datetime import date, datetime, tzinfo
 from numbers import Real
 
+from raftnow.firmware.config.values import CHANNELS
 from raftnow.firmware.services.time_of_day import check_unix_time
 from raftnow.host_ui.client.config.board_config import OwnSettings
 from raftnow.host_ui.client.config.cluster_config import check_names, check_size
@@ -89,3 +90,15 @@ def check_duration(seconds: object) -> None:
     check_seconds(seconds)
     if not seconds:
         raise ValueError("pass more than 0 seconds")
+
+
+def check_text(text: object) -> None:
+    if not isinstance(text, str):
+        raise TypeError(f"the text must be a string, not {text!r}")
+    if not text:
+        raise ValueError("the text must have at least one character")
+
+
+def check_channel(channel: object) -> None:
+    if not isinstance(channel, int) or not 1 <= channel <= CHANNELS:
+        raise ValueError(f"there is no channel {channel!r}: use 1 to {CHANNELS}")
