@@ -308,18 +308,18 @@ def restore(
     wanted = backups.load(file)
     config = ClusterConfig.load(cluster)
     target = f"cluster {config.name} ({cluster})"
+    if wanted.cluster not in ("", config.name):
+        target += f", with a backup from another cluster, {wanted.cluster}"
+    progress(f"The changes are for {target}.")
     with connect(cluster) as link:
         changes = backups.plan(link, config, wanted.values)
         if not changes:
-            progress(f"nothing to restore: {target} has these values already")
+            progress("nothing to restore: the cluster has these values already")
             return
 
         for planned in changes:
             progress(planned.description)
-        progress(f"These changes are for {target}.")
-        if wanted.cluster not in ("", config.name):
-            progress(f"The backup is from another cluster, {wanted.cluster}.")
-        ConsoleReporter(yes).confirm("Make these changes?")
+        ConsoleReporter(yes).confirm(f"Make these changes to {target}?")
         _save_present_store(link, config, Path(cluster))
 
         with typer.progressbar(length=len(changes), file=sys.stderr) as bar:

@@ -8,6 +8,7 @@ import pytest
 
 from raftnow.host_ui.client.config.cluster_config import BoardEntry, ClusterConfig, editing
 from raftnow.host_ui.client.usb import cable, ports
+from raftnow.tools.boards.commands import destroy
 from raftnow.tools.boards.reporter import ConsoleReporter
 from raftnow.tools.boards.steps.sequence import Steps
 from tests.rigs.fuzz.deployment.provisioning import config_of
@@ -36,6 +37,14 @@ def test_destroy_erases_nothing_if_the_file_has_changed(tmp_path):
     with during_question(site.file.unlink):
         assert "was deleted meanwhile" in site.run("cluster destroy", code=1)
     assert all(config_of(board) for board in site.boards)
+
+
+@pytest.mark.costly
+def test_interrupted_destroy_says_that_the_boards_have_stopped(tmp_path):
+    site = CliDeployment(tmp_path)
+
+    with patch.object(destroy, "_erase", side_effect=KeyboardInterrupt):
+        assert "press RESET" in site.run("cluster destroy --yes", code=130)
 
 
 @pytest.mark.costly

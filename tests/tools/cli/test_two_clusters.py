@@ -125,6 +125,16 @@ def test_restore_names_both_clusters_and_saves_nothing_before_the_yes(lab):
     assert not Path("saved").exists()
 
 
+def test_restore_names_both_clusters_even_if_it_changes_nothing(lab):
+    Path("house.json").write_text(json.dumps({"cluster": "house", "values": lab.world.stores()[1]}))
+
+    output = output_of("restore", "house.json", *LAB)
+
+    assert "nothing to restore" in output
+    assert f"for cluster {lab.cluster.name} (lab.toml)" in output
+    assert "from another cluster, house" in output
+
+
 def test_restore_can_be_undone_with_what_was_written_during_the_question(lab, monkeypatch):
     before = json.loads(output_of("get", "--json", *LAB))
     with monkeypatch.context() as patch:

@@ -52,7 +52,11 @@ def destroy(session: Session, ports: Sequence[Port]) -> Destruction:
         # Without the file, no later command would know that this board may have a store.
         if row.action == Action.LEAVE and row.may_hide_store:
             writer.save_store(session, row.board)
-    erased = apply.for_each(session, destruction.active_rows, lambda row: _erase(session, row))
+    try:
+        erased = apply.for_each(session, destruction.active_rows, lambda row: _erase(session, row))
+    except KeyboardInterrupt:
+        session.reporter.show("interrupted: press RESET on each board. Some may be erased already")
+        raise
     skipped = [row.board for row in destruction.rows if row.action == Action.SKIP]
     failed = [board for board in erased if board.problem]
     for board in failed:
