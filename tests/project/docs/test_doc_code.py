@@ -90,12 +90,14 @@ def test_each_test_in_the_guides_fails_for_a_broken_app(page, file, test, tmp_pa
 @pytest.mark.parametrize(
     "bug",
     [
+        ("sleep(0.1)", "sleep(0.7)"),
+        ("sleep(0.1)", "sleep(0.9)"),
         ('"pump"', "cluster.node.name"),
         ("pump.value(not", "pump.on(); await asyncio.sleep(0.3); pump.value(not"),
     ],
-    ids=["no common lock", "short bursts"],
+    ids=["0.7 s", "0.9 s", "no common lock", "short bursts"],
 )
-def test_tank_test_finds_more_than_a_slow_app(bug, tmp_path, monkeypatch):
+def test_tank_test_finds_each_kind_of_broken_app(bug, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     files = python_files(ROOT / "docs" / "how-to" / "testing-your-app.md")
     write_files(files | {"tank.py": files["tank.py"].replace(*bug)})
