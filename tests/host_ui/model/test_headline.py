@@ -176,3 +176,10 @@ def test_new_viewer_does_not_take_a_leader_without_followers_for_the_only_node()
         cluster.kill(2, 3, 4, 5)
         with Watch(cluster.cluster) as watch:
             assert "good" not in colours(look(cluster, watch, 3))
+
+
+def test_single_node_gets_green_although_its_store_keeps_changing():
+    with DemoCluster(1) as cluster, Watch(cluster.cluster) as watch:
+        cluster.live.reporter.look_at_all = lambda: None  # Boards send no reports.
+
+        assert look(cluster, watch, 5, is_busy=True)[-1].colour == "good"
