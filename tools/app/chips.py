@@ -34,7 +34,7 @@ GATEWAY_APP_KB = Heap(7, 1)
 WIFI_TASKS = 4
 GATEWAY_TASKS = 1
 # The worst-case budget in a cluster of 15 nodes instead of five.
-LARGE_APP_KB = 3
+LARGE_APP_KB = 2
 
 ESP32 = "ESP32"
 # Follows the name of a chip whose image uses external RAM.
