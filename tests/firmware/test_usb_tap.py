@@ -11,8 +11,8 @@ pytestmark = [pytest.mark.slow, pytest.mark.needs("images", "compiler")]
 
 KEYS = 200
 # The simulated peers take no time to compute, so the test slows its writes to the pace of real
-# chips.
-WRITE_MS = 65
+# chips. That must overload only the link: at 65 ms, a leader's receive buffer overflows too.
+WRITE_MS = 85
 
 
 class Overloaded(WatchedLife):
@@ -38,7 +38,7 @@ class Overloaded(WatchedLife):
         self.terms = set()
         self.silences_ms = []
         # These writes take about 5.5 s. The read must finish before they do.
-        for value in range(85):
+        for value in range(65):
             # The read begins when the writes are under way.
             if value == 8:
                 self.reading = client.read(self._peer().raft.leader, int(world.now_ms))
