@@ -153,7 +153,11 @@ class Failure:
 
     def plug_in_named(self, labels: str) -> Next:
         named = _ids_in(labels)
-        return self._again_with([board for board, node in self._nodes.items() if node in named])
+        # During a rebuild, the old nodes are no longer in `_nodes`, but the file still lists them.
+        listed = {entry.mac for entry in self._file.boards if entry.id in named}
+        old_nodes = [board for board in self._pool.boards if board.mac in listed]
+        nodes = [board for board, node in self._nodes.items() if node in named]
+        return self._again_with(nodes or old_nodes)
 
     def plug_in_voter(self) -> Next:
         voters = {entry.mac for entry in self._file.boards if entry.id and entry.vote}
@@ -234,6 +238,7 @@ REMEDIES: dict[str, Callable[..., Next]] = {
     r"use the cluster file with which the boards were flashed": Failure.use_newer_file,
     r"is this the newest cluster file": Failure.use_newer_file,
     r"use the file with which that node was flashed": Failure.use_newer_version,
+    r"lacks: use its newest copy": Failure.use_newer_version,
     # The wrong boards
     r"second cluster: ([^.]*)\. Plug those boards in": Failure.plug_in_named,
     r"If you cannot, add (--ignore-others)": Failure.add_option,
