@@ -233,8 +233,15 @@ def test_no_ring_empties_before_that_of_the_first_candidate(
         qtbot.waitUntil(lambda old=old: world.leader() not in (None, old))
         world.nodes[old].start()
         qtbot.wait(2500)
-        roles = ((n, node.role) for state in states for n, node in state.nodes.items())
-        first = next(node_id for node_id, role in roles if role == PRE_CANDIDATE)
+        timeouts = [
+            (state.at_ms, node_id)
+            for state in states
+            for node_id, node in state.nodes.items()
+            if node.role == PRE_CANDIDATE
+        ]
+        # Two timers can expire in the same millisecond.
+        first_ms, _ = timeouts[0]
+        first = {node_id for at_ms, node_id in timeouts if at_ms == first_ms}
 
         for at_ms in range(began_ms, player.history.last_ms, 5):
             player.hold_at(at_ms)
@@ -242,4 +249,4 @@ def test_no_ring_empties_before_that_of_the_first_candidate(
             cards = read_cards(window.topology)
             if empty := {n for n, card in cards.items() if n != old and not card.ring}:
                 break
-        assert first in empty, cards
+        assert first & empty, cards
