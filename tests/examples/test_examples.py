@@ -364,6 +364,22 @@ def test_checkup_shows_what_the_hardware_checklist_says():
         sim.run_until(lambda: lit_node() and lit_node().get("count", 0) > count)
 
 
+@pytest.mark.costly
+def test_checkup_of_outputs_lights_each_led_once_and_then_only_for_an_instant():
+    with Simulation(EXAMPLES / "checkup_output.py") as sim:
+        were_lit = set()
+        for _ in range(13):
+            sim.run(1)
+            were_lit.update(node for node in sim.nodes if node.pin(LAMP))
+        assert were_lit == set(sim.nodes)
+
+        flickering = set()
+        for node in sim.nodes:
+            sim.always(lambda node=node: not node.pin(LAMP) or flickering.add(node), grace=0.02)
+        sim.run(5)
+        assert flickering == set(sim.nodes)
+
+
 def test_all_nodes_blink_in_sync_including_a_restarted_one():
     with start_example("blink") as sim:
         sim.restart(next(node for node in sim.nodes if node != sim.leader))
