@@ -222,6 +222,20 @@ def test_unreachable_cluster_is_diagnosed(garden, monkeypatch, words, why):
     assert "down: no leader" not in output
 
 
+@pytest.mark.parametrize("words", ["set 3 7", "add 3 1", "delete 3"])
+@pytest.mark.costly(fast_cases=1)
+def test_write_without_a_majority_says_that_nothing_was_changed(garden, monkeypatch, words):
+    monkeypatch.setattr("raftnow.tools.cli.store.ANSWER_S", 2)
+    garden.kill(1, 2)
+    garden.sleep(1)
+
+    output = output_of(*words.split(), code=1)
+
+    assert output.count("nothing was changed") == 1
+    assert "--stale" not in output
+    assert "--stale" in output_of("get", 3, code=1)
+
+
 def test_delete_says_that_there_is_no_such_key(garden):
     output_of("set", "temp/a", "1")
 
