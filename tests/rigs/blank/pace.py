@@ -11,7 +11,7 @@ _WINDOW_S = 8
 _SPEED_MIN = 0.7
 _REPEAT_S = 60
 _WARNING = """
-boards: this computer is busy, so the virtual boards run at {speed:.0%} of their speed.
+boards: the virtual boards run at {speed:.0%} of their speed. A self-test slows them by itself.
 If nodes seem silent or frames are rejected, the radio is not to blame: close other programs."""
 
 
