@@ -6,7 +6,7 @@ body:
     attributes:
       value: >
         **Do not attach `cluster.toml`, or anything from the folder `private`.**
-        They contain your secret, your passwords and your data. `report.md` contains none of these.
+        They contain your secret, your passwords and your data. `report.md` and `raftnow.log` contain none of these.
   - type: input
     id: boards
     attributes:
@@ -19,7 +19,7 @@ body:
     id: report
     attributes:
       label: Report
-      description: Paste the contents of `report.md`, or drop the file here.
+      description: Paste the contents of `report.md`, or drop the file here. If the command has named `raftnow.log`, add that too.
     validations:
       required: true
   - type: textarea

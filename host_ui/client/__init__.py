@@ -11,4 +11,10 @@ From the top down:
     text/           names, keys and values as a user reads and types them
     errors, files   errors for the user, and private files
     locks           lock files, with which the commands on one host share ports and files
+    tracebacks      exceptions in the form in which they may be logged
 """
+
+import logging
+
+# Without a handler, Python would print the warnings of a script that has not asked for them.
+logging.getLogger("raftnow").addHandler(logging.NullHandler())

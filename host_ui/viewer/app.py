@@ -1,5 +1,6 @@
 """Entry points that open the viewer for a cluster, a recording or a lesson."""
 
+import logging
 import os
 import signal
 from collections.abc import Callable
@@ -17,6 +18,8 @@ from raftnow.host_ui.viewer.widgets.exceptions import ExceptionReporter
 from raftnow.host_ui.viewer.widgets.preferences import Preferences
 from raftnow.host_ui.viewer.widgets.qt import application, not_null
 from raftnow.host_ui.viewer.window import Window
+
+_log = logging.getLogger(__name__)
 
 TIMER_MAX_MS = 2**31 - 1  # Qt's limit
 
@@ -37,7 +40,10 @@ def run(cluster: ClusterConfig, title: str = "raftnow", seconds: float = 0, **op
         LinkError: The collector has no address.
     """
     with Link.to(cluster) as link:
-        return _show(link, title, seconds, **options)
+        exit_code = _show(link, title, seconds, **options)
+        if link.transport.crashes:
+            _log.error("a board has crashed while the viewer was open")
+        return exit_code
 
 
 def replay(path: str, **options: Any) -> int:

@@ -1,10 +1,14 @@
 """Running the `raftnow` command in the test's process."""
 
+import sys
+from unittest.mock import patch
+
+import pytest
 from typer.testing import CliRunner, Result
 
 from raftnow.host_ui.client.errors import UserError
 from raftnow.tools.cli.common import cluster_words
-from raftnow.tools.cli.main import app
+from raftnow.tools.cli.main import app, main
 from tests.rigs.common.advice import misdirected_commands
 
 DEGRADED = 3  # the exit code for a cluster that works, but has a problem
@@ -32,3 +36,10 @@ def output_of(*words: object, on=None, code: int = 0, typed: str = "", usb=None)
         return output
     assert not misdirected_commands(output, on.cluster.path)
     return output.replace(f" {cluster_words(on.cluster.path)}'", "'")
+
+
+def run_main(*words: object) -> int:
+    """Run `raftnow WORDS` as its own process would, with the log. Return the exit code."""
+    with patch.object(sys, "argv", ["raftnow", *map(str, words)]), pytest.raises(SystemExit) as end:
+        main()
+    return end.value.code

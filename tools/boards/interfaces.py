@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Protocol, Self, TypeVar
 
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
+from raftnow.host_ui.client.usb.line import Notice
 from raftnow.host_ui.client.usb.port_record import Port
 from raftnow.tools.image.images import Image, Kind
 
@@ -98,6 +99,13 @@ class Usb(Protocol):
 
     def find_nodes(self, ports: Iterable[Port], cluster: ClusterConfig) -> dict[Port, int]:
         """Return {port: node id} of the nodes that tell their id without being stopped."""
+        ...
+
+    def listen(self, port: Port) -> Notice | None:
+        """Let `port.console` see a board's output for a few seconds, without stopping it.
+
+        Return the board's reason for having no USB link, if it gives one.
+        """
         ...
 
     def map(self, function: Callable[[_Item], _Result], items: Collection[_Item]) -> list[_Result]:

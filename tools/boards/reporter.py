@@ -9,7 +9,7 @@ from rich.console import Console
 from rich.progress import BarColumn, Progress, TaskID, TaskProgressColumn, TextColumn
 
 from raftnow.host_ui.client.text.printing import printable
-from raftnow.tools.boards import BoardError
+from raftnow.tools.boards import Declined
 from raftnow.tools.boards.advice import option
 
 
@@ -64,7 +64,7 @@ class ConsoleReporter:
         """
         choices = [printable(f"{port} ({what})") for port, what in ports.items()]
         if not sys.stdin.isatty():
-            raise BoardError(
+            raise Declined(
                 f"{question} Name one with {option('--port', 'PORT')}: {', '.join(choices)}"
             )
 
@@ -80,7 +80,7 @@ class ConsoleReporter:
         if self._yes:
             return True
         if not sys.stdin.isatty():
-            raise BoardError(
+            raise Declined(
                 f"{question} There is no terminal to ask on: pass {option('--yes')} to confirm"
             )
         with self._lock:
@@ -92,4 +92,4 @@ class ConsoleReporter:
         if not self.decide(question):
             # `_tasks` holds the progress bars, so it is empty until flashing begins.
             has_begun_flashing = bool(self._tasks)
-            raise BoardError("cancelled" if has_begun_flashing else "nothing was changed")
+            raise Declined("cancelled" if has_begun_flashing else "nothing was changed")

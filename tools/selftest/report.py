@@ -15,6 +15,7 @@ from raftnow.tools.selftest.speed import Latencies
 
 _HEADINGS = Row("figure", "measured", "model")
 _MARKS = {PASSED: "✓", FAILED: "✗", NOT_TESTED: "-"}
+_VIRTUAL = " of virtual boards\n\nIt says nothing about real boards, so please do not send it."
 _BINS = 16
 _BIN_WIDTHS_MS = (1, 2, 5, 10, 20, 50, 100, 200, 500)
 _BAR = 24  # characters
@@ -33,6 +34,9 @@ class Results:
         details: {heading: rows} of further tables for the report.
         interruption: What has ended the test early or kept it from cleaning up, if anything.
         cause: Why the test has ended early, in our own words. Otherwise "".
+        crashes: Sentences on the crashes that the boards have printed.
+        is_virtual: Whether the boards were those of `make boards`.
+        unexamined: Those of Raft's rules that the frames have not put to the test.
         latencies: The measured latencies and those of the model, once there are any.
     """
 
@@ -44,6 +48,9 @@ class Results:
     details: dict[str, list[Row]] = field(default_factory=dict)
     interruption: BaseException | None = None
     cause: str = ""
+    crashes: list[str] = field(default_factory=list)
+    is_virtual: bool = False
+    unexamined: list[str] = field(default_factory=list)
     latencies: tuple[Latencies, Latencies] | None = None
 
     @property
@@ -52,9 +59,12 @@ class Results:
 
     @property
     def verdict(self) -> str:
+        sentences = [*self.crashes, self._summary()]
+        if self.unexamined and not (self.failures or self.cause):
+            sentences.append(f"Not examined of Raft's rules: {', '.join(self.unexamined)}.")
         if self.absent:
-            return f"{self._summary()} The test has left out {ids(self.absent)}."
-        return self._summary()
+            sentences.append(f"The test has left out {ids(self.absent)}.")
+        return " ".join(sentences)
 
     def _summary(self) -> str:
         count = len(self.checks)
@@ -89,7 +99,7 @@ def markdown(results: Results) -> str:
     """Return the report."""
     system = f"{platform.system()} {platform.machine()}, Python {platform.python_version()}"
     parts = [
-        "# raftnow self-test",
+        "# raftnow self-test" + (_VIRTUAL if results.is_virtual else ""),
         f"**{results.verdict}**",
         _table(("check", "seen"), [_cells(check) for check in results.checks]),
         _table(_HEADINGS, results.rows),

@@ -1,1 +1,1 @@
-"""Decoders for what a node reports about itself."""
+"""Decoders for what a node reports about itself, or prints."""

@@ -2,10 +2,11 @@
 
 import enum
 import struct
-from collections import deque
+from collections import Counter, deque
 from typing import NamedTuple
 
 from raftnow.firmware.board import usb_tap
+from raftnow.host_ui.client.status.console import exception_name, place_in
 
 # The tap is the part of the firmware that forwards frames over USB. It counts as silent if it sends
 # nothing for this long. A working tap sends its state three times in that period.
@@ -42,6 +43,7 @@ class Notice(enum.Enum):
 
     CLOSED = enum.auto()
     NO_MEMORY = enum.auto()
+    FAILED = enum.auto()
     AT_REPL = enum.auto()
 
 
@@ -51,15 +53,19 @@ class Line:
     Attributes:
         node: The node's latest state, or None while its tap does not answer.
         notice: Why `node` is None, if the board has shown that.
+        failure: The type and the place of the exception that has last closed the tap, or "".
         was_reset: Whether the board has restarted as its port was opened, as an ESP32-CAM does.
         heard_ms: When the tap last answered, or else when the line was created.
         frames: (RSSI in dBm or tap.OWN_FRAME, frame) of the frames from the tap, oldest first.
         dropped: The number of frames that the tap has dropped since it first answered.
+        counts: What has arrived, for the log.
     """
 
     def __init__(self, now_ms: int) -> None:
         self.node: NodeState | None = None
         self.notice: Notice | None = None
+        self.failure = ""
+        self.counts: Counter[str] = Counter({"bytes": 0, "frames sent": 0, "frames received": 0})
         self.was_reset = False
         self.heard_ms = now_ms
         self._opened_ms = now_ms
@@ -112,6 +118,7 @@ class Line:
 
     def take(self, data: bytes, now_ms: int) -> None:
         """Parse bytes read from the board. They may be damaged, or mixed with the app's output."""
+        self.counts["bytes"] += len(data)
         # Append `data` to the unfinished line. Cap that line, in case no newline ever comes.
         text = self._text[-_TEXT_MAX:] + data
         *lines, self._text = text.split(b"\n")
@@ -122,6 +129,8 @@ class Line:
                 self._lose_node(Notice.CLOSED)
             elif content == usb_tap.NO_MEMORY:
                 self._lose_node(Notice.NO_MEMORY)
+            elif content.startswith(usb_tap.FAILED):
+                self._take_failure(content.removeprefix(usb_tap.FAILED).decode(errors="replace"))
             elif content[:1].isdigit():
                 # The digit is the number of KNOCKs that this chunk acknowledges.
                 acknowledged = int(content[:1])
@@ -133,6 +142,11 @@ class Line:
         # If the board has echoed the probe, it is at the REPL.
         if self._has_probed and _ECHO_PROBE in self._text:
             self._lose_node(Notice.AT_REPL)
+
+    def _take_failure(self, text: str) -> None:
+        exception = exception_name(text)
+        self.failure = f"{exception} at {place_in(text)}"
+        self._lose_node(Notice.NO_MEMORY if exception == "MemoryError" else Notice.FAILED)
 
     def _lose_node(self, notice: Notice) -> None:
         self.node = None
@@ -146,7 +160,9 @@ class Line:
         for encoded in records:
             record = usb_tap.decode(encoded)
             if not record:
-                continue  # The record is damaged or empty.
+                if encoded:
+                    self.counts["damaged records"] += 1
+                continue
 
             self.heard_ms = now_ms
             self._has_probed = False
@@ -155,6 +171,7 @@ class Line:
             (kind,) = struct.unpack_from("b", record)
             if kind != usb_tap.STATE:
                 self.frames.append((kind, record[1:]))
+                self.counts["frames sent" if kind == usb_tap.OWN_FRAME else "frames received"] += 1
             elif len(record) == struct.calcsize(usb_tap.STATE_FORMAT):
                 _, *fields = struct.unpack(usb_tap.STATE_FORMAT, record)
                 self._take_state(NodeState(*fields))

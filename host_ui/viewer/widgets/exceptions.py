@@ -3,6 +3,7 @@
 PyQt aborts the process for such an exception, unless `sys.excepthook` has been replaced.
 """
 
+import logging
 import sys
 from collections.abc import Callable
 from traceback import walk_tb
@@ -10,6 +11,10 @@ from types import TracebackType
 from typing import Self
 
 from PyQt6.QtCore import QTimer
+
+from raftnow.host_ui.client.tracebacks import safe_traceback
+
+_log = logging.getLogger(__name__)
 
 
 class ExceptionReporter:
@@ -40,10 +45,11 @@ class ExceptionReporter:
         if origin in self._origins:
             return
         self._origins.add(origin)
+        _log.error("the viewer goes on after %s", safe_traceback(error))
         self._previous_hook(kind, error, traceback)
         text = (
             f"The viewer has a bug ({kind.__name__}: {error}), so what it shows may be wrong."
-            " Please report it, with the details from your terminal."
+            " Please report it, with the log that your terminal names when you quit."
         )
         # No window may open during a paint event.
         QTimer.singleShot(0, lambda: self._show_error(text))

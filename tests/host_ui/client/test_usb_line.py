@@ -3,13 +3,14 @@
 import struct
 from unittest.mock import Mock
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from serial.tools.list_ports_common import ListPortInfo
 
 from raftnow.firmware.board import usb_tap
 from raftnow.host_ui.client.usb import ports
-from raftnow.host_ui.client.usb.line import Line
+from raftnow.host_ui.client.usb.line import Line, Notice
 from raftnow.raft.wire.framing import DST_AT
 from raftnow.raft.wire.message import FIRST_CLIENT_ID
 
@@ -58,6 +59,28 @@ def test_frames_of_another_cluster_do_not_crowd_out_an_answer_on_a_busy_line(mon
         tap.copy(frame, len(frame), rssi=0)
 
     assert usb_tap.encode(b"\0" + answer) in tap._backlog
+
+
+@pytest.mark.parametrize(
+    "answer, notice, failure",
+    [
+        (b'KeyError  File "raftnow/a.py", line 3, in f', Notice.FAILED, "KeyError at raftnow/a.py"),
+        (
+            b'Sesame  File "sesame.py", line 3, in f',
+            Notice.FAILED,
+            "an unknown exception at a line",
+        ),
+        (b"MemoryError", Notice.NO_MEMORY, "MemoryError at an unknown place"),
+    ],
+)
+def test_failure_of_the_tap_is_kept_in_known_words(answer, notice, failure):
+    line = Line(0)
+
+    line.take(chunk(STATE) + usb_tap.CHUNK + usb_tap.FAILED + answer + b"\r\n", 0)
+
+    assert line.node is None
+    assert line.notice == notice
+    assert line.failure.startswith(failure)
 
 
 def test_board_that_has_not_answered_gets_no_frames():

@@ -10,6 +10,8 @@ from serial.tools.list_ports_common import ListPortInfo
 from raftnow.host_ui.client.config import cluster_config
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.host_ui.client.connection import transport
+from raftnow.host_ui.client.usb.port_record import VIRTUAL
+from raftnow.tools.cli import log_file
 from raftnow.tools.demo import running_demo
 
 # The name of the board that is left for the collector.
@@ -36,6 +38,7 @@ def redirect(folder: Path, replace: Callable[[object, str, object], None] = seta
     replace(ClusterConfig, "__init__", partialmethod(ClusterConfig.__init__, port=udp_port))
     replace(cluster_config, "PATH", cluster_file)
     replace(running_demo, "CLUSTER_FILE", folder / "demo" / "cluster.toml")
+    replace(log_file, "path", lambda: folder / "raftnow.log")
     replace(transport, "NEAR", ("127.0.0.1",))
     replace(transport, "_subnet_broadcasts", list)
 
@@ -44,5 +47,5 @@ def _describe(port: Path) -> ListPortInfo:
     info = ListPortInfo(str(port.resolve()))
     info.vid, info.pid = _CP2102
     info.location = port.parent.name
-    info.product = f"virtual {port.parent.name}"
+    info.product = VIRTUAL + port.parent.name
     return info

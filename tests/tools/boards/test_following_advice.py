@@ -8,6 +8,7 @@ from raftnow.tools.sim.environment import Violation
 from tests.rigs.fuzz.deployment import advice
 from tests.rigs.fuzz.deployment.provisioning import BoardPool, cluster_of
 from tests.rigs.fuzz.deployment.shell import REBUILD, Command, Shell
+from tests.support.cli import output_of
 
 pytestmark = pytest.mark.slow
 
@@ -82,3 +83,21 @@ def test_flash_advises_a_rebuild_once_most_voters_were_erased(tmp_path):
         shell.esptool(f"esptool --port {board.mac} erase-flash", board)
 
     assert "Too many voters were erased" in follow_advice_of(shell, replace(command, boards=boards))
+
+
+def test_flash_and_status_advise_a_rebuild_once_each_board_was_erased_and_flashed_alone(tmp_path):
+    shell, command = command_for_the_lab(tmp_path, "flash", voters=3)
+    boards = tuple(shell.pool.boards[:3])
+    for board in boards:
+        board.node.stop()
+    for board in boards:
+        shell.esptool(f"esptool --port {board.mac} erase-flash", board)
+        shell.run(replace(command, boards=(board,)))
+        board.node.stop()
+    shell.switch_on(list(boards))
+
+    with shell.host.in_simulation():
+        status = output_of("status", "--cluster", command.file, code=1)
+
+    assert "no node remembers this cluster: run 'raftnow cluster rebuild" in status
+    assert "Too many voters were erased" in follow_advice_of(shell, command)

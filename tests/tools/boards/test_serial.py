@@ -159,7 +159,7 @@ def test_late_answer_is_awaited(boards):
 
 
 def test_firmware_runs_again_after_an_answer_that_came_too_late(boards):
-    with pytest.raises(BoardError, match="stopped answering: try again$"):
+    with pytest.raises(BoardError, match="stopped answering: try again, or use another cable$"):
         with SerialBoard(boards.port("board")) as board:
             board.run("pass")
             log_offset = boards.log("board").stat().st_size

@@ -4,6 +4,7 @@ Opening a port resets many devices. So a command opens a port that neither the u
 file names only after it has listed that port, and the user has agreed.
 """
 
+import logging
 import pathlib
 import platform
 from collections.abc import Callable, Sequence
@@ -12,8 +13,10 @@ from os import PathLike
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.host_ui.client.usb import ports
 from raftnow.host_ui.client.usb.port_record import Port
-from raftnow.tools.boards import BoardError, Reporter
+from raftnow.tools.boards import BoardError, Declined, Reporter
 from raftnow.tools.boards.advice import option
+
+_log = logging.getLogger(__name__)
 
 
 def choose(
@@ -60,6 +63,7 @@ def _require_boards(
     path: str | PathLike[str], found: list[Port], want_all: bool, suggests_all: bool
 ) -> list[Port]:
     if not found:
+        _log.info("no board is found")
         advice = "plug one in with a USB cable that carries data, as many only charge"
         if "microsoft" in platform.release().lower():
             advice = "WSL 2 sees a USB device only after you attach it with usbipd on Windows"
@@ -72,7 +76,7 @@ def _require_boards(
         if suggests_all:
             advice = f"pass --all, or {advice}"
         names = ", ".join(port.name for port in found)
-        raise BoardError(f"there are {len(found)} boards ({names}): {advice}")
+        raise Declined(f"there are {len(found)} boards ({names}): {advice}")
     return found
 
 

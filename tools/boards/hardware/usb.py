@@ -7,6 +7,7 @@ from typing import TypeVar
 
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.host_ui.client.usb import cable
+from raftnow.host_ui.client.usb.line import Notice
 from raftnow.host_ui.client.usb.port_record import Port
 from raftnow.host_ui.client.usb.ports import locate
 from raftnow.tools import build
@@ -47,6 +48,9 @@ class SerialUsb:
 
     def find_nodes(self, ports: Iterable[Port], cluster: ClusterConfig) -> dict[Port, int]:
         return cable.find_nodes(ports, cluster)
+
+    def listen(self, port: Port) -> Notice | None:
+        return cable.listen(port)
 
     def map(self, function: Callable[[_Item], _Result], items: Collection[_Item]) -> list[_Result]:
         if len(items) < 2:

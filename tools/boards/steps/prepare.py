@@ -3,12 +3,14 @@
 It downloads and builds the images, and checks that the app and the store fit.
 """
 
+import logging
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
 
 from raftnow.host_ui.client.config.cluster_config import NODE, BoardEntry, ClusterConfig
 from raftnow.host_ui.client.text.advice import command_line
+from raftnow.host_ui.client.tracebacks import safe_traceback
 from raftnow.tools.app import chips
 from raftnow.tools.app.budget import WARNING, Footprint, Target
 from raftnow.tools.boards import BoardError, Refusal, installation
@@ -18,6 +20,8 @@ from raftnow.tools.boards.planner.actions import Action, Erasure, Loss, Plan, Ro
 from raftnow.tools.boards.planner.facts import Options
 from raftnow.tools.boards.session import Session
 from raftnow.tools.image import ImageError, images
+
+_log = logging.getLogger(__name__)
 
 
 class Preparer:
@@ -53,6 +57,7 @@ class Preparer:
                 self._check_app(cluster, row.entry)
             return self._with_image(row, row.entry, cluster)
         except (BoardError, ImageError) as error:
+            _log.info("%s is skipped: %s", row.board.port.name, safe_traceback(error))
             return Row(replace(row.board, problem=str(error)), row.relation, Action.SKIP)
 
     # Images

@@ -5,6 +5,7 @@ RAM, and without a leader, a node that restarts may not apply its last entries a
 """
 
 import contextlib
+import logging
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 
@@ -13,6 +14,7 @@ from raftnow.host_ui.client.connection.diagnostics import NODES_SPEAK_MS
 from raftnow.host_ui.client.connection.link import Link, LinkError
 from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.operations.members import heard_by_leader, known_members
+from raftnow.host_ui.client.tracebacks import safe_traceback
 from raftnow.host_ui.client.usb.port_record import Port
 from raftnow.host_ui.client.usb.ports import identity_of
 from raftnow.raft.wire.message import REMOVED, VOTER
@@ -25,6 +27,8 @@ from raftnow.tools.boards.interfaces import Contents, Repl
 from raftnow.tools.boards.planner.facts import BoardConfig, Heard, PluggedBoard, Survey
 from raftnow.tools.boards.session import Session
 from raftnow.tools.cluster import backup, saved_time, settings
+
+_log = logging.getLogger(__name__)
 
 _ELECTION_S = 5  # A majority of the voters elects a leader within this time.
 # A node without a leader stays at its router for up to 30 s at a time (firmware.wifi.station), and
@@ -218,6 +222,7 @@ def examine(session: Session, ports: Sequence[Port], purpose: Purpose) -> list[P
 
 def _examine(session: Session, port: Port, purpose: Purpose) -> PluggedBoard:
     session.reporter.info(port.name, "probing")
+    _log.info("%s: probing", port.name)
     try:
         board = _ask_micropython(session, port, session.usb.repl(port), purpose)
         if not _needs_bootloader(board, purpose):
@@ -228,6 +233,7 @@ def _examine(session: Session, port: Port, purpose: Purpose) -> PluggedBoard:
             return _wake(session, board, purpose)
         return board
     except BoardError as error:
+        _log.warning("%s cannot be examined: %s", port.name, safe_traceback(error))
         return PluggedBoard(port, port.mac, problem=str(error))
 
 

@@ -89,6 +89,7 @@ class _UsbServer:
     """Stands in for usb.server.UsbServer, and for its report."""
 
     address = _USB_LINK
+    crashes = ()
 
     def __init__(self, sockets: Sockets, cluster: ClusterConfig) -> None:
         self.report = self

@@ -109,6 +109,9 @@ class SimulatedUsb:
     def find_nodes(self, ports: Iterable[Port], cluster: ClusterConfig) -> dict[Port, int]:
         return {}
 
+    def listen(self, port: Port) -> None:
+        """Do nothing: a simulated board has no console."""
+
     def map(self, function: Callable[[Any], Any], items: Collection[Any]) -> list[Any]:
         return [function(item) for item in items]
 

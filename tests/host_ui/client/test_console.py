@@ -1,0 +1,124 @@
+"""What the log takes from a board's output, and which of it counts as our crash."""
+
+import logging
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from raftnow.host_ui.client.status.console import Console, log_crash_log
+from tests.support.chip_output import BROWN_OUT, PANIC, traceback
+
+SUPERVISOR = "raftnow/firmware/board/supervisor.py"
+RADIO = "raftnow/firmware/board/espnow.py"
+STORE = "raftnow/firmware/api/store.py"
+UP = "raftnow: node 1, up\n"
+
+
+@pytest.fixture(autouse=True)
+def all_records(caplog):
+    caplog.set_level(logging.INFO, "raftnow")
+
+
+def console_after(text, size=1000):
+    """Return the Console of a board that has printed `text`, `size` bytes at a time."""
+    console = Console("COM3")
+    data = text.replace("\n", "\r\n").encode()
+    for at in range(0, len(data), size):
+        console.take(data[at : at + size])
+    return console
+
+
+@pytest.mark.parametrize("size", [1, 1000])
+@pytest.mark.parametrize(
+    "printed, said, logged",
+    [
+        (PANIC, "crashed with a panic", "Backtrace: 0x400e1231:0x3ffd4590"),
+        ("an unfinished line" + PANIC, "LoadProhibited", "PC      : 0x400e1234"),
+        (BROWN_OUT, "lacks power", "rst:0xc (SW_CPU_RESET)"),
+        (
+            traceback("OSError: (-12391, 'ESP_ERR_ESPNOW_NO_MEM')", SUPERVISOR, RADIO, "espnow.py"),
+            f"at {RADIO} line 7",
+            "ESP_ERR_ESPNOW_NO_MEM",
+        ),
+        (traceback("ImportError: gone", "boot.py", SUPERVISOR), "ImportError", "boot.py line 7"),
+        ("raftnow: safe mode: 3 crashes in a row.\n", "safe mode", "3 crashes in a row"),
+    ],
+)
+def test_crash_is_called_a_crash_and_is_logged(printed, said, logged, size, caplog):
+    console = console_after(UP + printed, size)
+
+    assert said in str(console.crash)
+    assert logged in caplog.text
+
+
+@pytest.mark.parametrize(
+    "printed",
+    [
+        PANIC,
+        BROWN_OUT,
+        traceback("NameError: x", "boot.py", "wifi.py"),
+        UP + traceback("ValueError: 7", "app.py"),
+        UP + traceback("Unavailable: no quorum", "main.py", STORE),
+        UP + traceback("Unavailable: no quorum", STORE),
+        UP + traceback("KeyboardInterrupt: ", "boot.py", SUPERVISOR),
+        UP + traceback("OSError: [Errno 2] ENOENT", "<stdin>", RADIO),
+        UP + "flash read err, 1000\n",
+    ],
+)
+def test_other_firmware_an_app_and_our_own_commands_are_not_our_crash(printed):
+    assert console_after(printed).crash is None
+
+
+def test_crash_of_the_replaced_firmware_is_forgotten():
+    console = console_after(UP + PANIC)
+
+    console.expect_raftnow()
+
+    assert console.crash is None
+
+
+def test_safe_mode_does_not_hide_its_cause():
+    console = console_after(UP + PANIC + "raftnow: safe mode: 3 crashes in a row.\n")
+
+    assert "LoadProhibited" in str(console.crash)
+
+
+def test_crash_log_is_logged_without_its_messages(caplog):
+    head = "start 4, 80 ms, after power on: KeyError('door code',)\n"
+    restart = "start 5, 9 ms, after reset: restarts: its radio has stopped sending"
+
+    log_crash_log("node 2", head + traceback("KeyError: door code", SUPERVISOR, RADIO) + restart)
+
+    assert f"{RADIO} line 7" in caplog.text
+    assert "its radio has stopped sending" in caplog.text
+    assert "door" not in caplog.text
+
+
+class Messages(logging.Handler):
+    def __init__(self):
+        super().__init__()
+        self.texts = []
+
+    def emit(self, record):
+        self.texts.append(record.getMessage())
+
+
+@given(st.text(st.characters(codec="ascii", exclude_characters="\r\n"), max_size=40))
+def test_log_is_the_same_whatever_data_follow_what_it_knows(data):
+    def logged(text):
+        printed = (
+            f"{UP}{PANIC}A2      : {text}\nE (12) wifi: {text}\nraftnow: config: {text}\n"
+            f"raftnow: not in the network {text}\nassert failed: {text}\n"
+            f"start 1, 2 ms, after reset: ValueError({text})\n"
+            + traceback(f"KeyError: '{text}", SUPERVISOR, RADIO)
+            + traceback(f"OSError: {text}", SUPERVISOR, "app.py")
+            + traceback(f"Own{text}", "app.py")
+        )
+        messages = Messages()
+        logging.getLogger("raftnow").addHandler(messages)
+        crash = console_after(printed).crash
+        logging.getLogger("raftnow").removeHandler(messages)
+        return messages.texts, str(crash)
+
+    assert logged(data) == logged("")
