@@ -3,6 +3,7 @@
 from contextlib import contextmanager
 from pathlib import Path
 from random import Random
+from unittest.mock import Mock
 
 import pytest
 
@@ -124,6 +125,23 @@ def test_knob_of_any_thermostat_sets_the_goal_of_all():
 
         sim.set("mode", "off")
         sim.run_until(lambda: levels(sim) == [0, 0, 0], timeout=3)
+
+
+@pytest.mark.parametrize("is_shorted", [True, False])
+@pytest.mark.costly
+def test_thermostat_heats_at_zero_degrees_but_not_for_a_shorted_sensor(is_shorted):
+    sensor = Mock()
+    sensor.scan.return_value = [b"12345678"]
+    sensor.read_temp.return_value = 0.0
+    sensor.read_scratch.return_value = bytes(9) if is_shorted else bytes([0, 0, 75, 70, 127])
+
+    def attach(board):
+        board.modules["ds18x20.DS18X20"] = lambda bus: sensor
+
+    with start_example("thermostat", nodes=1, hardware=attach, allow=OSError) as sim:
+        sim.always(lambda: not is_shorted or levels(sim) == [0])
+        sim.run(3)
+        assert levels(sim) == [0 if is_shorted else 1]
 
 
 @pytest.mark.costly
