@@ -282,10 +282,11 @@ def test_key_with_a_ttl_is_left_out_of_backups_and_expires(garden):
     assert not garden.world.stores()[1].keys() & {"heat", "a", "n"}
 
 
-def test_leading_zero_is_not_dropped_from_a_new_key(garden):
-    output = output_of("set", "pin", "0123", code=1)
+@pytest.mark.parametrize("text", ["0123", "15,5"])
+def test_leading_zero_or_decimal_comma_does_not_decide_the_type_of_a_new_key(garden, text):
+    output = output_of("set", "pin", text, code=1)
 
-    assert '"0123"' in output
+    assert f'"{text}"' in output
     assert "pin" not in garden.world.stores()[1]
 
 
