@@ -1,0 +1,65 @@
+"""Whether the app of `raftnow flash --app` really runs. A pushed app overrules a flashed one."""
+
+from collections.abc import Mapping
+from pathlib import Path
+
+from raftnow.host_ui.client.config.cluster_config import ClusterConfig
+from raftnow.host_ui.client.errors import UserError
+from raftnow.host_ui.client.status.app_status import AppStatus, app_error_texts
+from raftnow.host_ui.client.text.advice import command_line
+from raftnow.tools.app import packing
+from raftnow.tools.app.budget import WARNING
+from raftnow.tools.boards.commands.flash import Flashed
+from raftnow.tools.boards.interfaces import Say
+
+
+def needs_push(
+    app: Path, cluster: ClusterConfig, flashed: Flashed, statuses: Mapping[int, AppStatus], say: Say
+) -> bool:
+    """Return whether `app` must be pushed too. That may change only the nodes that were flashed.
+
+    Args:
+        app: What the user has flashed.
+        cluster: The cluster file, after the run.
+        flashed: What the run has done.
+        statuses: {node id: its answer}, from after the run.
+        say: Prints a line.
+
+    Raises:
+        UserError: The app does not run, or it fails.
+    """
+    nodes = {entry.id for entry in cluster.boards if entry.id and entry.mac in flashed.macs}
+    if not nodes:
+        return False
+
+    push = command_line("app push", app)
+    pushed = _pushed_apps(flashed, statuses)
+    if pushed - {packing.load(app).number}:
+        if nodes == cluster.node_ids:
+            return True
+        overruled = (
+            f"{app} is flashed, but a pushed app overrules it. To run it on all nodes: {push}"
+        )
+        if flashed.members:
+            raise UserError(overruled)
+        say(WARNING + overruled)  # A new board is meant to run what the others run.
+        return False
+
+    # This compares the file's records, because a node that sleeps or is off cannot answer.
+    if not pushed and len(set(cluster.flashed_apps.values())) > 1:
+        say(
+            f"{WARNING}other nodes were flashed with a different app: run {push}, or flash them too"
+        )
+    errors = {node: statuses[node].failure for node in sorted(nodes & statuses.keys())}
+    if texts := app_error_texts(errors, cluster.names):
+        raise UserError(f"{app} is flashed, but fails: {texts[0]}. See {command_line('logs')}")
+    return False
+
+
+def _pushed_apps(flashed: Flashed, statuses: Mapping[int, AppStatus]) -> set[int]:
+    """Return the numbers of the pushed apps that the nodes run, or are about to."""
+    if statuses:
+        numbers = {status.desired_app or status.running_app for status in statuses.values()}
+    else:
+        numbers = {board.identity.pushed_app for board in flashed.members if board.identity}
+    return numbers - {0}
