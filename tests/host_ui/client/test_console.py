@@ -41,6 +41,8 @@ def console_after(text, size=1000):
             f"at {RADIO} line 7",
             "ESP_ERR_ESPNOW_NO_MEM",
         ),
+        (traceback("MemoryError: memory allocation failed", RADIO), "MemoryError at", RADIO),
+        ("assert failed: xQueueReceive queue.c:1531 (x)\n", "panic", "queue.c:1531"),
         (traceback("ImportError: gone", "boot.py", SUPERVISOR), "ImportError", "boot.py line 7"),
         ("raftnow: safe mode: 3 crashes in a row.\n", "safe mode", "3 crashes in a row"),
     ],
@@ -63,6 +65,8 @@ def test_crash_is_called_a_crash_and_is_logged(printed, said, logged, size, capl
         UP + traceback("Unavailable: no quorum", STORE),
         UP + traceback("KeyboardInterrupt: ", "boot.py", SUPERVISOR),
         UP + traceback("OSError: [Errno 2] ENOENT", "<stdin>", RADIO),
+        UP + "sensor assert failed: too hot\n",
+        UP + traceback("MemoryError: memory allocation failed", "app.py", STORE),
         UP + "flash read err, 1000\n",
     ],
 )
@@ -82,6 +86,12 @@ def test_safe_mode_does_not_hide_its_cause():
     console = console_after(UP + PANIC + "raftnow: safe mode: 3 crashes in a row.\n")
 
     assert "LoadProhibited" in str(console.crash)
+
+
+def test_log_tells_a_wrong_password_without_naming_the_network(caplog):
+    console_after("raftnow: not in the network Sesame Street: status 202\n")
+
+    assert "not in the network #: status 202" in caplog.text
 
 
 def test_crash_log_is_logged_without_its_messages(caplog):
@@ -109,9 +119,9 @@ def test_log_is_the_same_whatever_data_follow_what_it_knows(data):
     def logged(text):
         printed = (
             f"{UP}{PANIC}A2      : {text}\nE (12) wifi: {text}\nraftnow: config: {text}\n"
-            f"raftnow: not in the network {text}\nassert failed: {text}\n"
+            f"raftnow: not in the network {text}: status 202\nassert failed: {text}\n"
             f"start 1, 2 ms, after reset: ValueError({text})\n"
-            + traceback(f"KeyError: '{text}", SUPERVISOR, RADIO)
+            + traceback(f"KeyError: {text}", SUPERVISOR, RADIO)
             + traceback(f"OSError: {text}", SUPERVISOR, "app.py")
             + traceback(f"Own{text}", "app.py")
         )

@@ -64,7 +64,7 @@ def break_firmware(monkeypatch):
     """Provide `break_firmware(module, old, new)`, which edits the firmware of version 1."""
 
     def edit(module, old, new):
-        path = f"raftnow/firmware/{module}.py"
+        path = f"raftnow/{module}.py" if "collector" in module else f"raftnow/firmware/{module}.py"
         source = build.inlined_sources()["/" + path].decode()
         assert old in source
         broken = {path: build.compiled(path, source.replace(old, new, 1).encode())}
@@ -107,7 +107,10 @@ def test_flash_finds_the_brown_outs_of_a_board_that_is_not_its_link(owner, break
 
 
 def test_selftest_reports_a_crash_that_nobody_has_watched(owner, break_firmware):
-    break_firmware("board/loop", STEP, f"assert supervisor.clock.now_ms() < 8000; {STEP}")
+    # With so long a message, the third crash moves the log to its older file.
+    break_firmware(
+        "board/loop", STEP, f"assert supervisor.clock.now_ms() < 9000, 500 * 'x'; {STEP}"
+    )
     flash(owner, boards=1)
     time.sleep(30)
 
@@ -115,6 +118,22 @@ def test_selftest_reports_a_crash_that_nobody_has_watched(owner, break_firmware)
 
     for text in output, owner.report:
         assert "crashed with AssertionError at raftnow/firmware/board/loop.py line" in text
+
+    # The crash log outlasts the firmware, and a board can be at the REPL for another reason.
+    flash(owner, version=2)
+    owner.usb_host.usb["board1"].virtual.type(b"\x03")
+    time.sleep(1)
+    assert "crashed" not in owner.selftest(code=1, version=2)
+
+
+@pytest.mark.nightly
+def test_flash_fails_if_the_collector_crashes_beside_a_node(owner, break_firmware):
+    flash(owner, boards=1, version=2)
+    owner.usb_host.add()
+    owner.run("flash", "--role", "collector", "--yes", version=2)
+    break_firmware("collector/main", "wifi.poll(now_ms)", "assert now_ms < 3000")
+
+    assert "crashed with AssertionError at raftnow/collector/main.py" in flash(owner, code=1)
 
 
 @pytest.mark.parametrize("has_vote", [True, pytest.param(False, marks=pytest.mark.nightly)])
