@@ -16,7 +16,7 @@ from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.tools.cluster import backup
 from tests.rigs.fuzz.deployment.deployment import Board
 from tests.rigs.fuzz.deployment.provisioning import cluster_in, cluster_of, config_of
-from tests.rigs.fuzz.deployment.shell import REBUILD, Command, Shell, selftest_end
+from tests.rigs.fuzz.deployment.shell import PUSH_APP, REBUILD, Command, Shell, selftest_end
 
 _STEPS_MAX = 4
 _TRIAL_MS = 120_000
@@ -66,6 +66,11 @@ class Failure:
 
     def run_first(self, line: str) -> Next:
         return [self._shell.parse(line), self._command]
+
+    def push_app(self, line: str) -> Next:
+        command = self._shell.parse(line)
+        app = command.name.removeprefix(PUSH_APP).strip()
+        return [replace(command, name=PUSH_APP, options=(app, *command.options))]
 
     def use_port_if_node(self, port: str, line: str) -> Next:
         board = self._shell.board_at(port)
@@ -226,6 +231,7 @@ REMEDIES: dict[str, Callable[..., Next]] = {
     r"go online": Failure.run_again,
     r"If an update has left it half written, plug it into": Failure.plug_in_if_half_written,
     # A busy cluster
+    rf"a pushed app overrules it\. To run it on all nodes: {_COMMAND}": Failure.push_app,
     r"on trial: try again (?:later|in two minutes)": Failure.wait_for_trial,
     r"a self-test is running: wait for it, or run 'raftnow selftest --end": Failure.end_selftest,
     # The wrong file
@@ -301,7 +307,7 @@ def follow(shell: Shell, command: Command, message: str) -> None:
 def _has_same_aim(first: Command, last: Command) -> bool:
     """Return whether the success of `last` gives the operator what `first` was to do."""
     if "--app" in first.options and "--app" not in last.options:
-        return False
+        return last.name == PUSH_APP
     # A rebuild flashes the boards of a lost cluster, and `flash` does the last phase of a rebuild.
     if {first.name, last.name} <= {"flash", REBUILD}:
         return not ClusterConfig.load(last.file).restore_from

@@ -388,7 +388,10 @@ class Shell:
         for node in members_before - members:
             if command.name != f"cluster remove {node}":
                 self._fail(f"removes node {node} from {name}")
-        if app != app_before and command.name != PUSH_APP:
+        # `flash --app` may push only if that changes no node beyond those that it has flashed.
+        flashed = {config_of(board).get("id") for board in self.host.usb.plugged}
+        may_push = command.name == PUSH_APP or ("--app" in command.options and members <= flashed)
+        if app != app_before and not may_push:
             self._fail(f"changes the app of {name}")
 
     def _fail(self, what: str) -> None:
