@@ -42,6 +42,11 @@ def console_after(text, size=1000):
             "ESP_ERR_ESPNOW_NO_MEM",
         ),
         (traceback("MemoryError: memory allocation failed", RADIO), "MemoryError at", RADIO),
+        (
+            traceback("OSError: (28, 'the flash is worn out: replace this board')", SUPERVISOR),
+            "replace this board",
+            "worn out",
+        ),
         ("assert failed: xQueueReceive queue.c:1531 (x)\n", "panic", "queue.c:1531"),
         (traceback("ImportError: gone", "boot.py", SUPERVISOR), "ImportError", "boot.py line 7"),
         ("raftnow: safe mode: 3 crashes in a row.\n", "safe mode", "3 crashes in a row"),

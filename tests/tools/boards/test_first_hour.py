@@ -2,15 +2,18 @@
 
 import base64
 import hashlib
+import logging
 import os
 import re
 import struct
 import time
 from dataclasses import replace
 from pathlib import Path
+from unittest.mock import Mock
 
 import esptool
 import pytest
+import serial
 from mpremote.transport import TransportError
 
 from raftnow.host_ui.client.config.cluster_config import ClusterConfig
@@ -185,6 +188,17 @@ def test_noise_on_the_line_gets_advice_on_the_cable(owner, monkeypatch):
     monkeypatch.setattr(UsbBoard, "_send", lambda b, data: send(b, bytes(x | 1 for x in data)))
 
     assert "but noise arrives: use another cable" in flash(owner, boards=1, code=1)
+
+
+def test_second_reader_of_a_port_is_suspected_and_logged(owner, monkeypatch, caplog):
+    caplog.set_level(logging.INFO, "raftnow")
+    flash(owner, boards=1)
+    # This is the message of pyserial's serialposix.py.
+    error = serial.SerialException("... (device disconnected or multiple access on port?)")
+    monkeypatch.setattr(BusSerial, "read", Mock(side_effect=error))
+
+    assert "close any other program" in owner.run("get", "0", code=1)
+    assert "fails with SerialException, and returns no data" in caplog.text
 
 
 @pytest.mark.parametrize("sent, received", [(b"}'", b"}"), (b"b'{", b"'{"), (b"b'{", b"b{")])
