@@ -84,7 +84,9 @@ def take_lesson(path: pathlib.Path) -> None:
     with window_of() as (_, window):
         window.lessons.actions()[0].trigger()
         lesson = qt.not_null(window.lesson).lesson
-        while "result is in flight" not in lesson.text[1]:
+        while "result is in flight" not in lesson.text.statement:
+            if lesson.is_over:
+                raise UserError("no step of the first lesson has the phrase that marks its commit")
             if lesson.asks:
                 lesson.guess("Yes")
             else:

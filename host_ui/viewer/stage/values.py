@@ -26,22 +26,25 @@ def height_of(node: SceneNode, width: float, rows_max: int) -> float:
 def paint(painter: QPainter, node: SceneNode, box: QRectF) -> None:
     """Paint the values that fit into `box`, and the number of the others."""
     rows_max = max(1, int((box.height() + _GAP) // (_HEIGHT + _GAP)))
-    colour = "dim" if node.is_outdated else "text"
     for number, row in enumerate(_rows(tuple(node.values), node.other_keys, box.width(), rows_max)):
         left = box.left()
         top = box.top() + number * (_HEIGHT + _GAP)
         spare = (box.width() - _width_of(row)) / len(row)
         for field in row:
             width = _width_of([field]) + spare
-            _paint_field(painter, field, QRectF(left, top, width, _HEIGHT), colour)
+            _paint_field(painter, node, field, QRectF(left, top, width, _HEIGHT))
             left += width + _GAP
 
 
-def _paint_field(painter: QPainter, field: Field, box: QRectF, colour: str) -> None:
+def _paint_field(painter: QPainter, node: SceneNode, field: Field, box: QRectF) -> None:
     key, value = field
-    draw_box(painter, box, 5, "field")
-    draw_text(painter, box.adjusted(2, 2, -2, -20), key, "dim", _KEY_PX, CENTRE)
-    draw_text(painter, box.adjusted(2, 14, -2, -1), value, colour, _VALUE_PX, CENTRE)
+    if key in node.named_keys:
+        fill, key_colour, value_colour = "text", "window", "window"
+    else:
+        fill, key_colour, value_colour = "field", "dim", "dim" if node.is_outdated else "text"
+    draw_box(painter, box, 5, fill)
+    draw_text(painter, box.adjusted(2, 2, -2, -20), key, key_colour, _KEY_PX, CENTRE)
+    draw_text(painter, box.adjusted(2, 14, -2, -1), value, value_colour, _VALUE_PX, CENTRE)
 
 
 @lru_cache(maxsize=64)

@@ -55,10 +55,9 @@ def check_window(window, state=None):
     player.playing = False
     window.tick()
     state = state or player.run.runner.world.find(Truth).at(player.at_ms)
-    is_basic = "basics" in window._shows
     if window.panels.logs.isVisible():
-        check_log(read_log(window.panels.logs), state, is_basic)
-    check_cards(read_cards(window.topology), state, player.at_ms, is_basic)
+        check_log(read_log(window.panels.logs), state, "basics" in window._shows)
+    check_cards(read_cards(window.topology), state, player.at_ms, window._shows)
 
 
 @pytest.mark.parametrize("name", LESSONS)
