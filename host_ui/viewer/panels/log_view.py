@@ -34,7 +34,7 @@ from raftnow.host_ui.viewer.widgets.drawing import (
 )
 
 ENTRIES_MAX = 12
-WIDE_MIN = 2  # So many of the newest known entries always show what they write.
+WIDE_MIN = 2  # So many entries always show what they write: the user's newest, if there are any.
 TWO_LINES_EMS = 2.15  # A lower row has one line of text.
 TERM_ON_TOP_EMS = 2.6  # the same for a scenario, whose terms are large
 LARGE_ROW_EMS = 5
@@ -199,18 +199,19 @@ class LogView(Canvas):
         return _Column(index, indexes, cells, max(widths) + (10 if is_narrow else 18), is_narrow)
 
     def _fitted(self) -> list[_Column]:
-        """Return the columns, of which as many older ones are narrow as is needed to fit."""
+        """Return the columns. As many as needed are narrow: first internal ones, then old ones."""
         table = self.table
         columns = [self._column(*fold, is_narrow=False) for fold in table.folds]
         for position, index in enumerate(table.indexes):
             cells = [row[position] for row in table.rows.values()]
             columns.append(self._column(range(index, index + 1), cells, is_narrow=False))
         # An entry whose frame this host has missed has only a term to show.
-        with_text = [index for index, _, cells, *_ in columns if any(c and c.text for c in cells)]
-        wide = {*with_text[-WIDE_MIN:], *self.highlighted}
-        for position, (index, indexes, cells, *_) in enumerate(columns):
-            if index and index not in wide and self._total(columns) > self._room:
-                columns[position] = self._column(indexes, cells, is_narrow=True)
+        with_text = [one for one in columns if one.index and any(c and c.text for c in one.cells)]
+        by_worth = sorted(with_text, key=lambda one: not all(c.is_internal for c in one.cells if c))
+        wide = {*(one.index for one in by_worth[-WIDE_MIN:]), *self.highlighted}
+        for one in (*(one for one in columns if one not in with_text), *by_worth):
+            if one.index and one.index not in wide and self._total(columns) > self._room:
+                columns[columns.index(one)] = self._column(one.indexes, one.cells, is_narrow=True)
         return columns
 
     def _columns(self) -> list[_Column]:

@@ -415,7 +415,7 @@ def test_pre_vote_request_is_an_event_and_pre_votes_are_not_votes(source):
 
 
 def test_condition_on_a_lock_with_a_malformed_lease_has_a_label():
-    assert condition_text(COMMAND, swap_command(LOCK + b"pump", b"x", None)) == "if unchanged"
+    assert condition_text(COMMAND, swap_command(LOCK + b"pump", b"x", None), {}) == "if unchanged"
 
 
 @pytest.mark.parametrize(

@@ -48,6 +48,8 @@ def test_group_title_counts_live_voters(is_dead, title):
         (Part("lamp", 2, hz=50, level=0.13), "180°"),
         (Part("lamp", 2, hz=50, level=0.5), "50 Hz"),
         (Part("lamp", 2, hz=440, level=0.5), "440 Hz"),
+        (Part("lamp", 2, "buzzer", hz=440, level=0.1), "440 Hz"),
+        (Part("lamp", 2, "motor", hz=1000, level=0.5), "50%"),
     ],
 )
 def test_slider_shows_its_number_and_servo_its_angle(part, label):

@@ -208,7 +208,7 @@ def test_pump_lists_its_lock_as_taken_once(window, qtbot):
     wait_until_calm(window, qtbot)
 
     taken, *others = event_words(window)
-    assert taken == "lock pump"
+    assert taken.startswith("lock pump (for node ")
     assert all(words.startswith("lock pump is refused") for words in others)
 
 

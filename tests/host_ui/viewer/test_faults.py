@@ -361,3 +361,32 @@ def test_banner_warns_that_the_values_may_be_out_of_date(window, cluster, qtbot)
     qtbot.waitUntil(lambda: window.model.newest_store() is not None)
     cluster.kill(1, 2, 3)  # a majority of the five nodes
     qtbot.waitUntil(lambda: "may be out of date" in window.error_banner.label.text())
+
+
+@pytest.mark.costly
+def test_removed_node_is_no_longer_counted(window, qtbot, cluster):
+    cluster.kill(3)
+    qtbot.waitUntil(lambda: "4 of 5 nodes" in window.header.label.text())
+
+    output_of("fault", "remove", "3", "--yes", on=cluster)
+
+    qtbot.waitUntil(lambda: "4 of 4 nodes" in window.header.label.text())
+
+
+@pytest.mark.costly
+def test_wall_holds_after_nodes_on_both_sides_have_restarted(open_window, qtbot, tmp_path):
+    with Demo(5, file=tmp_path / "cluster.toml") as demo:
+        window = open_window(demo)
+        window.commands.by_name["real time"].trigger()
+        qtbot.waitUntil(window.model.leader)
+        window.faults.partition([1, 2], [3, 4, 5])
+        qtbot.wait(3000)
+
+        for node in 1, 3:
+            for is_on in False, True:
+                window.topology.switched.emit(node, is_on)
+                qtbot.wait(2000)
+        qtbot.wait(5000)
+
+        assert not demo.world.nodes[1].raft.leader
+        assert window.topology.scene.groups == [[1, 2], [3, 4, 5]]

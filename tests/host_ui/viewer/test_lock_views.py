@@ -1,5 +1,6 @@
 """Each view shows who holds a lock, and who owns an ephemeral key."""
 
+import re
 from dataclasses import replace
 from types import SimpleNamespace
 
@@ -7,6 +8,8 @@ import pytest
 
 from raftnow.host_ui.client.connection.link import Link
 from raftnow.host_ui.model.history.timeline import Live
+from raftnow.host_ui.model.presentation.player import Moment
+from raftnow.host_ui.model.presentation.scene import scene_of
 from raftnow.host_ui.model.presentation.store_table import store_table
 from raftnow.tools.build import ROOT
 from raftnow.tools.cluster import status
@@ -45,6 +48,11 @@ def listen(link: Link, *, seconds: float) -> None:
     link.wait(seconds)
 
 
+def badges(model, link: Link) -> dict[int, str]:
+    cards = scene_of(Moment(model, link.now_ms())).nodes
+    return {node_id: card.badge.text for node_id, card in cards.items() if card.badge}
+
+
 def test_status_names_the_holder_and_the_owners(demo):
     summary = status.collect(demo.cluster)
 
@@ -62,6 +70,7 @@ def test_views_follow_a_lock_to_its_next_holder(demo):
         listen(link, seconds=2)
         first = pumping_node(demo)
         assert live.model.lock_holders() == {"pump": first}
+        assert badges(live.model, link) == {first: "holds the lock pump"}
 
         demo.kill(first)
         # Each node owns one ephemeral key. Wait until the dead node's key has expired.
@@ -71,6 +80,10 @@ def test_views_follow_a_lock_to_its_next_holder(demo):
         assert live.model.lock_holders() == {"pump": pumping_node(demo)}
 
         listen(link, seconds=1)
+        assert badges(live.model, link) == {pumping_node(demo): "holds the lock pump"}
+        words = [event.words for event in live.model.events if not event.is_detail]
+        assert f"lock pump (for {holder})" in words
+        assert not re.search(r"node \d", " ".join(words))
         rows = {row.head: row.cells for row in store_table(live.model, link.now_ms())}
 
     assert f"up/{holder} (owner: {holder})" in rows

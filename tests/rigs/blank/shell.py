@@ -42,7 +42,7 @@ Each board runs raftnow on MicroPython's Unix port, with a simulated radio."""
 def welcome(nodes: int) -> str:
     """Return the shell's first screen. With the prompt, it fits a terminal of 80 by 24."""
     steps = [step for step in (*tour.STEPS, _EXIT) if has_screen() or not step.needs_screen]
-    lines = "\n".join(f"  {step.command:<33}{step.purpose}" for step in steps)
+    lines = "\n".join(f"  {step.command:<31}  {step.purpose}" for step in steps)
     return _WELCOME.format(nodes=nodes, steps=lines, pretended=_PRETENDED)
 
 

@@ -32,9 +32,10 @@ class Step(NamedTuple):
 
 STEPS = (
     Step("make flash APP=examples/lamp.py", "make a cluster that runs the lamp app", asks=True),
-    Step("make collector", "start the collector; do not join its Wi-Fi", asks=True),
+    Step("make collector", "make the spare board a collector", asks=True),
     Step("make viewer &", "watch the nodes in a window", needs_screen=True),
-    Step("raftnow set 1 34 --node 2", "set the integer at index 1, through node 2"),
+    Step("seq 0 4 | xargs -IK raftnow set K 0", "add five integers"),
+    Step("raftnow set 1 34 --node 2", "set the one at index 1, through node 2"),
     Step("raftnow get 1 --node 3", "read it from node 3", prints="34"),
     Step("boards press 1", "press the button of node 1", lamps="on"),
     Step("boards", f"list the boards: each lamp, at pin {_LAMP_PIN}, is on"),
@@ -73,7 +74,8 @@ def play(boards: BlankBoards, environment: dict[str, str], steps: tuple[Step, ..
 def _run(command: str, environment: dict[str, str], prints: str) -> int:
     echo(f"$ {command}", sys.stdout)
     done = subprocess.run(
-        command.split(),
+        command,
+        shell=True,
         cwd=ROOT,
         env=environment,
         stdin=subprocess.DEVNULL,

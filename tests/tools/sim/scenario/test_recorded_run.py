@@ -120,3 +120,16 @@ def test_vote_request_is_not_drawn_in_flight_once_its_sender_leads(tmp_path, lat
             roles.add(player.model.nodes[1].role)
 
     assert roles == ({CANDIDATE} if is_drawn else set())
+
+
+@pytest.mark.costly
+def test_node_that_is_switched_off_right_after_a_snapshot_keeps_its_log():
+    run = run_scenario(FREE_PLAY)
+    flash = run.runner.world.nodes[2].durable
+    while not flash.base:
+        run.act("append 1 x=1")
+        run.run_to(run.history.last_ms + 130)
+
+    run.act("crash 2")
+
+    assert run.history.model.nodes[2].last_index == flash.last_index
