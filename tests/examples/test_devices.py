@@ -53,7 +53,7 @@ class Motor(Relay):
 
 class ActiveLowMotor(Relay):
     def is_on(self, now_s):
-        return self.board.output(4) not in (None, 1)
+        return self.board.output(26) not in (None, 1)
 
 
 class SlowValve(Relay):
@@ -146,7 +146,7 @@ RECIPES = {
     ),
     "motor": Recipe(Motor, declare("PWM(4, freq=1000, duty_u16=0)"), DIM),
     "active-low motor": Recipe(
-        ActiveLowMotor, declare("PWM(4, freq=1000, duty_u16=0, invert=True)"), DIM
+        ActiveLowMotor, declare("PWM(26, freq=1000, duty_u16=0, invert=True)"), DIM
     ),
     "slow valve": Recipe(SlowValve, PIN, WAIT + RUN),
     "pulsed driver": Recipe(PulsedDriver, PIN, "await asyncio.sleep(0.5)\n" + TOGGLE),
@@ -173,7 +173,7 @@ MISTAKES = {
     ),
     "deinit of an inverted PWM": Recipe(
         ActiveLowMotor,
-        "pwm = PWM(4, freq=1000, duty_u16=0, invert=True)\n" + declare("pwm"),
+        "pwm = PWM(26, freq=1000, duty_u16=0, invert=True)\n" + declare("pwm"),
         until_finally("pump.value(30000)", "pwm.deinit()"),
     ),
 }
@@ -241,6 +241,21 @@ def test_dead_board_cannot_close_a_device_that_latches(name, app_file):
         dead = house.next_active()
         house.sim.kill(dead)
         house.next_active(other_than=dead)
+
+
+@pytest.mark.parametrize("name", ["servo", "latching relay", "device on a bus"])
+@pytest.mark.costly
+def test_board_that_restarts_closes_its_device_that_latches(name, app_file):
+    house = House(RECIPES[name], app_file)
+
+    with house.sim:
+        revived = house.next_active()
+        house.sim.run(0.5)
+        for node in house.sim.nodes:
+            house.sim.kill(node)
+        house.sim.restart(revived)  # Alone, it gets no lock.
+
+        house.sim.run_until(lambda: not house.active())
 
 
 def test_recipes_have_the_code_of_the_guide():

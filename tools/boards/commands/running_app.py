@@ -10,24 +10,27 @@ from raftnow.host_ui.client.text.advice import command_line
 from raftnow.tools.app import packing
 from raftnow.tools.app.budget import WARNING
 from raftnow.tools.boards.commands.flash import Flashed
+from raftnow.tools.boards.commands.summary import Verdict
 from raftnow.tools.boards.interfaces import Say
 
 
-def needs_push(
-    app: Path, cluster: ClusterConfig, flashed: Flashed, statuses: Mapping[int, AppStatus], say: Say
-) -> bool:
+def needs_push(app: Path, file: Path, flashed: Flashed, verdict: Verdict, say: Say) -> bool:
     """Return whether `app` must be pushed too. That may change only the nodes that were flashed.
 
     Args:
         app: What the user has flashed.
-        cluster: The cluster file, after the run.
+        file: The cluster file.
         flashed: What the run has done.
-        statuses: {node id: its answer}, from after the run.
+        verdict: What was seen afterwards. A run that has failed pushes nothing.
         say: Prints a line.
 
     Raises:
         UserError: The app does not run, or it fails.
     """
+    if not flashed.macs:
+        return False
+    cluster = ClusterConfig.load(file)
+    statuses = verdict.apps
     nodes = {entry.id for entry in cluster.boards if entry.id and entry.mac in flashed.macs}
     if not nodes:
         return False
@@ -35,14 +38,16 @@ def needs_push(
     push = command_line("app push", app)
     pushed = _pushed_apps(flashed, statuses)
     if pushed - {packing.load(app).number}:
-        if nodes == cluster.node_ids:
+        # The file may be an old copy, which lacks some members.
+        if verdict.is_success and nodes >= {*cluster.node_ids, *verdict.nodes}:
             return True
         overruled = (
             f"{app} is flashed, but a pushed app overrules it. To run it on all nodes: {push}"
         )
-        if flashed.members:
+        # A new board is meant to run what the others run. A failed run has its own error.
+        if flashed.members and verdict.is_success:
             raise UserError(overruled)
-        say(WARNING + overruled)  # A new board is meant to run what the others run.
+        say(WARNING + overruled)
         return False
 
     # This compares the file's records, because a node that sleeps or is off cannot answer.
