@@ -301,6 +301,7 @@ def test_second_attempt_listens_for_the_majority_of_the_old_cluster(pool):
         assert "is unfinished" in pool.run("cluster rebuild", *pool.boards[:3], code=1)
     pool.world.run(3000)
 
+    assert "has not restored the store yet" in pool.run("config push", code=1)
     assert "second cluster: attic, cellar" in pool.run("cluster rebuild", pool.hall, code=1)
     assert "still has a leader" in pool.run("cluster rebuild", *pool.boards[:3])
 
