@@ -117,6 +117,8 @@ class LogView(Canvas):
                 break
             too_many = math.ceil(overflow / columns[len(self.table.folds)].width)
             self.table = log_table(model, max(1, len(self.table.indexes) - too_many), self._shows)
+        if scene.is_basic and scene.is_secret:
+            self.table = self.table._replace(copies=None)  # It would answer the question.
 
         shown = self.table, self._heads, self.highlighted, theme.look.name
         if shown != self._shown:
@@ -246,7 +248,7 @@ class LogView(Canvas):
             corner = QRectF(0, 0, self._left - NAME_GAP + 2, self._margin)
             draw_text(painter, corner, "index", "dim", self.fontInfo().pixelSize(), RIGHT)
             self._paint_commit_line(painter, columns)
-        if columns and self._shows:
+        if columns and self._shows and "basics" not in self._shows:
             self._paint_legend(painter, columns)
         for at in self.match_marks().values():
             draw_circle(painter, at, 0.42 * self._px, "crown", pen_of("text", 1.2))

@@ -390,3 +390,13 @@ def test_wall_holds_after_nodes_on_both_sides_have_restarted(open_window, qtbot,
 
         assert not demo.world.nodes[1].raft.leader
         assert window.topology.scene.groups == [[1, 2], [3, 4, 5]]
+
+        # A healing also holds for a node that is still booting.
+        for is_on in False, True:
+            qtbot.wait(2000)
+            window.topology.switched.emit(1, is_on)
+        qtbot.wait(100)
+        window.topology.wall_clicked.emit()
+        qtbot.wait(10_000)
+
+        assert all(node.raft.leader for node in demo.world.nodes.values())
