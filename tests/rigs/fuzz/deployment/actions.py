@@ -278,8 +278,8 @@ class Operator:
             path = Path(old_file or self.file)
             with Session(path, ConsoleReporter(), self.host.usb) as session:
                 options = Options(vote=vote, may_be_silent=may_be_silent)
-                outcome = flashing.flash(session, [Port(board.mac)], options, print)
-            if outcome is None or outcome.failed:
+                flashed = flashing.flash(session, [Port(board.mac)], options, print)
+            if flashed is None or flashed.outcome.failed:
                 raise SystemExit(1)
 
         command_line = "flash"
