@@ -5,7 +5,7 @@ import pytest
 from raftnow.firmware.node.metadata import ON_TRIAL
 from raftnow.host_ui.model.state.metadata_changes import change_of, read_fields
 from raftnow.host_ui.model.state.model import Model
-from raftnow.host_ui.model.state.observe import apply_report
+from raftnow.host_ui.model.state.observe_reports import apply_report
 from raftnow.host_ui.model.state.report import Report, ReportedEntry
 from raftnow.raft.state.sessions import metadata_entry
 from raftnow.raft.wire.message import LEADER, METADATA
