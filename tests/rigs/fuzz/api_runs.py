@@ -51,7 +51,7 @@ from raftnow.firmware.store import kvstore
 from raftnow.firmware.store.results import FULL, MISMATCH, NOT_AN_INTEGER
 from raftnow.host_ui.client.text.store_text import contents
 from raftnow.raft.wire import message as codes
-from raftnow.tools.board_sim.app_platform import Loop
+from raftnow.tools.board_sim.app_loop import Loop
 from raftnow.tools.sim.checks.linearizability import NotLinearizable, Read, Write, check
 from raftnow.tools.sim.faults.random_faults import isolate
 from raftnow.tools.sim.node import SimulatedNode

@@ -13,8 +13,9 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
+from raftnow.tools.board_sim.app_modules import Modules
 from raftnow.tools.board_sim.circuit import Circuit
-from raftnow.tools.board_sim.fake_chip import FakeChip, Modules, Surroundings
+from raftnow.tools.board_sim.fake_chip import FakeChip, Surroundings
 from tests.rigs.chip.interpreter import ProgramError
 from tests.rigs.subset.subset_table import Emulator
 

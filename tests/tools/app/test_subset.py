@@ -9,8 +9,9 @@ import pytest
 from raftnow.host_ui.client.errors import UserError
 from raftnow.testing import Simulation, SimulationFailure
 from raftnow.tools.app import modules, packing, subset
+from raftnow.tools.board_sim.app_modules import FAKES, Modules
 from raftnow.tools.board_sim.circuit import Circuit
-from raftnow.tools.board_sim.fake_chip import FAKES, FakeChip, Modules, Surroundings
+from raftnow.tools.board_sim.fake_chip import FakeChip, Surroundings
 from raftnow.tools.demo.demo import Demo
 from tests.rigs.downloads import libraries
 from tests.rigs.subset import snippets, subset_table

@@ -4,8 +4,9 @@ import errno
 
 import pytest
 
+from raftnow.tools.board_sim.app_modules import Modules
 from raftnow.tools.board_sim.circuit import Circuit
-from raftnow.tools.board_sim.fake_chip import FakeChip, Modules, Surroundings
+from raftnow.tools.board_sim.fake_chip import FakeChip, Surroundings
 
 ADDRESS = 0x3C
 # Switches on the charge pump and the display, and sets the upright orientation.

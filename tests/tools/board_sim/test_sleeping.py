@@ -7,7 +7,7 @@ import pytest
 from raftnow.host_ui.client.connection.transport import Transport
 from raftnow.testing import Simulation
 from raftnow.tools.app.packing import pack
-from raftnow.tools.board_sim import app_platform
+from raftnow.tools.board_sim import app_loop
 from tests.rigs.bench.sleeping import SLEEPS, measure
 from tests.rigs.common import lock_apps
 from tests.rigs.common.outputs import output_level
@@ -87,7 +87,7 @@ def test_holder_in_a_long_sleep_is_cancelled_as_soon_as_one_that_awaits():
     sleeping_ms = time_to_leave_ms("time.sleep(100)")
     awaiting_ms = time_to_leave_ms("await forever()")
 
-    assert sleeping_ms <= awaiting_ms + app_platform.STEP_MS
+    assert sleeping_ms <= awaiting_ms + app_loop.STEP_MS
 
 
 @pytest.mark.costly

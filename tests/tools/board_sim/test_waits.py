@@ -7,8 +7,9 @@ import pytest
 
 import raftnow
 from raftnow.testing import Simulation
+from raftnow.tools.board_sim.app_modules import Modules
 from raftnow.tools.board_sim.circuit import Circuit
-from raftnow.tools.board_sim.fake_chip import FakeChip, Modules, Surroundings
+from raftnow.tools.board_sim.fake_chip import FakeChip, Surroundings
 from raftnow.tools.demo.demo import Demo
 from tests.support.cli import output_of
 from tests.support.dht_app import READS_A_DHT22

@@ -1,0 +1,102 @@
+"""The asyncio loop of an app on a simulated node, and its tasks, which behave as on a board."""
+
+import asyncio
+import sys
+from collections.abc import Callable, Coroutine
+from typing import Any
+
+from raftnow.firmware.api.asyncio_internals import awaits
+from raftnow.firmware.apps.run import Run
+from raftnow.tools.board_sim.dropped_coroutines import WATCH
+
+# An app is scheduled at this interval, as in firmware.board.loop.
+STEP_MS = 10
+_ITERATIONS_MAX = 8  # maximum number of asyncio loop iterations per step
+AppCoroutine = Coroutine[object, None, object]
+
+
+class Loop(asyncio.BaseEventLoop):
+    """An asyncio loop on the clock `now_s()`. It never blocks: `step` runs whatever is due."""
+
+    def __init__(self, now_s: Callable[[], float]) -> None:
+        """Create a loop that reads its time from `now_s`.
+
+        The loop does no I/O, so it stands in for asyncio's selector itself: see `select`.
+        """
+        super().__init__()
+        self.time = now_s
+        self._selector = self
+        self._is_idle = False
+        self.set_debug(False)  # It would refuse the calls that the world makes while an app pauses.
+        self.unchecked: list[AppTask] = []  # the tasks whose end has not been checked
+
+    def select(self, timeout: float | None) -> tuple[()]:
+        """Stop the loop. A real selector would wait for I/O at this point.
+
+        asyncio passes a `timeout` of 0 if more callbacks are ready. Any other value means that the
+        loop is idle.
+        """
+        self._is_idle = timeout != 0
+        self.stop()
+        return ()
+
+    def _process_events(self, events: object) -> None:
+        """Do nothing. asyncio requires this method, but the loop has no I/O events."""
+        pass
+
+    def _write_to_self(self) -> None:
+        """Do nothing. asyncio calls this to wake a waiting loop, but this loop never waits."""
+        pass
+
+    def is_due(self, now_us: int) -> bool:
+        """Return True if a callback is ready, or a timer expires by `now_us`."""
+        ready = vars(self)["_ready"]
+        timers = vars(self)["_scheduled"]
+        return bool(ready or (timers and timers[0].when() <= now_us / 1_000_000))
+
+    def step(self) -> None:
+        """Run what is due, but stop once STEP_MS have passed, so that the node gets its turn."""
+        began_s = self.time()
+        for _ in range(_ITERATIONS_MAX):
+            self.run_forever()  # `select` stops the loop after one iteration.
+            if self._is_idle or self.time() - began_s >= STEP_MS / 1000:
+                # If a task has raised, first find out whether another one catches that.
+                if not any(task.unread_error for task in self.unchecked):
+                    return
+
+
+class AppTask(asyncio.Task[object]):
+    """A task of `run`. If it is cancelled, a lock counts the tasks that await it as cancelled too.
+
+    That is the rule on a board, because MicroPython does not record which of them was cancelled.
+    """
+
+    def __init__(self, coroutine: AppCoroutine, loop: Loop, run: Run) -> None:
+        super().__init__(coroutine, loop=loop)
+        self._backend = run.backend
+        self.is_awaited = False
+
+    @property
+    def unread_error(self) -> BaseException | None:
+        """The exception that has ended it, unless another task has received that."""
+        return self._exception if self._log_traceback else None
+
+    def add_done_callback(self, *arguments: Any, **options: Any) -> None:
+        self.is_awaited = True  # `await`, `gather` and `wait_for` all call this method.
+        super().add_done_callback(*arguments, **options)
+
+    def cancel(self, msg: object = None) -> bool:
+        is_from_app = WATCH in sys._getframe(1).f_builtins  # noqa: SLF001  documented
+        if is_from_app and self is asyncio.current_task(self.get_loop()):
+            raise RuntimeError("can't cancel self")
+        if (children := self._backend.children) is not None:
+            others = asyncio.all_tasks(self.get_loop()) - {self}
+            waiters = [task for task in others if awaits(task, self)]
+            if not any(waiter.cancelling() for waiter in waiters):
+
+                def note_waiters(_: object) -> None:
+                    for waiter in waiters if self.cancelled() else ():
+                        children.note_cancellation(waiter)
+
+                self.add_done_callback(note_waiters)
+        return super().cancel(msg)
