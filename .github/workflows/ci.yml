@@ -1,17 +1,29 @@
-# Each push runs what .ci/run says. A tag such as v0.1.0 makes a release of it, if that went well. Before
+# Each stage of .ci/run is a job. A tag such as v0.1.0 makes a release, if all jobs pass. Before
 # the first tag, the repository's settings need: Pages, source "GitHub Actions"; Environments,
 # github-pages: allow tags "v*"; the website's address under "About"; and private vulnerability
 # reporting, to which SECURITY.md refers.
 name: ci
 on:
   push:
+    branches: [main]
+    tags: ["v*"]
   pull_request:
+
+# A new push to a pull request cancels its old run.
+concurrency:
+  group: ${{ github.workflow }}-${{ github.event.pull_request.number || github.run_id }}
+  cancel-in-progress: true
 
 permissions:
   contents: read
 
 jobs:
-  test:
+  stage:
+    name: ${{ matrix.stage }}
+    strategy:
+      fail-fast: false
+      matrix:
+        stage: [lint, readme, slow, platforms]
     runs-on: ubuntu-latest
     # As root on Debian, where set-up installs all that tests need.
     container: python:3.11-bookworm
@@ -19,8 +31,9 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - run: git config --system --add safe.directory "$PWD"
-      - uses: mamba-org/setup-micromamba@v2
-      - run: .ci/run
+      - if: matrix.stage == 'platforms'
+        uses: mamba-org/setup-micromamba@v2
+      - run: .ci/run ${{ matrix.stage }}
 
   spec:
     runs-on: ubuntu-latest  # it has Java
@@ -38,12 +51,13 @@ jobs:
       - uses: actions/setup-python@v5
         with:
           python-version: "3.14"
-      - run: pip install homeassistant paho-mqtt
+      # Pinned, so that their new release cannot hold up ours. nightly.yml tries the newest.
+      - run: pip install homeassistant==2026.12.4 paho-mqtt==2.2.0
       - run: python -m tests.project.real_home_assistant
 
   release:
     if: startsWith(github.ref, 'refs/tags/v')
-    needs: [test, spec, home-assistant]
+    needs: [stage, spec, home-assistant]
     runs-on: ubuntu-latest
     permissions:
       contents: write

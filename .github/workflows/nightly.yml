@@ -42,6 +42,17 @@ jobs:
       - uses: actions/checkout@v4
       - run: make images qt && .ci/wheel oldest
 
+  newest-home-assistant:
+    runs-on: ubuntu-latest
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.x"
+          check-latest: true
+      - run: pip install homeassistant paho-mqtt
+      - run: python -m tests.project.real_home_assistant
+
   newest-python:
     runs-on: ubuntu-latest
     steps:

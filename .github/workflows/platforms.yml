@@ -2,7 +2,14 @@
 name: platforms
 on:
   push:
+    branches: [main]
+    tags: ["v*"]
   pull_request:
+
+# A new push to a pull request cancels its old run.
+concurrency:
+  group: ${{ github.workflow }}-${{ github.event.pull_request.number || github.run_id }}
+  cancel-in-progress: true
 
 permissions:
   contents: read

@@ -272,6 +272,15 @@ def test_ci_fails_at_once_if_it_cannot_try_the_other_platforms(tmp_path):
     assert "install micromamba" in done.stderr
 
 
+@pytest.mark.needs("executable files", "coreutils", "bash")
+def test_each_stage_of_ci_is_a_job_on_github():
+    done = subprocess.run([ROOT / ".ci/run", "unknown"], capture_output=True, text=True)
+    jobs = re.search(r"stage: \[(.*)\]", (ROOT / ".github/workflows/ci.yml").read_text())[1]
+
+    assert done.returncode == 2
+    assert set(done.stderr.partition(": ")[2].split()) == set(jobs.split(", "))
+
+
 @pytest.mark.needs("executable files")
 def test_another_micropython_can_be_chosen(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
