@@ -17,11 +17,15 @@ export RAFTNOW_MICROPYTHON := $(MICROPYTHON)
 # Debian installs Mosquitto in this folder, which is only on root's PATH.
 export PATH := $(PATH):/usr/sbin
 
-.PHONY: nightly flaky bare sim fuzz shrink spec powercuts timelines mutants soak home-assistant bench \
+.PHONY: nightly coverage flaky bare sim fuzz shrink spec powercuts timelines mutants soak home-assistant bench \
 	costs ram platforms platform-windows regen screenshots lock
 
 nightly: $(VENV)/test.installed other-images libraries ## run the tests that are too slow for test-all, such as those of the published figures
 	@$(PYTEST) -m nightly $(ARGS)
+
+coverage: $(VENV)/test.installed $(VENV)/coverage.installed other-images libraries ## report which branches of the shipped code the fast and slow tests take
+	@$(PYTEST) -m "not nightly" -p xdist.plugin -p pytest_cov.plugin --cov --cov-report term --cov-report html $(ARGS)
+	@echo "Not seen: what an app calls, and what runs on MicroPython, in a subprocess or on Windows."
 
 flaky: $(VENV)/test.installed images libraries ## run the fast and costly tests with RUNS=n other seeds, in shuffled order
 	@$(RIGS) flaky $(RUNS:%=--runs %) $(SEED:%=--seed %) $(ARGS)
@@ -83,5 +87,5 @@ EXPORT := uv export --quiet --no-header --no-annotate --no-emit-project --no-def
 lock: ## update requirements/ from pyproject.toml; needs uv
 	$(EXPORT) --group build --output-file requirements/base.txt
 	for extra in viewer flash; do $(EXPORT) --extra $$extra --output-file requirements/$$extra.txt; done
-	for group in pip test docs home-assistant lint type-checkers stubs; do $(EXPORT) --only-group $$group --output-file requirements/$$group.txt; done
+	for group in pip test coverage docs home-assistant lint type-checkers stubs; do $(EXPORT) --only-group $$group --output-file requirements/$$group.txt; done
 	$(BIN)/python requirements/check_wheels.py
