@@ -5,6 +5,7 @@ import os
 import tomllib
 from collections.abc import Sequence
 from pathlib import Path
+from typing import Any
 
 from docs.generators import api, architecture, commands, limits, settings, wire_format
 from docs.generators.markup import table, with_parts
@@ -48,9 +49,17 @@ def contents_parts() -> dict[str, str]:
             is_section = isinstance(pages, list)  # Otherwise the entry is a single page.
             # docs/README.md already lists the tutorial at its top.
             if is_section and title != "Tutorial":
-                links = _links([ROOT / page for page in pages], _DOCS)
-                sections.append(f"## {title}\n\n{links}")
+                sections.append(_section(title, pages, level=2))
     return {"contents": "\n".join(sections)}
+
+
+def _section(title: str, entries: list[Any], level: int) -> str:
+    """Return a section of the navigation. Its `entries` are either pages, or sections."""
+    if isinstance(entries[0], str):
+        body = _links([ROOT / page for page in entries], _DOCS)
+    else:
+        body = "\n".join(_section(*item, level + 1) for entry in entries for item in entry.items())
+    return f"{'#' * level} {title}\n\n{body}"
 
 
 def _links(pages: list[Path], folder: Path) -> str:
