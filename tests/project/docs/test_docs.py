@@ -143,8 +143,9 @@ def test_architecture_names_paths_that_exist():
 def test_architecture_names_functions_that_exist():
     """In the heart and the invariants, a name must be in the first file that its line links to."""
     checked = []
+    paths = []
     for line in ARCHITECTURE.split("## The heart")[1].split("## Three unusual")[0].splitlines():
-        paths = re.findall(r"\[`(.+?)`\]", line)
+        paths = re.findall(r"\[`(.+?)`\]", line) or paths  # A sentence may go on about a file.
         for name in re.findall(r"`([\w.]+)`", line):
             source = (ROOT / paths[0]).read_text()
             checked.append(name)
