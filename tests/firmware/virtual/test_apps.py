@@ -8,6 +8,7 @@ from raftnow.firmware.apps.run import BLOCKED_MS
 from raftnow.host_ui.client.connection.link import Link, clock_ms
 from raftnow.host_ui.client.operations import admin
 from raftnow.host_ui.client.protocol import queries
+from raftnow.host_ui.client.usb.port_record import Port
 from raftnow.raft.wire.message import ACK, STALE
 from raftnow.tools.boards.hardware.provision import logs
 from raftnow.tools.build import ROOT, modules, start_files
@@ -39,7 +40,7 @@ class ClusterWithApp(VirtualCluster):
         return self.boards.wait_for(self.board(node), text, WAIT_S, start)
 
     def crash_log(self, node):
-        return logs(self.boards.port(self.board(node)))["/raftnow-logs/crash.log"]
+        return logs(Port(self.boards.port(self.board(node))))["/raftnow-logs/crash.log"]
 
     def assert_write_commits(self, node, key, value):
         with self.link() as link:
