@@ -58,7 +58,8 @@ def _section(title: str, entries: list[Any], level: int) -> str:
     if isinstance(entries[0], str):
         body = _links([ROOT / page for page in entries], _DOCS)
     else:
-        body = "\n".join(_section(*item, level + 1) for entry in entries for item in entry.items())
+        sections = [section for entry in entries for section in entry.items()]
+        body = "\n".join(_section(name, pages, level + 1) for name, pages in sections)
     return f"{'#' * level} {title}\n\n{body}"
 
 
