@@ -119,9 +119,11 @@ LINK_LIMITS = {
     "elections": 0,
 }
 _LARGE_BLOCK = 8192 + 16  # a bytearray(8192) and its header
-# Twice the budget of that case. In five runs with slightly different pauses, its largest block had
-# 6.3 to 8.1 KB.
-_LARGE_CLUSTER_BLOCK = 4096 + 16
+# The worst cases have budgets below 8 KB. Each of these blocks holds its case's whole budget.
+_WORST_CASE_BLOCKS = {
+    "node": 6144 + 16,  # In nine versions of the firmware, its largest block had 7.9 to 10.5 KB.
+    "large": 4096 + 16,  # In five runs with slightly different pauses, it had 6.3 to 8.1 KB.
+}
 
 
 def measure(on_progress: Callable[[str], None] = print, names: Sequence[str] = NAMES) -> dict:
@@ -176,7 +178,7 @@ def _missed_limits(name: str, figures: dict) -> dict:
     elif name in CASES:
         # A node normally needs a free block of _LARGE_BLOCK bytes. A busy node that uses a router
         # has no block that large. It only needs room for its largest allocation.
-        needed_bytes = _LARGE_CLUSTER_BLOCK if name == "large" else _LARGE_BLOCK
+        needed_bytes = _WORST_CASE_BLOCKS.get(name, _LARGE_BLOCK)
         if CASES[name].uses_router:
             needed_bytes = figures["largest_allocation_bytes"]
         distances = {"largest_block_bytes": needed_bytes - figures["largest_block_bytes"]}
