@@ -119,10 +119,12 @@ LINK_LIMITS = {
     "elections": 0,
 }
 _LARGE_BLOCK = 8192 + 16  # a bytearray(8192) and its header
-# The worst cases have budgets below 8 KB. Each of these blocks holds its case's whole budget.
+# An app in one of these cases cannot need so large a block, because its budget is smaller.
 _WORST_CASE_BLOCKS = {
-    "node": 6144 + 16,  # In nine versions of the firmware, its largest block had 7.9 to 10.5 KB.
-    "large": 4096 + 16,  # In five runs with slightly different pauses, it had 6.3 to 8.1 KB.
+    # In nine versions of the firmware, the largest block had 7.9 to 10.5 KB.
+    "node": chips.APP_KB.worst * 1024 + 16,
+    # In five runs with slightly different pauses, it had 6.3 to 8.1 KB.
+    "large": 2 * chips.LARGE_APP_KB * 1024 + 16,
 }
 
 
@@ -176,9 +178,9 @@ def _missed_limits(name: str, figures: dict) -> dict:
     elif name == "sleep":
         distances = {"spare_stack_bytes": _SPARE_STACK_BYTES - figures["spare_stack_bytes"]}
     elif name in CASES:
-        # A node normally needs a free block of _LARGE_BLOCK bytes. A busy node that uses a router
-        # has no block that large. It only needs room for its largest allocation.
         needed_bytes = _WORST_CASE_BLOCKS.get(name, _LARGE_BLOCK)
+        # A busy node that uses a router has no large block. It only needs room for its largest
+        # allocation.
         if CASES[name].uses_router:
             needed_bytes = figures["largest_allocation_bytes"]
         distances = {"largest_block_bytes": needed_bytes - figures["largest_block_bytes"]}
