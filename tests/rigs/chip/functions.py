@@ -24,11 +24,13 @@ ALLOCATED_BLOCKS = 0x3FC9BC80  # mp_state_ctx.mem.gc_alloc_amount
 PRINT = 0x420499E8  # mp_hal_stdout_tx_strn_cooked
 WRITE = 0x42029C4A  # mp_hal_stdout_tx_strn
 DUPLICATE = 0x42045A7E  # mp_os_dupterm_tx_strn
+UART_WRITE = 0x42029890  # uart_stdout_tx_strn
 # The address of stdin_ringbuf, into which uart.py puts the console's input.
 STDIN_RING = 0x3FC97268
 
 # Functions that need the chip, so interpreter.py replaces them.
 CLOCK = 0x403819CE  # esp_timer_get_time
+TICK_COUNT = 0x40390C58  # xTaskGetTickCount, which only usb_serial_jtag.py replaces
 SLEEP = 0x42029D3A  # mp_hal_delay_ms
 WAIT = 0x40391572  # ulTaskGenericNotifyTake
 RANDOM = 0x40389DE4  # esp_random

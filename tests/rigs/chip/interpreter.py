@@ -157,9 +157,9 @@ class OfficialInterpreter:
             on_change(-sizes.pop(address))
             return 0
 
-        self._replace(functions.LARGEST_FREE_BLOCK, "I>I", lambda capabilities: largest_block())
-        self._replace(functions.MALLOC, "I>I", allocate)
-        self._replace(functions.FREE, "I>I", free)
+        self.replace(functions.LARGEST_FREE_BLOCK, "I>I", lambda capabilities: largest_block())
+        self.replace(functions.MALLOC, "I>I", allocate)
+        self.replace(functions.FREE, "I>I", free)
 
     def watch_heap(self, on_collection: Callable[[int, int], object]) -> None:
         """Call `on_collection(free bytes, bytes of the largest free block)` after every garbage
@@ -228,6 +228,14 @@ class OfficialInterpreter:
             on_write(value)
 
         self._cpu.hook_add(unicorn.UC_HOOK_MEM_WRITE, on_access, begin=address, end=address)
+
+    def serve_register(self, address: int, read: Callable[[], int]) -> None:
+        """Let `read()` give the value for every read of the peripheral's register at `address`."""
+
+        def on_access(cpu: Uc, *_: object) -> None:
+            cpu.mem_write(address, struct.pack("<I", read()))
+
+        self._cpu.hook_add(unicorn.UC_HOOK_MEM_READ, on_access, begin=address, end=address)
 
     def spare_stack_bytes(self) -> int:
         """Return how many bytes of MicroPython's stack were still free at its peak usage."""
@@ -324,31 +332,31 @@ class OfficialInterpreter:
             self.put(at, _encode_jump(distance))
             self.put(at + distance, bytes.fromhex(code))
         for at, (signature, function) in ARITHMETIC.items():
-            self._replace(at, signature, function)
+            self.replace(at, signature, function)
         for at, is_in in PATHS.items():
-            self._replace(at, "II>I", functools.partial(self._span, is_in))
+            self.replace(at, "II>I", functools.partial(self._span, is_in))
         for at in IGNORED:
             self.put(at, _RET)
 
         randomness = random.Random(0)
-        self._replace(SPEED, ">I", lambda: _REPORTED_MHZ)
-        self._replace(functions.RANDOM, ">I", lambda: randomness.getrandbits(32))
+        self.replace(SPEED, ">I", lambda: _REPORTED_MHZ)
+        self.replace(functions.RANDOM, ">I", lambda: randomness.getrandbits(32))
         at = functions.PRINT
         self._cpu.hook_add(unicorn.UC_HOOK_CODE, self._on_print, begin=at, end=at)
         # Output skips the UART, and goes straight to the function behind `os.dupterm`.
         self.put(functions.WRITE, _encode_jump(functions.DUPLICATE - functions.WRITE))
-        self._replace(functions.CLOCK, ">Q", self._now_us)
-        self._replace(functions.SLEEP, "I>I", self._sleep)
-        self._replace(functions.WAIT, "8xI>I", self._wait)
+        self.replace(functions.CLOCK, ">Q", self.now_us)
+        self.replace(functions.SLEEP, "I>I", self._sleep)
+        self.replace(functions.WAIT, "8xI>I", self._wait)
 
-        self._replace(functions.HASH_START, "I>I", self._start_hash)
-        self._replace(functions.HASH_UPDATE, "III>I", self._update_hash)
-        self._replace(functions.HASH_FINISH, "II>I", self._finish_hash)
-        self._replace(functions.CIPHER_START, "I>I", lambda context: 0)
-        self._replace(functions.CIPHER_BLOCKS, "IIII>I", self._cipher_block)
-        self._replace(functions.CIPHER_CHAIN, "IIIIII>I", self._cipher_chain)
+        self.replace(functions.HASH_START, "I>I", self._start_hash)
+        self.replace(functions.HASH_UPDATE, "III>I", self._update_hash)
+        self.replace(functions.HASH_FINISH, "II>I", self._finish_hash)
+        self.replace(functions.CIPHER_START, "I>I", lambda context: 0)
+        self.replace(functions.CIPHER_BLOCKS, "IIII>I", self._cipher_block)
+        self.replace(functions.CIPHER_CHAIN, "IIIIII>I", self._cipher_chain)
 
-    def _replace(self, address: int, signature: str, function: Callable) -> None:
+    def replace(self, address: int, signature: str, function: Callable) -> None:
         """Replace the image's function at `address` with a Python function.
 
         `signature` gives the types as struct format characters. For example, "II>Q" stands for two
@@ -395,7 +403,7 @@ class OfficialInterpreter:
         address, size = map(cpu.reg_read, (riscv.UC_RISCV_REG_A0, riscv.UC_RISCV_REG_A1))
         self._printed += cpu.mem_read(address, size)
 
-    def _now_us(self) -> int:
+    def now_us(self) -> int:
         """Return the time. Each reading advances the clock a little, so that busy waits end."""
         return self._advance_clock(CLOCK_READ_US)
 

@@ -25,9 +25,10 @@ from ctypes import POINTER, c_int, c_long, c_short, c_size_t, c_ssize_t, c_uint,
 # which is True if the board is computing and False if it is sleeping.
 WAIT = struct.Struct("d?")
 # A WAKE holds the time in us, the address of a function to schedule (or 0), that function's
-# argument, and whether to raise KeyboardInterrupt.
-WAKE = struct.Struct("qQq?")
+# argument, whether to raise KeyboardInterrupt, and whether console output ends the turn.
+WAKE = struct.Struct("qQq??")
 _STDIN = 0
+_STDOUT = 1
 # If a board reads the clock this many times without waiting, its time advances by 1 ms.
 _READS_PER_MS = 200
 # Once a board has polled the clock this long without sleeping, its time advances in steps of 10 ms.
@@ -77,6 +78,7 @@ class BoardClock:
         self._reads = 0
         # True if MicroPython may have a callback or a Ctrl-C to handle.
         self._is_signalled = False
+        self._output_may_block = False
         # Held from a WAIT until its WAKE.
         self._waiting = _thread.allocate_lock()
         # Keeps the C callbacks from being garbage-collected.
@@ -88,6 +90,7 @@ class BoardClock:
         self._replace(_libc.select, self._select, c_int, c_int, *[c_void_p] * 3, POINTER(c_long))
         self._replace(_libc.poll, self._poll, c_int, POINTER(_PollFd), c_size_t, c_int)
         self._replace(_libc.read, self._read, c_ssize_t, c_int, c_void_p, c_size_t)
+        self._replace(_libc.write, self._write, c_ssize_t, c_int, c_void_p, c_size_t)
         self._replace(_libc.getrandom, self._getrandom, c_ssize_t, c_void_p, c_size_t, c_uint)
 
         self._await_turn()
@@ -179,6 +182,14 @@ class BoardClock:
                 return _fail_with_eintr()
         return _libc.read(file, buffer, size)
 
+    def _write(self, file: int, buffer: int, size: int) -> int:
+        """Replace C's `write`, so that the supervisor can stall the board inside a `print`."""
+        written = _libc.write(file, buffer, size)
+        if file == _STDOUT and self._output_may_block:
+            with self._waiting:
+                self._wait(self._now_us, is_computing=True)
+        return written
+
     def _getrandom(self, buffer: int, size: int, flags: int) -> int:
         ctypes.memmove(buffer, self._random.getrandbits(8 * size).to_bytes(size), size)
         return size
@@ -233,7 +244,7 @@ class BoardClock:
     def _await_turn(self) -> None:
         """Wait for the board's turn, and pass its interrupts to MicroPython."""
         try:
-            self._now_us, function, argument, ctrl_c = WAKE.unpack(
+            self._now_us, function, argument, ctrl_c, self._output_may_block = WAKE.unpack(
                 os.read(self._channel, WAKE.size)
             )
         except (OSError, struct.error):

@@ -76,6 +76,7 @@ class VirtualBoard:
         mac: The Wi-Fi MAC, 6 bytes.
         options: See VirtualBoards.add.
         on_reset: Called with the cause whenever the board resets itself.
+        output_may_block: Returns whether the port would `stall` the board at its next output.
     """
 
     def __init__(
@@ -137,6 +138,7 @@ class VirtualBoard:
         self._started_at = 0
         self._stalled_until = 0
         self.on_reset = lambda cause: None
+        self.output_may_block = lambda: False
         self.plug()
 
     def plug(self) -> None:
@@ -317,8 +319,8 @@ class VirtualBoard:
     def _take_turn(self) -> None:
         """Let the process run until it waits again, or ends."""
         is_interrupted = self._forward_input()
-        timer_function, timer_argument = self._take_timer_call()
-        wake = WAKE.pack(self._clock.now_us, timer_function, timer_argument, is_interrupted)
+        timer_call = self._take_timer_call()
+        wake = WAKE.pack(self._clock.now_us, *timer_call, is_interrupted, self.output_may_block())
         # If the process has exited, the write fails, and the loop below notices the exit.
         with suppress(OSError):
             os.write(self._channel, wake)

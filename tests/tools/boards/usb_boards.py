@@ -11,6 +11,7 @@ from collections.abc import Callable
 from esp32_mock_bootloader import protocol, server
 from esptool.targets import CHIP_DEFS
 
+from raftnow.tools.image import usb_wait
 from tests.rigs.virtual.bootloader import Bootloader
 from tests.rigs.virtual.process import VirtualBoard
 from tests.tools.boards.usb_bus import Bus, Device
@@ -246,7 +247,7 @@ class JtagC3(UsbBoard):
     - That reset does not sample BOOT again. RESET and the watchdog do, and they disconnect USB
       (esptool's manual, "Leaving Download Mode in USB-Serial/JTAG Mode").
     - Firmware that reads no input blocks the host's writes (esp-idf#11896).
-    - Output that nobody reads blocks MicroPython once (ports/esp32/usb_serial_jtag.c).
+    - Output that nobody reads blocks MicroPython once, and is lost (ports/esp32/usb_serial_jtag.c).
 
     Attributes:
         stalls: How often unread output has blocked the board.
@@ -258,6 +259,10 @@ class JtagC3(UsbBoard):
     _selects_bootloader = False
     _was_host_reading = False
     _unread_writes = 0
+
+    def __init__(self, bus: Bus, virtual: VirtualBoard, load: Callable) -> None:
+        super().__init__(bus, virtual, load)
+        virtual.output_may_block = lambda: not self._is_host_reading() and self._blocked_ms() > 0
 
     def press_reset(self, holds_boot: bool = False) -> None:
         self._was_boot_held = holds_boot
@@ -315,7 +320,7 @@ class JtagC3(UsbBoard):
     def _blocked_ms(self) -> int:
         """Return how long a write blocks the board if the host is not reading."""
         # When the host stops reading, one write blocks. Later writes do not.
-        return 200 if self._was_host_reading else 0
+        return usb_wait.STALL_MS if self._was_host_reading else 0
 
     def write(self, data: bytes) -> None:
         """Send the board's output. If the host is not reading, drop it and possibly stall."""
