@@ -94,7 +94,7 @@ class Usb(Protocol):
         ...
 
     def link_ports(self, cluster: ClusterConfig) -> Collection[str]:
-        """Return the names of the present ports through which a link might reach `cluster`."""
+        """Return the identity of each plugged port through which a link might reach `cluster`."""
         ...
 
     def find_nodes(self, ports: Iterable[Port], cluster: ClusterConfig) -> dict[Port, int]:

@@ -41,10 +41,10 @@ class NodeState(NamedTuple):
 class Notice(enum.Enum):
     """A board's reason for having no open tap."""
 
-    CLOSED = enum.auto()
-    NO_MEMORY = enum.auto()
-    FAILED = enum.auto()
-    AT_REPL = enum.auto()
+    CLOSED = "the node has closed its link"
+    NO_MEMORY = "the node has too little memory for its link"
+    FAILED = "the node's link has failed"
+    AT_REPL = "the board is in safe mode, or was stopped"
 
 
 class Line:

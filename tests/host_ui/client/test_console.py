@@ -48,6 +48,15 @@ def console_after(text, size=1000):
             "worn out",
         ),
         ("assert failed: xQueueReceive queue.c:1531 (x)\n", "panic", "queue.c:1531"),
+        ("assert failed: pbuf_free /IDF/components/lwip/pbuf.c:755 (p)\n", "panic", "pbuf.c:755"),
+        ("assert failed: 0x40386a2e <cached disabled>:91\n", "panic", "0x40386a2e"),
+        (
+            traceback("RuntimeError: Wifi Unknown Error 0x0101", SUPERVISOR, "main.py", RADIO),
+            "RuntimeError",
+            "0x0101",
+        ),
+        (traceback("OSError: WiFi Out of Memory", SUPERVISOR, RADIO), "OSError", "Out of Memory"),
+        (traceback("OSError: Wifi Internal NVS Error", SUPERVISOR, RADIO), "OSError", "NVS Error"),
         (traceback("ImportError: gone", "boot.py", SUPERVISOR), "ImportError", "boot.py line 7"),
         ("raftnow: safe mode: 3 crashes in a row.\n", "safe mode", "3 crashes in a row"),
     ],
@@ -72,11 +81,28 @@ def test_crash_is_called_a_crash_and_is_logged(printed, said, logged, size, capl
         UP + traceback("OSError: [Errno 2] ENOENT", "<stdin>", RADIO),
         UP + "sensor assert failed: too hot\n",
         UP + traceback("MemoryError: memory allocation failed", "app.py", STORE),
+        UP + "assert failed: the tank holds 4711 l\n",
         UP + "flash read err, 1000\n",
     ],
 )
 def test_other_firmware_an_app_and_our_own_commands_are_not_our_crash(printed):
     assert console_after(printed).crash is None
+
+
+@pytest.mark.parametrize(
+    "printed, logged",
+    [
+        ("csum err:0x5a!=0x7e", "csum err"),
+        ("E (613) boot: No bootable app partitions in the partition table", "No bootable app"),
+        ("rst:0x1 (POWERON_RESET),boot:0x7 (DOWNLOAD_BOOT(UART0/UART1))", "DOWNLOAD_BOOT"),
+        ("Saved PC:0x42041a2c", "Saved PC:0x42041a2c"),
+        ("ESP_ERROR_CHECK failed: esp_err_t 0x101 (ESP_ERR_NO_MEM) at 0x4202c3d4", "ERR_NO_MEM"),
+    ],
+)
+def test_key_fact_of_a_failed_boot_is_logged(printed, logged, caplog):
+    console_after(printed + "\n")
+
+    assert logged in caplog.text
 
 
 def test_crash_of_the_replaced_firmware_is_forgotten():
@@ -125,6 +151,7 @@ def test_log_is_the_same_whatever_data_follow_what_it_knows(data):
         printed = (
             f"{UP}{PANIC}A2      : {text}\nE (12) wifi: {text}\nraftnow: config: {text}\n"
             f"raftnow: not in the network {text}: status 202\nassert failed: {text}\n"
+            f"Saved PC:0x42041a2c {text}\nESP_ERROR_CHECK failed: esp_err_t 0x101 at {text}\n"
             f"start 1, 2 ms, after reset: ValueError({text})\n"
             + traceback(f"KeyError: {text}", SUPERVISOR, RADIO)
             + traceback(f"OSError: {text}", SUPERVISOR, "app.py")

@@ -1,9 +1,11 @@
 """The client's UDP link, tested against simulated nodes in simulated time."""
 
+import errno
 import socket
 import time
 from itertools import pairwise
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import ifaddr
 import pytest
@@ -133,6 +135,24 @@ def test_closed_port_is_reported(monkeypatch, simulated_time):
         with Link(*placeholder.getsockname(), "test", b"x" * 32) as link:
             with pytest.raises(LinkError, match="nothing is listening"):
                 link.wait_leader(WAIT_S)
+
+
+@pytest.mark.parametrize("host", ["192.0.2.1", ""], ids=["known", "searched"])
+@pytest.mark.parametrize("number", [errno.EPERM, errno.ENETUNREACH, errno.EHOSTDOWN])
+def test_send_that_this_host_refuses_is_not_blamed_on_the_collector(
+    monkeypatch, simulated_time, host, number
+):
+    monkeypatch.setattr(transport, "COLLECTOR_SILENT_MS", 300)
+    monkeypatch.setattr(transport, "NEAR", ("127.0.0.1", "192.0.2.1"))
+    monkeypatch.setattr(socket.socket, "connect", Mock())
+    for method in "send", "sendto":
+        monkeypatch.setattr(socket.socket, method, Mock(side_effect=OSError(number, "refused")))
+
+    with Link(host, 5310, "test", b"x" * 32) as link, pytest.raises(LinkError) as raised:
+        link.wait_leader(WAIT_S)
+
+    is_blamed_on_this_host = "this computer cannot send" in str(raised.value)
+    assert is_blamed_on_this_host == (number != errno.EHOSTDOWN)
 
 
 def test_silent_collector_is_reported(cluster, link, monkeypatch):

@@ -329,3 +329,20 @@ def test_report_from_virtual_boards_says_so_and_is_not_asked_for(owner, monkeypa
 
     assert "virtual" in owner.report.splitlines()[0]
     assert "please attach" not in output
+
+
+def test_log_says_why_a_board_is_in_safe_mode_and_tells_noise_from_text(owner, monkeypatch, caplog):
+    caplog.set_level(logging.INFO, "raftnow")
+    flash(owner, boards=1)
+    with SerialBoard(owner.usb_host.port("board1")) as board:
+        board.write(CONFIG, b'{"role": "nonsense"}')
+    time.sleep(5)
+    caplog.clear()
+
+    owner.run("status", code=1)
+    assert "config:" in caplog.text
+
+    send = UsbBoard._send
+    monkeypatch.setattr(UsbBoard, "_send", lambda b, data: send(b, bytes(x | 0x80 for x in data)))
+    owner.run("logs", "--all", "--yes", code=1)
+    assert re.search(r"has sent ([1-9]\d*) bytes, of which \1 bytes are not ASCII", caplog.text)

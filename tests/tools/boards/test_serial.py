@@ -70,6 +70,8 @@ def test_files_can_be_written_listed_read_and_deleted(boards):
         assert "/a/data" not in board.files()
         with pytest.raises(BoardError, match="ZeroDivisionError"):
             board.run("1/0")
+        with pytest.raises(BoardError, match="garbled .* two cables"):
+            board.run("imimportport os")
 
         board.restart()
         assert BOOT_MESSAGE in board.wait_for(BOOT_MESSAGE)

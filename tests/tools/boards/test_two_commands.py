@@ -84,7 +84,7 @@ def test_use_port_keeps_a_board_that_was_added_while_it_waited(tmp_path, monkeyp
         return 1
 
     monkeypatch.setattr(cable, "identify", identify)
-    monkeypatch.setattr(ports, "identity_of", str)
+    monkeypatch.setattr(ports, "_path_identity", str)
 
     output_of("use-port", "COM3", "--cluster", path)
 

@@ -83,6 +83,12 @@ def test_message_of_esptool_stays_without_its_data(data):
     assert safe_traceback(error) == "FatalError: Unexpected response: #"
 
 
+def test_boot_mode_stays_in_a_message_of_esptool():
+    error = esptool.FatalError("Wrong boot mode detected (0x13)! The chip needs to be in download")
+
+    assert "(0x13)" in safe_traceback(error)
+
+
 def test_two_commands_share_one_file_of_bounded_size(log, monkeypatch):
     monkeypatch.setattr(log_file, "BYTES_MAX", 3000)
 

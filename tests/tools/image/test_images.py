@@ -1,6 +1,8 @@
 """Loading, downloading and caching of official MicroPython images."""
 
 import io
+import logging
+import socket
 import ssl
 import sys
 from urllib.error import HTTPError, URLError
@@ -84,6 +86,24 @@ def test_advice_suits_the_failure_of_a_download(network, monkeypatch, response, 
 
     with pytest.raises(ImageError, match=advice):
         images.get(ESP32)
+
+
+@pytest.mark.parametrize(
+    ("response", "logged"),
+    [
+        (UNTRUSTED, "SSLCertVerificationError"),
+        (HTTPError("", 403, "Forbidden", {}, None), "HTTP status 403"),
+        (URLError(socket.gaierror(-2, "Name or service not known")), "gaierror, errno -2"),
+    ],
+)
+def test_log_tells_the_failures_of_a_download_apart(network, caplog, response, logged):
+    caplog.set_level(logging.INFO, "raftnow")
+    network[images.URL + IMAGE.name] = response
+
+    with pytest.raises(ImageError):
+        images.get(ESP32)
+
+    assert logged in caplog.text
 
 
 def test_building_the_images_offline_ends_with_advice(network):

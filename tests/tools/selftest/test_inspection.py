@@ -1,13 +1,14 @@
 """The measurements on a stopped board."""
 
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
 from raftnow.host_ui.client.connection.link import Link
 from raftnow.host_ui.client.usb.port_record import Port
 from raftnow.tools.app import chips
-from raftnow.tools.boards.hardware.serial import BoardError, SerialBoard
+from raftnow.tools.boards.hardware.serial import BoardError, CodeFailed, SerialBoard
 from raftnow.tools.rates import airtime_us
 from raftnow.tools.selftest import inspection
 from tests.rigs.virtual.cluster import VirtualCluster
@@ -45,6 +46,15 @@ def test_heap_is_in_the_unit_of_the_model():
 
     (heap,) = found.rows
     assert heap.figure == f"{heap.model}, of which 50 KB are free"
+
+
+def test_failed_measurement_gives_only_the_type_of_its_exception():
+    found = inspection.Inspection()
+    step = Mock(side_effect=CodeFailed("COM3", "KeyError: the secret"))
+
+    found.attempt("heap", step, Mock())
+
+    assert found.rows == [("heap", "left out: KeyError", "")]
 
 
 def test_frames_are_counted_at_each_data_rate():

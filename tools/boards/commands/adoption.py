@@ -35,7 +35,6 @@ from raftnow.host_ui.client.operations.members import LEADER_S, MEMBERS_S
 from raftnow.host_ui.client.protocol import queries
 from raftnow.host_ui.client.status.members import Member
 from raftnow.host_ui.client.usb.port_record import Port
-from raftnow.host_ui.client.usb.ports import identity_of
 from raftnow.raft.wire.message import LINEARIZABLE, REMOVED, VOTER
 from raftnow.tools.boards import BoardError
 from raftnow.tools.boards.installation import BoardIdentity
@@ -145,7 +144,7 @@ def _require_same(what: str, values: Mapping[Port, object]) -> None:
 
 def _entry_of(board: FoundBoard) -> BoardEntry:
     identity = board.identity
-    usb = identity_of(board.port.name)
+    usb = board.port.identity
     entry = BoardEntry(identity.mac, COLLECTOR, 0, is_ready=True, model=identity.model, usb=usb)
     if not board.is_node:
         return entry

@@ -29,14 +29,14 @@ def port_for_collector(
     if path.exists():
         cluster = ClusterConfig.load(path)
         recorded_ports = usb.link_ports(cluster)
-        candidates = [port for port in ports if port.name in recorded_ports]
+        candidates = [port for port in ports if port.identity in recorded_ports]
         for port, node in usb.find_nodes(candidates, cluster).items():
             node_labels[port] = node_label(node, cluster.names.get(node))
 
     spare = [port for port in ports if port not in node_labels]
     # If there is only one spare board, choose it without asking. But do ask if the cluster file
     # records its port, because a silent board at such a port may be a sleeping node.
-    if len(spare) == 1 and spare[0].name not in recorded_ports:
+    if len(spare) == 1 and spare[0].identity not in recorded_ports:
         return spare[0]
     options = {port.name: node_labels.get(port, "unknown") for port in ports}
     question = "Which board should become the collector?"

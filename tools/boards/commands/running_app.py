@@ -7,6 +7,7 @@ from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.status.app_status import AppStatus, app_error_texts
 from raftnow.host_ui.client.text.advice import command_line
+from raftnow.host_ui.client.text.node_names import node_names
 from raftnow.tools.app import packing
 from raftnow.tools.app.budget import WARNING
 from raftnow.tools.boards.commands.flash import Flashed
@@ -55,9 +56,13 @@ def needs_push(app: Path, file: Path, flashed: Flashed, verdict: Verdict, say: S
         say(
             f"{WARNING}other nodes were flashed with a different app: run {push}, or flash them too"
         )
+    logs = command_line("logs")
     errors = {node: statuses[node].failure for node in sorted(nodes & statuses.keys())}
     if texts := app_error_texts(errors, cluster.names):
-        raise UserError(f"{app} is flashed, but fails: {texts[0]}. See {command_line('logs')}")
+        raise UserError(f"{app} is flashed, but fails: {texts[0]}. See {logs}")
+    if ending := nodes.intersection(verdict.not_running):
+        where = node_names(ending, 0, cluster.names)
+        raise UserError(f"{app} is flashed, but keeps ending on {where}: see {logs}")
     return False
 
 

@@ -18,7 +18,6 @@ from raftnow.host_ui.client.operations.members import all_members, heard_by_lead
 from raftnow.host_ui.client.protocol.mirror import Boot
 from raftnow.host_ui.client.text.advice import command_line
 from raftnow.host_ui.client.usb.port_record import Port
-from raftnow.host_ui.client.usb.ports import identity_of
 from raftnow.raft.wire.message import VOTER
 from raftnow.tools.app import chips
 from raftnow.tools.boards import BoardError
@@ -106,8 +105,8 @@ def _is_down(
     """Return whether the board at `port`, which is `node`, answers neither by radio nor by USB."""
     if node is not None:
         candidates = {node}
-    elif usb := identity_of(port.name):
-        recorded = {entry.id for entry in cluster.boards if entry.usb == usb}
+    elif port.identity:
+        recorded = {entry.id for entry in cluster.boards if entry.usb == port.identity}
         candidates = recorded or cluster.node_ids
     else:
         return False

@@ -10,9 +10,9 @@ import platform
 from collections.abc import Callable, Sequence
 from os import PathLike
 
-from raftnow.host_ui.client.config.cluster_config import ClusterConfig
+from raftnow.host_ui.client.config.cluster_config import BoardEntry, ClusterConfig
 from raftnow.host_ui.client.usb import ports
-from raftnow.host_ui.client.usb.port_record import Port
+from raftnow.host_ui.client.usb.port_record import RETURN_S, Port, vanishes_at_reset
 from raftnow.tools.boards import BoardError, Declined, Reporter
 from raftnow.tools.boards.advice import option
 
@@ -41,7 +41,7 @@ def choose(
         BoardError: No board was found, or several without `want_all`, or the user has declined.
     """
     if named:
-        chosen = [ports.named(name) for name in named]
+        chosen = _find_named(named, path, reporter)
     else:
         chosen = _require_boards(path, discover(path, reporter), want_all, suggests_all)
     if pick:
@@ -54,9 +54,30 @@ def choose_if_any(
     named: list[str] | None, path: str | PathLike[str], reporter: Reporter
 ) -> list[Port]:
     """Like `choose`, but return the ports of all boards, of which there may be none."""
-    chosen = [ports.named(name) for name in named] if named else discover(path, reporter)
+    chosen = _find_named(named, path, reporter) if named else discover(path, reporter)
     _confirm_unknown(chosen, reporter)
     return chosen
+
+
+def _find_named(names: list[str], path: str | PathLike[str], reporter: Reporter) -> list[Port]:
+    if not all(ports.named(name).identity for name in names):
+        _wait_for_restarts(path, reporter)
+    return [ports.named(name) for name in names]
+
+
+def _wait_for_restarts(path: str | PathLike[str], reporter: Reporter) -> None:
+    """Wait for the absent boards with native USB. Restarting and unplugged ones look the same."""
+    native = [board for board in _boards_in(path) if vanishes_at_reset(board.usb)]
+    present = ports.locate([board.usb for board in native]).values()
+    absent = [board for board in native if board.usb not in present and not board.may_be_silent]
+    if absent:
+        labels = ", ".join(board.label for board in absent)
+        reporter.show(f"not on USB: {labels}. Waiting up to {RETURN_S} s, in case of a restart")
+        ports.wait_for([board.usb for board in absent])
+
+
+def _boards_in(path: str | PathLike[str]) -> list[BoardEntry]:
+    return ClusterConfig.load(path).boards if pathlib.Path(path).exists() else []
 
 
 def _require_boards(
@@ -82,6 +103,7 @@ def _require_boards(
 
 def discover(path: str | PathLike[str], reporter: Reporter) -> list[Port]:
     """Return the ports that may have boards. Mark those that the cluster file at `path` lacks."""
+    _wait_for_restarts(path, reporter)
     found, left_out = _sort_ports(path)
     for port in left_out:
         reporter.info(port.name, f"left out, because it is a {port.product!r}")
@@ -99,14 +121,14 @@ def left_out_text(path: str | PathLike[str]) -> str:
 
 def _sort_ports(path: str | PathLike[str]) -> tuple[list[Port], list[Port]]:
     """Return (the ports that may have boards, the ports of devices that are known not to be)."""
-    boards = ClusterConfig.load(path).boards if pathlib.Path(path).exists() else []
-    recorded = ports.locate([board.usb for board in boards])
+    boards = _boards_in(path)
+    recorded = {board.usb for board in boards}
     # On native USB, the serial number is the MAC address.
     addresses = {board.mac for board in boards}
 
     present = ports.find(with_other_products=True)
     for port in present:
-        port.is_unknown = port.name not in recorded and port.serial_number not in addresses
+        port.is_unknown = port.identity not in recorded and port.serial_number not in addresses
     left_out = [port for port in present if port.is_unknown and port.is_other_product]
     return [port for port in present if port not in left_out], left_out
 

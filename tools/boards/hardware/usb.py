@@ -44,7 +44,7 @@ class SerialUsb:
         return build.modules()
 
     def link_ports(self, cluster: ClusterConfig) -> Collection[str]:
-        return locate([board.usb for board in cluster.usb_nodes]).keys()
+        return locate([board.usb for board in cluster.usb_nodes]).values()
 
     def find_nodes(self, ports: Iterable[Port], cluster: ClusterConfig) -> dict[Port, int]:
         return cable.find_nodes(ports, cluster)

@@ -174,7 +174,7 @@ class Heard:
 
     Attributes:
         error: Why the link has failed, or "".
-        link_ports: The ports through which the link may have gone.
+        link_ports: The identities of the ports through which the link may have gone.
         via: The cluster file with the ports of nodes that have moved, if the link needed those.
         has_leader: Whether a leader was heard.
         members: The ids of its voters and learners, according to any node.

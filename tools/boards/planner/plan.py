@@ -327,7 +327,7 @@ def _doubts_about_new_ids(
     # At a recorded port, a new board may have taken the place of a node. Silence is then expected.
     ready = [entry for entry in old.boards if entry.is_ready]
     macs = {board.mac for board in survey.boards}
-    other_ports = heard.link_ports - {board.port.name for board in survey.boards}
+    other_ports = heard.link_ports - {board.port.identity for board in survey.boards}
     expects_answer = other_ports or any(e.role == COLLECTOR or e.mac in macs for e in ready)
     if heard.members or not old.nodes:
         return (), ()

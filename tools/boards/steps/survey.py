@@ -16,7 +16,6 @@ from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.operations.members import heard_by_leader, known_members
 from raftnow.host_ui.client.tracebacks import safe_traceback
 from raftnow.host_ui.client.usb.port_record import Port
-from raftnow.host_ui.client.usb.ports import identity_of
 from raftnow.raft.wire.message import REMOVED, VOTER
 from raftnow.tools.app import packing
 from raftnow.tools.boards import BoardError, installation
@@ -66,7 +65,7 @@ def listen(
     """
     heard = _listen_through(session, cluster, for_rebuild)
     if not heard.running:
-        untried = [port for port in ports if port.name not in heard.link_ports]
+        untried = [port for port in ports if port.identity not in heard.link_ports]
         if moved := session.usb.find_nodes(untried, cluster):
             via = _with_ports(cluster, moved)
             heard = replace(_listen_through(session, via, for_rebuild), via=via)
@@ -79,7 +78,7 @@ def listen(
 def _with_ports(cluster: ClusterConfig, nodes: dict[Port, int]) -> ClusterConfig:
     """Return a copy of `cluster` for a link, which may also go through {port: node id}."""
     entries = [
-        BoardEntry(port.mac, NODE, node, is_ready=True, usb=identity_of(port.name))
+        BoardEntry(port.mac, NODE, node, is_ready=True, usb=port.identity)
         for port, node in nodes.items()
     ]
     # With a path, the link would read the ports from the file again.

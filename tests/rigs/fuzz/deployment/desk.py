@@ -73,10 +73,10 @@ class Sockets(SimulatedUsb):
         answers = node and node.alive and node.config.secret == cluster.secret
         return config_of(node.board)["id"] if node and answers else 0
 
-    def identify(self, port: str, cluster: ClusterConfig) -> int:
-        if node := self.node_at(port, cluster):
+    def identify(self, port: Port, cluster: ClusterConfig) -> int:
+        if node := self.node_at(port.name, cluster):
             return node
-        raise BoardError(cable.no_answer_text(port))
+        raise BoardError(cable.no_answer_text(port.name))
 
     def link_ports(self, cluster: ClusterConfig) -> Collection[str]:
         return SerialUsb().link_ports(cluster)
@@ -90,12 +90,13 @@ class _UsbServer:
 
     address = _USB_LINK
     crashes = ()
+    has_leader = False  # This link is never too slow, so nothing asks.
 
     def __init__(self, sockets: Sockets, cluster: ClusterConfig) -> None:
         self.report = self
         self.cluster = cluster
         self._sockets = sockets
-        self._ports = sockets.link_ports(cluster)
+        self._ports = ports.locate(sockets.link_ports(cluster))
 
     @property
     def serial_port(self) -> str:
