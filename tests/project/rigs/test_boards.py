@@ -8,6 +8,7 @@ import shutil
 import socket
 import subprocess
 import sys
+import threading
 
 import pytest
 
@@ -17,6 +18,7 @@ from raftnow.tools.build import ROOT
 from tests.rigs.blank import shell, tour
 from tests.rigs.blank.boards import BlankBoards
 from tests.rigs.blank.redirect import UDP_PORT_FILE
+from tests.rigs.simulated_time import clock
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 
@@ -210,6 +212,62 @@ def test_the_tour_flashes_the_boards_and_survives_a_failover_beside_a_demo(tmp_p
     assert "2 of 3 voters reachable" in output
     # The loss of a follower gives the same exit codes, but no election.
     assert int(re.findall(r"leads, term (\d+)", output)[-1]) > 1
+
+
+class Throttle:
+    """Makes the boards' clock `factor` times slower, as a busy computer does, but without load."""
+
+    def __init__(self, monkeypatch):
+        self.factor = 1
+        self._real_ns = clock._real_time.monotonic_ns
+        self._real_select = clock._real_select
+        self._read_ns = self._shown_ns = self._real_ns()
+        monkeypatch.setattr(clock._real_time, "monotonic_ns", self._monotonic_ns)
+        monkeypatch.setattr(clock, "_real_select", self._select)
+
+    def _monotonic_ns(self):
+        if threading.current_thread().name != "clock":
+            return self._real_ns()
+        now_ns = self._real_ns()
+        self._shown_ns += (now_ns - self._read_ns) // self.factor
+        self._read_ns = now_ns
+        return self._shown_ns
+
+    def _select(self, readers, writers, errors, seconds=None):
+        if seconds and threading.current_thread().name == "clock":
+            seconds *= self.factor
+        return self._real_select(readers, writers, errors, seconds)
+
+
+def run_on(boards, command):
+    environment = shell.environment(boards.directory)
+    return subprocess.run(
+        command.split(), env=environment, stdin=subprocess.DEVNULL, capture_output=True, text=True
+    )
+
+
+@pytest.mark.nightly
+@pytest.mark.needs("images")
+def test_slow_boards_are_healthy_and_stopped_boards_give_an_error(monkeypatch):
+    throttle = Throttle(monkeypatch)
+    with shell._running_boards(3) as boards:
+        assert run_on(boards, "raftnow flash --all --yes").returncode == 0
+
+        throttle.factor = 16
+        slow = run_on(boards, "raftnow status")
+        with boards._lock:  # That stops their clock.
+            stopped = [run_on(boards, command) for command in ("raftnow status", "boards")]
+
+    assert slow.stdout.startswith("healthy: "), slow.stdout + slow.stderr
+    assert [done.returncode for done in stopped] == [1, 1]
+    assert "the virtual boards have stopped" in stopped[1].stderr
+
+
+def test_names_instead_of_a_number_of_boards_get_advice():
+    done = subprocess.run([*MAKE_BOARDS, "--nodes=hall,shed"], cwd=ROOT, capture_output=True)
+
+    assert done.returncode == 1
+    assert b"raftnow flash --name NAME" in done.stderr
 
 
 @pytest.mark.parametrize(

@@ -23,7 +23,7 @@ def test_a_busy_computer_is_named_once():
     with simulated_time() as clock:
         (warning,) = warnings_in_30_s(clock, lambda boards_s: 2 * boards_s)
 
-    assert "the radio is not to blame" in warning
+    assert "they only take longer" in warning
     assert "50%" in warning
 
 

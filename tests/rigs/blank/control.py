@@ -2,15 +2,18 @@
 
 import contextlib
 import json
+import select
 import socket
 from collections.abc import Callable
 from pathlib import Path
 from typing import NamedTuple
 
+from raftnow.host_ui.client.errors import UserError
 from tests.rigs.simulated_time.clock import NEVER
 
 _SOCKET = "control"
 _DATAGRAM_BYTES = 65536
+_ANSWER_S = 10  # of the boards' time
 
 
 class BoardState(NamedTuple):
@@ -28,6 +31,8 @@ def request(folder: Path, *action: str | float) -> list[BoardState]:
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as client:
         client.bind("")  # Linux chooses an address for the response.
         client.sendto(json.dumps(action).encode(), str(folder / _SOCKET))
+        if not any(select.select([client], [], [], _ANSWER_S)):
+            raise UserError("the virtual boards have stopped: type 'exit', and start them again")
         return [BoardState(*fields) for fields in json.loads(client.recv(_DATAGRAM_BYTES))]
 
 

@@ -12,7 +12,7 @@ _SPEED_MIN = 0.7
 _REPEAT_S = 60
 _WARNING = """
 boards: the virtual boards run at {speed:.0%} of their speed. A self-test slows them by itself.
-If nodes seem silent or frames are rejected, the radio is not to blame: close other programs."""
+Commands count the boards' time, so they only take longer. To speed up, close other programs."""
 
 
 class PaceMonitor:

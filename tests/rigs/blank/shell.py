@@ -11,7 +11,9 @@ import termios
 from collections.abc import Iterator
 from pathlib import Path
 
+from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.text.printing import echo
+from raftnow.raft.wire.configuration import NODES_MAX
 from raftnow.tools.build import ROOT
 from raftnow.tools.cli.common import has_screen, progress
 from tests.rigs.blank import tour
@@ -37,6 +39,16 @@ To type the commands yourself, run 'make boards' in a terminal.
 _PRETENDED = """\
 What is pretended: the real esptool writes the image, but no chip executes it.
 Each board runs raftnow on MicroPython's Unix port, with a simulated radio."""
+
+
+def parse_count(nodes: str) -> int:
+    """Return the number of boards that the option NODES asks for. Raises UserError."""
+    if not (nodes.isdecimal() and 1 <= int(nodes) <= NODES_MAX):
+        raise UserError(
+            f"give NODES a number from 1 to {NODES_MAX}. Blank boards have no names: in the shell,"
+            " run 'make flash', and then 'raftnow flash --name NAME --port PORT' for each"
+        )
+    return int(nodes)
 
 
 def welcome(nodes: int) -> str:
