@@ -371,3 +371,18 @@ def test_demoted_node_stays_a_learner():
     cluster.run(2000)
 
     assert node_id in cluster.leader().status().learners
+
+
+def test_only_a_node_that_is_no_voter_may_start_without_a_vote():
+    cluster = Cluster()
+    cluster.run(1000)
+    node_id = cluster.follower_id()
+    cluster.settings = Settings(vote=False)
+
+    raises(ValueError, RawNode, 1, (1, 2, 3), History(), cluster.settings)
+    raises(ValueError, cluster.start, node_id)
+
+    cluster.leader().change_member(node_id, LEARNER)
+    cluster.run(1000)
+    cluster.start(node_id)
+    assert node_id in cluster.nodes[node_id].status().learners
