@@ -138,6 +138,12 @@ DIM = "pump.value(30000)\nawait asyncio.sleep(1.5)"
 WAIT = "await asyncio.sleep(1)\n"
 TOGGLE = "for _ in range(30):\n    pump.value(not pump.value())\n    await asyncio.sleep(0.05)"
 PULSE = "def pulse(pin): Pin(pin, Pin.OUT).on(); time.sleep_ms(15); Pin(pin).off()\n"
+DRIVER = """\
+class Motor:
+    def __init__(self, pin): self.pwm = PWM(Pin(pin), freq=1000, duty_u16=0)
+    def speed(self, percent): self.pwm.duty_u16(655 * percent)
+"""
+DRIVE = "motor.speed(60)\nawait asyncio.sleep(1.5)"
 WRITE = f"bus.writeto({ADDRESS}, bytes([%d]))"
 RECIPES = {
     "relay": Recipe(Relay, PIN, RUN),
@@ -147,6 +153,9 @@ RECIPES = {
     "motor": Recipe(Motor, declare("PWM(4, freq=1000, duty_u16=0)"), DIM),
     "active-low motor": Recipe(
         ActiveLowMotor, declare("PWM(26, freq=1000, duty_u16=0, invert=True)"), DIM
+    ),
+    "driver with its own PWM": Recipe(
+        Motor, DRIVER + "motor = Motor(4)\n" + declare("motor.pwm"), DRIVE
     ),
     "slow valve": Recipe(SlowValve, PIN, WAIT + RUN),
     "pulsed driver": Recipe(PulsedDriver, PIN, "await asyncio.sleep(0.5)\n" + TOGGLE),
@@ -166,6 +175,7 @@ RECIPES = {
 MISTAKES = {
     "pulsed driver without a wait": Recipe(PulsedDriver, PIN, TOGGLE),
     "slow valve without a wait": Recipe(SlowValve, PIN, RUN),
+    "declared pin under a driver's PWM": Recipe(Motor, DRIVER + PIN + "\nmotor = Motor(4)", DRIVE),
     "declared servo": Recipe(
         Servo,
         declare("PWM(4, freq=50, duty_u16=0)"),
@@ -230,6 +240,14 @@ def test_mistake_that_the_guide_names_leaves_two_devices_on(name, app_file):
 
     with pytest.raises(SimulationFailure, match="is not always true"), house.sim:
         house.release_lose_and_push()
+
+
+@pytest.mark.costly
+def test_pin_that_is_declared_under_a_drivers_pwm_gets_a_warning_even_without_a_fault(app_file):
+    house = House(MISTAKES["declared pin under a driver's PWM"], app_file)
+
+    with pytest.warns(UserWarning, match="because a PWM has taken it"), house.sim:
+        house.next_active()
 
 
 @pytest.mark.parametrize("name", ["servo", "latching relay", "device on a bus"])

@@ -72,6 +72,10 @@ def run_to_its_end(app):
             "button.irq(lambda pin: cluster.set('rang', True))",
             "`cluster.set(...)` does nothing here: use `asyncio.create_task(cluster.set(...))`",
         ),
+        (
+            "def wait(): asyncio.sleep_ms(5)",
+            "`asyncio.sleep_ms(...)` does nothing here: use `time.sleep_ms(...)`",
+        ),
         ("button.irq(handler=lambda pin: fail())", "`fail(...)` does nothing here"),
         ("Timer(0).init(period=9, callback=lambda _: cluster.add(1))", "`cluster.add(...)` does"),
         ("Timer(0, period=9, callback=ring)", "`ring` is an `async def`, so as a handler it"),

@@ -324,6 +324,11 @@ def test_cpu_frequency_that_stops_the_radio_gets_a_warning_and_fails(output, chi
         ("Pin(46, Pin.IN, Pin.PULL_UP)", "ESP32-S3", "ESP32-S2", "pin 46 has no pull-up"),
         ("Pin(9, Pin.OUT)", "ESP32-C3", "ESP32", "pin 9 is wired to the flash on most boards"),
         ("Pin(12, Pin.OUT)", "ESP32", "ESP32-C3", "pin 12 is wired to the flash on most boards"),
+        ("Pin(1, Pin.OUT)", "ESP32-C3", "ESP32", "pin 1 carries the USB link"),
+        ("machine.UART(1, rx=3)", "ESP32-S3", "ESP32", "pin 3 carries the USB link"),
+        ("machine.UART(0, 9600)", "ESP32-C3", "ESP32", "UART(0) carries the USB link"),
+        ("machine.I2C(0)", "ESP32", "ESP32-S2", "pin 19 carries the USB link"),
+        ("machine.PWM(20)", "ESP32-C3", "ESP32-S3", "pin 20 carries the USB link"),
     ],
 )
 def test_doubtful_use_of_a_pin_gets_one_warning(output, call, has_it, lacks_it, warning):
@@ -337,7 +342,22 @@ def test_doubtful_use_of_a_pin_gets_one_warning(output, call, has_it, lacks_it, 
     assert [str(each.message) for each in issued] == [line]
 
 
+@pytest.mark.parametrize(
+    "call, warning",
+    [
+        ("machine.ADC(19)", "pin 19 carries the USB link"),
+        ("Pin(4, Pin.OUT, value=0, hold=True)", "pin 4 ignores all writes after `hold=True`"),
+        ("machine.PWM(4); Pin(4).off()", "pin 4 ignores its Pin, because a PWM"),
+        ("machine.PWM(4).deinit(); Pin(4, value=1)", "pin 4 ignores its Pin, because a PWM"),
+    ],
+)
+def test_use_of_a_pin_that_differs_on_a_board_gets_a_warning(output, call, warning):
+    with pytest.warns(UserWarning, match=warning):
+        output(call, on_chip("ESP32-S3"))
+
+
 @pytest.mark.parametrize("clock", ["time.ticks_us", "time.time_ns"])
+@pytest.mark.filterwarnings("ignore:.*ticks wrap")
 def test_clock_advances_between_any_two_readings(output, clock):
     assert output(f"print({clock}() < {clock}())") == ["True"]
 

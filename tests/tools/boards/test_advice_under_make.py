@@ -11,6 +11,7 @@ from raftnow.tools.boards import BoardError
 from raftnow.tools.boards.reporter import ConsoleReporter
 from raftnow.tools.build import ROOT
 from raftnow.tools.cli.common import progress
+from tests.support.cli import output_of
 
 
 @pytest.mark.needs("make")
@@ -47,3 +48,11 @@ def test_make_expands_the_tilde_that_zsh_leaves(target):
     make = "make", "--dry-run", target, "APP=~/my app.py", "HOME=/my home"
 
     assert '--app "/my home/my app.py"' in subprocess.check_output(make, cwd=ROOT, text=True)
+
+
+def test_viewer_without_a_cluster_names_the_targets_that_need_no_hardware(tmp_path, monkeypatch):
+    monkeypatch.setenv("RAFTNOW_MAKE", "build/venv/bin")
+
+    output = output_of("viewer", "--cluster", tmp_path / "cluster.toml", code=1)
+
+    assert "'make demo' or 'make boards'" in output

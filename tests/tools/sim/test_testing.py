@@ -1,6 +1,7 @@
 """raftnow.testing, used as its users do."""
 
 import re
+import textwrap
 import traceback
 
 import pytest
@@ -304,3 +305,32 @@ def test_store_that_boards_cannot_have_is_rejected(app):
     with pytest.raises(ValueError, match=why):
         Simulation(app("pass"), bytes_max=20_000)
     assert why in output_of("demo", "--plain", "--port", 0, "--bytes-max", 0, code=1)
+
+
+SHOWS_TEXT = """\
+import framebuf
+from machine import I2C
+await cluster.update({"mode": "heating"})
+for number in range(5):
+    await cluster.set("note %d" % number, 100 * "x")
+bus, pixels = I2C(0), bytearray(1024)
+framebuf.FrameBuffer(pixels, 128, 64, framebuf.MONO_VLSB).text("Temp: 21.5 C", 3, 10)
+for command in 0x20, 0, 0x8D, 0x14, 0xA1, 0xC8, 0xAF, 0x21, 0, 127, 0x22, 0, 7:
+    bus.writeto(0x3C, bytes([0x80, command]))
+bus.writevto(0x3C, [b"@", pixels])
+await asyncio.sleep(60)
+"""
+
+
+@pytest.mark.parametrize("method", ["run_until", "always"])
+def test_false_condition_shows_the_store_and_the_display_shortened(app_file, method):
+    app = app_file(_HEAD + textwrap.indent(SHOWS_TEXT, "    "))
+
+    with pytest.raises(SimulationFailure) as raised, Simulation(app, nodes=1) as sim:
+        sim.run_until(lambda: sim.nodes[0].displays("Temp"))
+        getattr(sim, method)(lambda: sim.get("mode") == "heat")
+
+    _, store, display = str(raised.value).splitlines()
+    assert store.startswith("  the store: {'mode': 'heating', 'note 0': 'xx")
+    assert store.endswith("x...")
+    assert display.endswith(": ['Temp: 21.5 C']")
