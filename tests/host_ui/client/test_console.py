@@ -13,6 +13,7 @@ SUPERVISOR = "raftnow/firmware/board/supervisor.py"
 RADIO = "raftnow/firmware/board/espnow.py"
 STORE = "raftnow/firmware/api/store.py"
 UP = "raftnow: node 1, up\n"
+NO_VOTE = "raftnow: this node does not vote until the leader admits it: "
 
 
 @pytest.fixture(autouse=True)
@@ -95,6 +96,8 @@ def test_other_firmware_an_app_and_our_own_commands_are_not_our_crash(printed):
         ("csum err:0x5a!=0x7e", "csum err"),
         ("E (613) boot: No bootable app partitions in the partition table", "No bootable app"),
         ("rst:0x1 (POWERON_RESET),boot:0x7 (DOWNLOAD_BOOT(UART0/UART1))", "DOWNLOAD_BOOT"),
+        (NO_VOTE + "the record at byte 20 of sector 3 is damaged", "sector 3 is damaged"),
+        (NO_VOTE + "the journal is empty, but this node has joined before", "journal is empty"),
         ("Saved PC:0x42041a2c", "Saved PC:0x42041a2c"),
         ("ESP_ERROR_CHECK failed: esp_err_t 0x101 (ESP_ERR_NO_MEM) at 0x4202c3d4", "ERR_NO_MEM"),
     ],

@@ -62,7 +62,7 @@ def needs_push(app: Path, file: Path, flashed: Flashed, verdict: Verdict, say: S
         raise UserError(f"{app} is flashed, but fails: {texts[0]}. See {logs}")
     if ending := nodes.intersection(verdict.not_running):
         where = node_names(ending, 0, cluster.names)
-        raise UserError(f"{app} is flashed, but keeps ending on {where}: see {logs}")
+        raise UserError(f"{app} is flashed, but does not keep running on {where}: see {logs}")
     return False
 
 

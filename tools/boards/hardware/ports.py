@@ -72,7 +72,7 @@ def _wait_for_restarts(path: str | PathLike[str], reporter: Reporter) -> None:
     absent = [board for board in native if board.usb not in present and not board.may_be_silent]
     if absent:
         labels = ", ".join(board.label for board in absent)
-        reporter.show(f"not on USB: {labels}. Waiting up to {RETURN_S} s, in case of a restart")
+        reporter.show(f"waiting up to {RETURN_S} s for the port of {labels}, in case of a restart")
         ports.wait_for([board.usb for board in absent])
 
 

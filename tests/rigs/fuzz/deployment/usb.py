@@ -19,9 +19,9 @@ from typing import Any, Self, cast
 from raftnow.firmware.flash.ring_storage import SECTOR
 from raftnow.host_ui.client.config.cluster_config import NODE, ClusterConfig
 from raftnow.host_ui.client.usb.port_record import Port
-from raftnow.host_ui.client.usb.ports import gone_text
+from raftnow.host_ui.client.usb.ports import PortGone
 from raftnow.tools.board_sim.app_node import BOOT_MS
-from raftnow.tools.boards import BoardError, installation
+from raftnow.tools.boards import installation
 from raftnow.tools.boards.hardware import provision
 from raftnow.tools.boards.hardware.serial import NotRunning
 from raftnow.tools.boards.interfaces import Contents, Say
@@ -81,7 +81,7 @@ class SimulatedUsb:
         if self.cable_lasts:
             self.cable_lasts -= 1
             if not self.cable_lasts:
-                raise BoardError(gone_text("its port"))
+                raise PortGone("its port")
 
     def repl(self, port: Port) -> "SimulatedRepl":
         return SimulatedRepl(self, self.board_at(port))
