@@ -241,9 +241,8 @@ class Throttle:
 
 def run_on(boards, command):
     environment = shell.environment(boards.directory)
-    return subprocess.run(
-        command.split(), env=environment, stdin=subprocess.DEVNULL, capture_output=True, text=True
-    )
+    options = {"stdin": subprocess.DEVNULL, "capture_output": True, "text": True}
+    return subprocess.run(command.split(), env=environment, timeout=1800, **options)
 
 
 @pytest.mark.nightly
@@ -260,6 +259,7 @@ def test_slow_boards_are_healthy_and_stopped_boards_give_an_error(monkeypatch):
 
     assert slow.stdout.startswith("healthy: "), slow.stdout + slow.stderr
     assert [done.returncode for done in stopped] == [1, 1]
+    assert "Traceback" not in stopped[0].stderr
     assert "the virtual boards have stopped" in stopped[1].stderr
 
 
