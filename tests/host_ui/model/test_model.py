@@ -312,7 +312,7 @@ def test_each_committed_entry_is_an_event(source):
         (COMMAND, set_command(1, 34), "[1] = 34"),
         (COMMAND, cas_command("lamp", None, True), "lamp = true"),
         (COMMAND, add_command("guests", 2), "guests += 2"),
-        (COMMAND, update_command({"a": None, "b": 1}), "delete a and 1 more"),
+        (COMMAND, update_command({"a": None, "b": 1}), "delete a and 1 more key"),
         (COMMAND, set_command("note", "\n" + "x" * 40), "note = \\n" + "x" * 14 + "…"),
         (NOOP, b"", "new leader"),
     ],

@@ -4,8 +4,8 @@ from itertools import count
 from types import SimpleNamespace
 
 import pytest
-from PyQt6.QtCore import QPointF, QSettings, QSize, Qt
-from PyQt6.QtGui import QFontDatabase
+from PyQt6.QtCore import QPoint, QPointF, QSettings, QSize, Qt
+from PyQt6.QtGui import QFontDatabase, QWheelEvent
 from PyQt6.QtWidgets import QApplication, QLabel, QPushButton, QToolButton
 
 from raftnow.firmware.store.kvstore import set_command
@@ -381,6 +381,16 @@ def test_each_key_is_typed_as_it_is_shown_and_no_two_look_the_same(window, clust
         submit(window, qtbot, "set", head, value)
 
     qtbot.waitUntil(lambda: [line.cells[0].text for line in store.lines] == list("012345678"))
+
+
+def test_mouse_wheel_does_not_turn_set_into_delete(window):
+    what = window.panels.form.what
+    keys = Qt.MouseButton.NoButton, Qt.KeyboardModifier.NoModifier
+    for _ in range(what.count()):
+        turn = QPointF(), QPointF(), QPoint(), QPoint(0, -120)
+        QApplication.sendEvent(what, QWheelEvent(*turn, *keys, Qt.ScrollPhase.NoScrollPhase, False))
+
+    assert what.currentData() == "set"
 
 
 def test_form_does_not_send_the_deletion_of_a_missing_key(window):

@@ -98,7 +98,7 @@ def test_figure_8_from_a_new_game_to_e(student):
     assert not student.window.panels.log_note.isVisible()
 
     bring_back_node_5(student)
-    student.steps_until("a no", lambda: "my log is newer" in student.texts())
+    student.steps_until("a no", lambda: "my log is more up to date" in student.texts())
     student.pause_or_play()
 
     student.sees("another leader", student.leaders)

@@ -56,7 +56,7 @@ def check_window(window, state=None):
     window.tick()
     state = state or player.run.runner.world.find(Truth).at(player.at_ms)
     if window.panels.logs.isVisible():
-        check_log(read_log(window.panels.logs), state, "basics" in window._shows)
+        check_log(read_log(window.panels.logs), state, "progress" in window._shows)
     check_cards(read_cards(window.topology), state, player.at_ms, window._shows)
 
 

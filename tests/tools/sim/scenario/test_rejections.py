@@ -43,7 +43,7 @@ def event_texts(player):
         (
             ["partition 5 | 1 2 3 4", "append 1 x=1", 50, "heal", "timeout 5", 25],
             2,
-            "no to node 5: my log is newer",
+            "no to node 5: my log is more up to date",
         ),
         (
             ["partition 1 | 2 3 4 5", "timeout 2", 70, "crash 2", "heal", "append 1 x=1", 25],
@@ -147,7 +147,7 @@ def is_true(why, request, voter, player):
         "my term is higher": voter.term > request.term,
         "I voted for myself": has_voted_in_term and voter.vote == voter.node_id,
         f"I voted for node {voter.vote}": has_voted_in_term,
-        "my log is newer": own_end > (request.last_term, request.last_index),
+        "my log is more up to date": own_end > (request.last_term, request.last_index),
     }[why]
 
 
