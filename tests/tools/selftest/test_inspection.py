@@ -30,7 +30,7 @@ def test_each_time_is_measured_unless_its_step_fails(monkeypatch):
     assert "at 240 MHz, MicroPython v1." in chip.figure
     assert work.figure.endswith(" ms")
     assert flash.figure.startswith("20 ms, ")
-    assert heap.figure.startswith("left out: the board: ZeroDivisionError")
+    assert heap.figure.startswith("left out: ZeroDivisionError")
     labels = [row.name for row in found.details if row.model.endswith(" ms")]
     assert len(set(labels)) == len(labels)
     for work in "leader: step", "leader: in Ack", "follower: out Ack", "follower: collect":
