@@ -7,8 +7,14 @@ from typing import NamedTuple
 
 import pytest
 
-from raftnow.host_ui.model.history.marks import ENTRY, RESULT, WRITE
-from raftnow.host_ui.model.presentation.lessons import LESSONS, Lesson
+from raftnow.host_ui.model.history.marks import ACK, ENTRY, RESULT, WRITE
+from raftnow.host_ui.model.presentation.lessons import (
+    FREE_PLAY,
+    FREE_TOPICS,
+    LESSONS,
+    Lesson,
+    topics_after_take_over,
+)
 from raftnow.host_ui.model.presentation.scenario_player import FLIGHT_MS, ScenarioPlayer
 from raftnow.host_ui.model.presentation.scene import Scene, scene_of
 from raftnow.raft.wire.message import FIRST_CLIENT_ID
@@ -103,7 +109,7 @@ def test_ring_refills_only_for_a_message_a_campaign_or_a_restart(name):
 
 @every_lesson
 @pytest.mark.costly(fast_cases=2)
-def test_broadcast_is_drawn_towards_every_other_node_and_crosses_no_wall(name):
+def test_broadcast_is_drawn_towards_every_other_node_and_is_lost_at_a_wall(name):
     broadcast_count = 0
     for still in film_of(name):
         scene = still.scene
@@ -134,3 +140,37 @@ def test_client_of_the_leader_that_is_cut_off_sends_once_and_gets_no_result():
     client = FIRST_CLIENT_ID
     assert list(frames.values()) == [(WRITE, client, 1), (WRITE, client, 3), (RESULT, 3, client)]
     assert any(flight.mark.kind == ENTRY and flight.is_lost for flight in flights)
+
+
+def flights_during(player: ScenarioPlayer, shows, ms: int):
+    for _ in range(ms):
+        player.run.run_to(int(player.at_ms) + 1)
+        player.go_live()
+        yield from scene_of(player.moment(), shows=shows).flights
+
+
+def test_free_play_draws_repeated_acks_but_nothing_towards_a_wall_or_a_crashed_node():
+    player = ScenarioPlayer(run_scenario(FREE_PLAY))
+    player.go_live()
+    player.act("crash 2")
+    player.act("partition 1 2 3 | 4 5")
+
+    flights = list(flights_during(player, FREE_TOPICS, 100))
+
+    assert {flight.dst for flight in flights if flight.mark.dst is None} == {3}
+    assert any(flight.mark.is_repeated for flight in flights)
+
+
+@pytest.mark.costly
+def test_game_after_a_first_lesson_draws_an_ack_that_replaces_a_lost_one():
+    lesson = ScenarioPlayer(run_scenario("one_write"))
+    lesson.go_live()
+    player = ScenarioPlayer(lesson.fork())
+    player.go_live()
+    player.act("drop next Ack 2 -> 1")
+    player.act("append 1 x=1")
+
+    flights = flights_during(player, topics_after_take_over(player.run.shows), 200)
+
+    acks = {f.mark.number: f.is_lost for f in flights if (f.mark.kind, f.src) == (ACK, 2)}
+    assert list(acks.values()) == [True, False]
