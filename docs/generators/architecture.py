@@ -7,10 +7,10 @@ from pathlib import Path
 from typing import NamedTuple
 
 from docs.generators.markup import table
-from raftnow.tools.build import ROOT, firmware_files
+from raftnow.tools.build import FOLDERS, HOST_FOLDERS, ROOT, firmware_files
 
 DOCUMENT = ROOT / "ARCHITECTURE.md"
-_FOLDERS = ("raft", "firmware", "collector", "host_ui", "tools", "tests")
+_FOLDERS = (*FOLDERS, *HOST_FOLDERS, "tests")
 _COLUMNS = ("board", "host", "tests")
 
 # How much a part is needed, and how far it has been tried. The document explains these words.

@@ -25,7 +25,7 @@ from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.host_ui.client.connection import transport
 from raftnow.host_ui.client.operations import members
 from raftnow.host_ui.model.history.recording import Note, RecordingWriter, header, pack
-from raftnow.tools.build import ROOT
+from raftnow.tools.build import HOST_FOLDERS, ROOT
 from raftnow.tools.cli import apps, faults, store, view
 from raftnow.tools.cli import common as commands
 from raftnow.tools.cli import main as cli
@@ -293,7 +293,7 @@ def test_leading_zero_or_decimal_comma_does_not_decide_the_type_of_a_new_key(gar
 def test_host_code_names_the_encoding_of_every_text_file():
     """The default on Windows is a code page that lacks most characters."""
     call_without_encoding = r"\.read_text\(\)|\.write_text\((?!.*utf-8)"
-    for folder in ("host_ui", "tools"):
+    for folder in HOST_FOLDERS:
         for path in (ROOT / folder).rglob("*.py"):
             assert not re.search(call_without_encoding, path.read_text("utf-8")), path
 

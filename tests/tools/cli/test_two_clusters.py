@@ -13,7 +13,7 @@ from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.host_ui.client.connection.link import Link
 from raftnow.host_ui.client.text.advice import command_line
 from raftnow.tools.boards.reporter import ConsoleReporter
-from raftnow.tools.build import ROOT
+from raftnow.tools.build import HOST_FOLDERS, ROOT
 from raftnow.tools.cli import common
 from raftnow.tools.image import firmware
 from tests.rigs.common.advice import ADVICE
@@ -56,7 +56,7 @@ def misplaced_advice(node: ast.AST, is_at_import: bool = True) -> list[int]:
 
 @pytest.mark.slow
 def test_every_message_gets_its_commands_from_one_place():
-    paths = {*ROOT.glob("tools/**/*.py"), *ROOT.glob("host_ui/**/*.py")}
+    paths = {path for folder in HOST_FOLDERS for path in (ROOT / folder).rglob("*.py")}
     paths -= {ROOT / name for name in NOT_PRINTED_BY_A_COMMAND}
 
     found = {path: misplaced_advice(ast.parse(path.read_bytes())) for path in paths}

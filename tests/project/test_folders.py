@@ -1,0 +1,56 @@
+"""Each list of our top-level folders is complete. A tool would skip a missing one in silence."""
+
+import json
+import re
+import tomllib
+
+from raftnow.tools.build import FOLDERS, HOST_FOLDERS, ROOT
+
+PACKAGES = {*FOLDERS, *HOST_FOLDERS}
+
+
+def toml_of(name):
+    return tomllib.loads((ROOT / name).read_text())
+
+
+def packages_among(names):
+    """Return the subpackages of raftnow that `names` list whole, like `raftnow/raft`."""
+    return {re.sub(r"^raftnow[./]", "", name) for name in names} & PACKAGES
+
+
+def test_top_level_packages_and_their_links_are_those_of_the_shared_list():
+    top_level = {path.parent.name for path in ROOT.glob("*/__init__.py")}
+    links = {path.name for path in (ROOT / "raftnow").iterdir() if path.is_symlink()}
+
+    assert top_level - {"raftnow", "tests"} == links == PACKAGES
+
+
+def test_wheel_and_coverage_have_every_package():
+    tool = toml_of("pyproject.toml")["tool"]
+    wheel = tool["hatch"]["build"]["targets"]["wheel"]
+
+    assert packages_among(wheel["only-include"]) == PACKAGES
+    assert packages_among(wheel["sources"].values()) == PACKAGES
+    assert packages_among(tool["coverage"]["run"]["source"]) == PACKAGES
+
+
+def test_type_checkers_see_every_package():
+    host = json.loads(re.sub(r"^ *//.*", "", (ROOT / "pyright-host.json").read_text(), flags=re.M))
+
+    assert packages_among(toml_of("pyproject.toml")["tool"]["pyright"]["include"]) == set(FOLDERS)
+    assert packages_among(host["include"]) == set(HOST_FOLDERS)
+
+
+def test_ruff_bans_the_top_level_name_of_every_package():
+    banned = toml_of(".ruff.toml")["lint"]["flake8-tidy-imports"]["banned-api"]
+
+    assert packages_among(banned) == PACKAGES
+
+
+def test_import_contracts_cover_every_package():
+    contracts = toml_of("tests/project/layers.toml")["tool"]["importlinter"]["contracts"]
+    layers = [".".join(layer.split(".")[:2]) for layer in contracts[0]["layers"]]
+    acyclic = [name for contract in contracts for name in contract.get("ancestors", ())]
+
+    assert packages_among(layers) == PACKAGES
+    assert packages_among(acyclic) >= set(HOST_FOLDERS)
