@@ -46,7 +46,7 @@ boards: $(VENV)/test.installed images $(if $(SCREEN),qt) ## open a shell with bl
 flash selftest collector viewer: export RAFTNOW_MAKE := $(BIN)
 
 # Follows a failure of `raftnow flash`, which knows nothing of virtual boards.
-SUGGEST_BOARDS := import sys; from raftnow.host_ui.client.usb import ports; \
+SUGGEST_BOARDS := import sys; from raftnow.client.usb import ports; \
 	sys.platform != "linux" or ports.find() or print("to try this without hardware: make boards", file=sys.stderr)
 OR_SUGGEST_BOARDS := || { code=$$?; $(BIN)/python -c '$(SUGGEST_BOARDS)'; exit $$code; }
 

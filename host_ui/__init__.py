@@ -1,1 +1,1 @@
-"""The host side: the client library, the model of a cluster, and the viewer."""
+"""What shows a cluster on a host: its model, the viewer, and events as text."""

@@ -6,8 +6,8 @@ import sys
 import time
 from collections.abc import Callable, Iterator
 
-from raftnow.host_ui.client.config.cluster_config import ClusterConfig
-from raftnow.host_ui.client.text.printing import echo, printable
+from raftnow.client.config.cluster_config import ClusterConfig
+from raftnow.client.text.printing import echo, printable
 from raftnow.host_ui.model.history.watch import POLL_S, Watch
 from raftnow.host_ui.model.state.events import Event
 from raftnow.host_ui.model.state.trace_checker import TraceChecker

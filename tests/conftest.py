@@ -13,7 +13,9 @@ if sys.platform == "win32":
     sys.exit("raftnow's own tests do not run on Windows: run 'make test' in WSL ('wsl --install')")
 
 # By default, pytest shows the values in a failed assertion only in test files, not in helpers.
-pytest.register_assert_rewrite("tests.firmware", "tests.host_ui", "tests.support", "tests.tools")
+pytest.register_assert_rewrite(
+    "tests.client", "tests.firmware", "tests.host_ui", "tests.support", "tests.tools"
+)
 
 from tests.rigs.unix_port import interpreter  # noqa: E402
 from tests.support.harness import marks, needs  # noqa: E402
@@ -91,7 +93,7 @@ def pytest_make_collect_report(collector):
 @pytest.fixture(autouse=True)
 def no_chosen_cluster(monkeypatch):
     """Forget the cluster of an earlier test's command, as a new process would."""
-    monkeypatch.setattr("raftnow.host_ui.client.text.advice._chosen_file", None)
+    monkeypatch.setattr("raftnow.client.text.advice._chosen_file", None)
 
 
 @pytest.fixture(autouse=True)

@@ -3,11 +3,11 @@
 cli/        the `raftnow` command
 connect.py  `raftnow.connect()`, for scripts on a host
 selftest/   tests flashed boards under faults
-boards/     works with real boards by USB
+flasher/    works with real boards by USB
 demo/       runs a simulated cluster in real time
 board_sim/  imitates a board, so that a simulated node can run an app
 sim/        simulates a cluster in virtual time
-cluster/    works with a running cluster by radio
+admin/      works with a running cluster by radio
 image/      builds a flash image
 app/        reads, checks and compiles a user's app
 rates.py    the radio's data rates

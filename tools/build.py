@@ -20,7 +20,7 @@ USER_DATA = platformdirs.user_data_path("raftnow")
 # DATA holds recordings, images and other downloads. In a clone, `make clean` deletes it.
 DATA = ROOT / "build" if (ROOT / "Makefile").exists() else USER_DATA
 FOLDERS = ("raft", "firmware", "collector")  # folders with code for boards
-HOST_FOLDERS = ("host_ui", "tools")  # the other folders that are subpackages of raftnow
+HOST_FOLDERS = ("client", "host_ui", "tools")  # the other folders that are subpackages of raftnow
 # Boards do not get these files. Only type checkers need the interfaces, and only programs that use
 # the Raft core as a library need RawNode.
 HOST_ONLY = ("interfaces.py", "raw_node.py")

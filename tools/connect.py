@@ -5,13 +5,13 @@ import os
 from collections.abc import AsyncIterator
 from pathlib import Path
 
+from raftnow.client.config.cluster_config import PATH, ClusterConfig, check_owner
+from raftnow.client.connection.connection import Connection
+from raftnow.client.connection.link import Link
+from raftnow.client.errors import UserError
+from raftnow.client.operations.naming import resolve_node
+from raftnow.client.text.advice import command_line
 from raftnow.firmware.api.errors import Unavailable
-from raftnow.host_ui.client.config.cluster_config import PATH, ClusterConfig, check_owner
-from raftnow.host_ui.client.connection.connection import Connection
-from raftnow.host_ui.client.connection.link import Link
-from raftnow.host_ui.client.errors import UserError
-from raftnow.host_ui.client.operations.naming import resolve_node
-from raftnow.host_ui.client.text.advice import command_line
 from raftnow.tools.demo.running_demo import CLUSTER_FILE, is_running
 
 

@@ -50,23 +50,23 @@ PARTS = (
         ESSENTIAL,
         _EMULATOR,
         """
-        host_ui/__init__.py host_ui/client raftnow/_cryptolib.py tools/connect.py
-        tests/host_ui
+        client raftnow/_cryptolib.py tools/connect.py
+        tests/client
         """,
     ),
     Part(
         "The viewer and its model",
         ESSENTIAL,
         _EMULATOR,
-        "host_ui/model host_ui/viewer host_ui/watch.py tests/host_ui/model tests/host_ui/viewer",
+        "host_ui tests/host_ui",
     ),
     Part(
         "Building and flashing",
         ESSENTIAL,
         _EMULATOR,
         """
-        tools/build.py tools/rates.py tools/image tools/boards
-        tests/tools/image tests/tools/boards
+        tools/build.py tools/rates.py tools/image tools/flasher
+        tests/tools/image tests/tools/flasher
         """,
     ),
     Part(
@@ -74,8 +74,8 @@ PARTS = (
         BUILT_IN,
         _VIRTUAL,
         """
-        raftnow/__main__.py tools/__init__.py tools/cli tools/cluster
-        tests/tools/cli tests/tools/cluster
+        raftnow/__main__.py tools/__init__.py tools/cli tools/admin
+        tests/tools/cli tests/tools/admin
         """,
     ),
     Part(
@@ -83,9 +83,9 @@ PARTS = (
         BUILT_IN,
         _EMULATOR,
         """
-        firmware/board/usb_tap.py host_ui/client/usb
+        firmware/board/usb_tap.py client/usb
         tests/firmware/test_usb_tap.py tests/firmware/virtual/test_usb_link.py
-        tests/host_ui/client/test_usb_line.py
+        tests/client/test_usb_line.py
         """,
     ),
     Part(
@@ -103,10 +103,10 @@ PARTS = (
         BUILT_IN,
         _VIRTUAL,
         """
-        firmware/services host_ui/client/config/time_of_day.py
-        host_ui/client/operations/faults.py tools/cluster/saved_time.py
-        tests/firmware/services tests/host_ui/client/test_faults.py
-        tests/host_ui/client/test_time_of_day.py
+        firmware/services client/config/time_of_day.py
+        client/operations/faults.py tools/admin/saved_time.py
+        tests/firmware/services tests/client/test_faults.py
+        tests/client/test_time_of_day.py
         """,
     ),
     Part(
@@ -116,7 +116,7 @@ PARTS = (
         """
         firmware/api firmware/apps firmware/board/board_runner.py firmware/board/app_espnow.py
         firmware/board/app_mount.py firmware/board/app_time.py firmware/board/stopper.py
-        tools/app host_ui/client/status/app_status.py
+        tools/app client/status/app_status.py
         tests/firmware/api tests/firmware/apps tests/tools/app tests/examples
         """,
     ),
@@ -128,9 +128,9 @@ PARTS = (
         firmware/apps/settings.py
         firmware/apps/settings_files.py
         firmware/apps/settings_rollout.py
-        tools/cluster/settings.py
+        tools/admin/settings.py
         tests/firmware/simulated/test_settings.py tests/firmware/virtual/test_settings.py
-        tests/tools/cluster/test_settings.py
+        tests/tools/admin/test_settings.py
         """,
     ),
     Part(
@@ -152,15 +152,15 @@ PARTS = (
         """
         firmware/home_assistant
         firmware/config/gateway.py
-        host_ui/client/config/home_assistant.py
-        host_ui/client/status/home_assistant.py
+        client/config/home_assistant.py
+        client/status/home_assistant.py
         tools/demo/home_assistant.py
         tests/firmware/home_assistant
         tests/firmware/simulated/test_mosquitto.py
         tests/firmware/virtual/test_gateway.py
-        tests/host_ui/client/test_home_assistant_config.py
-        tests/host_ui/client/test_home_assistant_status.py
-        tests/tools/cluster/test_gateway_status.py
+        tests/client/test_home_assistant_config.py
+        tests/client/test_home_assistant_status.py
+        tests/tools/admin/test_gateway_status.py
         tests/tools/demo/test_gateway.py
         """,
     ),

@@ -10,8 +10,8 @@ from PyQt6.QtCore import QPointF, Qt
 from PyQt6.QtTest import QTest
 from PyQt6.QtWidgets import QApplication
 
-from raftnow.host_ui.client.connection.link import Link
-from raftnow.host_ui.client.errors import UserError
+from raftnow.client.connection.link import Link
+from raftnow.client.errors import UserError
 from raftnow.host_ui.model.history import marks
 from raftnow.host_ui.model.presentation.examples import FIRST
 from raftnow.host_ui.model.presentation.lessons import LESSONS

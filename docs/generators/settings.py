@@ -8,12 +8,12 @@ from collections.abc import Callable
 from unittest import mock
 
 from docs.generators.markup import table
+from raftnow.client.config import cluster_schema as schema
+from raftnow.client.config.cluster_config import BoardEntry, ClusterConfig
 from raftnow.firmware import config
 from raftnow.firmware.config import collector as collector_config
 from raftnow.firmware.config import gateway
 from raftnow.firmware.config import values as config_values
-from raftnow.host_ui.client.config import cluster_schema as schema
-from raftnow.host_ui.client.config.cluster_config import BoardEntry, ClusterConfig
 from raftnow.raft.settings import Settings
 
 _TYPE_NAMES = {str: "string", int: "integer", bool: "boolean", list: "list", dict: "table"}

@@ -9,11 +9,11 @@ from typing import Any
 
 from docs.generators import api, architecture, commands, limits, settings, wire_format
 from docs.generators.markup import table, with_parts
+from raftnow.client.config import home_assistant
+from raftnow.client.config.cluster_config import NODES_MAX
+from raftnow.client.errors import UserError
 from raftnow.firmware.board import led, usb_tap
 from raftnow.firmware.store.kvstore import BYTES_MAX
-from raftnow.host_ui.client.config import home_assistant
-from raftnow.host_ui.client.config.cluster_config import NODES_MAX
-from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.model.presentation.lessons import LESSONS
 from raftnow.tools.app import chips, packing
 from raftnow.tools.board_sim.fakes._models import MODELS as SIMULATED_CHIPS

@@ -4,10 +4,10 @@ from collections.abc import Iterable
 from types import ModuleType
 
 from docs.generators.markup import table
+from raftnow.client.text import admin_names, names
 from raftnow.collector import protocol
 from raftnow.firmware import auth, frame_types
 from raftnow.firmware.store import encoding, kvstore
-from raftnow.host_ui.client.text import admin_names, names
 from raftnow.raft.state import sessions
 from raftnow.raft.wire import framing
 from raftnow.raft.wire.message import APPEND, EVERYONE, FENCED, SESSION_COMMAND, Message

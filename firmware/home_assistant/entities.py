@@ -2,7 +2,7 @@
 
 docs/how-to/home-assistant.md lists the topics. Discovery messages use Home Assistant's
 abbreviations, and end with the options that the host has prepared
-(host_ui.client.config.home_assistant).
+(client.config.home_assistant).
 
 Home Assistant shows a key as an *entity*. Its *component* is its kind, such as "switch".
 

@@ -9,8 +9,8 @@ from typing import Any
 from PyQt6.QtCore import QTimer
 from PyQt6.QtWidgets import QApplication
 
-from raftnow.host_ui.client.config.cluster_config import ClusterConfig
-from raftnow.host_ui.client.connection.link import Link
+from raftnow.client.config.cluster_config import ClusterConfig
+from raftnow.client.connection.link import Link
 from raftnow.host_ui.model.history.recording import Recording
 from raftnow.host_ui.model.history.timeline import Replay
 from raftnow.host_ui.model.presentation.scenario_player import ScenarioRun

@@ -4,12 +4,12 @@ import os
 
 import pytest
 
+from raftnow.client.connection.link import Link, clock_ms
+from raftnow.client.protocol.subscription import Subscription
 from raftnow.collector import protocol
 from raftnow.collector.bridge import Collector
 from raftnow.firmware.auth import discovery_key_of
 from raftnow.firmware.frame_types import ADMIN_REQUEST
-from raftnow.host_ui.client.connection.link import Link, clock_ms
-from raftnow.host_ui.client.protocol.subscription import Subscription
 from raftnow.raft.wire.framing import DST_AT, TYPE_AT
 from raftnow.raft.wire.message import APPEND, FIRST_CLIENT_ID, RESULT
 from raftnow.tools.build import modules, start_files

@@ -5,7 +5,7 @@ import tomllib
 
 import pytest
 
-from raftnow.host_ui.client.config.home_assistant import expand
+from raftnow.client.config.home_assistant import expand
 from raftnow.testing import Simulation, SimulationFailure
 from raftnow.tools.app.packing import sources
 from raftnow.tools.board_sim.app_node import AppNode

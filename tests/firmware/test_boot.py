@@ -5,9 +5,9 @@ import re
 
 import pytest
 
-from raftnow.host_ui.client.config.cluster_config import ClusterConfig
+from raftnow.client.config.cluster_config import ClusterConfig
 from raftnow.tools import build
-from raftnow.tools.boards import installation
+from raftnow.tools.flasher import installation
 from raftnow.tools.image import firmware
 from tests.rigs.chip.interpreter import STUB_HARDWARE, OfficialInterpreter, with_firmware
 

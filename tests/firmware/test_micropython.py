@@ -25,7 +25,7 @@ def build_folder(tmp_path_factory):
     """A folder with the tests, and with the board code after its constants have been inlined."""
     folder = tmp_path_factory.mktemp("built")
     # The portable tests import from all of these folders.
-    paths = [*FILES, *ROOT.glob("host_ui/client/*/*.py")]
+    paths = [*FILES, *ROOT.glob("client/*/*.py")]
     paths += [*ROOT.glob("tools/sim/*/*.py"), *ROOT.glob("tests/rigs/network/*.py")]
     paths += ROOT.glob("tests/rigs/common/*.py")
     scripts = [path.read_bytes() for path in paths]

@@ -2,8 +2,8 @@
 
 import pytest
 
+from raftnow.client.protocol.requests import DONE
 from raftnow.firmware.store.kvstore import set_command
-from raftnow.host_ui.client.protocol.requests import DONE
 from raftnow.host_ui.model.state.model import SILENT_MS
 from tests.rigs.ram.usb_link import WatchedLife
 

@@ -9,7 +9,7 @@ import importlib
 import json
 import tempfile
 
-from raftnow.host_ui.client.config import home_assistant
+from raftnow.client.config import home_assistant
 from tests.support.portable.entity_testbed import EntityTestbed
 
 VALUES = {"a b": 3, "lamp": True, "goal": 21.5, "raw": b"\1", "ü/+#": "hello"}

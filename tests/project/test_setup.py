@@ -26,7 +26,7 @@ DECLARED["base"] = PROJECT["project"]["dependencies"] + DECLARED.pop("build")
 # Maps each make target to the module that the target's command imports.
 IMPORTS = {
     "demo": "raftnow.tools.demo.demo",
-    "flash": "raftnow.tools.boards.hardware.usb",
+    "flash": "raftnow.tools.flasher.hardware.usb",
     "viewer": "raftnow.host_ui.viewer.app",
     "fuzz": "tests.rigs.fuzz.campaign",
     "mutants": "tests.rigs.mutants.campaign",

@@ -6,7 +6,7 @@ from unittest.mock import patch
 import pytest
 from typer.testing import CliRunner, Result
 
-from raftnow.host_ui.client.errors import UserError
+from raftnow.client.errors import UserError
 from raftnow.tools.cli.common import cluster_words
 from raftnow.tools.cli.main import app, main
 from tests.rigs.common.advice import misdirected_commands

@@ -8,10 +8,10 @@ from random import Random
 from types import SimpleNamespace
 from unittest.mock import patch
 
-from raftnow.host_ui.client.config.cluster_config import ClusterConfig
-from raftnow.host_ui.client.usb.port_record import Port
-from raftnow.tools.boards import reporter
-from raftnow.tools.boards.hardware import ports
+from raftnow.client.config.cluster_config import ClusterConfig
+from raftnow.client.usb.port_record import Port
+from raftnow.tools.flasher import reporter
+from raftnow.tools.flasher.hardware import ports
 from tests.rigs.fuzz.deployment.deployment import Board, Deployment, DeploymentNode
 from tests.rigs.fuzz.deployment.host import Host
 from tests.support.cli import output_of

@@ -1,10 +1,10 @@
 """Pushes of settings into a simulated cluster, and what must hold once they have ended."""
 
+from raftnow.client.config.node_settings import bundle_of
 from raftnow.firmware.apps.settings_rollout import TRIAL_BOOTS_MAX, TRIAL_MS, TURN_MS
 from raftnow.firmware.flash import nvs
 from raftnow.firmware.node.admin import ADMIN_CONFIGURE, ADMIN_FAILS
 from raftnow.firmware.node.metadata import ON_TRIAL, PREVIOUS_SETTINGS, SETTINGS, TURN
-from raftnow.host_ui.client.config.node_settings import bundle_of
 from raftnow.tools.sim.node import SimulatedNode
 from raftnow.tools.sim.workloads.liveness import LIVENESS_MS, demand
 from raftnow.tools.sim.world import World

@@ -1,6 +1,6 @@
 """The copies of the nodes' stores that a client's reads and background polls have left."""
 
-from raftnow.host_ui.client.text.store_text import contents, store_of
+from raftnow.client.text.store_text import contents, store_of
 
 
 def stores_read_by(client):

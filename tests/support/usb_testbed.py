@@ -8,17 +8,17 @@ from pathlib import Path
 import pytest
 from serial.tools.list_ports_common import ListPortInfo
 
-from raftnow.host_ui.client.config.cluster_config import ClusterConfig
-from raftnow.host_ui.client.connection.link import Link
-from raftnow.host_ui.client.protocol.requests import DONE
-from raftnow.tools.boards.hardware.usb import SerialUsb
+from raftnow.client.config.cluster_config import ClusterConfig
+from raftnow.client.connection.link import Link
+from raftnow.client.protocol.requests import DONE
 from raftnow.tools.build import modules
+from raftnow.tools.flasher.hardware.usb import SerialUsb
 from tests.rigs.network.ports import free_udp_port
 from tests.rigs.virtual.boards import VirtualBoards
 from tests.support.cli import output_of
 from tests.support.harness.foreign_device import STICK
 from tests.support.harness.waiting import WAIT_S
-from tests.tools.boards.fake_host import parallel_map
+from tests.tools.flasher.fake_host import parallel_map
 
 
 class UsbTestbed:

@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-from raftnow.host_ui.client.config.cluster_config import SAVED
+from raftnow.client.config.cluster_config import SAVED
 from raftnow.tools.app import modules, source
 
 _DATA = "data/"

@@ -16,7 +16,7 @@ from types import SimpleNamespace
 
 from mpremote import mip
 
-from raftnow.host_ui.client.errors import UserError
+from raftnow.client.errors import UserError
 from raftnow.tools.app import modules, subset
 
 TIMEOUT_S = 30

@@ -4,10 +4,10 @@ import hashlib
 from pathlib import Path
 from typing import NamedTuple
 
+from raftnow.client.errors import UserError
+from raftnow.client.status.app_status import split_app
 from raftnow.firmware.apps.app_files import APP_CHUNKS_MAX, number_of
 from raftnow.firmware.frame_types import APP_CHUNK_MAX
-from raftnow.host_ui.client.errors import UserError
-from raftnow.host_ui.client.status.app_status import split_app
 from raftnow.tools.app import files, modules, mpy, source
 
 SIZE_MAX = APP_CHUNKS_MAX * APP_CHUNK_MAX  # the size limit of a bundle, in bytes

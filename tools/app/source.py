@@ -10,7 +10,7 @@ from inspect import iscoroutinefunction
 from pathlib import Path
 
 from raftnow import Cluster
-from raftnow.host_ui.client.errors import UserError
+from raftnow.client.errors import UserError
 from raftnow.tools import build
 from raftnow.tools.app import coroutines
 

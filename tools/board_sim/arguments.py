@@ -5,10 +5,10 @@ from collections.abc import Collection, Sequence
 from datetime import date, datetime, tzinfo
 from numbers import Real
 
+from raftnow.client.config.board_config import OwnSettings
+from raftnow.client.config.cluster_config import check_names, check_size
 from raftnow.firmware.config.values import CHANNELS
 from raftnow.firmware.services.time_of_day import check_unix_time
-from raftnow.host_ui.client.config.board_config import OwnSettings
-from raftnow.host_ui.client.config.cluster_config import check_names, check_size
 
 
 def node_settings(

@@ -4,7 +4,7 @@ from collections.abc import Callable
 from io import BytesIO
 from typing import Any
 
-from raftnow.host_ui.client.protocol.simulated import Part
+from raftnow.client.protocol.simulated import Part
 from raftnow.tools.board_sim.fakes._models import (
     DEEPSLEEP_RESET,
     EXT0_WAKE,

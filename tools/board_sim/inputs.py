@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from raftnow.host_ui.client.protocol.simulated import Part
+from raftnow.client.protocol.simulated import Part
 from raftnow.tools.board_sim.app_node import AppNode
 from raftnow.tools.sim.world import World
 

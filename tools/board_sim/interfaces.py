@@ -3,7 +3,7 @@
 from collections.abc import Callable, Mapping, Sequence
 from typing import BinaryIO, NotRequired, Protocol, Required, TypedDict, TypeVar, final
 
-from raftnow.host_ui.client.protocol.simulated import PartKind
+from raftnow.client.protocol.simulated import PartKind
 
 _Source = TypeVar("_Source")
 

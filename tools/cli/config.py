@@ -2,17 +2,17 @@
 
 import typer
 
-from raftnow.host_ui.client.config.cluster_config import ClusterConfig
-from raftnow.host_ui.client.connection.link import Link
-from raftnow.host_ui.client.status import home_assistant
-from raftnow.host_ui.client.text.advice import command_line
-from raftnow.host_ui.client.text.printing import echo
+from raftnow.client.config.cluster_config import ClusterConfig
+from raftnow.client.connection.link import Link
+from raftnow.client.status import home_assistant
+from raftnow.client.text.advice import command_line
+from raftnow.client.text.printing import echo
+from raftnow.tools.admin import settings
+from raftnow.tools.admin.saved_time import keeping_the_time
+from raftnow.tools.admin.status import DEGRADED, EXIT_CODES
 from raftnow.tools.app.budget import WARNING
-from raftnow.tools.boards.reporter import ConsoleReporter
 from raftnow.tools.cli.common import ClusterFile, Yes, fail, progress
-from raftnow.tools.cluster import settings
-from raftnow.tools.cluster.saved_time import keeping_the_time
-from raftnow.tools.cluster.status import DEGRADED, EXIT_CODES
+from raftnow.tools.flasher.reporter import ConsoleReporter
 
 group = typer.Typer()
 commands = typer.Typer(no_args_is_help=True)

@@ -4,8 +4,8 @@ from typing import Annotated
 
 import typer
 
-from raftnow.host_ui.client.connection.link import Link
-from raftnow.host_ui.client.operations.faults import (
+from raftnow.client.connection.link import Link
+from raftnow.client.operations.faults import (
     KINDS,
     POWER,
     REAL_BOARDS_QUESTION,
@@ -14,13 +14,13 @@ from raftnow.host_ui.client.operations.faults import (
     FaultInjector,
     parse,
 )
-from raftnow.host_ui.client.operations.naming import with_names
-from raftnow.host_ui.client.operations.simulation_control import SimulationControl
-from raftnow.host_ui.client.protocol.requests import DONE
-from raftnow.host_ui.client.text.advice import command_line
-from raftnow.host_ui.client.text.printing import echo
-from raftnow.tools.boards.reporter import ConsoleReporter
+from raftnow.client.operations.naming import with_names
+from raftnow.client.operations.simulation_control import SimulationControl
+from raftnow.client.protocol.requests import DONE
+from raftnow.client.text.advice import command_line
+from raftnow.client.text.printing import echo
 from raftnow.tools.cli.common import ClusterFile, Yes, connect, fail
+from raftnow.tools.flasher.reporter import ConsoleReporter
 
 group = typer.Typer()
 WAIT_S = 10

@@ -5,7 +5,7 @@ import re
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
-from raftnow.host_ui.client.operations.faults import KINDS
+from raftnow.client.operations.faults import KINDS
 from raftnow.host_ui.model.presentation.examples import EXAMPLES
 
 if TYPE_CHECKING:

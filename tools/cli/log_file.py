@@ -6,7 +6,7 @@ The level of a record says when a command names the file:
     WARNING   if the command fails: a board or the link has misbehaved
     ERROR     always: raftnow has a bug
 
-host_ui/client/tracebacks.py says what a record may contain.
+client/tracebacks.py says what a record may contain.
 """
 
 import contextlib
@@ -23,12 +23,12 @@ from typing import BinaryIO
 import platformdirs
 
 import raftnow
-from raftnow.host_ui.client.errors import BoardError, UserError
-from raftnow.host_ui.client.locks import try_lock
-from raftnow.host_ui.client.text.printing import echo
-from raftnow.host_ui.client.tracebacks import safe_traceback, with_causes
-from raftnow.tools.boards import Declined, Refusal
+from raftnow.client.errors import BoardError, UserError
+from raftnow.client.locks import try_lock
+from raftnow.client.text.printing import echo
+from raftnow.client.tracebacks import safe_traceback, with_causes
 from raftnow.tools.build import ROOT
+from raftnow.tools.flasher import Declined, Refusal
 
 _log = logging.getLogger("raftnow")
 BYTES_MAX = 2_000_000  # Beyond this size, the older half is dropped.

@@ -5,10 +5,8 @@ import math
 import os
 import socket
 
-from raftnow.collector.bridge import Collector, Subscriber
-from raftnow.firmware.auth import cluster_hash
-from raftnow.host_ui.client.config.cluster_config import ClusterConfig
-from raftnow.host_ui.client.protocol.simulated import (
+from raftnow.client.config.cluster_config import ClusterConfig
+from raftnow.client.protocol.simulated import (
     ACT,
     EVERY_MS,
     REPORTS,
@@ -16,6 +14,8 @@ from raftnow.host_ui.client.protocol.simulated import (
     SimulationState,
     datagram_of,
 )
+from raftnow.collector.bridge import Collector, Subscriber
+from raftnow.firmware.auth import cluster_hash
 from raftnow.tools.demo.live import LiveCluster
 
 # A client may call these methods of LiveCluster.

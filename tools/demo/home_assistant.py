@@ -4,7 +4,7 @@ import contextlib
 import select
 import socket
 
-from raftnow.host_ui.client.config.board_config import GatewayTable
+from raftnow.client.config.board_config import GatewayTable
 from raftnow.raft.interfaces import Buffer
 from raftnow.tools.demo.running_demo import DemoError
 from raftnow.tools.sim.medium.memory_router import MemoryNetwork, MemoryRouter

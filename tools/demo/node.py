@@ -2,9 +2,9 @@
 
 from collections.abc import Mapping
 
+from raftnow.client.protocol.simulated import Part
 from raftnow.firmware.api import errors
 from raftnow.firmware.apps.run import Run
-from raftnow.host_ui.client.protocol.simulated import Part
 from raftnow.host_ui.model.state.report import NOT_SAVED, UNKNOWN, WAITING
 from raftnow.tools.board_sim.app_node import CLICK_MS, AppNode
 from raftnow.tools.sim.node import describe_error

@@ -2,8 +2,8 @@
 
 from collections.abc import Sequence
 
+from raftnow.client.protocol.requests import DONE, Command
 from raftnow.firmware.store.kvstore import set_command
-from raftnow.host_ui.client.protocol.requests import DONE, Command
 from raftnow.tools.selftest.harness import Harness
 from raftnow.tools.selftest.raftnow_selftest import SCRATCH
 from raftnow.tools.selftest.results import NO_ROOM, Check, not_tested, verdict

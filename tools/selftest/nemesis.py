@@ -4,15 +4,15 @@ import contextlib
 from collections import Counter
 from collections.abc import Sequence
 
-from raftnow.host_ui.client.operations import admin
-from raftnow.host_ui.client.operations.faults import (
+from raftnow.client.operations import admin
+from raftnow.client.operations.faults import (
     LASTING,
     PAUSE_MAX_MS,
     Fault,
     FaultError,
     FaultInjector,
 )
-from raftnow.host_ui.client.protocol.requests import DONE, Command
+from raftnow.client.protocol.requests import DONE, Command
 from raftnow.tools.selftest.clients import BUSY_THINK_S
 from raftnow.tools.selftest.harness import Harness
 
@@ -20,7 +20,7 @@ RESET_SOME = "reset"
 RESET_LEADER = "reset of the leader"
 RESET_ALL = "reset of all"
 _RESETS = (RESET_SOME, RESET_LEADER, RESET_ALL)
-# These leave the members as they are. The others are kinds of host_ui.client.operations.faults.
+# These leave the members as they are. The others are kinds of client.operations.faults.
 FAULTS = (RESET_LEADER, RESET_ALL, "partition", "pause", RESET_SOME)
 _AMOUNTS = {"mute": 50, "deafen": 50, "partition": 100, "cut": 100, "time-out": 100}
 _IN_FLIGHT_S = 0.06  # A write takes about this long.

@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from raftnow.host_ui.client.text.node_names import node_names
+from raftnow.client.text.node_names import node_names
 
 PASSED = "passed"
 FAILED = "FAILED"

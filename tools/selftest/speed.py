@@ -4,7 +4,7 @@ import functools
 from statistics import median
 from typing import Any, NamedTuple
 
-from raftnow.host_ui.client.operations.faults import PAUSE_MAX_MS, Fault, FaultInjector
+from raftnow.client.operations.faults import PAUSE_MAX_MS, Fault, FaultInjector
 from raftnow.tools.selftest.harness import Harness
 from raftnow.tools.selftest.raftnow_selftest import WRITERS
 from raftnow.tools.selftest.results import NO_ROOM, TOO_FEW_VOTERS, Row, left_out

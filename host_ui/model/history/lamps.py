@@ -3,7 +3,7 @@
 import math
 from collections import deque
 
-from raftnow.host_ui.client.protocol.simulated import Part
+from raftnow.client.protocol.simulated import Part
 from raftnow.host_ui.model.state.report import Hardware
 
 VISIBLE_MS = 1000  # An output that was on for this long is shown for at least this long.

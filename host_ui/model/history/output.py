@@ -5,10 +5,10 @@ import time
 from collections import deque
 from itertools import takewhile
 
-from raftnow.host_ui.client.connection.link import Link
-from raftnow.host_ui.client.operations.logs import RESTARTED, ROUND_MS, Line, LogFollower
-from raftnow.host_ui.client.text.node_names import node_names
-from raftnow.host_ui.client.text.printing import printable
+from raftnow.client.connection.link import Link
+from raftnow.client.operations.logs import RESTARTED, ROUND_MS, Line, LogFollower
+from raftnow.client.text.node_names import node_names
+from raftnow.client.text.printing import printable
 
 LINES_MAX = 1000
 # A line is held back for this long, in case other nodes print the same line.

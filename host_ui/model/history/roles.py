@@ -3,7 +3,7 @@
 from collections import deque
 from typing import NamedTuple
 
-from raftnow.host_ui.client.protocol.client import ReceivedFrame
+from raftnow.client.protocol.client import ReceivedFrame
 from raftnow.host_ui.model.history.recording import Item
 from raftnow.host_ui.model.state.events import SILENT
 from raftnow.host_ui.model.state.model import SILENT_MS, Model

@@ -4,7 +4,7 @@ import math
 from collections import deque
 from typing import NamedTuple
 
-from raftnow.host_ui.client.text.store_text import Key, Values
+from raftnow.client.text.store_text import Key, Values
 from raftnow.host_ui.model.state.model import Model
 
 POINTS_MAX = 4000  # changes kept per key

@@ -2,8 +2,8 @@
 
 from typing import Self
 
-from raftnow.host_ui.client.config.cluster_config import ClusterConfig
-from raftnow.host_ui.client.connection.link import Link
+from raftnow.client.config.cluster_config import ClusterConfig
+from raftnow.client.connection.link import Link
 from raftnow.host_ui.model.history.recording import RecordingError
 from raftnow.host_ui.model.history.timeline import Live
 from raftnow.host_ui.model.state.events import Event

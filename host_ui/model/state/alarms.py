@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass
 
-from raftnow.host_ui.client.text.names import TYPE_NAMES
+from raftnow.client.text.names import TYPE_NAMES
 
 ELECTION = "election safety"
 VOTES = "one vote per term"

@@ -3,9 +3,9 @@
 from struct import unpack
 from typing import NamedTuple
 
+from raftnow.client.status.app_status import short_version
 from raftnow.firmware.node import metadata
 from raftnow.firmware.node.metadata import ON_TRIAL
-from raftnow.host_ui.client.status.app_status import short_version
 
 Fields = tuple[int, ...]
 _FIELD_SIZE = 4

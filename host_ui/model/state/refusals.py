@@ -6,9 +6,9 @@ stores to the earlier one, and trusts the results only if it arrives at the late
 
 from dataclasses import replace
 
+from raftnow.client.text.store_text import commands_of
 from raftnow.firmware.store.kvstore import BYTES_MAX, KeyValueStore
 from raftnow.firmware.store.results import RESULT_TEXTS
-from raftnow.host_ui.client.text.store_text import commands_of
 from raftnow.host_ui.model.state.entry_labels import written_text
 from raftnow.host_ui.model.state.events import REFUSAL
 from raftnow.host_ui.model.state.model import Model

@@ -2,9 +2,9 @@
 
 from dataclasses import dataclass
 
+from raftnow.client.text import store_text
+from raftnow.client.text.store_text import Key, Value
 from raftnow.firmware.store.encoding import record_sizes
-from raftnow.host_ui.client.text import store_text
-from raftnow.host_ui.client.text.store_text import Key, Value
 
 
 @dataclass(slots=True, frozen=True)

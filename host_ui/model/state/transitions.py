@@ -5,7 +5,7 @@ It makes no difference here whether a frame or a simulator's report has revealed
 
 from contextlib import suppress
 
-from raftnow.host_ui.client.text.store_text import entry_text, is_same
+from raftnow.client.text.store_text import entry_text, is_same
 from raftnow.host_ui.model.state.caches import trim
 from raftnow.host_ui.model.state.entry_labels import condition_text, written_text
 from raftnow.host_ui.model.state.events import (

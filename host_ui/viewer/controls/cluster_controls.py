@@ -5,7 +5,7 @@ from collections.abc import Callable
 
 from PyQt6.QtCore import QPoint
 
-from raftnow.host_ui.client.protocol.simulated import first_button
+from raftnow.client.protocol.simulated import first_button
 from raftnow.host_ui.model.presentation.player import Player
 from raftnow.host_ui.viewer.controls.faults import IN_THE_PAST, FaultBanner
 from raftnow.host_ui.viewer.source.feed import Feed

@@ -20,7 +20,7 @@ from PyQt6.QtWidgets import (
     QWidget,
 )
 
-from raftnow.host_ui.client.operations.faults import (
+from raftnow.client.operations.faults import (
     KINDS,
     LASTING,
     LASTS_S,

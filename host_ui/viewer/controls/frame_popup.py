@@ -6,7 +6,7 @@ from html import escape
 from PyQt6.QtCore import Qt
 from PyQt6.QtWidgets import QLabel, QMenu, QPushButton, QVBoxLayout, QWidget, QWidgetAction
 
-from raftnow.host_ui.client.protocol.client import ReceivedFrame
+from raftnow.client.protocol.client import ReceivedFrame
 from raftnow.host_ui.model.history.frames import in_papers_words, member_name
 from raftnow.host_ui.model.presentation.player import Player
 from raftnow.host_ui.model.presentation.scene import Flight

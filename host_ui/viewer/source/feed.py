@@ -2,9 +2,9 @@
 
 from pathlib import Path
 
-from raftnow.host_ui.client.connection.link import Link
-from raftnow.host_ui.client.operations.simulation_control import SimulationControl
-from raftnow.host_ui.client.protocol.requests import DONE
+from raftnow.client.connection.link import Link
+from raftnow.client.operations.simulation_control import SimulationControl
+from raftnow.client.protocol.requests import DONE
 from raftnow.host_ui.model.history.node_actions import NodeActions, is_news
 from raftnow.host_ui.model.history.timeline import Live
 from raftnow.host_ui.viewer.source.recordings import save_alarm

@@ -12,8 +12,8 @@ from typing import NamedTuple
 from PyQt6.QtCore import QLineF, QPointF, QRectF, QSizeF, Qt
 from PyQt6.QtGui import QColor, QImage, QPainter, QRadialGradient
 
-from raftnow.host_ui.client.protocol.simulated import INPUT_KINDS, Part
-from raftnow.host_ui.client.text.store_text import shorten
+from raftnow.client.protocol.simulated import INPUT_KINDS, Part
+from raftnow.client.text.store_text import shorten
 from raftnow.host_ui.model.presentation.scene import (
     RANGES,
     SceneNode,

@@ -12,7 +12,7 @@ from typing import Self
 
 from PyQt6.QtCore import QTimer
 
-from raftnow.host_ui.client.tracebacks import safe_traceback
+from raftnow.client.tracebacks import safe_traceback
 
 _log = logging.getLogger(__name__)
 

@@ -4,9 +4,9 @@ from typing import NamedTuple
 
 import pytest
 
+from raftnow.client.protocol.requests import DONE
 from raftnow.firmware.frame_types import DISCOVER
 from raftnow.firmware.store.kvstore import set_command
-from raftnow.host_ui.client.protocol.requests import DONE
 from raftnow.raft.wire.framing import TYPE_AT
 from raftnow.raft.wire.message import COMMITTED
 from raftnow.tools.sim.world import World

@@ -4,9 +4,9 @@ from collections.abc import Iterator
 
 import pytest
 
+from raftnow.client.operations.push import Push
 from raftnow.firmware.api.lock import default_ttl_ms
 from raftnow.firmware.node.admin import ADMIN_RUN
-from raftnow.host_ui.client.operations.push import Push
 from raftnow.raft.wire.message import COMMITTED
 from raftnow.tools.app.packing import pack
 from tests.rigs.bench.cluster import BenchCluster, longest_gap_ms

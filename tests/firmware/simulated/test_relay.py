@@ -4,9 +4,9 @@ from random import Random
 
 import pytest
 
+from raftnow.client.protocol.client import original_of
 from raftnow.firmware.frame_types import HELLO, RELAY_REQUEST
 from raftnow.firmware.store.kvstore import set_command
-from raftnow.host_ui.client.protocol.client import original_of
 from raftnow.raft.wire.framing import COPY, SRC_AT, TYPE_AT
 from raftnow.raft.wire.message import COMMITTED, LEARNER, REMOVED, VOTE, VOTE_REQUEST, id_of
 from raftnow.tools.sim.timing.model import Timing

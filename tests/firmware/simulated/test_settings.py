@@ -5,12 +5,12 @@ from random import Random
 
 import pytest
 
+from raftnow.client.config.node_settings import bundle_of
 from raftnow.firmware.apps.settings_files import give_up
 from raftnow.firmware.apps.settings_rollout import TRIAL_BOOTS_MAX, TRIAL_MS, TURN_MS
 from raftnow.firmware.flash import nvs
 from raftnow.firmware.node.admin import ADMIN_CONFIGURE, ADMIN_TURN
 from raftnow.firmware.node.metadata import SETTINGS, TURN
-from raftnow.host_ui.client.config.node_settings import bundle_of
 from raftnow.tools.sim.hardware.journal import PowerCut
 from raftnow.tools.sim.node import SimulatedNode
 from raftnow.tools.sim.observer import Observer

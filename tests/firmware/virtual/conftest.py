@@ -2,7 +2,7 @@
 
 import pytest
 
-from raftnow.host_ui.client.connection.link import Link
+from raftnow.client.connection.link import Link
 from tests.rigs.virtual.boards import VirtualBoards
 from tests.support.harness.waiting import WAIT_S
 

@@ -2,9 +2,9 @@
 
 import pytest
 
-from raftnow.tools.boards import installation
-from raftnow.tools.boards.hardware import provision
-from raftnow.tools.boards.hardware.serial import SerialBoard
+from raftnow.tools.flasher import installation
+from raftnow.tools.flasher.hardware import provision
+from raftnow.tools.flasher.hardware.serial import SerialBoard
 from tests.rigs.virtual.cluster import VirtualCluster
 from tests.support.app_folder import FILES, PRINTS, write
 from tests.support.cli import output_of

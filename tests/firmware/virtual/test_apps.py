@@ -4,15 +4,15 @@ import re
 
 import pytest
 
+from raftnow.client.connection.link import Link, clock_ms
+from raftnow.client.operations import admin
+from raftnow.client.protocol import queries
+from raftnow.client.usb.port_record import Port
 from raftnow.firmware.apps.run import BLOCKED_MS
-from raftnow.host_ui.client.connection.link import Link, clock_ms
-from raftnow.host_ui.client.operations import admin
-from raftnow.host_ui.client.protocol import queries
-from raftnow.host_ui.client.usb.port_record import Port
 from raftnow.raft.wire.message import ACK, STALE
-from raftnow.tools.boards.hardware.provision import logs
+from raftnow.tools.admin.status import collect
 from raftnow.tools.build import ROOT, modules, start_files
-from raftnow.tools.cluster.status import collect
+from raftnow.tools.flasher.hardware.provision import logs
 from tests.rigs.virtual.cluster import VirtualCluster
 from tests.support.harness.waiting import WAIT_S, wait_until
 from tests.support.stores import stores_read_by

@@ -8,11 +8,11 @@ import sys
 
 import pytest
 
+from raftnow.client.connection.link import LinkError
+from raftnow.client.operations import admin
+from raftnow.client.protocol import queries
 from raftnow.firmware.flash.ring_storage import RingStorage
 from raftnow.firmware.node.admin import ADMIN_PROMOTE, ADMIN_REMOVE
-from raftnow.host_ui.client.connection.link import LinkError
-from raftnow.host_ui.client.operations import admin
-from raftnow.host_ui.client.protocol import queries
 from raftnow.raft.wire.message import LEARNER, REMOVED, SNAPSHOT, VOTER
 from raftnow.tools.build import ROOT
 from raftnow.tools.image import partitions

@@ -6,14 +6,14 @@ from random import Random
 
 import pytest
 
+from raftnow.client.connection.link import Link
+from raftnow.client.operations import admin
 from raftnow.firmware.node.admin import ADMIN_RUN
-from raftnow.host_ui.client.connection.link import Link
-from raftnow.host_ui.client.operations import admin
 from raftnow.raft.wire.message import VOTER
 from raftnow.tools import build
+from raftnow.tools.admin.upload import send
 from raftnow.tools.app import packing
-from raftnow.tools.boards import installation
-from raftnow.tools.cluster.upload import send
+from raftnow.tools.flasher import installation
 from raftnow.tools.image import firmware
 from tests.rigs.virtual.cluster import VirtualCluster
 from tests.support.app_folder import MODULES, module_sources, random_app, write

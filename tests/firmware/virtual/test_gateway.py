@@ -4,9 +4,9 @@ from contextlib import closing
 
 import pytest
 
-from raftnow.host_ui.client.connection.link import Link
-from raftnow.host_ui.client.status.home_assistant import GATEWAY_STATUS
-from raftnow.tools.cluster import status
+from raftnow.client.connection.link import Link
+from raftnow.client.status.home_assistant import GATEWAY_STATUS
+from raftnow.tools.admin import status
 from tests.rigs.virtual.cluster import VirtualCluster
 from tests.rigs.virtual.mqtt import MqttUser, until
 from tests.support.harness.waiting import REAL_WAIT_S

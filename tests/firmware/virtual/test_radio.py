@@ -10,7 +10,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from raftnow.host_ui.client.connection.link import Link
+from raftnow.client.connection.link import Link
 from raftnow.raft.wire.framing import TAG_SIZE
 from raftnow.raft.wire.message import EVERYONE
 from raftnow.tools.build import modules

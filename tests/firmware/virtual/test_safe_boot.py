@@ -6,9 +6,9 @@ import time
 
 import pytest
 
+from raftnow.client.config.cluster_config import ClusterConfig
 from raftnow.firmware.apps.settings_files import SETTINGS_FILE
 from raftnow.firmware.board.crashes import CRASHES_MAX, LOG, OLD_LOG
-from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.raft.wire.message import LEADER
 from raftnow.tools.build import compiled, inlined_sources, modules, start_files
 from tests.rigs.network.ports import free_udp_port

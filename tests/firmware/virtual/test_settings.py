@@ -5,9 +5,9 @@ from contextlib import closing
 
 import pytest
 
-from raftnow.host_ui.client.connection.link import Link
+from raftnow.client.connection.link import Link
 from raftnow.raft.wire.message import LINEARIZABLE
-from raftnow.tools.cluster import status
+from raftnow.tools.admin import status
 from tests.rigs.virtual.cluster import VirtualCluster
 from tests.rigs.virtual.mqtt import MqttUser, until
 from tests.support.cli import output_of

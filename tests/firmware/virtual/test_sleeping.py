@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from raftnow.host_ui.client.connection.link import Link, clock_ms
+from raftnow.client.connection.link import Link, clock_ms
 from tests.firmware.virtual.pumps import Pumps
 from tests.rigs.bench import sleeping
 from tests.rigs.common import lock_apps

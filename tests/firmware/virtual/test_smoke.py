@@ -4,9 +4,9 @@ import time
 
 import pytest
 
-from raftnow.host_ui.client.connection.link import Link
-from raftnow.host_ui.client.protocol.requests import DONE
-from raftnow.tools.cluster import status
+from raftnow.client.connection.link import Link
+from raftnow.client.protocol.requests import DONE
+from raftnow.tools.admin import status
 from tests.rigs.virtual.cluster import VirtualCluster
 from tests.support.harness.waiting import WAIT_S
 

@@ -5,7 +5,7 @@ import json
 import pytest
 from typer.testing import CliRunner
 
-from raftnow.host_ui.client.operations.faults import ADMIN_OPERATIONS
+from raftnow.client.operations.faults import ADMIN_OPERATIONS
 from raftnow.tools.selftest import guarantees, nemesis
 from tests.rigs import __main__ as rigs
 from tests.rigs.virtual import soak

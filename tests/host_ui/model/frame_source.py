@@ -1,7 +1,7 @@
 """A model that receives whatever frames a test wants."""
 
+from raftnow.client.protocol.client import ReceivedFrame
 from raftnow.firmware.frame_types import STATUS
-from raftnow.host_ui.client.protocol.client import ReceivedFrame
 from raftnow.host_ui.model.history.timeline import Live
 from raftnow.raft.wire.message import APPEND, EVERYONE, FIRST_CLIENT_ID, FOLLOWER
 from tests.support.portable.network import make_message, store_with

@@ -4,8 +4,8 @@ import itertools
 
 import pytest
 
+from raftnow.client.text.names import TYPE_NAMES
 from raftnow.firmware.frame_types import FIELDS, HELLO
-from raftnow.host_ui.client.text.names import TYPE_NAMES
 from raftnow.host_ui.model.history import frames
 from raftnow.host_ui.model.history.filter import Filter, FilterError
 from raftnow.host_ui.model.history.recording import Note, pack

@@ -5,6 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from raftnow.client.text.store_text import CHANGES
 from raftnow.firmware.apps.trial_and_rollback import HEAD
 from raftnow.firmware.frame_types import APP_CHUNK, APP_CHUNK_MAX, HELLO, STATUS
 from raftnow.firmware.node.admin import APP_STATUS, MEMBERS
@@ -17,7 +18,6 @@ from raftnow.firmware.store.kvstore import (
     swap_command,
     update_command,
 )
-from raftnow.host_ui.client.text.store_text import CHANGES
 from raftnow.host_ui.model.presentation.log_table import log_table
 from raftnow.host_ui.model.state import events
 from raftnow.host_ui.model.state.entry_labels import condition_text

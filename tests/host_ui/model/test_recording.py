@@ -8,9 +8,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from raftnow.client.protocol.client import ReceivedFrame
 from raftnow.firmware.auth import cluster_hash
 from raftnow.firmware.frame_types import FIELDS
-from raftnow.host_ui.client.protocol.client import ReceivedFrame
 from raftnow.host_ui.model.history import timeline
 from raftnow.host_ui.model.history.recording import (
     Note,

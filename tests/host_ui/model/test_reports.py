@@ -5,8 +5,8 @@ from dataclasses import replace
 
 import pytest
 
+from raftnow.client.protocol.simulated import Part, ReceivedReport
 from raftnow.firmware.store.kvstore import KeyValueStore
-from raftnow.host_ui.client.protocol.simulated import Part, ReceivedReport
 from raftnow.host_ui.model.history import timeline
 from raftnow.host_ui.model.history.recording import RecordingWriter, Unpacker, pack
 from raftnow.host_ui.model.history.timeline import Live, load_history

@@ -2,7 +2,7 @@
 
 import pytest
 
-from raftnow.host_ui.client.protocol.simulated import Part
+from raftnow.client.protocol.simulated import Part
 from raftnow.host_ui.model.presentation.log_table import log_table
 from raftnow.host_ui.model.presentation.player import Moment
 from raftnow.host_ui.model.presentation.scene import label_of, scene_of

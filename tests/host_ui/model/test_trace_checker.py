@@ -2,10 +2,10 @@
 
 import pytest
 
+from raftnow.client.protocol.client import ReceivedFrame
 from raftnow.firmware.auth import FrameSealer, cluster_hash
 from raftnow.firmware.frame_types import POLL, STATUS, new_codec
 from raftnow.firmware.store.kvstore import set_command
-from raftnow.host_ui.client.protocol.client import ReceivedFrame
 from raftnow.host_ui.model.history.timeline import Live
 from raftnow.host_ui.model.state import trace_checker
 from raftnow.host_ui.model.state.alarms import PROPERTIES

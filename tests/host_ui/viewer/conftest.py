@@ -7,8 +7,8 @@ from unittest import mock
 
 import pytest
 
-from raftnow.host_ui.client.connection.link import Link
-from raftnow.host_ui.client.operations.simulation_control import SimulationControl
+from raftnow.client.connection.link import Link
+from raftnow.client.operations.simulation_control import SimulationControl
 from raftnow.tools.sim.scenario.scenario import run_scenario
 from tests.support.harness import needs
 from tests.support.harness.waiting import wait_until

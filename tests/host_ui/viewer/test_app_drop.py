@@ -7,12 +7,12 @@ from PyQt6.QtCore import QMimeData, QPointF, Qt, QUrl
 from PyQt6.QtGui import QDropEvent
 from PyQt6.QtWidgets import QToolTip
 
+from raftnow.client.status.app_status import short_version
 from raftnow.firmware.apps.restart_policy import app_label
-from raftnow.host_ui.client.status.app_status import short_version
 from raftnow.host_ui.model.history.watch import Watch
 from raftnow.host_ui.viewer.source.app_drop import AppDrop
+from raftnow.tools.admin.upload import read_app_statuses
 from raftnow.tools.cli.view import load
-from raftnow.tools.cluster.upload import read_app_statuses
 from raftnow.tools.demo.demo import Demo
 from tests.host_ui.viewer.user import event_words, message_boxes, node_fact
 from tests.support.cli import output_of, run_cli

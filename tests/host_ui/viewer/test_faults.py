@@ -6,10 +6,10 @@ import pytest
 from PyQt6.QtCore import QPointF, Qt
 from PyQt6.QtWidgets import QDialog, QMessageBox
 
+from raftnow.client.operations.faults import KINDS, POWER, FaultInjector, parse
 from raftnow.collector import protocol
 from raftnow.firmware import frame_types
 from raftnow.firmware.node.admin import NO_HEAP
-from raftnow.host_ui.client.operations.faults import KINDS, POWER, FaultInjector, parse
 from raftnow.host_ui.model.presentation.scene import GONE
 from raftnow.host_ui.model.state.model import FAULT_NOTE, Model
 from raftnow.host_ui.viewer.widgets.keys import NODE

@@ -6,13 +6,13 @@ from types import SimpleNamespace
 
 import pytest
 
-from raftnow.host_ui.client.connection.link import Link
+from raftnow.client.connection.link import Link
 from raftnow.host_ui.model.history.timeline import Live
 from raftnow.host_ui.model.presentation.player import Moment
 from raftnow.host_ui.model.presentation.scene import scene_of
 from raftnow.host_ui.model.presentation.store_table import store_table
+from raftnow.tools.admin import status
 from raftnow.tools.build import ROOT
-from raftnow.tools.cluster import status
 from tests.host_ui.viewer.user import submit
 from tests.support.cli import run_cli
 from tests.support.demo_cluster import DemoCluster

@@ -5,7 +5,7 @@ from random import Random
 
 import pytest
 
-from raftnow.host_ui.client.connection.link import clock_ms
+from raftnow.client.connection.link import clock_ms
 from raftnow.host_ui.model.history import marks
 from raftnow.host_ui.model.presentation.player import LOOKAHEAD_MS, Player
 from raftnow.host_ui.model.presentation.scene import CAMPAIGNS, GONE

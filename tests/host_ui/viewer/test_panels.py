@@ -8,9 +8,9 @@ from PyQt6.QtCore import QPoint, QPointF, QSettings, QSize, Qt
 from PyQt6.QtGui import QFontDatabase, QWheelEvent
 from PyQt6.QtWidgets import QApplication, QLabel, QPushButton, QToolButton
 
+from raftnow.client.protocol.client import ReceivedFrame
+from raftnow.client.status.counters import Wear
 from raftnow.firmware.store.kvstore import set_command
-from raftnow.host_ui.client.protocol.client import ReceivedFrame
-from raftnow.host_ui.client.status.counters import Wear
 from raftnow.host_ui.model.history.output import clock_time
 from raftnow.host_ui.model.history.recording import RecordingWriter
 from raftnow.host_ui.model.history.timeline import Live, load_history

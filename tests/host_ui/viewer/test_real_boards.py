@@ -6,17 +6,17 @@ import pytest
 from PyQt6.QtCore import Qt
 from PyQt6.QtWidgets import QMessageBox
 
-from raftnow.host_ui.client.config.cluster_config import ClusterConfig
+from raftnow.client.config.cluster_config import ClusterConfig
 from raftnow.host_ui.model.state.report import UDP, USB
 from raftnow.host_ui.viewer.panels.empty_store import ADD
-from raftnow.tools.boards.hardware.usb import SerialUsb
+from raftnow.tools.flasher.hardware.usb import SerialUsb
 from tests.host_ui.viewer.user import click_wall, cut_off, injected_faults
 from tests.rigs.blank.boards import BlankBoards
 from tests.rigs.blank.redirect import redirect
 from tests.support.cli import output_of
 from tests.support.harness.marks import nightly_except
 from tests.support.usb_testbed import usb_testbed
-from tests.tools.boards.fake_host import parallel_map
+from tests.tools.flasher.fake_host import parallel_map
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 

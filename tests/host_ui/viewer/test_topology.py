@@ -6,7 +6,7 @@ from unittest.mock import Mock
 import pytest
 from PyQt6.QtCore import QLineF, QPoint, QRectF
 
-from raftnow.host_ui.client.protocol.simulated import Part
+from raftnow.client.protocol.simulated import Part
 from raftnow.host_ui.model.history.marks import ACK, ENTRY, WRITE, Mark
 from raftnow.host_ui.model.presentation.player import Moment
 from raftnow.host_ui.model.presentation.scene import scene_of

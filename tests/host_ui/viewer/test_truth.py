@@ -6,8 +6,8 @@ from random import Random
 
 import pytest
 
+from raftnow.client.protocol.client import ReceivedFrame
 from raftnow.firmware.store.kvstore import set_command
-from raftnow.host_ui.client.protocol.client import ReceivedFrame
 from raftnow.host_ui.model.presentation.examples import EXAMPLES, NO_APP
 from raftnow.host_ui.model.presentation.lessons import FREE_PLAY, LESSONS
 from raftnow.raft.core import Raft

@@ -12,11 +12,11 @@ import pytest
 from PyQt6.QtCore import Qt
 from PyQt6.QtWidgets import QApplication
 
+from raftnow.client.config.cluster_config import ClusterConfig
+from raftnow.client.connection import transport
+from raftnow.client.protocol import client as client_module
 from raftnow.collector import protocol
 from raftnow.firmware.auth import cluster_hash
-from raftnow.host_ui.client.config.cluster_config import ClusterConfig
-from raftnow.host_ui.client.connection import transport
-from raftnow.host_ui.client.protocol import client as client_module
 from raftnow.host_ui.viewer.source.status import StatusMonitor
 from raftnow.host_ui.viewer.widgets import theme
 from raftnow.tools.build import ROOT
@@ -294,7 +294,7 @@ def test_stall_of_the_viewer_does_not_mark_nodes_silent(window, qtbot, cluster):
 
 RUN_VIEWER = """
 import sys
-from raftnow.host_ui.client.config.cluster_config import ClusterConfig
+from raftnow.client.config.cluster_config import ClusterConfig
 from raftnow.host_ui.viewer import app
 sys.exit(app.run(ClusterConfig.load(sys.argv[1])))
 """

@@ -13,7 +13,7 @@ from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 
 from docs.generators import tables
 from docs.generators.site import DOCUMENTS
-from raftnow.host_ui.client.config.cluster_config import ClusterConfig
+from raftnow.client.config.cluster_config import ClusterConfig
 from raftnow.testing import Simulation
 from raftnow.tools.build import ROOT
 from tests.project.docs.documents import python_files

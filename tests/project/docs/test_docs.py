@@ -14,9 +14,9 @@ import pytest
 import raftnow.raft
 from docs.generators import architecture, limits, tables
 from docs.generators.site import DOCUMENTS
+from raftnow.client.config import cluster_schema
+from raftnow.client.config.cluster_config import BoardEntry, ClusterConfig
 from raftnow.collector import protocol
-from raftnow.host_ui.client.config import cluster_schema
-from raftnow.host_ui.client.config.cluster_config import BoardEntry, ClusterConfig
 from raftnow.raft.wire import framing
 from raftnow.tools.build import ROOT
 

@@ -11,7 +11,7 @@ import typer
 from typer.exceptions import TyperException
 from typer.testing import CliRunner
 
-from raftnow.host_ui.client.connection.link import Link
+from raftnow.client.connection.link import Link
 from raftnow.tools.build import ROOT
 from raftnow.tools.cli import main as cli
 from raftnow.tools.demo.demo import Demo

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from raftnow.host_ui.client.config.cluster_config import ClusterConfig
+from raftnow.client.config.cluster_config import ClusterConfig
 from raftnow.tools.app.packing import sources
 from raftnow.tools.board_sim.hardware import attach
 from raftnow.tools.build import ROOT

@@ -8,7 +8,7 @@ import pytest
 from typer.testing import CliRunner
 
 from docs.generators import tables
-from raftnow.host_ui.client.errors import UserError
+from raftnow.client.errors import UserError
 from raftnow.tools.sim.faults.random_faults import isolate
 from tests.rigs import __main__ as rigs
 from tests.rigs.bench import (

@@ -12,8 +12,8 @@ import threading
 
 import pytest
 
+from raftnow.client.config.cluster_config import ClusterConfig
 from raftnow.collector.protocol import PORT
-from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.tools.build import ROOT
 from tests.rigs.blank import shell, tour
 from tests.rigs.blank.boards import BlankBoards
@@ -24,7 +24,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 
 MAKE_BOARDS = [sys.executable, "-m", "tests.rigs", "boards"]
 REFUSED = "this shell has only virtual boards"
-LIST_PORTS = "from raftnow.host_ui.client.usb import ports; print(len(ports.find()))"
+LIST_PORTS = "from raftnow.client.usb import ports; print(len(ports.find()))"
 
 
 @pytest.fixture

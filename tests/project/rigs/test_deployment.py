@@ -2,13 +2,13 @@
 
 import pytest
 
+from raftnow.client.status import home_assistant as gateway_status
+from raftnow.client.usb.port_record import Port
 from raftnow.firmware.home_assistant import entities
 from raftnow.firmware.wifi import station
-from raftnow.host_ui.client.status import home_assistant as gateway_status
-from raftnow.host_ui.client.usb.port_record import Port
-from raftnow.tools.boards import BoardError, installation
+from raftnow.tools.admin import status
 from raftnow.tools.cli import store
-from raftnow.tools.cluster import status
+from raftnow.tools.flasher import BoardError, installation
 from raftnow.tools.sim.workloads.liveness import settle
 from raftnow.tools.sim.world import World
 from tests.rigs.fuzz import campaign

@@ -6,13 +6,13 @@ from unittest.mock import Mock
 
 import pytest
 
-from raftnow.host_ui.client.config.cluster_config import ClusterConfig
-from raftnow.tools.boards import Refusal
-from raftnow.tools.boards.planner import plan
-from raftnow.tools.boards.steps import writer
-from raftnow.tools.cluster import backup
-from raftnow.tools.cluster.saved_time import SavedTime
-from raftnow.tools.cluster.status import checks
+from raftnow.client.config.cluster_config import ClusterConfig
+from raftnow.tools.admin import backup
+from raftnow.tools.admin.saved_time import SavedTime
+from raftnow.tools.admin.status import checks
+from raftnow.tools.flasher import Refusal
+from raftnow.tools.flasher.planner import plan
+from raftnow.tools.flasher.steps import writer
 from tests.rigs.fuzz import campaign
 
 pytestmark = pytest.mark.slow

@@ -9,7 +9,7 @@ import tempfile
 from collections.abc import Callable, Collection, Sequence
 from pathlib import Path
 
-from raftnow.host_ui.client.errors import UserError
+from raftnow.client.errors import UserError
 from raftnow.tools.build import ROOT
 from tests.rigs.flaky.campaign import ON_ALL_CORES, PYTEST
 

@@ -9,7 +9,7 @@ from rich.console import Console
 from rich.table import Table
 
 from docs.generators import markup, tables
-from raftnow.host_ui.client.errors import UserError
+from raftnow.client.errors import UserError
 from raftnow.tools.sim.timing.model import FLASH_MHZ
 from tests.rigs.bench import (
     chip,

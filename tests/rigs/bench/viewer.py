@@ -3,9 +3,9 @@
 from collections import deque
 from random import Random
 
+from raftnow.client.protocol.client import Client
 from raftnow.collector.bridge import Collector
 from raftnow.firmware.auth import cluster_hash, discovery_key_of
-from raftnow.host_ui.client.protocol.client import Client
 from raftnow.raft.wire.framing import FRAME_MAX
 from raftnow.tools.sim.world import CLUSTER, SECRET_HEX, World
 
@@ -19,7 +19,7 @@ class Viewer:
     This object serves as both the radio and the socket of the collector.
 
     Attributes:
-        client: The host_ui.client.protocol.client.Client, which knows what the viewer would show.
+        client: The client.protocol.client.Client, which knows what the viewer would show.
         collector: The collector.bridge.Collector.
     """
 

@@ -8,11 +8,11 @@ from typing import Annotated
 
 import typer
 
-from raftnow.host_ui.client.config import cluster_config
-from raftnow.host_ui.client.config.cluster_config import BoardEntry, ClusterConfig
-from raftnow.host_ui.client.connection.link import Link
-from raftnow.host_ui.client.errors import UserError
-from raftnow.host_ui.client.text.printing import echo
+from raftnow.client.config import cluster_config
+from raftnow.client.config.cluster_config import BoardEntry, ClusterConfig
+from raftnow.client.connection.link import Link
+from raftnow.client.errors import UserError
+from raftnow.client.text.printing import echo
 from tests.rigs.blank import control
 from tests.rigs.blank.control import BoardState
 

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import NamedTuple
 
-from raftnow.host_ui.client.errors import UserError
+from raftnow.client.errors import UserError
 from tests.rigs.simulated_time.clock import NEVER
 
 _SOCKET = "control"

@@ -7,10 +7,10 @@ from pathlib import Path
 from serial.tools import list_ports
 from serial.tools.list_ports_common import ListPortInfo
 
-from raftnow.host_ui.client.config import cluster_config
-from raftnow.host_ui.client.config.cluster_config import ClusterConfig
-from raftnow.host_ui.client.connection import transport
-from raftnow.host_ui.client.usb.port_record import VIRTUAL
+from raftnow.client.config import cluster_config
+from raftnow.client.config.cluster_config import ClusterConfig
+from raftnow.client.connection import transport
+from raftnow.client.usb.port_record import VIRTUAL
 from raftnow.tools.cli import log_file
 from raftnow.tools.demo import running_demo
 

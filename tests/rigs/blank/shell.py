@@ -11,8 +11,8 @@ import termios
 from collections.abc import Iterator
 from pathlib import Path
 
-from raftnow.host_ui.client.errors import UserError
-from raftnow.host_ui.client.text.printing import echo
+from raftnow.client.errors import UserError
+from raftnow.client.text.printing import echo
 from raftnow.raft.wire.configuration import NODES_MAX
 from raftnow.tools.build import ROOT
 from raftnow.tools.cli.common import has_screen, progress

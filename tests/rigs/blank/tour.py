@@ -5,10 +5,10 @@ import sys
 import time
 from typing import NamedTuple
 
-from raftnow.host_ui.client.errors import UserError
-from raftnow.host_ui.client.text.printing import echo
+from raftnow.client.errors import UserError
+from raftnow.client.text.printing import echo
+from raftnow.tools.admin.status import DEGRADED, EXIT_CODES, HEALTHY
 from raftnow.tools.build import ROOT
-from raftnow.tools.cluster.status import DEGRADED, EXIT_CODES, HEALTHY
 from tests.rigs.blank.boards import BlankBoards
 from tests.rigs.blank.redirect import SPARE
 

@@ -20,8 +20,8 @@ import unicorn
 from unicorn.unicorn import Uc
 from unicorn.unicorn_py3.unicorn import uclib
 
+from raftnow.client.errors import UserError
 from raftnow.firmware.flash.ring_storage import RingStorage
-from raftnow.host_ui.client.errors import UserError
 from raftnow.tools.sim.hardware.memory_flash import ERASED, SECTOR
 from raftnow.tools.sim.hardware.radio import RXBUF_BYTES, RXBUF_OVERHEAD
 from raftnow.tools.sim.node import SimulatedNode

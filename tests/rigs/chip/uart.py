@@ -8,7 +8,7 @@ import struct
 from collections import deque
 from collections.abc import Callable
 
-from raftnow.host_ui.client.usb.ports import BAUD
+from raftnow.client.usb.ports import BAUD
 from tests.rigs.chip import functions
 from tests.rigs.chip.interpreter import OfficialInterpreter
 

@@ -21,7 +21,7 @@ import urllib.request
 import zipfile
 from pathlib import Path
 
-from raftnow.host_ui.client.text.printing import echo
+from raftnow.client.text.printing import echo
 from raftnow.tools.build import DATA, ROOT
 
 FOLDER = DATA / "libraries"

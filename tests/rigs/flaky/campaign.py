@@ -7,7 +7,7 @@ import subprocess
 import sys
 from collections.abc import Callable, Iterable, Sequence
 
-from raftnow.host_ui.client.errors import UserError
+from raftnow.client.errors import UserError
 from raftnow.tools.build import ROOT
 
 PYTEST = sys.executable, "-X", "utf8", "-m", "pytest"

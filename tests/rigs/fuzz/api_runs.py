@@ -35,6 +35,7 @@ from itertools import count
 from random import Random
 from typing import Any, NamedTuple
 
+from raftnow.client.text.store_text import contents
 from raftnow.firmware.api.backend import Backend
 from raftnow.firmware.api.cluster import Cluster
 from raftnow.firmware.api.errors import (
@@ -49,7 +50,6 @@ from raftnow.firmware.node.cluster_clock import difference
 from raftnow.firmware.services.leases import MARGIN_MS
 from raftnow.firmware.store import kvstore
 from raftnow.firmware.store.results import FULL, MISMATCH, NOT_AN_INTEGER
-from raftnow.host_ui.client.text.store_text import contents
 from raftnow.raft.wire import message as codes
 from raftnow.tools.board_sim.app_loop import Loop
 from raftnow.tools.sim.checks.linearizability import NotLinearizable, Read, Write, check

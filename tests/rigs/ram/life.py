@@ -15,6 +15,8 @@ from collections.abc import Callable, Sequence
 from statistics import median_low
 from typing import Any, NamedTuple
 
+from raftnow.client.config.home_assistant import expand
+from raftnow.client.operations.logs import ROUND_MS
 from raftnow.firmware import frame_types
 from raftnow.firmware.apps.run import OUT_OF_MEMORY, STACK_BYTES
 from raftnow.firmware.board.console import QUERY
@@ -22,14 +24,12 @@ from raftnow.firmware.node.admin import LOGS
 from raftnow.firmware.node.relay import COPY
 from raftnow.firmware.store.encoding import LOCK
 from raftnow.firmware.store.kvstore import delete_command, set_command
-from raftnow.host_ui.client.config.home_assistant import expand
-from raftnow.host_ui.client.operations.logs import ROUND_MS
 from raftnow.raft.core import Raft
 from raftnow.raft.state.sessions import SESSIONS_MAX, client_name, commands_entry
 from raftnow.raft.wire import message as codes
 from raftnow.raft.wire.framing import SRC_AT, TYPE_AT
 from raftnow.tools.app import packing
-from raftnow.tools.boards import installation
+from raftnow.tools.flasher import installation
 from raftnow.tools.image import firmware
 from raftnow.tools.sim.hardware.radio import RXBUF_BYTES
 from raftnow.tools.sim.timing.model import MHZ

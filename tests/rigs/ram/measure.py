@@ -8,9 +8,9 @@ import json
 import pathlib
 from collections.abc import Callable, Sequence
 
+from raftnow.client.config.home_assistant import expand
+from raftnow.client.errors import UserError
 from raftnow.firmware.board.usb_tap import TAP_BYTES
-from raftnow.host_ui.client.config.home_assistant import expand
-from raftnow.host_ui.client.errors import UserError
 from raftnow.tools.app import chips
 from raftnow.tools.build import ROOT
 from raftnow.tools.sim.timing.model import MHZ

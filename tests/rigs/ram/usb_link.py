@@ -3,9 +3,9 @@
 from collections.abc import Callable
 from statistics import median_low
 
+from raftnow.client.usb.line import Line
 from raftnow.firmware.board import usb_tap
 from raftnow.firmware.store.kvstore import set_command
-from raftnow.host_ui.client.usb.line import Line
 from raftnow.raft.wire.framing import SRC_AT
 from raftnow.raft.wire.message import FIRST_CLIENT_ID
 from raftnow.tools.app import packing

@@ -9,7 +9,7 @@ import tempfile
 import urllib.request
 from collections.abc import Sequence
 
-from raftnow.host_ui.client.errors import UserError
+from raftnow.client.errors import UserError
 from raftnow.tools.build import ROOT
 
 FOLDER = ROOT / "spec"

@@ -23,7 +23,7 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Any, Self
 
-from raftnow.host_ui.client.config.node_settings import json_for_board
+from raftnow.client.config.node_settings import json_for_board
 from tests.rigs.simulated_time import clock
 from tests.rigs.unix_port.interpreter import library
 from tests.rigs.virtual import image, process

@@ -4,7 +4,7 @@ import shutil
 from pathlib import Path
 from typing import Any, Self
 
-from raftnow.host_ui.client.config.cluster_config import BoardEntry, ClusterConfig
+from raftnow.client.config.cluster_config import BoardEntry, ClusterConfig
 from raftnow.tools.build import DATA, ROOT, modules, start_files
 from raftnow.tools.demo.running_demo import is_running, mark_running
 from tests.rigs.network.ports import free_udp_port

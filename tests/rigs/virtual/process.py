@@ -14,7 +14,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from raftnow.host_ui.client.config.node_settings import json_for_board
+from raftnow.client.config.node_settings import json_for_board
 from raftnow.tools.app import chips
 from tests.rigs.simulated_time.clock import NEVER, Clock
 from tests.rigs.unix_port.interpreter import library

@@ -85,8 +85,8 @@ def pytest_runtest_protocol(item):
 def no_real_collectors():
     """Keep the tests away from the user's collectors. foreign_device.py hides the user's boards."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("raftnow.host_ui.client.connection.transport.NEAR", ("127.0.0.1",))
-        patch.setattr("raftnow.host_ui.client.connection.transport._subnet_broadcasts", list)
+        patch.setattr("raftnow.client.connection.transport.NEAR", ("127.0.0.1",))
+        patch.setattr("raftnow.client.connection.transport._subnet_broadcasts", list)
         yield
 
 

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from raftnow.host_ui.client.errors import UserError
+from raftnow.client.errors import UserError
 from raftnow.tools.app import libraries, modules
 from tests.support.app_folder import MAIN, write
 from tests.support.cli import output_of

@@ -4,12 +4,12 @@ import re
 
 import pytest
 
-from raftnow.host_ui.client.config.cluster_config import BoardEntry, ClusterConfig
+from raftnow.client.config.cluster_config import BoardEntry, ClusterConfig
 from raftnow.testing import Simulation
 from raftnow.tools.app import chips, packing
 from raftnow.tools.app.budget import Footprint, Target
-from raftnow.tools.boards import installation
 from raftnow.tools.build import ROOT
+from raftnow.tools.flasher import installation
 from tests.rigs.downloads import libraries
 from tests.support.app_folder import MAIN, write
 from tests.support.cli import run_cli

@@ -8,8 +8,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from raftnow.host_ui.client.config.cluster_config import ClusterConfig
-from raftnow.host_ui.client.errors import UserError
+from raftnow.client.config.cluster_config import ClusterConfig
+from raftnow.client.errors import UserError
 from raftnow.testing import Simulation
 from raftnow.tools.app import packing
 from raftnow.tools.app.budget import Footprint

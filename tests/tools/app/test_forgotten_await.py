@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from raftnow.host_ui.client.errors import UserError
+from raftnow.client.errors import UserError
 from raftnow.testing import Simulation, SimulationFailure
 from raftnow.tools.app import modules
 from tests.support.app_folder import write

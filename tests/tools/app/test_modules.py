@@ -7,16 +7,16 @@ from types import SimpleNamespace
 
 import pytest
 
+from raftnow.client.errors import UserError
 from raftnow.firmware.apps.app_files import AppFileSystem
 from raftnow.firmware.apps.app_files import load as open_app
 from raftnow.firmware.board.files import Files
 from raftnow.firmware.frame_types import APP_CHUNK_MAX
-from raftnow.host_ui.client.errors import UserError
 from raftnow.testing import Simulation, SimulationFailure
 from raftnow.tools import build
 from raftnow.tools.app import modules
 from raftnow.tools.app.packing import load
-from raftnow.tools.boards import installation
+from raftnow.tools.flasher import installation
 from tests.support.app_folder import FILES, MAIN, PRINTS, write
 from tests.support.cli import run_cli
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from raftnow.host_ui.client.errors import UserError
+from raftnow.client.errors import UserError
 from raftnow.testing import Simulation, SimulationFailure
 from raftnow.tools.app import modules
 from raftnow.tools.app.budget import WARNING, Footprint, Target

@@ -6,7 +6,7 @@ from unittest import mock
 
 import pytest
 
-from raftnow.host_ui.client.errors import UserError
+from raftnow.client.errors import UserError
 from raftnow.testing import Simulation, SimulationFailure
 from raftnow.tools.app import modules, packing, subset
 from raftnow.tools.board_sim.app_modules import FAKES, Modules

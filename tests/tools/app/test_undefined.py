@@ -2,7 +2,7 @@
 
 import pytest
 
-from raftnow.host_ui.client.errors import UserError
+from raftnow.client.errors import UserError
 from raftnow.tools.app import modules
 from tests.support.app_folder import MAIN, write
 from tests.support.cli import output_of

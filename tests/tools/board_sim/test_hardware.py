@@ -7,16 +7,16 @@ from types import SimpleNamespace
 
 import pytest
 
-from raftnow.host_ui.client.config.cluster_config import BoardEntry, ClusterConfig
-from raftnow.host_ui.client.connection.link import Link
+from raftnow.client.config.cluster_config import BoardEntry, ClusterConfig
+from raftnow.client.connection.link import Link
 from raftnow.host_ui.model.history.timeline import Live
 from raftnow.host_ui.model.history.watch import Watch
 from raftnow.host_ui.model.presentation.player import Moment
 from raftnow.host_ui.model.presentation.scene import scene_of
 from raftnow.testing import AppDisabled, Board, Simulation, SimulationFailure
+from raftnow.tools.admin import status
 from raftnow.tools.app import chips
 from raftnow.tools.board_sim.fakes._models import MODELS, TIMER_WAKE
-from raftnow.tools.cluster import status
 from raftnow.tools.demo.demo import Demo
 from raftnow.tools.demo.live import LiveCluster, example_app
 from tests.rigs.common.output import Output

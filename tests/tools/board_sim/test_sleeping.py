@@ -4,7 +4,7 @@ import itertools
 
 import pytest
 
-from raftnow.host_ui.client.connection.transport import Transport
+from raftnow.client.connection.transport import Transport
 from raftnow.testing import Simulation
 from raftnow.tools.app.packing import pack
 from raftnow.tools.board_sim import app_loop

@@ -5,9 +5,9 @@ import re
 
 import pytest
 
+from raftnow.client.protocol import queries
+from raftnow.client.protocol.client import Client
 from raftnow.firmware.apps.restart_policy import version_text
-from raftnow.host_ui.client.protocol import queries
-from raftnow.host_ui.client.protocol.client import Client
 from raftnow.tools.app import chips
 from raftnow.tools.board_sim.app_platform import SimulatedPlatform
 from raftnow.tools.demo.demo import Demo

@@ -10,9 +10,9 @@ from pathlib import Path
 import platformdirs
 import pytest
 
-from raftnow.host_ui.client.config import cluster_config
-from raftnow.host_ui.client.config.cluster_config import ClusterConfig, ClusterError
-from raftnow.host_ui.client.text.printing import shell_words
+from raftnow.client.config import cluster_config
+from raftnow.client.config.cluster_config import ClusterConfig, ClusterError
+from raftnow.client.text.printing import shell_words
 from raftnow.tools.cli import common
 from tests.support.cli import output_of
 

@@ -18,12 +18,12 @@ from unittest.mock import Mock, PropertyMock
 import pytest
 import typer
 
+from raftnow.client.config.cluster_config import ClusterConfig
+from raftnow.client.connection import transport
+from raftnow.client.operations import members
 from raftnow.collector import protocol
 from raftnow.firmware.frame_types import ADMIN_REQUEST
 from raftnow.firmware.store.kvstore import set_command
-from raftnow.host_ui.client.config.cluster_config import ClusterConfig
-from raftnow.host_ui.client.connection import transport
-from raftnow.host_ui.client.operations import members
 from raftnow.host_ui.model.history.recording import Note, RecordingWriter, header, pack
 from raftnow.tools.build import HOST_FOLDERS, ROOT
 from raftnow.tools.cli import apps, faults, store, view
@@ -384,7 +384,7 @@ def test_missing_optional_package_gives_an_install_hint(
     """The virtual environment has `files`. On Windows, no Makefile has created it."""
     # Unload the package and the modules that import it, then make its next import fail.
     for name in list(sys.modules):
-        imports_package = name.endswith((".boards.hardware.usb", ".boards.hardware.bootloader"))
+        imports_package = name.endswith((".flasher.hardware.usb", ".flasher.hardware.bootloader"))
         if imports_package or name.split(".")[0] == "esptool":
             monkeypatch.delitem(sys.modules, name)
     monkeypatch.setitem(sys.modules, "esptool", None)

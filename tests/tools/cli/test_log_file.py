@@ -7,8 +7,8 @@ import esptool
 import pytest
 
 import raftnow
-from raftnow.host_ui.client.locks import try_lock
-from raftnow.host_ui.client.tracebacks import safe_traceback
+from raftnow.client.locks import try_lock
+from raftnow.client.tracebacks import safe_traceback
 from raftnow.tools.cli import log_file, store
 from tests.support.cli import run_main
 

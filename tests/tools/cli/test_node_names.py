@@ -2,14 +2,14 @@
 
 import pytest
 
-from raftnow.host_ui.client.config.cluster_config import BoardEntry, ClusterConfig, ClusterError
-from raftnow.host_ui.client.connection.link import Link
-from raftnow.host_ui.client.operations.naming import resolve_node
+from raftnow.client.config.cluster_config import BoardEntry, ClusterConfig, ClusterError
+from raftnow.client.connection.link import Link
+from raftnow.client.operations.naming import resolve_node
 from raftnow.host_ui.model.presentation.player import Moment
 from raftnow.host_ui.model.presentation.scene import scene_of
 from raftnow.host_ui.model.state import observe
 from raftnow.host_ui.model.state.model import Model
-from raftnow.tools.cluster import radio, status
+from raftnow.tools.admin import radio, status
 from tests.support.cli import output_of
 from tests.support.demo_cluster import DemoCluster
 

@@ -9,12 +9,12 @@ from pathlib import Path
 
 import pytest
 
-from raftnow.host_ui.client.config.cluster_config import ClusterConfig
-from raftnow.host_ui.client.connection.link import Link
-from raftnow.host_ui.client.text.advice import command_line
-from raftnow.tools.boards.reporter import ConsoleReporter
+from raftnow.client.config.cluster_config import ClusterConfig
+from raftnow.client.connection.link import Link
+from raftnow.client.text.advice import command_line
 from raftnow.tools.build import HOST_FOLDERS, ROOT
 from raftnow.tools.cli import common
+from raftnow.tools.flasher.reporter import ConsoleReporter
 from raftnow.tools.image import firmware
 from tests.rigs.common.advice import ADVICE
 from tests.support.cli import DEGRADED, output_of
@@ -22,7 +22,7 @@ from tests.support.demo_cluster import DemoCluster
 
 LAB = "--cluster", "lab.toml"
 # Text for a board's console, and the comments in a cluster file. Neither knows the file's name.
-NOT_PRINTED_BY_A_COMMAND = "tools/image/firmware.py", "host_ui/client/config/cluster_file.py"
+NOT_PRINTED_BY_A_COMMAND = "tools/image/firmware.py", "client/config/cluster_file.py"
 
 
 @pytest.fixture

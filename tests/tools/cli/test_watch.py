@@ -7,9 +7,9 @@ from unittest.mock import Mock
 
 import pytest
 
-from raftnow.host_ui.client.connection.link import Link
-from raftnow.host_ui.client.operations.simulation_control import SimulationControl
-from raftnow.host_ui.client.text.printing import echo
+from raftnow.client.connection.link import Link
+from raftnow.client.operations.simulation_control import SimulationControl
+from raftnow.client.text.printing import echo
 from raftnow.host_ui.model.history.watch import Watch
 from raftnow.tools.build import ROOT
 from raftnow.tools.demo.demo import Demo

@@ -8,8 +8,8 @@ from functools import partial
 
 import pytest
 
-from raftnow.host_ui.client.connection.link import Link
-from raftnow.host_ui.client.text.store_text import is_same
+from raftnow.client.connection.link import Link
+from raftnow.client.text.store_text import is_same
 from raftnow.tools.demo.demo import Demo
 from raftnow.tools.demo.home_assistant import HostStream, gateway_settings_at
 from raftnow.tools.demo.running_demo import DemoError

@@ -4,9 +4,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from raftnow.host_ui.client.config.cluster_config import ClusterConfig
-from raftnow.host_ui.client.connection import link
-from raftnow.host_ui.client.protocol.simulated import SimulationClock, SimulationState
+from raftnow.client.config.cluster_config import ClusterConfig
+from raftnow.client.connection import link
+from raftnow.client.protocol.simulated import SimulationClock, SimulationState
 from raftnow.host_ui.model.history.timeline import Live
 from raftnow.tools.demo.collector import SimulatedCollector
 from raftnow.tools.demo.live import LiveCluster

@@ -11,7 +11,7 @@ from raftnow.firmware.apps import app_files
 from raftnow.tools import build
 from raftnow.tools.app import packing
 from raftnow.tools.app.budget import Footprint
-from raftnow.tools.boards import installation
+from raftnow.tools.flasher import installation
 from raftnow.tools.image import firmware, images
 from raftnow.tools.image.freeze import freeze
 from tests.rigs.chip.interpreter import OfficialInterpreter

@@ -6,19 +6,19 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from raftnow.host_ui.client.config.cluster_config import ClusterConfig
-from raftnow.host_ui.client.connection.link import Link
-from raftnow.host_ui.client.operations import admin
-from raftnow.host_ui.client.operations.members import all_members
-from raftnow.host_ui.client.protocol.requests import DONE
-from raftnow.tools.cluster import backup
-from raftnow.tools.cluster.upload import read_app_statuses
+from raftnow.client.config.cluster_config import ClusterConfig
+from raftnow.client.connection.link import Link
+from raftnow.client.operations import admin
+from raftnow.client.operations.members import all_members
+from raftnow.client.protocol.requests import DONE
+from raftnow.tools.admin import backup
+from raftnow.tools.admin.upload import read_app_statuses
 from raftnow.tools.selftest import selftest
 from raftnow.tools.selftest.results import FAILED, NOT_TESTED, PASSED
 from tests.rigs.virtual.boards import VirtualBoards
 from tests.support.harness.waiting import WAIT_S
-from tests.tools.boards.fake_host import UsbHost
-from tests.tools.boards.usb_boards import WithoutAutoReset
+from tests.tools.flasher.fake_host import UsbHost
+from tests.tools.flasher.usb_boards import WithoutAutoReset
 
 PIN = 4
 APP = f"""

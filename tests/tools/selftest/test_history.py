@@ -5,14 +5,14 @@ from random import Random
 
 import pytest
 
-from raftnow.firmware.store.kvstore import add_command, cas_command, set_command
-from raftnow.firmware.store.results import FULL, MISMATCH
-from raftnow.host_ui.client.protocol.requests import (
+from raftnow.client.protocol.requests import (
     DONE,
     STATE_INDETERMINATE,
     STATE_REJECTED,
     Command,
 )
+from raftnow.firmware.store.kvstore import add_command, cas_command, set_command
+from raftnow.firmware.store.results import FULL, MISMATCH
 from raftnow.raft.wire.message import COMMITTED, INDETERMINATE, LINEARIZABLE, REJECTED, STALE
 from raftnow.tools.selftest.clients import COUNTER, PREFIX, REGISTERS, write_of
 from raftnow.tools.selftest.history import lost_write, reconstruct, violation

@@ -5,10 +5,10 @@ from unittest.mock import Mock
 
 import pytest
 
-from raftnow.host_ui.client.connection.link import Link
-from raftnow.host_ui.client.usb.port_record import Port
+from raftnow.client.connection.link import Link
+from raftnow.client.usb.port_record import Port
 from raftnow.tools.app import chips
-from raftnow.tools.boards.hardware.serial import BoardError, CodeFailed, SerialBoard
+from raftnow.tools.flasher.hardware.serial import BoardError, CodeFailed, SerialBoard
 from raftnow.tools.rates import airtime_us
 from raftnow.tools.selftest import inspection
 from tests.rigs.virtual.cluster import VirtualCluster

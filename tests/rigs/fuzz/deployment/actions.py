@@ -15,25 +15,25 @@ from functools import partial
 from pathlib import Path
 from random import Random
 
+from raftnow.client.config.cluster_config import BoardEntry, ClusterConfig
+from raftnow.client.operations.members import current_members
+from raftnow.client.usb.port_record import Port
 from raftnow.firmware.flash import nvs
 from raftnow.firmware.node.corruption import CHECK_ENTRIES
 from raftnow.firmware.node.metadata import APP, SETTINGS
 from raftnow.firmware.store.kvstore import KeyValueStore, set_command
-from raftnow.host_ui.client.config.cluster_config import BoardEntry, ClusterConfig
-from raftnow.host_ui.client.operations.members import current_members
-from raftnow.host_ui.client.usb.port_record import Port
 from raftnow.raft.wire.message import REMOVED
+from raftnow.tools.admin.removal import remove_node
 from raftnow.tools.app.packing import pack
-from raftnow.tools.boards.commands import flash as flashing
-from raftnow.tools.boards.planner.facts import Options
-from raftnow.tools.boards.reporter import ConsoleReporter
-from raftnow.tools.boards.session import Session
 from raftnow.tools.cli import apps as app_commands
 from raftnow.tools.cli import cluster as cluster_commands
 from raftnow.tools.cli import config as config_commands
 from raftnow.tools.cli import store as store_commands
 from raftnow.tools.cli.common import connect
-from raftnow.tools.cluster.removal import remove_node
+from raftnow.tools.flasher.commands import flash as flashing
+from raftnow.tools.flasher.planner.facts import Options
+from raftnow.tools.flasher.reporter import ConsoleReporter
+from raftnow.tools.flasher.session import Session
 from raftnow.tools.sim.workloads.liveness import demand
 from tests.rigs.fuzz.deployment import apps
 from tests.rigs.fuzz.deployment.deployment import (

@@ -12,8 +12,8 @@ from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 
-from raftnow.host_ui.client.config.cluster_config import ClusterConfig
-from raftnow.tools.cluster import backup
+from raftnow.client.config.cluster_config import ClusterConfig
+from raftnow.tools.admin import backup
 from tests.rigs.fuzz.deployment.deployment import Board
 from tests.rigs.fuzz.deployment.provisioning import cluster_in, cluster_of, config_of
 from tests.rigs.fuzz.deployment.shell import PUSH_APP, REBUILD, Command, Shell, selftest_end

@@ -4,12 +4,12 @@ from collections.abc import Callable
 from random import Random
 from typing import Any, NamedTuple
 
+from raftnow.client.config.chip_id import chip_id_of
+from raftnow.client.config.cluster_config import BoardEntry, ClusterConfig
 from raftnow.firmware.auth import FrameSealer
 from raftnow.firmware.board.crashes import Crashes
 from raftnow.firmware.config.values import CHANNELS
 from raftnow.firmware.frame_types import new_codec
-from raftnow.host_ui.client.config.chip_id import chip_id_of
-from raftnow.host_ui.client.config.cluster_config import BoardEntry, ClusterConfig
 from raftnow.raft.interfaces import Buffer
 from raftnow.raft.wire.framing import FRAME_MAX, Codec
 from raftnow.raft.wire.message import Message

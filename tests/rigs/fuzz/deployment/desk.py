@@ -10,13 +10,13 @@ from typing import Any, cast
 
 from serial.tools.list_ports_common import ListPortInfo
 
-from raftnow.host_ui.client.config.cluster_config import COLLECTOR, ClusterConfig
-from raftnow.host_ui.client.connection.route import Address, Route
-from raftnow.host_ui.client.connection.transport import Transport
-from raftnow.host_ui.client.errors import BoardError
-from raftnow.host_ui.client.usb import cable, ports, radio, server
-from raftnow.host_ui.client.usb.port_record import Port
-from raftnow.tools.boards.hardware.usb import SerialUsb
+from raftnow.client.config.cluster_config import COLLECTOR, ClusterConfig
+from raftnow.client.connection.route import Address, Route
+from raftnow.client.connection.transport import Transport
+from raftnow.client.errors import BoardError
+from raftnow.client.usb import cable, ports, radio, server
+from raftnow.client.usb.port_record import Port
+from raftnow.tools.flasher.hardware.usb import SerialUsb
 from tests.rigs.fuzz.deployment.deployment import Board
 from tests.rigs.fuzz.deployment.provisioning import (
     BoardPool,

@@ -9,6 +9,8 @@ status` may name only sleeping nodes and weak links. Otherwise the run violates 
 from collections.abc import Callable
 from functools import partial
 
+from raftnow.client.config.cluster_config import ClusterConfig
+from raftnow.client.text.printing import node_label
 from raftnow.firmware.flash import nvs
 from raftnow.firmware.node.admin import ADMIN_FAILS, ADMIN_MOVE
 from raftnow.firmware.node.driver import Driver
@@ -21,10 +23,8 @@ from raftnow.firmware.node.metadata import (
     TURN,
 )
 from raftnow.firmware.store.kvstore import delete_command, update_command
-from raftnow.host_ui.client.config.cluster_config import ClusterConfig
-from raftnow.host_ui.client.text.printing import node_label
 from raftnow.raft.wire.message import COMMITTED
-from raftnow.tools.cluster import Problem, status
+from raftnow.tools.admin import Problem, status
 from raftnow.tools.sim.workloads.liveness import demand
 from raftnow.tools.sim.world import CLUSTER
 from tests.rigs.fuzz.deployment import apps, healthy

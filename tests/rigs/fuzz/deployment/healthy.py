@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from raftnow.firmware.store.kvstore import delete_command
 from raftnow.raft.wire.message import COMMITTED
-from raftnow.tools.cluster.status import Report
+from raftnow.tools.admin.status import Report
 from raftnow.tools.sim.world import CLUSTER
 from tests.rigs.common.outputs import output_level
 from tests.rigs.fuzz.deployment import apps

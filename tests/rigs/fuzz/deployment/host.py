@@ -18,19 +18,19 @@ from unittest.mock import patch
 
 import typer
 
+from raftnow.client.config import cluster_config
+from raftnow.client.config.cluster_config import ClusterConfig
+from raftnow.client.connection import link, transport
+from raftnow.client.errors import UserError
+from raftnow.client.operations import admin
+from raftnow.client.protocol.requests import DONE, Command
+from raftnow.client.usb.port_record import Port
 from raftnow.collector.bridge import Collector
 from raftnow.collector.finder import ChannelFinder
 from raftnow.firmware.config import Config
-from raftnow.host_ui.client.config import cluster_config
-from raftnow.host_ui.client.config.cluster_config import ClusterConfig
-from raftnow.host_ui.client.connection import link, transport
-from raftnow.host_ui.client.errors import UserError
-from raftnow.host_ui.client.operations import admin
-from raftnow.host_ui.client.protocol.requests import DONE, Command
-from raftnow.host_ui.client.usb.port_record import Port
 from raftnow.raft.wire.message import COMMITTED, FIRST_CLIENT_ID
-from raftnow.tools.boards import BoardError, installation
-from raftnow.tools.boards.hardware import provision
+from raftnow.tools.flasher import BoardError, installation
+from raftnow.tools.flasher.hardware import provision
 from raftnow.tools.sim.collector_radio import CollectorRadio
 from tests.rigs.fuzz.deployment.deployment import Deployment
 from tests.rigs.fuzz.deployment.usb import SimulatedUsb

@@ -24,19 +24,19 @@ from pathlib import Path
 from random import Random
 from typing import Any
 
+from raftnow.client.config.cluster_config import ClusterConfig, fingerprint
+from raftnow.client.usb import ports
 from raftnow.collector.bridge import Collector
 from raftnow.firmware.apps import app_files, settings_files
 from raftnow.firmware.auth import cluster_hash
 from raftnow.firmware.flash import nvs
 from raftnow.firmware.node.metadata import APP
 from raftnow.firmware.store.kvstore import set_command
-from raftnow.host_ui.client.config.cluster_config import ClusterConfig, fingerprint
-from raftnow.host_ui.client.usb import ports
 from raftnow.raft.wire.message import COMMITTED, LEADER, REMOVED
 from raftnow.tools.app import packing
-from raftnow.tools.boards import installation
-from raftnow.tools.boards.saved import decode_journal
 from raftnow.tools.cli import apps
+from raftnow.tools.flasher import installation
+from raftnow.tools.flasher.saved import decode_journal
 from raftnow.tools.sim.collector_radio import CollectorRadio
 from tests.rigs.fuzz.deployment.deployment import Board, Deployment, DeploymentNode
 from tests.rigs.fuzz.deployment.host import Host

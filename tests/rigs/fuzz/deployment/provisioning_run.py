@@ -16,8 +16,8 @@ from pathlib import Path
 from random import Random
 from unittest.mock import patch
 
+from raftnow.client.config.cluster_config import ClusterConfig
 from raftnow.firmware.flash import nvs
-from raftnow.host_ui.client.config.cluster_config import ClusterConfig
 from raftnow.tools.cli.common import connect
 from raftnow.tools.selftest import takeover
 from raftnow.tools.sim.workloads.liveness import demand

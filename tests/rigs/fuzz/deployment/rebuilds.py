@@ -2,9 +2,9 @@
 
 from pathlib import Path
 
+from raftnow.client.config.cluster_config import ClusterConfig
 from raftnow.firmware.apps import app_files
-from raftnow.host_ui.client.config.cluster_config import ClusterConfig
-from raftnow.tools.cluster import backup
+from raftnow.tools.admin import backup
 from tests.rigs.fuzz.deployment.deployment import Board
 from tests.rigs.fuzz.deployment.provisioning import (
     SAVED,

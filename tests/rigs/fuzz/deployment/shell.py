@@ -14,16 +14,16 @@ from unittest.mock import patch
 
 import typer
 
-from raftnow.host_ui.client.config.chip_id import chip_id_of
-from raftnow.host_ui.client.config.cluster_config import NODE, ClusterConfig, stand_in_address
-from raftnow.host_ui.client.usb.port_record import Port
-from raftnow.host_ui.client.usb.ports import identity_of
+from raftnow.client.config.chip_id import chip_id_of
+from raftnow.client.config.cluster_config import NODE, ClusterConfig, stand_in_address
+from raftnow.client.usb.port_record import Port
+from raftnow.client.usb.ports import identity_of
+from raftnow.tools.admin import backup
+from raftnow.tools.admin.saved_time import NOT_KEPT
 from raftnow.tools.board_sim.app_node import BOOT_MS
-from raftnow.tools.boards.reporter import ConsoleReporter
 from raftnow.tools.cli import main
 from raftnow.tools.cli.common import connect, find_cluster
-from raftnow.tools.cluster import backup
-from raftnow.tools.cluster.saved_time import NOT_KEPT
+from raftnow.tools.flasher.reporter import ConsoleReporter
 from raftnow.tools.selftest import selftest
 from tests.rigs.common.advice import misdirected_commands
 from tests.rigs.fuzz.deployment import provisioning

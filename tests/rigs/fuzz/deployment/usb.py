@@ -16,15 +16,15 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, Self, cast
 
+from raftnow.client.config.cluster_config import NODE, ClusterConfig
+from raftnow.client.usb.port_record import Port
+from raftnow.client.usb.ports import PortGone
 from raftnow.firmware.flash.ring_storage import SECTOR
-from raftnow.host_ui.client.config.cluster_config import NODE, ClusterConfig
-from raftnow.host_ui.client.usb.port_record import Port
-from raftnow.host_ui.client.usb.ports import PortGone
 from raftnow.tools.board_sim.app_node import BOOT_MS
-from raftnow.tools.boards import installation
-from raftnow.tools.boards.hardware import provision
-from raftnow.tools.boards.hardware.serial import NotRunning
-from raftnow.tools.boards.interfaces import Contents, Say
+from raftnow.tools.flasher import installation
+from raftnow.tools.flasher.hardware import provision
+from raftnow.tools.flasher.hardware.serial import NotRunning
+from raftnow.tools.flasher.interfaces import Contents, Say
 from raftnow.tools.image import ImageError, images, partitions
 from raftnow.tools.sim.hardware.journal import partition_with
 from tests.rigs.fuzz.deployment.deployment import Board, Deployment
@@ -49,7 +49,7 @@ def journal_partition(board: Board) -> bytes:
 
 
 class SimulatedUsb:
-    """A tools.boards.interfaces.Usb for the boards of `deployment`.
+    """A tools.flasher.interfaces.Usb for the boards of `deployment`.
 
     Attributes:
         cable_lasts: A cable is pulled at this check: 1 is the next one. With 0, none is pulled.

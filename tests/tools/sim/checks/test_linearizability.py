@@ -5,9 +5,9 @@ from random import Random
 
 import pytest
 
+from raftnow.client.text.store_text import contents
 from raftnow.firmware.store.kvstore import KeyValueStore, add_command, cas_command, set_command
 from raftnow.firmware.store.results import FULL, MISMATCH
-from raftnow.host_ui.client.text.store_text import contents
 from raftnow.raft.wire.message import BUSY, COMMITTED, INDETERMINATE, STALE
 from raftnow.tools.sim.checks.linearizability import (
     Applied,

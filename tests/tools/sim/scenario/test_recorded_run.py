@@ -4,7 +4,7 @@ from random import Random
 
 import pytest
 
-from raftnow.host_ui.client.protocol.client import ReceivedFrame
+from raftnow.client.protocol.client import ReceivedFrame
 from raftnow.host_ui.model.presentation.lessons import FREE_PLAY, LESSONS, Lesson
 from raftnow.host_ui.model.presentation.scenario_player import ScenarioPlayer
 from raftnow.raft.wire.message import CANDIDATE, LEADER

@@ -5,6 +5,7 @@ from random import Random
 
 import pytest
 
+from raftnow.client.text.store_text import contents
 from raftnow.firmware.store.kvstore import (
     KeyValueStore,
     add_command,
@@ -13,7 +14,6 @@ from raftnow.firmware.store.kvstore import (
     set_command,
 )
 from raftnow.firmware.store.results import MISMATCH, NOT_AN_INTEGER
-from raftnow.host_ui.client.text.store_text import contents
 from raftnow.raft.wire.message import (
     BAD_COMMAND,
     COMMITTED,

@@ -1,0 +1,142 @@
+"""The text of cluster.toml: first what the user may edit, then what raftnow maintains.
+
+The user's part keeps its order and its comments. The table [state] is written anew each time.
+"""
+
+import re
+from collections.abc import Mapping
+from typing import Any
+
+import tomlkit
+from tomlkit.items import Table
+
+from raftnow.client.config import cluster_schema
+
+# The values in this template are placeholders. Keep each section's comments below its header.
+# tomlkit treats a comment above a header as part of the previous section, so it would insert new
+# settings between the comment and the header.
+_TEMPLATE = """\
+# The settings of a raftnow cluster: see docs/reference/cluster-toml.md.
+# This file has the cluster's secret, so keep it private, and back it up.
+# After an edit, run 'raftnow config push'. It says which changes need 'raftnow flash' instead.
+# Unless this is the nearest cluster.toml, name it in each command, with --cluster.
+
+# Boards hear each other only if they have the same name. After a change, flash all of them.
+name = ""
+
+# The radio's data rate: "fast", or for more range "far" or "farthest".
+rate = ""
+# The radio channel on which new boards start. 'raftnow cluster set-channel' moves the cluster.
+channel = 0
+# The time zone of the nodes, like "Europe/Berlin".
+timezone = ""
+# Whether a plain ESP32 runs its flash at 80 MHz, which not every board can do.
+fast_flash = false
+
+# The next five settings are for a collector, which you need only to watch without a cable.
+# With "access point", it opens a Wi-Fi network. With "station", it joins that of your router.
+link = ""
+ssid = ""
+password = ""
+# The collector's IP address, or "" to search for it, and its UDP port.
+host = ""
+port = 0
+
+[settings]
+# These apply to all nodes. For example, this line would show a node's role on the LED at GPIO 2:
+# led = 2
+
+[gateway]
+# These connect the cluster to Home Assistant, by MQTT. For example:
+# wifi = "my network"
+# wifi_password = "its password"
+# broker = "homeassistant.local"
+
+[boards]
+# Each board has a section, named by its MAC address. Delete it only if the board is gone for good.
+# A node can have a name, like "shed". A node that sleeps must not vote.
+"""
+_STATE_HEADING = """\
+# ------------------------------------------------------------------------------------------
+# raftnow maintains everything below this line. Do not edit it.
+# ------------------------------------------------------------------------------------------
+"""
+_HEADER = re.compile(r"\s*\[\s*([A-Za-z_]+)")
+
+
+def flatten(document: dict[str, Any]) -> dict[str, Any]:
+    """Merge the table [state] of a valid file into the user's values, and return the result."""
+    values = document | document["state"]
+    del values["state"]
+
+    # Each board has one table under [boards] and another under [state.boards]. Merge these too.
+    board_states = document["state"].get("boards", {})
+    boards = document.get("boards", {})
+    values["boards"] = {mac: board | board_states[mac] for mac, board in boards.items()}
+    return values
+
+
+def text_of(values: dict[str, Any], old_text: str = "") -> str:
+    """Return the text of a cluster file that holds `values` and keeps the comments of `old_text`.
+
+    `values` has the form that `flatten` returns.
+    """
+    user_values = _select(values, cluster_schema.TOP, cluster_schema.BOARD)
+    state = _select(values, cluster_schema.STATE, cluster_schema.BOARD_STATE)
+    document = tomlkit.parse(_without_state(old_text) or _TEMPLATE)
+    _update(document, user_values)
+    for mac, board in values["boards"].items():
+        _label_board(document.get("boards", {})[mac], board["id"])
+    # Leave at most one blank line before each section header.
+    users_part = re.sub(r"\n{3,}(?=\[)", "\n\n", tomlkit.dumps(document).rstrip())
+    return f"{users_part}\n\n{_STATE_HEADING}{tomlkit.dumps({'state': state})}"
+
+
+def _select(
+    values: dict[str, Any], top: cluster_schema.Section, board: cluster_schema.Section
+) -> dict[str, object]:
+    """Return the values that belong to one part of the file: the user's part, or [state].
+
+    `top` is the schema of that part, and `board` is the schema of each board's table in it.
+    """
+
+    def select_settings(
+        table: Mapping[str, object], section: cluster_schema.Section
+    ) -> dict[str, object]:
+        return {name: table[name] for name in section.settings if name in table}
+
+    boards = {mac: select_settings(table, board) for mac, table in values["boards"].items()}
+    return select_settings(values, top) | {"boards": boards}
+
+
+def _without_state(text: str) -> str:
+    """Return `text` without its [state] tables. The user's comments in those tables are kept."""
+    kept = []
+    is_state = False
+    for line in text.replace(_STATE_HEADING, "").splitlines(keepends=True):
+        if header := _HEADER.match(line):
+            is_state = header[1] == "state"
+        if not is_state or line.lstrip().startswith("#"):
+            kept.append(line)
+    return "".join(kept)
+
+
+def _label_board(section: object, node: int) -> None:
+    """Add a comment like `# node 3` to a board's header, unless the user has a comment there."""
+    if not isinstance(section, Table):
+        return
+    old_comment = section.trivia.comment
+    is_by_user = old_comment and not re.fullmatch(r"# node \d+|# the collector", old_comment)
+    if not is_by_user:
+        section.comment(f"node {node}" if node else "the collector")
+
+
+def _update(old: dict[str, Any], new: Mapping[str, object]) -> None:
+    """Update the TOML table `old` in place to the values of `new`, preserving comments."""
+    for name in old.keys() - new.keys():
+        del old[name]
+    for name, value in new.items():
+        if name in old and isinstance(value, dict):
+            _update(old[name], value)
+        elif name not in old or old[name] != value:
+            old[name] = value

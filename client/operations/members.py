@@ -1,0 +1,86 @@
+"""Questions about the members: who they are, who is heard, and whose store has diverged."""
+
+from collections.abc import Collection
+
+from raftnow.client.connection.link import Link, LinkError
+from raftnow.client.protocol import queries
+from raftnow.client.status.members import roles_of
+from raftnow.raft.wire.message import REMOVED
+
+# How long `all_members` waits for a leader.
+LEADER_S = 20
+# A read of the member list, or of another part of a node's state, times out after this long.
+MEMBERS_S = 5
+# The number of attempts to read the member list. One is not enough, because the leader may fail or
+# be blocked by its app at that moment.
+MEMBERS_TRIES = 3
+# The leader receives a frame of each running member, and answers a short read, within this time.
+NEIGHBOURS_S = 1
+
+
+def all_members(link: Link) -> dict[int, int]:
+    """Return {id: role} of all nodes. A role is raft.wire.message.VOTER, LEARNER or REMOVED.
+
+    Raises:
+        LinkError: If there is no leader, or it does not respond.
+    """
+    reason = ""
+    for _ in range(MEMBERS_TRIES):
+        reading = link.read(link.wait_leader(LEADER_S), MEMBERS_S, query=queries.MEMBERS)
+        members = reading.values
+        reason = reading.reason
+        if members is not None:
+            return roles_of(members)
+    raise LinkError("the members could not be read: " + reason)
+
+
+def current_members(link: Link) -> dict[int, int]:
+    """Return {id: role} of the voters and learners. Raises LinkError, like `all_members`."""
+    return {member: role for member, role in all_members(link).items() if role != REMOVED}
+
+
+def known_members(link: Link) -> dict[int, int]:
+    """Return {id: role} from any node that answers, or {}. This needs no leader."""
+    leader_first = sorted(link.client.nodes, key=lambda node: (node != link.leader(), node))
+    for node in leader_first:
+        if members := link.query(node, queries.MEMBERS, MEMBERS_S):
+            return roles_of(members)
+    return {}
+
+
+def is_diverged(link: Link, node: int) -> bool | None:
+    """Return whether `node` has failed the corruption check, or None if it does not answer."""
+    return link.query(node, queries.CORRUPTION, MEMBERS_S)
+
+
+def heard_by_leader(link: Link, nodes: Collection[int]) -> list[int]:
+    """Return those of `nodes` whose frames reach the leader now, or none without a leader."""
+    return ask_whom_leader_hears(link, nodes) or []
+
+
+def ask_whom_leader_hears(link: Link, nodes: Collection[int]) -> list[int] | None:
+    """Return those of `nodes` whose frames reach the leader now, or None if no leader answers.
+
+    The leader's neighbour table counts each node's frames. It is read twice, and a node counts
+    as heard if its row has changed.
+    """
+    if not nodes:
+        return []
+    leader = link.leader()
+    if not leader:
+        return None
+    before = link.query(leader, queries.NEIGHBOURS, NEIGHBOURS_S)
+    link.wait(NEIGHBOURS_S)
+    after = link.query(leader, queries.NEIGHBOURS, NEIGHBOURS_S)
+    if before is None or after is None:
+        return None
+    return [node for node in nodes if after.get(node) != before.get(node)]
+
+
+def explain_silence(link: Link, node: int, advice: str) -> str:
+    """Say why `node` has not answered. `advice` is for a node that the leader misses too."""
+    label = link.client.label(node)
+    if node == link.distant_leader() or heard_by_leader(link, [node]):
+        what = f"{label} reaches the others, but is out of this host's range"
+        return f"{what}: use a board nearer to it"
+    return f"{label} does not answer: {advice}"

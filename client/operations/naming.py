@@ -1,0 +1,48 @@
+"""Node names in what a user types, resolved by the names that the nodes announce."""
+
+from collections.abc import Callable, Mapping
+from typing import TypeVar
+
+from raftnow.client.connection.link import Link
+from raftnow.client.text.node_names import read_node
+
+# How long `with_names` waits for the nodes to announce their names.
+NAMES_S = 2
+_T = TypeVar("_T")
+
+
+def with_names(link: Link, read: Callable[[Mapping[int, str]], _T]) -> _T:
+    """Parse user input that may contain node names, and return the result.
+
+    The parser `read` is called with {node id: name}, and raises ValueError for an unknown name.
+    This function first tries the names that the nodes announce, and waits up to NAMES_S for them.
+    The names in the cluster file may be outdated, so they are the last resort.
+
+    Raises:
+        ValueError: From `read`.
+        LinkError: A name is unknown, and no node answers. The message includes a diagnosis.
+    """
+
+    def announced_names() -> dict[int, str]:
+        """Return {node id: name} of only the nodes that have answered this client."""
+        return {node: link.client.names.get(node, "") for node in link.client.nodes}
+
+    def can_parse() -> bool:
+        try:
+            read(announced_names())
+        except ValueError:
+            return False
+        return True
+
+    if can_parse():
+        return read(announced_names())
+    link.wait_connected()
+    if link.run(can_parse, NAMES_S):
+        return read(announced_names())
+    link.wait_node(timeout_s=0)  # Raises LinkError if no node has answered at all.
+    return read(link.client.names)
+
+
+def resolve_node(link: Link, node: str | int) -> int:
+    """Return the id of a node, given by its id or name. Raises as `with_names` does."""
+    return with_names(link, lambda names: read_node(node, names))

@@ -1,0 +1,75 @@
+"""A leader that the other nodes hear, but this host does not."""
+
+import pytest
+
+from raftnow.client.connection.link import LinkError
+from raftnow.firmware.store.kvstore import set_command
+from raftnow.tools.admin import backup
+from raftnow.tools.flasher.commands import summary
+from raftnow.tools.flasher.steps import survey
+from tests.support.demo_cluster import DemoCluster
+
+
+@pytest.fixture
+def demo():
+    with DemoCluster(3, names=["hall", "shed"]) as running:
+        yield running
+
+
+def test_backup_and_restore_work_through_a_follower(demo):
+    demo.live.radio.unheard.add(1)
+
+    with demo.link() as link:
+        backup.restore(link, {"lamp": 1}, lambda: None)
+
+        assert backup.take(link, demo.cluster).values == {"lamp": 1}
+
+
+@pytest.mark.costly
+def test_backup_skips_a_follower_that_has_diverged(demo):
+    demo.live.radio.unheard.add(1)
+    demo.nodes[2].running.state_machine.apply(set_command("damage", True))
+    demo.sleep(3)
+
+    with demo.link() as link:
+        assert backup.take(link, demo.cluster).values == demo.world.stores()[1]
+
+
+def test_wait_for_the_leader_names_a_successor_that_is_out_of_range(demo):
+    demo.live.radio.unheard.add(2)
+    with demo.link() as link:
+        link.wait_leader(1)
+        demo.world.admin.transfer(2)
+        link.wait(0.5)
+
+        with pytest.raises(LinkError, match="leads, but is out of this host's range: move"):
+            link.wait_leader(1.5)
+
+
+@pytest.mark.costly
+def test_survey_counts_a_distant_leader_as_running(demo):
+    demo.live.radio.unheard.add(1)
+
+    with demo.link() as link:
+        heard = survey._ask_for_members(link)
+
+    assert heard.has_leader
+    assert heard.running == {1, 2, 3}
+
+
+def test_flash_does_not_wait_for_a_distant_leader_to_come_into_range(demo):
+    demo.live.radio.unheard.add(1)
+
+    with demo.link() as link:
+        began_s = link.passed_s()
+        summary._wait_until_joined(link, {1, 2, 3})
+
+        assert link.passed_s() - began_s < 10
+
+
+def test_dead_leader_is_never_taken_for_a_distant_one(demo):
+    with demo.link() as link:
+        link.wait(1.5)
+        demo.kill(1, 2)
+
+        assert not link.run(link.distant_leader, 2)

@@ -1,0 +1,550 @@
+"""`raftnow cluster rebuild`, on simulated boards. The provisioning fuzz runs add any order."""
+
+import shlex
+from dataclasses import replace
+from pathlib import Path
+from unittest.mock import patch
+
+import pytest
+
+from raftnow.client.config.cluster_config import ClusterConfig
+from raftnow.client.usb.port_record import Port
+from raftnow.firmware.store.kvstore import set_command
+from raftnow.tools.admin import backup
+from raftnow.tools.flasher import BoardError
+from raftnow.tools.flasher.commands import rebuild
+from raftnow.tools.flasher.hardware import ports
+from raftnow.tools.flasher.steps import survey
+from tests.rigs.fuzz.deployment.deployment import Board
+from tests.rigs.fuzz.deployment.provisioning import BoardPool, ProvisioningHost, config_of
+from tests.support.cli import DEGRADED, output_of
+from tests.support.cli_deployment import terminal
+
+pytestmark = pytest.mark.costly
+
+NAMES = "hall", "attic", "cellar"
+VALUES = {"total": 4711, "motto": "x" * 100}
+
+
+class RebuildPool(BoardPool):
+    """Three voters that have the NAMES, and whose store has the VALUES."""
+
+    def __init__(self, folder: Path, *features: str) -> None:
+        super().__init__(1, 3, features)
+        self.host = ProvisioningHost(self)
+        self.file = folder / "cluster.toml"
+        self.hall, self.attic, self.cellar = self.boards[:3]
+        self.first_file.save(self.file)
+        self.world.run(3000)
+        for key, value in VALUES.items():
+            self.world.propose(1, set_command(key, value))
+            self.world.run(1000)
+
+    def _new_file(self, voters: int) -> ClusterConfig:
+        file = super()._new_file(voters)
+        nodes = [entry for entry in file.boards if entry.id]
+        for entry, name in zip(nodes, NAMES, strict=False):
+            entry.name = name
+        return file
+
+    @property
+    def cluster(self) -> ClusterConfig:
+        return ClusterConfig.load(self.file)
+
+    def run(self, words: str, *usb: Board, answers: str = "y", code: int = 0) -> str:
+        """Run `raftnow WORDS` with the boards `usb` plugged in, and return its output."""
+        plugged = [Port(board.mac) for board in usb]
+        with self.host.in_simulation(), patch.object(ports, "choose", return_value=plugged):
+            with terminal():
+                words = *shlex.split(words), "--cluster", self.file
+                return output_of(*words, code=code, typed="\n".join(answers), usb=self.host.usb)
+
+    def switch_off(self, *boards: Board) -> None:
+        for board in boards:
+            board.node.stop()
+        self.world.run(3000)
+
+    def switch_on(self, *boards: Board) -> None:
+        for board in boards:
+            board.node.is_halted = False
+            board.node.start()
+        self.world.run(3000)
+
+    def store_on(self, board: Board) -> dict:
+        self.world.run(3000)
+        return dict(board.node.running.state_machine.items())
+
+    def backups(self) -> list[Path]:
+        return list(self.file.parent.glob("saved/rebuild/*/store.json"))
+
+
+@pytest.fixture
+def pool(tmp_path):
+    return RebuildPool(tmp_path)
+
+
+def test_one_survivor_is_enough_and_the_old_boards_join_under_their_names(pool):
+    old = pool.cluster
+    pool.switch_off(pool.attic, pool.cellar)
+
+    output = pool.run("cluster rebuild", pool.hall)
+
+    assert output.count("[y/N]") == 1
+    assert "last acknowledged writes may be missing" in output
+    assert "No app will run" in output
+    assert "must stay off until flashed: attic, cellar" in output
+    assert pool.store_on(pool.hall) == VALUES
+    (saved,) = pool.backups()
+    assert backup.load(saved).values == VALUES
+    assert ClusterConfig.load(saved.with_name("cluster.toml")) == old
+
+    pool.run("flash", pool.attic, pool.cellar)
+    assert pool.store_on(pool.cellar) == VALUES
+    assert pool.cluster.names == old.names
+
+
+def test_status_reports_an_old_majority_that_returns(pool):
+    pool.switch_off(pool.attic, pool.cellar)
+    pool.run("cluster rebuild", pool.hall)
+    report = pool.run("status", code=DEGRADED)
+    assert "not flashed for it: attic, cellar" in report
+    assert "another secret" not in report
+
+    pool.switch_on(pool.attic, pool.cellar)
+
+    report = pool.run("status", code=DEGRADED)
+    assert "boards with another secret are running" in report
+    assert "raftnow flash --app" in report
+
+
+@pytest.mark.parametrize(
+    "options, plugged, answer, reason",
+    [
+        ("", [0], "y", "would go on as a second cluster: attic, cellar"),
+        ("--bytes-max 100", [0, 1], "y", "does not fit"),
+        ("--bytes-max 7", [0, 1], "y", "bytes_max"),
+        ("--app broken.py", [0, 1], "y", "broken.py"),
+        ("", [3], "y", "plug in a node that may vote"),
+        ("", [0, 1], "n", "nothing was changed"),
+    ],
+)
+def test_refusal_changes_nothing(tmp_path, monkeypatch, options, plugged, answer, reason):
+    monkeypatch.chdir(tmp_path)
+    Path("broken.py").write_text("async def main(cluster:\n")
+    pool = RebuildPool(tmp_path, "battery")
+    old = pool.cluster
+    boards = [pool.boards[position] for position in plugged]
+
+    output = pool.run("cluster rebuild " + options, *boards, answers=answer, code=1)
+
+    assert reason in output
+    assert pool.cluster == old
+    assert not pool.backups()
+    assert all(config_of(board)["cluster_id"] == old.cluster_id for board in boards)
+
+
+def test_majority_that_cannot_be_switched_off_can_be_ignored(pool):
+    pool.run("cluster rebuild --ignore-others", pool.hall)
+
+    assert config_of(pool.hall)["cluster_id"] == pool.cluster.cluster_id
+    assert pool.store_on(pool.hall) == VALUES
+
+
+def test_write_made_while_the_question_is_open_is_kept(pool, monkeypatch):
+    def write_and_agree(*_):
+        pool.world.run(3000)
+        pool.world.propose(1, set_command("late", 1))
+        pool.world.run(1000)
+
+    monkeypatch.setattr("raftnow.tools.flasher.reporter.ConsoleReporter.confirm", write_and_agree)
+
+    pool.run("cluster rebuild", pool.hall, pool.attic, pool.cellar)
+
+    assert pool.store_on(pool.hall) == VALUES | {"late": 1}
+
+
+def test_collector_gets_a_new_password_and_the_gateway_returns(tmp_path):
+    pool = RebuildPool(tmp_path, "collector", "gateway")
+    old = pool.cluster
+
+    output = pool.run("cluster rebuild --bytes-max 6000", pool.collector, *pool.boards[:3])
+
+    password = config_of(pool.collector)["password"]
+    assert password != old.password
+    assert f"has a new password: {password}" in output
+    assert pool.hall.node.config.gateway
+    assert pool.hall.node.running.state_machine.bytes_max == 6000
+
+
+def test_password_that_the_user_has_chosen_stays():
+    cluster = ClusterConfig.create("garden", [1], password="of the router")
+
+    assert cluster.successor().password == "of the router"
+
+
+def test_interrupted_rebuild_begins_again_from_its_backup(pool):
+    advice = f"run 'raftnow cluster rebuild --cluster {pool.file}' again"
+    boards = pool.boards[:3]
+    with patch.object(backup, "restore", side_effect=KeyboardInterrupt):
+        assert advice in pool.run("cluster rebuild", *boards, code=1)
+    half_built = pool.cluster
+    assert advice in pool.run("flash", *boards, code=1)
+    assert "a rebuild is unfinished" in pool.run("status", code=DEGRADED)
+
+    output = pool.run("cluster rebuild", *boards)
+
+    assert "another cluster" not in output
+    assert pool.cluster.cluster_id != half_built.cluster_id
+    assert len(pool.backups()) == 1
+    assert pool.store_on(pool.hall) == VALUES
+    assert "restore_from" not in pool.file.read_text()
+
+
+def test_rebuild_that_is_interrupted_after_the_restore_is_finished_by_flash(pool, app_file):
+    boards = pool.boards[:3]
+    app = app_file("async def main(cluster):\n    pass\n")
+
+    with patch.object(rebuild, "_add_app", side_effect=KeyboardInterrupt):
+        output = pool.run(f"cluster rebuild --app '{app}'", *boards, code=1)
+
+    assert f"finish with 'raftnow flash --all --app {app} --cluster {pool.file}'" in output
+    pool.run(f"flash --app '{app}'", *boards, answers="")
+    assert pool.store_on(pool.hall) == VALUES
+
+
+def test_advice_after_an_interruption_keeps_the_options(pool, app_file):
+    app = app_file("async def main(cluster):\n    pass\n")
+
+    with patch.object(backup, "restore", side_effect=KeyboardInterrupt):
+        words = f"cluster rebuild --port {pool.hall.mac} --ignore-others --app '{app}'"
+        output = pool.run(words, pool.hall, code=1)
+
+    options = f"--ignore-others --app {app} --port {pool.hall.mac} --cluster {pool.file}"
+    assert f"run 'raftnow cluster rebuild {options}' again" in output
+
+
+def test_backup_that_was_moved_is_named_in_the_cluster_file(pool):
+    boards = pool.boards[:3]
+    with patch.object(backup, "restore", side_effect=KeyboardInterrupt):
+        pool.run("cluster rebuild", *boards, code=1)
+    (saved,) = pool.backups()
+    saved.rename(pool.file.with_name("moved.json"))
+
+    assert "or correct restore_from in" in pool.run("cluster rebuild", *boards, code=1)
+
+    pool.file.write_text(pool.file.read_text().replace(pool.cluster.restore_from, "moved.json"))
+    pool.run("cluster rebuild", *boards)
+    assert pool.store_on(pool.hall) == VALUES
+
+
+def test_question_names_a_silent_board_whose_newer_copy_would_be_erased(pool):
+    pool.switch_off(pool.cellar)
+    pool.world.propose(1, set_command("late", 1))
+    pool.world.run(2000)
+    pool.switch_off(pool.hall, pool.attic)
+    pool.switch_on(pool.cellar)
+
+    output = pool.run("cluster rebuild", pool.hall, pool.cellar, answers="n", code=1)
+
+    assert "did not answer, and may have a newer copy: hall." in output
+
+
+def test_collector_that_is_not_plugged_in_is_not_said_to_have_a_new_password(tmp_path):
+    pool = RebuildPool(tmp_path, "collector")
+
+    output = pool.run("cluster rebuild", *pool.boards[:3])
+
+    assert "new password" not in output
+
+
+def old_copy_after_a_rebuild(pool):
+    """Rebuild with all three boards, and put the old file back. Return the file's bytes."""
+    old = pool.file.read_bytes()
+    pool.run("cluster rebuild", *pool.boards[:3])
+    pool.file.write_bytes(old)
+    return old
+
+
+def test_flash_with_the_file_from_before_a_rebuild_is_refused(pool):
+    old = old_copy_after_a_rebuild(pool)
+
+    output = pool.run("flash --yes", *pool.boards, code=1)
+
+    assert "may be from before a rebuild" in output
+    assert "adopt the cluster with 'raftnow flash --all" in output
+    assert pool.file.read_bytes() == old
+    assert not config_of(pool.boards[3])
+    assert pool.store_on(pool.hall) == VALUES
+
+
+def test_rebuild_is_refused_while_its_name_is_heard_with_another_secret(pool):
+    old_copy_after_a_rebuild(pool)
+    (saved,) = pool.backups()
+    words = f"cluster rebuild --from '{saved}'"
+
+    assert "running with another secret" in pool.run(words, pool.boards[3], code=1)
+    pool.run(words + " --ignore-others", pool.boards[3])
+
+
+def test_rebuild_without_the_internet_changes_nothing(pool):
+    before = pool.file.read_bytes()
+    pool.host.usb.is_online = False
+
+    assert "go online" in pool.run("cluster rebuild", *pool.boards[:3], code=1)
+
+    assert pool.file.read_bytes() == before
+    assert pool.store_on(pool.hall) == VALUES
+
+
+def test_second_attempt_listens_for_the_majority_of_the_old_cluster(pool):
+    with patch.object(pool.host.usb, "before_erase", side_effect=BoardError("it is gone")):
+        assert "is unfinished" in pool.run("cluster rebuild", *pool.boards[:3], code=1)
+    pool.world.run(3000)
+
+    assert "has not restored the store yet" in pool.run("config push", code=1)
+    assert "second cluster: attic, cellar" in pool.run("cluster rebuild", pool.hall, code=1)
+    assert "still has a leader" in pool.run("cluster rebuild", *pool.boards[:3])
+
+
+@pytest.mark.parametrize("has_leader", [True, False])
+def test_new_cluster_stays_on_the_channel_of_the_old_one(pool, has_leader):
+    pool.run("cluster set-channel 6")
+    pool.world.run(5000)
+    pool.switch_off(*([pool.cellar] if has_leader else [pool.attic, pool.cellar]))
+
+    output = pool.run("cluster rebuild", *([pool.hall, pool.attic] if has_leader else [pool.hall]))
+
+    assert "moved to channel 6" in output
+    assert pool.hall.node.channels.home == 6
+    assert pool.store_on(pool.hall) == VALUES
+
+
+def test_rebuild_with_an_old_copy_names_what_it_would_undo(pool):
+    old = pool.file.read_bytes()
+    cluster = pool.cluster
+    cluster.boards[0].name = "porch"
+    cluster.save(pool.file)
+    pool.run("config push --yes")
+    mailbox = pool.boards[3]
+    pool.run("flash --no-vote --name mailbox", mailbox)
+    pool.file.write_bytes(old)
+
+    output = pool.run("cluster rebuild", *pool.boards, answers="n", code=1)
+
+    assert f"may be an old copy: the board at {pool.hall.mac} has newer settings" in output
+    assert "the cluster file lacks node 4" in output
+    assert f'name: "porch" -> "hall"  ({pool.hall.mac})' in output
+    assert f"vote: false -> (not set)  ({mailbox.mac})" in output
+
+
+def test_cluster_without_survivors_is_rebuilt_from_a_backup(tmp_path):
+    pool = RebuildPool(tmp_path, "gateway")
+    old = pool.cluster
+    new_board = pool.boards[3]
+    pool.run(f"backup '{tmp_path}/monday.json'")
+    pool.switch_off(*pool.boards[:3])
+    refusal = pool.run("cluster rebuild", new_board, code=1)
+    assert "name a backup with --from" in refusal
+    assert "also a sleeping node's" in refusal
+
+    pool.run(f"cluster rebuild --from '{tmp_path}/monday.json'", new_board)
+
+    assert pool.store_on(new_board) == VALUES
+    assert (pool.cluster.name, pool.cluster.gateway) == (old.name, old.gateway)
+
+
+def test_learner_that_has_outlived_all_voters_gives_the_store(pool):
+    learner = pool.boards[3]
+    pool.run("flash", learner)
+    pool.switch_off(*pool.boards[:3])
+
+    pool.run("cluster rebuild", learner)
+
+    assert pool.store_on(learner) == VALUES
+
+
+def test_store_that_leaves_a_gateway_no_heap_is_refused_and_a_smaller_one_gets_a_warning(tmp_path):
+    pool = RebuildPool(tmp_path, "gateway")
+    before = pool.file.read_bytes()
+
+    refusal = pool.run("cluster rebuild --bytes-max 16384", *pool.boards[:3], code=1)
+    question = pool.run("cluster rebuild --bytes-max 6000", *pool.boards[:3], answers="n", code=1)
+
+    assert "leaves no heap for an app on an ESP32 that may be the gateway" in refusal
+    assert "warning: with bytes_max = 6000, an app may hold" in question
+    assert pool.file.read_bytes() == before
+
+
+def test_file_from_before_the_founding_does_not_found_the_running_cluster_again(pool):
+    replace(pool.cluster, nodes=[], created_with={}, boards=[]).save(pool.file)
+
+    assert "found it a second time" in pool.run("flash --yes", pool.boards[3], code=1)
+    assert not config_of(pool.boards[3])
+
+
+def test_flash_warns_if_only_silent_nodes_may_know_the_time(pool):
+    pool.switch_off(pool.cellar)
+
+    assert "not every node answers, so the time of day may be lost" in pool.run("flash", pool.hall)
+
+
+def test_voter_that_the_majority_needs_does_not_become_the_collector(pool):
+    pool.switch_off(pool.cellar)
+
+    refusal = pool.run("flash --role collector", pool.attic, code=1)
+    assert "no majority. Switch on cellar" in refusal
+
+    pool.switch_on(pool.cellar)
+    assert "node 2 has left the cluster" in pool.run("flash --role collector", pool.attic)
+
+
+def fail_before_erasing(pool, options=""):
+    with patch.object(pool.host.usb, "before_erase", side_effect=BoardError("it is gone")):
+        pool.run(f"cluster rebuild {options}", *pool.boards[:3], code=1)
+
+
+def write_late_key(pool):
+    pool.world.run(3000)
+    pool.world.propose(pool.world.leader(), set_command("late", 1))
+    pool.world.run(1000)
+
+
+def saved_files(pool):
+    return list(map(ClusterConfig.load, pool.file.parent.glob("saved/*/*/cluster.toml")))
+
+
+@pytest.mark.parametrize("has_named_backup", [False, True])
+def test_second_attempt_prefers_the_old_leader_to_its_own_backup(pool, tmp_path, has_named_backup):
+    backup.save(backup.new("garden", 3, VALUES), tmp_path / "monday.json")
+    fail_before_erasing(pool, f"--from '{tmp_path}/monday.json'" if has_named_backup else "")
+    write_late_key(pool)
+
+    pool.run("cluster rebuild", *pool.boards[:3])
+
+    assert ("late" in pool.store_on(pool.hall)) != has_named_backup
+    assert not any(file.restore_from for file in saved_files(pool))
+
+
+def test_second_attempt_warns_if_the_unfinished_cluster_has_been_used(pool):
+    with patch.object(backup, "restore", side_effect=KeyboardInterrupt):
+        pool.run("cluster rebuild", *pool.boards[:3], code=1)
+    write_late_key(pool)
+
+    question = pool.run("cluster rebuild", *pool.boards[:3], answers="n", code=1)
+
+    assert "other values, which may be newer" in question
+    assert "--from" not in question, "its backup would lack the keys of the old cluster"
+
+
+def test_destroy_after_an_unfinished_rebuild_erases_the_left_over_boards(pool):
+    fail_before_erasing(pool)
+
+    output = pool.run(f"cluster destroy --port {pool.hall.mac} --port {pool.attic.mac}")
+
+    assert output.count("left over from a rebuild") == 2
+    assert "this board may belong to a later rebuild" in output.partition("[y/N]")[0]
+    assert "not erased: cellar." in output
+    assert not config_of(pool.hall)
+    assert not any(file.restore_from for file in saved_files(pool))
+
+
+def test_question_names_the_cluster_and_the_date_of_a_backup(pool, tmp_path):
+    file = tmp_path / "monday.json"
+    backup.save(backup.Backup("lab", "2020-02-03T04:05:06Z", 3, {"total": 1}), file)
+
+    question = pool.run(f"cluster rebuild --from '{file}'", *pool.boards[:3], answers="n", code=1)
+
+    assert f"gets 1 key from {file} (cluster lab, 2020-02-03T04:05:06Z)." in question
+
+
+def test_second_attempt_says_which_cluster_it_has_not_heard(pool):
+    with patch.object(backup, "restore", side_effect=KeyboardInterrupt):
+        pool.run("cluster rebuild", *pool.boards[:3], code=1)
+
+    question = pool.run("cluster rebuild", *pool.boards[:3], answers="n", code=1)
+    assert "not checked whether the old cluster still runs" in question
+    assert "whether the unfinished cluster" not in question
+    assert "another secret" not in question
+
+    pool.switch_off(*pool.boards[:3])
+    question = pool.run("cluster rebuild", pool.hall, answers="n", code=1)
+    assert "not checked whether the unfinished cluster still runs" in question
+    assert "not checked whether the unfinished cluster has newer values" in question
+
+
+def test_rebuild_waits_for_a_survivor_that_may_be_at_its_router(tmp_path):
+    def run_until_it_is_back(time_ms):
+        if world.now_ms >= back_ms:
+            pool.host._radio.unheard.clear()
+        run(time_ms)
+
+    pool = RebuildPool(tmp_path, "wifi")
+    world, spare = pool.world, pool.boards[3]
+    pool.run("flash", spare)
+    pool.switch_off(pool.cellar)
+    write_late_key(pool)
+    pool.switch_off(pool.hall, pool.attic)
+    pool.host._radio.unheard.add(spare.node.id)
+    pool.switch_on(pool.cellar)
+    run, back_ms = world.run, world.now_ms + 35_000
+
+    with patch.object(world, "run", run_until_it_is_back):
+        pool.run("cluster rebuild", pool.cellar)
+
+    assert "late" in pool.store_on(pool.cellar)
+
+
+def test_rebuild_refuses_if_a_majority_appears_while_it_waits(tmp_path):
+    def hear_all_and_wait(*arguments):
+        pool.host._radio.unheard.clear()
+        return wait(*arguments)
+
+    pool = RebuildPool(tmp_path, "wifi")
+    pool.host._radio.unheard.update({1, 2, 3})
+    wait = survey.wait_for_survivors
+
+    with patch.object(survey, "wait_for_survivors", hear_all_and_wait):
+        output = pool.run("cluster rebuild", pool.cellar, code=1)
+
+    assert "second cluster" in output
+
+
+def test_rebuild_names_a_node_that_is_heard_but_sends_no_copy(pool):
+    spare = pool.boards[3]
+    pool.run("flash", spare)
+    pool.switch_off(pool.hall, pool.attic)
+
+    with patch.object(backup, "is_diverged", lambda _, node: None if node == 3 else False):
+        output = pool.run("cluster rebuild", pool.cellar, spare, answers="n", code=1)
+
+    assert "may have a newer copy: cellar." in output
+
+
+def test_flash_with_nothing_to_change_restarts_each_node_once(tmp_path):
+    pool = RebuildPool(tmp_path, "real_timers")  # Otherwise the rig edits the configs.
+    pool.run("flash", *pool.boards[:3])
+    restarted = []
+    pool.host.usb.on_restart = restarted.append
+
+    pool.run("flash", *pool.boards[:3])
+
+    assert restarted == pool.boards[:3]
+
+
+def test_rebuild_without_any_store_names_the_way_to_begin_anew(pool):
+    new_board = pool.boards[3]
+    pool.switch_off(*pool.boards[:3])
+
+    output = pool.run("cluster rebuild", new_board, code=1)
+
+    assert "Without one, run 'raftnow cluster destroy" in output
+
+
+def test_second_attempt_to_make_a_collector_names_the_member_that_is_left(pool):
+    with patch("raftnow.tools.flasher.steps.apply.remove_after", side_effect=KeyboardInterrupt):
+        pool.run("flash --role collector", pool.attic, code=130)
+
+    output = pool.run("flash --role collector", pool.attic)
+
+    assert "if this board was node 2, run 'raftnow cluster remove 2" in output
+    pool.run("cluster remove 2")

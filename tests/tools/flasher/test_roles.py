@@ -1,0 +1,200 @@
+"""How `raftnow flash` ends, and how a board becomes the collector and a node again."""
+
+import time
+
+import pytest
+
+from raftnow.client.operations.members import current_members
+from raftnow.raft.wire.message import VOTER
+from raftnow.tools.flasher.reporter import ConsoleReporter
+from tests.support.harness.waiting import WAIT_S
+from tests.support.usb_testbed import idle, linked_node, timed_write, usb_testbed
+
+pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
+
+ROUTER = {"ssid": "home", "key": "eight letters"}
+
+
+@pytest.fixture
+def testbed(tmp_path):
+    with usb_testbed(3, tmp_path) as testbed:
+        testbed.run("flash", "--all", "--yes")
+        yield testbed
+
+
+def make_collector(testbed, *options, code=0):
+    testbed.edit(host="127.0.0.1")  # A virtual collector must be reachable from this host only.
+    return testbed.run("flash", "--role", "collector", *options, code=code)
+
+
+def members(testbed):
+    with testbed.link() as link:
+        return current_members(link)
+
+
+@pytest.mark.parametrize(
+    "count, nodes, tolerance",
+    [
+        (1, "1 node: node 1.", "No voter may fail"),
+        (2, "2 nodes: node 1, node 2.", "No voter may fail"),
+        (3, "3 nodes: node 1, node 2, node 3.", "1 of the 3 voters may fail"),
+    ],
+)
+@pytest.mark.nightly
+def test_flash_ends_with_a_summary_of_the_cluster(tmp_path, count, nodes, tolerance):
+    with usb_testbed(count, tmp_path) as testbed:
+        output = testbed.run("flash", "--all", "--yes")
+        with testbed.link() as link:
+            leader = link.wait_leader(WAIT_S)
+
+    assert nodes in output
+    assert f"The leader is node {leader}, as seen through node" in output
+    assert tolerance in output
+    assert "raftnow viewer" in output
+    assert "\n! " not in output, "no line reports a problem"
+
+
+def test_flash_reports_a_cluster_that_does_not_form(tmp_path):
+    with usb_testbed(3, tmp_path) as testbed:
+        testbed.boards.air.partition([["1"], ["2"], ["3"]])
+
+        output = testbed.run("flash", "--all", "--yes", code=1)
+
+    assert "There is no leader" in output
+    assert "use a powered hub" in output
+
+
+def test_with_one_cable_the_only_voter_does_not_become_the_collector(tmp_path):
+    with usb_testbed(0, tmp_path) as testbed:
+        # The boards are flashed in turn at one socket, so only the first becomes a voter.
+        for _ in range(3):
+            board = testbed.add()
+            testbed.sockets[board] = "1-1"
+            output = testbed.run("flash", "--all", "--yes")
+            testbed.unplug(board)
+        testbed.plug(1)
+
+        error = make_collector(testbed, "--yes", code=1)
+
+    # `output` comes from flashing the third board. The other two were unplugged at the time.
+    assert "node 1, node 2 cannot be heard. That is to be expected" in output
+    assert "warning" not in output
+    assert "the cluster's only voter" in error
+
+
+def test_spare_board_becomes_the_collector_and_is_preferred_to_usb(testbed):
+    boots = testbed.boots()
+    collector = testbed.add()
+
+    output = make_collector(testbed, "--yes")
+
+    assert "Join its Wi-Fi network 'raftnow test'" in output
+    assert testbed.boots()[:3] == boots, "the three nodes have not restarted"
+
+    with testbed.link() as link:
+        idle(link, 3)
+        assert link.transport.via() == "the collector at 127.0.0.1"
+
+        # Without the collector, the link falls back to a node on USB within 3 s.
+        testbed.unplug(collector)
+        assert timed_write(link, 1) < 3
+        assert linked_node(link)
+
+        # The collector returns and the nodes leave USB, so the link goes back to the collector.
+        testbed.plug(collector)
+        testbed.unplug(1, 2, 3, keeps_power=True)
+        timed_write(link, 2)
+        assert link.transport.via() == "the collector at 127.0.0.1"
+
+
+def test_silent_node_is_not_taken_for_a_spare_board(testbed):
+    testbed.boards.kill("3")
+
+    assert "Which board should become the collector?" in make_collector(testbed, "--yes", code=1)
+
+
+@pytest.mark.nightly
+def test_node_becomes_the_collector_after_a_warning_and_then_a_node_again(testbed, monkeypatch):
+    output = make_collector(testbed, "--yes", code=1)
+    assert "one node's USB cable is enough. Which board should become the collector?" in output
+    # The user chooses the third board, but without --yes cannot confirm the warning.
+    monkeypatch.setattr(ConsoleReporter, "choose", lambda _, question, ports: [*ports][2])
+    assert "the cluster survives no failure" in make_collector(testbed, code=1)
+
+    assert "node 3 has left the cluster" in make_collector(testbed, "--yes")
+    assert members(testbed) == {1: VOTER, 2: VOTER}
+    # Flashing all boards keeps their roles.
+    assert "raftnow: collector" in testbed.run("flash", "--all", "--yes")
+
+    # The third board becomes a node again, with the new id 4.
+    assert "raftnow: node 4, up" in testbed.run(
+        "flash", "--port", testbed.port(3), "--role", "node"
+    )
+    assert members(testbed).keys() == {1, 2, 4}
+
+
+@pytest.mark.parametrize("board", [1, 2])
+def test_cluster_of_two_keeps_working_when_either_voter_becomes_the_collector(tmp_path, board):
+    with usb_testbed(2, tmp_path) as testbed:
+        testbed.run("flash", "--all", "--yes")
+
+        make_collector(testbed, "--port", testbed.port(board), "--yes")
+
+        (other,) = {1, 2} - {board}
+        assert members(testbed) == {other: VOTER}
+
+
+def test_channel_that_the_access_point_cannot_use_is_rejected_or_reported(testbed):
+    # A real cluster can end up on channel 12 by following its router.
+    testbed.run("cluster", "set-channel", 12)
+    testbed.add()
+    make_collector(testbed, "--yes")
+    testbed.unplug(1, 2, 3, keeps_power=True)
+    time.sleep(5)
+
+    assert "choose a channel from 1 to 11" in testbed.run("cluster", "set-channel", 13, code=1)
+    assert "the cluster is on channel 12" in testbed.run("status", code=1)
+
+
+def test_cluster_is_not_moved_away_from_the_router_of_its_collector_except_by_cable(testbed):
+    collector = testbed.add(wifi=ROUTER | {"channel": 1})
+    testbed.edit(link="station", ssid=ROUTER["ssid"], password=ROUTER["key"])
+    testbed.unplug(1, 2, 3, keeps_power=True)
+    make_collector(testbed, "--yes")
+
+    assert "change the router's channel" in testbed.run("cluster", "set-channel", 6, code=1)
+
+    testbed.unplug(collector)
+    testbed.boards.kill("1")
+    testbed.plug(1)
+    assert "the leader begins" in testbed.run("cluster", "set-channel", 6)
+
+
+@pytest.mark.parametrize("channel", [6, 11])
+@pytest.mark.nightly
+def test_station_collector_calls_the_cluster_to_its_channel_only_once(testbed, channel):
+    """The collector's restart must not cause a second channel change.
+
+    A channel change is a log entry, so it would advance the applied index.
+    """
+    collector = testbed.add(wifi=ROUTER | {"channel": channel})
+    testbed.edit(link="station", ssid=ROUTER["ssid"], password=ROUTER["key"])
+    testbed.unplug(1, 2, 3, keeps_power=True)
+
+    make_collector(testbed, "--yes")
+
+    with testbed.link() as link:
+        assert link.wait_leader(timeout_s=15)
+        # Wait out the minimum pause of 10 s between two channel changes.
+        idle(link, 11)
+        index = link.read(link.leader(), WAIT_S).applied_index
+        testbed.boards.restart(str(collector))
+        idle(link, 8)
+        assert link.read(link.wait_leader(timeout_s=1), WAIT_S).applied_index == index
+
+    # When it hears no node, `status` explains what the collector is doing.
+    for node in "123":
+        testbed.boards.kill(node)
+    assert f"on its router's channel {channel}, and calls the nodes" in testbed.run(
+        "status", code=1
+    )

@@ -1,0 +1,35 @@
+"""The commands' procedures on a running cluster. They block, and the viewer uses none of them.
+
+The single requests that they are made of are in client/operations/.
+
+status/             reports cluster health, with advice
+fault_tolerance.py  finds how many voters may fail, for status/
+roll_call.py        asks each node to prove that it works
+radio.py            reports link quality between the nodes
+backup.py           backs up and restores the store
+backup_record.py    holds the contents of a backup
+removal.py          removes a dead node from the cluster and its file
+upload.py           sends an app or settings to the nodes, and waits until they have it
+settings.py         compares the nodes' settings with the cluster file, and changes them
+settings_text.py    words those differences
+node_time.py        asks the nodes for the time of day
+saved_time.py       carries the time of day over a restart of all nodes
+"""
+
+from collections.abc import Iterator, Sequence
+from typing import TypedDict
+
+
+class Problem(TypedDict):
+    """Something that is wrong with a cluster, as `raftnow status --json` lists it."""
+
+    what: str
+    do: str  # the advice
+
+
+def table(rows: Sequence[Sequence[str]]) -> Iterator[str]:
+    """Format `rows` as lines with right-aligned columns."""
+    widths = [max(len(cell) for cell in column) for column in zip(*rows, strict=True)]
+    for row in rows:
+        cells = [cell.rjust(width) for width, cell in zip(widths, row, strict=True)]
+        yield "  ".join(cells).rstrip()

@@ -1,0 +1,24 @@
+"""The contents of a backup. backup.py reads and writes them."""
+
+from typing import NamedTuple
+
+from raftnow.client.text.store_text import (
+    Key,
+)
+from raftnow.firmware.interfaces import Value
+
+Values = dict[Key, Value]
+
+
+class Backup(NamedTuple):
+    """The contents of a backup file, in the file's order."""
+
+    cluster: str  # its name
+    taken: str  # in UTC, as ISO 8601
+    applied_index: int  # The store had `values` after this log entry.
+    values: Values
+
+
+def count_keys(values: Values) -> str:
+    """Return text like "1 key" or "2 keys"."""
+    return "1 key" if len(values) == 1 else f"{len(values)} keys"

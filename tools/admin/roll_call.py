@@ -1,0 +1,158 @@
+"""One row for each node, which is in doubt until that node's own answers prove that it works.
+
+An answer to a linearizable read proves that the node reaches a leader, that a majority confirms
+that leader, and that the node has applied all that the leader has sent. Nothing is written.
+"""
+
+from collections.abc import Collection, Iterable, Mapping
+from dataclasses import dataclass
+
+from raftnow.client.connection.link import Link
+from raftnow.client.protocol import queries
+from raftnow.client.protocol.reads import REACHABLE_MS
+from raftnow.client.protocol.requests import DONE, Reading
+from raftnow.client.status.app_status import AppStatus
+from raftnow.client.status.query import Answer, Query
+from raftnow.raft.wire.message import LINEARIZABLE, STALE, VOTER
+
+RUN_S = 4  # An app counts as running after this time. Most of its errors appear sooner.
+_RECOVERY_S = 4  # An election, a boot or the unpacking of an app may take this long.
+_READ_S = 3
+_PAUSE_S = 0.5
+
+# The doubts. Each follows the node's label.
+UNANSWERED = "has not answered every question, so it is not fully checked"
+UNCONFIRMED = "follows no leader, or does not get all its entries"
+RESTARTED = "has restarted during this check, or its app has"
+NOT_RUNNING = f"does not run its app for {RUN_S} s in a row"
+
+
+@dataclass
+class Row:
+    """What one node has said about itself."""
+
+    is_excused: bool = False  # Its doubt is no failure, but an error in `app` is.
+    app: AppStatus | None = None  # Its last answer stays if it falls silent.
+    proof: Reading[AppStatus] | None = None  # its answer to the last linearizable read
+    is_answering: bool = False
+    has_restarted: bool = False
+    has_missed_question: bool = False
+
+    @property
+    def doubt(self) -> str:
+        """What is not proved, or "". The caller must check the errors in `app` too."""
+        if self.has_restarted:
+            return RESTARTED
+        if self.app is None or self.has_missed_question or not self.is_answering:
+            return UNANSWERED
+        if self.proof is None:
+            return UNCONFIRMED
+        should_run = (self.app.name or self.app.running_app) and not self.app.error
+        return NOT_RUNNING if should_run and self.app.since_s < RUN_S else ""
+
+    def take(self, answer: Reading[AppStatus] | None, proof: Reading[AppStatus] | None) -> None:
+        """Record the node's `answer` to a stale read, and then its `proof`. None is silence."""
+        self.is_answering = answer is not None
+        self.proof = proof
+        newest = proof or answer
+        if newest is None or newest.values is None:
+            return
+        app = newest.values
+        # An error explains a restart by itself.
+        if self.app and app.label == self.app.label and not app.error:
+            self.has_restarted |= app.since_s < self.app.since_s
+        self.app = app
+
+
+class RollCall:
+    """The `rows` of `nodes`, by id. Nothing waits for an `excused` node.
+
+    Attributes:
+        slow_link: The id of the node on the USB cable, if it has missed a stale read while it named
+            a leader. That read needs no radio, so missing answers then say nothing of the cluster.
+    """
+
+    def __init__(self, link: Link, nodes: Iterable[int], excused: Collection[int]) -> None:
+        self._link = link
+        self.slow_link: int | None = None
+        self.rows = {node: Row(node in excused) for node in sorted(nodes)}
+
+    def call(self, nodes: Iterable[int]) -> None:
+        """Ask `nodes` for a new proof, until each has given it or has had its time."""
+        began_s = self._link.passed_s()
+        pending = list(nodes)
+        while pending:
+            waited_s = self._link.passed_s() - began_s
+            # A node without a leader answers only the first question, which shows its error.
+            answers = self._read(pending, queries.APP_STATUS, STALE)
+            proofs = self._read(answers, queries.APP_STATUS, LINEARIZABLE)
+            for node in pending:
+                self.rows[node].take(answers.get(node), proofs.get(node))
+            pending = [node for node in pending if self.rows[node].doubt]
+            if not any(self._may_recover(node, waited_s) for node in pending):
+                return
+            self._link.wait(_PAUSE_S)
+
+    def ask(self, query: Query[Answer], level: int = STALE) -> dict[int, Answer | None]:
+        """Ask the nodes that have answered a read of this `level`. A missing answer is a doubt."""
+        nodes = [node for node, row in self.rows.items() if row.doubt != UNANSWERED]
+        if level == LINEARIZABLE:
+            nodes = [node for node in nodes if self.rows[node].proof]
+        answers = self._read(nodes, query, level)
+        answers |= self._read([node for node in nodes if node not in answers], query, level)
+        for node in nodes:
+            self.rows[node].has_missed_question |= node not in answers
+        return {node: reading.values for node, reading in answers.items()}
+
+    def proofs(self) -> dict[int, Reading[AppStatus]]:
+        return {node: row.proof for node, row in self.rows.items() if row.proof}
+
+    def leader(self) -> int | None:
+        """Return the newest leader that a proof names."""
+        claims = [each.leadership for each in self.proofs().values() if all(each.leadership)]
+        _, leader = max(claims, default=(0, None))
+        return leader
+
+    def _may_recover(self, node: int, waited_s: float) -> bool:
+        row = self.rows[node]
+        is_hopeless = row.proof and (row.has_restarted or row.has_missed_question)
+        if row.is_excused or is_hopeless or not self._is_awaited(node):
+            return False
+        return waited_s < _RECOVERY_S + (RUN_S if row.doubt == NOT_RUNNING else 0)
+
+    def _read(
+        self, nodes: Iterable[int], query: Query[Answer], level: int
+    ) -> dict[int, Reading[Answer]]:
+        link = self._link
+        readings = [link.client.read(node, link.now_ms(), level, query) for node in nodes]
+        on_cable = set()
+
+        def is_over() -> bool:
+            on_cable.add(link.transport.usb_node_with_leader())
+            return all(each.finished or not self._is_awaited(each.node) for each in readings)
+
+        link.run(is_over, _READ_S)
+        for reading in readings:
+            if level == STALE and not reading.finished and on_cable == {reading.node}:
+                self.slow_link = reading.node
+            link.client.cancel(reading, link.now_ms())
+        return {reading.node: reading for reading in readings if reading.state == DONE}
+
+    def _is_awaited(self, node: int) -> bool:
+        """Return False if `node` was never heard, or has fallen asleep. That only saves time."""
+        known = self._link.client.nodes.get(node)
+        if known and self.rows[node].is_excused:
+            return self._link.now_ms() - known.last_seen_ms < REACHABLE_MS
+        return known is not None
+
+
+def may_be_silent(link: Link, members: Mapping[int, int]) -> list[int]:
+    """Return the nodes with that setting, unless they still vote. `members` is {id: role}."""
+    boards = link.config.boards if link.config else []
+    return [each.id for each in boards if each.may_be_silent and members.get(each.id) != VOTER]
+
+
+def unchecked_text(count: int) -> str:
+    """Say that `count` nodes with `may_be_silent` have given no proof."""
+    nodes, verb = ("node", "was") if count == 1 else ("nodes", "were")
+    return f"{count} {nodes} that may be silent {verb} not checked"

@@ -1,0 +1,91 @@
+"""The `raftnow status` report: the leader, each node's state, and problems with advice.
+
+facts.py     gathers the facts from the nodes
+checks.py    finds the problems in them, and so says why a cluster is "degraded"
+report.py    defines the report, and formats it as JSON
+printing.py  formats the report as text
+"""
+
+import logging
+
+from raftnow.client.config.cluster_config import ClusterConfig
+from raftnow.tools.admin.fault_tolerance import fewest_fatal_failures
+from raftnow.tools.admin.status import checks
+from raftnow.tools.admin.status.facts import LISTEN_S, Facts, gather
+from raftnow.tools.admin.status.printing import lines as lines
+from raftnow.tools.admin.status.report import DEGRADED, DOWN, HEALTHY, UNKNOWN, Report
+from raftnow.tools.admin.status.report import to_json as to_json
+
+_log = logging.getLogger(__name__)
+
+EXIT_CODES = {HEALTHY: 0, DOWN: 1, UNKNOWN: 1, DEGRADED: 3}
+# The other fields of a node may hold the owner's words.
+_LOGGED = "member", "role", "uptime_s", "restarts", "lowest_free_kb", "leader_rssi", "loss"
+
+
+def collect(cluster: ClusterConfig, seconds: float = LISTEN_S) -> Report:
+    """Collect the status of a cluster.
+
+    Args:
+        cluster: Its cluster file.
+        seconds: How long to wait for every node to report.
+
+    Raises:
+        LinkError: The cluster is unreachable from this host.
+    """
+    report = summarize(gather(cluster, seconds))
+    for node in report["nodes"]:
+        figures = {name: getattr(node, name) for name in _LOGGED}
+        _log.info("status: node %d %s, %s", node.id, node.doubt or "works", figures)
+    is_demo = "switched_off" in report
+    is_alarming = report.get("crashes") or (report["state"] == DOWN and not is_demo)
+    _log.log(logging.WARNING if is_alarming else logging.INFO, "status: %s", report["state"])
+    return report
+
+
+def summarize(facts: Facts) -> Report:
+    """Run the checks on `facts`, and return the report."""
+    model, leader, voters = facts.model, facts.leader, facts.voters
+    problems = checks.problems(facts)
+    in_doubt = {node.id for node in facts.nodes if node.doubt}
+    without_doubt = {node.id for node in facts.nodes} - in_doubt
+    unchecked = set(facts.found["may_be_silent"]) - without_doubt
+    if problems and "slow_link" in facts.found:
+        state = UNKNOWN
+    elif leader is None:
+        state = DOWN
+    elif problems or in_doubt - unchecked:
+        state = DEGRADED
+    else:
+        state = HEALTHY
+    following = [node.id for node in voters.following] if leader else []
+    proved = [node_id for node_id in following if node_id not in in_doubt]
+    fatal = fewest_fatal_failures(proved, voters.majority, facts.found.get("out_of_range", ()))
+    is_limited_by_range = len(fatal) <= len(proved) - voters.majority
+    return {
+        "state": state,
+        "leader": leader,
+        "term": model.term,
+        "commit_index": model.commit_index,
+        "voters": len(voters.all),
+        "voters_reachable": len(voters.reachable),
+        "voters_following": len(following),
+        "may_fail": max(0, len(fatal) - 1),
+        "bottleneck": list(fatal) if is_limited_by_range else [],
+        "unchecked": sorted(unchecked),
+        "next_voters": _next_voters(facts),
+        "nodes": facts.nodes,
+        "locks": model.lock_holders(),
+        "ephemeral_keys": model.ephemeral_owners(),
+        "problems": problems,
+        **facts.found,
+    }
+
+
+def _next_voters(facts: Facts) -> list[int]:
+    """Return the learners that can complete an even number of voters (firmware.node.voters)."""
+    if facts.leader is None or len(facts.voters.all) % 2:
+        return []
+    learners = [node for node in facts.nodes if node.member == "learner" and not node.silent]
+    unfit = *facts.found["never_vote"], *facts.found["diverged"]
+    return [node.id for node in learners if node.is_led and node.id not in unfit]

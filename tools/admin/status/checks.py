@@ -1,0 +1,484 @@
+"""Why a cluster is not healthy: one function for each check of docs/reference/health.md.
+
+The functions have the names and the order of that page. Each yields the problems that it finds.
+`problems`, at the end, runs them all.
+"""
+
+import logging
+from collections.abc import Callable, Iterable, Iterator
+
+from raftnow.client.status.app_status import IN_TEST, app_error_texts, with_another_app
+from raftnow.client.text.advice import command_line
+from raftnow.client.text.node_names import node_names
+from raftnow.client.text.printing import node_label, printable
+from raftnow.firmware.apps.restart_policy import app_label
+from raftnow.firmware.services.restarts import STABLE_MS
+from raftnow.firmware.store.kvstore import BYTES_PER_KEY
+from raftnow.host_ui.model.state import node_state
+from raftnow.host_ui.model.state.alarms import STATE_MACHINE_SAFETY
+from raftnow.tools.admin import Problem, roll_call
+from raftnow.tools.admin.status.facts import LOSS_HIGH, Facts, Node
+
+_log = logging.getLogger(__name__)
+
+# How many restarts in a row are reported as a problem. Fewer may just be manual resets.
+RESTARTS_HIGH = 5
+WEAK_DBM = -85  # Slightly below this RSSI, most of the leader's frames are lost.
+LOSS_FRAMES = 40  # With fewer frames than this, the loss rate is not assessed.
+UNCOMMITTED_MAX = 792  # `Settings.uncommitted_max` of a node with Wi-Fi, which has the lowest.
+FULL_PERCENT = 95  # Above this share of its capacity, the store is about to reject writes.
+
+# A check yields two strings for each problem: what is wrong, and what to do about it.
+Problems = Iterator[tuple[str, str]]
+
+
+# The cluster
+
+
+def link(facts: Facts) -> Problems:
+    if node_id := facts.found.get("slow_link"):
+        label = facts.label(node_id)
+        yield (
+            f"the USB link through {label} is too slow to check the cluster",
+            f"plug in another node instead of {label}, or use a collector",
+        )
+
+
+def crash(facts: Facts) -> Problems:
+    for problem in facts.found.get("crashes", ()):
+        yield problem["what"], problem["do"]
+
+
+def leader(facts: Facts) -> Problems:
+    heard, count, needed = len(facts.voters.reachable), len(facts.voters.all), facts.voters.majority
+    if facts.leader:
+        return
+    what = f"no leader: {heard} of {count} voters are reachable, {needed} are needed"
+    erased = {node.node_id for node in facts.model.nodes.values() if node.incarnation == 0}
+    if facts.found.get("crashes"):
+        yield "there is no leader", "a crash is the likely cause"
+    elif not count and erased and erased >= set(facts.found["flashed"]):
+        yield (
+            "no node remembers this cluster",
+            f"run {command_line('cluster rebuild --from BACKUP')}. Without a backup, run"
+            f" {command_line('cluster destroy')}, and flash the boards again",
+        )
+    elif not count:
+        yield "no node answers", facts.found.get("advice", "switch the nodes on")
+    elif heard >= needed:
+        if claimant := facts.model.leader():
+            what = f"{facts.label(claimant)} acts as the leader, but no node can confirm a read"
+        yield what, "wait a moment; if that does not help, move the nodes closer together"
+    else:
+        advice = (
+            "switch the others on; if they are on, they may be working out of this host's range;"
+            f" if they are permanently lost: {command_line('cluster rebuild')}"
+        )
+        yield what, advice
+
+
+def commits(facts: Facts) -> Problems:
+    state = facts.model.nodes.get(facts.leader or facts.model.leader() or 0)
+    if state is None or state.last_index is None or state.commit_index is None:
+        return
+    count = state.last_index - state.commit_index
+    if count > UNCOMMITTED_MAX:
+        # The leader may not know of the last commit, and its retransmissions can jam a backup.
+        newest = max(facts.model.nodes.values(), key=lambda node: node.applied_index or 0)
+        yield (
+            f"{facts.label(state.node_id)} has {count} uncommitted entries after many elections,"
+            " more than a follower may hold, so writes fail",
+            f"if that persists, leave only {facts.label(newest.node_id)} on, which has the newest"
+            f" store, run {command_line('backup --stale store.json')}, and then"
+            f" {command_line('cluster rebuild --from store.json')}",
+        )
+
+
+def second_voter(facts: Facts) -> Problems:
+    if facts.leader and len(facts.voters.all) == 1 and len(facts.nodes) > 1:
+        what = f"only {facts.label(facts.leader)} can vote, so everything depends on it"
+        advice = "wait: after a minute, two more nodes become voters if they may vote"
+        if len(facts.nodes) == 2:
+            advice = "flash a third board: nodes become voters two at a time"
+        yield what, advice
+
+
+def spare_voter(facts: Facts) -> Problems:
+    unchecked = {*facts.found.get("distant", ()), *facts.found.get("maybe_distant", ())}
+    if any(node.id in unchecked for node in facts.voters.all):
+        return  # `reachable` or `in_range` says that it is unknown whether these follow.
+    count = len(facts.voters.all)
+    following = len(facts.voters.following)
+    if facts.leader and following == facts.voters.majority and following < count:
+        what = (
+            f"only {following} of {count} voters follow the leader:"
+            " one more failure loses the quorum"
+        )
+        # If this host hears a voter that does not follow the leader, that one is on already.
+        are_others_off = facts.voters.following == facts.voters.reachable
+        yield what, "switch the others on" if are_others_off else "bring the others into its range"
+
+
+def free_space(facts: Facts) -> Problems:
+    bytes_max = facts.agreed["bytes_max"] if facts.agreed else facts.found["bytes_max"]
+    store = facts.model.newest_store()
+    if store is None:
+        return
+    usage = (
+        (store.size_bytes, bytes_max, "bytes"),
+        (store.key_count, bytes_max // BYTES_PER_KEY, "keys"),
+    )
+    for used, capacity, unit in usage:
+        if 100 * used > FULL_PERCENT * capacity:
+            what = f"the store is full, or nearly: it has {used} of at most {capacity} {unit}"
+            delete = command_line("delete KEY")
+            yield what, f"let keys expire, or delete those that you no longer need: {delete}"
+            return
+
+
+def store_report(facts: Facts) -> Problems:
+    if facts.found.get("is_store_unknown"):
+        yield "the leader has not said how full the store is", "try again"
+
+
+def equal_stores(facts: Facts) -> Problems:
+    for node_id in facts.found["diverged"]:
+        is_only_voter = [node.id for node in facts.voters.all] == [node_id]
+        effect = "makes them the cluster's" if is_only_voter else "replaces them with the leader's"
+        label = facts.label(node_id)
+        yield (
+            f"the store of {label} differs from that of most nodes, so it runs no app",
+            f"{command_line('get --stale --node', node_id)} shows its data, and"
+            f" {command_line('cluster repair', node_id)} {effect}",
+        )
+
+
+def invariants(facts: Facts) -> Problems:
+    # If a store is known to have diverged, `equal_stores` reports that instead.
+    if facts.model.alarms and not facts.found["diverged"]:
+        alarms = [event.text for event in facts.model.events if event.kind == "alarm"]
+        advice = (
+            f"this is a bug: please record it with {command_line('watch --record FILE')}, and"
+            " report it"
+        )
+        if alarms[-1].startswith(STATE_MACHINE_SAFETY):
+            # The cluster can tell which node has diverged only if a majority agrees on the data.
+            # Otherwise the user must pick the node to repair.
+            advice += (
+                f"; then run {command_line('cluster repair NODE')} for the node whose data are"
+                " wrong"
+            )
+        yield alarms[-1], advice
+
+
+def gateway(facts: Facts) -> Problems:
+    report = facts.found.get("gateway")
+    if report and report["what"]:
+        yield report["what"], report["do"] or ""
+
+
+def gateway_report(facts: Facts) -> Problems:
+    if facts.found.get("is_gateway_unknown"):
+        yield "the leader has not said whether the gateway works", _how_to_ask_leader(facts)
+
+
+def _how_to_ask_leader(facts: Facts) -> str:
+    if facts.leader in facts.found.get("distant", ()):
+        return "watch through a board nearer to the leader"
+    return "try again"
+
+
+# Each node
+
+
+def power(facts: Facts, node: Node) -> Problems:
+    if node.id in facts.found.get("switched_off", ()):
+        yield (
+            f"{node.label} is switched off",
+            f"{command_line('fault start', node.id)} switches it on",
+        )
+
+
+def reachable(facts: Facts, node: Node) -> Problems:
+    if node.silent and node.id in facts.found.get("maybe_distant", ()):
+        what = f"{node.label} is not heard here, and the leader has not said whether it hears it"
+        yield what, _how_to_ask_leader(facts)
+    elif node.silent and node.member in ("voter", "learner"):
+        remedy = "check its power, or move it closer"
+        if facts.leader:
+            remedy += f"; if it is permanently lost: {command_line('cluster remove', node.id)}"
+        if node.id in facts.found["never_vote"] and node.member == "learner":
+            remedy += "; if it sleeps, give it may_be_silent = true in the cluster file"
+        yield f"{node.label}, a {node.member}, is silent", remedy
+
+
+def in_range(facts: Facts, node: Node) -> Problems:
+    if node.id in facts.found.get("distant", ()):
+        verb = "leads" if node.id == facts.leader else "is heard by the leader"
+        what = f"{node.label} {verb}, but is out of this host's range"
+        yield what, "to check it, watch through a board nearer to it"
+
+
+def proof(facts: Facts, node: Node) -> Problems:
+    is_joining = any(waiting["id"] == node.id for waiting in facts.found["waiting"])
+    is_excused = node.id in facts.found["may_be_silent"]
+    if node.doubt and facts.leader and not (is_joining or is_excused):
+        logs = command_line("logs")
+        advice = {
+            roll_call.UNANSWERED: "try again; if that persists, watch through a board nearer to it",
+            roll_call.UNCONFIRMED: "move it closer, or restart it",
+            roll_call.NOT_RUNNING: f"{logs} shows whether it keeps ending, and why",
+            roll_call.RESTARTED: f"if that persists, see {logs}, and check its power supply",
+        }
+        yield f"{node.label} {node.doubt}", advice[node.doubt]
+
+
+def signal(facts: Facts, node: Node) -> Problems:
+    is_relayed = node.via is not None
+    if not is_relayed and node.leader_rssi and node.leader_rssi < WEAK_DBM:
+        what = f"{node.label} has a weak signal from the leader ({node.leader_rssi} dBm)"
+        yield (
+            what,
+            f"move it closer, or make a central node the leader: {command_line('transfer NODE')}",
+        )
+
+
+def frame_loss(facts: Facts, node: Node) -> Problems:
+    has_enough_samples = node.frames >= LOSS_FRAMES
+    if has_enough_samples and node.loss and node.loss > LOSS_HIGH:
+        what = f"{int(100 * node.loss)} % of the frames of {node.label} do not reach this host"
+        yield what, f"{command_line('radio')} shows whether they reach the other nodes"
+
+
+def restarts(facts: Facts, node: Node) -> Problems:
+    if (node.restarts or 0) >= RESTARTS_HIGH:
+        what = (
+            f"{node.label} restarts often: {node.restarts} times in a row, it lost power or crashed"
+            f" within {STABLE_MS // 60_000} minutes"
+        )
+        remedy = (
+            "switching it off yourself counts too. If that was not you, and"
+            f" {command_line('logs')} shows no crashes, use another cable or supply, or a lower"
+            " txpower"
+        )
+        yield what, remedy
+
+
+def memory(facts: Facts, node: Node) -> Problems:
+    if node.is_low_on_memory:
+        advice = (
+            "use fewer tasks or less data. If the app was pushed, move its code into flash with"
+            f" {command_line('flash --app APP')}"
+        )
+        yield node_state.LOW_MEMORY % (node.label, node.lowest_free_kb), advice
+
+
+def flash_wear(facts: Facts, node: Node) -> Problems:
+    # `years` is the flash's expected life, or 0 if that is unknown or over 1000 years.
+    if node.flash and 0 < node.flash.years <= node_state.YEARS_LOW:
+        yield node_state.WEARS_OUT % node.label, node_state.WEARS_OUT_ADVICE
+
+
+def flash_sectors(facts: Facts, node: Node) -> Problems:
+    if node.flash and (bad := node.flash.bad):
+        what = f"{bad} of {node.flash.sectors} flash sectors of {node.label} are bad"
+        yield what, "replace the board while it still works"
+
+
+# The app
+
+
+def app_error(facts: Facts) -> Problems:
+    """Also the check "standby", whose failure a node reports as an error of its app."""
+    diverged = facts.found["diverged"]
+    app_errors = {node.id: None if node.id in diverged else node.app for node in facts.nodes}
+    advice = (
+        f"see {command_line('logs')}; then push a fix, or the last app that worked:"
+        f" {command_line('app push APP')}"
+    )
+    if any(node.has_previous_app and app_errors[node.id] for node in facts.nodes):
+        advice += f". Or go back to the previous app: {command_line('app rollback')}"
+    end_test = f"to end the test, plug in the boards, and run {command_line('selftest --end')}"
+    for what in app_error_texts(app_errors, facts.names):
+        yield printable(what), end_test if what.endswith(IN_TEST) else advice
+
+
+def app_everywhere(facts: Facts) -> Problems:
+    # A node with an error has been reported already.
+    idle = [node.id for node in facts.nodes if node.app_name == "" and not node.app]
+    apps = [app_label(node.app_name, node.app_number) for node in facts.nodes if node.app_name]
+    if idle and apps:
+        labels = node_names(idle, len(facts.nodes), facts.names)
+        what = f"{labels}: no app, although other nodes run {printable(apps[0])}"
+        push = command_line("app push APP")
+        yield what, f"{push} gives an app to all nodes, also to those that join later"
+
+
+def same_app(facts: Facts) -> Problems:
+    if any(node.app_number for node in facts.nodes):
+        return  # A pushed app replaces the flashed ones.
+    digests = {node.id: node.flashed_digest for node in facts.nodes if node.app_name}
+    if odd := with_another_app(digests):
+        what = f"{node_names(odd, 0, facts.names)} and the others were flashed with different apps"
+        push = command_line("app push APP")
+        flash = command_line("flash --app APP")
+        yield what, f"{push} gives all the same one, and so does {flash}"
+
+
+# The configuration
+
+
+def boards(facts: Facts) -> Problems:
+    if not facts.leader or not facts.voters.all:
+        return
+    expected = set(facts.found["flashed"]) - set(facts.found["may_be_silent"])
+    for node_id in sorted(expected - {node.id for node in facts.nodes}):
+        label = node_label(node_id, facts.names_in_file.get(node_id))
+        yield (
+            f"{label} is in the cluster file, but is silent and no member",
+            "bring it into range; if it is permanently lost:"
+            f" {command_line('cluster remove', node_id)}",
+        )
+
+
+def unflashed(facts: Facts) -> Problems:
+    labels = facts.found["unflashed"]
+    if labels and not facts.found["restore_from"]:
+        yield (
+            f"these boards are in the cluster file, but not flashed for it: {', '.join(labels)}",
+            f"add them with {command_line('flash --app APP')}; for a lost node:"
+            f" {command_line('cluster remove NODE')}",
+        )
+
+
+def joining(facts: Facts) -> Problems:
+    # `shared_settings` has already explained why a refused node cannot join.
+    refused = [node.id for node in facts.nodes if node.is_refused(facts.agreed)]
+    for waiting in facts.found["waiting"]:
+        if waiting["id"] not in refused:
+            # Two boards may have this id, so the name that was heard may be the wrong one's.
+            yield f"node {waiting['id']} {waiting['what']}", waiting["do"]
+
+
+def names(facts: Facts) -> Problems:
+    owners: dict[str, int] = {}
+    for node in facts.nodes:
+        if node.name and (owner := owners.setdefault(node.name, node.id)) != node.id:
+            what = f"nodes {owner} and {node.id} have the same name, {printable(node.name)}"
+            yield what, "switch off the board that was replaced, or flash it with another name"
+
+
+def shared_settings(facts: Facts, node: Node) -> Problems:
+    if not facts.agreed or not node.settings or not node.is_refused(facts.agreed):
+        return
+    differences = [
+        f"{key} = {value} instead of {facts.agreed[key]}"
+        for key, value in node.settings.items()
+        if value != facts.agreed[key]
+    ]
+    yield (
+        f"the others refuse {node.label}, because it has {' and '.join(differences)}",
+        "give it the same bytes_max, rate and long_timeouts as they have, with"
+        f" {command_line('flash')}",
+    )
+
+
+def capacity(facts: Facts) -> Problems:
+    wanted = facts.found["bytes_max"]
+    if facts.agreed and wanted != (actual := facts.agreed["bytes_max"]):
+        what = f"the cluster file has bytes_max = {wanted}, but the store was created with {actual}"
+        yield what, "correct the file, or no new node can join. Only a rebuild can change it"
+
+
+def settings(facts: Facts) -> Problems:
+    if any(capacity(facts)):
+        return  # The list of differences would report bytes_max again.
+    for difference in facts.found["differences"]:
+        yield difference["what"], difference["do"]
+
+
+def secret(facts: Facts) -> Problems:
+    if count := facts.found["wrong_secret_frames"]:
+        advice = (
+            "if they are from before a rebuild, they may hold locks of their own. Switch them"
+            f" off, and add them with {command_line('flash --app APP')}"
+        )
+        yield f"boards with another secret are running ({count} frames fail authentication)", advice
+
+
+def rebuild(facts: Facts) -> Problems:
+    if facts.found["restore_from"]:
+        yield "a rebuild is unfinished", f"run {command_line('cluster rebuild')} again"
+
+
+def _each_node(facts: Facts) -> Problems:
+    for node in facts.nodes:
+        # Each of these explains whatever else is wrong with the node.
+        causes = [*power(facts, node), *shared_settings(facts, node), *in_range(facts, node)]
+        if causes:
+            yield causes[0]
+        elif node.silent and node.role != node_state.ASLEEP:
+            yield from reachable(facts, node)
+        else:  # What a node has reported before it fell asleep still counts.
+            for check in _CHECKS_OF_A_HEARD_NODE:
+                yield from check(facts, node)
+
+
+def _reports_of_each_node(facts: Facts) -> Problems:
+    for node in facts.nodes:
+        for check in shared_settings, *_CHECKS_OF_A_NODES_REPORTS:
+            yield from check(facts, node)
+
+
+# All lists are in the order in which the problems are reported.
+_CHECKS_OF_A_NODES_REPORTS = restarts, memory, flash_wear, flash_sectors
+_CHECKS_OF_A_HEARD_NODE = proof, signal, *_CHECKS_OF_A_NODES_REPORTS, frame_loss
+_CHECKS = (
+    crash,
+    leader,
+    commits,
+    _each_node,
+    boards,
+    unflashed,
+    joining,
+    names,
+    capacity,
+    settings,
+    equal_stores,
+    app_error,
+    free_space,
+    app_everywhere,
+    same_app,
+    second_voter,
+    spare_voter,
+    invariants,
+    secret,
+    rebuild,
+    gateway,
+    store_report,
+    gateway_report,
+)
+# These draw no conclusion from a missing answer.
+_CHECKS_ON_A_SLOW_LINK = (
+    link,
+    crash,
+    _reports_of_each_node,
+    equal_stores,
+    app_error,
+    free_space,
+    invariants,
+    gateway,
+)
+
+
+def problems(facts: Facts) -> list[Problem]:
+    """Return the problems that the checks find. A single one makes the cluster "degraded"."""
+    found = _run(_CHECKS, facts)
+    if found and any(link(facts)):
+        found = _run(_CHECKS_ON_A_SLOW_LINK, facts)
+    _log.info("status: the checks %s fail", [name for name, _, _ in found])
+    return [Problem(what=what, do=do) for _, what, do in found]
+
+
+def _run(checks: Iterable[Callable[[Facts], Problems]], facts: Facts) -> list[tuple[str, str, str]]:
+    return [(check.__name__, *problem) for check in checks for problem in check(facts)]

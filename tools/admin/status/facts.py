@@ -1,0 +1,487 @@
+"""Gathers the facts about a running cluster. checks.py finds the problems in them."""
+
+from collections.abc import Collection
+from dataclasses import dataclass
+from typing import NamedTuple, NotRequired, TypedDict
+
+from raftnow.client.config.cluster_config import ClusterConfig
+from raftnow.client.connection.link import Link, LinkError
+from raftnow.client.operations.members import ask_whom_leader_hears, known_members
+from raftnow.client.protocol import queries
+from raftnow.client.protocol.client import ReceivedFrame
+from raftnow.client.protocol.reads import REACHABLE_MS
+from raftnow.client.protocol.requests import DONE
+from raftnow.client.status import home_assistant
+from raftnow.client.status.app_status import with_blocking_advice
+from raftnow.client.status.counters import Wear
+from raftnow.client.status.members import Member, roles_of
+from raftnow.client.text.advice import command_line, program
+from raftnow.client.text.names import MEMBER_NAMES
+from raftnow.client.text.printing import node_label, printable
+from raftnow.firmware.frame_types import HELLO, JOINED, LOST
+from raftnow.firmware.node.peers import name_in
+from raftnow.host_ui.model.state import observe
+from raftnow.host_ui.model.state.model import Model
+from raftnow.host_ui.model.state.node_state import ASLEEP
+from raftnow.raft.wire.configuration import NODES_MAX
+from raftnow.raft.wire.message import LEADER, LINEARIZABLE, REMOVED, STALE, VOTER, Message
+from raftnow.tools.admin import Problem, node_time
+from raftnow.tools.admin.fault_tolerance import Pair, pairs_out_of_range
+from raftnow.tools.admin.node_time import KnownTime, UnknownTime
+from raftnow.tools.admin.roll_call import UNANSWERED, RollCall, Row, may_be_silent
+from raftnow.tools.admin.settings import problems as settings_problems
+from raftnow.tools.app.budget import with_budget
+
+LISTEN_S = 3  # Each node sends a status report within this time.
+COLLECTOR_S = 6  # timeout for the collector's response
+STORE_S = 10  # The largest store takes several seconds through a cable.
+PART_S = 1  # timeout for the leader's report on the gateway
+RELAYS_S = 1.3  # Each far node sends two relay requests within this time.
+LOSS_HIGH = 0.2  # Above this loss rate, a node starts spurious elections.
+LOSS_S = 10  # A high loss rate may be chance, so it is measured for this much longer.
+_LOSS_CLEAR = 0.15  # The measurement ends below this rate, which a few more frames cannot tip over.
+
+AgreedSettings = dict[str, int]  # those that all nodes must agree on, by name
+
+
+class Waiting(Problem):
+    """A board that is not admitted. `what` follows its node id."""
+
+    id: int
+    is_retired: bool  # It was removed, and another board has its id now.
+    is_intruder: bool  # It wants a member's id, which the cluster file does not give it.
+
+
+class _GeneralFindings(TypedDict):
+    """What the link and the cluster file tell."""
+
+    restore_from: str | None  # the backup that an unfinished rebuild must restore
+    bytes_max: int  # according to the cluster file
+    never_vote: list[int]
+    may_be_silent: list[int]
+    flashed: list[int]
+    unflashed: list[str]  # the labels of the boards that the file lists as not ready
+    via: str | None
+    crashes: NotRequired[list[Problem]]  # what the boards on USB have printed meanwhile
+    slow_link: NotRequired[int]  # as in RollCall
+    advice: NotRequired[str]  # what to do if no node answers
+    switched_off: NotRequired[list[int]]  # simulated nodes
+
+
+class _LeaderFindings(TypedDict, total=False):
+    """What can be known only if there is a leader."""
+
+    gateway: home_assistant.GatewayStatus | None
+    is_gateway_unknown: bool
+    is_store_unknown: bool
+    distant: Collection[int]  # The leader hears these members, but this host misses them.
+    maybe_distant: list[int]  # The leader has not said whether it hears these silent members.
+    out_of_range: list[Pair]  # of voters
+
+
+class Findings(_GeneralFindings, _LeaderFindings):
+    """What the cluster file, the link and the reads tell. The JSON report has these fields too."""
+
+    time: KnownTime | UnknownTime | None  # None unless a node has the time or needs it
+    diverged: list[int]
+    differences: list[Problem]  # between the nodes' settings and the cluster file
+    waiting: list[Waiting]
+    dropped_frames: int
+    lost_datagrams: int
+    wrong_secret_frames: int
+
+
+@dataclass
+class Node:
+    """The facts about one node. None means unknown."""
+
+    id: int
+    member: str | None
+    silent: bool = True
+    role: str | None = "silent"
+    doubt: str = UNANSWERED  # Only its own answers clear this: see roll_call.py.
+    is_led: bool = False
+    applied_index: int | None = None
+    uptime_s: int | None = None
+    free_kb: int | None = None
+    lowest_free_kb: int | None = None
+    is_low_on_memory: bool = False
+    settings: AgreedSettings | None = None
+    app: str | None = None  # the app's error
+    app_name: str | None = None  # empty if it runs no app
+    app_number: int = 0  # 0 for a flashed app
+    has_previous_app: bool = False  # to which `app rollback` would return
+    flashed_digest: int = 0  # as in AppStatus
+    flash: Wear | None = None
+    leader_rssi: int | None = None
+    via: int | None = None  # its relay node
+    frames: int = 0
+    loss: float | None = None
+    last_seen_ms: int | None = None
+    restarts: int | None = None  # in a row, each soon after a boot
+    name: str | None = None
+
+    @property
+    def label(self) -> str:
+        return node_label(self.id, self.name)
+
+    def is_refused(self, agreed: AgreedSettings | None) -> bool:
+        """Return whether the others refuse it, because its settings are not the `agreed` ones."""
+        return bool(self.settings) and self.settings != agreed
+
+
+class Voters(NamedTuple):
+    """The voters, in three lists. Each is a subset of the list before."""
+
+    all: list[Node]
+    reachable: list[Node]
+    following: list[Node]  # the leader and its followers
+
+    @property
+    def majority(self) -> int:
+        return len(self.all) // 2 + 1
+
+
+class Facts(NamedTuple):
+    """Everything that the checks look at."""
+
+    model: Model  # what this host has overheard
+    leader: int | None
+    nodes: list[Node]
+    voters: Voters  # empty if no node has reported the membership
+    agreed: AgreedSettings | None  # the shared settings of the leader, or else of most nodes
+    found: Findings
+    names_in_file: dict[int, str]
+
+    @property
+    def names(self) -> dict[int, str]:
+        return {node.id: node.name or "" for node in self.nodes}
+
+    def label(self, node_id: int) -> str:
+        return node_label(node_id, self.names.get(node_id))
+
+
+def gather(cluster: ClusterConfig, seconds: float) -> Facts:
+    """Listen to the nodes for about `seconds`, and then query them. Raises LinkError."""
+    model = Model()
+    # Maps the (node id, chip id) of each board to its latest HELLO.
+    hellos: dict[tuple[int, int], Message] = {}
+
+    # The callback feeds each frame to the model, and keeps each HELLO.
+    def on_frame(received: ReceivedFrame) -> None:
+        observe.apply_frame(model, received)
+        if received.message is not None and received.message.type == HELLO:
+            hellos[received.message.src, received.message.chip_id] = received.message
+
+    with Link.to(cluster, on_frame) as link:
+        expected = _wait_for_reports(link, model, seconds)
+        if not link.read_node():
+            # The link may have been silent, rather than the leader.
+            _wait_for_collector(link)
+            if link.run(link.read_node, 2 * REACHABLE_MS / 1000):
+                expected = _wait_for_reports(link, model, seconds)
+        everyone = {*expected, *link.client.nodes, *cluster.node_ids}
+        roll = RollCall(link, everyone, may_be_silent(link, expected))
+        roll.call(roll.rows)
+        # A retired board can answer a stale read in a member's place.
+        member_lists = roll.ask(queries.MEMBERS, LINEARIZABLE)
+        listed = next(filter(None, member_lists.values()), ())
+        wear = roll.ask(queries.WEAR)
+        restarts = roll.ask(queries.RESTARTS)
+        settings = roll.ask(queries.SETTINGS_STATUS)
+        corruption = roll.ask(queries.CORRUPTION)
+        answer = node_time.ask(link, corruption.keys())
+        time = node_time.describe(answer, cluster.timezone) if answer else None
+
+        proofs = roll.proofs()
+        members = roles_of(listed) or expected
+        general = _general_findings(link, cluster, members)
+        of_leader = _leader_findings(link, cluster, roll.leader(), members, list(proofs), general)
+        _measure_loss(link, model)
+        roll.call(proofs)  # All this has taken a while.
+        leader = roll.leader()
+        waiting = _waiting_to_join(cluster, listed, hellos) if leader else []
+        # A push does not reach a removed board, which may even have answered in a member's place.
+        removed = [node_id for node_id, role in members.items() if role == REMOVED]
+        removed += [board["id"] for board in waiting if board["is_retired"]]
+        settings = {n: each for n, each in settings.items() if each and n not in removed}
+        found: Findings = {
+            **general,
+            "time": time,
+            **of_leader,
+            "diverged": [node_id for node_id, is_diverged in corruption.items() if is_diverged],
+            "differences": settings_problems(cluster, settings),
+            "waiting": waiting,
+            # These three have gone on counting during the questions above.
+            "dropped_frames": link.client.subscription.dropped,
+            "lost_datagrams": link.client.subscription.lost,
+            "wrong_secret_frames": link.client.wrong_secret_frames,
+        }
+        if crashes := link.transport.crashes:
+            found["crashes"] = [Problem(what=each.problem, do=each.advice) for each in crashes]
+        if roll.slow_link:
+            found["slow_link"] = roll.slow_link
+        now_ms = link.now_ms()
+
+    model.tick(now_ms)
+    if leader in found.get("distant", ()):
+        model.commit_index = max(each.applied_index for each in roll.proofs().values())
+    facts = combine(model, leader, members, found, now_ms, roll.rows, cluster.names)
+    for node in facts.nodes:
+        node.flash = wear.get(node.id)
+        node.restarts = restarts.get(node.id)
+        row = roll.rows.get(node.id)
+        if node.app and row and row.app:  # The model has added this advice to an overheard error.
+            node.app = with_blocking_advice(node.app, cluster.has_long_timeouts)
+        node.app = with_budget(node.app, cluster, node.id)
+    return facts
+
+
+def _wait_for_reports(link: Link, model: Model, seconds: float) -> dict[int, int]:
+    """Wait about `seconds` for a leader and each member's status report. Return {id: role}."""
+    link.wait_connected()
+    end_ms = link.now_ms() + 1000 * seconds
+    link.run(link.leader, seconds)
+    expected = known_members(link)
+
+    def have_all_reported() -> bool:
+        # A node's uptime is known once its status report has arrived.
+        reported = {node.node_id for node in model.nodes.values() if node.uptime_s is not None}
+        return all(node in reported or role == REMOVED for node, role in expected.items())
+
+    link.run(have_all_reported, (end_ms - link.now_ms()) / 1000)
+    if not link.client.nodes and link.diagnostics.connection_error():
+        raise LinkError(link.diagnostics.connection_error())
+    if model.copies:
+        # Some frames are relayed. Listen a little longer, to see which node relays for which.
+        link.wait(RELAYS_S)
+    return expected
+
+
+def _wait_for_collector(link: Link) -> None:
+    """Wait for the collector's next response, which comes once per second."""
+    subscription = link.client.subscription
+    seen_ms = subscription.last_seen_ms
+    link.run(lambda: subscription.last_seen_ms != seen_ms, COLLECTOR_S)
+
+
+def _general_findings(
+    link: Link, cluster: ClusterConfig, members: dict[int, int]
+) -> _GeneralFindings:
+    found: _GeneralFindings = {
+        "restore_from": cluster.restore_from,
+        "bytes_max": cluster.bytes_max,
+        "never_vote": cluster.sleepers,
+        "may_be_silent": may_be_silent(link, members),
+        "flashed": [board.id for board in cluster.boards if board.id and board.is_ready],
+        "unflashed": [board.label for board in cluster.boards if not board.is_ready],
+        "via": link.transport.via(),
+    }
+    if not members:
+        found["advice"] = link.diagnostics.advice_without_nodes()
+    if simulation := link.client.subscription.state:
+        found["switched_off"] = [node for node, is_on in simulation.power.items() if not is_on]
+    return found
+
+
+def _leader_findings(
+    link: Link,
+    cluster: ClusterConfig,
+    leader: int | None,
+    members: dict[int, int],
+    proved: list[int],
+    general: _GeneralFindings,
+) -> _LeaderFindings:
+    found: _LeaderFindings = {}
+    if not leader:
+        return found
+
+    if cluster.gateway:
+        report = link.query(leader, home_assistant.GATEWAY_STATUS, PART_S)
+        found["gateway"] = home_assistant.describe(cluster, report)
+        found["is_gateway_unknown"] = report is None
+    # The model learns the store's size, its locks and its ephemeral keys.
+    if link.read(link.read_node() or leader, STORE_S, STALE).state != DONE:
+        found["is_store_unknown"] = True
+
+    # If the leader hears a member that this host never has, only the advice differs.
+    away = *general.get("switched_off", ()), *general["may_be_silent"]
+    explained = {leader, *link.client.nodes, *away}
+    missing = [node for node, role in members.items() if role != REMOVED and node not in explained]
+    distant = ask_whom_leader_hears(link, missing)
+    if distant is None:
+        found["maybe_distant"] = missing
+    found["distant"] = sorted({leader, *(distant or ())} - link.client.nodes.keys())
+
+    voters = [node_id for node_id in proved if members.get(node_id) == VOTER]
+    found["out_of_range"] = pairs_out_of_range(link, voters) if len(voters) > 2 else []
+    return found
+
+
+def _waiting_to_join(
+    cluster: ClusterConfig, members: Collection[Member], hellos: dict[tuple[int, int], Message]
+) -> list[Waiting]:
+    """Return the boards that the leader has not admitted.
+
+    `hellos` is {(node id, chip id): HELLO}. A node in the state LOST is asking to join.
+    """
+    chip_ids = {member.id: member.chip_id for member in members if member.role != REMOVED}
+
+    waiting = []
+    for (node_id, chip_id), hello in sorted(hellos.items()):
+        is_id_taken = chip_ids.get(node_id, 0) not in (0, chip_id)  # 0 if unknown
+        is_retired = is_id_taken and hello.state == JOINED
+        is_intruder = is_retired or (is_id_taken and not cluster.gives_id(node_id, chip_id))
+        if is_retired:
+            what = "shares its id with a retired board"
+            if name := name_in(hello):
+                what += f", once named {printable(name)}"
+            erase = program("esptool", "erase-flash")
+            remedy = f"with only the retired board on USB, erase it with {erase}"
+        elif hello.state != LOST:
+            continue
+        elif is_id_taken:
+            what = "cannot join, because another board has its id"
+            remedy = "flash the new one again, with the newest cluster file"
+            if not is_intruder:
+                remove = command_line("cluster remove", node_id)
+                remedy = (
+                    f"if that one is gone, and not just asleep, run {remove}; otherwise {remedy}"
+                )
+        elif node_id not in chip_ids and len(chip_ids) >= NODES_MAX:
+            what = f"cannot join, because the cluster has {NODES_MAX} nodes already"
+            remedy = (
+                "switch off one that you can spare, and remove it with"
+                f" {command_line('cluster remove NODE')}"
+            )
+        else:
+            what = "is waiting to join"
+            remedy = (
+                "wait a moment; if it goes on, switch on all voters, and move it closer to the"
+                " leader"
+            )
+        waiting.append(
+            Waiting(
+                id=node_id, is_retired=is_retired, is_intruder=is_intruder, what=what, do=remedy
+            )
+        )
+    return waiting
+
+
+def _measure_loss(link: Link, model: Model) -> None:
+    """Listen for longer while many frames of a node seem lost, unless the USB link drops frames."""
+    subscription = link.client.subscription
+
+    def is_explained() -> bool:
+        heard = [node for node in model.nodes.values() if not node.silent]
+        is_high = any(node.missed > _LOSS_CLEAR * (node.frames + node.missed) for node in heard)
+        return bool(subscription.dropped) or not is_high
+
+    if not subscription.dropped and any(node.missed for node in model.nodes.values()):
+        _wait_for_collector(link)  # The link reports its count only once per second.
+    link.run(is_explained, LOSS_S)
+
+
+def combine(
+    model: Model,
+    leader: int | None,
+    members: dict[int, int],
+    found: Findings,
+    now_ms: int,
+    rows: dict[int, Row],
+    names: dict[int, str] | None = None,
+) -> Facts:
+    """Combine the observations of `gather`. The dicts are by node id, and `members` has the roles.
+
+    `now_ms` is the time on the link's clock. `names` are those in the cluster file.
+    """
+    names = names or {}
+    nodes = []
+    unheard = (*found.get("switched_off", ()), *found.get("distant", ()))
+    for node_id in sorted({*model.nodes, *members, *unheard}):
+        node = _node(model, members, node_id, now_ms)
+        seen = model.nodes.get(node_id)
+        node.name = (seen.name if seen else names.get(node_id)) or None
+        row = rows.get(node_id, Row())
+        node.doubt = row.doubt
+        node.is_led = row.proof is not None
+        if row.app:
+            node.app = row.app.app_error
+            node.app_name = row.app.name
+            node.app_number = row.app.running_app
+            node.has_previous_app = row.app.has_previous_app
+            node.flashed_digest = row.app.flashed_digest
+        if found["dropped_frames"]:
+            # The host's own link has dropped frames, so the radio's loss rate cannot be known.
+            node.loss = None
+        nodes.append(node)
+
+    agreed = _agreed_settings(nodes, leader)
+    # Hide former members, unless the report must explain that they are refused for their settings.
+    gone = [node for node in nodes if node.member == "removed" and node.silent]
+    nodes = [node for node in nodes if node not in gone or node.is_refused(agreed)]
+    _explain_silence(nodes, leader, found)
+    voters = _classify_voters(model, nodes)
+    return Facts(model, leader, nodes, voters, agreed, found, names)
+
+
+def _node(model: Model, members: dict[int, int], node_id: int, now_ms: int) -> Node:
+    node = model.nodes.get(node_id)
+    role = members.get(node_id, REMOVED)
+    member = MEMBER_NAMES[role] if members else None  # Empty `members` means they are unknown.
+    if node is None:
+        return Node(node_id, member)  # This host has received no frame from the node.
+
+    sent = node.frames + node.missed
+    return Node(
+        id=node_id,
+        member=member,
+        silent=node.silent,
+        role="silent" if node.silent else node.role_name,
+        applied_index=node.last_applied,
+        uptime_s=node.uptime_s,
+        free_kb=node.free_kb,
+        lowest_free_kb=node.lowest_free_kb,
+        is_low_on_memory=node.is_low_on_memory,
+        settings=node.settings,
+        app=node.app_error,
+        leader_rssi=node.leader_rssi if node.role != LEADER else None,
+        via=None if node.silent else node.via,
+        frames=sent,
+        loss=round(node.missed / sent, 3) if sent else None,
+        last_seen_ms=now_ms - node.last_seen_ms,
+    )
+
+
+def _explain_silence(nodes: list[Node], leader: int | None, found: Findings) -> None:
+    """Show a node beyond this host's range with its role, and one that may sleep as asleep."""
+    for node in nodes:
+        if node.id in found.get("distant", ()):
+            node.silent = False
+            node.role = "leader" if node.id == leader else None
+
+        may_sleep = node.id in found["may_be_silent"] and node.member == "learner"
+        is_off = node.id in found.get("switched_off", ())
+        if may_sleep and node.silent and not is_off:
+            # A guess, because a node with a flat battery looks the same.
+            node.role = ASLEEP
+
+
+def _classify_voters(model: Model, nodes: list[Node]) -> Voters:
+    """Return the voters among `nodes`, and which of them are reachable and follow the leader."""
+    voters = [node for node in nodes if node.member == "voter"]
+    # Incarnation 0 means that a node has no identity yet, for example because it was erased. Such a
+    # node cannot vote, so it does not count as reachable.
+    unidentified = {node.node_id for node in model.nodes.values() if node.incarnation == 0}
+    reachable = [node for node in voters if not node.silent and node.id not in unidentified]
+    return Voters(voters, reachable, [node for node in reachable if node.is_led])
+
+
+def _agreed_settings(nodes: list[Node], leader: int | None) -> AgreedSettings | None:
+    """Return the leader's settings if known, else the most common settings, else None."""
+    known = [node for node in nodes if node.settings]
+    for node in known:
+        if node.id == leader:
+            return node.settings
+    settings = [node.settings for node in known]
+    return max(settings, key=settings.count, default=None)

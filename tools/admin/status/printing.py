@@ -1,0 +1,144 @@
+"""Formats the report of `status.collect` as text."""
+
+from collections.abc import Iterator
+from datetime import timedelta
+
+from raftnow.client.status import home_assistant
+from raftnow.client.text.advice import command_line
+from raftnow.client.text.printing import node_label, printable
+from raftnow.host_ui.model.state.node_state import APP_ERROR
+from raftnow.tools.admin import table
+from raftnow.tools.admin.node_time import KnownTime, UnknownTime
+from raftnow.tools.admin.roll_call import unchecked_text
+from raftnow.tools.admin.status.facts import Node
+from raftnow.tools.admin.status.report import UNKNOWN, Report
+
+CLOCK_TOLERANCE_S = 3  # A smaller difference from this host's clock is not worth mentioning.
+
+
+def lines(status: Report) -> Iterator[str]:
+    """Format the result of `collect` as lines of text."""
+    if status["state"] == UNKNOWN:
+        # The counts and the table would show missing answers as facts.
+        yield f"{UNKNOWN}: the cluster may be healthy, degraded or down"
+        yield from _problem_lines(status)
+        return
+
+    yield _headline(status)
+    if status["next_voters"]:
+        labels = " or ".join(_label(status["nodes"], node_id) for node_id in status["next_voters"])
+        yield f"a learner is about to get its vote: {labels}, once it has kept up for a minute"
+    if status["bottleneck"]:
+        labels = ", ".join(_label(status["nodes"], node_id) for node_id in status["bottleneck"])
+        yield f"without {labels}, no voter is known to have a majority in its range"
+
+    gateway = status.get("gateway")
+    # "what" describes the gateway's problem. If there is one, it appears among the problems below.
+    if gateway and not gateway["what"]:
+        yield home_assistant.format_active(gateway, _names(status["nodes"]).get(gateway["active"]))
+    if status["time"]:
+        yield time_line(status["time"], _names(status["nodes"]))
+    if status["via"]:
+        yield f"seen through {status['via']}"
+    if status["dropped_frames"]:
+        yield (
+            f"the USB link dropped {status['dropped_frames']} overheard frames, for which it is"
+            " too slow"
+        )
+
+    if status["nodes"]:
+        yield ""
+        rows = [_cells(node, status["nodes"]) for node in status["nodes"]]
+        headings = list(rows[0])
+        yield from table([headings, *(list(row.values()) for row in rows)])
+
+    if status["locks"] or status["ephemeral_keys"]:
+        yield ""
+    for name, holder in status["locks"].items():
+        yield f"{_label(status['nodes'], holder)} holds the lock {printable(name)}"
+    for owner in sorted(set(status["ephemeral_keys"].values())):
+        keys = ", ".join(key for key, node in status["ephemeral_keys"].items() if node == owner)
+        yield f"ephemeral keys of {_label(status['nodes'], owner)}: {printable(keys)}"
+    yield from _problem_lines(status)
+
+
+def _problem_lines(status: Report) -> Iterator[str]:
+    if status["problems"]:
+        yield ""
+    for problem in status["problems"]:
+        yield f"! {problem['what']}: {problem['do']}"
+
+
+def _headline(status: Report) -> str:
+    leader = status["leader"]
+    leadership = "no leader" if leader is None else f"{_label(status['nodes'], leader)} leads"
+    term = status["term"] or "-"
+    text = (
+        f"{status['state']}: {leadership}, term {term},"
+        f" {status['voters_reachable']} of {status['voters']} voters reachable"
+    )
+    if leader is None:
+        return text
+
+    if status["voters_following"] < status["voters_reachable"]:
+        text += f" but only {status['voters_following']} are known to follow it"
+    text += f", {status['may_fail']} more may fail"
+    if status["unchecked"]:
+        text += f"; {unchecked_text(len(status['unchecked']))}"
+    return text
+
+
+def time_line(node_time: KnownTime | UnknownTime, names: dict[int, str]) -> str:
+    """Format the time of day as one sentence. `names` is {node id: name}."""
+    if "is_needed" in node_time:
+        return f"the time of day is unknown: {command_line('time set')} sets it"
+
+    source = node_time["source"]
+    if source == "host":
+        source = "a host"
+    elif source == "app":
+        node_id = node_time["node"] or 0
+        source = "the app of " + node_label(node_id, names.get(node_id))
+    age = timedelta(seconds=round(node_time["age_s"]))
+    text = f"the time is {node_time['local']}, set by {source} {age} ago"
+
+    difference_s = abs(node_time["ahead_s"])
+    if difference_s > CLOCK_TOLERANCE_S:
+        side = "ahead of" if node_time["ahead_s"] > 0 else "behind"
+        text += f", and {timedelta(seconds=difference_s)} {side} this host's"
+    return text
+
+
+def _cells(node: Node, nodes: list[Node]) -> dict[str, str]:
+    """Return the table's row for `node`, as {column heading: cell}."""
+    uptime = None if node.uptime_s is None else timedelta(seconds=node.uptime_s)
+    last_seen_s = None if node.last_seen_ms is None else node.last_seen_ms / 1000
+    cells = {
+        "node": f"{node.id} {node.label}" if node.name else str(node.id),
+        "member": _cell(node.member),
+        "role": _cell(node.role),
+        "applied": _cell(node.applied_index),
+        "up": _cell(uptime),
+        "free": _cell(node.free_kb, "{} KB"),
+        "lowest": _cell(node.lowest_free_kb, "{} KB"),
+        "signal": _cell(node.leader_rssi, "{} dBm"),
+        "lost": _cell(node.loss, "{:.0%}"),
+        "last seen": _cell(last_seen_s, "{:.1f} s ago"),
+    }
+    if node.app and not node.silent and node.role is not None:
+        cells["role"] += " " + APP_ERROR
+    if node.via:
+        cells["signal"] = "via " + _label(nodes, node.via)
+    return cells
+
+
+def _cell(value: object, template: str = "{}") -> str:
+    return "-" if value is None else template.format(value)
+
+
+def _names(nodes: list[Node]) -> dict[int, str]:
+    return {node.id: node.name or "" for node in nodes}
+
+
+def _label(nodes: list[Node], node_id: int) -> str:
+    return node_label(node_id, _names(nodes).get(node_id))

@@ -1,0 +1,243 @@
+"""The `raftnow cluster rebuild` command: makes a new cluster from a backup of the old one.
+
+The new cluster has another id and secret, so the old members are strangers to it, as after etcd's
+`snapshot restore`. The confirmed plan is applied in five phases:
+
+1. Save a backup, and the old cluster file.
+2. Write the new cluster file, whose `restore_from` names the backup.
+3. Erase the nodes on USB, and flash them without app or gateway.
+4. Restore the store, and delete `restore_from`.
+5. Flash the nodes with the app and the gateway, and then the collector.
+
+If the file has `restore_from`, an earlier run was interrupted, and this one uses its backup. But
+if that was taken from the old cluster, which still has a leader, this run takes a new one.
+"""
+
+import contextlib
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from functools import partial
+
+from raftnow.client.config.cluster_config import (
+    COLLECTOR,
+    NODE,
+    ClusterConfig,
+    ClusterError,
+    editing,
+)
+from raftnow.client.connection.link import Link, LinkError
+from raftnow.client.errors import UserError
+from raftnow.client.text.advice import command_line
+from raftnow.client.usb.port_record import Port
+from raftnow.firmware.store.kvstore import KeyValueStore
+from raftnow.tools.admin import backup
+from raftnow.tools.admin.backup_record import count_keys
+from raftnow.tools.flasher import BoardError, Refusal, saved
+from raftnow.tools.flasher.advice import app_option
+from raftnow.tools.flasher.planner import plan
+from raftnow.tools.flasher.planner.actions import Plan, Row
+from raftnow.tools.flasher.planner.facts import Options, PluggedBoard, Succession, Survey
+from raftnow.tools.flasher.session import Session
+from raftnow.tools.flasher.steps import survey
+from raftnow.tools.flasher.steps.sequence import Steps, changing_nothing
+
+_FOLDER = "rebuild"
+_USERS_CHOICE = backup.NO_INDEX  # marks our copy of a backup that was named with --from
+
+
+def rebuild(session: Session, ports: Sequence[Port], options: Options) -> list[str]:
+    """Make a new cluster of the boards at `ports`, which are erased, with the old one's store.
+
+    Returns:
+        The lines that tell the user the result.
+
+    Raises:
+        UserError: The run is refused or declined, or a phase has failed. The message says how to
+            go on.
+    """
+    steps = Steps(session, options)
+    with changing_nothing():
+        facts, succession = _survey(session, ports, options)
+        rebuilding = steps.plan(partial(plan.rebuild, succession=succession), facts)
+        bare_nodes = _without_app(steps, rebuilding)
+        backup.try_restore(KeyValueStore(rebuilding.cluster.bytes_max), succession.values)
+        steps.confirm(rebuilding, facts)
+        contents = _fresh_backup(session, facts, succession)
+        values = contents.values
+        backup.try_restore(KeyValueStore(rebuilding.cluster.bytes_max), values)
+
+    is_saved = bool(succession.source) and not options.backup
+    _replace_file(session, facts, rebuilding.cluster, None if is_saved else contents)
+    again = "cluster rebuild --ignore-others" if options.ignores_others else "cluster rebuild"
+    command = session.for_same_boards(again, options.app_path)
+    with _on_failure(f"run {command} again, which restores the backup"):
+        nodes = _install(session, steps, bare_nodes, Options())
+        with Link.to(session.load(())) as link:
+            backup.restore(link, values, on_progress=lambda: None)
+        with editing(session.path) as cluster:
+            cluster.restore_from = ""
+
+    command = session.for_same_boards("flash", options.app_path)
+    with _on_failure(f"the store is restored, so finish with {command}"):
+        _add_app(session, steps, nodes, Options(app=options.app))
+        _install(session, steps, _rows_of(rebuilding, COLLECTOR), Options())
+    return list(_report(session, facts.cluster, count_keys(values), options))
+
+
+# Before the question
+
+
+def _survey(session: Session, ports: Sequence[Port], options: Options) -> tuple[Survey, Succession]:
+    cluster = session.load(())
+    source = str(options.backup or cluster.restore_from)
+    stored = _load_backup(session, cluster, options) if source else None
+    values = stored.values if stored else None
+    if stored:
+        source += f" (cluster {stored.cluster or 'unknown'}, {stored.taken or 'no date'})"
+    earlier = None
+    if cluster.restore_from and (predecessor := _find_predecessor(session, cluster)):
+        heard = survey.listen(session, predecessor, ports, for_rebuild=True)
+        earlier = Survey(session.path, predecessor, heard)
+        leaders_store = heard.store if heard.has_leader else None
+        if stored and leaders_store and not options.backup and _supersedes(leaders_store, stored):
+            values = leaders_store.values
+            source = ""
+    heard = survey.listen(session, cluster, ports, for_rebuild=True)
+
+    if values is None:
+        heard = survey.wait_for_survivors(session, cluster, heard)
+        values = heard.store.values if heard.store else None
+    if values is None:
+        raise Refusal(
+            f"the store is not saved: {heard.error}. If no node has it any more, name a backup"
+            f" with --from. Without one, run {session.for_same_boards('cluster destroy')}, then"
+            " flash the boards again. It first saves any store on them, also a sleeping node's"
+        )
+    boards = survey.examine(session, ports, survey.Purpose())
+    facts = survey.with_boards(session, Survey(session.path, cluster, heard), boards)
+    return facts, Succession(facts.cluster.successor(), values, source, earlier)
+
+
+def _supersedes(store: backup.Backup, stored: backup.Backup) -> bool:
+    """Return whether the old leader's `store` is newer than what the first attempt has `stored`."""
+    return stored.applied_index != _USERS_CHOICE and store.applied_index > stored.applied_index
+
+
+def _load_backup(session: Session, cluster: ClusterConfig, options: Options) -> backup.Backup:
+    if options.backup:
+        return backup.load(options.backup)
+    try:
+        return backup.load(session.path.parent / cluster.restore_from)
+    except UserError as error:
+        raise Refusal(
+            f"{error}. Put the backup back, or correct restore_from in {session.path}"
+        ) from None
+
+
+def _find_predecessor(session: Session, cluster: ClusterConfig) -> ClusterConfig | None:
+    """Return the file that the interrupted rebuild of `cluster` has saved, if it is still there."""
+    beside_backup = (session.path.parent / cluster.restore_from).with_name(saved.CLUSTER_FILE)
+    # The backup may have been moved, or named with --from in a later attempt.
+    others = session.archive.folder.glob(f"{_FOLDER}/*/{saved.CLUSTER_FILE}")
+    for path in beside_backup, *sorted(others, reverse=True):
+        with contextlib.suppress(ClusterError):
+            candidate = ClusterConfig.load(path)
+            if candidate.name == cluster.name and not candidate.restore_from:
+                return candidate
+    return None
+
+
+def _rows_of(rebuilding: Plan, role: str) -> list[Row]:
+    return [row for row in rebuilding.rows if row.entry and row.entry.role == role]
+
+
+def _without_app(steps: Steps, rebuilding: Plan) -> list[Row]:
+    """Return the nodes' rows for phase 3, with their images. An app must not see half a store."""
+    rows = []
+    for row in _rows_of(rebuilding, NODE):
+        assert row.board.kind is not None
+        assert row.entry is not None
+        image = steps.preparer.image(row.board.kind, {}, row.entry, rebuilding.cluster)
+        rows.append(replace(row, app={}, image=image))
+    return rows
+
+
+def _fresh_backup(session: Session, facts: Survey, succession: Succession) -> backup.Backup:
+    """Return the backup to restore. The apps have gone on writing while the user was asked."""
+    facts = succession.earlier or facts
+    if succession.source or not facts.heard.store:
+        return backup.new(facts.cluster.name, _USERS_CHOICE, succession.values)
+    if facts.heard.has_leader:
+        with contextlib.suppress(LinkError), Link.to(facts.heard.via or facts.cluster) as link:
+            return backup.take(link, facts.cluster)
+        session.say("the leader no longer answers, so the copy from before the question is used")
+    return facts.heard.store
+
+
+# The phases
+
+
+def _replace_file(
+    session: Session, facts: Survey, new: ClusterConfig, contents: backup.Backup | None
+) -> None:
+    """Save any new backup `contents` with the old cluster file, and replace the file by `new`."""
+    path, old = session.path, facts.cluster
+    with session.locked():
+        survey.check_file_is_unchanged(session, facts, "nothing was changed")
+        restore_from = old.restore_from
+        if contents:
+            files = {saved.STORE: backup.encode(contents)}
+            # A copy of an unfinished rebuild's file would found a second cluster, even years later.
+            original = _find_predecessor(session, old) if restore_from else old
+            if original and original.path:
+                files[saved.CLUSTER_FILE] = original.path.read_bytes()
+            folder = session.archive.save(_FOLDER, files)
+            restore_from = (folder / saved.STORE).relative_to(path.absolute().parent).as_posix()
+        session.say(f"the store is saved in {path.parent / restore_from}")
+        replace(new, restore_from=restore_from).save(path)
+
+
+def _install(
+    session: Session, steps: Steps, rows: list[Row], options: Options
+) -> list[PluggedBoard]:
+    """Apply `rows`, which erase their boards. From then on, these are flashed like any others."""
+    facts = Survey(session.path, session.load(()))
+    return _finish(steps, facts, Plan(facts.cluster, tuple(rows)), options)
+
+
+def _add_app(session: Session, steps: Steps, nodes: list[PluggedBoard], options: Options) -> None:
+    boards = survey.examine(session, [board.port for board in nodes], survey.Purpose())
+    facts = survey.with_boards(session, survey.read_file(session), boards)
+    flashing = steps.plan(plan.flash, facts, options)
+    steps.confirm(flashing, facts)
+    _finish(steps, facts, flashing, options)
+
+
+def _finish(steps: Steps, facts: Survey, flashing: Plan, options: Options) -> list[PluggedBoard]:
+    outcome = steps.install(plan.flash, facts, flashing, options)
+    if outcome.failed:
+        raise BoardError(f"not flashed: {', '.join(board.port.name for board in outcome.failed)}")
+    return outcome.finished
+
+
+@contextlib.contextmanager
+def _on_failure(advice: str) -> Iterator[None]:
+    """Add `advice` to the error, or the Ctrl-C, that ends the `with` block."""
+    try:
+        yield
+    except (UserError, KeyboardInterrupt) as error:
+        why = str(error) or "interrupted"
+        raise BoardError(f"{why}. The rebuild is unfinished: {advice}") from None
+
+
+def _report(session: Session, old: ClusterConfig, keys: str, options: Options) -> Iterator[str]:
+    new = session.load(())
+    yield f"Rebuilt cluster {new.name}, with {keys}. Replace your other copies of {new.path}."
+    if absent := [entry.label for entry in new.boards if not entry.is_ready]:
+        command = command_line("flash", *app_option(options.app_path))
+        yield f"Add these with {command}, one at a time: {', '.join(absent)}."
+        removal = command_line("cluster remove NODE")
+        yield f"For a node that is gone for good, run {removal}."
+    is_collector_flashed = any(entry.role == COLLECTOR and entry.is_ready for entry in new.boards)
+    if is_collector_flashed and new.password != old.password:
+        yield f"The collector's network {new.ssid!r} has a new password: {new.password}"

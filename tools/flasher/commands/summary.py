@@ -1,0 +1,294 @@
+"""The last lines of `raftnow flash`: what it has made, and what to do next."""
+
+import logging
+from collections.abc import Collection, Iterable
+from typing import NamedTuple
+
+from raftnow.client.config.cluster_config import NODE, ClusterConfig
+from raftnow.client.connection.diagnostics import NODES_SPEAK_MS
+from raftnow.client.connection.link import Link, LinkError
+from raftnow.client.operations.members import known_members
+from raftnow.client.status.app_status import AppStatus
+from raftnow.client.status.console import IN_SAFE_MODE, Crash
+from raftnow.client.text.advice import cluster_option, command_line, programs_under_make
+from raftnow.client.text.printing import node_label, shell_words
+from raftnow.client.usb.line import Notice
+from raftnow.client.usb.port_record import Port
+from raftnow.firmware.config.collector import ACCESS_POINT
+from raftnow.raft.wire.message import VOTER
+from raftnow.tools.admin import Problem, roll_call, status
+from raftnow.tools.admin.upload import read_app_statuses
+from raftnow.tools.flasher.interfaces import Say, Usb
+from raftnow.tools.flasher.session import Session
+from raftnow.tools.flasher.steps.sequence import Outcome
+
+_log = logging.getLogger(__name__)
+
+_FORM_S = 15  # A node that has to search all channels finds its cluster within this time.
+
+
+class _Seen(NamedTuple):
+    """What the link has shown of the cluster. With an `error`, it has shown no node."""
+
+    heard: set[int]
+    health: status.Report | None
+    erased: set[int]
+    apps: dict[int, AppStatus]
+    error: LinkError | None
+    crashes: list[Crash]
+
+
+class Verdict(NamedTuple):
+    """The end of a run.
+
+    Attributes:
+        is_success: Whether every board was flashed, and works.
+        apps: {node id: what it has said of its app}.
+        nodes: The ids of all nodes that the cluster has reported, also of silent ones.
+        not_running: The nodes that follow a leader, but whose app keeps ending.
+    """
+
+    is_success: bool
+    apps: dict[int, AppStatus]
+    nodes: Collection[int] = ()
+    not_running: Collection[int] = ()
+
+
+def report(session: Session, outcome: Outcome, rebuild: str, say: Say) -> Verdict:
+    """Describe the result of a run.
+
+    Args:
+        session: The run. Its cluster file exists if any board was flashed.
+        outcome: What has become of the boards.
+        rebuild: The command that would rebuild the cluster on these boards.
+        say: Prints a line.
+
+    Returns:
+        The boards do not work if our firmware has crashed, if a voter of this run is not heard, if
+        no leader can be elected, or if none was although this run has flashed every node.
+    """
+    say("")
+    if failed_ports := [board.port.name for board in outcome.failed]:
+        say(f"Not flashed: {', '.join(sorted(failed_ports))}. The lines above say why.")
+    if not outcome.finished:
+        return Verdict(not outcome.failed, {})
+
+    cluster = ClusterConfig.load(session.path)
+    ports = {
+        entry.id: board.port
+        for board in outcome.finished
+        if (entry := cluster.entry_of(board.mac)) and entry.role == NODE
+    }
+    collectors = [board.port for board in outcome.finished if board.port not in ports.values()]
+    session.usb.map(session.usb.listen, collectors)  # No link opens a collector's port.
+    has_crashed = _report_crashes(collectors, [], say)
+    is_sound = not (has_crashed or outcome.failed)
+    if not ports:
+        if not has_crashed:
+            say(_how_to_join(cluster, all(port.is_virtual for port in collectors)))
+            say(_next_command())
+        return Verdict(is_sound, {})
+
+    count = len(cluster.node_ids)
+    noun = "node" if count == 1 else "nodes"
+    say(f"The cluster {cluster.name} has {count} {noun}: {_labels(cluster, cluster.node_ids)}.")
+    if not cluster.nodes:  # `nodes` lists only the nodes of the initial configuration.
+        say("None of them may vote, so there is no leader yet: flash a board without --no-vote.")
+        return Verdict(not _report_crashes(ports.values(), [], say) and is_sound, {})
+
+    seen = _watch(cluster, ports.keys() - set(cluster.sleepers))
+    is_working = _describe_cluster(cluster, seen, session.usb, ports, rebuild, say)
+    if not is_working:
+        _log.warning("the flashed nodes do not work")
+    nodes = seen.health["nodes"] if seen.health else []
+    # `seen.apps` is newer than the roll call, so an app that has restarted only once runs by now.
+    not_running = [
+        node.id
+        for node in nodes
+        if node.doubt in (roll_call.NOT_RUNNING, roll_call.RESTARTED)
+        if node.id not in cluster.sleepers
+        if node.id in seen.apps and seen.apps[node.id].since_s < roll_call.RUN_S
+    ]
+    return Verdict(is_working and is_sound, seen.apps, [node.id for node in nodes], not_running)
+
+
+def _describe_cluster(
+    cluster: ClusterConfig, seen: _Seen, usb: Usb, ports: dict[int, Port], rebuild: str, say: Say
+) -> bool:
+    """Describe the running cluster. `ports` are those of the flashed nodes, by id."""
+    voters = ports.keys() - set(cluster.sleepers)
+    health = seen.health
+    # The link opens only as many ports as it needs, so it may have missed a crash.
+    in_doubt = [ports[node] for node in sorted(voters) if _is_in_doubt(node, seen)]
+    notices = usb.map(usb.listen, in_doubt)
+    if _report_crashes(ports.values(), seen.crashes, say):
+        return False
+    if seen.error:
+        say(f"The boards have started, but this host cannot watch them: {seen.error}")
+        return not voters or Notice.NO_MEMORY in notices
+
+    unheard = voters - seen.heard
+    if health and health["state"] == status.UNKNOWN:
+        say("The boards have started, but the state of the cluster is unknown.")
+        link_problem, *problems = health["problems"]
+        say(f"! {link_problem['what']}: plug in another node, and run {command_line('status')}")
+        _report_problems(problems, say)
+        if unheard:
+            say(f"This host could not check {_labels(cluster, unheard)}.")
+        return not unheard
+    if health is None or health["leader"] is None:
+        reason = _likely_reason(cluster, seen.heard, set(ports))
+        if seen.erased:
+            aim = "begin anew" if seen.erased >= cluster.node_ids else "keep the store"
+            reason = (
+                "Too many voters were erased, and only a leader can admit them again:"
+                f" {_labels(cluster, seen.erased)}. To {aim}, run {rebuild}."
+            )
+        say(f"There is no leader after {_FORM_S} s. {reason}")
+        say(f"{command_line('status')} looks again.")
+        # Unless this run has flashed every node, the others may simply be unplugged.
+        return not (unheard or seen.erased) and ports.keys() != cluster.node_ids
+
+    say(f"The leader is {_labels(cluster, [health['leader']])}, as seen through {health['via']}.")
+    say(_describe_fault_tolerance(cluster, health))
+    _report_problems(health["problems"], say)
+    if unheard:
+        say(_no_frames_text(cluster, unheard))
+        return False
+    say(_next_command())
+    say(f"To test the boards in five minutes: {_target_or_command('selftest', 'selftest')}")
+    if not cluster.has_collector:
+        make_collector = _target_or_command("collector", "flash --role collector")
+        say(f"To watch without a cable, plug in one more board, and run: {make_collector}")
+    return True
+
+
+def _report_problems(problems: Iterable[Problem], say: Say) -> None:
+    for problem in problems:
+        say(f"! {problem['what']}: {problem['do']}")
+
+
+def _watch(cluster: ClusterConfig, voters: set[int]) -> _Seen:
+    crashes: list[Crash] = []
+    try:
+        with Link.to(cluster) as link:
+            try:
+                _wait_until_joined(link, voters)
+                health = status.collect(cluster) if link.read_node() else None
+                erased = set() if health else _erased_majority(link, cluster)
+                apps = _ask_for_apps(link)
+            finally:
+                crashes = link.transport.crashes
+            heard = set(link.client.nodes)
+            # `status` has listened later, and also knows whom only the leader hears.
+            heard.update(node.id for node in (health["nodes"] if health else ()) if not node.silent)
+            return _Seen(heard, health, erased, apps, None, crashes)
+    except LinkError as error:
+        return _Seen(set(), None, set(), {}, error, crashes)
+
+
+def _ask_for_apps(link: Link) -> dict[int, AppStatus]:
+    link.wait(NODES_SPEAK_MS / 1000)  # This link has stood still while `status` used its own.
+    since_ms = link.now_ms() - NODES_SPEAK_MS
+    awake = [node for node, known in link.client.nodes.items() if known.last_seen_ms >= since_ms]
+    return {node: app for node, app in read_app_statuses(link, awake).items() if app}
+
+
+def _is_in_doubt(node_id: int, seen: _Seen) -> bool:
+    if seen.health is None:
+        return True
+    return not any(node.id == node_id and not node.doubt for node in seen.health["nodes"])
+
+
+def _report_crashes(ports: Iterable[Port], others: list[Crash], say: Say) -> bool:
+    """Say what the boards at `ports` have printed of crashes, and the `others`. True if any."""
+    own = [port.console.crash for port in ports if port.console.crash]
+    vague_first = sorted(others + own, key=lambda crash: crash.what != IN_SAFE_MODE)
+    by_port = {crash.port: crash for crash in vague_first}
+    for _, crash in sorted(by_port.items()):
+        say(f"! {crash}")
+    return bool(by_port)
+
+
+def _wait_until_joined(link: Link, nodes: set[int]) -> None:
+    """Wait at most _FORM_S until there is a leader and all `nodes` have joined."""
+
+    def has_formed() -> bool:
+        joined = {node for node, seen in link.client.nodes.items() if seen.reported}
+        return link.read_node() is not None and nodes - {link.distant_leader()} <= joined
+
+    link.run(has_formed, _FORM_S)
+
+
+def _erased_majority(link: Link, cluster: ClusterConfig) -> set[int]:
+    """Return the voters that have lost their identity, if the others are no majority."""
+    voters = {node for node, role in known_members(link).items() if role == VOTER}
+    waiting = {node for node, seen in link.client.nodes.items() if not seen.boot.incarnation}
+    if not voters and waiting >= cluster.node_ids:
+        return waiting  # No node is left to name the voters.
+    return voters & waiting if len(voters - waiting) <= len(voters) // 2 else set()
+
+
+def _labels(cluster: ClusterConfig, nodes: Collection[int]) -> str:
+    return ", ".join(node_label(node, cluster.names.get(node)) for node in sorted(nodes))
+
+
+def _describe_fault_tolerance(cluster: ClusterConfig, health: status.Report) -> str:
+    """Return a sentence on how many voters may fail."""
+    if health["may_fail"]:
+        return f"{health['may_fail']} of the {health['voters']} voters may fail."
+    possible_voters = len(cluster.node_ids) - len(cluster.sleepers)
+    if possible_voters < 3:
+        return "No voter may fail: surviving a failure takes three boards."
+    return "No voter may fail at present."
+
+
+def _likely_reason(cluster: ClusterConfig, heard: set[int], flashed: set[int]) -> str:
+    """Return why the cluster has no leader. `flashed` are the nodes that certainly have power."""
+    silent = cluster.node_ids - heard - set(cluster.sleepers)
+    perhaps_off = silent - flashed
+    if perhaps_off and not silent & flashed:
+        return (
+            f"At present, {_labels(cluster, perhaps_off)} cannot be heard. That is to be"
+            " expected if you flash one board at a time: flash the rest, and then power them all."
+        )
+    if silent:
+        return _no_frames_text(cluster, silent & flashed)
+    return "All nodes are heard, so they probably lose too many frames: move them closer together."
+
+
+def _no_frames_text(cluster: ClusterConfig, silent: set[int]) -> str:
+    return (
+        f"No frames of {_labels(cluster, silent)} arrive by radio. A board that transmits draws"
+        " more than some USB hubs supply: use a powered hub, or set txpower = 8 under"
+        f" [settings] in {cluster.path} and flash again. Keep the antennas clear of metal."
+    )
+
+
+def _how_to_join(cluster: ClusterConfig, is_virtual: bool) -> str:
+    if is_virtual:
+        return "The collector is ready. It is virtual, so there is no Wi-Fi network to join."
+    if cluster.link == ACCESS_POINT:
+        return (
+            f"The collector is ready. Join its Wi-Fi network {cluster.ssid!r} with this computer:"
+            f" the password is in {cluster.path}."
+        )
+    return (
+        f"The collector has started. Whether it can join the network {cluster.ssid!r} was not"
+        f" checked: join that too, and see whether {command_line('status')} names the collector."
+    )
+
+
+def _next_command() -> str:
+    return f"Next, watch the cluster: {_target_or_command('viewer', 'viewer')}"
+
+
+def _target_or_command(target: str, words: str) -> str:
+    """Return a command line for the user to type: `raftnow` followed by `words`.
+
+    If our Makefile has started this program, return `make` followed by `target` instead.
+    """
+    option = shell_words(*cluster_option())
+    if not programs_under_make():
+        return f"raftnow {words} {option}".rstrip()
+    return f'make {target} ARGS="{option}"' if option else f"make {target}"

@@ -1,0 +1,282 @@
+"""Rolling firmware update of a running cluster, one board at a time, without downtime.
+
+The leader is updated last, after a leadership transfer to an updated node, so leadership changes
+only once. A board that does not tell its node id may be the leader. So before such a board
+restarts, leadership moves to a node that has been updated already, if there is one.
+
+Each board takes the five steps in its turn, because to survey a board is to restart it.
+"""
+
+from collections.abc import Callable, Collection, Iterable, Sequence
+from functools import partial
+from typing import Protocol
+
+from raftnow.client.config.cluster_config import ClusterConfig
+from raftnow.client.connection.link import Link, LinkError
+from raftnow.client.operations import admin
+from raftnow.client.operations.members import all_members, heard_by_leader
+from raftnow.client.protocol.mirror import Boot
+from raftnow.client.text.advice import command_line
+from raftnow.client.usb.port_record import Port
+from raftnow.raft.wire.message import VOTER
+from raftnow.tools.app import chips
+from raftnow.tools.flasher import BoardError
+from raftnow.tools.flasher.planner import plan
+from raftnow.tools.flasher.planner.facts import Heard, Options, Survey
+from raftnow.tools.flasher.session import Session
+from raftnow.tools.flasher.steps import survey
+from raftnow.tools.flasher.steps.sequence import Steps
+from raftnow.tools.image import images
+
+LEADER_S = 20
+READ_S = 10
+BACK_S = 60  # A board must restart and catch up within this time.
+REACHABLE_MS = 3000  # A healthy node is never silent for this long.
+
+
+class Target(Protocol):
+    """A board to update. `node` is its node id, 0 for a collector, or None if not known yet."""
+
+    node: int | None
+
+    def install(self) -> int:
+        """Install the firmware, restart the board, and return its node id (0 for a collector)."""
+        ...
+
+
+class UsbTarget:
+    """The Target at `port`."""
+
+    def __init__(self, session: Session, steps: Steps, port: Port, node: int | None) -> None:
+        self.node = node
+        self._session = session
+        self._steps = steps
+        self._port = port
+
+    def install(self) -> int:
+        session, steps = self._session, self._steps
+        boards = survey.examine(session, [self._port], survey.Purpose(waits_at_repl=True))
+        facts = survey.with_boards(session, Survey(session.path, session.load(())), boards)
+        updating = steps.plan(plan.update, facts)
+        steps.confirm(updating, facts)
+        outcome = steps.install(plan.update, facts, updating)
+        if outcome.failed:
+            raise BoardError(f"the board at {self._port.name} is not updated: run this again")
+        (board,) = outcome.finished
+        assert board.config is not None
+        self.node = board.config.node_id
+        return self.node
+
+
+def update(session: Session, ports: Sequence[Port], options: Options) -> None:
+    """Give the boards at `ports` the present firmware, one at a time.
+
+    Raises:
+        UserError: A board is refused, or the update cannot go on. The remaining boards are
+            unchanged.
+    """
+    steps = Steps(session, options)
+    cluster = session.load(())
+    heard = survey.listen(session, cluster)
+    nodes = identify_nodes(session, ports, cluster)
+
+    # A download must not fail halfway through the update. A board that has not told its id may be
+    # any board of the file, but one that is absent must not block the update with its own image.
+    for entry in cluster.boards:
+        kind = images.KINDS.get(entry.model.removesuffix(chips.WITH_PSRAM))
+        may_be_plugged = None in nodes.values() and not entry.image and not options.image
+        if kind and (entry.id in nodes.values() or may_be_plugged):
+            steps.preparer.image(kind, {}, entry, cluster)
+
+    targets = [UsbTarget(session, steps, port, node) for port, node in nodes.items()]
+    # An interrupted update leaves a board that cannot boot. The others cannot restart without it.
+    for port, target in zip(nodes, targets, strict=True):
+        if _is_down(session, port, target.node, cluster, heard):
+            target.install()
+    with Link.to(session.load(())) as link:
+        update_one_by_one(
+            link, targets, partial(session.reporter.info, cluster.name), cluster.sleepers
+        )
+
+
+def _is_down(
+    session: Session, port: Port, node: int | None, cluster: ClusterConfig, heard: Heard
+) -> bool:
+    """Return whether the board at `port`, which is `node`, answers neither by radio nor by USB."""
+    if node is not None:
+        candidates = {node}
+    elif port.identity:
+        recorded = {entry.id for entry in cluster.boards if entry.usb == port.identity}
+        candidates = recorded or cluster.node_ids
+    else:
+        return False
+    silent = candidates - heard.running - set(cluster.sleepers)
+    if heard.running:
+        silent.discard(0)  # There is a link, so the collector can wait for its turn.
+    if not silent or session.usb.find_nodes([port], cluster):
+        return False
+    if candidates & heard.running:
+        session.reporter.confirm(
+            f"The board at {port.name} does not answer. If it is one of the running nodes, the"
+            " cluster may stop while it restarts. Update it first?"
+        )
+    return True
+
+
+def identify_nodes(
+    session: Session, ports: Iterable[Port], cluster: ClusterConfig
+) -> dict[Port, int | None]:
+    """Return {port: its board's node id, 0 for a collector, or None if that cannot be found}."""
+    node_by_mac = {board.mac: board.id for board in cluster.boards}
+    # On native USB, the serial number is the MAC address. An adapter's serial number won't match.
+    nodes = {port: node_by_mac.get(port.mac or port.serial_number) for port in ports}
+    unidentified = [port for port, node in nodes.items() if node is None]
+    return nodes | session.usb.find_nodes(unidentified, cluster)
+
+
+def update_one_by_one(
+    link: Link,
+    boards: Iterable[Target],
+    on_progress: Callable[[str], object],
+    sleepers: Collection[int] = (),
+) -> None:
+    """Update the boards of a running cluster, one at a time.
+
+    Args:
+        link: The link to the cluster.
+        boards: The boards that are connected.
+        on_progress: Called with a message at each step.
+        sleepers: The nodes that may sleep, and so need not come back.
+
+    Raises:
+        BoardError: A voter is unreachable, or a board did not come back. The remaining boards are
+            unchanged, and the update can be run again.
+    """
+    voters = [node for node, role in all_members(link).items() if role == VOTER]
+    waiting = list(boards)
+    updated = []
+    while waiting:
+        distant = _require_all_voters(link, voters)
+        leader = link.wait_leader(LEADER_S)
+        # Choose the leader's board only if no other board is left.
+        board = next((board for board in waiting if board.node != leader), waiting[0])
+
+        # Move the leadership away from the board before it restarts. An updated voter is the best
+        # successor, because it need not restart again.
+        updated_voters = [node for node in updated if node in voters]
+        if board.node == leader:
+            successors = updated_voters + [node for node in voters if node != leader]
+        elif board.node is None:
+            # The board is not identified yet, so it may be the leader. Only the updated nodes are
+            # certain to be on other boards.
+            successors = updated_voters
+        else:
+            successors = []  # The board is known not to be the leader.
+        # This host must be able to reach the new leader.
+        successors = [node for node in successors if node not in distant]
+        # A leader that has been updated already does not restart again, so it may stay.
+        if successors and leader not in updated:
+            _transfer_leadership(link, leader, successors, on_progress)
+
+        # Record each node's current boot, and the leader's applied index. They show later whether
+        # the updated node has restarted and caught up.
+        boots_before = {node: seen.boot for node, seen in link.client.nodes.items()}
+        reading = link.read(link.wait_leader(LEADER_S), READ_S)
+        committed = None if reading.values is None else reading.applied_index
+        node = board.install()
+        waiting.remove(board)
+
+        is_collector = not node
+        if is_collector:
+            on_progress("the collector restarts")
+            link.wait_leader(BACK_S)
+            continue
+        on_progress(f"{link.client.label(node)} restarts")
+        outcome = _wait_until_back(
+            link, node, boots_before.get(node), committed, may_sleep=node in sleepers
+        )
+        on_progress(f"{link.client.label(node)} {outcome}")
+        updated.append(node)
+
+
+def _transfer_leadership(
+    link: Link, leader: int, successors: list[int], on_progress: Callable[[str], object]
+) -> None:
+    """Transfer leadership to the first of `successors` that can lead.
+
+    Every transfer may fail. If the nodes stand in a long row, for example, the leader may be the
+    only one within radio range of a majority.
+    """
+    # `dict.fromkeys` removes duplicates and keeps the order.
+    for node in dict.fromkeys(successors):
+        on_progress(f"transferring leadership to node {node} from node {leader}")
+        try:
+            return admin.transfer(link, node, LEADER_S)
+        except LinkError as error:
+            on_progress(str(error))
+    on_progress("no other node takes over, so writes pause while the leader restarts")
+
+
+def _require_all_voters(link: Link, voters: list[int]) -> list[int]:
+    """Raise BoardError unless all voters run. Return those that are out of this host's range.
+
+    The update restarts one voter at a time. If another is already down, the cluster could lose its
+    majority.
+    """
+
+    def unheard_voters() -> list[int]:
+        return [node for node in voters if not _is_in_range(link, node)]
+
+    end_s = link.passed_s() + READ_S
+    while not link.run(lambda: not unheard_voters(), REACHABLE_MS / 1000):
+        unheard = unheard_voters()
+        distant = heard_by_leader(link, unheard)
+        silent = [node for node in unheard if node not in distant]
+        if not silent:
+            return distant
+        if link.passed_s() >= end_s:
+            raise BoardError(
+                f"{link.client.label(silent[0])} is silent, and the others must restart: switch it"
+                " on, or remove it first. If an update has left it half written, plug it into the"
+                " socket at which it was flashed, and run this again"
+            )
+    return []
+
+
+def _is_in_range(link: Link, node: int) -> bool:
+    seen = link.client.nodes.get(node)
+    return seen is not None and link.now_ms() - seen.last_seen_ms <= REACHABLE_MS
+
+
+def _wait_until_back(
+    link: Link, node: int, old_boot: Boot | None, committed: int | None, may_sleep: bool
+) -> str:
+    """Wait until `node` reports a later boot than `old_boot`, and has applied index `committed`.
+
+    `committed` is None if the leader has not told it.
+    Of a node that is out of this host's range, it must suffice that the leader hears it again.
+    Return a phrase that says which has happened.
+    """
+
+    def is_back() -> bool:
+        seen = link.client.nodes.get(node)
+        if seen is None or seen.known is None:
+            return False
+        applied_index, _ = seen.known
+        has_restarted = old_boot is None or seen.boot > old_boot
+        return has_restarted and applied_index >= (committed or 0)
+
+    end_s = link.passed_s() + BACK_S
+    while link.passed_s() < end_s:
+        if link.run(is_back, READ_S):
+            if committed is None:
+                return "is back, but whether it has caught up was not checked"
+            return "is back, and has caught up"
+        if may_sleep:
+            return "has started, but was not heard catching up: it may be asleep again"
+        if heard_by_leader(link, [node]) and not _is_in_range(link, node):
+            return "is back, but out of this host's range"
+    raise BoardError(
+        f"{link.client.label(node)} did not come back within {BACK_S} s, so the remaining boards"
+        f" were not updated: see {command_line('logs --port PORT')}, then run this again"
+    )

@@ -1,0 +1,130 @@
+"""All that raftnow keeps on a board beside its firmware, and how MicroPython erases it.
+
+The table KEPT must list whatever the firmware stores: in files, NVS, RTC memory or a partition.
+"""
+
+import binascii
+import contextlib
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from raftnow.firmware.board import crashes
+from raftnow.firmware.flash import nvs
+from raftnow.firmware.flash.ring_storage import SECTOR
+from raftnow.tools.flasher import BoardError
+from raftnow.tools.flasher.installation import APP, BOOT_LOG, CONFIG, PUSHED, RESERVE
+from raftnow.tools.flasher.interfaces import Repl
+from raftnow.tools.image import partitions
+
+_READS = 4  # Some adapters lose a byte now and then, so a block gets this many attempts.
+# Deletes the files and folders in "/" whose paths are in the tuple %r.
+_DELETE = """
+import os
+def delete(folder, is_chosen):
+    for name in os.listdir(folder or "/"):
+        path = folder + "/" + name
+        if is_chosen(path):
+            if os.stat(path)[0] & 0x4000:
+                delete(path, bool)
+            os.remove(path)
+delete("", lambda path: path in %r)
+"""
+# Prints a line for each block of the journal in the list %r: its number, a CRC-32 that covers the
+# number too, and its contents without their erased end, in Base64.
+_READ_JOURNAL = """
+import binascii, esp32
+block = bytearray(4096)
+for p in esp32.Partition.find(esp32.Partition.TYPE_DATA, label="raft"):
+    for n in %r:
+        p.readblocks(n, block)
+        used = bytes(block).rstrip(b"\\xff")
+        print(n, binascii.crc32(used, n), binascii.b2a_base64(used).decode().strip())
+"""
+# Erases the used blocks of the journal. Ioctl 4 counts blocks, and 6 erases a block.
+_ERASE_JOURNAL = """
+import esp32
+block = bytearray(4096)
+for p in esp32.Partition.find(esp32.Partition.TYPE_DATA, label="raft"):
+    for n in range(p.ioctl(4, 0)):
+        p.readblocks(n, block)
+        if block != b"\\xff" * 4096:
+            p.ioctl(6, n)
+"""
+_ERASE_RTC_MEMORY = """
+import machine
+machine.RTC().memory(b"")
+"""
+_ERASE_INTEGERS = """
+import esp32
+nvs = esp32.NVS("raftnow")
+for name in %r:
+    try:
+        nvs.erase_key(name)
+    except OSError:
+        pass
+nvs.commit()
+"""
+
+
+class Part(NamedTuple):
+    """A part of a board's state.
+
+    Attributes:
+        paths: Its files and folders in "/".
+        script: Board code that erases what is in a partition or in RTC memory.
+        integers: Its names in NVS.
+    """
+
+    paths: tuple[str, ...] = ()
+    script: str = ""
+    integers: tuple[str, ...] = ()
+
+
+# The parts are erased in this order. The config stays until the apps are gone, so that a run after
+# an interruption knows whose they are. It goes before the journal, so that the firmware does not
+# start on half a journal.
+KEPT = {
+    "apps": Part(
+        (APP, PUSHED, RESERVE),
+        _ERASE_RTC_MEMORY,
+        (nvs.APP, nvs.GOOD_APP, nvs.TEST_APP, "backoff"),
+    ),
+    "pushed settings": Part(
+        (PUSHED,), integers=(nvs.SETTINGS, nvs.PREVIOUS_SETTINGS, nvs.TRIAL, nvs.TRIAL_BOOTS)
+    ),
+    "logs": Part(
+        (BOOT_LOG, "/" + crashes.FOLDER), integers=(nvs.RESTARTS, nvs.CRASHES, "starts", "running")
+    ),
+    "config": Part((CONFIG,)),
+    "journal": Part(script=_ERASE_JOURNAL, integers=("joined", "channel", nvs.DIVERGED)),
+}
+
+
+def read_journal(board: Repl) -> bytes:
+    """Return the bytes of the journal partition. Raises BoardError."""
+    numbers = range(partitions.JOURNAL.size // SECTOR)
+    blocks: dict[int, bytes] = {}
+    for _ in range(_READS):
+        missing = [number for number in numbers if number not in blocks]
+        blocks.update(_intact_blocks(board.run(_READ_JOURNAL % missing)))
+        if len(blocks) == len(numbers):
+            return b"".join(blocks[number] for number in numbers)
+    raise BoardError(
+        f"the journal was damaged in transfer from the board at {board.port}: try another cable"
+    )
+
+
+def _intact_blocks(output: str) -> Iterator[tuple[int, bytes]]:
+    """Yield (number, contents) for each undamaged line that _READ_JOURNAL has printed."""
+    for line in output.splitlines():
+        with contextlib.suppress(ValueError):
+            number, checksum, text = line.split(" ")
+            used = binascii.a2b_base64(text)
+            if binascii.crc32(used, int(number)) == int(checksum):
+                yield int(number), used.ljust(SECTOR, b"\xff")
+
+
+def forget(board: Repl) -> None:
+    """Erase all that raftnow keeps. The user's own files stay."""
+    for part in KEPT.values():
+        board.run(_DELETE % (part.paths,) + part.script + _ERASE_INTEGERS % (part.integers,))

@@ -1,0 +1,635 @@
+"""Step 2, Plan: the facts and the options become an action for each board, or a Refusal.
+
+These functions do no I/O, and change none of their arguments.
+"""
+
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import replace
+
+from raftnow.client.config.board_config import CollectorConfig, NodeConfig
+from raftnow.client.config.cluster_config import COLLECTOR, NODE, BoardEntry, ClusterConfig
+from raftnow.client.text.advice import command_line
+from raftnow.client.text.printing import node_label
+from raftnow.firmware.config.values import FARTHEST
+from raftnow.tools.admin.backup_record import count_keys
+from raftnow.tools.admin.settings_text import describe_changes, labels
+from raftnow.tools.app import packing
+from raftnow.tools.app.budget import WARNING
+from raftnow.tools.flasher import Refusal, installation
+from raftnow.tools.flasher.advice import app_option, how_to_erase, option
+from raftnow.tools.flasher.installation import Files
+from raftnow.tools.flasher.interfaces import Contents
+from raftnow.tools.flasher.planner import membership
+from raftnow.tools.flasher.planner.actions import Action, Departure, Erasure, Loss, Plan, Row
+from raftnow.tools.flasher.planner.facts import Options, PluggedBoard, Succession, Survey
+from raftnow.tools.flasher.planner.relation import Relation, contradiction, relation_of
+from raftnow.tools.image import images
+
+CABLE_IS_ENOUGH = "You need no collector to watch the cluster: one node's USB cable is enough."
+_VOTERS_MIN = 3  # A cluster needs this many voters to survive a failure.
+_UNUSABLE = {
+    Contents.DAMAGED: "has a damaged file system",
+    Contents.OTHER: "was used for something else",
+}
+_OTHERS_REMEDY = "Plug those boards in, or switch them off. If you cannot, add --ignore-others"
+
+# What all commands share
+
+
+def _begin(survey: Survey) -> list[Row]:
+    """Return a row for each board that leaves it as it is. Refuse a file from before a rebuild."""
+    rows = []
+    for board in survey.boards:
+        relation = relation_of(board, survey.cluster)
+        if relation == Relation.SUCCESSOR:
+            raise Refusal(
+                f"{survey.path} may be from before a rebuild: the board at {board.port.name}"
+                f" belongs to another cluster that is called {survey.cluster.name} too. Use the"
+                " newer file. If there is none, move this one away, and adopt the cluster with"
+                f" {command_line('flash --all')}. If you are sure that the board is outdated,"
+                f" {how_to_erase(board.port)}"
+            )
+        action = Action.SKIP if board.problem else Action.LEAVE
+        is_listed = survey.cluster.entry_of(board.mac) is not None
+        rows.append(Row(board, relation, action, is_listed))
+    return rows
+
+
+def _copy(cluster: ClusterConfig) -> ClusterConfig:
+    """Return a copy that membership.py may change. A ClusterConfig copies its own settings."""
+    return replace(cluster, boards=[replace(entry) for entry in cluster.boards])
+
+
+def _skip(row: Row, problem: str) -> Row:
+    return Row(replace(row.board, problem=problem), row.relation, Action.SKIP)
+
+
+def _lose(row: Row, *losses: Loss, note: str = "") -> Row:
+    notes = (*row.notes, note) if note else row.notes
+    return replace(row, losses=tuple(dict.fromkeys((*row.losses, *losses))), notes=notes)
+
+
+def _erase(row: Row, erasure: Erasure) -> Row:
+    """Return `row` with `erasure`, and with all that the board loses by it."""
+    board = row.board
+    row = replace(row, erasure=erasure)
+    is_node = board.config is not None and board.config.role == NODE
+    is_unknown = board.is_unread or board.contents == Contents.DAMAGED or row.may_hide_store
+    if is_node or board.has_joined or is_unknown:
+        row = _lose(row, Loss.STORE)
+    if is_node or board.has_joined:
+        row = _lose(row, Loss.APPS)
+    if erasure == Erasure.STATE or board.contents == Contents.NOTHING:
+        return row
+
+    if board.contents == Contents.OTHER:
+        row = _lose(row, Loss.FIRMWARE)
+    if board.files:
+        return _lose(row, Loss.OWN_FILES)
+    return _lose(row, Loss.FILES if board.identity else Loss.UNREAD_FILES)
+
+
+def _replace_start_files(row: Row) -> Row:
+    has_own = row.board.own_scripts.keys() - {installation.APP_SOURCE}
+    return _lose(row, Loss.START_FILES) if has_own else row
+
+
+def _warn_if_newer(row: Row, survey: Survey) -> Row:
+    if row.relation != Relation.NEWER:
+        return row
+    why = contradiction(row.board, survey.cluster)
+    note = f"{survey.path} may be an old copy: the board at {row.board.port.name} {why}."
+    return _lose(row, Loss.NEWER_CONFIG, note=note)
+
+
+def _check_rate(row: Row, survey: Survey) -> Row:
+    kind = row.board.kind
+    if survey.cluster.rate == FARTHEST and kind and kind.number in images.WIFI_6:
+        return _skip(
+            row,
+            f"the board at {row.board.port.name} cannot send in long range mode: set rate = 'far'"
+            f" in {survey.path}",
+        )
+    return row
+
+
+def _require_all(rows: Iterable[Row]) -> None:
+    """Refuse the run if any board is skipped."""
+    for row in rows:
+        if row.action == Action.SKIP:
+            raise Refusal(row.board.problem)
+
+
+def _changes(
+    board: PluggedBoard, config: NodeConfig | CollectorConfig, keeps_pushed: bool
+) -> tuple[str, ...]:
+    """Describe the settings that change if `board` gets `config`."""
+    if board.config is None:
+        return ()
+    pushed = board.config.pushed
+    old = installation.effective_settings(board.config.values, pushed)
+    new = installation.effective_settings(config, pushed if keeps_pushed else {})
+    return tuple(describe_changes(old, new))
+
+
+def _new_app(entry: BoardEntry, options: Options) -> Files:
+    return options.app.files if options.app and entry.role == NODE else {}
+
+
+def _entry_of(row: Row, cluster: ClusterConfig) -> BoardEntry:
+    entry = cluster.entry_of(row.board.mac)
+    assert entry is not None
+    return entry
+
+
+# flash
+
+
+def check_flash_options(options: Options, port_count: int) -> None:
+    """Raise Refusal if `options` contradict each other, or the number of boards."""
+    if options.vote and options.may_be_silent:
+        raise Refusal("a node that may be silent cannot vote: leave out one of these options")
+    is_for_nodes = options.name or options.vote is not None or options.may_be_silent
+    if options.role == COLLECTOR and is_for_nodes:
+        raise Refusal("a collector has no name and no vote: those options are for nodes")
+    if options.role == COLLECTOR and port_count > 1:
+        raise Refusal(f"one collector is enough: choose its board with {option('--port', 'PORT')}")
+
+
+def flash(survey: Survey, options: Options) -> Plan:
+    """Plan to make the boards members of the cluster. An unsuitable board is skipped."""
+    rows = [_check_rate(row, survey) for row in _begin(survey)]
+    _require_one_founding(survey)
+    boards = [row.board for row in rows if row.action != Action.SKIP]
+    cluster = _copy(survey.cluster)
+    membership.register(cluster, boards, survey, options)
+
+    # The outcome if every board boots, which tells the founders and each board's config.
+    outcome = _copy(cluster)
+    membership.found(outcome, [board.mac for board in boards])
+    warnings, notes = _doubts_about_new_ids(survey, cluster)
+    departure = None
+    without_memory = set()
+    for position, row in enumerate(rows):
+        if row.action == Action.SKIP:
+            continue
+        entry = _entry_of(row, cluster)
+        row = _flash_row(replace(row, action=Action.FLASH, entry=entry), survey, options)
+        has_joined = row.board.has_joined and row.erasure == Erasure.NONE
+        config = membership.enroll(outcome, row.board, has_joined)
+        if not (has_joined or config.get("voters") or row.board.is_unread):
+            without_memory.add(entry.id)
+        if row.relation.is_ours:
+            row = replace(row, changes=_changes(row.board, config, row.erasure == Erasure.NONE))
+        is_entry_final = entry == _entry_of(row, outcome)
+        if has_joined and is_entry_final and entry.id in survey.heard.running:
+            row = replace(row, is_up_to_date=_has_all_files(row, config))
+
+        old_entry = survey.cluster.entry_of(entry.mac)
+        if old_entry and old_entry.role == NODE and entry.role == COLLECTOR:
+            departure, note = _departure(old_entry, survey)
+            row = _lose(row, Loss.MEMBERSHIP, note=note)
+        rows[position] = row
+
+    nodes = {entry.id for entry in outcome.boards if entry.role == NODE}
+    if outcome.nodes and nodes and (nodes | survey.heard.members) <= without_memory:
+        raise Refusal(_describe_lost_cluster(survey, options))
+    founders = () if survey.cluster.nodes else tuple(outcome.nodes)
+    if founders:
+        warnings += tuple(_doubts_about_founding(survey))
+    return Plan(
+        cluster, tuple(rows), warnings=warnings, notes=notes, founders=founders, departure=departure
+    )
+
+
+def _has_all_files(row: Row, config: NodeConfig | CollectorConfig) -> bool:
+    board = row.board
+    has_config = board.config is not None and board.config.values == config
+    return has_config and board.has_start_files and board.app == row.app and not row.losses
+
+
+def _describe_lost_cluster(survey: Survey, options: Options) -> str:
+    app = app_option(options.app_path)
+    ports = [word for board in survey.boards for word in ("--port", board.port.name)]
+    rebuild = command_line("cluster rebuild --from BACKUP", *app, *ports)
+    destroy = command_line("cluster destroy", *ports)
+    doubt = ""
+    if not survey.heard.members:
+        doubt = (
+            f" No node has named the members, so it was not checked whether {survey.path} lacks"
+            " any: if you have a newer copy, use that instead."
+        )
+    return (
+        f"no board is left that remembers this cluster, and none can bootstrap it again.{doubt} To"
+        f" begin anew, run {rebuild}. Without a backup, run {destroy}, then flash them again"
+    )
+
+
+def _require_one_founding(survey: Survey) -> None:
+    """Refuse a file without founders if its cluster has some: a cluster is founded once."""
+    cluster = survey.cluster
+    if cluster.nodes:
+        return
+    witnesses = [
+        f"the board at {board.port.name}"
+        for board in survey.boards
+        if board.config
+        and membership.own_id(board, cluster)
+        and (board.config.is_founder or board.has_joined)
+    ]
+    if survey.heard.has_leader or survey.heard.members:
+        witnesses.append("a node that answers")
+    if witnesses:
+        raise Refusal(
+            f"{survey.path} is a copy from before the cluster was founded, as {witnesses[0]} shows,"
+            " and would found it a second time. Use the newer file. If that is lost, move this one"
+            " away, and run this again with one of the nodes among the boards, to adopt the cluster"
+        )
+
+
+def _doubts_about_founding(survey: Survey) -> Iterator[str]:
+    """Yield a warning if the file has been in use, and a later copy may have got the founders."""
+    heard = survey.heard
+    ready_roles = {entry.role for entry in survey.cluster.boards if entry.is_ready}
+    are_nodes_silent = NODE in ready_roles and not heard.running
+    if are_nodes_silent or (ready_roles and heard.error):
+        why = heard.error or "no node answers"
+        yield (
+            f"It was not checked whether the cluster has voters already: {why}. If"
+            f" you have flashed any with another copy of {survey.path}, use that copy, or there"
+            " will be two clusters."
+        )
+
+
+def _flash_row(row: Row, survey: Survey, options: Options) -> Row:
+    """Decide what is erased on a board that gets `row.entry`, and which app it has afterwards."""
+    board, entry = row.board, row.entry
+    assert entry is not None
+    where = f"The board at {board.port.name}"
+    row = _warn_if_newer(replace(row, app=_new_app(entry, options)), survey)
+
+    if board.config and not row.relation.is_ours:
+        why = f"belongs to another cluster, {board.config.cluster_name}"
+        if row.relation == Relation.LEFT_OVER:
+            why = "is left over from before a rebuild"
+        # The bootloader erases it, because a thief may have changed its firmware or its files.
+        return _lose(_erase(row, Erasure.FLASH), note=f"{where} {why}.")
+    if board.contents in _UNUSABLE:
+        return _lose(_erase(row, Erasure.DATA), note=f"{where} {_UNUSABLE[board.contents]}.")
+    if board.is_unread and not row.is_listed:
+        note = f"{where} does not start, so it may belong to another cluster."
+        row = _lose(row, Loss.FIRMWARE, note=note)
+    if board.identity is None:
+        return row  # Whatever files it has, they stay, and it is planned again once they show.
+
+    row = _replace_start_files(row)
+    if row.app and installation.APP_SOURCE in board.own_scripts:
+        note = (
+            f"{where} has a file {installation.APP_SOURCE}, which would run instead of the new app."
+        )
+        row = _lose(row, Loss.SOURCE, note=note)
+    keeps_identity = membership.own_id(board, survey.cluster) == entry.id
+    # A listed board that has merely lost its config keeps its journal. If that is another
+    # cluster's, the firmware does not use it.
+    if not keeps_identity and (board.config or not entry.is_ready):
+        return _erase(row, Erasure.STATE)
+    return _warn_of_dropped_libraries(row) if row.app else replace(row, app=board.app)
+
+
+def _warn_of_dropped_libraries(row: Row) -> Row:
+    """Announce it if the pushed app uses frozen libraries that the new image will lack."""
+    board = row.board
+    if not (board.pushed_app and board.identity):
+        return row
+    main, *libraries = board.pushed_app
+    new_digests = packing.digests(installation.modules_of(row.app)).values()
+    dropped_digests = set(board.identity.frozen.split()) - set(new_digests)
+    needed = ", ".join(name for name in libraries if board.pushed_app[name] in dropped_digests)
+    if not needed:
+        return row
+    note = (
+        f"The pushed app {main} needs {needed}, which will no longer be frozen. It may then run out"
+        " of memory, until you push the new app."
+    )
+    return _lose(row, Loss.LIBRARIES, note=note)
+
+
+def _doubts_about_new_ids(
+    survey: Survey, cluster: ClusterConfig
+) -> tuple[tuple[str, ...], tuple[str, ...]]:
+    """Return (warnings, notes) if `cluster` has new nodes, whose ids an old file might repeat."""
+    old, heard = survey.cluster, survey.heard
+    if {entry.id for entry in cluster.boards} <= {0, *(entry.id for entry in old.boards)}:
+        return (), ()
+    if text := old.missing_nodes_text(heard.members - cluster.node_ids):
+        return (f"It seems that {text}, and is an old copy.",), ()
+
+    # At a recorded port, a new board may have taken the place of a node. Silence is then expected.
+    ready = [entry for entry in old.boards if entry.is_ready]
+    macs = {board.mac for board in survey.boards}
+    other_ports = heard.link_ports - {board.port.identity for board in survey.boards}
+    expects_answer = other_ports or any(e.role == COLLECTOR or e.mac in macs for e in ready)
+    if heard.members or not old.nodes:
+        return (), ()
+    if expects_answer:
+        why = heard.error or "no node answers"
+        return (), (f"{WARNING}cannot ask the cluster whether this copy lacks any node: {why}",)
+    return (), (f"No node was asked which ids are free, so {survey.path} must be the newest copy.",)
+
+
+def _departure(entry: BoardEntry, survey: Survey) -> tuple[Departure, str]:
+    """Return (how the node `entry` leaves the cluster, a note). Refuse if it cannot be spared."""
+    cluster = survey.cluster
+    voters = survey.heard.voters or set(cluster.first_voters) & cluster.node_ids
+    if voters == {entry.id}:
+        raise Refusal(
+            f"this is {entry.label}, the cluster's only voter: use another board as the collector."
+            f" {CABLE_IS_ENOUGH}"
+        )
+    silent = survey.heard.voters - survey.heard.running - {entry.id}
+    staying = voters - silent - {entry.id}
+    if entry.id in voters and silent and len(staying) <= len(voters) // 2:
+        raise Refusal(
+            f"without {entry.label}, the voters that answer are no majority. Switch on"
+            f" {labels(cluster, silent)}, or use another board as the collector. {CABLE_IS_ENOUGH}"
+        )
+
+    note = f"This is {entry.label} of the cluster. It leaves, and becomes the collector."
+    if not survey.heard.voters:
+        note += " It was not checked whether the other voters run. If not, the cluster may stop."
+    possible_voters_left = cluster.node_ids - {entry.id, *cluster.sleepers}
+    if entry.id in voters and len(possible_voters_left) < _VOTERS_MIN:
+        note += f" Without this board, the cluster survives no failure. {CABLE_IS_ENOUGH}"
+    must_leave_first = entry.id in voters and len(voters) == 2
+    return Departure(entry.id, entry.label, must_leave_first), note
+
+
+# update
+
+
+def update(survey: Survey, options: Options) -> Plan:
+    """Plan to give the boards new firmware, and nothing else. Refuse whatever would erase data."""
+    rows = [_check_rate(row, survey) for row in _begin(survey)]
+    _require_all(rows)
+    cluster = _copy(survey.cluster)
+    for row in rows:
+        if why := _why_not_updatable(row, survey):
+            raise Refusal(f"the board at {row.board.port.name} {why}")
+    updates = (
+        replace(row, action=Action.UPDATE, entry=_entry_of(row, cluster), app=row.board.app)
+        for row in rows
+    )
+    return Plan(cluster, tuple(map(_replace_start_files, updates)))
+
+
+def _why_not_updatable(row: Row, survey: Survey) -> str:
+    board = row.board
+    flash = command_line("flash --port", board.port.name)
+    if not survey.cluster.entry_of(board.mac):
+        return f"is not in {survey.path}: unplug it, or add it with {flash}. Then run this again"
+    if board.config and not row.relation.is_ours:
+        return (
+            f"belongs to another cluster, {board.config.cluster_name}, so it is left as it is:"
+            f" unplug it, or take it back with {flash}"
+        )
+    if board.contents in _UNUSABLE:
+        return (
+            f"{_UNUSABLE[board.contents]}, so it cannot be updated: save the data with"
+            f" {command_line('backup FILE')}, then let {flash} erase the board"
+        )
+    if board.config is None and not board.is_unread:
+        return f"has lost its config: set it up again with {flash}"
+    return ""
+
+
+# destroy
+
+
+def destroy(survey: Survey, options: Options) -> Plan:
+    """Plan to erase the boards of the cluster. All others are left as they are."""
+    rows = tuple(_destroy_row(row, survey) for row in _begin(survey))
+    warning = (
+        f"Afterwards {survey.path}, with the secret, is moved to the folder 'saved', even if boards"
+        " are not plugged in."
+    )
+    question = f"Delete cluster {survey.cluster.name}?"
+    return Plan(_copy(survey.cluster), rows, question, warnings=(warning,))
+
+
+def _destroy_row(row: Row, survey: Survey) -> Row:
+    board = row.board
+    if row.action == Action.SKIP:
+        return row
+    if board.is_unread or board.contents == Contents.DAMAGED:
+        if row.is_listed:
+            note = (
+                f"The board at {board.port.name} does not start, so only the file says whose it is."
+            )
+            row = _erase(replace(row, action=Action.DESTROY), Erasure.FLASH)
+            return _lose(row, Loss.MICROPYTHON, note=note)
+        return _skip(
+            row,
+            f"the board at {board.port.name} does not start, so it cannot tell whose it is: press"
+            f" its RESET button and run this again, or {how_to_erase(board.port)}",
+        )
+    # Without a config, a listed board may be left over from an interrupted run. But it may also run
+    # the user's own firmware by now.
+    has_lost_config = (
+        row.is_listed and not board.config and board.identity and board.identity.is_ours
+    )
+    if not (row.relation.is_ours or row.relation == Relation.LEFT_OVER or has_lost_config):
+        return row
+    row = _erase(replace(row, action=Action.DESTROY), Erasure.FLASH)
+    if row.relation == Relation.LEFT_OVER:
+        note = f"If {survey.path} is an old copy, this board may belong to a later rebuild."
+        return _lose(row, Loss.MICROPYTHON, note=note)
+    return _warn_if_newer(_lose(row, Loss.MICROPYTHON), survey)
+
+
+# rebuild
+
+
+def rebuild(survey: Survey, options: Options, succession: Succession) -> Plan:
+    """Plan to erase all boards, and to found the successor of the cluster with them."""
+    rows = [_check_rate(row, survey) for row in _begin(survey)]
+    _require_all(rows)
+    # After an interruption, the boards may belong to the half-built cluster, or to the one before.
+    clusters = [survey]
+    if succession.earlier:
+        clusters.append(replace(succession.earlier, boards=survey.boards))
+
+    cluster = _copy(succession.successor)
+    cluster.channel = _channel_of(survey) or survey.cluster.channel
+    membership.register(cluster, survey.boards, survey, options)
+    outcome = _copy(cluster)
+    outcome.restore_from = ""
+    membership.found(outcome, [board.mac for board in survey.boards])
+    if not outcome.nodes:
+        raise Refusal("plug in a node that may vote")
+    if not options.ignores_others:
+        _require_no_other_cluster(clusters)
+
+    for position, row in enumerate(rows):
+        board = row.board
+        entry = _entry_of(row, cluster)
+        row = replace(row, action=Action.FLASH, entry=entry, app=_new_app(entry, options))
+        row = _warn_if_newer(_erase(row, Erasure.FLASH), survey)
+        if board.config and row.relation == Relation.FOREIGN:
+            name = board.config.cluster_name
+            note = f"The board at {board.port.name} belongs to another cluster, {name}."
+            row = _lose(row, note=note)
+        else:
+            config = membership.enroll(outcome, board, has_joined=False)
+            row = replace(row, changes=_changes(board, config, keeps_pushed=False))
+        rows[position] = row
+
+    warnings = (
+        *_store_warnings(clusters, options, succession),
+        *_cluster_warnings(clusters, cluster),
+    )
+    question = f"Rebuild cluster {cluster.name}?"
+    return Plan(cluster, tuple(rows), question, warnings, founders=tuple(outcome.nodes))
+
+
+def _channel_of(survey: Survey) -> int:
+    """Return the channel on which the cluster runs, and on which its lost boards would return.
+
+    `set-channel` and a router move a cluster without its file. A node that has no leader visits
+    other channels, so then the channel that a plugged member remembers is the better witness.
+    Without any witness, return 0.
+    """
+    if survey.cluster.restore_from:
+        return survey.cluster.channel  # The first attempt has recorded it.
+    if survey.heard.has_leader and survey.heard.channel:
+        return survey.heard.channel
+    remembered = [
+        board.identity.channel
+        for board in survey.boards
+        if board.identity and board.identity.channel and membership.own_id(board, survey.cluster)
+    ]
+    return next(iter(remembered), survey.heard.channel)
+
+
+def _plugged_ids(survey: Survey) -> set[int]:
+    """Return the ids of the cluster's plugged nodes. A board that was replaced does not count."""
+    cluster = survey.cluster
+    listed = {entry.id: entry.mac for entry in cluster.boards}
+    ids = {board.mac: membership.own_id(board, cluster) for board in survey.boards}
+    return {node for mac, node in ids.items() if node and listed.get(node, mac) == mac}
+
+
+def _require_no_other_cluster(clusters: Sequence[Survey]) -> None:
+    """Refuse if boards that are not plugged in would go on as a cluster of this name."""
+    for survey in clusters:
+        heard = survey.heard
+        others = (heard.running & heard.voters) - _plugged_ids(survey)
+        if len(others) > len(heard.voters) // 2:
+            raise Refusal(
+                "a majority is running, and would go on as a second cluster:"
+                f" {labels(survey.cluster, others)}. {_OTHERS_REMEDY}"
+            )
+    # An interrupted rebuild has itself left boards with two secrets.
+    survey = clusters[0]
+    if survey.heard.has_other_secret and not survey.cluster.restore_from:
+        raise Refusal(
+            f"boards of a cluster {survey.cluster.name} are running with another secret, so"
+            f" {survey.path} may be from before a rebuild: use the newer file. If it is the boards"
+            " that are outdated, flash them or switch them off. If you cannot, add --ignore-others"
+        )
+
+
+def _doubts_about_resuming(survey: Survey, earlier: Survey | None = None) -> Iterator[str]:
+    """Yield what was not heard of the unfinished cluster in `survey`, and of the `earlier` one."""
+    # A link's own diagnosis would blame the file for the frames of the other cluster.
+    why = "none of its nodes has named the voters"
+    if earlier:
+        yield from _doubts_about_others(earlier, "old", why)
+    else:
+        yield "It was not checked whether the old cluster still runs: its saved file is gone."
+    was_founded = bool(survey.cluster.nodes)
+    if was_founded:
+        yield from _doubts_about_others(survey, "unfinished", why)
+        if not survey.heard.store:
+            yield "It was not checked whether the unfinished cluster has newer values."
+
+
+def _doubts_about_others(survey: Survey, which: str, why: str) -> Iterator[str]:
+    """Yield a warning if only silence suggests that no majority goes on as a second cluster.
+
+    `which` is an adjective for the cluster, and `why` the reason if its voters are unknown.
+    """
+    heard = survey.heard
+    absent = heard.voters - _plugged_ids(survey)
+    silent = absent - heard.running
+    risk = "If a majority runs, it goes on as a second cluster."
+    if not heard.voters:
+        yield f"It was not checked whether the {which} cluster still runs: {why}. {risk}"
+    elif silent and len(absent) > len(heard.voters) // 2:
+        yield (
+            "It was not checked whether these voters are off, or only out of range:"
+            f" {labels(survey.cluster, silent)}. {risk}"
+        )
+
+
+def _store_warnings(
+    clusters: Sequence[Survey], options: Options, succession: Succession
+) -> Iterator[str]:
+    """Yield where the store of a rebuilt cluster comes from, and what it lacks."""
+    survey = clusters[0]
+    old, heard = survey.cluster, survey.heard
+    keys = count_keys(succession.values)
+    if options.backup:
+        yield f"The new cluster gets {keys} from {succession.source}."
+    elif succession.source:
+        yield f"A rebuild was interrupted, so this one takes {keys} from {succession.source}."
+    elif succession.earlier:
+        yield f"The old cluster still has a leader, so the new one gets {keys} from there."
+    else:
+        yield f"The new cluster gets {keys} from the old one."
+        if not heard.has_leader:
+            yield "No leader answers, so the last acknowledged writes may be missing."
+            if silent := (_plugged_ids(survey) | heard.running) - heard.compared:
+                yield f"These did not answer, and may have a newer copy: {labels(old, silent)}."
+    if succession.source and clusters[-1].heard.has_leader:
+        yield "The old cluster still has a leader, so its store may be newer than that."
+    if old.restore_from and heard.store and heard.store.values.items() - succession.values.items():
+        if succession.values.keys() <= heard.store.values.keys():
+            remedy = "name that file with --from"
+        else:
+            remedy = "set them again afterwards, because that cluster lacks other keys"
+        yield (
+            "The unfinished cluster has other values, which may be newer. To keep them, save them"
+            f" with {command_line('backup FILE')}, and {remedy}."
+        )
+    yield "You lose all later writes, the locks, ephemeral and expiring keys, and the apps' files."
+    yield "Fencing tokens begin again at a low number."
+    if options.app is None:
+        yield "No app will run, because there is no --app."
+
+
+def _cluster_warnings(clusters: Sequence[Survey], cluster: ClusterConfig) -> Iterator[str]:
+    """Yield what else the user must know before the surveyed cluster is replaced by `cluster`."""
+    survey = clusters[0]
+    old, heard = survey.cluster, survey.heard
+    if old.restore_from:
+        yield from _doubts_about_resuming(*clusters)
+    else:
+        yield from _doubts_about_others(
+            survey, "old", heard.error or "no node has named the voters"
+        )
+    if heard.revision is None:
+        yield f"It was not checked whether absent nodes have newer settings than {survey.path}."
+    elif heard.revision > old.revision:
+        yield f"{survey.path} may be an old copy: the nodes have newer settings, which are undone."
+    if text := old.missing_nodes_text(heard.members):
+        yield f"It seems that {text}, and is an old copy."
+    if cluster.channel != old.channel:
+        yield f"The cluster has moved to channel {cluster.channel}, and stays there."
+    elif not _channel_of(survey):
+        yield f"It was not checked whether the cluster has moved from channel {old.channel}."
+
+    plugged = {board.mac for board in survey.boards}
+    absent = [entry.label for entry in cluster.boards if entry.mac not in plugged]
+    absent += [node_label(node, None) for node in sorted(heard.members - cluster.node_ids)]
+    if absent:
+        yield f"These are not plugged in, and must stay off until flashed: {', '.join(absent)}."

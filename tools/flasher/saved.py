@@ -1,0 +1,155 @@
+"""The folder `saved` next to the cluster file, with a copy of what the commands erase or replace.
+
+saved/<MAC address>/<date>/     a node's store, or the user's files from a board
+saved/rebuild/<date>/           the store that a rebuild restores, and the old cluster file
+saved/restore/<date>/           the store that a restore replaces
+saved/destroy/<date>/           the cluster file
+saved/console/<date>/           the output of a board that has crashed with its new image
+saved/selftest-<date>/          the results of a self-test
+"""
+
+import contextlib
+import struct
+import time
+from collections.abc import Iterator
+from pathlib import Path
+from typing import NamedTuple
+
+from raftnow.client import files
+from raftnow.client.config.cluster_config import PATH, SAVED
+from raftnow.client.text.printing import shell_words
+from raftnow.firmware.flash.journal_reader import Recovery
+from raftnow.firmware.flash.records import JournalDamaged
+from raftnow.firmware.flash.ring_storage import SECTOR, RingStorage
+from raftnow.firmware.store.kvstore import BYTES_MAX, KeyValueStore
+from raftnow.raft.state.sessions import Sessions
+from raftnow.raft.state.snapshot_data import unpack
+from raftnow.tools.admin import backup
+from raftnow.tools.admin.backup_record import count_keys
+from raftnow.tools.flasher import BoardError
+from raftnow.tools.sim.hardware.memory_flash import MemoryFlash
+
+STORE = "store.json"
+JOURNAL = "journal.bin"
+CLUSTER_FILE = PATH.name
+_ERASED_HEADER_BYTES = 12  # All that an unused sector of the journal holds.
+_DECODING_ERRORS = (JournalDamaged, ValueError, LookupError, OSError, struct.error)
+
+
+class DecodedJournal(NamedTuple):
+    """A node's store after the last entry of its log, which has this term and index."""
+
+    cluster_id: int
+    last_term: int
+    last_index: int
+    values: backup.Values
+
+
+def decode_journal(partition: bytes) -> DecodedJournal:
+    """Replay the bytes of a journal partition. The last entries may never have been committed.
+
+    Raises:
+        JournalDamaged: The bytes are no intact journal.
+    """
+    try:
+        recovery = Recovery(RingStorage(MemoryFlash(image=bytearray(partition))))
+        recovered = recovery.run()
+        bytes_max, _ = recovery.settings
+        store = KeyValueStore(bytes_max or BYTES_MAX)
+        sessions = Sessions(store)
+        term = index = 0
+        if snapshot := recovered.snapshot:
+            unpack(sessions, snapshot.index, snapshot.term, snapshot)
+            term, index = snapshot.term, snapshot.index
+        for entry in recovered.entries:
+            term, kind, data = entry
+            index += 1
+            sessions.apply(index, kind, data)
+    except _DECODING_ERRORS as error:
+        raise JournalDamaged(str(error)) from None
+
+    # The reader takes a sector with a damaged header for an unused one.
+    bodies = (
+        partition[start + _ERASED_HEADER_BYTES : start + SECTOR]
+        for start in range(0, len(partition), SECTOR)
+    )
+    if not recovery.sequence and any(body.strip(b"\xff") for body in bodies):
+        raise JournalDamaged("no record can be read")
+    return DecodedJournal(recovery.cluster_id, term, index, backup.durable_values(store))
+
+
+class Archive:
+    """The folder SAVED of `cluster_file`. It is created when something is first saved."""
+
+    def __init__(self, cluster_file: Path) -> None:
+        self.folder = cluster_file.absolute().parent / SAVED
+        self._copies: list[tuple[DecodedJournal, Path]] = []
+
+    def create(self) -> None:
+        """Create the folder, private and ignored by git. Raises BoardError."""
+        try:
+            with contextlib.suppress(FileExistsError):
+                files.save(self.folder, ".gitignore", b"*\n")
+        except OSError as error:
+            text = f"cannot create {self.folder} ({error})"
+            if isinstance(error, PermissionError) and self.folder.exists():
+                folder = shell_words(str(self.folder))
+                text += f". If you have made it with sudo, run 'sudo chown -R $USER {folder}'"
+            raise BoardError(text) from None
+
+    def save(self, name: str, contents: dict[str, bytes]) -> Path:
+        """Save `contents`, {path: data}, in a new folder under `name`, and return that folder.
+
+        Raises:
+            BoardError: A file cannot be written.
+        """
+        self.create()
+        stamp = time.strftime("%Y-%m-%d-%H%M%S")
+        folder = self.folder / name / stamp
+        count = 1
+        # A script may run the command twice within a second.
+        while folder.exists():
+            count += 1
+            folder = folder.with_name(f"{stamp}-{count}")
+
+        for path, data in contents.items():
+            try:
+                files.save(folder, path, data)
+            except (ValueError, OSError) as error:
+                raise BoardError(f"cannot save {path!r} in {folder} ({error})") from None
+        return folder
+
+    def save_journal(self, mac: str, cluster_name: str, partition: bytes) -> str:
+        """Save the permanent keys in a board's journal as a backup, or else the journal's bytes.
+
+        Returns:
+            A message for the user, or "" if the journal has no such keys.
+
+        Raises:
+            BoardError: The copy cannot be written.
+        """
+        try:
+            journal = decode_journal(partition)
+        except JournalDamaged as error:
+            path = self.save(mac, {JOURNAL: partition}) / JOURNAL
+            return f"its journal cannot be decoded ({error}), so its bytes are saved in {path}"
+        if not journal.values:
+            return ""
+        contents = backup.new(cluster_name, journal.last_index, journal.values)
+        path = self.save(mac, {STORE: backup.encode(contents)}) / STORE
+        self._copies.append((journal, path))
+        return f"saved its {count_keys(journal.values)} in {path}"
+
+    def describe_newest_copies(self) -> Iterator[str]:
+        """Yield a line for each cluster of which `save_journal` has saved a store."""
+        # Logs are compared as in an election (Raft, §5.4.1).
+        oldest_first = sorted(
+            self._copies, key=lambda copy: (copy[0].last_term, copy[0].last_index)
+        )
+        newest = {journal.cluster_id: path for journal, path in oldest_first}
+        for path in newest.values():
+            yield (
+                f"Of the boards in this run, the newest copy of the erased store is {path}. It may"
+                " be outdated or incomplete, or end with writes that were never committed. Restore"
+                " it only if no running cluster has the data."
+            )

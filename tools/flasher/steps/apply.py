@@ -1,0 +1,179 @@
+"""Step 5, Apply: the changes to the boards and to the cluster file.
+
+Each change is idempotent, so a new run completes one that was interrupted at any point:
+
+1. Write the image, unless the board has it.
+2. Add the boards to the cluster file, and save that before any board gets its config.
+3. Copy the board's files, restart it, and wait until it reports that it is up.
+"""
+
+import logging
+from collections.abc import Callable, Collection, Sequence
+from dataclasses import replace
+
+from raftnow.client.config.cluster_config import (
+    COLLECTOR,
+    NODE,
+    BoardEntry,
+    ClusterConfig,
+    editing,
+)
+from raftnow.client.connection.link import Link, LinkError
+from raftnow.client.text.advice import command_line
+from raftnow.client.tracebacks import safe_traceback
+from raftnow.tools.admin.removal import remove_member
+from raftnow.tools.flasher import BoardError, installation
+from raftnow.tools.flasher.hardware import provision
+from raftnow.tools.flasher.hardware.serial import START_S, NotRunning
+from raftnow.tools.flasher.interfaces import Repl
+from raftnow.tools.flasher.planner import membership
+from raftnow.tools.flasher.planner.actions import Action, Departure, Erasure, Loss, Plan, Row
+from raftnow.tools.flasher.planner.facts import PluggedBoard
+from raftnow.tools.flasher.session import Session
+from raftnow.tools.flasher.steps import writer
+from raftnow.tools.flasher.steps.prepare import Preparer
+from raftnow.tools.image import ImageError
+
+_log = logging.getLogger(__name__)
+
+# A board prints one of these strings, depending on its role, once its firmware is running.
+_UP = {NODE: "raftnow: node ", COLLECTOR: "raftnow: collector"}
+
+
+def for_each(
+    session: Session, rows: Sequence[Row], change: Callable[[Row], PluggedBoard]
+) -> list[PluggedBoard]:
+    """Return `change(row)` for all `rows`. A board for which that fails gets a `problem`."""
+
+    def attempt(row: Row) -> PluggedBoard:
+        try:
+            return change(row)
+        except (BoardError, ImageError) as error:
+            _log.warning("%s is not flashed: %s", row.board.port.name, safe_traceback(error))
+            return replace(row.board, problem=str(error))
+
+    return session.usb.map(attempt, rows)
+
+
+def write_images(session: Session, plan: Plan, preparer: Preparer) -> list[PluggedBoard]:
+    """Write the images of `plan`. Return all its boards, as they are afterwards."""
+
+    def install(row: Row) -> PluggedBoard:
+        if row.entry is None or row.image is None:
+            return row.board
+        file = preparer.image_file(row.entry)
+        return writer.install(session, row, file, plan.cluster.fast_flash)
+
+    try:
+        return for_each(session, plan.rows, install)
+    except KeyboardInterrupt:
+        session.reporter.show("interrupted: the boards may not start until you run this again")
+        raise
+
+
+def provision_boards(session: Session, plan: Plan, image_file: str) -> list[PluggedBoard]:
+    """Give the boards of `plan`, which are in the cluster file by now, their files and configs.
+
+    `image_file` is the --image to record for them, or "".
+    """
+    rows = plan.active_rows
+    booted = [row.board.mac for row in rows]
+    with session.deferring_ctrl_c():
+        return for_each(session, rows, lambda row: _provision(session, row, booted, image_file))
+
+
+def _provision(
+    session: Session, row: Row, booted: Collection[str], image_file: str
+) -> PluggedBoard:
+    board, port = row.board, row.board.port
+    if row.is_up_to_date and board.identity and port not in session.written:
+        _record(session, row, board.identity, image_file)
+        session.reporter.info(port.name, "is up to date (0 files sent)")
+        return board
+
+    with writer.restoring_official_on_crash(session, port), session.repl(port) as repl:
+        identity = provision.identify(repl)
+        port.check_board(identity.mac)
+        config = provision.config_of(repl)
+        if config != (board.config.values if board.config else {}):
+            raise BoardError(f"the board at {port.name} has changed meanwhile: run this again")
+
+        if Loss.START_FILES in row.losses or Loss.SOURCE in row.losses:
+            writer.save_files(session, board, board.own_scripts)
+        if row.erasure == Erasure.STATE:
+            writer.forget(session, board, repl)
+        if row.action == Action.FLASH:
+            has_joined = identity.has_joined and row.erasure == Erasure.NONE
+            # The founders and `was_erased` must be in the file before any board acts on them.
+            with editing(session.path) as cluster:
+                _find_entry(cluster, board)
+                membership.found(cluster, booted)
+                config = membership.enroll(cluster, board, has_joined)
+
+        count = provision.provision(repl, installation.start_files() | row.app, config)
+        if Loss.SOURCE in row.losses:
+            repl.delete(installation.APP_SOURCE)
+
+        # Only now is the entry saved as ready, because only now does the board have its files.
+        _record(session, row, identity, image_file)
+
+        _log.info("%s has its files, as %s %d", port.name, config["role"], config.get("id", 0))
+        port.console.expect_raftnow()
+        repl.restart()
+        line = _wait_until_up(repl, config["role"], may_sleep=not config.get("vote", True))
+    session.reporter.info(port.name, f"{line} ({count} files sent)")
+    return board
+
+
+def _wait_until_up(repl: Repl, role: str, may_sleep: bool) -> str:
+    """Return a line on the board's start. On native USB, a node can sleep before it is heard."""
+    try:
+        return repl.wait_for(_UP[role], START_S)
+    except NotRunning as error:
+        if error.output.strip() or not may_sleep:
+            raise
+    return "its start was not checked, because it is silent and may be asleep"
+
+
+def _record(
+    session: Session, row: Row, identity: installation.BoardIdentity, image_file: str
+) -> None:
+    """Save in the cluster file what the board of `row` has now."""
+    with editing(session.path) as cluster:
+        entry = _find_entry(cluster, row.board)
+        entry.is_ready |= row.action == Action.FLASH
+        entry.model = identity.model
+        entry.frozen = identity.frozen
+        entry.image = image_file or entry.image
+        entry.usb = row.board.port.identity
+
+
+def _find_entry(cluster: ClusterConfig, board: PluggedBoard) -> BoardEntry:
+    """Find `board` in the cluster file. Raises BoardError if another run has removed it."""
+    cluster.learn_address(board.mac)
+    entry = cluster.entry_of(board.mac)
+    if entry is None:
+        raise BoardError(f"{cluster.path} has changed meanwhile: run this again")
+    return entry
+
+
+def remove_before(departure: Departure, cluster: ClusterConfig) -> None:
+    """Remove a node that `must_leave_first`, while it still runs. Raises BoardError."""
+    try:
+        with Link.to(cluster) as link:
+            remove_member(link, departure.node, may_rejoin=True)
+    except LinkError as error:
+        text = f"{departure.label} can leave only while the other voter is on: {error}"
+        raise BoardError(text) from None
+
+
+def remove_after(session: Session, departure: Departure) -> None:
+    """Remove a node whose board has become the collector, and tell the user the result."""
+    try:
+        with Link.to(session.load(())) as link:
+            remove_member(link, departure.node)
+    except LinkError:
+        command = command_line("cluster remove", departure.node)
+        session.say(f"once you reach the cluster, run {command}")
+    else:
+        session.say(f"node {departure.node} has left the cluster")
