@@ -24,10 +24,6 @@ class Wear(NamedTuple):
     save_ms: int = 0
     save_ms_max: int = 0
 
-    def as_json(self) -> dict[str, int]:
-        """Return {name in WEAR: count}."""
-        return dict(zip(WEAR, self, strict=True))
-
 
 class Neighbour(NamedTuple):
     """What a node has counted of the frames of another node."""

@@ -56,8 +56,8 @@ class GatewayStatus(TypedDict):
     channel: int
     broker: str
     since_s: int | None  # None if there is an error
-    what: str | None  # the error
-    do: str | None  # its remedy
+    message: str | None  # the error
+    hint: str | None  # its remedy
 
 
 def describe(cluster: ClusterConfig, report: GatewayReport | None) -> GatewayStatus | None:
@@ -76,8 +76,8 @@ def describe(cluster: ClusterConfig, report: GatewayReport | None) -> GatewaySta
         "channel": channel,
         "broker": cluster.gateway.get("broker", "?"),
         "since_s": number if kind == ACTIVE else None,
-        "what": problem,
-        "do": remedy,
+        "message": problem,
+        "hint": remedy,
     }
 
 

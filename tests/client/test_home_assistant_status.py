@@ -27,7 +27,7 @@ CLUSTER = ClusterConfig(
 def test_status_names_the_active_gateway_and_its_uptime():
     description = home_assistant.describe(CLUSTER, GatewayReport(NODE, CHANNEL, ACTIVE, 3723))
 
-    assert description["what"] is None, "there is no problem to report"
+    assert description["message"] is None, "there is no problem to report"
     text = "node 3 is the gateway to 10.0.0.5, on channel 6, since 1:02:03"
     assert home_assistant.format_active(description) == text
     assert home_assistant.describe(CLUSTER, None) is None
@@ -59,5 +59,5 @@ def test_status_names_the_active_gateway_and_its_uptime():
 def test_each_gateway_error_has_a_description_and_a_remedy(kind, number, what):
     description = home_assistant.describe(CLUSTER, GatewayReport(NODE, CHANNEL, kind, number))
 
-    assert what in description["what"]
-    assert description["do"]
+    assert what in description["message"]
+    assert description["hint"]

@@ -21,10 +21,10 @@ from typing import TypedDict
 
 
 class Problem(TypedDict):
-    """Something that is wrong with a cluster, as `raftnow status --json` lists it."""
+    """Something that is wrong with a cluster, and what to do about it."""
 
-    what: str
-    do: str  # the advice
+    message: str
+    hint: str
 
 
 def table(rows: Sequence[Sequence[str]]) -> Iterator[str]:

@@ -1,5 +1,6 @@
 """The `raftnow radio` report: link quality between nodes, channel utilization, and advice."""
 
+import json
 import math
 from collections.abc import Callable, Collection, Iterable, Iterator
 from typing import NamedTuple, TypedDict
@@ -65,7 +66,7 @@ class Report(TypedDict):
     nodes: list[int]
     links: list[Quality]
     rate: str  # the configured rate
-    allows: str | None  # the fastest rate that all `links` support, if there are any
+    fastest_rate: str | None  # the fastest rate that all `links` support, if there are any
     relays: list[tuple[int, int]]  # (node, its relay node) for each node that needs one
     names: list[tuple[int, str]]  # (node, name) for each named node
     silent: list[int]
@@ -106,7 +107,7 @@ def listen(cluster: ClusterConfig, seconds: float = LISTEN_S) -> Report:
         "nodes": nodes,
         "links": links,
         "rate": cluster.rate,
-        "allows": allowed_rate(links),
+        "fastest_rate": allowed_rate(links),
         "relays": sorted(relays.items()),
         "names": names,
         "silent": silent,
@@ -251,11 +252,16 @@ def _interference_advice(channel: int | None) -> str:
     return f"strong frames are lost to interference on channel {present}: move to channel {choice}"
 
 
+def to_json(report: Report) -> str:
+    """Return `report` as one line of JSON."""
+    return json.dumps({**report, "links": [link._asdict() for link in report["links"]]})
+
+
 def lines(report: Report) -> Iterator[str]:
     """Format the result of `listen`, with a row per receiver and a column per sender."""
     channel = report["channel"] or "-"
     yield f"radio channel {channel}: the cluster uses {100 * report['airtime']:.1f} % of it"
-    fastest = f"'{report['allows']}'" if report["allows"] else "unknown"
+    fastest = f"'{report['fastest_rate']}'" if report["fastest_rate"] else "unknown"
     yield f"the fastest rate that works here is {fastest}; the file sets '{report['rate']}'"
     yield ""
 

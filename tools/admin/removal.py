@@ -39,7 +39,7 @@ def remove_node(path: str | PathLike[str], node: str, confirm: Callable[[str], N
     label = node_label(node_id, cluster.names.get(node_id))
     if report["state"] == status.UNKNOWN:
         problem = report["problems"][0]
-        raise UserError(f"nothing was changed, because {problem['what']}: {problem['do']}")
+        raise UserError(f"nothing was changed, because {problem['message']}: {problem['hint']}")
     if report["leader"] is None:
         raise UserError(f"there is no leader, so nothing was changed: see {command_line('status')}")
 
@@ -47,7 +47,8 @@ def remove_node(path: str | PathLike[str], node: str, confirm: Callable[[str], N
     for board in waiting:
         if board["is_intruder"]:
             raise UserError(
-                f"another board would take the id of {label}, so nothing was changed: {board['do']}"
+                f"another board would take the id of {label}, so nothing was changed:"
+                f" {board['hint']}"
             )
 
     # A new board may be waiting for this id. Its frames carry the id, so the node does not look
@@ -111,7 +112,7 @@ def _resolve_node_id(node: str, cluster: ClusterConfig, report: status.Report) -
 def _check_silent(node_id: int, label: str, report: status.Report) -> None:
     """Raise UserError if the status `report` shows that the node is running."""
     for node in report["nodes"]:
-        if node.id == node_id and not node.silent:
+        if node.id == node_id and not node.unreachable:
             advice = "switch it off first"
             has_spare_voter = report["voters_following"] - 1 > report["voters"] // 2
             is_needed_for_quorum = node.member == "voter" and not has_spare_voter

@@ -6,6 +6,7 @@ that leader, and that the node has applied all that the leader has sent. Nothing
 
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
+from enum import StrEnum
 
 from raftnow.client.connection.link import Link
 from raftnow.client.protocol import queries
@@ -13,18 +14,46 @@ from raftnow.client.protocol.reads import REACHABLE_MS
 from raftnow.client.protocol.requests import DONE, Reading
 from raftnow.client.status.app_status import AppStatus
 from raftnow.client.status.query import Answer, Query
+from raftnow.client.text.advice import command_line
 from raftnow.raft.wire.message import LINEARIZABLE, STALE, VOTER
+from raftnow.tools.admin import Problem
 
 RUN_S = 4  # An app counts as running after this time. Most of its errors appear sooner.
 _RECOVERY_S = 4  # An election, a boot or the unpacking of an app may take this long.
 _READ_S = 3
 _PAUSE_S = 0.5
 
-# The doubts. Each follows the node's label.
-UNANSWERED = "has not answered every question, so it is not fully checked"
-UNCONFIRMED = "follows no leader, or does not get all its entries"
-RESTARTED = "has restarted during this check, or its app has"
-NOT_RUNNING = f"does not run its app for {RUN_S} s in a row"
+
+class ProbeFailure(StrEnum):
+    """Why a node has not passed the probe. The values are those of `raftnow status --json`."""
+
+    NO_RESPONSE = "no_response"
+    NO_QUORUM = "no_quorum"
+    RESTARTED = "restarted"
+    APP_NOT_RUNNING = "app_not_running"
+
+    def problem_of(self, label: str) -> Problem:
+        """Describe this failure of the node `label`."""
+        logs = command_line("logs")
+        message, hint = {
+            ProbeFailure.NO_RESPONSE: (
+                "has not answered every question, so it is not fully checked",
+                "try again; if that persists, watch through a board nearer to it",
+            ),
+            ProbeFailure.NO_QUORUM: (
+                "follows no leader, or does not get all its entries",
+                "move it closer, or restart it",
+            ),
+            ProbeFailure.RESTARTED: (
+                "has restarted during this check, or its app has",
+                f"if that persists, see {logs}, and check its power supply",
+            ),
+            ProbeFailure.APP_NOT_RUNNING: (
+                f"does not run its app for {RUN_S} s in a row",
+                f"{logs} shows whether it keeps ending, and why",
+            ),
+        }[self]
+        return Problem(message=f"{label} {message}", hint=hint)
 
 
 @dataclass
@@ -39,16 +68,16 @@ class Row:
     has_missed_question: bool = False
 
     @property
-    def doubt(self) -> str:
-        """What is not proved, or "". The caller must check the errors in `app` too."""
+    def failure(self) -> ProbeFailure | None:
+        """Why the node has not passed, if so. The caller must check the errors in `app` too."""
         if self.has_restarted:
-            return RESTARTED
+            return ProbeFailure.RESTARTED
         if self.app is None or self.has_missed_question or not self.is_answering:
-            return UNANSWERED
+            return ProbeFailure.NO_RESPONSE
         if self.proof is None:
-            return UNCONFIRMED
+            return ProbeFailure.NO_QUORUM
         should_run = (self.app.name or self.app.running_app) and not self.app.error
-        return NOT_RUNNING if should_run and self.app.since_s < RUN_S else ""
+        return ProbeFailure.APP_NOT_RUNNING if should_run and self.app.since_s < RUN_S else None
 
     def take(self, answer: Reading[AppStatus] | None, proof: Reading[AppStatus] | None) -> None:
         """Record the node's `answer` to a stale read, and then its `proof`. None is silence."""
@@ -88,14 +117,14 @@ class RollCall:
             proofs = self._read(answers, queries.APP_STATUS, LINEARIZABLE)
             for node in pending:
                 self.rows[node].take(answers.get(node), proofs.get(node))
-            pending = [node for node in pending if self.rows[node].doubt]
+            pending = [node for node in pending if self.rows[node].failure]
             if not any(self._may_recover(node, waited_s) for node in pending):
                 return
             self._link.wait(_PAUSE_S)
 
     def ask(self, query: Query[Answer], level: int = STALE) -> dict[int, Answer | None]:
         """Ask the nodes that have answered a read of this `level`. A missing answer is a doubt."""
-        nodes = [node for node, row in self.rows.items() if row.doubt != UNANSWERED]
+        nodes = [node for node, row in self.rows.items() if row.failure != ProbeFailure.NO_RESPONSE]
         if level == LINEARIZABLE:
             nodes = [node for node in nodes if self.rows[node].proof]
         answers = self._read(nodes, query, level)
@@ -118,7 +147,9 @@ class RollCall:
         is_hopeless = row.proof and (row.has_restarted or row.has_missed_question)
         if row.is_excused or is_hopeless or not self._is_awaited(node):
             return False
-        return waited_s < _RECOVERY_S + (RUN_S if row.doubt == NOT_RUNNING else 0)
+        return waited_s < _RECOVERY_S + (
+            RUN_S if row.failure == ProbeFailure.APP_NOT_RUNNING else 0
+        )
 
     def _read(
         self, nodes: Iterable[int], query: Query[Answer], level: int

@@ -117,12 +117,12 @@ def problems(cluster: ClusterConfig, reports: dict[int, SettingsStatus]) -> list
             advice = "wait: a push is in progress"
         elif _is_outdated(cluster, reports):
             advice = f"{_OUTDATED}, so use that copy"
-        findings.append(Problem(what=what, do=advice))
+        findings.append(Problem(message=what, hint=advice))
     if need_usb:
         names = f"{', '.join(USB_ONLY[:-1])} or {USB_ONLY[-1]}"
         what = f"the cluster file has another {names} than {labels(cluster, need_usb)}"
         findings.append(
-            Problem(what=what, do=f"these settings need USB: run {command_line('flash')}")
+            Problem(message=what, hint=f"these settings need USB: run {command_line('flash')}")
         )
     return findings
 
@@ -411,7 +411,7 @@ def await_gateway(link: Link, cluster: ClusterConfig) -> GatewayOutcome:
             # `what` describes a problem, and `since_s` is how long the gateway has been active. One
             # problem-free report is not enough, because it may date from before the restart. Wait
             # for two in a row, and check that `since_s` has grown.
-            if last and not last["what"] and not state["what"]:
+            if last and not last["message"] and not state["message"]:
                 if (state["since_s"] or 0) > (last["since_s"] or 0):
                     return GatewayOutcome(state, is_confirmed=True)
             last = state

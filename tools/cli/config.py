@@ -88,9 +88,9 @@ def _check_gateway(link: Link, config: ClusterConfig) -> None:
     state, is_confirmed = settings.await_gateway(link, config)
     if state is None:
         fail(f"the leader does not report on the gateway: see {command_line('status')}")
-    problem = state["what"]
+    problem = state["message"]
     if problem:
-        echo(f"! {problem}: {state['do']}")
+        echo(f"! {problem}: {state['hint']}")
         raise typer.Exit(EXIT_CODES[DEGRADED])
     if not is_confirmed:
         echo(

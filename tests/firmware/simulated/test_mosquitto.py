@@ -92,7 +92,7 @@ class Building:
         """Return what `raftnow status` has to say against the cluster's gateway."""
         cluster = ClusterConfig(name, bytes(32), [1], gateway=self._gateway)
         details = home_assistant.describe(cluster, self._report(name))
-        return (details and details["what"]) or ""
+        return (details and details["message"]) or ""
 
     def write(self, name: str, key: str, text: str) -> None:
         """Send a command to a cluster, and run until the new value is published."""

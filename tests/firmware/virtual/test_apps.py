@@ -267,7 +267,7 @@ def test_an_app_that_blocks_for_long_is_stopped():
             assert link.set(leader, 1, 5, WAIT_S).state == "committed"
 
         # The status reports the blocked app, and the board has not restarted.
-        problems = [problem["what"] for problem in collect(running.cluster)["problems"]]
+        problems = [problem["message"] for problem in collect(running.cluster)["problems"]]
         assert problems == [f"node {leader}: {BLOCKED_ERROR}"]
         assert running.boots()[leader - 1] == 1
 

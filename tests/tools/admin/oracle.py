@@ -305,9 +305,11 @@ class Experiment:
 
     def _check_status(self) -> tuple[Truth, dict[str, object]]:
         exit_code, output = self._run("status", "--json")
-        report = json.loads(output) if output else {"state": DOWN, "may_fail": 0, "problems": []}
+        report = (
+            json.loads(output) if output else {"state": DOWN, "fault_tolerance": 0, "problems": []}
+        )
         state = report["state"]
-        self.log += [problem["what"] for problem in report["problems"]]
+        self.log += [problem["message"] for problem in report["problems"]]
         truth = self._find_truth()
         return truth, {
             "false healthy": state == HEALTHY and truth.state != HEALTHY,
@@ -317,7 +319,7 @@ class Experiment:
             "unknown without a cable": state == UNKNOWN,
             "no problem is named": state == DEGRADED and not report["problems"],
             "wrong exit code": exit_code != EXIT_CODES[state],
-            "too many may fail": not self._survives(report["may_fail"]),
+            "too many may fail": not self._survives(report["fault_tolerance"]),
         }
 
     def _check_push(self) -> tuple[Truth, dict[str, object]]:

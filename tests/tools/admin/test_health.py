@@ -23,7 +23,7 @@ from tests.support.demo_cluster import DemoCluster
 from tests.support.status_reports import COUNTS, status_of
 
 SETTINGS = {"bytes_max": 4500}
-PROBLEM = {"what": "something is wrong", "do": "mend it"}
+PROBLEM = {"message": "something is wrong", "hint": "mend it"}
 
 
 def facts(**more):
@@ -45,7 +45,7 @@ def raise_alarm(model):
 # Node 4 is a learner, so its failures do not endanger the quorum too.
 CHECKS = {
     "link": (facts(slow_link=2) | {"node4": {"silent": True}}, "link through node 2 is too slow"),
-    "crash": (facts(crashes=[PROBLEM]), PROBLEM["what"]),
+    "crash": (facts(crashes=[PROBLEM]), PROBLEM["message"]),
     "leader": ({"leader": None}, "no leader"),
     "commits": ({"node1": {"last_index": 893}}, "node 1 has 793 uncommitted entries"),
     "second voter": ({"members": {1: VOTER, 2: LEARNER}}, "only node 1 can vote"),
@@ -54,11 +54,11 @@ CHECKS = {
     "store report": (facts(is_store_unknown=True), "how full the store is"),
     "equal stores": (facts(diverged=[4]), "the store of node 4 differs"),
     "invariants": ({"change": raise_alarm}, "two leaders"),
-    "gateway": (facts(gateway=PROBLEM), PROBLEM["what"]),
+    "gateway": (facts(gateway=PROBLEM), PROBLEM["message"]),
     "gateway report": (facts(is_gateway_unknown=True), "whether the gateway works"),
     "power": (facts(switched_off=[4]), "node 4 is switched off"),
     "reachable": ({"node4": {"silent": True}}, "node 4, a learner, is silent"),
-    "in range": (facts(distant=[4]), "out of this host's range"),
+    "in range": (facts(out_of_host_range=[4]), "out of this host's range"),
     "proof": ({"node4": {"leader": NOBODY}}, "node 4 follows no leader"),
     "signal": ({"node4": {"leader_rssi": -86}}, "weak signal from the leader (-86 dBm)"),
     "frame loss": ({"node4": {"missed": 14}}, "21 % of the frames of node 4"),
@@ -71,14 +71,14 @@ CHECKS = {
     "same app": ({"node1": {"app": "a.py"}, "node4": {"app": "b.py"}}, "with different apps"),
     "boards": (facts(flashed=[6]), "node 6 is in the cluster file, but is silent"),
     "unflashed": (facts(unflashed=["attic"]), "not flashed for it: attic"),
-    "joining": (facts(waiting=[{"id": 6} | PROBLEM]), "node 6 " + PROBLEM["what"]),
+    "joining": (facts(waiting=[{"id": 6} | PROBLEM]), "node 6 " + PROBLEM["message"]),
     "names": ({"node1": {"name": "hall"}, "node4": {"name": "hall"}}, "the same name"),
     "shared settings": (
         {"node1": {"settings": SETTINGS}, "node4": {"settings": {"bytes_max": 1}}},
         "the others refuse node 4",
     ),
     "capacity": (facts(bytes_max=1) | {"node1": {"settings": SETTINGS}}, "created with 4500"),
-    "settings": (facts(differences=[PROBLEM]), PROBLEM["what"]),
+    "settings": (facts(differences=[PROBLEM]), PROBLEM["message"]),
     "secret": (facts(wrong_secret_frames=1), "fail authentication"),
     "rebuild": (facts(restore_from="store.json"), "a rebuild is unfinished"),
 }
@@ -115,9 +115,10 @@ def test_one_failed_check_is_the_only_problem(check):
     states = {"link": status.UNKNOWN, "leader": status.DOWN}
     assert report["state"] == states.get(check, status.DEGRADED)
     if check == "spare voter":
-        assert report["problems"].pop(0)["what"].startswith("node 2 follows no leader")
+        assert report["problems"].pop(0)["message"].startswith("node 2 follows no leader")
     [problem] = report["problems"]
-    assert text in problem["what"]
+    assert text in problem["message"]
+    assert problem["check"] == check.replace(" ", "_")
 
 
 @pytest.mark.parametrize(
@@ -164,7 +165,7 @@ def test_store_that_rejects_new_keys_is_reported(value):
 
         [problem] = status.collect(demo.cluster)["problems"]
 
-    assert problem["what"].startswith("the store is full, or nearly")
+    assert problem["message"].startswith("the store is full, or nearly")
 
 
 def test_store_that_cannot_be_read_does_not_count_as_having_space(monkeypatch):
@@ -179,7 +180,7 @@ def test_store_that_cannot_be_read_does_not_count_as_having_space(monkeypatch):
     with DemoCluster(1) as demo:
         [problem] = status.collect(demo.cluster)["problems"]
 
-    assert "how full the store is" in problem["what"]
+    assert "how full the store is" in problem["message"]
 
 
 def written(demo, key, value):
@@ -198,9 +199,10 @@ def test_node_without_the_app_of_the_others_is_reported():
         [problem] = status.collect(demo.cluster)["problems"]
 
     assert (
-        problem["what"] == "node 3: no app, although other nodes run pump.py (the flashed version)"
+        problem["message"]
+        == "node 3: no app, although other nodes run pump.py (the flashed version)"
     )
-    assert "raftnow app push" in problem["do"]
+    assert "raftnow app push" in problem["hint"]
 
 
 @pytest.mark.costly
@@ -211,7 +213,7 @@ def test_standby_that_has_stood_still_for_a_minute_is_reported():
 
         [problem] = status.collect(demo.cluster)["problems"]
 
-    assert problem["what"].startswith("node 2: app.py waits for the lock 'pump', but has stood")
+    assert problem["message"].startswith("node 2: app.py waits for the lock 'pump', but has stood")
 
 
 def test_limit_on_uncommitted_entries_is_that_of_a_node_with_wifi():
@@ -223,7 +225,7 @@ def test_limit_on_uncommitted_entries_is_that_of_a_node_with_wifi():
 def test_store_of_a_cluster_that_cannot_commit_is_saved_from_the_node_that_has_applied_most():
     [problem] = status_of(node1={"last_index": 893}, node3={"applied_index": 101})["problems"]
 
-    assert "leave only node 3 on" in problem["do"]
+    assert "leave only node 3 on" in problem["hint"]
 
 
 def ignore_polls(node, query):
@@ -245,7 +247,7 @@ def test_unanswered_question_does_not_count_as_a_passed_check(query):
     with DemoCluster(2) as demo, ignore_polls(1, getattr(queries, query)):
         [problem] = status.collect(demo.cluster)["problems"]
 
-    assert problem["what"].startswith("node 1 has not answered every question")
+    assert problem["message"].startswith("node 1 has not answered every question")
 
 
 @pytest.mark.costly
@@ -264,8 +266,8 @@ def test_unheard_node_is_not_called_lost_unless_the_leader_misses_it_too():
         with pytest.raises(InterruptedError):
             remove_node(demo.cluster.path, "3", confirm)
 
-    assert "the leader has not said whether it hears it" in problem["what"]
-    assert "remove" not in problem["do"]
+    assert "the leader has not said whether it hears it" in problem["message"]
+    assert "remove" not in problem["hint"]
     assert "may only be out of this host's range" in confirm.call_args.args[0]
 
 
@@ -284,8 +286,8 @@ def test_cluster_that_commits_is_not_down_whichever_voter_is_unheard(voters, lea
             assert report["leader"] == 1
             assert report["nodes"][0].role == "leader"
             assert report["voters_following"] == voters - 1
-            assert report["distant"] == [unheard]
-            assert "out of this host's range" in report["problems"][0]["what"]
+            assert report["out_of_host_range"] == [unheard]
+            assert "out of this host's range" in report["problems"][0]["message"]
 
 
 @pytest.mark.parametrize("event", ["kill", "transfer", "transfer out of range"])
@@ -343,4 +345,4 @@ def test_leader_that_appears_during_the_roll_call_is_asked_too():
         report = status.collect(demo.cluster)
 
     assert report["state"] == status.DEGRADED
-    assert "out_of_range" in report
+    assert "missing_links" in report

@@ -1,7 +1,6 @@
 """Commands that manage a cluster: status, radio, backup, restore."""
 
 import json
-from dataclasses import asdict
 from functools import partial
 from types import SimpleNamespace
 from unittest.mock import Mock
@@ -22,7 +21,6 @@ from raftnow.raft.wire.message import (
     COMMITTED,
     NOBODY,
     REMOVED,
-    VOTER,
 )
 from raftnow.tools.admin import backup, radio, status
 from raftnow.tools.admin.radio import Quality
@@ -217,7 +215,7 @@ def test_a_healthy_cluster_has_no_problems():
 
     assert summary["state"] == status.HEALTHY
     assert summary["problems"] == []
-    assert (summary["voters"], summary["voters_reachable"], summary["may_fail"]) == (3, 3, 1)
+    assert (summary["voters"], summary["voters_reachable"], summary["fault_tolerance"]) == (3, 3, 1)
     assert [node.id for node in summary["nodes"]] == [1, 2, 3, 4], "5 was removed, and is gone"
     text = "\n".join(status.lines(summary))
     assert "node 1 leads, term 7, 3 of 3 voters reachable, 1 more may fail" in text
@@ -236,15 +234,13 @@ def test_problems_of_a_node_are_reported(overrides, what):
 
     assert summary["state"] == status.DEGRADED
     (problem,) = summary["problems"]
-    assert problem["what"].startswith(what)
-    nodes = [asdict(node) for node in summary["nodes"]]
-    assert json.loads(status.to_json(summary)) == summary | {"nodes": nodes}
+    assert problem["message"].startswith(what)
     assert what in "\n".join(status.lines(summary))
 
 
 def test_an_error_of_an_app_is_reported_once_for_all_nodes():
     def problems_with(**nodes):
-        return [problem["what"] for problem in status_of(**nodes)["problems"]]
+        return [problem["message"] for problem in status_of(**nodes)["problems"]]
 
     name_error = {"app_error": "app.py line 6: NameError"}
     key_error = {"app_error": "app.py line 6: KeyError"}
@@ -270,9 +266,9 @@ def test_node_that_restarts_often_is_named(demo):
 
     (problem,) = status.collect(demo.cluster)["problems"]
 
-    assert problem["what"].startswith("node 2 restarts often: 5 times in a row")
-    assert "switching it off yourself counts too" in problem["do"]
-    assert "cable or supply, or a lower txpower" in problem["do"]
+    assert problem["message"].startswith("node 2 restarts often: 5 times in a row")
+    assert "switching it off yourself counts too" in problem["hint"]
+    assert "cable or supply, or a lower txpower" in problem["hint"]
 
 
 def test_a_flash_that_wears_out_is_reported():
@@ -281,7 +277,7 @@ def test_a_flash_that_wears_out_is_reported():
     wear = {"node2": {"wear": good._replace(years=1)}, "node3": {"wear": good._replace(bad=2)}}
     problems = status_of(**wear)["problems"]
 
-    assert [problem["what"] for problem in problems] == [
+    assert [problem["message"] for problem in problems] == [
         "at this rate, the flash of node 2 wears out in two years or less",
         "2 of 64 flash sectors of node 3 are bad",
     ]
@@ -297,20 +293,11 @@ def test_a_flash_that_wears_out_is_reported():
 def test_unavailable_voter_leaves_no_fault_tolerance(overrides, what):
     summary = status_of(node2=overrides)
 
-    descriptions = [problem["what"] for problem in summary["problems"]]
+    descriptions = [problem["message"] for problem in summary["problems"]]
     assert descriptions[0] == what
     assert "one more failure loses the quorum" in descriptions[1]
     assert summary["state"] == status.DEGRADED
-    assert summary["may_fail"] == 0
-
-
-def test_json_has_named_wear_counters_and_no_measurements_of_an_unheard_node():
-    summary = status_of(members=ROLES | {6: VOTER}, node2={"wear": Wear(sectors=8)})
-
-    nodes = {node["id"]: node for node in json.loads(status.to_json(summary))["nodes"]}
-
-    assert nodes[2]["flash"]["sectors"] == 8
-    assert list(nodes[6]) == ["id", "member", "silent", "role", "doubt", "restarts", "name"]
+    assert summary["fault_tolerance"] == 0
 
 
 def test_status_lists_switched_off_simulated_nodes_when_no_node_answers():
@@ -325,8 +312,9 @@ def test_status_lists_switched_off_simulated_nodes_when_no_node_answers():
 def test_status_explains_how_to_start_a_switched_off_simulated_node():
     summary = status_of(counts=COUNTS | {"switched_off": [2]}, node2={"silent": True})
     assert summary["problems"][0] == {
-        "what": "node 2 is switched off",
-        "do": "'raftnow fault start 2' switches it on",
+        "check": "power",
+        "message": "node 2 is switched off",
+        "hint": "'raftnow fault start 2' switches it on",
     }
 
 
@@ -344,8 +332,8 @@ def test_cluster_without_a_quorum_is_down():
 
     assert summary["state"] == status.DOWN
     problem = summary["problems"][0]
-    assert "1 of 3 voters are reachable, 2 are needed" in problem["what"]
-    assert "raftnow cluster rebuild" in problem["do"]
+    assert "1 of 3 voters are reachable, 2 are needed" in problem["message"]
+    assert "raftnow cluster rebuild" in problem["hint"]
 
 
 def test_leader_that_has_lost_its_followers_is_not_reported_as_leader(demo):
@@ -356,7 +344,7 @@ def test_leader_that_has_lost_its_followers_is_not_reported_as_leader(demo):
     summary = status.collect(demo.cluster)
 
     assert (summary["state"], summary["leader"]) == (status.DOWN, None)
-    assert "1 of 3 voters are reachable, 2 are needed" in summary["problems"][0]["what"]
+    assert "1 of 3 voters are reachable, 2 are needed" in summary["problems"][0]["message"]
 
 
 def test_a_recording_is_not_mistaken_for_nodes(demo):
@@ -386,7 +374,7 @@ def test_a_recording_is_not_mistaken_for_nodes(demo):
     assert summary["state"] == status.DOWN
     assert summary["leader"] is None
     assert summary["nodes"] == []
-    assert summary["problems"][0]["what"] == "no node answers"
+    assert summary["problems"][0]["message"] == "no node answers"
 
 
 # --- radio ---
@@ -417,7 +405,7 @@ def test_radio_report_gives_advice():
         "names": [],
         "relays": [],
         "rate": "fast",
-        "allows": radio.allowed_rate(links),
+        "fastest_rate": radio.allowed_rate(links),
     }
     shown = "\n".join(radio.lines(report))
     assert "-88 dBm 40%" in shown
@@ -446,7 +434,7 @@ def test_radio_report_calls_only_measured_links_good(losses, verdict):
         "names": [],
         "relays": [],
         "rate": "fast",
-        "allows": radio.allowed_rate(links),
+        "fastest_rate": radio.allowed_rate(links),
     }
 
     _, rate_line, *_, last_line = radio.lines(report)
@@ -546,7 +534,7 @@ def test_backup_of_one_cluster_is_restored_on_another(tmp_path):
     assert losses[3, 2] < 0.1, report
     assert 0 < report["airtime"] < 0.2
     assert "interference on channel 1" in report["advice"][0]
-    assert report["rate"] == report["allows"] == "fast"
+    assert report["rate"] == report["fastest_rate"] == "fast"
 
 
 @pytest.mark.parametrize(
@@ -566,9 +554,9 @@ def test_status_says_why_the_others_refuse_a_node(demo, is_wiped, setting, diffe
     summary = status.collect(demo.cluster)
 
     assert summary["state"] == status.DEGRADED
-    assert summary["may_fail"] == 0
+    assert summary["fault_tolerance"] == 0
     problem = summary["problems"][0]
-    assert problem["what"] == f"the others refuse node 3, because it has {difference}"
+    assert problem["message"] == f"the others refuse node 3, because it has {difference}"
 
 
 @pytest.mark.slow
@@ -578,8 +566,8 @@ def test_status_says_why_a_21st_node_cannot_join():
         demo.sleep(1)
         [problem] = status.collect(demo.cluster)["problems"]
 
-    assert problem["what"] == "node 21 cannot join, because the cluster has 20 nodes already"
-    assert "'raftnow cluster remove NODE" in problem["do"]
+    assert problem["message"] == "node 21 cannot join, because the cluster has 20 nodes already"
+    assert "'raftnow cluster remove NODE" in problem["hint"]
 
 
 @pytest.mark.costly
@@ -592,9 +580,11 @@ def test_status_says_why_a_new_board_cannot_take_the_id_of_a_dead_one(demo):
 
     summary = status.collect(demo.cluster)
 
-    assert summary["problems"][0]["what"] == "node 3 cannot join, because another board has its id"
-    assert "flash the new one again" in summary["problems"][0]["do"]
-    assert summary["may_fail"] == 0
+    assert (
+        summary["problems"][0]["message"] == "node 3 cannot join, because another board has its id"
+    )
+    assert "flash the new one again" in summary["problems"][0]["hint"]
+    assert summary["fault_tolerance"] == 0
 
 
 def test_cluster_file_of_twenty_founders_accepts_a_replacement(tmp_path):
@@ -609,7 +599,7 @@ def test_status_says_that_the_capacity_in_the_cluster_file_is_not_in_effect(demo
     demo.cluster.settings["bytes_max"] = 6000
     [problem] = status.collect(demo.cluster)["problems"]
 
-    assert "the store was created with 4500" in problem["what"]
+    assert "the store was created with 4500" in problem["message"]
 
 
 def test_status_names_a_diverged_node_and_the_command_that_repairs_it():
@@ -619,8 +609,8 @@ def test_status_names_a_diverged_node_and_the_command_that_repairs_it():
         store.apply(set_command("damage", True))
         demo.sleep(3)
         [problem] = status.collect(demo.cluster)["problems"]
-        assert "the store of shed differs" in problem["what"]
-        assert "'raftnow cluster repair 2'" in problem["do"]
+        assert "the store of shed differs" in problem["message"]
+        assert "'raftnow cluster repair 2'" in problem["hint"]
         assert store.get("damage")
 
         # The command refuses to repair a healthy node.

@@ -36,7 +36,7 @@ def test_status_and_radio_name_the_relay_node():
 
 
 @pytest.mark.parametrize(
-    "nodes, cut_links, may_fail, needed",
+    "nodes, cut_links, fault_tolerance, needed",
     [
         (3, [(1, 3)], 0, "node 2"),  # Node 2 relays for node 3.
         (3, [(2, 3)], 0, "node 1"),  # Only the leader hears both of the others.
@@ -46,7 +46,7 @@ def test_status_and_radio_name_the_relay_node():
 )
 @pytest.mark.costly(fast_cases=2)
 def test_status_does_not_count_on_a_voter_that_a_failure_would_cut_off(
-    nodes, cut_links, may_fail, needed
+    nodes, cut_links, fault_tolerance, needed
 ):
     with DemoCluster(nodes=nodes) as demo:
         for pair in cut_links:
@@ -54,7 +54,7 @@ def test_status_does_not_count_on_a_voter_that_a_failure_would_cut_off(
         demo.sleep(2)
         summary = status.collect(demo.cluster)
 
-    assert summary["may_fail"] == may_fail
+    assert summary["fault_tolerance"] == fault_tolerance
     explanations = [line for line in status.lines(summary) if line.startswith("without ")]
     expected = f"without {needed}, no voter is known to have a majority in its range"
     assert explanations == ([expected] if needed else [])
@@ -77,8 +77,8 @@ def test_node_outside_the_range_of_the_collector_is_not_reported_as_silent():
 
     assert advice.startswith("node 3 reaches the others, but is out of this host's range")
     assert summary["voters_reachable"] == 3
-    assert summary["may_fail"] == 0
-    problems = [problem["what"] for problem in summary["problems"]]
+    assert summary["fault_tolerance"] == 0
+    problems = [problem["message"] for problem in summary["problems"]]
     assert problems == ["node 3 is heard by the leader, but is out of this host's range"]
 
 

@@ -161,9 +161,9 @@ def test_retired_board_is_reported_and_does_not_get_the_id_of_a_member(deploymen
     [problem] = json.loads(deployment.run("status --json", code=DEGRADED))["problems"]
     refusal = deployment.run("cluster remove 4 --yes", code=1)
 
-    assert "a retired board, once named shed" in problem["what"]
-    assert "'esptool erase-flash'" in problem["do"]
-    assert problem["do"] in refusal
+    assert "a retired board, once named shed" in problem["message"]
+    assert "'esptool erase-flash'" in problem["hint"]
+    assert problem["hint"] in refusal
     _, _, chip_id = deployment.world.nodes[1].raft.configuration.find(4)
     assert chip_id == mailbox.identity.chip_id
 

@@ -542,7 +542,7 @@ def test_status_counts_a_sleeper_as_healthy_unless_it_is_switched_off(tmp_path, 
 
         demo.world.nodes[3].kill()
         report = status.collect(demo.cluster, 1)
-        assert (report["state"], report["nodes"][2].role) == (status.DEGRADED, "silent")
+        assert (report["state"], report["nodes"][2].role) == (status.DEGRADED, "unreachable")
 
 
 def test_wake_up_that_ends_before_the_handshake_is_not_out_of_range(tmp_path, simulated_time):

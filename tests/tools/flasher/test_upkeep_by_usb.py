@@ -130,7 +130,7 @@ def test_store_is_restored_while_the_collector_still_has_the_old_secret(owner):
 
     assert owner.cluster.password in output
     assert owner.state()["values"] == VALUES
-    assert "collector" in owner.status()["via"]
+    assert "collector" in owner.status()["host_link"]
 
 
 def test_commands_work_on_a_board_whose_app_has_filled_its_flash(owner, app_file):

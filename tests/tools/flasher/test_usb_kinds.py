@@ -146,7 +146,7 @@ def test_commands_in_any_order_keep_the_ports_and_a_healthy_cluster(
 
     def check_status():
         report = json.loads(run("status", "--json", code=None).splitlines()[0])
-        problems = [problem["what"] for problem in report["problems"]]
+        problems = [problem["message"] for problem in report["problems"]]
         if kind is Esp32Cam and problems:  # It restarts whenever its port is opened.
             assert all("restarts often" in problem for problem in problems)
         else:

@@ -36,7 +36,7 @@ def collect(cluster: ClusterConfig, seconds: float = LISTEN_S) -> Report:
     report = summarize(gather(cluster, seconds))
     for node in report["nodes"]:
         figures = {name: getattr(node, name) for name in _LOGGED}
-        _log.info("status: node %d %s, %s", node.id, node.doubt or "works", figures)
+        _log.info("status: node %d %s, %s", node.id, node.probe_failure or "works", figures)
     is_demo = "switched_off" in report
     is_alarming = report.get("crashes") or (report["state"] == DOWN and not is_demo)
     _log.log(logging.WARNING if is_alarming else logging.INFO, "status: %s", report["state"])
@@ -47,7 +47,7 @@ def summarize(facts: Facts) -> Report:
     """Run the checks on `facts`, and return the report."""
     model, leader, voters = facts.model, facts.leader, facts.voters
     problems = checks.problems(facts)
-    in_doubt = {node.id for node in facts.nodes if node.doubt}
+    in_doubt = {node.id for node in facts.nodes if node.probe_failure}
     without_doubt = {node.id for node in facts.nodes} - in_doubt
     unchecked = set(facts.found["may_be_silent"]) - without_doubt
     if problems and "slow_link" in facts.found:
@@ -60,7 +60,7 @@ def summarize(facts: Facts) -> Report:
         state = HEALTHY
     following = [node.id for node in voters.following] if leader else []
     proved = [node_id for node_id in following if node_id not in in_doubt]
-    fatal = fewest_fatal_failures(proved, voters.majority, facts.found.get("out_of_range", ()))
+    fatal = fewest_fatal_failures(proved, voters.majority, facts.found.get("missing_links", ()))
     is_limited_by_range = len(fatal) <= len(proved) - voters.majority
     return {
         "state": state,
@@ -70,10 +70,10 @@ def summarize(facts: Facts) -> Report:
         "voters": len(voters.all),
         "voters_reachable": len(voters.reachable),
         "voters_following": len(following),
-        "may_fail": max(0, len(fatal) - 1),
-        "bottleneck": list(fatal) if is_limited_by_range else [],
+        "fault_tolerance": max(0, len(fatal) - 1),
+        "critical_voters": list(fatal) if is_limited_by_range else [],
         "unchecked": sorted(unchecked),
-        "next_voters": _next_voters(facts),
+        "promotion_candidates": _promotion_candidates(facts),
         "nodes": facts.nodes,
         "locks": model.lock_holders(),
         "ephemeral_keys": model.ephemeral_owners(),
@@ -82,10 +82,10 @@ def summarize(facts: Facts) -> Report:
     }
 
 
-def _next_voters(facts: Facts) -> list[int]:
+def _promotion_candidates(facts: Facts) -> list[int]:
     """Return the learners that can complete an even number of voters (firmware.node.voters)."""
     if facts.leader is None or len(facts.voters.all) % 2:
         return []
-    learners = [node for node in facts.nodes if node.member == "learner" and not node.silent]
+    learners = [node for node in facts.nodes if node.member == "learner" and not node.unreachable]
     unfit = *facts.found["never_vote"], *facts.found["diverged"]
-    return [node.id for node in learners if node.is_led and node.id not in unfit]
+    return [node.id for node in learners if node.read_confirmed and node.id not in unfit]

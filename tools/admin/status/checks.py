@@ -16,8 +16,8 @@ from raftnow.firmware.services.restarts import STABLE_MS
 from raftnow.firmware.store.kvstore import BYTES_PER_KEY
 from raftnow.host_ui.model.state import node_state
 from raftnow.host_ui.model.state.alarms import STATE_MACHINE_SAFETY
-from raftnow.tools.admin import Problem, roll_call
 from raftnow.tools.admin.status.facts import LOSS_HIGH, Facts, Node
+from raftnow.tools.admin.status.report import FailedCheck
 
 _log = logging.getLogger(__name__)
 
@@ -46,7 +46,7 @@ def link(facts: Facts) -> Problems:
 
 def crash(facts: Facts) -> Problems:
     for problem in facts.found.get("crashes", ()):
-        yield problem["what"], problem["do"]
+        yield problem["message"], problem["hint"]
 
 
 def leader(facts: Facts) -> Problems:
@@ -104,7 +104,7 @@ def second_voter(facts: Facts) -> Problems:
 
 
 def spare_voter(facts: Facts) -> Problems:
-    unchecked = {*facts.found.get("distant", ()), *facts.found.get("maybe_distant", ())}
+    unchecked = {*facts.found.get("out_of_host_range", ()), *facts.found.get("maybe_distant", ())}
     if any(node.id in unchecked for node in facts.voters.all):
         return  # `reachable` or `in_range` says that it is unknown whether these follow.
     count = len(facts.voters.all)
@@ -173,8 +173,8 @@ def invariants(facts: Facts) -> Problems:
 
 def gateway(facts: Facts) -> Problems:
     report = facts.found.get("gateway")
-    if report and report["what"]:
-        yield report["what"], report["do"] or ""
+    if report and report["message"]:
+        yield report["message"], report["hint"] or ""
 
 
 def gateway_report(facts: Facts) -> Problems:
@@ -183,7 +183,7 @@ def gateway_report(facts: Facts) -> Problems:
 
 
 def _how_to_ask_leader(facts: Facts) -> str:
-    if facts.leader in facts.found.get("distant", ()):
+    if facts.leader in facts.found.get("out_of_host_range", ()):
         return "watch through a board nearer to the leader"
     return "try again"
 
@@ -200,10 +200,10 @@ def power(facts: Facts, node: Node) -> Problems:
 
 
 def reachable(facts: Facts, node: Node) -> Problems:
-    if node.silent and node.id in facts.found.get("maybe_distant", ()):
+    if node.unreachable and node.id in facts.found.get("maybe_distant", ()):
         what = f"{node.label} is not heard here, and the leader has not said whether it hears it"
         yield what, _how_to_ask_leader(facts)
-    elif node.silent and node.member in ("voter", "learner"):
+    elif node.unreachable and node.member in ("voter", "learner"):
         remedy = "check its power, or move it closer"
         if facts.leader:
             remedy += f"; if it is permanently lost: {command_line('cluster remove', node.id)}"
@@ -213,7 +213,7 @@ def reachable(facts: Facts, node: Node) -> Problems:
 
 
 def in_range(facts: Facts, node: Node) -> Problems:
-    if node.id in facts.found.get("distant", ()):
+    if node.id in facts.found.get("out_of_host_range", ()):
         verb = "leads" if node.id == facts.leader else "is heard by the leader"
         what = f"{node.label} {verb}, but is out of this host's range"
         yield what, "to check it, watch through a board nearer to it"
@@ -222,19 +222,13 @@ def in_range(facts: Facts, node: Node) -> Problems:
 def proof(facts: Facts, node: Node) -> Problems:
     is_joining = any(waiting["id"] == node.id for waiting in facts.found["waiting"])
     is_excused = node.id in facts.found["may_be_silent"]
-    if node.doubt and facts.leader and not (is_joining or is_excused):
-        logs = command_line("logs")
-        advice = {
-            roll_call.UNANSWERED: "try again; if that persists, watch through a board nearer to it",
-            roll_call.UNCONFIRMED: "move it closer, or restart it",
-            roll_call.NOT_RUNNING: f"{logs} shows whether it keeps ending, and why",
-            roll_call.RESTARTED: f"if that persists, see {logs}, and check its power supply",
-        }
-        yield f"{node.label} {node.doubt}", advice[node.doubt]
+    if node.probe_failure and facts.leader and not (is_joining or is_excused):
+        problem = node.probe_failure.problem_of(node.label)
+        yield problem["message"], problem["hint"]
 
 
 def signal(facts: Facts, node: Node) -> Problems:
-    is_relayed = node.via is not None
+    is_relayed = node.relay_node is not None
     if not is_relayed and node.leader_rssi and node.leader_rssi < WEAK_DBM:
         what = f"{node.label} has a weak signal from the leader ({node.leader_rssi} dBm)"
         yield (
@@ -291,7 +285,7 @@ def flash_sectors(facts: Facts, node: Node) -> Problems:
 def app_error(facts: Facts) -> Problems:
     """Also the check "standby", whose failure a node reports as an error of its app."""
     diverged = facts.found["diverged"]
-    app_errors = {node.id: None if node.id in diverged else node.app for node in facts.nodes}
+    app_errors = {node.id: None if node.id in diverged else node.app_error for node in facts.nodes}
     advice = (
         f"see {command_line('logs')}; then push a fix, or the last app that worked:"
         f" {command_line('app push APP')}"
@@ -305,7 +299,7 @@ def app_error(facts: Facts) -> Problems:
 
 def app_everywhere(facts: Facts) -> Problems:
     # A node with an error has been reported already.
-    idle = [node.id for node in facts.nodes if node.app_name == "" and not node.app]
+    idle = [node.id for node in facts.nodes if node.app_name == "" and not node.app_error]
     apps = [app_label(node.app_name, node.app_number) for node in facts.nodes if node.app_name]
     if idle and apps:
         labels = node_names(idle, len(facts.nodes), facts.names)
@@ -357,7 +351,7 @@ def joining(facts: Facts) -> Problems:
     for waiting in facts.found["waiting"]:
         if waiting["id"] not in refused:
             # Two boards may have this id, so the name that was heard may be the wrong one's.
-            yield f"node {waiting['id']} {waiting['what']}", waiting["do"]
+            yield f"node {waiting['id']} {waiting['message']}", waiting["hint"]
 
 
 def names(facts: Facts) -> Problems:
@@ -394,7 +388,7 @@ def settings(facts: Facts) -> Problems:
     if any(capacity(facts)):
         return  # The list of differences would report bytes_max again.
     for difference in facts.found["differences"]:
-        yield difference["what"], difference["do"]
+        yield difference["message"], difference["hint"]
 
 
 def secret(facts: Facts) -> Problems:
@@ -411,33 +405,11 @@ def rebuild(facts: Facts) -> Problems:
         yield "a rebuild is unfinished", f"run {command_line('cluster rebuild')} again"
 
 
-def _each_node(facts: Facts) -> Problems:
-    for node in facts.nodes:
-        # Each of these explains whatever else is wrong with the node.
-        causes = [*power(facts, node), *shared_settings(facts, node), *in_range(facts, node)]
-        if causes:
-            yield causes[0]
-        elif node.silent and node.role != node_state.ASLEEP:
-            yield from reachable(facts, node)
-        else:  # What a node has reported before it fell asleep still counts.
-            for check in _CHECKS_OF_A_HEARD_NODE:
-                yield from check(facts, node)
-
-
-def _reports_of_each_node(facts: Facts) -> Problems:
-    for node in facts.nodes:
-        for check in shared_settings, *_CHECKS_OF_A_NODES_REPORTS:
-            yield from check(facts, node)
-
-
 # All lists are in the order in which the problems are reported.
+_FIRST_CHECKS = crash, leader, commits
 _CHECKS_OF_A_NODES_REPORTS = restarts, memory, flash_wear, flash_sectors
-_CHECKS_OF_A_HEARD_NODE = proof, signal, *_CHECKS_OF_A_NODES_REPORTS, frame_loss
-_CHECKS = (
-    crash,
-    leader,
-    commits,
-    _each_node,
+_CHECKS_OF_A_REACHABLE_NODE = proof, signal, *_CHECKS_OF_A_NODES_REPORTS, frame_loss
+_LAST_CHECKS = (
     boards,
     unflashed,
     joining,
@@ -458,27 +430,41 @@ _CHECKS = (
     store_report,
     gateway_report,
 )
-# These draw no conclusion from a missing answer.
-_CHECKS_ON_A_SLOW_LINK = (
-    link,
-    crash,
-    _reports_of_each_node,
-    equal_stores,
-    app_error,
-    free_space,
-    invariants,
-    gateway,
-)
 
 
-def problems(facts: Facts) -> list[Problem]:
+def problems(facts: Facts) -> list[FailedCheck]:
     """Return the problems that the checks find. A single one makes the cluster "degraded"."""
-    found = _run(_CHECKS, facts)
+    found = _run(_FIRST_CHECKS, facts)
+    for node in facts.nodes:
+        found += _problems_of(node, facts)
+    found += _run(_LAST_CHECKS, facts)
     if found and any(link(facts)):
-        found = _run(_CHECKS_ON_A_SLOW_LINK, facts)
-    _log.info("status: the checks %s fail", [name for name, _, _ in found])
-    return [Problem(what=what, do=do) for _, what, do in found]
+        found = _problems_on_a_slow_link(facts)
+    _log.info("status: the checks %s fail", [problem["check"] for problem in found])
+    return found
 
 
-def _run(checks: Iterable[Callable[[Facts], Problems]], facts: Facts) -> list[tuple[str, str, str]]:
-    return [(check.__name__, *problem) for check in checks for problem in check(facts)]
+def _problems_of(node: Node, facts: Facts) -> list[FailedCheck]:
+    # Each of these explains whatever else is wrong with the node.
+    if causes := _run((power, shared_settings, in_range), facts, node):
+        return causes[:1]
+    if node.unreachable and node.role != node_state.ASLEEP:
+        return _run([reachable], facts, node)
+    # What a node has reported before it fell asleep still counts.
+    return _run(_CHECKS_OF_A_REACHABLE_NODE, facts, node)
+
+
+def _problems_on_a_slow_link(facts: Facts) -> list[FailedCheck]:
+    """Run the checks that draw no conclusion from a missing response."""
+    found = _run((link, crash), facts)
+    for node in facts.nodes:
+        found += _run((shared_settings, *_CHECKS_OF_A_NODES_REPORTS), facts, node)
+    return found + _run((equal_stores, app_error, free_space, invariants, gateway), facts)
+
+
+def _run(checks: Iterable[Callable[..., Problems]], *arguments: Facts | Node) -> list[FailedCheck]:
+    return [
+        FailedCheck(check=check.__name__, message=message, hint=hint)
+        for check in checks
+        for message, hint in check(*arguments)
+    ]

@@ -28,7 +28,7 @@ from raftnow.raft.wire.message import LEADER, LINEARIZABLE, REMOVED, STALE, VOTE
 from raftnow.tools.admin import Problem, node_time
 from raftnow.tools.admin.fault_tolerance import Pair, pairs_out_of_range
 from raftnow.tools.admin.node_time import KnownTime, UnknownTime
-from raftnow.tools.admin.roll_call import UNANSWERED, RollCall, Row, may_be_silent
+from raftnow.tools.admin.roll_call import ProbeFailure, RollCall, Row, may_be_silent
 from raftnow.tools.admin.settings import problems as settings_problems
 from raftnow.tools.app.budget import with_budget
 
@@ -41,11 +41,13 @@ LOSS_HIGH = 0.2  # Above this loss rate, a node starts spurious elections.
 LOSS_S = 10  # A high loss rate may be chance, so it is measured for this much longer.
 _LOSS_CLEAR = 0.15  # The measurement ends below this rate, which a few more frames cannot tip over.
 
+UNREACHABLE = "unreachable"  # in place of a role
+
 AgreedSettings = dict[str, int]  # those that all nodes must agree on, by name
 
 
 class Waiting(Problem):
-    """A board that is not admitted. `what` follows its node id."""
+    """A board that is not admitted. `message` follows its node id."""
 
     id: int
     is_retired: bool  # It was removed, and another board has its id now.
@@ -61,7 +63,7 @@ class _GeneralFindings(TypedDict):
     may_be_silent: list[int]
     flashed: list[int]
     unflashed: list[str]  # the labels of the boards that the file lists as not ready
-    via: str | None
+    host_link: str | None
     crashes: NotRequired[list[Problem]]  # what the boards on USB have printed meanwhile
     slow_link: NotRequired[int]  # as in RollCall
     advice: NotRequired[str]  # what to do if no node answers
@@ -74,13 +76,13 @@ class _LeaderFindings(TypedDict, total=False):
     gateway: home_assistant.GatewayStatus | None
     is_gateway_unknown: bool
     is_store_unknown: bool
-    distant: Collection[int]  # The leader hears these members, but this host misses them.
+    out_of_host_range: Collection[int]  # The leader hears these members, but this host misses them.
     maybe_distant: list[int]  # The leader has not said whether it hears these silent members.
-    out_of_range: list[Pair]  # of voters
+    missing_links: list[Pair]  # of voters
 
 
 class Findings(_GeneralFindings, _LeaderFindings):
-    """What the cluster file, the link and the reads tell. The JSON report has these fields too."""
+    """What the cluster file, the link and the reads tell."""
 
     time: KnownTime | UnknownTime | None  # None unless a node has the time or needs it
     diverged: list[int]
@@ -97,24 +99,26 @@ class Node:
 
     id: int
     member: str | None
-    silent: bool = True
-    role: str | None = "silent"
-    doubt: str = UNANSWERED  # Only its own answers clear this: see roll_call.py.
-    is_led: bool = False
+    unreachable: bool = True
+    role: str | None = UNREACHABLE
+    probe_failure: ProbeFailure | None = (
+        ProbeFailure.NO_RESPONSE
+    )  # until its own responses clear it
+    read_confirmed: bool = False
     applied_index: int | None = None
     uptime_s: int | None = None
     free_kb: int | None = None
     lowest_free_kb: int | None = None
     is_low_on_memory: bool = False
     settings: AgreedSettings | None = None
-    app: str | None = None  # the app's error
+    app_error: str | None = None
     app_name: str | None = None  # empty if it runs no app
     app_number: int = 0  # 0 for a flashed app
     has_previous_app: bool = False  # to which `app rollback` would return
     flashed_digest: int = 0  # as in AppStatus
     flash: Wear | None = None
     leader_rssi: int | None = None
-    via: int | None = None  # its relay node
+    relay_node: int | None = None
     frames: int = 0
     loss: float | None = None
     last_seen_ms: int | None = None
@@ -218,22 +222,23 @@ def gather(cluster: ClusterConfig, seconds: float) -> Facts:
             "wrong_secret_frames": link.client.wrong_secret_frames,
         }
         if crashes := link.transport.crashes:
-            found["crashes"] = [Problem(what=each.problem, do=each.advice) for each in crashes]
+            found["crashes"] = [Problem(message=each.problem, hint=each.advice) for each in crashes]
         if roll.slow_link:
             found["slow_link"] = roll.slow_link
         now_ms = link.now_ms()
 
     model.tick(now_ms)
-    if leader in found.get("distant", ()):
+    if leader in found.get("out_of_host_range", ()):
         model.commit_index = max(each.applied_index for each in roll.proofs().values())
     facts = combine(model, leader, members, found, now_ms, roll.rows, cluster.names)
     for node in facts.nodes:
         node.flash = wear.get(node.id)
         node.restarts = restarts.get(node.id)
         row = roll.rows.get(node.id)
-        if node.app and row and row.app:  # The model has added this advice to an overheard error.
-            node.app = with_blocking_advice(node.app, cluster.has_long_timeouts)
-        node.app = with_budget(node.app, cluster, node.id)
+        # The model has added this advice to an overheard error.
+        if node.app_error and row and row.app:
+            node.app_error = with_blocking_advice(node.app_error, cluster.has_long_timeouts)
+        node.app_error = with_budget(node.app_error, cluster, node.id)
     return facts
 
 
@@ -275,7 +280,7 @@ def _general_findings(
         "may_be_silent": may_be_silent(link, members),
         "flashed": [board.id for board in cluster.boards if board.id and board.is_ready],
         "unflashed": [board.label for board in cluster.boards if not board.is_ready],
-        "via": link.transport.via(),
+        "host_link": link.transport.via(),
     }
     if not members:
         found["advice"] = link.diagnostics.advice_without_nodes()
@@ -311,10 +316,10 @@ def _leader_findings(
     distant = ask_whom_leader_hears(link, missing)
     if distant is None:
         found["maybe_distant"] = missing
-    found["distant"] = sorted({leader, *(distant or ())} - link.client.nodes.keys())
+    found["out_of_host_range"] = sorted({leader, *(distant or ())} - link.client.nodes.keys())
 
     voters = [node_id for node_id in proved if members.get(node_id) == VOTER]
-    found["out_of_range"] = pairs_out_of_range(link, voters) if len(voters) > 2 else []
+    found["missing_links"] = pairs_out_of_range(link, voters) if len(voters) > 2 else []
     return found
 
 
@@ -362,7 +367,11 @@ def _waiting_to_join(
             )
         waiting.append(
             Waiting(
-                id=node_id, is_retired=is_retired, is_intruder=is_intruder, what=what, do=remedy
+                id=node_id,
+                is_retired=is_retired,
+                is_intruder=is_intruder,
+                message=what,
+                hint=remedy,
             )
         )
     return waiting
@@ -397,16 +406,16 @@ def combine(
     """
     names = names or {}
     nodes = []
-    unheard = (*found.get("switched_off", ()), *found.get("distant", ()))
+    unheard = (*found.get("switched_off", ()), *found.get("out_of_host_range", ()))
     for node_id in sorted({*model.nodes, *members, *unheard}):
         node = _node(model, members, node_id, now_ms)
         seen = model.nodes.get(node_id)
         node.name = (seen.name if seen else names.get(node_id)) or None
         row = rows.get(node_id, Row())
-        node.doubt = row.doubt
-        node.is_led = row.proof is not None
+        node.probe_failure = row.failure
+        node.read_confirmed = row.proof is not None
         if row.app:
-            node.app = row.app.app_error
+            node.app_error = row.app.app_error
             node.app_name = row.app.name
             node.app_number = row.app.running_app
             node.has_previous_app = row.app.has_previous_app
@@ -418,7 +427,7 @@ def combine(
 
     agreed = _agreed_settings(nodes, leader)
     # Hide former members, unless the report must explain that they are refused for their settings.
-    gone = [node for node in nodes if node.member == "removed" and node.silent]
+    gone = [node for node in nodes if node.member == "removed" and node.unreachable]
     nodes = [node for node in nodes if node not in gone or node.is_refused(agreed)]
     _explain_silence(nodes, leader, found)
     voters = _classify_voters(model, nodes)
@@ -436,17 +445,17 @@ def _node(model: Model, members: dict[int, int], node_id: int, now_ms: int) -> N
     return Node(
         id=node_id,
         member=member,
-        silent=node.silent,
-        role="silent" if node.silent else node.role_name,
+        unreachable=node.silent,
+        role=UNREACHABLE if node.silent else node.role_name,
         applied_index=node.last_applied,
         uptime_s=node.uptime_s,
         free_kb=node.free_kb,
         lowest_free_kb=node.lowest_free_kb,
         is_low_on_memory=node.is_low_on_memory,
         settings=node.settings,
-        app=node.app_error,
+        app_error=node.app_error,
         leader_rssi=node.leader_rssi if node.role != LEADER else None,
-        via=None if node.silent else node.via,
+        relay_node=None if node.silent else node.via,
         frames=sent,
         loss=round(node.missed / sent, 3) if sent else None,
         last_seen_ms=now_ms - node.last_seen_ms,
@@ -456,13 +465,13 @@ def _node(model: Model, members: dict[int, int], node_id: int, now_ms: int) -> N
 def _explain_silence(nodes: list[Node], leader: int | None, found: Findings) -> None:
     """Show a node beyond this host's range with its role, and one that may sleep as asleep."""
     for node in nodes:
-        if node.id in found.get("distant", ()):
-            node.silent = False
+        if node.id in found.get("out_of_host_range", ()):
+            node.unreachable = False
             node.role = "leader" if node.id == leader else None
 
         may_sleep = node.id in found["may_be_silent"] and node.member == "learner"
         is_off = node.id in found.get("switched_off", ())
-        if may_sleep and node.silent and not is_off:
+        if may_sleep and node.unreachable and not is_off:
             # A guess, because a node with a flat battery looks the same.
             node.role = ASLEEP
 
@@ -473,8 +482,8 @@ def _classify_voters(model: Model, nodes: list[Node]) -> Voters:
     # Incarnation 0 means that a node has no identity yet, for example because it was erased. Such a
     # node cannot vote, so it does not count as reachable.
     unidentified = {node.node_id for node in model.nodes.values() if node.incarnation == 0}
-    reachable = [node for node in voters if not node.silent and node.id not in unidentified]
-    return Voters(voters, reachable, [node for node in reachable if node.is_led])
+    reachable = [node for node in voters if not node.unreachable and node.id not in unidentified]
+    return Voters(voters, reachable, [node for node in reachable if node.read_confirmed])
 
 
 def _agreed_settings(nodes: list[Node], leader: int | None) -> AgreedSettings | None:

@@ -25,21 +25,25 @@ def lines(status: Report) -> Iterator[str]:
         return
 
     yield _headline(status)
-    if status["next_voters"]:
-        labels = " or ".join(_label(status["nodes"], node_id) for node_id in status["next_voters"])
+    if status["promotion_candidates"]:
+        labels = " or ".join(
+            _label(status["nodes"], node_id) for node_id in status["promotion_candidates"]
+        )
         yield f"a learner is about to get its vote: {labels}, once it has kept up for a minute"
-    if status["bottleneck"]:
-        labels = ", ".join(_label(status["nodes"], node_id) for node_id in status["bottleneck"])
+    if status["critical_voters"]:
+        labels = ", ".join(
+            _label(status["nodes"], node_id) for node_id in status["critical_voters"]
+        )
         yield f"without {labels}, no voter is known to have a majority in its range"
 
     gateway = status.get("gateway")
-    # "what" describes the gateway's problem. If there is one, it appears among the problems below.
-    if gateway and not gateway["what"]:
+    # A gateway's problem appears among the problems below.
+    if gateway and not gateway["message"]:
         yield home_assistant.format_active(gateway, _names(status["nodes"]).get(gateway["active"]))
     if status["time"]:
         yield time_line(status["time"], _names(status["nodes"]))
-    if status["via"]:
-        yield f"seen through {status['via']}"
+    if status["host_link"]:
+        yield f"seen through {status['host_link']}"
     if status["dropped_frames"]:
         yield (
             f"the USB link dropped {status['dropped_frames']} overheard frames, for which it is"
@@ -66,7 +70,7 @@ def _problem_lines(status: Report) -> Iterator[str]:
     if status["problems"]:
         yield ""
     for problem in status["problems"]:
-        yield f"! {problem['what']}: {problem['do']}"
+        yield f"! {problem['message']}: {problem['hint']}"
 
 
 def _headline(status: Report) -> str:
@@ -82,7 +86,7 @@ def _headline(status: Report) -> str:
 
     if status["voters_following"] < status["voters_reachable"]:
         text += f" but only {status['voters_following']} are known to follow it"
-    text += f", {status['may_fail']} more may fail"
+    text += f", {status['fault_tolerance']} more may fail"
     if status["unchecked"]:
         text += f"; {unchecked_text(len(status['unchecked']))}"
     return text
@@ -125,10 +129,10 @@ def _cells(node: Node, nodes: list[Node]) -> dict[str, str]:
         "lost": _cell(node.loss, "{:.0%}"),
         "last seen": _cell(last_seen_s, "{:.1f} s ago"),
     }
-    if node.app and not node.silent and node.role is not None:
+    if node.app_error and not node.unreachable and node.role is not None:
         cells["role"] += " " + APP_ERROR
-    if node.via:
-        cells["signal"] = "via " + _label(nodes, node.via)
+    if node.relay_node:
+        cells["signal"] = "via " + _label(nodes, node.relay_node)
     return cells
 
 

@@ -1,6 +1,7 @@
 """The fields of the report, and their JSON form."""
 
 import json
+from collections.abc import Iterable, Mapping
 from dataclasses import asdict
 
 from raftnow.tools.admin import Problem
@@ -11,12 +12,72 @@ DEGRADED = "degraded"  # available, but with problems
 DOWN = "down"  # No node confirms a leader, so there are no writes.
 UNKNOWN = "unknown"  # The link to the cluster is too slow to tell.
 
-# A node that this host has never heard has no measurements, but only these fields.
-_FIELDS_OF_UNHEARD_NODE = ("id", "member", "silent", "role", "doubt", "restarts", "name")
+# Scripts rely on these keys of the JSON form. Each is always there, and null if it is unknown.
+KEYS = (
+    "state",
+    "problems",
+    "leader",
+    "term",
+    "commit_index",
+    "voters",
+    "voters_reachable",
+    "voters_following",
+    "fault_tolerance",
+    "critical_voters",
+    "missing_links",
+    "promotion_candidates",
+    "unchecked",
+    "out_of_host_range",
+    "switched_off",
+    "diverged",
+    "nodes",
+    "locks",
+    "ephemeral_keys",
+    "bytes_max",
+    "time",
+    "gateway",
+    "host_link",
+    "dropped_frames",
+    "lost_datagrams",
+    "wrong_secret_frames",
+)
+NODE_KEYS = (
+    "id",
+    "name",
+    "member",
+    "role",
+    "unreachable",
+    "probe_failure",
+    "read_confirmed",
+    "applied_index",
+    "uptime_s",
+    "restarts",
+    "free_kb",
+    "lowest_free_kb",
+    "is_low_on_memory",
+    "settings",
+    "app_name",
+    "app_number",
+    "app_error",
+    "flashed_digest",
+    "flash",
+    "leader_rssi",
+    "relay_node",
+    "frames",
+    "loss",
+    "last_seen_ms",
+)
+TIME_KEYS = "unix_s", "local", "age_s", "source", "node", "ahead_s", "is_needed"
+
+
+class FailedCheck(Problem):
+    """A problem that a check has found."""
+
+    check: str  # the name of its function in checks.py
 
 
 class Report(Findings):
-    """What `raftnow status --json` prints."""
+    """The result of `raftnow status`."""
 
     state: str  # HEALTHY, DEGRADED, DOWN or UNKNOWN
     leader: int | None
@@ -25,24 +86,37 @@ class Report(Findings):
     voters: int
     voters_reachable: int
     voters_following: int
-    may_fail: int  # This many nodes may fail, whichever they are.
+    fault_tolerance: int  # This many nodes may fail, whichever they are.
     # If their range lets fewer voters fail than their number suggests: some whose failure would be
     # too much.
-    bottleneck: list[int]
+    critical_voters: list[int]
     unchecked: list[int]  # These may be silent, and have given no proof.
-    next_voters: list[int]  # One of these learners is about to get a vote.
+    promotion_candidates: list[int]  # One of these learners is about to get a vote.
     nodes: list[Node]
     locks: dict[str, int]  # the id of each lock's holder
     ephemeral_keys: dict[str, int]  # the id of each key's owner
-    problems: list[Problem]
+    problems: list[FailedCheck]
 
 
 def to_json(report: Report) -> str:
-    """Return `report` as one line of JSON."""
-    nodes = []
-    for node in report["nodes"]:
-        fields = asdict(node) | {"flash": node.flash.as_json() if node.flash else None}
-        if node.last_seen_ms is None:
-            fields = {name: fields[name] for name in _FIELDS_OF_UNHEARD_NODE}
-        nodes.append(fields)
-    return json.dumps({**report, "nodes": nodes})
+    """Return `report` as one line of JSON, with the keys of docs/reference/status-json.md."""
+    values = _select(KEYS, report)
+    values["nodes"] = [_node_json(node) for node in report["nodes"]]
+    values["time"] = report["time"] and _select(TIME_KEYS, report["time"])
+    return json.dumps(values)
+
+
+def _node_json(node: Node) -> dict[str, object]:
+    fields = asdict(node) | {"flash": node.flash and node.flash._asdict()}
+    # The defaults of these fields would pass for measurements.
+    if node.last_seen_ms is None:
+        del fields["frames"]
+    if node.lowest_free_kb is None:
+        del fields["is_low_on_memory"]
+    if node.app_name is None:
+        del fields["app_number"], fields["flashed_digest"]
+    return _select(NODE_KEYS, fields)
+
+
+def _select(keys: Iterable[str], values: Mapping[str, object]) -> dict[str, object]:
+    return {key: values.get(key) for key in keys}

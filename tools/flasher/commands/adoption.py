@@ -175,7 +175,7 @@ def _ask_cluster(link: Link, cluster: ClusterConfig, boards: list[FoundBoard]) -
     ]
     cluster.nodes = [member.id for member in members]
     cluster.created_with = {"bytes_max": cluster.bytes_max, "planned_voters": 0}
-    lost += [problem["what"] for problem in settings.problems(cluster, reports)]
+    lost += [problem["message"] for problem in settings.problems(cluster, reports)]
     return [*lost, "your comments, fast_flash, and any file that was passed with --image"]
 
 

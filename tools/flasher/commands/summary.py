@@ -17,6 +17,7 @@ from raftnow.client.usb.port_record import Port
 from raftnow.firmware.config.collector import ACCESS_POINT
 from raftnow.raft.wire.message import VOTER
 from raftnow.tools.admin import Problem, roll_call, status
+from raftnow.tools.admin.roll_call import ProbeFailure
 from raftnow.tools.admin.upload import read_app_statuses
 from raftnow.tools.flasher.interfaces import Say, Usb
 from raftnow.tools.flasher.session import Session
@@ -105,7 +106,7 @@ def report(session: Session, outcome: Outcome, rebuild: str, say: Say) -> Verdic
     not_running = [
         node.id
         for node in nodes
-        if node.doubt in (roll_call.NOT_RUNNING, roll_call.RESTARTED)
+        if node.probe_failure in (ProbeFailure.APP_NOT_RUNNING, ProbeFailure.RESTARTED)
         if node.id not in cluster.sleepers
         if node.id in seen.apps and seen.apps[node.id].since_s < roll_call.RUN_S
     ]
@@ -131,7 +132,7 @@ def _describe_cluster(
     if health and health["state"] == status.UNKNOWN:
         say("The boards have started, but the state of the cluster is unknown.")
         link_problem, *problems = health["problems"]
-        say(f"! {link_problem['what']}: plug in another node, and run {command_line('status')}")
+        say(f"! {link_problem['message']}: plug in another node, and run {command_line('status')}")
         _report_problems(problems, say)
         if unheard:
             say(f"This host could not check {_labels(cluster, unheard)}.")
@@ -149,7 +150,8 @@ def _describe_cluster(
         # Unless this run has flashed every node, the others may simply be unplugged.
         return not (unheard or seen.erased) and ports.keys() != cluster.node_ids
 
-    say(f"The leader is {_labels(cluster, [health['leader']])}, as seen through {health['via']}.")
+    leader = _labels(cluster, [health["leader"]])
+    say(f"The leader is {leader}, as seen through {health['host_link']}.")
     say(_describe_fault_tolerance(cluster, health))
     _report_problems(health["problems"], say)
     if unheard:
@@ -165,7 +167,7 @@ def _describe_cluster(
 
 def _report_problems(problems: Iterable[Problem], say: Say) -> None:
     for problem in problems:
-        say(f"! {problem['what']}: {problem['do']}")
+        say(f"! {problem['message']}: {problem['hint']}")
 
 
 def _watch(cluster: ClusterConfig, voters: set[int]) -> _Seen:
@@ -181,7 +183,9 @@ def _watch(cluster: ClusterConfig, voters: set[int]) -> _Seen:
                 crashes = link.transport.crashes
             heard = set(link.client.nodes)
             # `status` has listened later, and also knows whom only the leader hears.
-            heard.update(node.id for node in (health["nodes"] if health else ()) if not node.silent)
+            heard.update(
+                node.id for node in (health["nodes"] if health else ()) if not node.unreachable
+            )
             return _Seen(heard, health, erased, apps, None, crashes)
     except LinkError as error:
         return _Seen(set(), None, set(), {}, error, crashes)
@@ -197,7 +201,7 @@ def _ask_for_apps(link: Link) -> dict[int, AppStatus]:
 def _is_in_doubt(node_id: int, seen: _Seen) -> bool:
     if seen.health is None:
         return True
-    return not any(node.id == node_id and not node.doubt for node in seen.health["nodes"])
+    return not any(node.id == node_id and not node.probe_failure for node in seen.health["nodes"])
 
 
 def _report_crashes(ports: Iterable[Port], others: list[Crash], say: Say) -> bool:
@@ -235,8 +239,8 @@ def _labels(cluster: ClusterConfig, nodes: Collection[int]) -> str:
 
 def _describe_fault_tolerance(cluster: ClusterConfig, health: status.Report) -> str:
     """Return a sentence on how many voters may fail."""
-    if health["may_fail"]:
-        return f"{health['may_fail']} of the {health['voters']} voters may fail."
+    if health["fault_tolerance"]:
+        return f"{health['fault_tolerance']} of the {health['voters']} voters may fail."
     possible_voters = len(cluster.node_ids) - len(cluster.sleepers)
     if possible_voters < 3:
         return "No voter may fail: surviving a failure takes three boards."

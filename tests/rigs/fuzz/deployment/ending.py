@@ -284,7 +284,7 @@ class Ending:
             self._world.run(self._world.random.randrange(2 * _STATUS_PAUSE_MS))
             if report := self._ask_status():
                 problems.extend(report["problems"])
-            return any("access rules" in problem["what"] for problem in problems)
+            return any("access rules" in problem["message"] for problem in problems)
 
         self._demand("a word from 'raftnow status' on the access rules", is_told, self._router_ms)
         self._note("the broker's access rules are corrected")
@@ -365,15 +365,15 @@ class Ending:
                 if not problems:
                     return
             # Stop retrying if `status` reports a bug, because waiting will not fix it.
-            if any("bug" in problem["do"] for problem in problems):
+            if any("bug" in problem["hint"] for problem in problems):
                 break
             self._world.run(_STATUS_PAUSE_MS)
-        facts = "; ".join(f"{problem['what']}: {problem['do']}" for problem in problems)
+        facts = "; ".join(f"{problem['message']}: {problem['hint']}" for problem in problems)
         raise self._world.violation("liveness", "'raftnow status' says: " + facts)
 
     def _is_excused(self, problem: Problem, report: status.Report) -> bool:
         """Return True if `raftnow status` may report this `problem` in a healthy deployment."""
-        what = problem["what"]
+        what = problem["message"]
         if "everything depends on it" in what:
             assert report["leader"] is not None
             return self._may_be_only_voter(self._world.nodes[report["leader"]])

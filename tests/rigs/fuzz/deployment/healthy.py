@@ -87,7 +87,7 @@ def write_survives_the_promised_failures(claim: Claim) -> None:
     """Cut the power of as many random nodes as may fail. They stay off, so this check is last."""
     world = claim.deployment.world
     nodes = claim.deployment.nodes()
-    victims = Random(f"{world.seed}/victims").sample(nodes, claim.report["may_fail"])
+    victims = Random(f"{world.seed}/victims").sample(nodes, claim.report["fault_tolerance"])
     claim.note(f"nodes {[node.id for node in victims]} lose power, as many as may fail")
     for node in victims:
         node.kill()
@@ -107,7 +107,7 @@ CHECKS = [command_reaches_the_store, free_lock_is_entered, write_survives_the_pr
 
 def _claims_to_work(report: Report) -> bool:
     """Return True if the cluster is healthy, apart from a full store, in which CHECKS work too."""
-    return all(problem["what"].startswith(STORE_IS_FULL) for problem in report["problems"])
+    return all(problem["message"].startswith(STORE_IS_FULL) for problem in report["problems"])
 
 
 def check_all(
