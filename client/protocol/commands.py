@@ -20,7 +20,7 @@ from raftnow.client.protocol.requests import (
     STATE_REJECTED,
     Command,
 )
-from raftnow.client.text.admin_names import ALL_RESULT_TEXTS, rejection_text
+from raftnow.client.text.admin_names import rejection_reason, result_reason
 from raftnow.client.text.node_names import check_node
 from raftnow.firmware.frame_types import ADMIN_REQUEST, FAULT
 from raftnow.firmware.node.admin import ADMIN_SET_TIME
@@ -209,9 +209,7 @@ class Commands:
         self._handshake_epochs.clear()
         for command in list(self._pending.values()):
             if command.is_admin_request:
-                command.reason = (
-                    "indeterminate: another client had our id, the answer may be meant for it"
-                )
+                command.reason = "another client had our id, the answer may be meant for it"
                 self._finish(command, STATE_INDETERMINATE, now_ms)
 
     def on_handshake(self, node: int, epoch: int, now_ms: int) -> None:
@@ -262,10 +260,10 @@ class Commands:
         elif message.code == NO_SESSION and _was_never_applied(command):
             self._resend_in_new_session(command, now_ms)
         elif message.code in (INDETERMINATE, NO_SESSION) or may_be_applied_elsewhere:
-            command.reason = ALL_RESULT_TEXTS[INDETERMINATE]
+            command.reason = result_reason(INDETERMINATE)
             self._finish(command, STATE_INDETERMINATE, now_ms)
         else:
-            command.reason = rejection_text(message.code)
+            command.reason = rejection_reason(message.code)
             self._finish(command, STATE_REJECTED, now_ms)
 
     def _resend_in_new_session(self, command: Command, now_ms: int) -> None:
@@ -425,16 +423,14 @@ class Commands:
         else:
             may_be_accepted = command.session != 0
         if not may_be_accepted:
-            command.reason = f"rejected: {cause} within {seconds} s, nothing was changed"
+            command.reason = f"{cause} within {seconds} s"
             self._finish(command, STATE_REJECTED, now_ms)
             return
 
-        command.reason = (
-            f"indeterminate: {cause} within {seconds} s; the change may still be committed"
-        )
+        command.reason = f"{cause} within {seconds} s; the change may still be committed"
         if command.log_index:
             command.reason = (
-                f"indeterminate: in the leader's log as entry {command.log_index},"
+                f"in the leader's log as entry {command.log_index},"
                 f" but not committed within {seconds} s; it may still be committed"
             )
         self._finish(command, STATE_INDETERMINATE, now_ms)

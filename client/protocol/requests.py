@@ -47,7 +47,7 @@ class Command:
     log_index: int = 0
     log_term: int = 0
     elapsed_ms: int = 0
-    reason: str = ""
+    reason: str = ""  # why it was rejected, or is indeterminate
     due_ms: int = 0
     operation: int = 0
     # The payload of a FAULT; `operation` is then the fault's kind
@@ -105,16 +105,19 @@ class Command:
             return f"in the leader's log as entry {self.log_index} of term {self.log_term}"
 
         # The command has finished, so describe its result.
+        failure = f"{self.state}: {self.reason}"
+        if self.fault is not None and self.state == DONE:
+            return f"{self.label}: done"
         if self.fault is not None:
-            result = "done" if self.state == DONE else self.reason
-            return f"{self.label}: {result}"
+            return f"{self.label}: {failure if self.code else self.reason}"
         if self.state == DONE and self.operation == ADMIN_SET_TIME:
             return f"{self.label} has it, and passes it on"
         if self.state == DONE and self.operation:  # any other admin request
             return f"{self.label} begins to {ADMIN_TEXTS[self.operation]}"
         if self.state == DONE:  # a write
             return f"committed as entry {self.log_index} in {self.elapsed_ms} ms"
-        return self.reason  # It was rejected, or is indeterminate.
+        is_unanswered = self.state == STATE_REJECTED and not self.code
+        return f"{failure}, nothing was changed" if is_unanswered else failure
 
 
 class LogPiece(NamedTuple):

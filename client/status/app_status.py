@@ -17,7 +17,6 @@ from raftnow.firmware.frame_types import APP_CHUNK_MAX
 from raftnow.firmware.node.metadata import BUNDLE_MASK, ON_TRIAL
 
 TEST_APP = "raftnow_selftest.py"
-IN_TEST = "runs the self-test instead of its app"
 # The warning of firmware.apps.runner.Runner.note_blocking.
 _BLOCKING = re.compile(r" blocked this node for \d+ ms: ")
 
@@ -118,14 +117,18 @@ class AppStatus:
         return app_label(self.name, self.running_app)
 
     @property
+    def is_self_test(self) -> bool:
+        return self.name == TEST_APP
+
+    @property
     def has_previous_app(self) -> bool:
         return self.before != self.desired_app
 
     @property
     def app_error(self) -> str:
         """The error to show to the user; empty if there is none."""
-        if self.name == TEST_APP:
-            return IN_TEST
+        if self.is_self_test:
+            return "runs the self-test instead of its app"
         if self.desired_app and self.running_app != self.desired_app and not self.error:
             return "does not run the cluster's app, which it has not received yet"
         if not self.failed:

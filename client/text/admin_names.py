@@ -82,9 +82,14 @@ ALL_RESULT_TEXTS = RESULT_TEXTS | {
 }
 
 
-def rejection_text(code: int) -> str:
+def result_reason(code: int) -> str:
+    """Return the text of the result `code`, without the state with which a board begins it."""
+    return ALL_RESULT_TEXTS.get(code, f"code {code}").split(": ", 1)[-1]
+
+
+def rejection_reason(code: int) -> str:
     """Return why a request was rejected with the result `code`, and what to do."""
-    text = ALL_RESULT_TEXTS.get(code, f"rejected: code {code}")
+    text = result_reason(code)
     if code == admin.MAY_NOT_VOTE:
         return (
             f"{text}: switch it on, or correct the cluster file and run"

@@ -152,7 +152,7 @@ def test_without_a_quorum_only_a_stale_read_succeeds(demo):
         assert await cluster.get(2, stale=True) == 0
         with pytest.raises(raftnow.Unavailable, match="no quorum"):
             await cluster.get(2)
-        with pytest.raises(raftnow.Unavailable, match="nothing was changed"):
+        with pytest.raises(raftnow.Unavailable, match="there was no leader"):
             await cluster.set(2, 1)
 
     run(script, timeout=2)

@@ -5,24 +5,24 @@ from collections.abc import Mapping
 from raftnow.client.protocol.simulated import Part
 from raftnow.firmware.api import errors
 from raftnow.firmware.apps.run import Run
-from raftnow.host_ui.model.state.report import NOT_SAVED, UNKNOWN, WAITING
+from raftnow.host_ui.model.state.report import WriteState
 from raftnow.tools.board_sim.app_node import CLICK_MS, AppNode
 from raftnow.tools.sim.node import describe_error
 from raftnow.tools.sim.timing.model import Timing
 from raftnow.tools.sim.world import World
 
 
-def _failure_of(code: int) -> str:
+def _failure_of(code: int) -> WriteState | None:
     """Return what a board shows after a write with the result `code`."""
     try:
         errors.raise_unless_committed(code)
     except (errors.Unavailable, errors.StoreFull):
-        return NOT_SAVED
+        return WriteState.NOT_SAVED
     except errors.Indeterminate:
-        return UNKNOWN
+        return WriteState.UNKNOWN
     except errors.Error:
         pass  # The write had a condition that did not hold, which the app expects.
-    return ""
+    return None
 
 
 class DemoNode(AppNode):
@@ -38,7 +38,7 @@ class DemoNode(AppNode):
         # if a newer input has replaced the token.
         self._input_tokens: dict[int, object] = {}
         self._waiting_writes: set[object] = set()
-        self._write_failure = ""
+        self._write_failure: WriteState | None = None
         self.platform.on_start = self._watch_writes
 
     def fail(self, error: BaseException) -> None:
@@ -81,15 +81,15 @@ class DemoNode(AppNode):
         return self.platform.parts() if self.has_power else []
 
     @property
-    def write_state(self) -> str:
+    def write_state(self) -> WriteState | None:
         """What has become of the app's writes, as in `Hardware.write`."""
-        return WAITING if self._waiting_writes else self._write_failure
+        return WriteState.WAITING if self._waiting_writes else self._write_failure
 
     def _watch_writes(self, run: Run) -> None:
         """Keep `write_state` up to date for a new run of the app."""
         call = run.backend.call
         waiting = self._waiting_writes = set()
-        self._write_failure = ""
+        self._write_failure = None
 
         async def watched_call(command: bytes | None) -> tuple[int, int]:
             if command is None:  # a read
@@ -108,7 +108,7 @@ class DemoNode(AppNode):
     def halt(self) -> None:
         super().halt()
         self._waiting_writes = set()
-        self._write_failure = ""
+        self._write_failure = None
 
     def operate(self, pin: int, value: float) -> None:
         """Press a button (1), release it (0), or move a slider."""

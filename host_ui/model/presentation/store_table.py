@@ -31,6 +31,7 @@ class Cell(NamedTuple):
     tip: str = ""
     colour: str = "text"
     ground: str = "panel"
+    short_text: str = ""  # for a column header that has no room for `text`
 
 
 class Line(NamedTuple):
@@ -57,8 +58,9 @@ def node_heads(scene: Scene) -> list[Cell]:
     is_narrow = len(scene.nodes) > WIDE_COLUMNS_MAX
     heads = []
     for node in scene.nodes.values():
-        text = node.title.removeprefix("node ") if is_narrow else node.title
-        heads.append(Cell(text, f"{node.title}: {node.word}", head_colour(node)))
+        text = node.short_title if is_narrow else node.title
+        tip = f"{node.title}: {node.word}"
+        heads.append(Cell(text, tip, head_colour(node), short_text=node.short_title))
     return heads
 
 

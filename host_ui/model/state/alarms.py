@@ -1,47 +1,57 @@
 """Raft's safety invariants, and alarms: pairs of frames that together prove a violation."""
 
 from dataclasses import dataclass
+from enum import StrEnum
+from typing import NamedTuple
 
 from raftnow.client.text.names import TYPE_NAMES
 
-ELECTION = "election safety"
-VOTES = "one vote per term"
-APPEND_ONLY = "leader append-only"
-MATCHING = "log matching"
-COMMIT_RULE = "commit rule"
-COMPLETENESS = "leader completeness"
-STATE_MACHINE_SAFETY = "state machine safety"
-MONOTONICITY = "monotonicity"
-READS = "linearizable reads"
-DURABILITY = "durability"
-PROPERTIES = {
+
+class Invariant(StrEnum):
+    """What both the checker of frames and the simulator check."""
+
+    ELECTION_SAFETY = "election safety"
+    ONE_VOTE_PER_TERM = "one vote per term"
+    LEADER_APPEND_ONLY = "leader append-only"
+    LOG_MATCHING = "log matching"
+    COMMIT_RULE = "commit rule"
+    LEADER_COMPLETENESS = "leader completeness"
+    STATE_MACHINE_SAFETY = "state machine safety"
+    MONOTONICITY = "monotonicity"
+    LINEARIZABLE_READS = "linearizable reads"
+    DURABILITY = "durability"
+
+
+PROPERTIES: dict[str, str] = {
     # §5.2 of the Raft paper
-    ELECTION: "each term has at most one leader",
-    VOTES: "a node votes for only one candidate in a term, even if it restarts",
+    Invariant.ELECTION_SAFETY: "each term has at most one leader",
+    Invariant.ONE_VOTE_PER_TERM: (
+        "a node votes for only one candidate in a term, even if it restarts"
+    ),
     # §5.3
-    APPEND_ONLY: "a leader never changes or deletes entries in its log",
-    MATCHING: "an entry with the same index and term is the same on all nodes",
+    Invariant.LEADER_APPEND_ONLY: "a leader never changes or deletes entries in its log",
+    Invariant.LOG_MATCHING: "an entry with the same index and term is the same on all nodes",
     # §5.4
-    COMMIT_RULE: "a leader counts copies only for entries of its own term",
-    COMPLETENESS: "every later leader has all committed entries",
-    STATE_MACHINE_SAFETY: "all nodes apply the same entry at the same index",
-    MONOTONICITY: "the term of a node never goes down",
+    Invariant.COMMIT_RULE: "a leader counts copies only for entries of its own term",
+    Invariant.LEADER_COMPLETENESS: "every later leader has all committed entries",
+    Invariant.STATE_MACHINE_SAFETY: "all nodes apply the same entry at the same index",
+    Invariant.MONOTONICITY: "the term of a node never goes down",
     # §8
-    READS: "a read shows every change that was confirmed before",
-    DURABILITY: "a confirmed change is never lost",
+    Invariant.LINEARIZABLE_READS: "a read shows every change that was confirmed before",
+    Invariant.DURABILITY: "a confirmed change is never lost",
 }
 # An invariant counts as examined once the frames have shown this.
 EVIDENCE = {
-    ELECTION: "two frames from a leader",
-    VOTES: "a vote in an election",
-    APPEND_ONLY: "a leader that names an entry twice",
-    MATCHING: "an entry that is sent twice",
-    COMMIT_RULE: "a new commit",
-    COMPLETENESS: "a commit, and each later leader's first entry",
-    STATE_MACHINE_SAFETY: "two nodes at the same index",
-    MONOTONICITY: "two frames from a node",
-    READS: "a client's write, and then a read",
-    DURABILITY: "a client's write, and each later leader's first entry",
+    Invariant.ELECTION_SAFETY: "two frames from a leader",
+    Invariant.ONE_VOTE_PER_TERM: "a vote in an election",
+    Invariant.LEADER_APPEND_ONLY: "a leader that names an entry twice",
+    Invariant.LOG_MATCHING: "an entry that is sent twice",
+    Invariant.COMMIT_RULE: "a new commit",
+    Invariant.LEADER_COMPLETENESS: "a commit, and each later leader's first entry",
+    Invariant.STATE_MACHINE_SAFETY: "two nodes at the same index",
+    Invariant.MONOTONICITY: "two frames from a node",
+    Invariant.LINEARIZABLE_READS: "a client's write, and then a read",
+    Invariant.DURABILITY: "a client's write, and each later leader's first entry",
 }
 
 
@@ -87,14 +97,25 @@ class Alarm:
 
     Attributes:
         at_ms: The time of the frame that revealed it.
-        property: The invariant, one of PROPERTIES.
+        property: The invariant.
         text: A description for the user.
         one: The earlier claim.
         other: The later claim.
     """
 
     at_ms: int
-    property: str
+    property: Invariant
     text: str
     one: Claim
     other: Claim
+
+
+class Violation(NamedTuple):
+    """What a simulator's checker has found. `name` is an Invariant, or that of another check."""
+
+    name: str
+    facts: str
+
+    @property
+    def text(self) -> str:
+        return f"{self.name.title()}: {self.facts}"

@@ -5,7 +5,8 @@ from dataclasses import replace
 from raftnow.host_ui.model.state.events import ELECTION, REJECTION
 from raftnow.host_ui.model.state.model import Model
 from raftnow.host_ui.model.state.node_state import NodeState
-from raftnow.host_ui.model.state.report import NEWER_LOG, PRE_VOTES, Verdict
+from raftnow.host_ui.model.state.report import Reason, Request, Verdict
+from raftnow.host_ui.model.state.report_texts import REQUEST_TEXTS, reason_text
 
 _REPEAT_MS = 400  # A sender repeats its request within this time.
 
@@ -21,11 +22,12 @@ def apply_verdict(model: Model, verdict: Verdict) -> None:
         return
 
     sender = model.label(verdict.sender)
-    if verdict.why:
-        text = f"{node.label} rejects {verdict.request} of {sender}: “{verdict.why}”"
+    if verdict.reason:
+        request = REQUEST_TEXTS[verdict.request]
+        text = f"{node.label} rejects {request} of {sender}: “{reason_text(verdict)}”"
         model.add_event(now_ms, REJECTION, node.node_id, text)
         note_split_vote(model, now_ms)
-    elif verdict.request == PRE_VOTES:
+    elif verdict.request == Request.PRE_VOTE:
         # Its reply may never be sent: that of the next request can take its time slot.
         model.add_event(now_ms, ELECTION, node.node_id, f"{node.label} would vote for {sender}")
 
@@ -49,7 +51,8 @@ def _may_vote_for(voter: NodeState, candidate: NodeState) -> bool:
     if voter.term == candidate.term and voter.vote:
         return voter.vote == candidate.node_id
     verdict = voter.verdicts.get(candidate.node_id)
-    is_ruled_out = verdict and (verdict.term, verdict.why) == (candidate.term, NEWER_LOG)
+    # This reason holds for the rest of the election.
+    is_ruled_out = verdict and (verdict.term, verdict.reason) == (candidate.term, Reason.NEWER_LOG)
     return not (voter.silent or is_ruled_out)
 
 

@@ -15,13 +15,13 @@ from raftnow.host_ui.model.state.model import Model
 from raftnow.host_ui.model.state.node_state import NodeState
 from raftnow.host_ui.model.state.refusals import find_refusals
 from raftnow.host_ui.model.state.report import (
-    NOT_SAVED,
-    UNKNOWN,
     Hardware,
     Known,
     Loss,
     Report,
+    WriteState,
 )
+from raftnow.host_ui.model.state.report_texts import WRITE_TEXTS
 from raftnow.host_ui.model.state.transitions import (
     ENTRIES_MAX,
     note_rollback,
@@ -120,8 +120,8 @@ def apply_hardware(model: Model, hardware: Hardware) -> None:
     node.name = hardware.name
     if hardware.write != before.write:
         node.write_ms = now_ms
-        if hardware.write in (NOT_SAVED, UNKNOWN):
-            text = f"a write of {node.label} has failed: {hardware.write}"
+        if hardware.write and hardware.write != WriteState.WAITING:
+            text = f"a write of {node.label} has failed: {WRITE_TEXTS[hardware.write]}"
             model.add_event(now_ms, FAILURE, node.node_id, text)
     if hardware.has_power != before.has_power:
         kind, state = (BACK, "on") if hardware.has_power else (FAULT, "off")

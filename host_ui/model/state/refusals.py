@@ -6,9 +6,9 @@ stores to the earlier one, and trusts the results only if it arrives at the late
 
 from dataclasses import replace
 
+from raftnow.client.text.admin_names import result_reason
 from raftnow.client.text.store_text import commands_of
 from raftnow.firmware.store.kvstore import BYTES_MAX, KeyValueStore
-from raftnow.firmware.store.results import RESULT_TEXTS
 from raftnow.host_ui.model.state.entry_labels import written_text
 from raftnow.host_ui.model.state.events import REFUSAL
 from raftnow.host_ui.model.state.model import Model
@@ -64,6 +64,6 @@ def _replay(
             return {}
         codes = [store.apply(command) for command in commands_of(*entry)]
         # An entry is shown by its first command.
-        why = RESULT_TEXTS[codes[0]].removeprefix("rejected: ") if codes else ""
+        why = result_reason(codes[0]) if codes else ""
         results[index] = written_text(*entry), "" if codes[:1] == [COMMITTED] else why
     return results if store.snapshot() == after.snapshot else {}

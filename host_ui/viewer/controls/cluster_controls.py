@@ -7,7 +7,7 @@ from PyQt6.QtCore import QPoint
 
 from raftnow.client.protocol.simulated import first_button
 from raftnow.host_ui.model.presentation.player import Player
-from raftnow.host_ui.viewer.controls.faults import IN_THE_PAST, FaultBanner
+from raftnow.host_ui.viewer.controls.faults import FaultBanner
 from raftnow.host_ui.viewer.source.feed import Feed
 from raftnow.host_ui.viewer.stage.topology import TopologyView
 from raftnow.host_ui.viewer.widgets.actions import Actions
@@ -27,6 +27,7 @@ class ClusterControls:
         faults: Injects faults.
         actions: The window's actions.
         show_error: Displays an error message.
+        on_edit_in_past: Tells the user that the past cannot be changed.
     """
 
     def __init__(
@@ -37,12 +38,14 @@ class ClusterControls:
         faults: FaultBanner,
         actions: Actions,
         show_error: Callable[[str], None],
+        on_edit_in_past: Callable[[], None],
     ) -> None:
         self._feed = feed
         self._player = player
         self._topology = topology
         self._faults = faults
         self._show_error = show_error
+        self._on_edit_in_past = on_edit_in_past
         self._pressed: tuple[int, int] | None = None  # node and pin
 
         # Build the Node menu. A replay has no feed, so its actions are disabled.
@@ -76,7 +79,7 @@ class ClusterControls:
     def _open_menu(self, where: QPoint | None = None) -> None:
         """Open the Node menu at `where`, or in the middle of the view. The view must be live."""
         if not self._player.live:
-            self._show_error(IN_THE_PAST if self._feed else _IS_A_RECORDING)
+            self._refuse_edit()
         else:
             middle = self._topology.mapToGlobal(self._topology.rect().center())
             self._menu.popup(where or middle)
@@ -90,7 +93,13 @@ class ClusterControls:
             self._feed.simulated.set_input(node, pin, value)
         elif value:
             self._topology.parts.release()  # The message takes the mouse away.
-            self._show_error(IN_THE_PAST if self._feed else _IS_A_RECORDING)
+            self._refuse_edit()
+
+    def _refuse_edit(self) -> None:
+        if self._feed is None:
+            self._show_error(_IS_A_RECORDING)
+        else:
+            self._on_edit_in_past()
 
     def _set_time(self) -> None:
         """Give the cluster this host's time of day. The result appears among the events."""

@@ -39,7 +39,10 @@ from raftnow.host_ui.viewer.widgets.banner import Banner
 from raftnow.host_ui.viewer.widgets.qt import not_null
 
 HELP = "Select a fault. You can edit it below, for example: mute 3 30% for 10 s"
-IN_THE_PAST = "The past cannot be changed: press End to return to now, and try again."
+
+
+class _InThePast(FaultError):
+    """The view shows an earlier moment, or a recording."""
 
 
 class FaultBanner(Banner):
@@ -50,6 +53,7 @@ class FaultBanner(Banner):
         player: Plays the cluster's history.
         topology: Tells which node is selected, and which ones are gone.
         show_error: Displays an error message.
+        on_edit_in_past: Tells the user that the past cannot be changed.
     """
 
     def __init__(
@@ -58,6 +62,7 @@ class FaultBanner(Banner):
         player: Player,
         topology: TopologyView,
         show_error: Callable[[str], None],
+        on_edit_in_past: Callable[[], None],
     ) -> None:
         super().__init__("fault", {"End all faults": self.heal})
         self._feed = feed
@@ -65,6 +70,7 @@ class FaultBanner(Banner):
         self._model = player.history.model
         self._topology = topology
         self._show_error = show_error
+        self._on_edit_in_past = on_edit_in_past
         self.links = QMenu("Cut its link to", self)
 
     def refresh(self) -> None:
@@ -132,6 +138,8 @@ class FaultBanner(Banner):
         """Inject a fault, and show any error in a dialog. `words` is in command-line syntax."""
         try:
             self._inject_or_raise(words)
+        except _InThePast:
+            self._on_edit_in_past()
         except FaultError as error:
             self._show_error(str(error))
 
@@ -139,7 +147,7 @@ class FaultBanner(Banner):
         """Inject a fault, after confirmation if the boards are real. Raises FaultError."""
         feed = self._feed
         if feed is None or not self._player.live:
-            raise FaultError(IN_THE_PAST)
+            raise _InThePast
         fault = parse(words, feed.link.client.names)
 
         if fault.needs_consent and not (feed.may_inject or feed.simulated):

@@ -32,11 +32,13 @@ class ViolationBanner(Banner):
 
     def refresh(self) -> None:
         violation = self._player.model.violation
-        name, _, _ = violation.partition(":")
-        text = f"<b>{escape(violation)}.</b>" if violation else ""
-        if guarantee := PROPERTIES.get(name.lower()):
-            text += f"<br>Raft guarantees that {guarantee}."
-        if violation and (rules := unsafe_rules(self._player.model.used_rules)):
+        if violation is None:
+            self.show_text("")
+            return
+        text = f"<b>{escape(violation.text)}.</b>"
+        if violation.name in PROPERTIES:
+            text += f"<br>Raft guarantees that {PROPERTIES[violation.name]}."
+        if rules := unsafe_rules(self._player.model.used_rules):
             titles = " and ".join(f"<i>{rule.title}</i> ({rule.source})" for rule in rules)
             text += f"<br>Unsafe in this game: {titles}."
         self.show_text(text)

@@ -6,7 +6,6 @@ from raftnow.host_ui.model.presentation.player import Player
 from raftnow.host_ui.model.presentation.scene import GONE, UNKNOWN, SceneNode
 from raftnow.host_ui.model.state.events import Event
 from raftnow.host_ui.viewer.controls.demo_panels import DemoBanner
-from raftnow.host_ui.viewer.controls.faults import IN_THE_PAST
 from raftnow.host_ui.viewer.panels.empty_store import ADD
 from raftnow.host_ui.viewer.panels.panels import Panels
 from raftnow.host_ui.viewer.stage.topology import TopologyView
@@ -23,7 +22,7 @@ class Navigation:
         panels: The panels.
         actions: The window's actions, with "details". The keys that navigate are added to them.
         demo: The demo's banner, or None.
-        show_error: Displays an error message.
+        on_edit_in_past: Tells the user that the past cannot be changed.
     """
 
     def __init__(
@@ -33,13 +32,13 @@ class Navigation:
         panels: Panels,
         actions: Actions,
         demo: DemoBanner | None,
-        show_error: Callable[[str], None],
+        on_edit_in_past: Callable[[], None],
     ) -> None:
         self._player = player
         self._topology = topology
         self._panels = panels
         self._details = actions.by_name["details"]
-        self._show_error = show_error
+        self._on_edit_in_past = on_edit_in_past
 
         write = Row("write", VIEW, "&Change the store", "W", self._open_form)
         actions.add([write], is_enabled=panels.form is not None)
@@ -80,7 +79,7 @@ class Navigation:
         """Give the form the focus."""
         form = self._panels.form
         if not self._player.live:
-            self._show_error(IN_THE_PAST)
+            self._on_edit_in_past()
         elif form is not None:
             self._panels.show("store")
             field = form.value if form.key.text() else form.key

@@ -1,8 +1,8 @@
 """Feeds recorded items to a model or to a live history."""
 
-from raftnow.host_ui.model.history.recording import Note
 from raftnow.host_ui.model.history.timeline import Live, apply
 from raftnow.host_ui.model.state.model import Model
+from raftnow.host_ui.model.state.notes import Note
 from tests.support.random_recording import CLUSTER
 
 
@@ -18,7 +18,7 @@ def play(live, items):
     """Feed `items` to `live`."""
     for item in items:
         if isinstance(item, Note):
-            live.note(item.at_ms, item.node, item.text)
+            live.add(item)
         else:
             live.take([item])
 

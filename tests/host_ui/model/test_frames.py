@@ -8,8 +8,9 @@ from raftnow.client.text.names import TYPE_NAMES
 from raftnow.firmware.frame_types import FIELDS, HELLO
 from raftnow.host_ui.model.history import frames
 from raftnow.host_ui.model.history.filter import Filter, FilterError
-from raftnow.host_ui.model.history.recording import Note, pack
+from raftnow.host_ui.model.history.recording import pack
 from raftnow.host_ui.model.history.timeline import Live
+from raftnow.host_ui.model.state.notes import Note
 from raftnow.raft.wire.message import ACK, APPEND, VOTE
 from tests.host_ui.model.playback import play
 from tests.support.portable.network import make_message

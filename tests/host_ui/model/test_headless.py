@@ -7,7 +7,7 @@ import pytest
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.host_ui.model.history.timeline import load_history
 from raftnow.host_ui.model.history.watch import POLL_S, Watch
-from raftnow.host_ui.model.state import trace_checker
+from raftnow.host_ui.model.state.alarms import Invariant
 from tests.support.broken import inject
 from tests.support.cli import output_of
 from tests.support.demo_cluster import DemoCluster
@@ -40,8 +40,8 @@ def forget_the_vote(demo, watching, monkeypatch):
 @pytest.mark.parametrize(
     ("misbehave", "invariant"),
     [
-        (store_a_wrong_value, trace_checker.STATE_MACHINE_SAFETY),
-        (forget_the_vote, trace_checker.VOTES),
+        (store_a_wrong_value, Invariant.STATE_MACHINE_SAFETY),
+        (forget_the_vote, Invariant.ONE_VOTE_PER_TERM),
     ],
 )
 def test_bug_is_detected_live_and_in_the_recording(misbehave, invariant, tmp_path, monkeypatch):

@@ -8,7 +8,7 @@ from raftnow.host_ui.model.history import marks
 from raftnow.host_ui.model.presentation.pacing import Pacing
 from raftnow.host_ui.model.presentation.player import Moment
 from raftnow.host_ui.model.presentation.scene import scene_of
-from raftnow.host_ui.model.state.model import FAULT_NOTE
+from raftnow.host_ui.model.state.notes import fault_note
 from raftnow.host_ui.model.state.report import Hardware
 from raftnow.raft.wire.message import (
     ACK,
@@ -97,16 +97,16 @@ def test_ack_is_notable_even_if_its_sender_has_already_told_a_client_of_the_comm
     [("deafen 2", {2}), ("cut 1 to 3", {3}), ("cut 3 to 1", set()), ("deafen 2 30%", set())],
 )
 def test_mark_is_lost_for_a_node_that_a_fault_makes_drop_it(source, fault, missed):
-    source.live.note(source.now_ms, None, FAULT_NOTE + fault)
+    source.live.add(fault_note(source.now_ms, fault))
     source.append(1, entries=LAMP_ON)
-    source.live.note(source.now_ms, None, FAULT_NOTE + "heal")
+    source.live.add(fault_note(source.now_ms, "heal"))
     source.append(1, entries=LAMP_ON)
 
     assert [set(mark.lost_ms) for mark in drawn(source)] == [missed, set()]
 
 
 def test_deaf_node_receives_again_after_a_power_cut(source):
-    source.live.note(source.now_ms, None, FAULT_NOTE + "deafen 2")
+    source.live.add(fault_note(source.now_ms, "deafen 2"))
     for has_power in (True, False, True):
         source.live.report(Hardware(source.now_ms, 2, [], has_power=has_power))
 
@@ -117,7 +117,7 @@ def test_deaf_node_receives_again_after_a_power_cut(source):
 
 def test_ack_that_is_cut_off_is_drawn_as_lost_while_the_playhead_waits_at_an_earlier_one(source):
     source.append(1, entries=LAMP_ON)
-    source.live.note(source.now_ms, None, FAULT_NOTE + "cut 3 to 1")
+    source.live.add(fault_note(source.now_ms, "cut 3 to 1"))
     for follower in 2, 3:
         source.now_ms += 2
         source.says(follower, ACK, dst=1, flags=SUCCESS, index=1)

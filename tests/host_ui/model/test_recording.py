@@ -13,7 +13,6 @@ from raftnow.firmware.auth import cluster_hash
 from raftnow.firmware.frame_types import FIELDS
 from raftnow.host_ui.model.history import timeline
 from raftnow.host_ui.model.history.recording import (
-    Note,
     Recording,
     RecordingError,
     RecordingWriter,
@@ -23,6 +22,7 @@ from raftnow.host_ui.model.history.recording import (
 )
 from raftnow.host_ui.model.history.timeline import Cursor, Live, apply, load_history
 from raftnow.host_ui.model.state.model import Model
+from raftnow.host_ui.model.state.notes import Note
 from raftnow.host_ui.watch import watch
 from raftnow.raft.wire.framing import HEADER_FIELDS
 from tests.host_ui.model.playback import live_after, model_after, play
@@ -159,7 +159,7 @@ def test_arbitrary_line_content_does_not_crash(valid_line, name, value):
         (b"", "is not a recording of raftnow"),
         (b"\x7fELF" + bytes(90), "is not a recording of raftnow"),
         (b"[" * 5000, "is not a recording of raftnow"),
-        (b'{"raftnow":"recording 1"}\n', "is a recording 1, and this raftnow reads a recording 5"),
+        (b'{"raftnow":"recording 1"}\n', "is a recording 1, and this raftnow reads a recording 6"),
         (HEADER.replace(b"77", b"1e999"), "first line of .* is damaged"),
         (None, "No such file"),
     ],

@@ -6,8 +6,9 @@ from raftnow.client.protocol.simulated import Part
 from raftnow.host_ui.model.presentation.log_table import log_table
 from raftnow.host_ui.model.presentation.player import Moment
 from raftnow.host_ui.model.presentation.scene import label_of, scene_of
-from raftnow.host_ui.model.state.model import FAULT_NOTE, Model
+from raftnow.host_ui.model.state.model import Model
 from raftnow.host_ui.model.state.node_state import NodeState
+from raftnow.host_ui.model.state.notes import fault_note
 from raftnow.raft.wire.message import CANDIDATE, FOLLOWER, LEADER, PRE_CANDIDATE
 from tests.support.free_play import play, play_on
 
@@ -34,7 +35,7 @@ def test_group_title_counts_live_voters(is_dead, title):
     """Three of five nodes are not a majority if only one of them is a voter."""
     model = Model(nodes={n: NodeState(n, 0, votes=n < 4, role=FOLLOWER) for n in range(1, 6)})
     model.nodes[3].silent = is_dead
-    model.note(0, None, FAULT_NOTE + "partition 1 4 5 / 2 3")
+    model.note(fault_note(0, "partition 1 4 5 / 2 3"))
 
     assert scene(model).titles == [("1 of 3 voters", "bad"), title]
 

@@ -7,8 +7,8 @@ from raftnow.firmware.auth import FrameSealer, cluster_hash
 from raftnow.firmware.frame_types import POLL, STATUS, new_codec
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.host_ui.model.history.timeline import Live
-from raftnow.host_ui.model.state import trace_checker
-from raftnow.host_ui.model.state.alarms import PROPERTIES
+from raftnow.host_ui.model.state.alarms import PROPERTIES, Invariant
+from raftnow.host_ui.model.state.notes import NoteKind
 from raftnow.host_ui.model.state.trace_checker import TraceChecker
 from raftnow.raft.wire.message import (
     CATCH_UP,
@@ -54,17 +54,17 @@ OTHER = (3, COMMAND, b"set it to 2")
 # previous index, previous term, entries and commit index.
 CASES = {
     "two leaders": (
-        trace_checker.ELECTION,
+        Invariant.ELECTION_SAFETY,
         [append_frame(1, 3), append_frame(2, 3)],
         [append_frame(1, 3), append_frame(2, 4), append_frame(1, 3)],
     ),
     "a leader, according to its STATUS": (
-        trace_checker.ELECTION,
+        Invariant.ELECTION_SAFETY,
         [append_frame(1, 3), status(2, 3, role=LEADER)],
         [append_frame(1, 3), status(2, 3, role=FOLLOWER)],
     ),
     "two votes": (
-        trace_checker.VOTES,
+        Invariant.ONE_VOTE_PER_TERM,
         [votes(3, 3, 1), votes(3, 3, 2)],
         [
             votes(3, 3, 1),
@@ -77,27 +77,27 @@ CASES = {
         ],
     ),
     "a candidate also votes for another node": (
-        trace_checker.VOTES,
+        Invariant.ONE_VOTE_PER_TERM,
         [(3, VOTE_REQUEST, 3, {}), votes(3, 3, 1)],
         [(3, VOTE_REQUEST, 3, {"flags": PRE_VOTE}), votes(3, 3, 1)],
     ),
     "two votes, with a restart between them": (
-        trace_checker.VOTES,
+        Invariant.ONE_VOTE_PER_TERM,
         [votes(3, 3, 1), votes(3, 3, 2, boot=2)],
         [votes(3, 3, 1), votes(3, 4, 2, boot=2)],
     ),
     "a forgotten vote": (
-        trace_checker.VOTES,
+        Invariant.ONE_VOTE_PER_TERM,
         [votes(3, 3, 1), status(3, 3, vote=0, boot=2)],
         [votes(3, 3, 1, seq=9), status(3, 3, vote=0, seq=8), status(3, 3, vote=1, boot=2)],
     ),
     "a leader replaces its entry": (
-        trace_checker.APPEND_ONLY,
+        Invariant.LEADER_APPEND_ONLY,
         [append_frame(1, 3, 0, 0, [2]), append_frame(1, 3, 1, 3)],
         [append_frame(1, 3, 0, 0, [2]), append_frame(1, 3, 1, 2), append_frame(2, 4, 0, 0, [4])],
     ),
     "two entries of one term": (
-        trace_checker.MATCHING,
+        Invariant.LOG_MATCHING,
         [
             append_frame(1, 3, 4, 2, [SET]),
             (2, CATCH_UP, 4, {"prev_index": 4, "prev_term": 2, "entries": [OTHER]}),
@@ -108,7 +108,7 @@ CASES = {
         ],
     ),
     "the same entry after two different ones": (
-        trace_checker.MATCHING,
+        Invariant.LOG_MATCHING,
         [
             append_frame(1, 3, 4, 2, [SET]),
             (2, CATCH_UP, 4, {"prev_index": 4, "prev_term": 1, "entries": [SET]}),
@@ -119,17 +119,17 @@ CASES = {
         ],
     ),
     "an old entry is committed by counting copies": (
-        trace_checker.COMMIT_RULE,
+        Invariant.COMMIT_RULE,
         [append_frame(1, 4, 0, 0, [2, 3, 4], 1), append_frame(1, 4, 3, 4, commit=2)],
         [append_frame(1, 4, 0, 0, [2, 3, 4], 2), append_frame(1, 4, 3, 4, commit=3)],
     ),
     "a leader lacks a committed entry": (
-        trace_checker.COMPLETENESS,
+        Invariant.LEADER_COMPLETENESS,
         [append_frame(1, 3, 0, 0, [3, 3], 2), append_frame(2, 4, 0, 0, [3, 4])],
         [append_frame(1, 3, 0, 0, [3, 3], 1), append_frame(2, 4, 0, 0, [3, 4])],
     ),
     "a leader lacks entries that were committed before the recording": (
-        trace_checker.COMPLETENESS,
+        Invariant.LEADER_COMPLETENESS,
         [append_frame(1, 3, 7, 3, commit=7), append_frame(2, 4, 2, 3, [4, 4])],
         [
             append_frame(1, 3, 7, 3, commit=7),
@@ -139,17 +139,17 @@ CASES = {
         ],
     ),
     "a leader lacks entries that a follower has committed": (
-        trace_checker.COMPLETENESS,
+        Invariant.LEADER_COMPLETENESS,
         [status(1, 3, 7), append_frame(2, 4, 7, 4)],
         [status(1, 4, 7), append_frame(2, 4, 7, 4)],
     ),
     "a leader reports too short a log": (
-        trace_checker.COMPLETENESS,
+        Invariant.LEADER_COMPLETENESS,
         [status(1, 3, 7), status(2, 4, role=LEADER, last_index=6)],
         [status(1, 3, 7), status(2, 4, role=LEADER, last_index=7)],
     ),
     "an old leader commits a replaced entry": (
-        trace_checker.STATE_MACHINE_SAFETY,
+        Invariant.STATE_MACHINE_SAFETY,
         [
             append_frame(1, 2, 0, 0, [2, 2]),
             append_frame(2, 3, 0, 0, [2, 3], 2),
@@ -162,12 +162,12 @@ CASES = {
         ],
     ),
     "two stores": (
-        trace_checker.STATE_MACHINE_SAFETY,
+        Invariant.STATE_MACHINE_SAFETY,
         [digest_ack(1, 3, 8, 5), digest_ack(2, 3, 8, 6)],
         [digest_ack(1, 3, 8, 5), digest_ack(2, 3, 9, 6), digest_ack(2, 3, 9, 6)],
     ),
     "a term decreases": (
-        trace_checker.MONOTONICITY,
+        Invariant.MONOTONICITY,
         [digest_ack(1, 3, 0, 0), digest_ack(1, 2, 0, 0, boot=2)],
         [
             digest_ack(1, 3, 0, 0, seq=9),
@@ -176,12 +176,12 @@ CASES = {
         ],
     ),
     "an old read": (
-        trace_checker.READS,
+        Invariant.LINEARIZABLE_READS,
         [CONFIRM, READ, status(2, 3, 4, request=7)],
         [READ, CONFIRM, READ, status(2, 3, 4, request=7), status(3, 3, 4, request=8)],
     ),
     "a confirmed entry is replaced": (
-        trace_checker.DURABILITY,
+        Invariant.DURABILITY,
         [append_frame(2, 4, 4, 3, [4], 5), CONFIRM],
         [append_frame(2, 4, 4, 3, [3, 4], 6), CONFIRM],
     ),
@@ -288,14 +288,14 @@ def test_leader_without_a_confirmed_write_violates_durability(prev_index, entry_
 
     checker, _ = check_frames(FrameSequence(frames).received)
 
-    assert set(checker.broken) == {trace_checker.COMPLETENESS, trace_checker.DURABILITY}
+    assert set(checker.broken) == {Invariant.LEADER_COMPLETENESS, Invariant.DURABILITY}
 
 
 def test_check_fails_a_game_that_the_simulator_has_stopped(tmp_path):
     player = play(
         "rules vote_blindly", "partition 5 | 1 2 3 4", "append 1 x=1", 100, "heal", "timeout 5", 200
     )
-    _, _, facts = player.model.violation.partition(": ")
+    facts = player.model.violation.facts
 
     result = check_history(player.history, tmp_path)
 
@@ -305,7 +305,7 @@ def test_check_fails_a_game_that_the_simulator_has_stopped(tmp_path):
 
 def test_check_names_a_violation_for_which_it_has_no_rule(tmp_path):
     player = play()
-    player.run.note("broken: No Node Fails: node 2 has crashed")
+    player.run.note("node 2 has crashed", NoteKind.VIOLATION, name="no node fails")
 
     result = check_history(player.history, tmp_path)
 
@@ -325,16 +325,20 @@ def test_check_names_the_lines_that_it_cannot_read(tmp_path):
 
 # For each invariant, frames of which only the last one puts it to the test.
 EXAMINATIONS = {
-    trace_checker.ELECTION: [append_frame(1, 3), append_frame(1, 3)],
-    trace_checker.VOTES: [append_frame(1, 3), append_frame(1, 3), votes(3, 4, 2)],
-    trace_checker.APPEND_ONLY: [append_frame(1, 3, 0, 0, [3]), append_frame(1, 3, 1, 3)],
-    trace_checker.MATCHING: [append_frame(1, 3, 4, 2, [SET]), append_frame(2, 4, 4, 2, [SET])],
-    trace_checker.COMMIT_RULE: [append_frame(1, 3, 1, 3), append_frame(1, 3, 1, 3, commit=1)],
-    trace_checker.COMPLETENESS: [CONFIRM, append_frame(2, 4, 9, 4), append_frame(2, 4, 5, 3, [4])],
-    trace_checker.STATE_MACHINE_SAFETY: [status(1, 3, 8), status(1, 3, 8), status(2, 3, 8)],
-    trace_checker.MONOTONICITY: [status(1, 3), status(2, 3), status(1, 3)],
-    trace_checker.READS: [CONFIRM, READ, status(2, 3, 5, request=7)],
-    trace_checker.DURABILITY: [CONFIRM, append_frame(2, 4, 5, 3, [4])],
+    Invariant.ELECTION_SAFETY: [append_frame(1, 3), append_frame(1, 3)],
+    Invariant.ONE_VOTE_PER_TERM: [append_frame(1, 3), append_frame(1, 3), votes(3, 4, 2)],
+    Invariant.LEADER_APPEND_ONLY: [append_frame(1, 3, 0, 0, [3]), append_frame(1, 3, 1, 3)],
+    Invariant.LOG_MATCHING: [append_frame(1, 3, 4, 2, [SET]), append_frame(2, 4, 4, 2, [SET])],
+    Invariant.COMMIT_RULE: [append_frame(1, 3, 1, 3), append_frame(1, 3, 1, 3, commit=1)],
+    Invariant.LEADER_COMPLETENESS: [
+        CONFIRM,
+        append_frame(2, 4, 9, 4),
+        append_frame(2, 4, 5, 3, [4]),
+    ],
+    Invariant.STATE_MACHINE_SAFETY: [status(1, 3, 8), status(1, 3, 8), status(2, 3, 8)],
+    Invariant.MONOTONICITY: [status(1, 3), status(2, 3), status(1, 3)],
+    Invariant.LINEARIZABLE_READS: [CONFIRM, READ, status(2, 3, 5, request=7)],
+    Invariant.DURABILITY: [CONFIRM, append_frame(2, 4, 5, 3, [4])],
 }
 
 
@@ -350,7 +354,7 @@ def test_only_an_examined_invariant_gets_a_tick(name, end, sign, tmp_path):
     assert f"{sign} {name} " in result.stdout
 
 
-@pytest.mark.parametrize("name", [trace_checker.COMPLETENESS, trace_checker.DURABILITY])
+@pytest.mark.parametrize("name", [Invariant.LEADER_COMPLETENESS, Invariant.DURABILITY])
 def test_tick_is_withdrawn_if_the_first_entry_of_a_later_leader_is_missed(name, tmp_path):
     live = Live(CLUSTER, 1000)
     live.take(FrameSequence([*EXAMINATIONS[name], append_frame(3, 5, 12, 5)]).received)
@@ -364,7 +368,7 @@ def test_write_that_an_old_leader_confirms_after_the_new_ones_first_entry_is_los
 
     checker, _ = check_frames(FrameSequence([append_frame(2, 4, 5, 3, [4]), late]).received)
 
-    assert checker.broken.keys() == {trace_checker.COMPLETENESS, trace_checker.DURABILITY}
+    assert checker.broken.keys() == {Invariant.LEADER_COMPLETENESS, Invariant.DURABILITY}
 
 
 def test_entries_that_contradict_each_other_are_shown_as_text():
@@ -378,6 +382,6 @@ def test_entries_that_contradict_each_other_are_shown_as_text():
 
     _, alarms = check_frames(FrameSequence(case).received)
 
-    alarm = next(alarm for alarm in alarms[-1] if alarm.property == trace_checker.MATCHING)
+    alarm = next(alarm for alarm in alarms[-1] if alarm.property == Invariant.LOG_MATCHING)
     assert 'set "lamp" to "on" (' in alarm.one.text
     assert 'to "off" (' in alarm.other.text

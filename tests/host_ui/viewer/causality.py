@@ -7,7 +7,7 @@ from raftnow.host_ui.model.history import marks
 from raftnow.host_ui.model.presentation.player import LAG_MAX_MS
 from raftnow.host_ui.model.presentation.scene import LEADS
 from raftnow.host_ui.model.presentation.store_table import UNKNOWN
-from raftnow.host_ui.model.state.report import WAITING
+from raftnow.host_ui.model.state.report import WriteState
 
 PROMPT_MS = 500
 
@@ -149,7 +149,7 @@ class Spectator:
             self._check_is_prompt("entry")
         elif text.startswith("lamp"):
             hardware = self._window.model.nodes[node].hardware
-            is_own_write = hardware is not None and hardware.write == WAITING
+            is_own_write = hardware is not None and hardware.write == WriteState.WAITING
             captions = [mark.caption for mark in self._landed_at(node, marks.WRITE)]
             assert is_own_write or text in captions, f"the leader has {text} before its mark"
             self._landed = [(m, n) for m, n in self._landed if m.caption != text]

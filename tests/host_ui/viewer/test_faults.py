@@ -11,7 +11,8 @@ from raftnow.collector import protocol
 from raftnow.firmware import frame_types
 from raftnow.firmware.node.admin import NO_HEAP
 from raftnow.host_ui.model.presentation.scene import GONE
-from raftnow.host_ui.model.state.model import FAULT_NOTE, Model
+from raftnow.host_ui.model.state.model import Model
+from raftnow.host_ui.model.state.notes import fault_note
 from raftnow.host_ui.viewer.widgets.keys import NODE
 from raftnow.raft.wire.framing import TAG_SIZE, TYPE_AT
 from raftnow.tools.cli.faults import DISCOVER_S
@@ -90,14 +91,14 @@ def test_faults_are_active_until_they_expire_or_are_ended():
     model = Model()
     faults = "mute 3 for 10 s", "cut 1 -> 2", "kill 4", "reboot 3", "mute 3"
     for at_ms, words in enumerate(faults):
-        model.note(at_ms, None, FAULT_NOTE + words)
+        model.note(fault_note(at_ms, words))
 
     # The first "mute" fault ended when its node rebooted. Only "kill" lasts longer than a minute.
     assert list(map(str, model.active_faults(1000))) == ["cut 1 to 2", "kill 4", "mute 3"]
     assert list(map(str, model.active_faults(61_000))) == ["kill 4"]
 
     for words in ("heal", "start 4"):
-        model.note(2000, None, FAULT_NOTE + words)
+        model.note(fault_note(2000, words))
     assert model.active_faults(2000) == {}
 
 

@@ -10,8 +10,9 @@ from raftnow.client.protocol.simulated import Part
 from raftnow.host_ui.model.history.marks import ACK, ENTRY, WRITE, Mark
 from raftnow.host_ui.model.presentation.player import Moment
 from raftnow.host_ui.model.presentation.scene import scene_of
-from raftnow.host_ui.model.state.model import FAULT_NOTE, Model
+from raftnow.host_ui.model.state.model import Model
 from raftnow.host_ui.model.state.node_state import NodeState
+from raftnow.host_ui.model.state.notes import fault_note
 from raftnow.host_ui.model.state.report import Hardware
 from raftnow.host_ui.viewer.stage.topology import TopologyView
 from raftnow.raft.wire.message import FIRST_CLIENT_ID, FOLLOWER
@@ -108,7 +109,7 @@ def test_cards_do_not_touch_and_marks_travel_from_edge_to_edge(qtbot, nodes, siz
 def test_cards_keep_a_size_between_many_walls(qtbot, width):
     model = Model()
     model.nodes = {n: NodeState(n, 0, role=FOLLOWER) for n in range(1, 10)}
-    model.note(0, None, FAULT_NOTE + "partition " + " / ".join(map(str, model.nodes)))
+    model.note(fault_note(0, "partition " + " / ".join(map(str, model.nodes))))
     write = Mark(1, 0, src=FIRST_CLIENT_ID, dst=1, seq=7, term=1, size=30, kind=WRITE)
     topology = TopologyView()
     qtbot.addWidget(topology)

@@ -76,6 +76,20 @@ def test_form_highlights_and_explains_an_invalid_field(window, node, key, value,
     assert window.panels.form.key.text() == key
 
 
+@pytest.mark.parametrize("expected", ["x" * 200, "99999999999"])
+@pytest.mark.costly(fast_cases=1)
+def test_form_highlights_an_expected_value_that_is_too_large(window, expected):
+    form = window.panels.form
+    form.what.setCurrentIndex(form.what.findData("set if"))
+    fill(window, 1, "new", 1)
+    form.expected.setText(expected)
+
+    form.submit()
+
+    assert form.expected.property("wrong")
+    assert not form.value.property("wrong")
+
+
 @pytest.mark.costly
 @pytest.mark.nightly
 def test_form_handles_named_keys_strings_and_a_full_store(open_window, qtbot):

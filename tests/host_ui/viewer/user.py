@@ -8,7 +8,7 @@ from PyQt6.QtWidgets import QLabel, QMenu, QMessageBox
 
 from raftnow.host_ui.model.presentation.log_table import COMMITTED
 from raftnow.host_ui.model.presentation.player import LOOKAHEAD_MS
-from raftnow.host_ui.model.state.model import FAULT_NOTE
+from raftnow.host_ui.model.state.notes import Note, NoteKind
 
 LEFT = Qt.MouseButton.LeftButton
 
@@ -90,8 +90,8 @@ def submit(window, qtbot, operation, key, *values):
 
 def injected_faults(window):
     """Return the faults noted in the history."""
-    texts = [event.text for event in window.history.events]
-    return [text.removeprefix(FAULT_NOTE) for text in texts if text.startswith(FAULT_NOTE)]
+    notes = [item for item in window.history.items() if isinstance(item, Note)]
+    return [note.text for note in notes if note.kind == NoteKind.FAULT]
 
 
 def areas(window):

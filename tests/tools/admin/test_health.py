@@ -13,7 +13,7 @@ from raftnow.client.protocol.reads import ClientReads
 from raftnow.client.status.counters import Wear
 from raftnow.firmware.config import Config
 from raftnow.firmware.store.kvstore import set_command
-from raftnow.host_ui.model.state.events import Event
+from raftnow.host_ui.model.state.alarms import Invariant
 from raftnow.host_ui.model.state.stores import Store
 from raftnow.raft.wire.message import COMMITTED, LEARNER, LINEARIZABLE, NOBODY, VOTER
 from raftnow.tools.admin import node_time, status
@@ -37,8 +37,7 @@ def store_of(size_bytes, key_count):
 
 
 def raise_alarm(model):
-    model.alarms += 1
-    model.events.append(Event(0, "alarm", None, "two leaders"))
+    model.checker.alarms.append(Mock(property=Invariant.ELECTION_SAFETY, text="two leaders"))
 
 
 # For each check: the arguments of `status_of` that fail it, and a part of the problem's text.

@@ -68,7 +68,7 @@ def test_heap_is_mentioned_only_near_the_limit(tmp_path):
     large = Footprint(write(tmp_path, {"lamp.py": f"DATA = b'{data}'\n" + MAIN}))
 
     assert [*small.forecast(), *small.describe(Target())] == []
-    lines = [*large.forecast(), *large.describe(Target())]
+    lines = [*map(str, large.forecast()), *large.describe(Target())]
     assert ["KB of heap" in line for line in lines] == [True, True]
 
 

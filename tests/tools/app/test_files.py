@@ -60,7 +60,7 @@ def test_backups_are_never_sent_whatever_the_name_of_the_cluster_file(tmp_path, 
     # Normally, all files in a folder that the app mentions are sent.
     write(tmp_path, dict.fromkeys(names, "x") | {"main.py": "print('saved')\n" + MAIN})
 
-    forecast = "\n".join(Footprint(tmp_path).forecast())
+    forecast = "\n".join(map(str, Footprint(tmp_path).forecast()))
 
     assert sent_files(tmp_path) == set()
     assert f"left out: {folder}saved/, because raftnow keeps its backups" in forecast

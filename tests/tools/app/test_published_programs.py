@@ -5,7 +5,7 @@ import pytest
 from raftnow.client.errors import UserError
 from raftnow.testing import Simulation, SimulationFailure
 from raftnow.tools.app import modules
-from raftnow.tools.app.budget import WARNING, Footprint, Target
+from raftnow.tools.app.budget import Footprint, Target
 from tests.support.app_folder import write
 
 LOCKED = "async with cluster.lock('pump'): "
@@ -18,7 +18,7 @@ def write_app(folder, line, files=None):
 
 
 def warnings_of(folder):
-    return [line for line in Footprint(folder).forecast() if line.startswith(WARNING)]
+    return [str(line) for line in Footprint(folder).forecast() if line.is_warning]
 
 
 @pytest.mark.parametrize(

@@ -14,7 +14,7 @@ MAIN = "async def main(cluster):\n"
 
 
 def warned_lines(app):
-    lines = [line for line in Footprint(app).forecast() if "ticks wrap" in line]
+    lines = [line for line in map(str, Footprint(app).forecast()) if "ticks wrap" in line]
     return [int(re.search(r", line (\d+): ", line)[1]) for line in lines]
 
 

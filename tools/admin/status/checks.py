@@ -7,7 +7,7 @@ The functions have the names and the order of that page. Each yields the problem
 import logging
 from collections.abc import Callable, Iterable, Iterator
 
-from raftnow.client.status.app_status import IN_TEST, app_error_texts, with_another_app
+from raftnow.client.status.app_status import app_error_texts, with_another_app
 from raftnow.client.text.advice import command_line
 from raftnow.client.text.node_names import node_names
 from raftnow.client.text.printing import node_label, printable
@@ -15,7 +15,7 @@ from raftnow.firmware.apps.restart_policy import app_label
 from raftnow.firmware.services.restarts import STABLE_MS
 from raftnow.firmware.store.kvstore import BYTES_PER_KEY
 from raftnow.host_ui.model.state import node_state
-from raftnow.host_ui.model.state.alarms import STATE_MACHINE_SAFETY
+from raftnow.host_ui.model.state.alarms import Invariant
 from raftnow.tools.admin.status.facts import LOSS_HIGH, Facts, Node
 from raftnow.tools.admin.status.report import FailedCheck
 
@@ -155,20 +155,21 @@ def equal_stores(facts: Facts) -> Problems:
 
 def invariants(facts: Facts) -> Problems:
     # If a store is known to have diverged, `equal_stores` reports that instead.
-    if facts.model.alarms and not facts.found["diverged"]:
-        alarms = [event.text for event in facts.model.events if event.kind == "alarm"]
+    alarms = facts.model.checker.alarms
+    if alarms and not facts.found["diverged"]:
+        alarm = alarms[-1]
         advice = (
             f"this is a bug: please record it with {command_line('watch --record FILE')}, and"
             " report it"
         )
-        if alarms[-1].startswith(STATE_MACHINE_SAFETY):
+        if alarm.property == Invariant.STATE_MACHINE_SAFETY:
             # The cluster can tell which node has diverged only if a majority agrees on the data.
             # Otherwise the user must pick the node to repair.
             advice += (
                 f"; then run {command_line('cluster repair NODE')} for the node whose data are"
                 " wrong"
             )
-        yield alarms[-1], advice
+        yield f"{alarm.property}: {alarm.text}", advice
 
 
 def gateway(facts: Facts) -> Problems:
@@ -293,8 +294,13 @@ def app_error(facts: Facts) -> Problems:
     if any(node.has_previous_app and app_errors[node.id] for node in facts.nodes):
         advice += f". Or go back to the previous app: {command_line('app rollback')}"
     end_test = f"to end the test, plug in the boards, and run {command_line('selftest --end')}"
-    for what in app_error_texts(app_errors, facts.names):
-        yield printable(what), end_test if what.endswith(IN_TEST) else advice
+    for is_self_test, hint in (False, advice), (True, end_test):
+        errors = {
+            node.id: app_errors[node.id] if node.is_self_test == is_self_test else None
+            for node in facts.nodes
+        }
+        for what in app_error_texts(errors, facts.names):
+            yield printable(what), hint
 
 
 def app_everywhere(facts: Facts) -> Problems:

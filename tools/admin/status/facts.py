@@ -114,6 +114,7 @@ class Node:
     app_error: str | None = None
     app_name: str | None = None  # empty if it runs no app
     app_number: int = 0  # 0 for a flashed app
+    is_self_test: bool = False
     has_previous_app: bool = False  # to which `app rollback` would return
     flashed_digest: int = 0  # as in AppStatus
     flash: Wear | None = None
@@ -418,6 +419,7 @@ def combine(
             node.app_error = row.app.app_error
             node.app_name = row.app.name
             node.app_number = row.app.running_app
+            node.is_self_test = row.app.is_self_test
             node.has_previous_app = row.app.has_previous_app
             node.flashed_digest = row.app.flashed_digest
         if found["dropped_frames"]:

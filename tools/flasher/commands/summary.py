@@ -9,7 +9,7 @@ from raftnow.client.connection.diagnostics import NODES_SPEAK_MS
 from raftnow.client.connection.link import Link, LinkError
 from raftnow.client.operations.members import known_members
 from raftnow.client.status.app_status import AppStatus
-from raftnow.client.status.console import IN_SAFE_MODE, Crash
+from raftnow.client.status.console import Crash
 from raftnow.client.text.advice import cluster_option, command_line, programs_under_make
 from raftnow.client.text.printing import node_label, shell_words
 from raftnow.client.usb.line import Notice
@@ -207,7 +207,7 @@ def _is_in_doubt(node_id: int, seen: _Seen) -> bool:
 def _report_crashes(ports: Iterable[Port], others: list[Crash], say: Say) -> bool:
     """Say what the boards at `ports` have printed of crashes, and the `others`. True if any."""
     own = [port.console.crash for port in ports if port.console.crash]
-    vague_first = sorted(others + own, key=lambda crash: crash.what != IN_SAFE_MODE)
+    vague_first = sorted(others + own, key=lambda crash: crash.has_cause)
     by_port = {crash.port: crash for crash in vague_first}
     for _, crash in sorted(by_port.items()):
         say(f"! {crash}")

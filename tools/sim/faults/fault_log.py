@@ -5,7 +5,7 @@ from itertools import chain, count
 
 from raftnow.tools.sim.actions.forms import format_command
 from raftnow.tools.sim.node import SimulatedNode
-from raftnow.tools.sim.observer import Observer
+from raftnow.tools.sim.observer import Observer, PowerLoss
 from raftnow.tools.sim.world import World
 
 # So many are kept of each kind, so that frequent faults do not displace one that still lasts.
@@ -29,7 +29,7 @@ class FaultLog(Observer[SimulatedNode]):
         if verb not in _OMITTED:
             self._keep(_UNDOES.get(verb, verb), format_command(forms, arguments))
 
-    def died(self, node: SimulatedNode, how: str) -> None:
+    def died(self, node: SimulatedNode, how: PowerLoss) -> None:
         self._keep(node.id, f"node {node.id} stops: {how}")
 
     def booted(self, node: SimulatedNode) -> None:

@@ -8,7 +8,8 @@ from raftnow.host_ui.model.history import marks
 from raftnow.host_ui.model.presentation.lessons import FREE_TOPICS
 from raftnow.host_ui.model.presentation.scenario_player import FLIGHT_MS
 from raftnow.host_ui.model.presentation.scene import scene_of
-from raftnow.host_ui.model.state.report import PRE_VOTES, VOTES, Verdict
+from raftnow.host_ui.model.state.report import Reason, Request, Verdict
+from raftnow.host_ui.model.state.report_texts import REQUEST_TEXTS, reason_text
 from raftnow.raft.settings import Settings
 from raftnow.raft.wire.message import GRANTED, LEADER, PRE_VOTE
 from tests.support.free_play import play, play_on, random_click, random_rules
@@ -75,7 +76,7 @@ def test_board_says_that_it_has_just_restarted(tmp_path):
     lines = ["nodes 3", "elect 1", "until equal", "crash 1 3", "restart 3", "run 100ms"]
     run = write_scenario(tmp_path, "\n".join([*lines, "timeout 2", "run 40ms", "----"])).record()
 
-    assert run.history.model.nodes[3].verdicts[2].why == "I have just restarted"
+    assert run.history.model.nodes[3].verdicts[2].reason == Reason.RESTARTED
 
 
 def test_rejection_disappears_once_the_follower_accepts_entries_again():
@@ -181,7 +182,7 @@ def check_answer(player, mark, voter, verdicts):
     """Check what the viewer shows once the request `mark` has reached `voter`."""
     history = player.history
     request = history.item(mark.number).message
-    kind = PRE_VOTES if request.flags & PRE_VOTE else VOTES
+    kind = Request.PRE_VOTE if request.flags & PRE_VOTE else Request.VOTE
     numbers = [
         number
         for number, verdict in verdicts.items()
@@ -193,12 +194,13 @@ def check_answer(player, mark, voter, verdicts):
         assert is_switched_off(history, mark, voter)
         return
 
-    why = verdicts[numbers[0]].why
+    why = reason_text(verdicts[numbers[0]])
     player.step(numbers[0] - player.number)
     if why:
         assert is_true(why, request, player.model.nodes[voter], player)
         assert rejections(player)[voter] == f"no to node {mark.src}: {why}"
-        assert f"node {voter} rejects {kind} of node {mark.src}: “{why}”" in event_texts(player)
+        event = f"node {voter} rejects {REQUEST_TEXTS[kind]} of node {mark.src}: “{why}”"
+        assert event in event_texts(player)
         assert not is_yes_sent(history, mark, voter)
     else:
         assert is_yes_sent(history, mark, voter) or is_switched_off(history, mark, voter)

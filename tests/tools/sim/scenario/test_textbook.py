@@ -113,7 +113,7 @@ def test_no_other_entry_has_that_note(steps):
 def test_stopped_game_takes_no_command_until_the_player_goes_back():
     player = play(*BLIND_VOTE, 100)
     stopped_ms = player.at_ms
-    assert player.model.violation.startswith("Leader Completeness: node 5 leads term 2")
+    assert player.model.violation.text.startswith("Leader Completeness: node 5 leads term 2")
 
     play_on(player, 100)
     assert (player.at_ms, player.playing) == (stopped_ms, False)
@@ -163,7 +163,7 @@ def play_random_game(random):
 
     assert world.checks.all_equal(), player.run.text
     player.act("check")
-    assert (player.model.violation, player.model.alarms) == ("", 0), player.run.text
+    assert (player.model.violation, player.model.alarms) == (None, 0), player.run.text
 
 
 def test_random_games_under_safe_rules_break_nothing_and_converge():
