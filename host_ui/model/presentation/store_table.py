@@ -6,8 +6,9 @@ from typing import NamedTuple
 from raftnow.client.text.printing import printable
 from raftnow.client.text.store_text import Key, key_label, key_text, shorten, value_text
 from raftnow.firmware.store.text import format_text
+from raftnow.host_ui.model.presentation.cards import GONE, SceneNode
 from raftnow.host_ui.model.presentation.scenario_player import FLIGHT_MS
-from raftnow.host_ui.model.presentation.scene import GONE, Scene, SceneNode
+from raftnow.host_ui.model.presentation.scene import Scene
 from raftnow.host_ui.model.state.model import Model
 from raftnow.host_ui.model.state.node_state import NodeState
 from raftnow.host_ui.model.state.stores import Store

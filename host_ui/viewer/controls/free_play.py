@@ -7,8 +7,9 @@ from html import escape
 from PyQt6.QtWidgets import QMenu, QMessageBox
 
 from raftnow.host_ui.model.history.recording import RecordingError
+from raftnow.host_ui.model.presentation.cards import WRITE
 from raftnow.host_ui.model.presentation.scenario_player import ScenarioPlayer
-from raftnow.host_ui.model.presentation.scene import WRITE, Flight
+from raftnow.host_ui.model.presentation.scene import Flight
 from raftnow.host_ui.model.state.alarms import PROPERTIES
 from raftnow.host_ui.model.state.rules import ON_BOARDS, RULES, unsafe_rules
 from raftnow.host_ui.viewer.source.recordings import ask_to_save_scenario

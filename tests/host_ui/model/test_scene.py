@@ -4,8 +4,9 @@ import pytest
 
 from raftnow.client.protocol.simulated import Part
 from raftnow.host_ui.model.presentation.log_table import log_table
+from raftnow.host_ui.model.presentation.part_labels import label_of
 from raftnow.host_ui.model.presentation.player import Moment
-from raftnow.host_ui.model.presentation.scene import label_of, scene_of
+from raftnow.host_ui.model.presentation.scene import scene_of
 from raftnow.host_ui.model.state.model import Model
 from raftnow.host_ui.model.state.node_state import NodeState
 from raftnow.host_ui.model.state.notes import fault_note

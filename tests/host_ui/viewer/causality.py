@@ -4,8 +4,8 @@ import re
 from collections import Counter
 
 from raftnow.host_ui.model.history import marks
+from raftnow.host_ui.model.presentation.cards import LEADS
 from raftnow.host_ui.model.presentation.player import LAG_MAX_MS
-from raftnow.host_ui.model.presentation.scene import LEADS
 from raftnow.host_ui.model.presentation.store_table import UNKNOWN
 from raftnow.host_ui.model.state.report import WriteState
 

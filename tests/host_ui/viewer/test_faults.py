@@ -10,7 +10,7 @@ from raftnow.client.operations.faults import KINDS, POWER, FaultInjector, parse
 from raftnow.collector import protocol
 from raftnow.firmware import frame_types
 from raftnow.firmware.node.admin import NO_HEAP
-from raftnow.host_ui.model.presentation.scene import GONE
+from raftnow.host_ui.model.presentation.cards import GONE
 from raftnow.host_ui.model.state.model import Model
 from raftnow.host_ui.model.state.notes import fault_note
 from raftnow.host_ui.viewer.widgets.keys import NODE

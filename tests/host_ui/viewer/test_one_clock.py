@@ -7,8 +7,8 @@ import pytest
 
 from raftnow.client.connection.link import clock_ms
 from raftnow.host_ui.model.history import marks
+from raftnow.host_ui.model.presentation.cards import CAMPAIGNS, GONE
 from raftnow.host_ui.model.presentation.player import LOOKAHEAD_MS, Player
-from raftnow.host_ui.model.presentation.scene import CAMPAIGNS, GONE
 from raftnow.tools.demo.demo import Demo
 from tests.host_ui.viewer.causality import Spectator, check_events
 from tests.host_ui.viewer.user import (

@@ -5,8 +5,8 @@ A new game has two entries of term 1, so each entry is one index later than in t
 
 import pytest
 
+from raftnow.host_ui.model.presentation.cards import TIME_OUT, WRITE
 from raftnow.host_ui.model.presentation.log_table import APPENDED, COMMITTED
-from raftnow.host_ui.model.presentation.scene import TIME_OUT, WRITE
 from raftnow.host_ui.model.state.rules import COMMIT_OLD, NO_OP, PRE_VOTE_RULE, RULES, VOTE_BLINDLY
 from tests.host_ui.viewer.picture import Shapes
 from tests.host_ui.viewer.student import Student

@@ -8,8 +8,9 @@ import pytest
 from raftnow.firmware.node import neighbours
 from raftnow.host_ui.model.history.marks import Mark
 from raftnow.host_ui.model.history.watch import Watch
+from raftnow.host_ui.model.presentation.cards import GONE
 from raftnow.host_ui.model.presentation.player import Moment
-from raftnow.host_ui.model.presentation.scene import GONE, scene_of
+from raftnow.host_ui.model.presentation.scene import scene_of
 from raftnow.tools.admin import radio, status
 from raftnow.tools.flasher import BoardError
 from raftnow.tools.flasher.commands import update
