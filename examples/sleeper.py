@@ -1,7 +1,7 @@
 """A battery-powered display: it wakes up, shows the current value, and goes back to sleep.
 
 Only a learner may sleep: a sleeping voter would be missing from the quorum, so the firmware rejects
-that. Flash the board with `raftnow flash --may-be-silent`, and it stays a learner.
+that. Flash the board with `raftnow flash --may-be-offline`, and it stays a learner.
 After each sleep, the leader sends what the node has missed, and `get` waits for it.
 
 Try it with `raftnow demo --app examples/sleeper.py --nodes 3 --learners battery`.

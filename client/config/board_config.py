@@ -49,7 +49,7 @@ class OwnSettings(BoardSettings, total=False):
 class BoardTable(OwnSettings, total=False):
     """A board's section of the cluster file. It adds what only the host needs."""
 
-    may_be_silent: Annotated[
+    may_be_offline: Annotated[
         bool, "Whether it is no problem if the node does not answer. Needs `vote = false`."
     ]
 
@@ -119,7 +119,7 @@ class State(TypedDict, total=False):
         Annotated[int, "A random number that identifies the cluster, until it is rebuilt."]
     ]
     secret: Required[Annotated[str, "The cluster secret: 16 to 64 bytes, as hexadecimal digits."]]
-    nodes: Required[Annotated[list[int], "The ids of the nodes that formed the cluster."]]
+    initial_nodes: Required[Annotated[list[int], "The ids of the nodes that formed the cluster."]]
     revision: Annotated[int, "Incremented by each `raftnow config push`."]
     restore_from: Annotated[str, "The backup that an unfinished `cluster rebuild` must restore."]
     created_with: Annotated[CreatedWith, "The settings with which the cluster was created."]
@@ -136,11 +136,15 @@ class ClusterFile(TypedDict, total=False):
     rate: Annotated[str, "The radio's data rate. A slower one has a longer range."]
     timezone: Annotated[str, 'An IANA name, like `"Europe/Berlin"`. Default: the host\'s zone.']
     fast_flash: Annotated[bool, "Whether a plain ESP32 runs its flash at 80 MHz instead of 40."]
-    link: Annotated[str, "How the collector connects to the host."]
-    ssid: Annotated[str, "The Wi-Fi network that the collector opens or joins."]
-    password: Annotated[str, "That network's password. If absent, it is derived from the secret."]
-    host: Annotated[str, "The collector's IP address, or an empty string to search for it."]
-    port: Annotated[int, "The collector's UDP port."]
+    collector_wifi_mode: Annotated[str, "How the collector connects to the host."]
+    collector_ssid: Annotated[str, "The Wi-Fi network that the collector opens or joins."]
+    collector_password: Annotated[
+        str, "That network's password. If absent, it is derived from the secret."
+    ]
+    collector_address: Annotated[
+        str, "The collector's IP address, or an empty string to search for it."
+    ]
+    collector_port: Annotated[int, "The collector's UDP port."]
     settings: Annotated[SharedSettings, "The settings of all nodes."]
     gateway: Annotated[GatewayTable, "The settings of the MQTT gateway."]
     boards: Annotated[dict[str, BoardTable], "One table for each board."]

@@ -35,12 +35,12 @@ fast_flash = false
 
 # The next five settings are for a collector, which you need only to watch without a cable.
 # With "access point", it opens a Wi-Fi network. With "station", it joins that of your router.
-link = ""
-ssid = ""
-password = ""
+collector_wifi_mode = ""
+collector_ssid = ""
+collector_password = ""
 # The collector's IP address, or "" to search for it, and its UDP port.
-host = ""
-port = 0
+collector_address = ""
+collector_port = 0
 
 [settings]
 # These apply to all nodes. For example, this line would show a node's role on the LED at GPIO 2:

@@ -8,6 +8,7 @@ import difflib
 import functools
 import ipaddress
 import re
+from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, NamedTuple, Required, get_args, get_origin
 
 from raftnow.client.config import board_config, home_assistant
@@ -66,11 +67,27 @@ _TYPE_NAMES = {
 # to translate the name in a firmware error.
 _NAMES_IN_FILE = {
     "cluster": "name",
-    "udp_host": "host",
-    "udp_port": "port",
-    "voters": "nodes",
+    "voters": "initial_nodes",
     "gateway_nodes": "nodes under [gateway]",
-    "id": "an id in nodes or [state.boards]",
+    "id": "an id in initial_nodes or [state.boards]",
+}
+# Likewise for the config of a collector. A node's gateway has a `password` too.
+COLLECTOR_NAMES_IN_FILE = {
+    "link": "collector_wifi_mode",
+    "ssid": "collector_ssid",
+    "password": "collector_password",
+    "udp_host": "collector_address",
+    "udp_port": "collector_port",
+}
+# {a setting's name before 0.1.0: its name now}
+_RENAMED = {
+    "link": "collector_wifi_mode",
+    "ssid": "collector_ssid",
+    "password": "collector_password",
+    "host": "collector_address",
+    "port": "collector_port",
+    "nodes": "initial_nodes",
+    "may_be_silent": "may_be_offline",
 }
 
 
@@ -106,12 +123,12 @@ def _check_gateway(gateway: dict[str, Any]) -> None:
     home_assistant.expand(gateway.get("entities", {}))
 
 
-def explain(error: ValueError) -> str:
+def explain(error: ValueError, names_in_file: Mapping[str, str] = _NAMES_IN_FILE) -> str:
     """Return the text of a firmware `Config` error, with the setting named as in cluster.toml."""
-    names = "|".join(_NAMES_IN_FILE)
+    names = "|".join(names_in_file)
     # The message begins with the firmware's name for the setting, which is the part to replace.
     pattern = rf"^({names})( in voters)?\b"
-    return re.sub(pattern, lambda match: _NAMES_IN_FILE[match[1]], str(error))
+    return re.sub(pattern, lambda match: names_in_file[match[1]], str(error))
 
 
 @functools.cache
@@ -137,8 +154,8 @@ def _first_mistake(values: dict[str, Any]) -> str | None:
 def _describe(kind: str, location: tuple[int | str, ...]) -> str:
     """Word pydantic's error of this `kind`, at a `location` like ("settings", "led")."""
     *parents, name = location
-    if isinstance(name, int):  # Only `nodes` is a list.
-        return f"nodes under [{parents[0]}] must be a list of node ids, like [2, 3]"
+    if isinstance(name, int):  # Only node ids come in lists.
+        return f"{parents[-1]} under [{parents[0]}] must be a list of node ids, like [2, 3]"
     header = repr(".".join(map(str, parents)))[1:-1]  # The slice removes the quotes.
     match parents:
         case ["boards"] | ["state", "boards"]:
@@ -176,6 +193,12 @@ def _is_host(text: str) -> bool:
 
 def _advice_for_unknown(name: str, table: Section) -> str:
     """Suggest a fix for an unknown name, which may be misspelt or placed in the wrong table."""
+    if _RENAMED.get(name) in table.settings:
+        advice = f"{name!r} {table.where} has a new name: write {_RENAMED[name]!r}"
+        if table is TOP and name in GATEWAY.settings:
+            advice += f". If it is meant for the MQTT broker, move it {GATEWAY.where}"
+        return advice
+
     # Both the cluster and a board have a `name`.
     is_about_board = table.settings is BOARD_STATE.settings
     for section in (BOARD, *_TABLES) if is_about_board else _TABLES:

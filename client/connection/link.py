@@ -135,7 +135,14 @@ class Link:
         cls, cluster: ClusterConfig, on_frame: Callable[[ReceivedFrame], object] | None = None
     ) -> Self:
         """Connect to the cluster that a cluster file describes."""
-        return cls(cluster.host, cluster.port, cluster.name, cluster.secret, on_frame, cluster)
+        return cls(
+            cluster.collector_address,
+            cluster.collector_port,
+            cluster.name,
+            cluster.secret,
+            on_frame,
+            cluster,
+        )
 
     def __enter__(self) -> Self:
         return self

@@ -11,7 +11,7 @@ import tomlkit
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from raftnow.client.config.cluster_config import ClusterConfig, ClusterError
+from raftnow.client.config.cluster_config import BoardEntry, ClusterConfig, ClusterError, editing
 from raftnow.firmware.config import Config
 
 SECRET = "5e" * 32
@@ -19,12 +19,12 @@ VALID = {
     "name": "garden",
     "channel": 6,
     "rate": "far",
-    "host": "",
-    "port": 5310,
+    "collector_address": "",
+    "collector_port": 5310,
     "fast_flash": False,
-    "link": "station",
-    "ssid": "attic",
-    "password": "long enough",
+    "collector_wifi_mode": "station",
+    "collector_ssid": "attic",
+    "collector_password": "long enough",
     "settings": {
         "button": 0,
         "led": 2,
@@ -51,7 +51,7 @@ VALID = {
     "state": {
         "cluster_id": 1,
         "secret": SECRET,
-        "nodes": [1, 2, 3],
+        "initial_nodes": [1, 2, 3],
         "created_with": {"bytes_max": 1000, "planned_voters": 3},
         "boards": {
             "0123456789ab": {
@@ -183,7 +183,7 @@ def test_wrong_or_missing_value_is_either_accepted_or_named_in_the_error(load, p
         (("gateway", "led"), 2, "write 'led' under [settings]"),
         (("gateway", "nodes"), ["shed"], "nodes under [gateway] must be a list of node ids"),
         (("gateway", "nodes"), [], "remove it to allow all"),
-        (("port",), 0, ": port must be an integer from 1 to 65535"),
+        (("collector_port",), 0, ": collector_port must be an integer from 1 to 65535"),
         (("settings", "zzz"), 1, "remove it, or use one of"),
     ],
 )
@@ -228,7 +228,7 @@ def test_key_of_non_ascii_digits_is_a_string(load):
 
 
 def test_settings_are_checked_before_there_are_nodes(load):
-    assert "led" in load({("state", "nodes"): [], ("boards",): {}, ("settings", "led"): 99})
+    assert "led" in load({("state", "initial_nodes"): [], ("boards",): {}, ("settings", "led"): 99})
 
 
 names = st.text(st.characters(exclude_categories=["Cs"]), max_size=8)
@@ -258,3 +258,46 @@ def test_not_even_a_traceback_shows_a_misplaced_password(tmp_path):
         ClusterConfig.load(path)
 
     assert "sesame" not in "".join(traceback.format_exception(raised.value))
+
+
+@pytest.mark.parametrize(
+    ("old", "new"),
+    [
+        ("link", "collector_wifi_mode"),
+        ("ssid", "collector_ssid"),
+        ("password", "collector_password"),
+        ("host", "collector_address"),
+        ("port", "collector_port"),
+        ("nodes", "initial_nodes"),
+        ("may_be_silent", "may_be_offline"),
+    ],
+)
+def test_old_name_of_a_setting_gets_the_new_one_and_the_file_stays(tmp_path, old, new):
+    path = tmp_path / "cluster.toml"
+    board = BoardEntry("0123456789ab", "node", 1)
+    ClusterConfig.create("garden", [1], boards=[board]).save(path)
+    text = path.read_text().replace(f"\n{new} =", f"\n{old} =")
+    path.write_text(text)
+
+    with pytest.raises(ClusterError, match=f"'{old}' .* has a new name: write '{new}'"):
+        with editing(path):
+            pass
+
+    assert path.read_text() == text
+
+
+@pytest.mark.parametrize(
+    ("settings", "name"),
+    [
+        ({"collector_password": "short"}, "collector_password"),
+        ({"collector_wifi_mode": "cable"}, "collector_wifi_mode"),
+        ({"collector_port": 0}, "collector_port"),
+        ({"gateway": VALID["gateway"] | {"password": 65 * "x"}}, "password"),
+    ],
+)
+def test_error_of_the_firmware_names_the_setting_as_the_file_does(tmp_path, settings, name):
+    path = tmp_path / "cluster.toml"
+    ClusterConfig.create("garden", [1], **settings).save(path)
+
+    with pytest.raises(ClusterError, match=f"toml: {name} "):
+        ClusterConfig.load(path)

@@ -345,7 +345,7 @@ def test_script_with_short_calls_finds_a_collector_that_has_moved(monkeypatch):
     with DemoCluster(1) as demo, socket.socket(type=socket.SOCK_DGRAM) as moved:
         moved.bind(("127.0.0.1", 0))
         moved.setblocking(False)
-        demo.cluster.host = ""
+        demo.cluster.collector_address = ""
         demo.cluster.save(demo.cluster.path)
 
         run(script, cluster_file=demo.cluster.path, timeout=3)

@@ -15,7 +15,7 @@ STATE = f"""\
 [state]
 cluster_id = 1
 secret = "{"00" * 32}"
-nodes = [1, 2]
+initial_nodes = [1, 2]
 boards.aa = {{role = "node", id = 1, is_ready = true}}
 boards.bb = {{role = "node", id = 2}}
 boards.cc = {{role = "collector", id = 0}}
@@ -95,7 +95,7 @@ def test_new_file_has_the_users_settings_first_and_the_state_last(tmp_path):
     # `state_part` starts in the middle of a comment, so it needs a "#" in front.
     assert tomllib.loads("#" + state_part).keys() == {"state"}
     board = tomllib.loads(user_part)["boards"]["aa"]
-    assert board == {"name": "shed", "vote": True, "may_be_silent": False}
+    assert board == {"name": "shed", "vote": True, "may_be_offline": False}
     assert "[boards.aa] # node 1" in user_part
     assert cluster.secret.hex() not in user_part
     assert ClusterConfig.load(file) == cluster
@@ -136,10 +136,13 @@ def test_saving_preserves_a_symbolic_link(file, tmp_path):
 
 def test_a_router_may_have_no_password(file):
     """An empty password stays empty. Only a missing one gets a default."""
-    file.write_text('link = "station"\nssid = "cafe"\npassword = ""\n' + COMMENTED)
+    file.write_text(
+        'collector_wifi_mode = "station"\ncollector_ssid = "cafe"\ncollector_password = ""\n'
+        + COMMENTED
+    )
     cluster = ClusterConfig.load(file)
 
-    assert cluster.password == cluster.collector_config()["password"] == ""
+    assert cluster.collector_password == cluster.collector_config()["password"] == ""
     assert Config(cluster.collector_config()).collector.password == ""
 
 
@@ -169,7 +172,10 @@ def test_settings_of_a_board_override_the_cluster_wide_settings(file):
     [
         ("a." * 40_000 + "b = 1", "a line with too many dots"),
         (COMMENTED.replace("00" * 32, "00"), "secret must be 16 to 64 bytes"),
-        (OTHER_LAYOUT.replace("nodes = [1, 2]", "nodes = 'many'"), "'nodes' .* must be a list"),
+        (
+            OTHER_LAYOUT.replace("nodes = [1, 2]", "nodes = 'many'"),
+            "'initial_nodes' .* must be a list",
+        ),
     ],
 )
 def test_a_malicious_file_is_rejected_at_once(file, text, why):

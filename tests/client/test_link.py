@@ -276,7 +276,10 @@ def test_collector_is_searched_for_on_every_interface(monkeypatch, simulated_tim
     monkeypatch.setattr(transport, "_subnet_broadcasts", _subnet_broadcasts)
     monkeypatch.setattr(socket, "socket", RecordingSocket)
 
-    with Link("", 9, "test", bytes(16)) as link, pytest.raises(LinkError, match="set `host`"):
+    with (
+        Link("", 9, "test", bytes(16)) as link,
+        pytest.raises(LinkError, match="set `collector_address`"),
+    ):
         link.wait_leader(WAIT_S)
 
     assert asked == {*transport.NEAR, "192.168.1.255"}

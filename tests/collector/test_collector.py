@@ -51,13 +51,13 @@ def write(link, value):
 
 
 def test_a_collector_is_found_without_an_address(demo, link):
-    with link_to(demo, demo.cluster.port, host="") as discovering:
+    with link_to(demo, demo.cluster.collector_port, host="") as discovering:
         assert discovering.wait_leader(WAIT_S)
         assert discovering.transport.host == "127.0.0.1"
         write(discovering, 5)
 
     # A client of another cluster gets no answer.
-    with Link("", demo.cluster.port, "another cluster", demo.cluster.secret) as other:
+    with Link("", demo.cluster.collector_port, "another cluster", demo.cluster.secret) as other:
         # `last_seen_ms` stays None until a collector accepts the subscription.
         assert not other.run(lambda: other.client.subscription.last_seen_ms, 1)
 

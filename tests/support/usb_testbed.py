@@ -96,9 +96,9 @@ def usb_testbed(count: int, folder: Path, **settings: object) -> Iterator[UsbTes
     """Provide a UsbTestbed with `count` boards. Its cluster file has `settings`, but no boards."""
     with VirtualBoards(folder / "boards") as boards, pytest.MonkeyPatch.context() as patch:
         testbed = UsbTestbed(boards, folder / "cluster.toml")
-        ClusterConfig.create("test", [], host="", port=free_udp_port(), **settings).save(
-            testbed.file
-        )
+        ClusterConfig.create(
+            "test", [], collector_address="", collector_port=free_udp_port(), **settings
+        ).save(testbed.file)
 
         patch.setattr("serial.tools.list_ports.comports", testbed.comports)
         patch.setattr(SerialUsb, "map", staticmethod(parallel_map))

@@ -19,7 +19,7 @@ from raftnow.firmware.node.airtime import airtime_us
 from raftnow.firmware.services.channels import SCAN_MS
 from raftnow.raft.wire.message import STALE
 from raftnow.tools.admin import table
-from raftnow.tools.admin.roll_call import may_be_silent
+from raftnow.tools.admin.roll_call import may_be_offline
 from raftnow.tools.rates import MBITS, RATES
 
 LISTEN_S = 10
@@ -92,7 +92,7 @@ def listen(cluster: ClusterConfig, seconds: float = LISTEN_S) -> Report:
     with Link.to(cluster, on_frame) as link:
         members = current_members(link)
         nodes = list(members)
-        excused = may_be_silent(link, members)
+        excused = may_be_offline(link, members)
         used_us = 0  # Discard the airtime that `on_frame` has added up so far.
         since_ms = link.now_ms()
         links, silent, distant = measure_links(link, nodes, seconds)

@@ -177,13 +177,13 @@ class RollCall:
         return known is not None
 
 
-def may_be_silent(link: Link, members: Mapping[int, int]) -> list[int]:
+def may_be_offline(link: Link, members: Mapping[int, int]) -> list[int]:
     """Return the nodes with that setting, unless they still vote. `members` is {id: role}."""
     boards = link.config.boards if link.config else []
-    return [each.id for each in boards if each.may_be_silent and members.get(each.id) != VOTER]
+    return [each.id for each in boards if each.may_be_offline and members.get(each.id) != VOTER]
 
 
 def unchecked_text(count: int) -> str:
-    """Say that `count` nodes with `may_be_silent` have given no proof."""
+    """Say that `count` nodes with `may_be_offline` have given no proof."""
     nodes, verb = ("node", "was") if count == 1 else ("nodes", "were")
     return f"{count} {nodes} that may be silent {verb} not checked"

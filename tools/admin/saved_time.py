@@ -94,7 +94,7 @@ def give_back(saved: SavedTime, path: str | PathLike[str], say: Callable[[str], 
 
 def may_run(cluster: ClusterConfig) -> bool:
     """Return False if the file shows that no node has been flashed yet."""
-    return bool(cluster.nodes) or any(b.role == NODE and b.is_ready for b in cluster.boards)
+    return bool(cluster.initial_nodes) or any(b.role == NODE and b.is_ready for b in cluster.boards)
 
 
 def _ask_nodes(link: Link, ignored: Collection[int] = ()) -> float | None:

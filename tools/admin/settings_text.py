@@ -7,7 +7,7 @@ from raftnow.client.config.cluster_config import ClusterConfig
 from raftnow.client.config.home_assistant import decode_entry
 from raftnow.client.text.node_names import node_names
 
-_SECRETS = ("gateway.wifi_password", "gateway.password", "password")
+_SECRETS = ("gateway.wifi_password", "gateway.password", "collector_password")
 _ABSENT = "(not set)"
 
 

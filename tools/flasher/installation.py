@@ -12,6 +12,7 @@ from types import SimpleNamespace
 from typing import Any, NamedTuple
 
 from raftnow.client.config.cluster_config import COLLECTOR, fingerprint
+from raftnow.client.config.cluster_schema import COLLECTOR_NAMES_IN_FILE
 from raftnow.client.config.node_settings import json_for_board
 from raftnow.client.status.app_status import read_modules
 from raftnow.firmware.apps import app_files, settings_files
@@ -97,7 +98,11 @@ def effective_settings(
 ) -> dict[str, object]:
     """Return the user's settings, by name, on a board with `config` that has confirmed `pushed`."""
     values = settings_files.merged(dict(config), _files_of(json_for_board(pushed)), number=1)
-    flashed = {name: values[name] for name in _FLASHED_SETTINGS if name in values}
+    flashed = {
+        COLLECTOR_NAMES_IN_FILE.get(name, name): values[name]
+        for name in _FLASHED_SETTINGS
+        if name in values
+    }
     return settings_files.comparable(values) | flashed
 
 

@@ -18,7 +18,7 @@ class Pumps(VirtualCluster):
 
     def active_boards(self) -> list[str]:
         """Return the names of the boards whose output is on."""
-        names = map(self.board, self.cluster.nodes)
+        names = map(self.board, self.cluster.initial_nodes)
         return [name for name in names if self.boards.level(name, OUTPUT)]
 
     def console_after_restart(self) -> str:

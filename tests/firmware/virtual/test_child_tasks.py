@@ -99,7 +99,7 @@ def test_random_tasks_all_finish_their_finally_blocks_inside_the_lock():
 def test_random_tasks_never_run_two_pumps_and_every_node_competes_after_the_faults():
     with Pumps(declared(child_apps.random_tasks(longest_s=6)), nodes=3) as pumps:
         boards = pumps.boards
-        everyone = {pumps.board(node) for node in pumps.cluster.nodes}
+        everyone = {pumps.board(node) for node in pumps.cluster.initial_nodes}
 
         def step() -> None:
             time.sleep(0.005)
@@ -135,7 +135,7 @@ def test_random_tasks_never_run_two_pumps_and_every_node_competes_after_the_faul
             cut_off_until_replaced(holder)
 
         assert not waiting
-        for node in pumps.cluster.nodes:
+        for node in pumps.cluster.initial_nodes:
             assert LEFT_ON not in pumps.console(node)
             assert "did not leave" not in pumps.console(node)
 

@@ -43,7 +43,7 @@ def commit(link, node, key, value):
 def wait_until_all_stores_hold(link, demo, values):
     def all_hold_values():
         stores = {node: contents for node, (_, contents) in stores_read_by(link.client).items()}
-        return all(stores.get(node) == values for node in demo.cluster.nodes)
+        return all(stores.get(node) == values for node in demo.cluster.initial_nodes)
 
     assert link.run(all_hold_values, WAIT_S), stores_read_by(link.client)
 
@@ -51,7 +51,7 @@ def wait_until_all_stores_hold(link, demo, values):
 def test_node_that_was_down_for_long_receives_a_snapshot(demo, link):
     """While the node is down, the log is compacted past the node's last entry."""
     leader = link.wait_leader(WAIT_S)
-    absent = next(n for n in demo.cluster.nodes if n != leader)
+    absent = next(n for n in demo.cluster.initial_nodes if n != leader)
     demo.boards.kill(demo.board(absent))
     values = {}
     writes_to_force_compaction = 110
@@ -109,7 +109,7 @@ def test_node_with_a_damaged_journal_rejoins_as_learner(demo, link):
     wait_until_all_stores_hold(link, demo, values)
 
     leader = link.wait_leader(WAIT_S)
-    victim = next(n for n in demo.cluster.nodes if n != leader)
+    victim = next(n for n in demo.cluster.initial_nodes if n != leader)
     board = demo.board(victim)
     # Each member is described by (incarnation, role).
     assert members(link, victim)[victim] == (1, VOTER)
@@ -136,7 +136,7 @@ def test_node_with_a_damaged_journal_rejoins_as_learner(demo, link):
 
 def test_removed_node_becomes_a_learner_when_it_returns(demo, link):
     leader = link.wait_leader(WAIT_S)
-    victim = next(n for n in demo.cluster.nodes if n != leader)
+    victim = next(n for n in demo.cluster.initial_nodes if n != leader)
     incarnation, _role = members(link, leader)[victim]
     demo.boards.kill(demo.board(victim))
     admin.request(link, ADMIN_REMOVE, victim, WAIT_S)

@@ -45,7 +45,7 @@ class FlashableCluster(VirtualCluster):
         """Wait until all nodes have formed the cluster. A late node would only become a learner."""
         with Link.to(self.cluster) as link:
             assert link.run(
-                lambda: len(stores_read_by(link.client)) == len(self.cluster.nodes), WAIT_S
+                lambda: len(stores_read_by(link.client)) == len(self.cluster.initial_nodes), WAIT_S
             )
             link.wait_leader(WAIT_S)
         return self
@@ -80,7 +80,7 @@ def test_no_node_ever_runs_a_mixture_of_apps(tmp_path):
         FlashableCluster("test-frozen-mixture", nodes=3, seed=1) as site,
         Link.to(site.cluster) as link,
     ):
-        nodes = site.cluster.nodes
+        nodes = site.cluster.initial_nodes
 
         def printed_versions(node):
             """Return (expected versions, imported versions) for each start of the node's app."""

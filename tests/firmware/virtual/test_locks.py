@@ -67,11 +67,15 @@ class Pumps(VirtualCluster):
             time.sleep(0.01)
 
     def active_nodes(self) -> list[int]:
-        return [node for node in self.cluster.nodes if self.boards.level(self.board(node), OUTPUT)]
+        return [
+            node
+            for node in self.cluster.initial_nodes
+            if self.boards.level(self.board(node), OUTPUT)
+        ]
 
     def blocked_nodes(self) -> list[int]:
         """Return the nodes whose app has blocked while it held the lock."""
-        return [node for node in self.cluster.nodes if " blocks " in self.console(node)]
+        return [node for node in self.cluster.initial_nodes if " blocks " in self.console(node)]
 
     def await_holder(self, other_than: int = 0, version: str = "first") -> int:
         """Wait until a node that runs `version` has its output on, and return its id.

@@ -19,7 +19,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 def test_sleeping_apps_cause_no_election_and_keep_their_locks():
     with VirtualCluster("sleeping", nodes=3, app=sleeping.APP % 750) as running:
         boards = running.boards
-        names = [running.board(node) for node in running.cluster.nodes]
+        names = [running.board(node) for node in running.cluster.initial_nodes]
         # Each app prints "enters" once it holds its lock.
         for name in names:
             boards.wait_for(name, "enters")
@@ -136,10 +136,10 @@ def test_holders_that_never_await_are_replaced_by_a_push(work, tmp_path):
     """The busy loop reads the clock only to speed up the virtual board's time."""
     (tmp_path / "next.py").write_text("async def main(cluster):\n    print('NEXT')\n")
     with Pumps(sleeping_apps.EACH_HOLDS_A_LOCK % work, nodes=3) as pumps:
-        for node in pumps.cluster.nodes:
+        for node in pumps.cluster.initial_nodes:
             pumps.boards.wait_for(pumps.board(node), "HOLDS")
         output_of("app", "push", tmp_path / "next.py", on=pumps)
-        for node in pumps.cluster.nodes:
+        for node in pumps.cluster.initial_nodes:
             pumps.boards.wait_for(pumps.board(node), "NEXT")
 
         assert not pumps.active_boards()

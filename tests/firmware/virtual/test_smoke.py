@@ -18,7 +18,7 @@ WRITES = 40
 
 def test_acknowledged_writes_survive_failover_and_a_power_cut():
     with VirtualCluster("smoke", nodes=3) as running:
-        nodes = running.cluster.nodes
+        nodes = running.cluster.initial_nodes
         with Link.to(running.cluster) as link:
             write(link, range(WRITES // 2))
             leader = link.wait_leader(WAIT_S)

@@ -39,7 +39,7 @@ def test_user_writes_through_node_2_and_sees_the_next_leader(testbed, open_windo
     if via == UDP:
         # Flash a fourth board as the collector, and unplug all boards so that only UDP is left.
         testbed.add()
-        testbed.edit(host="127.0.0.1")
+        testbed.edit(collector_address="127.0.0.1")
         testbed.run("flash", "--role", "collector", "--yes")
         testbed.unplug(1, 2, 3, 4, keeps_power=True)
     window = open_window(testbed)

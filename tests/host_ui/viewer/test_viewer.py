@@ -321,7 +321,7 @@ def test_a_signal_closes_the_window_with_exit_code_0(tmp_path, signal_number):
     collector = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
     collector.bind(("127.0.0.1", 0))
     collector.settimeout(REAL_WAIT_S)
-    ClusterConfig.create("demo", [1], port=collector.getsockname()[1]).save(file)
+    ClusterConfig.create("demo", [1], collector_port=collector.getsockname()[1]).save(file)
 
     command = [sys.executable, "-c", RUN_VIEWER, file]
     child = subprocess.Popen(command, cwd=ROOT, stderr=subprocess.PIPE, text=True)

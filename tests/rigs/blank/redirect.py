@@ -35,7 +35,9 @@ def redirect(folder: Path, replace: Callable[[object, str, object], None] = seta
         return [_describe(port) for port in sorted(folder.glob("*/port")) if port != hidden]
 
     replace(list_ports, "comports", comports)
-    replace(ClusterConfig, "__init__", partialmethod(ClusterConfig.__init__, port=udp_port))
+    replace(
+        ClusterConfig, "__init__", partialmethod(ClusterConfig.__init__, collector_port=udp_port)
+    )
     replace(cluster_config, "PATH", cluster_file)
     replace(running_demo, "CLUSTER_FILE", folder / "demo" / "cluster.toml")
     replace(log_file, "path", lambda: folder / "raftnow.log")

@@ -79,7 +79,7 @@ class VirtualCluster:
             collector = self.boards.add(COLLECTOR, config, files=files, modules=firmware)
             if app is not None:
                 files = files | {"/app.py": app} | (app_files or {})
-            for node in self.cluster.nodes:
+            for node in self.cluster.initial_nodes:
                 config = dict(self.cluster.node_config(node)) | (settings or {})
                 board = self.boards.add(
                     self.board(node), config, files=files, modules=firmware, **options
@@ -106,7 +106,7 @@ class VirtualCluster:
 
     def boots(self) -> list[int]:
         """Return how often the board of each node has booted."""
-        return [self.boards.boots(self.board(node)) for node in self.cluster.nodes]
+        return [self.boards.boots(self.board(node)) for node in self.cluster.initial_nodes]
 
     def kill(self, node: int) -> None:
         """Cut the power of `node` until start() is called."""

@@ -168,7 +168,7 @@ class Experiment:
         demo.live.reporter.look_at_all = lambda: None  # Boards send no reports.
         with editing(demo.cluster.path) as file:
             for board in file.boards:
-                board.may_be_silent = board.id in self._endings
+                board.may_be_offline = board.id in self._endings
         for node in demo.nodes.values():
             node.random_range = 0, 1
             node.random.seed(random.random())

@@ -129,7 +129,8 @@ def test_one_failed_check_is_the_only_problem(check):
         {"node4": {"applied_index": 84, "leader_rssi": -85, "missed": 12, "lowest_free_kb": 3}},
         {"node4": {"wear": Wear(sectors=64, years=3)}, "restarts": {4: 4}},
         {"node1": {"app": ""}, "node4": {"app": ""}},
-        {"node1": {"app": "a.py"}, "node4": {"app": "", "silent": True}} | facts(may_be_silent=[4]),
+        {"node1": {"app": "a.py"}, "node4": {"app": "", "silent": True}}
+        | facts(may_be_offline=[4]),
     ],
 )
 def test_cluster_just_within_the_limits_is_healthy(arguments):

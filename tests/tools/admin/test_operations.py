@@ -687,7 +687,7 @@ def test_stale_backup_does_not_trust_a_copy_that_is_unchecked(demo, unanswered_c
 def test_commands_use_the_current_members_and_not_the_initial_voters(founders):
     with DemoCluster(3, learners=["asleep"]) as demo:
         # The cluster file lists `founders` as the initial voters, but nodes 1 to 3 vote now.
-        demo.cluster.nodes = founders
+        demo.cluster.initial_nodes = founders
         demo.cluster.save(demo.cluster.path)
         # The commands succeed although a learner is silent.
         demo.kill(4)

@@ -151,7 +151,7 @@ def test_retired_board_is_reported_and_does_not_get_the_id_of_a_member(deploymen
     retired = deployment.world.nodes[4]
     deployment.lose(4)
     deployment.run("cluster remove shed --yes")
-    deployment.run("flash --name mailbox --may-be-silent", usb=[deployment.buy()])
+    deployment.run("flash --name mailbox --may-be-offline", usb=[deployment.buy()])
     mailbox = deployment.world.nodes[4]
     if is_asleep:
         deployment.lose(4)
@@ -190,7 +190,7 @@ def test_member_is_not_taken_for_the_retired_board_that_answers_in_its_place(
 
 
 def test_board_that_an_old_file_gave_the_id_of_a_sleeper_gets_another(deployment):
-    deployment.run("flash --may-be-silent", usb=[deployment.world.nodes[4].board])
+    deployment.run("flash --may-be-offline", usb=[deployment.world.nodes[4].board])
     deployment.lose(4)
     assert "shed may only be asleep" in deployment.run("cluster remove 4", answers="n", code=1)
     new = deployment.buy()

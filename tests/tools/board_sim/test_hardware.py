@@ -496,7 +496,7 @@ def test_chaos_never_wakes_a_sleeper_except_by_a_power_cut(simulate):
 def test_demo_shows_a_sleeping_learner_and_its_controls():
     cluster = ClusterConfig.create("demo", [1])
     output = Output()
-    cluster.boards.append(BoardEntry("02", "node", 2, vote=False, may_be_silent=True))
+    cluster.boards.append(BoardEntry("02", "node", 2, vote=False, may_be_offline=True))
     world = LiveCluster(cluster, 1).world
     world.observers.append(output)
     world.own_app = example_app("sleeper")

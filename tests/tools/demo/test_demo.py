@@ -78,11 +78,11 @@ def test_demo_without_a_window_fails_if_its_app_has_crashed(app_file, monkeypatc
 def test_second_demo_needs_another_port_and_gets_its_own_cluster_file(demo):
     assert is_running(demo.cluster.path)
     with Demo(3, file=demo.cluster.path) as second:
-        assert second.cluster.path.name == f"cluster-{second.cluster.port}.toml"
+        assert second.cluster.path.name == f"cluster-{second.cluster.collector_port}.toml"
         assert is_running(second.cluster.path)
     assert is_running(demo.cluster.path)
-    with pytest.raises(DemoError, match=f"port {demo.cluster.port} is in use"):
-        Demo(3, port=demo.cluster.port, file=demo.cluster.path.with_name("other.toml"))
+    with pytest.raises(DemoError, match=f"port {demo.cluster.collector_port} is in use"):
+        Demo(3, port=demo.cluster.collector_port, file=demo.cluster.path.with_name("other.toml"))
 
     demo.__exit__()  # Stop the first demo.
     assert not is_running(demo.cluster.path)
@@ -176,7 +176,7 @@ def test_simulation_controls_require_the_secret(demo):
     with Link.to(demo.cluster) as link:
         link.wait_leader(WAIT_S)
         boots = [node.boots for node in demo.world.nodes.values()]
-    with Link("127.0.0.1", demo.cluster.port, "demo", bytes(32)) as intruder:
+    with Link("127.0.0.1", demo.cluster.collector_port, "demo", bytes(32)) as intruder:
         simulated = SimulationControl(intruder)
         intruder.run(lambda: intruder.client.subscription.denied, WAIT_S)
         simulated.kill(1)

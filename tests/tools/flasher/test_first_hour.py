@@ -245,7 +245,11 @@ def hostile_hour(folder: Path, secrets):
     words = {name: secrets[name].decode() for name in ("wifi", "mqtt", "collector", "value")}
     gateway = {"wifi": "home", "wifi_password": words["wifi"], "broker": "127.0.0.1"}
     gateway |= {"user": "u", "password": words["mqtt"]}
-    private = {"secret": secrets["secret"], "password": words["collector"], "gateway": gateway}
+    private = {
+        "secret": secrets["secret"],
+        "collector_password": words["collector"],
+        "gateway": gateway,
+    }
     create, read, send = ClusterConfig.create, BusSerial.read, UsbBoard._send
     wire = bytearray()
 

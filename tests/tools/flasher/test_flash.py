@@ -145,7 +145,7 @@ def test_blank_boards_form_a_cluster_that_grows_and_survives_an_interrupted_upda
     boards.wait_for("board2", "a lamp /.frozen/")
 
     cluster = ClusterConfig.load(file)
-    assert cluster.nodes == [1, 2, 3]
+    assert cluster.initial_nodes == [1, 2, 3]
     assert os.stat(file).st_mode & 0o777 == 0o600
 
     # The secret appears neither in the command's output nor on a console.
@@ -153,7 +153,7 @@ def test_blank_boards_form_a_cluster_that_grows_and_survives_an_interrupted_upda
     assert not [text for text in (output, *logs) if cluster.secret.hex() in text]
 
     # A further board becomes the collector.
-    cluster = replace(cluster, host="127.0.0.1", port=free_udp_port())
+    cluster = replace(cluster, collector_address="127.0.0.1", collector_port=free_udp_port())
     cluster.save(file)
     port = plug_in(boards, "collector").name
     output = usb_host.run("flash", "--port", port, "--role", "collector", *words)
@@ -162,7 +162,9 @@ def test_blank_boards_form_a_cluster_that_grows_and_survives_an_interrupted_upda
     with serial.SerialBoard(port) as board:
         assert set(board.files()) == {"/boot.py", "/main.py", "/raftnow-config.json"}
 
-    with Link(cluster.host, cluster.port, cluster.name, cluster.secret) as link:
+    with Link(
+        cluster.collector_address, cluster.collector_port, cluster.name, cluster.secret
+    ) as link:
         leader = link.wait_leader(WAIT_S)
         assert link.set(leader, key=2, value=34, timeout_s=WAIT_S).state == "committed"
 
@@ -304,7 +306,7 @@ def test_a_run_that_was_killed_is_completed_by_the_next(usb_host, file, kill_ste
     assert "node 1, up" in completed
     assert "writing" not in again
     assert "(0 files sent)" in again
-    assert ClusterConfig.load(file).nodes == [1]
+    assert ClusterConfig.load(file).initial_nodes == [1]
 
     # No temporary file remains from the first run.
     with serial.SerialBoard(usb_host.port("board1")) as board:
@@ -777,7 +779,7 @@ def test_new_clusters_get_distinct_names_and_ssids(tmp_path, monkeypatch):
     mine, other = (survey.read_file(session).cluster for _ in range(2))
 
     assert mine.name != other.name
-    assert mine.ssid != other.ssid
+    assert mine.collector_ssid != other.collector_ssid
 
 
 def test_only_one_board_becomes_the_collector(file):
@@ -877,7 +879,7 @@ def test_unprovisioned_board_is_not_an_initial_voter(boards, port, tmp_path):
     with unittest.mock.patch.object(wiping, "forget", side_effect=BoardError("it is gone")):
         assert not run_flash(file, [port])
     assert run_flash(file, [other])
-    assert ClusterConfig.load(file).nodes == [2]
+    assert ClusterConfig.load(file).initial_nodes == [2]
     assert config_at(other)["voters"] == [2]
 
     # When the first board is flashed after all, it has to join the existing cluster.
@@ -904,7 +906,7 @@ def test_concurrent_runs_create_one_cluster(boards, file, monkeypatch):
     # Node 2 was provisioned first, so it is the only initial voter. Node 1 has to join, so its
     # config lists no voters.
     voters = [config_at(port)["voters"] for port in connected_ports]
-    assert cluster.nodes == [2]
+    assert cluster.initial_nodes == [2]
     assert voters == [[], [2]]
 
 

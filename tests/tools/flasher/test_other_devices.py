@@ -74,7 +74,7 @@ def test_board_that_looks_like_another_product_is_known_once_it_was_flashed(usb_
     ],
 )
 def test_unknown_port_is_not_opened_before_the_user_agrees(usb_host, command):
-    ClusterConfig.create("garden", [1], host="").save()
+    ClusterConfig.create("garden", [1], collector_address="").save()
     printer = usb_host.add_printer()
 
     output = usb_host.run(*command.split(), code=1)

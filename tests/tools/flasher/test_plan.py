@@ -106,11 +106,13 @@ def files():
     rebuilt = replace(newest, cluster_id=4, secret=b"n" * 32, revision=0, boards=unready)
     return {
         "missing": ClusterConfig("raftnow-0009", b"m" * 32, [], cluster_id=9, timezone="UTC"),
-        "before the founding": replace(newest, nodes=[], created_with={}, boards=unready),
+        "before the founding": replace(newest, initial_nodes=[], created_with={}, boards=unready),
         "old": replace(newest, revision=0, boards=newest.boards[:2]),
         "newest": newest,
-        "after a rebuild": replace(rebuilt, nodes=[1]),
-        "during a rebuild": replace(rebuilt, nodes=[], created_with={}, restore_from="store.json"),
+        "after a rebuild": replace(rebuilt, initial_nodes=[1]),
+        "during a rebuild": replace(
+            rebuilt, initial_nodes=[], created_with={}, restore_from="store.json"
+        ),
     }
 
 
@@ -187,7 +189,7 @@ def check_plan(command, survey, chosen, planned):
     nodes = [entry.id for entry in planned.cluster.boards if entry.role == "node"]
     assert len(nodes) == len(set(nodes))
     if planned.founders and planned.cluster.cluster_id == cluster.cluster_id:
-        assert not cluster.nodes
+        assert not cluster.initial_nodes
         assert not heard.members, "a cluster is founded once"
         assert not [k for k in chosen if k.cluster_id == cluster.cluster_id and k.may_have_store]
     if command == "rebuild":
@@ -288,12 +290,12 @@ def test_node_that_may_not_vote_does_not_keep_its_cluster_from_being_founded():
 def test_changed_settings_are_named_without_their_passwords():
     cluster = garden()
     cluster.settings["led"] = 2
-    cluster.password = "a new secret word"
+    cluster.collector_password = "a new secret word"
 
     node, collector = flash(cluster, kinds()["founder"].board, kinds()["collector"].board).rows
 
     assert node.changes == ("led: (not set) -> 2",)
-    assert collector.changes == ("password: changed",)
+    assert collector.changes == ("collector_password: changed",)
 
 
 def test_new_board_does_not_get_the_id_of_a_member_that_the_cluster_file_lacks():
@@ -304,11 +306,11 @@ def test_new_board_does_not_get_the_id_of_a_member_that_the_cluster_file_lacks()
 
 
 def test_node_that_may_be_silent_has_no_vote_and_its_board_is_told_only_that():
-    cluster = flash(files()["missing"], blank(1), may_be_silent=True).cluster
+    cluster = flash(files()["missing"], blank(1), may_be_offline=True).cluster
 
-    assert cluster.boards[0].may_be_silent
+    assert cluster.boards[0].may_be_offline
     assert cluster.own_settings(1) == {"vote": False}
-    assert not flash(cluster, blank(1), vote=True).cluster.boards[0].may_be_silent
+    assert not flash(cluster, blank(1), vote=True).cluster.boards[0].may_be_offline
 
 
 def test_flash_sets_name_and_vote_and_keeps_them():
@@ -402,7 +404,7 @@ def test_founding_needs_a_yes_if_the_boards_that_were_flashed_earlier_cannot_be_
 
 
 def test_new_id_that_no_node_could_confirm_is_mentioned():
-    cluster = replace(garden(), host="", boards=garden().boards[:3])
+    cluster = replace(garden(), collector_address="", boards=garden().boards[:3])
 
     assert "No node was asked" in flash(cluster, blank(6), heard=Heard("no link")).notes[0]
 

@@ -170,16 +170,16 @@ def test_collector_gets_a_new_password_and_the_gateway_returns(tmp_path):
     output = pool.run("cluster rebuild --bytes-max 6000", pool.collector, *pool.boards[:3])
 
     password = config_of(pool.collector)["password"]
-    assert password != old.password
+    assert password != old.collector_password
     assert f"has a new password: {password}" in output
     assert pool.hall.node.config.gateway
     assert pool.hall.node.running.state_machine.bytes_max == 6000
 
 
 def test_password_that_the_user_has_chosen_stays():
-    cluster = ClusterConfig.create("garden", [1], password="of the router")
+    cluster = ClusterConfig.create("garden", [1], collector_password="of the router")
 
-    assert cluster.successor().password == "of the router"
+    assert cluster.successor().collector_password == "of the router"
 
 
 def test_interrupted_rebuild_begins_again_from_its_backup(pool):
@@ -376,7 +376,7 @@ def test_store_that_leaves_a_gateway_no_heap_is_refused_and_a_smaller_one_gets_a
 
 
 def test_file_from_before_the_founding_does_not_found_the_running_cluster_again(pool):
-    replace(pool.cluster, nodes=[], created_with={}, boards=[]).save(pool.file)
+    replace(pool.cluster, initial_nodes=[], created_with={}, boards=[]).save(pool.file)
 
     assert "found it a second time" in pool.run("flash --yes", pool.boards[3], code=1)
     assert not config_of(pool.boards[3])

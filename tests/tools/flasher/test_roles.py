@@ -23,7 +23,9 @@ def testbed(tmp_path):
 
 
 def make_collector(testbed, *options, code=0):
-    testbed.edit(host="127.0.0.1")  # A virtual collector must be reachable from this host only.
+    testbed.edit(
+        collector_address="127.0.0.1"
+    )  # A virtual collector must be reachable from this host only.
     return testbed.run("flash", "--role", "collector", *options, code=code)
 
 
@@ -158,7 +160,11 @@ def test_channel_that_the_access_point_cannot_use_is_rejected_or_reported(testbe
 
 def test_cluster_is_not_moved_away_from_the_router_of_its_collector_except_by_cable(testbed):
     collector = testbed.add(wifi=ROUTER | {"channel": 1})
-    testbed.edit(link="station", ssid=ROUTER["ssid"], password=ROUTER["key"])
+    testbed.edit(
+        collector_wifi_mode="station",
+        collector_ssid=ROUTER["ssid"],
+        collector_password=ROUTER["key"],
+    )
     testbed.unplug(1, 2, 3, keeps_power=True)
     make_collector(testbed, "--yes")
 
@@ -178,7 +184,11 @@ def test_station_collector_calls_the_cluster_to_its_channel_only_once(testbed, c
     A channel change is a log entry, so it would advance the applied index.
     """
     collector = testbed.add(wifi=ROUTER | {"channel": channel})
-    testbed.edit(link="station", ssid=ROUTER["ssid"], password=ROUTER["key"])
+    testbed.edit(
+        collector_wifi_mode="station",
+        collector_ssid=ROUTER["ssid"],
+        collector_password=ROUTER["key"],
+    )
     testbed.unplug(1, 2, 3, keeps_power=True)
 
     make_collector(testbed, "--yes")

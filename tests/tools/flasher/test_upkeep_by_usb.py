@@ -122,13 +122,13 @@ def test_board_that_has_missed_a_rebuild_is_erased_whole(owner):
 @pytest.mark.nightly
 def test_store_is_restored_while_the_collector_still_has_the_old_secret(owner):
     owner.set_up([UsbBoard])
-    replace(owner.cluster, port=free_udp_port()).save(owner.file)
+    replace(owner.cluster, collector_port=free_udp_port()).save(owner.file)
     owner.usb_host.add()
     owner.run("flash", "--yes", "--role", "collector", names=["board2"])
 
     output = owner.run("cluster", "rebuild", "--yes")
 
-    assert owner.cluster.password in output
+    assert owner.cluster.collector_password in output
     assert owner.state()["values"] == VALUES
     assert "collector" in owner.status()["host_link"]
 
@@ -240,7 +240,7 @@ def test_store_is_saved_from_a_board_that_cannot_mount_its_file_system(owner, co
 
 def test_node_that_becomes_the_collector_leaves_a_copy_of_its_store(owner):
     owner.set_up([UsbBoard] * 2)
-    replace(owner.cluster, port=free_udp_port()).save(owner.file)
+    replace(owner.cluster, collector_port=free_udp_port()).save(owner.file)
 
     owner.run("flash", "--yes", "--role", "collector", names=["board2"])
 
@@ -447,4 +447,4 @@ def test_flash_succeeds_although_a_battery_node_runs_its_app_only_briefly(owner,
     nap = "await asyncio.sleep(3); machine.deepsleep(500)"
     app = app_file(f"import asyncio, machine\nasync def main(cluster): {nap}")
 
-    owner.run("flash", "--yes", "--may-be-silent", "--app", app, names=["board2"])
+    owner.run("flash", "--yes", "--may-be-offline", "--app", app, names=["board2"])

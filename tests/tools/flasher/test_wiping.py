@@ -80,7 +80,7 @@ def test_board_that_was_lent_to_an_experiment_does_not_bring_its_store_back(tmp_
     world = pool.world
     main, lab = tmp_path / "house.toml", tmp_path / "lab.toml"
     pool.first_file.save(main)
-    ClusterConfig.create("lab", [], host="").save(lab)
+    ClusterConfig.create("lab", [], collector_address="").save(lab)
     lent = world.nodes[1]
 
     def flash_and_set(file, key):

@@ -49,7 +49,7 @@ def summarize(facts: Facts) -> Report:
     problems = checks.problems(facts)
     in_doubt = {node.id for node in facts.nodes if node.probe_failure}
     without_doubt = {node.id for node in facts.nodes} - in_doubt
-    unchecked = set(facts.found["may_be_silent"]) - without_doubt
+    unchecked = set(facts.found["may_be_offline"]) - without_doubt
     if problems and "slow_link" in facts.found:
         state = UNKNOWN
     elif leader is None:

@@ -209,7 +209,7 @@ def reachable(facts: Facts, node: Node) -> Problems:
         if facts.leader:
             remedy += f"; if it is permanently lost: {command_line('cluster remove', node.id)}"
         if node.id in facts.found["never_vote"] and node.member == "learner":
-            remedy += "; if it sleeps, give it may_be_silent = true in the cluster file"
+            remedy += "; if it sleeps, give it may_be_offline = true in the cluster file"
         yield f"{node.label}, a {node.member}, is silent", remedy
 
 
@@ -222,7 +222,7 @@ def in_range(facts: Facts, node: Node) -> Problems:
 
 def proof(facts: Facts, node: Node) -> Problems:
     is_joining = any(waiting["id"] == node.id for waiting in facts.found["waiting"])
-    is_excused = node.id in facts.found["may_be_silent"]
+    is_excused = node.id in facts.found["may_be_offline"]
     if node.probe_failure and facts.leader and not (is_joining or is_excused):
         problem = node.probe_failure.problem_of(node.label)
         yield problem["message"], problem["hint"]
@@ -331,7 +331,7 @@ def same_app(facts: Facts) -> Problems:
 def boards(facts: Facts) -> Problems:
     if not facts.leader or not facts.voters.all:
         return
-    expected = set(facts.found["flashed"]) - set(facts.found["may_be_silent"])
+    expected = set(facts.found["flashed"]) - set(facts.found["may_be_offline"])
     for node_id in sorted(expected - {node.id for node in facts.nodes}):
         label = node_label(node_id, facts.names_in_file.get(node_id))
         yield (

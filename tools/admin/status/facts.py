@@ -28,7 +28,7 @@ from raftnow.raft.wire.message import LEADER, LINEARIZABLE, REMOVED, STALE, VOTE
 from raftnow.tools.admin import Problem, node_time
 from raftnow.tools.admin.fault_tolerance import Pair, pairs_out_of_range
 from raftnow.tools.admin.node_time import KnownTime, UnknownTime
-from raftnow.tools.admin.roll_call import ProbeFailure, RollCall, Row, may_be_silent
+from raftnow.tools.admin.roll_call import ProbeFailure, RollCall, Row, may_be_offline
 from raftnow.tools.admin.settings import problems as settings_problems
 from raftnow.tools.app.budget import with_budget
 
@@ -60,7 +60,7 @@ class _GeneralFindings(TypedDict):
     restore_from: str | None  # the backup that an unfinished rebuild must restore
     bytes_max: int  # according to the cluster file
     never_vote: list[int]
-    may_be_silent: list[int]
+    may_be_offline: list[int]
     flashed: list[int]
     unflashed: list[str]  # the labels of the boards that the file lists as not ready
     host_link: str | None
@@ -186,7 +186,7 @@ def gather(cluster: ClusterConfig, seconds: float) -> Facts:
             if link.run(link.read_node, 2 * REACHABLE_MS / 1000):
                 expected = _wait_for_reports(link, model, seconds)
         everyone = {*expected, *link.client.nodes, *cluster.node_ids}
-        roll = RollCall(link, everyone, may_be_silent(link, expected))
+        roll = RollCall(link, everyone, may_be_offline(link, expected))
         roll.call(roll.rows)
         # A retired board can answer a stale read in a member's place.
         member_lists = roll.ask(queries.MEMBERS, LINEARIZABLE)
@@ -278,7 +278,7 @@ def _general_findings(
         "restore_from": cluster.restore_from,
         "bytes_max": cluster.bytes_max,
         "never_vote": cluster.sleepers,
-        "may_be_silent": may_be_silent(link, members),
+        "may_be_offline": may_be_offline(link, members),
         "flashed": [board.id for board in cluster.boards if board.id and board.is_ready],
         "unflashed": [board.label for board in cluster.boards if not board.is_ready],
         "host_link": link.transport.via(),
@@ -311,7 +311,7 @@ def _leader_findings(
         found["is_store_unknown"] = True
 
     # If the leader hears a member that this host never has, only the advice differs.
-    away = *general.get("switched_off", ()), *general["may_be_silent"]
+    away = *general.get("switched_off", ()), *general["may_be_offline"]
     explained = {leader, *link.client.nodes, *away}
     missing = [node for node, role in members.items() if role != REMOVED and node not in explained]
     distant = ask_whom_leader_hears(link, missing)
@@ -471,7 +471,7 @@ def _explain_silence(nodes: list[Node], leader: int | None, found: Findings) -> 
             node.unreachable = False
             node.role = "leader" if node.id == leader else None
 
-        may_sleep = node.id in found["may_be_silent"] and node.member == "learner"
+        may_sleep = node.id in found["may_be_offline"] and node.member == "learner"
         is_off = node.id in found.get("switched_off", ())
         if may_sleep and node.unreachable and not is_off:
             # A guess, because a node with a flat battery looks the same.

@@ -122,7 +122,9 @@ def _cluster_of(boards: list[FoundBoard]) -> ClusterConfig:
             raise BoardError(f"the config of the board at {board.port.name} is damaged: unplug it")
 
     config = NodeConfig(**nodes[0].config.values)
-    cluster = ClusterConfig(config["cluster"], bytes.fromhex(config["secret"]), [], host="")
+    cluster = ClusterConfig(
+        config["cluster"], bytes.fromhex(config["secret"]), [], collector_address=""
+    )
     cluster.cluster_id = config["cluster_id"]
     cluster.channel = config["channel"]
     cluster.boards = [_entry_of(board) for board in nodes]
@@ -173,7 +175,7 @@ def _ask_cluster(link: Link, cluster: ClusterConfig, boards: list[FoundBoard]) -
         *_take_gateway(cluster, values),
         *_take_collectors(cluster, boards),
     ]
-    cluster.nodes = [member.id for member in members]
+    cluster.initial_nodes = [member.id for member in members]
     cluster.created_with = {"bytes_max": cluster.bytes_max, "planned_voters": 0}
     lost += [problem["message"] for problem in settings.problems(cluster, reports)]
     return [*lost, "your comments, fast_flash, and any file that was passed with --image"]
@@ -232,7 +234,7 @@ def _take_settings(
             vote = "" if entry.vote else ", and has vote = false for now"
             yield f"the name and own settings of {entry.label}, which does not answer{vote}"
         if not entry.vote:
-            yield f"whether {entry.label} sleeps: if so, give it may_be_silent = true"
+            yield f"whether {entry.label} sleeps: if so, give it may_be_offline = true"
 
 
 def _take_gateway(cluster: ClusterConfig, values: dict[int, NodeSettings]) -> Iterator[str]:
@@ -261,9 +263,9 @@ def _take_collectors(cluster: ClusterConfig, boards: list[FoundBoard]) -> Iterat
     for board in collectors:
         cluster.boards.append(_entry_of(board))
         config = CollectorConfig(**board.config.values)
-        cluster.link = config["link"]
-        cluster.ssid = config["ssid"]
-        cluster.password = config["password"]
-        cluster.port = config["udp_port"]
+        cluster.collector_wifi_mode = config["link"]
+        cluster.collector_ssid = config["ssid"]
+        cluster.collector_password = config["password"]
+        cluster.collector_port = config["udp_port"]
     if not collectors:
         yield "the collector, if you have one: flash it again"

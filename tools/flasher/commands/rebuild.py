@@ -239,5 +239,6 @@ def _report(session: Session, old: ClusterConfig, keys: str, options: Options) -
         removal = command_line("cluster remove NODE")
         yield f"For a node that is gone for good, run {removal}."
     is_collector_flashed = any(entry.role == COLLECTOR and entry.is_ready for entry in new.boards)
-    if is_collector_flashed and new.password != old.password:
-        yield f"The collector's network {new.ssid!r} has a new password: {new.password}"
+    if is_collector_flashed and new.collector_password != old.collector_password:
+        network = f"The collector's network {new.collector_ssid!r}"
+        yield f"{network} has a new password: {new.collector_password}"

@@ -93,7 +93,7 @@ def report(session: Session, outcome: Outcome, rebuild: str, say: Say) -> Verdic
     count = len(cluster.node_ids)
     noun = "node" if count == 1 else "nodes"
     say(f"The cluster {cluster.name} has {count} {noun}: {_labels(cluster, cluster.node_ids)}.")
-    if not cluster.nodes:  # `nodes` lists only the nodes of the initial configuration.
+    if not cluster.initial_nodes:
         say("None of them may vote, so there is no leader yet: flash a board without --no-vote.")
         return Verdict(not _report_crashes(ports.values(), [], say) and is_sound, {})
 
@@ -272,13 +272,14 @@ def _no_frames_text(cluster: ClusterConfig, silent: set[int]) -> str:
 def _how_to_join(cluster: ClusterConfig, is_virtual: bool) -> str:
     if is_virtual:
         return "The collector is ready. It is virtual, so there is no Wi-Fi network to join."
-    if cluster.link == ACCESS_POINT:
+    ssid = cluster.collector_ssid
+    if cluster.collector_wifi_mode == ACCESS_POINT:
         return (
-            f"The collector is ready. Join its Wi-Fi network {cluster.ssid!r} with this computer:"
+            f"The collector is ready. Join its Wi-Fi network {ssid!r} with this computer:"
             f" the password is in {cluster.path}."
         )
     return (
-        f"The collector has started. Whether it can join the network {cluster.ssid!r} was not"
+        f"The collector has started. Whether it can join the network {ssid!r} was not"
         f" checked: join that too, and see whether {command_line('status')} names the collector."
     )
 

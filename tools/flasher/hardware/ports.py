@@ -69,7 +69,7 @@ def _wait_for_restarts(path: str | PathLike[str], reporter: Reporter) -> None:
     """Wait for the absent boards with native USB. Restarting and unplugged ones look the same."""
     native = [board for board in _boards_in(path) if vanishes_at_reset(board.usb)]
     present = ports.locate([board.usb for board in native]).values()
-    absent = [board for board in native if board.usb not in present and not board.may_be_silent]
+    absent = [board for board in native if board.usb not in present and not board.may_be_offline]
     if absent:
         labels = ", ".join(board.label for board in absent)
         reporter.show(f"waiting up to {RETURN_S} s for the port of {labels}, in case of a restart")

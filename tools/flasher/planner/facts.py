@@ -40,7 +40,7 @@ class Options:
         app: The app to install on the nodes.
         backup: The file from which a rebuild takes the store.
         ignores_others: Rebuild although other boards would go on as a second cluster.
-        may_be_silent: Give the nodes that setting, and take their vote.
+        may_be_offline: Give the nodes that setting, and take their vote.
     """
 
     role: str | None = None
@@ -51,7 +51,7 @@ class Options:
     app: App | None = None
     backup: Path | None = None
     ignores_others: bool = False
-    may_be_silent: bool = False
+    may_be_offline: bool = False
 
     @property
     def app_path(self) -> Path | None:

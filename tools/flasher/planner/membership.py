@@ -52,10 +52,10 @@ def register(
         if options.vote is not None:
             entry.vote = options.vote
         if options.vote:
-            entry.may_be_silent = False
-        if options.may_be_silent:
+            entry.may_be_offline = False
+        if options.may_be_offline:
             entry.vote = False
-            entry.may_be_silent = True
+            entry.may_be_offline = True
 
     try:
         if cluster.node_ids - nodes_before:
@@ -79,7 +79,7 @@ def _add_entries(
             listed_ids.add(node)
 
     # The file may be an old copy, so the ids of the running cluster are taken too.
-    used_ids = listed_ids | set(cluster.nodes) | survey.heard.members
+    used_ids = listed_ids | set(cluster.initial_nodes) | survey.heard.members
     free_ids = (number for number in range(1, FIRST_CLIENT_ID) if number not in used_ids)
     for board in boards:
         old = cluster.entry_of(board.mac)
@@ -108,7 +108,7 @@ def found(cluster: ClusterConfig, booted: Collection[str]) -> None:
     """
     voters = [entry for entry in cluster.boards if entry.role == NODE and entry.vote]
     founders = [entry.id for entry in voters if entry.mac in booted]
-    if founders and not cluster.nodes:
+    if founders and not cluster.initial_nodes:
         cluster.begin(founders)
 
 

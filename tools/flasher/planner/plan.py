@@ -147,9 +147,9 @@ def _entry_of(row: Row, cluster: ClusterConfig) -> BoardEntry:
 
 def check_flash_options(options: Options, port_count: int) -> None:
     """Raise Refusal if `options` contradict each other, or the number of boards."""
-    if options.vote and options.may_be_silent:
+    if options.vote and options.may_be_offline:
         raise Refusal("a node that may be silent cannot vote: leave out one of these options")
-    is_for_nodes = options.name or options.vote is not None or options.may_be_silent
+    is_for_nodes = options.name or options.vote is not None or options.may_be_offline
     if options.role == COLLECTOR and is_for_nodes:
         raise Refusal("a collector has no name and no vote: those options are for nodes")
     if options.role == COLLECTOR and port_count > 1:
@@ -192,9 +192,9 @@ def flash(survey: Survey, options: Options) -> Plan:
         rows[position] = row
 
     nodes = {entry.id for entry in outcome.boards if entry.role == NODE}
-    if outcome.nodes and nodes and (nodes | survey.heard.members) <= without_memory:
+    if outcome.initial_nodes and nodes and (nodes | survey.heard.members) <= without_memory:
         raise Refusal(_describe_lost_cluster(survey, options))
-    founders = () if survey.cluster.nodes else tuple(outcome.nodes)
+    founders = () if survey.cluster.initial_nodes else tuple(outcome.initial_nodes)
     if founders:
         warnings += tuple(_doubts_about_founding(survey))
     return Plan(
@@ -228,7 +228,7 @@ def _describe_lost_cluster(survey: Survey, options: Options) -> str:
 def _require_one_founding(survey: Survey) -> None:
     """Refuse a file without founders if its cluster has some: a cluster is founded once."""
     cluster = survey.cluster
-    if cluster.nodes:
+    if cluster.initial_nodes:
         return
     witnesses = [
         f"the board at {board.port.name}"
@@ -329,7 +329,7 @@ def _doubts_about_new_ids(
     macs = {board.mac for board in survey.boards}
     other_ports = heard.link_ports - {board.port.identity for board in survey.boards}
     expects_answer = other_ports or any(e.role == COLLECTOR or e.mac in macs for e in ready)
-    if heard.members or not old.nodes:
+    if heard.members or not old.initial_nodes:
         return (), ()
     if expects_answer:
         why = heard.error or "no node answers"
@@ -464,7 +464,7 @@ def rebuild(survey: Survey, options: Options, succession: Succession) -> Plan:
     outcome = _copy(cluster)
     outcome.restore_from = ""
     membership.found(outcome, [board.mac for board in survey.boards])
-    if not outcome.nodes:
+    if not outcome.initial_nodes:
         raise Refusal("plug in a node that may vote")
     if not options.ignores_others:
         _require_no_other_cluster(clusters)
@@ -488,7 +488,7 @@ def rebuild(survey: Survey, options: Options, succession: Succession) -> Plan:
         *_cluster_warnings(clusters, cluster),
     )
     question = f"Rebuild cluster {cluster.name}?"
-    return Plan(cluster, tuple(rows), question, warnings, founders=tuple(outcome.nodes))
+    return Plan(cluster, tuple(rows), question, warnings, founders=tuple(outcome.initial_nodes))
 
 
 def _channel_of(survey: Survey) -> int:
@@ -546,7 +546,7 @@ def _doubts_about_resuming(survey: Survey, earlier: Survey | None = None) -> Ite
         yield from _doubts_about_others(earlier, "old", why)
     else:
         yield "It was not checked whether the old cluster still runs: its saved file is gone."
-    was_founded = bool(survey.cluster.nodes)
+    was_founded = bool(survey.cluster.initial_nodes)
     if was_founded:
         yield from _doubts_about_others(survey, "unfinished", why)
         if not survey.heard.store:

@@ -182,11 +182,13 @@ def read_file(session: Session) -> Survey:
     """Return a survey that has only the cluster file, or a new cluster if there is no file."""
     if session.path.exists():
         return Survey(session.path, session.load(()))
-    # Without a `host`, commands search the local networks for the collector.
-    cluster = ClusterConfig.create("raftnow", [], host="", settings={"planned_voters": 5})
+    # Without an address, commands search the local networks for the collector.
+    cluster = ClusterConfig.create(
+        "raftnow", [], collector_address="", settings={"planned_voters": 5}
+    )
     # A random name gives each cluster its own Wi-Fi network, in case a neighbour runs one too.
     name = f"raftnow-{cluster.cluster_id & 0xFFFF:04x}"
-    return Survey(session.path, replace(cluster, name=name, ssid=""))
+    return Survey(session.path, replace(cluster, name=name, collector_ssid=""))
 
 
 def with_boards(session: Session, survey: Survey, boards: Iterable[PluggedBoard]) -> Survey:

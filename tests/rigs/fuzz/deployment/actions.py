@@ -272,19 +272,19 @@ class Operator:
 
         `old_file` is the path of an outdated cluster file to use instead of the current one.
         """
-        may_be_silent = vote is False and board.is_on_battery
+        may_be_offline = vote is False and board.is_on_battery
 
         def flash() -> None:
             path = Path(old_file or self.file)
             with Session(path, ConsoleReporter(), self.host.usb) as session:
-                options = Options(vote=vote, may_be_silent=may_be_silent)
+                options = Options(vote=vote, may_be_offline=may_be_offline)
                 flashed = flashing.flash(session, [Port(board.mac)], options, print)
             if flashed is None or flashed.outcome.failed:
                 raise SystemExit(1)
 
         command_line = "flash"
-        if may_be_silent:
-            command_line += " --may-be-silent"
+        if may_be_offline:
+            command_line += " --may-be-offline"
         elif vote is False:
             command_line += " --no-vote"
         if old_file:

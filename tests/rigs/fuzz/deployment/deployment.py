@@ -310,7 +310,7 @@ class Deployment(Observer[DeploymentNode]):
         for node_id, board in enumerate(self.boards, 1):
             entry = BoardEntry(board.mac, "node", node_id, is_ready=True)
             entry.vote = not board.is_on_battery
-            entry.may_be_silent = board.is_on_battery
+            entry.may_be_offline = board.is_on_battery
             file.boards.append(entry)
         file.begin(list(range(1, voters + 1)))
         return file

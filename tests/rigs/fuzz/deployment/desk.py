@@ -162,7 +162,7 @@ class Desk(ProvisioningHost):
     def _open_socket(self, transport: Transport) -> socket.socket:
         cluster = transport.config
         assert cluster is not None
-        route = transport.route = Route(["the collector"], cluster.port, cluster)
+        route = transport.route = Route(["the collector"], cluster.collector_port, cluster)
         reaches_collector = self.is_in_network and self.has_collector(cluster)
 
         def is_reachable(address: Address) -> bool:

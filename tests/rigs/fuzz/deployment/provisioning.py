@@ -143,7 +143,7 @@ class BoardPool(Deployment):
 
     def _new_file(self, voters: int) -> ClusterConfig:
         file = super()._new_file(voters)
-        file.host = ""
+        file.collector_address = ""
         if "collector" not in self.features:
             file.boards = [entry for entry in file.boards if entry.id]
         return file

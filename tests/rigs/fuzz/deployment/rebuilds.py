@@ -133,5 +133,7 @@ def _kept_part(file: ClusterConfig, old: ClusterConfig) -> object:
     """Return what a rebuild of `old` must keep, as it is in `file`."""
     # An adopted cluster's file may learn a board's address, which moves its section. So go by ids.
     ids = {entry.id for entry in old.boards}
-    sections = {(e.role, e.id, e.name, e.vote, e.may_be_silent) for e in file.boards if e.id in ids}
+    sections = {
+        (e.role, e.id, e.name, e.vote, e.may_be_offline) for e in file.boards if e.id in ids
+    }
     return file.name, file.gateway, file.settings | {"bytes_max": 0}, sections

@@ -153,7 +153,7 @@ class Shell:
             cluster = ClusterConfig.load(path)
             secret = cluster.secret.hex().encode()
             birth = next(number for number, each in enumerate(self.versions) if secret in each)
-            return birth, len(cluster.nodes) + len(cluster.boards)
+            return birth, len(cluster.initial_nodes) + len(cluster.boards)
 
         newer = [path for path in self.files() if rank(path) > rank(file)]
         return sorted(newer, key=rank, reverse=True)
