@@ -78,6 +78,6 @@ def test_closing_the_door_raises_no_alarm_if_an_app_was_pushed_while_it_stood_op
         sim.set("state", "armed")
 
         door.release("open")
-        sim.run_until(lambda: "new app" in door.output and door.asleep, timeout=30)
+        sim.run_until(lambda: "new app" in door.console_lines and door.asleep, timeout=30)
 
         assert sim.get("state") == "armed"

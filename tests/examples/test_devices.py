@@ -219,7 +219,9 @@ class House:
         self.sim.heal()
 
         self.sim._world.admin.push(packing.load(self._write_app(2), is_source=True).bundle)
-        self.sim.run_until(lambda: all("version 2" in node.output for node in self.sim.nodes))
+        self.sim.run_until(
+            lambda: all("version 2" in node.console_lines for node in self.sim.nodes)
+        )
         self.next_active(other_than=self.next_active())
 
 

@@ -87,7 +87,7 @@ def test_greenhouse_nodes_measure_report_and_ventilate():
     ) as sim:
         fan, display, _, west = sim.nodes
         sim.run(seconds=1)  # The sensors convert.
-        assert sorted(display.output) == ["temp/east 21.0", "temp/west 21.0"]
+        assert sorted(display.console_lines) == ["temp/east 21.0", "temp/west 21.0"]
         # The fan is on the pin that other examples use for a lamp.
         assert not fan.pin(LAMP)
 
@@ -97,7 +97,7 @@ def test_greenhouse_nodes_measure_report_and_ventilate():
         # The fan runs only while a temperature is above the limit.
         sim.set("limit", 28.1)
         sim.run_until(lambda: not fan.pin(LAMP), timeout=1)
-        assert display.output[-1] == "temp/west 28.1"
+        assert display.console_lines[-1] == "temp/west 28.1"
 
         sim.set("limit", 25)
         sim.run_until(lambda: fan.pin(LAMP), timeout=1)
@@ -210,17 +210,23 @@ def test_rainbow_visits_every_node():
 
 def test_every_display_shows_the_presses_of_all_buttons():
     with start_example("counter") as sim:
-        assert all(node.displays(node.name) and node.displays("count 0") for node in sim.nodes)
+        assert all(
+            node.display_contains(node.name) and node.display_contains("count 0")
+            for node in sim.nodes
+        )
         for node in sim.nodes:
             node.click(BUTTON)
         sim.run(0.5)
-        assert all(node.displays("count 3") and not node.displays("count 0") for node in sim.nodes)
+        assert all(
+            node.display_contains("count 3") and not node.display_contains("count 0")
+            for node in sim.nodes
+        )
 
         sim.kill(1)
         assert sim.node(1).display() == []
 
         sim.restart(1)
-        sim.run_until(lambda: sim.node(1).displays("count 3"), timeout=2)
+        sim.run_until(lambda: sim.node(1).display_contains("count 3"), timeout=2)
 
 
 def test_sleeper_shows_what_it_has_missed_and_voters_stay_awake(app_file):
@@ -228,15 +234,17 @@ def test_sleeper_shows_what_it_has_missed_and_voters_stay_awake(app_file):
     # Shorten the sleep from a minute to 3 s.
     with Simulation(app_file(source.replace("60_000", "3000")), learners=["battery"]) as sim:
         *voters, battery = sim.nodes
-        sim.run_until(lambda: battery.output and not battery.alive)
+        sim.run_until(lambda: battery.console_lines and not battery.alive)
 
         sim.always(lambda: all(node.alive for node in voters))
         for goal in (21.5, 18):
             sim.set("goal", goal)
             sim.run_until(lambda: battery.alive)
             sim.run_until(lambda: not battery.alive)
-            assert battery.output[-1] == f"set-point {goal}"
-        assert all("this node is a voter, so it stays awake" in node.output for node in voters)
+            assert battery.console_lines[-1] == f"set-point {goal}"
+        assert all(
+            "this node is a voter, so it stays awake" in node.console_lines for node in voters
+        )
 
 
 def pumping_nodes(sim):
@@ -367,7 +375,7 @@ def test_checkup_shows_what_the_hardware_checklist_says():
         sim.run_until(lambda: lit_node() not in (None, hung), timeout=3)
 
         sim.run(2)
-        assert "did not leave the lock 'led' in time" in "".join(hung.output)
+        assert "did not leave the lock 'led' in time" in "".join(hung.console_lines)
 
         # Without a quorum, the light goes out. With the quorum back, the count continues.
         holder = lit_node()

@@ -23,7 +23,7 @@ def app(app_file):
 
 def waterings(sim):
     """Return the date of each watering that any node has printed, in order."""
-    lines = [line for node in sim.nodes for line in node.output]
+    lines = [line for node in sim.nodes for line in node.console_lines]
     return sorted(line.split()[-1] for line in lines if line.startswith("watering"))
 
 
@@ -163,7 +163,7 @@ def test_irrigation_waits_for_the_time_after_a_power_cut_of_all_nodes_and_says_w
         assert sim.get("watered") is None
 
         for node in sim.nodes:
-            [line] = node.output
+            [line] = node.console_lines
             assert "the time is unknown" in line
             assert "raftnow time set" in line
 
@@ -188,7 +188,7 @@ async def main(cluster):
 def test_node_fetches_the_time_again_after_deep_sleep_and_keeps_its_rtc_in_utc(app_file):
     with Simulation(app_file(SLEEPER), learners=["probe"], timezone="Asia/Kolkata") as sim:
         sim.set_time("2026-06-01 12:00")
-        output = sim.node("probe").output
+        output = sim.node("probe").console_lines
         # Wait for two boots, each of which prints two lines.
         sim.run_until(lambda: len(output) == 4, timeout=15)
 

@@ -28,12 +28,12 @@ def test_table_is_created_once_and_shown_on_every_display(app):
         sim.run(7)
 
         for node in sim.nodes:
-            assert node.displays("149503 parts")
-            assert node.displays("bin/7: 3")
+            assert node.display_contains("149503 parts")
+            assert node.display_contains("bin/7: 3")
 
 
 @pytest.mark.slow
 def test_table_runs_in_the_demo(app, simulated_time):
-    output = output_of("demo", "--plain", "--port", 0, "--nodes", 3, "--seconds", 5, "--app", app)
+    output = output_of("demo", "--no-gui", "--port", 0, "--nodes", 3, "--seconds", 5, "--app", app)
 
     assert "150000 parts in 300 bins" in output

@@ -33,8 +33,8 @@ def test_node_with_a_display_shows_the_readings_of_the_node_with_a_sensor(tmp_pa
         sim.run_until(lambda: sim.get("pressure/roof"))
 
         sim.run(1.5)
-        assert hall.displays("roof")
-        assert hall.displays("-3.5C 81% 998")
+        assert hall.display_contains("roof")
+        assert hall.display_contains("-3.5C 81% 998")
         assert roof.display() == []
         assert sim.get("temperature/hall") is None
 
@@ -59,11 +59,11 @@ def test_display_shows_no_reading_of_an_unplugged_sensor_or_a_dead_node(tmp_path
 
         roof.board.i2c[SENSOR] = sensor
         sim.run(12)
-        assert hall.displays("roof")
+        assert hall.display_contains("roof")
 
         sim.kill(roof)
         sim.run(8)
-        assert not hall.displays("roof")
+        assert not hall.display_contains("roof")
 
 
 @pytest.mark.needs("libraries")
@@ -118,7 +118,7 @@ def test_device_that_returns_too_few_bytes_is_reported(app_file):
     ],
 )
 def test_demo_explains_a_faulty_hardware_file(app_file, source, error):
-    words = "demo --plain --seconds 0.1 --port 0 --hardware".split()
+    words = "demo --no-gui --seconds 0.1 --port 0 --hardware".split()
 
     done = run_cli(*words, app_file(source, "hardware.py"))
 

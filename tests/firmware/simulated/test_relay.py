@@ -17,7 +17,7 @@ from tests.support.worlds import all_follow, led_by, write
 def world_in_a_row(leader, nodes, reach=1):
     """Return a world in which each node hears only `reach` neighbours on either side."""
     world = led_by(leader, nodes)
-    world.links.row(reach)
+    world.links.chain(reach)
     world.run(2500)
     assert world.leader() == leader
     return world
@@ -57,7 +57,7 @@ def test_frames_pass_through_two_relay_nodes():
 def test_relay_node_that_the_leader_does_not_hear_uses_a_relay_node():
     world = led_by(leader=2, nodes=5)
 
-    world.links.row()
+    world.links.chain()
     # Node 4 hears the leader, but the leader does not hear node 4.
     world.links.mend(2, 4)
     world.run(10_000)
@@ -134,7 +134,7 @@ def test_short_outage_of_a_relay_node_causes_no_election():
 
     for _ in range(4):
         # Laying out the row again also restores the links that the previous round has cut.
-        world.links.row()
+        world.links.chain()
         # The previous outage has extended the election timeouts. Wait until they are normal again.
         world.run(6010)
         # For 200 ms, relay node 3 does not hear the leader.
@@ -245,7 +245,7 @@ def test_node_that_no_relay_can_help_backs_off():
 @pytest.mark.costly
 def test_copies_count_against_the_airtime_share():
     world = led_by(leader=1, nodes=3, settings={"airtime_percent": 30, "rate": "far"})
-    world.links.row()
+    world.links.chain()
     world.run(1500)
 
     def write_and_sum_airtime_us(ms):
@@ -415,7 +415,7 @@ def test_voters_of_a_lossy_row_settle_although_its_leaders_change(seed):
     random = Random(seed)
     settings = {"promote_ms": 3000, "replace_ms": 20_000, "planned_voters": 3}
     world = led_by(leader=2, nodes=5, voters=3, settings=settings)
-    world.links.row()
+    world.links.chain()
     world.links.lose(0.2)
 
     # No leader lasts for `replace_ms`, so none may change the voters.
@@ -635,7 +635,7 @@ def test_disabled_node_neither_asks_nor_relays():
     for disabled in (3, 2):
         for node in world.nodes.values():
             node.driver.transport.relay.repeater.is_enabled = node.id != disabled
-        world.links.row()
+        world.links.chain()
         world.run(1500)
 
         assert not world.checks.counts["relayed"]

@@ -53,7 +53,7 @@ def lose_frames(cluster):
 def test_headline_names_the_majority_and_promises_no_fault_tolerance():
     """In a row, the failure of the node in the middle would stop the cluster."""
     with DemoCluster(3) as cluster, Watch(cluster.cluster) as watch:
-        cluster.world.links.row()
+        cluster.world.links.chain()
 
         scene = look(cluster, watch, 2)[-1]
 
@@ -68,7 +68,7 @@ def test_headline_names_the_majority_and_promises_no_fault_tolerance():
         pytest.param(1, {}, None, id="one node"),
         pytest.param(20, {}, None, id="20 nodes"),
         pytest.param(3, LONG_TIMEOUTS, lose_frames, id="long timeouts"),
-        pytest.param(4, {}, lambda cluster: cluster.world.links.row(), id="relayed"),
+        pytest.param(4, {}, lambda cluster: cluster.world.links.chain(), id="relayed"),
         pytest.param(3, {}, lambda cluster: cluster.live.radio.unheard.update((2, 3)), id="far"),
     ],
 )

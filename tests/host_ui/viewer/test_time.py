@@ -194,7 +194,7 @@ def test_replay_without_a_display_suggests_text_output(monkeypatch, tmp_path):
     result = run_cli("replay", tmp_path / "x")
 
     assert result.exit_code == 1
-    assert "--plain" in result.stderr
+    assert "--no-gui" in result.stderr
 
 
 def test_menu_sets_the_time_of_day(recorded, qtbot):

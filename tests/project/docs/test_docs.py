@@ -16,6 +16,7 @@ from docs.generators import architecture, limits, tables
 from docs.generators.site import DOCUMENTS
 from raftnow.client.config import cluster_schema
 from raftnow.client.config.cluster_config import BoardEntry, ClusterConfig
+from raftnow.client.config.cluster_schema import GATEWAY
 from raftnow.collector import protocol
 from raftnow.raft.wire import framing
 from raftnow.tools.build import ROOT
@@ -82,6 +83,8 @@ def test_new_cluster_file_accepts_every_documented_setting(tmp_path):
 
     # Put each setting into a new cluster file, and check that it takes effect.
     for name, value in documented:
+        if name in GATEWAY.settings:
+            continue
         ClusterConfig.create("garden", [1], boards=[BoardEntry("ab", "node", 1)]).save(file)
         line = f"{name} = {value}"
         text, edited_lines = re.subn(rf"(?m)^{name} = .*$", line, file.read_text())

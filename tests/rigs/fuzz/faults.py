@@ -218,11 +218,11 @@ class RandomFaults(Faults):
         self._every(mean_ms=8000, action=play)
 
     def kind_topologies(self, strength: float) -> None:
-        """Keep the nodes in a row, or keep some links cut, so that frames are relayed."""
+        """Keep the nodes in a chain, or keep some links cut, so that frames are relayed."""
         if self.random.random() < 0.5:
             # Choose each node's range: one neighbour, about a quarter of the row, or half the row.
             reach = self.random.choice((1, 1 + len(self._ids) // 4, max(1, len(self._ids) // 2)))
-            apply_cuts = partial(self.world.links.row, reach)
+            apply_cuts = partial(self.world.links.chain, reach)
         else:
             pairs = [pair for pair in combinations(self._ids, 2) if self.random.random() < 0.35]
             apply_cuts = partial(self._cut_links, pairs)

@@ -691,7 +691,7 @@ def test_commands_use_the_current_members_and_not_the_initial_voters(founders):
         demo.cluster.save(demo.cluster.path)
         # The commands succeed although a learner is silent.
         demo.kill(4)
-        for words in ("transfer 3", "logs", "app", "set x 1", "radio --seconds 1"):
+        for words in ("transfer-leader 3", "logs", "app", "set x 1", "radio --seconds 1"):
             assert run_cli(*words.split(), on=demo).exit_code == 0, words
         assert all(node.uptime_s for node in status.collect(demo.cluster)["nodes"][:3])
 

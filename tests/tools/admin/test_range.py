@@ -164,14 +164,14 @@ def test_topology_view_crosses_out_a_silent_node_only_if_the_leader_misses_it_to
         assert nodes_after(6)[3].style == GONE, "there is no leader to confirm it"
 
 
-@pytest.mark.parametrize("option", ["--row", "--cut 1-3", "--cut a-b-c --nodes a-b,b,c"])
+@pytest.mark.parametrize("option", ["--chain", "--cut 1-3", "--cut a-b-c --nodes a-b,b,c"])
 @pytest.mark.costly(fast_cases=1)
 def test_demo_can_put_a_node_out_of_the_leaders_range(option, monkeypatch):
     demo = DemoCluster(nodes=3)
     monkeypatch.setattr("raftnow.tools.demo.demo.Demo", lambda **options: demo)
     monkeypatch.setattr("raftnow.tools.cli.demo.show", lambda *_, **__: demo.sleep(2))
 
-    done = run_cli("demo", "--plain", "--nodes", "3", *option.split())
+    done = run_cli("demo", "--no-gui", "--nodes", "3", *option.split())
 
     assert done.exit_code == 0
     assert demo.world.relays() == {3: 2}, "node 3 is served via node 2"
@@ -180,7 +180,7 @@ def test_demo_can_put_a_node_out_of_the_leaders_range(option, monkeypatch):
 def test_topology_view_shows_each_hop():
     world = led_by(1, 3)
     model = Recorder(world).live.model
-    world.links.row()
+    world.links.chain()
     world.run(1500)
     assert scene_of(Moment(model, world.now_ms)).nodes[3].word == "follower via node 2"
 

@@ -30,7 +30,7 @@ def plug_in_only_the_last(owner, app_file, count, busy_ms=0):
     """Flash `count` boards, and return them. All keep their power, and node 1 leads."""
     boards = [owner.usb_host.add() for _ in range(count)]
     owner.run("flash", "--all", "--yes", "--app", app_file(APP % (1000 * busy_ms)))
-    owner.run("transfer", 1)
+    owner.run("transfer-leader", 1)
     owner.run("set", "busy", count if busy_ms else 0)
     for board in boards[:-1]:
         board._detach()

@@ -83,7 +83,7 @@ def test_app_that_exceeds_only_the_worst_case_budget_gets_a_note(tmp_path):
 
 
 @pytest.mark.costly
-@pytest.mark.parametrize("command", ["demo --plain --seconds 0.1 --port 0", "flash --dry-run"])
+@pytest.mark.parametrize("command", ["demo --no-gui --seconds 0.1 --port 0", "flash --dry-run"])
 def test_commands_name_the_largest_modules_of_an_app_that_is_too_large(
     tmp_path, monkeypatch, simulated_time, command
 ):

@@ -168,7 +168,7 @@ def test_each_example_app_packs_into_less_than_4_kb():
             assert len(load(path).bundle) < 4096
 
 
-@pytest.mark.parametrize("command", ["demo --plain --seconds 1 --port 0", "flash --dry-run"])
+@pytest.mark.parametrize("command", ["demo --no-gui --seconds 1 --port 0", "flash --dry-run"])
 def test_commands_reject_an_app_that_only_cpython_compiles(app_file, command):
     done = run_cli(*command.split(), "--app", app_file(CPYTHON_ONLY, "lamp.py"))
 

@@ -132,8 +132,8 @@ def test_restart_keeps_the_saved_files_of_a_node_and_restores_deleted_ones(tmp_p
     # At each start, the app prints how often it has started before, the content of data/gone, and a
     # list with that file's name.
     first, second = sim.nodes
-    assert first.output == ["0 back ['gone']"]
-    assert second.output[1:] == ["1 back ['gone']"]
+    assert first.console_lines == ["0 back ['gone']"]
+    assert second.console_lines[1:] == ["1 back ['gone']"]
     # Both starts have logged "flushed ". The text "lost" is missing, because it was not flushed.
     assert second.files["log"] == b"flushed flushed "
 

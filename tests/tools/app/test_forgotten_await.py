@@ -49,7 +49,7 @@ def run_to_its_end(app):
     with Simulation(app, nodes=1) as sim:
         sim.run(0.6)
         sim.nodes[0].click(0)
-        sim.run_until(lambda: "done" in sim.nodes[0].output)
+        sim.run_until(lambda: "done" in sim.nodes[0].console_lines)
 
 
 @pytest.mark.parametrize(

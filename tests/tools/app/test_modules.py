@@ -35,7 +35,7 @@ def test_only_imported_modules_are_bundled(tmp_path, compiled):
 def test_each_simulated_node_has_its_own_instances_of_the_modules(tmp_path):
     with Simulation(write(tmp_path), long_timeouts=True) as sim:
         sim.run(seconds=1)
-        assert [node.output for node in sim.nodes] == 3 * [[PRINTS]]
+        assert [node.console_lines for node in sim.nodes] == 3 * [[PRINTS]]
 
     assert "web" not in sys.modules
     assert "/lib" not in sys.path
@@ -72,7 +72,7 @@ def test_flashed_app_is_read_like_a_pushed_one(tmp_path, monkeypatch):
     file_system.umount()
 
 
-@pytest.mark.parametrize("command", ["demo --plain --seconds 1 --port 0", "flash --dry-run"])
+@pytest.mark.parametrize("command", ["demo --no-gui --seconds 1 --port 0", "flash --dry-run"])
 def test_commands_check_all_modules_of_a_folder(tmp_path, command):
     write(tmp_path, FILES | {"lib/crc.py": "\nimport zlib\n"})
 
@@ -97,7 +97,7 @@ def test_simulated_nodes_cannot_import_an_mpy_file_unless_it_has_its_source(tmp_
 def output_of_app(folder, hardware=None):
     with Simulation(folder, nodes=1, hardware=hardware) as sim:
         sim.run(0.5)
-    return sim.nodes[0].output
+    return sim.nodes[0].console_lines
 
 
 def write_native_driver(folder, emitter="native", result="2 * n"):

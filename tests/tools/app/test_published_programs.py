@@ -42,7 +42,7 @@ def test_what_works_on_a_board_runs_without_a_warning(tmp_path, line, files):
     """Each `line` prints 1 if it has worked."""
     assert warnings_of(write_app(tmp_path, line, files)) == []
     with Simulation(tmp_path, nodes=1) as sim:
-        sim.run_until(lambda: sim.nodes[0].output == ["1"])
+        sim.run_until(lambda: sim.nodes[0].console_lines == ["1"])
 
 
 @pytest.mark.parametrize(
@@ -135,7 +135,7 @@ def test_task_that_would_outlive_its_lock_gets_one_warning(tmp_path, cleanup, co
             {cleanup}"""
     with Simulation(write_app(tmp_path, lines), nodes=1) as sim:
         sim.run(7)
-    warnings = [line.partition(":")[0] for line in sim.nodes[0].output]
+    warnings = [line.partition(":")[0] for line in sim.nodes[0].console_lines]
 
     assert warnings == count * ["the task of a.py line 6 ends with the lock 'heater'"]
 

@@ -48,7 +48,7 @@ def simulated(tmp_path_factory):
     )
     with warnings.catch_warnings(action="ignore"), Simulation(app, nodes=1) as sim:
         sim.run(seconds=5)
-    return dict(zip(ALL_SNIPPETS, snippets.outcomes(sim.nodes[0].output), strict=True))
+    return dict(zip(ALL_SNIPPETS, snippets.outcomes(sim.nodes[0].console_lines), strict=True))
 
 
 def verdict(folder, files):
@@ -263,7 +263,7 @@ def test_module_that_a_package_loads_lazily_is_part_of_the_app(tmp_path, use):
 
     with Simulation(app, nodes=1) as sim:
         sim.run(seconds=0.5)
-    assert sim.nodes[0].output == ["loaded"]
+    assert sim.nodes[0].console_lines == ["loaded"]
 
 
 def test_suspected_method_is_a_warning_until_it_fails(tmp_path):
@@ -366,7 +366,7 @@ def test_error_about_an_unsimulated_api_says_how_to_supply_a_fake(tmp_path, line
     with Simulation(app, nodes=1) as sim:
         sim.nodes[0].board.modules[supplied] = mock.Mock()
         sim.run(seconds=1)
-    assert sim.nodes[0].output == ["ran"]
+    assert sim.nodes[0].console_lines == ["ran"]
 
 
 def test_diagnostic_calls_work_without_a_fake_from_the_user(tmp_path):
@@ -386,4 +386,7 @@ except OSError as error:
 
     # The app prints the flash size in MB and the labels of the data partitions. Then it prints an
     # error, because there is no partition for an update.
-    assert sim.nodes[0].output == ["4 ['nvs', 'phy_init', 'raft', 'vfs']", "[Errno 2] ENOENT"]
+    assert sim.nodes[0].console_lines == [
+        "4 ['nvs', 'phy_init', 'raft', 'vfs']",
+        "[Errno 2] ENOENT",
+    ]

@@ -62,7 +62,11 @@ def test_timer_takes_a_period_in_any_unit_or_a_frequency(simulate, rate):
     with simulate(body) as sim:
         sim.run(3)
 
-    assert sim.node(1).output == ["expired", "expired", "Timer(0, mode=PERIODIC, period=500)"]
+    assert sim.node(1).console_lines == [
+        "expired",
+        "expired",
+        "Timer(0, mode=PERIODIC, period=500)",
+    ]
 
 
 @pytest.mark.parametrize("arguments", ["", "callback=None", "callback=print"])
@@ -76,7 +80,7 @@ def test_timer_restarted_without_a_period_does_not_expire(simulate, arguments):
     with simulate(body) as sim:
         sim.run(3)
 
-    assert sim.node(1).output == ["done"]
+    assert sim.node(1).console_lines == ["done"]
 
 
 @pytest.mark.parametrize(
@@ -100,7 +104,7 @@ def output(simulate):
     def run(body, hardware=None):
         with simulate(body, hardware) as sim:
             sim.run(0.5)
-            return sim.nodes[0].output
+            return sim.nodes[0].console_lines
 
     return run
 
@@ -158,7 +162,7 @@ def test_only_a_change_of_level_interrupts(simulate):
 
         # Pin 0 is never released, so only its first press causes an interrupt. Pin 4 rises once, at
         # 0.7 s.
-        assert sim.nodes[0].output == ["1", "Pin(4)"]
+        assert sim.nodes[0].console_lines == ["1", "Pin(4)"]
 
 
 def test_time_pulse_us_measures_an_echo(output):
@@ -244,7 +248,7 @@ def test_fakes_differ_between_nodes_and_survive_a_restart(simulate):
         sim.run(0.5)
         sim.restart(2)
         sim.run(0.1)
-        assert [node.output for node in sim.nodes] == [
+        assert [node.console_lines for node in sim.nodes] == [
             ["10 node1 node1"],
             ["20 node2 node2", "21 node2 node2"],
         ]
@@ -257,7 +261,7 @@ def test_slider_drives_an_adc_and_unknown_controls_are_rejected(simulate):
     ) as sim:
         sim.nodes[0].set_sensor("light", 1)
         sim.run(1)
-        assert sim.nodes[0].output == ["65535"]
+        assert sim.nodes[0].console_lines == ["65535"]
         for wrong in "dark", 34:
             with pytest.raises(ValueError, match="It has: 'light'"):
                 sim.nodes[0].press(wrong)
@@ -435,9 +439,9 @@ def test_pin_ends_a_deep_sleep(simulate, chip, pull, call, presses, reason):
         sim.run(0.8)
 
         # Each boot prints its reset cause (1: power-on, 4: deep sleep), wake reason and RTC memory.
-        assert node.output == ["1 0 b''", f"4 {reason} b'kept'"]
+        assert node.console_lines == ["1 0 b''", f"4 {reason} b'kept'"]
         # The pin is still pressed, and its level wakes the chip again without a new edge.
-        sim.run_until(lambda: len(node.output) == 3)
+        sim.run_until(lambda: len(node.console_lines) == 3)
 
 
 def test_timer_ends_a_deep_sleep_and_a_power_cut_erases_the_rtc(simulate):
@@ -461,19 +465,19 @@ def test_timer_ends_a_deep_sleep_and_a_power_cut_erases_the_rtc(simulate):
         # After the sleep, the RTC has advanced by 3.7 s: 3 s of sleep and 0.7 s of booting. The
         # ticks have restarted, so they show only those 7 tenths of a second.
         after_sleep = ["4 4 b'kept'", f"{int(awake_s + 3.7)} 7"]
-        assert node.output == after_power_on + after_sleep + after_power_on
+        assert node.console_lines == after_power_on + after_sleep + after_power_on
 
 
 def test_reset_keeps_the_rtc_memory(simulate):
     with simulate(_WOKEN % ("PULL_UP", "machine.reset()"), learners=1) as sim:
         # Each boot prints its reset cause (2: hard reset), wake reason and RTC memory.
-        sim.run_until(lambda: "2 0 b'kept'" in sim.nodes[1].output)
+        sim.run_until(lambda: "2 0 b'kept'" in sim.nodes[1].console_lines)
 
 
 def test_deep_sleep_rejects_a_pin_that_cannot_wake_the_chip(simulate):
     app = _WOKEN % ("PULL_UP", "esp32.wake_on_gpio(pins, 0); machine.deepsleep()")
     with simulate(app, learners=1, allow=AppDisabled) as sim:
-        sim.run_until(lambda: "gpio pins not supported" in "".join(sim.nodes[1].output))
+        sim.run_until(lambda: "gpio pins not supported" in "".join(sim.nodes[1].console_lines))
 
 
 @pytest.mark.costly
@@ -485,7 +489,7 @@ def test_chaos_never_wakes_a_sleeper_except_by_a_power_cut(simulate):
             sim.run_until(lambda: all(node.asleep for node in sim.nodes[1:]))
             sim.chaos(4)
             assert all(node.alive or node.asleep for node in sim.nodes)
-            outputs += [node.output for node in sim.nodes[1:]]
+            outputs += [node.console_lines for node in sim.nodes[1:]]
 
     line_after_power_on = "1 0 b''"
     assert {line for lines in outputs for line in lines} == {line_after_power_on}

@@ -41,13 +41,13 @@ def test_inputs_are_set_by_their_names(sim, seconds):
     with sim:
         node = sim.node(1)
         sim.run(seconds)
-        node.output.clear()
+        node.console_lines.clear()
 
         node.set_sensor("current", 1)
         node.press("start")
         sim.run(1)
 
-        assert set(node.output) == {"65535 0"}
+        assert set(node.console_lines) == {"65535 0"}
 
 
 def test_name_works_while_the_node_is_off(sim):
@@ -59,7 +59,7 @@ def test_name_works_while_the_node_is_off(sim):
         sim.restart(1)
         sim.run(1)
 
-        assert sim.node(1).output[-1] == "0 1"
+        assert sim.node(1).console_lines[-1] == "0 1"
 
 
 @pytest.mark.parametrize("which, value, why", [*MISTAKES, (34, 50_000, "from 0 to 1, not 50000")])
@@ -96,7 +96,7 @@ def test_last_value_counts_for_an_input_that_the_app_creates_late(app_file, firs
         node.set_sensor(last, 1)
         sim.run(2)
 
-        assert set(node.output) == {"65535 1"}
+        assert set(node.console_lines) == {"65535 1"}
 
 
 COUNTS_PRESSES = """
@@ -121,4 +121,4 @@ def test_app_that_polls_its_button_sees_each_click(app_file):
         for _ in range(3):
             sim.node(1).click("button")
 
-        assert sim.node(1).output == ["pressed"] * 3
+        assert sim.node(1).console_lines == ["pressed"] * 3

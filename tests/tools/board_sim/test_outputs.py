@@ -58,7 +58,7 @@ await try_it()"""
             levels.append(node.board.output(4))
 
     assert levels == [off, off, 1 - off, off]
-    assert node.output == [STAYS_OFF + "'pump'"]
+    assert node.console_lines == [STAYS_OFF + "'pump'"]
 
 
 @pytest.mark.parametrize(
@@ -76,7 +76,7 @@ async with cluster.lock("pump"):
     with simulate(code, pin) as sim:
         sim.run(1)
 
-    assert sim.nodes[0].output == expected
+    assert sim.nodes[0].console_lines == expected
 
 
 def test_lost_lock_switches_off_before_the_body_learns_of_it(simulate):
@@ -95,7 +95,7 @@ async with cluster.lock("pump"):
         sim.partition(holder)
         sim.run(2)
 
-    assert "level 0" in holder.output
+    assert "level 0" in holder.console_lines
 
 
 def test_output_is_driven_to_off_before_force_releases_it(simulate):
@@ -106,7 +106,7 @@ def test_output_is_driven_to_off_before_force_releases_it(simulate):
 
     code = "await cluster.lock('pump').__aenter__()\npump.on()"
     with simulate(code, hardware=attach, allow=Reset) as sim:
-        sim.run_until(lambda: "restarts by force" in sim.nodes[0].output)
+        sim.run_until(lambda: "restarts by force" in sim.nodes[0].console_lines)
 
     assert [level for level in levels if level is not None][-2:] == [1, 0]
 
@@ -131,7 +131,7 @@ def test_holder_that_loses_power_writes_no_pin(simulate):
 def test_lock_is_left_even_if_its_pwm_has_been_ended(simulate):
     code = "async with cluster.lock('pump'):\n    pwm.deinit()\nprint('left')"
     with simulate(code, "(pwm := PWM(4))") as sim:
-        sim.run_until(lambda: "left" in sim.nodes[0].output)
+        sim.run_until(lambda: "left" in sim.nodes[0].console_lines)
 
 
 @pytest.mark.parametrize(

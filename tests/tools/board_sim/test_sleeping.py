@@ -215,7 +215,7 @@ async def main(cluster):
 def test_long_loop_over_items_does_not_block_the_node(tmp_path):
     (tmp_path / "app.py").write_text(SLOW_LOOP_OVER_ITEMS)
     with Simulation(tmp_path / "app.py", nodes=1) as sim:
-        output = sim.nodes[0].output
+        output = sim.nodes[0].console_lines
         sim.run_until(lambda: "done" in output)
         sim.run(0.1)
 

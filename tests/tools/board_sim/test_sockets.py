@@ -40,8 +40,8 @@ def output_of(folder, call, prepare=None, calls=1):
             prepare(sim)
         else:
             switch_servers_off(sim, call)
-        sim.run_until(lambda: "after" in str(sim.nodes[0].output), timeout=20)
-    return sim.nodes[0].output
+        sim.run_until(lambda: "after" in str(sim.nodes[0].console_lines), timeout=20)
+    return sim.nodes[0].console_lines
 
 
 @pytest.mark.costly(fast_cases=1)
@@ -127,12 +127,12 @@ def test_lock_that_is_lost_while_another_task_waits_names_the_call(tmp_path, sta
     with Simulation(app, allow=LockLost) as sim:
         switch_servers_off(sim, statement)
         sim.run(4)
-        [holder] = [node for node in sim.nodes if "entered" in node.output]
+        [holder] = [node for node in sim.nodes if "entered" in node.console_lines]
         sim.partition([holder])
 
         sim.run(3)
 
-    assert f"the lock 'pump' was lost during {call}" in str(holder.output)
+    assert f"the lock 'pump' was lost during {call}" in str(holder.console_lines)
 
 
 def test_sleep_in_a_nested_import_is_too_deep(tmp_path):
@@ -146,7 +146,7 @@ def test_sleep_in_a_nested_import_is_too_deep(tmp_path):
         sim.run(1)
 
     # The sleep in b.py is allowed. Only the sleep in c.py, one import deeper, is reported.
-    assert sim.nodes[0].output == [f"c.py line 2 {TOO_DEEP}"]
+    assert sim.nodes[0].console_lines == [f"c.py line 2 {TOO_DEEP}"]
 
 
 @pytest.mark.parametrize("body", lock_apps.CALLERS)

@@ -22,8 +22,10 @@ async def main(cluster):
 
 def calls_in_a_second(app_file, rate, wait="await asyncio.sleep(1)", handler=""):
     with Simulation(app_file(APP.format(rate=rate, wait=wait, handler=handler)), 1) as sim:
-        sim.run_until(lambda: sim.node(1).output and sim.node(1).output[-1].isdecimal())
-    return int(sim.node(1).output[-1])
+        sim.run_until(
+            lambda: sim.node(1).console_lines and sim.node(1).console_lines[-1].isdecimal()
+        )
+    return int(sim.node(1).console_lines[-1])
 
 
 @pytest.mark.parametrize("wait", ["await asyncio.sleep(1)", "time.sleep(1)"])

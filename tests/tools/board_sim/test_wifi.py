@@ -272,7 +272,7 @@ def test_app_that_has_disconnected_does_not_notice_that_its_node_still_searches(
         sim.router_off()
         sim.run(16)
     # The values of STAT_NO_AP_FOUND and STAT_CONNECTING.
-    assert sim.nodes[0].output == ["201", "1001"]
+    assert sim.nodes[0].console_lines == ["201", "1001"]
 
 
 USES = """
@@ -319,7 +319,7 @@ def test_connections_are_refused_and_unsupported_calls_explain_why(tmp_path, sta
             sim.router_off()
         sim.run(14)
 
-    first, accept_error, *connect_errors, ap_error, scan_error, last = sim.nodes[0].output
+    first, accept_error, *connect_errors, ap_error, scan_error, last = sim.nodes[0].console_lines
     # The last line shows that the poll found nothing, and that power saving has stayed off.
     assert (first, last) == (status + " home", "[] 0")
     assert accept_error.endswith("EAGAIN")

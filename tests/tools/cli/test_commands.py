@@ -116,7 +116,7 @@ def test_a_missing_key_is_answered_with_the_keys_that_may_be_meant(garden, words
     ],
 )
 def test_demo_rejects_bad_nodes_learners_and_links(options, error):
-    assert error in output_of("demo", "--plain", *options.split(), code=1)
+    assert error in output_of("demo", "--no-gui", *options.split(), code=1)
 
 
 def test_an_unknown_option_is_not_taken_for_a_missing_argument():
@@ -325,7 +325,7 @@ def test_control_characters_in_untrusted_text_are_escaped(garden, tmp_path, monk
         "play scenario.txt",
         "play wrong.txt",
         "restore backup.json",
-        "replay --plain one.raftlog",
+        "replay --no-gui one.raftlog",
         "status --cluster other.toml",
         "app",
     ):

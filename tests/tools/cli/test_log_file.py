@@ -44,7 +44,7 @@ def test_command_that_opens_nothing_leaves_no_log(log):
 
 def test_mistake_of_the_user_does_not_name_the_log(cluster, log, capsys):
     assert run_main("get", "missing", "--cluster", cluster.cluster.path) == 1
-    assert run_main("transfer", 99, "--cluster", cluster.cluster.path) == 1
+    assert run_main("transfer-leader", 99, "--cluster", cluster.cluster.path) == 1
 
     assert NAMED not in capsys.readouterr().err
 

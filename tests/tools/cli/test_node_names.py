@@ -21,7 +21,7 @@ def test_status_radio_and_the_views_show_names():
     model = Model()
     with DemoCluster(3, names=NAMES) as demo:
         # The nodes stand in a row, so house and gate reach each other only through shed.
-        demo.world.links.row()
+        demo.world.links.chain()
         demo.sleep(3)
         text = "\n".join(status.lines(status.collect(demo.cluster)))
         assert "house leads" in text
@@ -79,11 +79,11 @@ def test_commands_take_a_name_wherever_they_take_an_id(tmp_path, is_in_file):
         demo.cluster.save(tmp_path / "cluster.toml")
         output_of("set", "x", "1", "--node", "to-do", on=demo)
         assert output_of("app", on=demo).splitlines()[1].startswith("to-do    no app")
-        assert output_of("transfer", "2 gates", on=demo) == "2 gates is the leader\n"
+        assert output_of("transfer-leader", "2 gates", on=demo) == "2 gates is the leader\n"
         assert demo.world.leader() == 3
 
         # A node that has a name can still be addressed by its id.
-        output_of("transfer", "node2", on=demo)
+        output_of("transfer-leader", "node2", on=demo)
         assert demo.world.leader() == 2
 
         # Cuts the link from "to-do" to "2 gates". The second name spans two arguments.
@@ -91,7 +91,11 @@ def test_commands_take_a_name_wherever_they_take_an_id(tmp_path, is_in_file):
         demo.kill(1)
         demo.sleep(2)
         # No node is called "shed". The error lists the names that exist.
-        for words in (["get", "--node", "shed"], ["transfer", "shed"], ["fault", "mute", "shed"]):
+        for words in (
+            ["get", "--node", "shed"],
+            ["transfer-leader", "shed"],
+            ["fault", "mute", "shed"],
+        ):
             output = output_of(*words, on=demo, code=1)
             assert "'shed'" in output
             assert "to-do" in output

@@ -58,7 +58,7 @@ def test_demo_suggests_a_command_that_suits_its_app(option, command, monkeypatch
     monkeypatch.setattr("sys.argv", ["raftnow/__main__.py"])
 
     command = "-m raftnow " + command
-    assert f" {command}\n" in output_of("demo", "--plain", "--port=0", "--nodes=1", option)
+    assert f" {command}\n" in output_of("demo", "--no-gui", "--port=0", "--nodes=1", option)
 
 
 @pytest.mark.parametrize(
@@ -70,7 +70,7 @@ def test_demo_without_a_window_fails_if_its_app_has_crashed(app_file, monkeypatc
     monkeypatch.setattr("raftnow.tools.cli.demo.show", lambda *_, **__: None)
     app = app_file(f"import raftnow\nasync def main(cluster):\n    {statement}\n")
 
-    output = output_of("demo", "--plain", "--port=0", "--nodes=1", f"--app={app}", code=code)
+    output = output_of("demo", "--no-gui", "--port=0", "--nodes=1", f"--app={app}", code=code)
 
     assert ("the app has failed" in output) == bool(code)
 

@@ -135,7 +135,7 @@ COMMANDS = {
     "update": (plan.update, Options(), ["silence"]),
     "destroy": (plan.destroy, Options(), ["silence"]),
     "rebuild": (rebuild, Options(), HEARD),
-    "rebuild --ignore-others": (rebuild, Options(ignores_others=True), ["running"]),
+    "rebuild --allow-split-brain": (rebuild, Options(allows_split_brain=True), ["running"]),
 }
 
 

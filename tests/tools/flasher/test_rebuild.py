@@ -144,7 +144,7 @@ def test_refusal_changes_nothing(tmp_path, monkeypatch, options, plugged, answer
 
 
 def test_majority_that_cannot_be_switched_off_can_be_ignored(pool):
-    pool.run("cluster rebuild --ignore-others", pool.hall)
+    pool.run("cluster rebuild --allow-split-brain", pool.hall)
 
     assert config_of(pool.hall)["cluster_id"] == pool.cluster.cluster_id
     assert pool.store_on(pool.hall) == VALUES
@@ -216,10 +216,10 @@ def test_advice_after_an_interruption_keeps_the_options(pool, app_file):
     app = app_file("async def main(cluster):\n    pass\n")
 
     with patch.object(backup, "restore", side_effect=KeyboardInterrupt):
-        words = f"cluster rebuild --port {pool.hall.mac} --ignore-others --app '{app}'"
+        words = f"cluster rebuild --port {pool.hall.mac} --allow-split-brain --app '{app}'"
         output = pool.run(words, pool.hall, code=1)
 
-    options = f"--ignore-others --app {app} --port {pool.hall.mac} --cluster {pool.file}"
+    options = f"--allow-split-brain --app {app} --port {pool.hall.mac} --cluster {pool.file}"
     assert f"run 'raftnow cluster rebuild {options}' again" in output
 
 
@@ -283,7 +283,7 @@ def test_rebuild_is_refused_while_its_name_is_heard_with_another_secret(pool):
     words = f"cluster rebuild --from '{saved}'"
 
     assert "running with another secret" in pool.run(words, pool.boards[3], code=1)
-    pool.run(words + " --ignore-others", pool.boards[3])
+    pool.run(words + " --allow-split-brain", pool.boards[3])
 
 
 def test_rebuild_without_the_internet_changes_nothing(pool):

@@ -131,11 +131,16 @@ def flash_of(board):
         ("flash --role collector", "n", {}, "It leaves, and becomes the collector"),
         ("update --yes", "", FOREIGN, "belongs to another cluster"),
         ("cluster rebuild --yes", "", {}, "a majority is running"),
-        ("cluster rebuild --ignore-others", "n", {}, "Rebuild cluster"),
+        ("cluster rebuild --allow-split-brain", "n", {}, "Rebuild cluster"),
         ("cluster destroy", "n", {}, "Delete cluster"),
         ("cluster destroy --yes", "", FOREIGN, "leave as it is"),
         ("update --yes", "", {"cluster_id": 2}, "may be from before a rebuild"),
-        ("cluster rebuild --yes --ignore-others", "", {"cluster_id": 2}, "from before a rebuild"),
+        (
+            "cluster rebuild --yes --allow-split-brain",
+            "",
+            {"cluster_id": 2},
+            "from before a rebuild",
+        ),
         ("cluster destroy --yes", "", {"cluster_id": 2}, "may be from before a rebuild"),
     ],
 )

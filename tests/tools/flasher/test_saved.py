@@ -85,7 +85,7 @@ class TestCopies:
         [
             ("cluster destroy", Contents.DAMAGED, True),
             ("cluster destroy", Contents.OTHER, False),
-            ("cluster rebuild --ignore-others", Contents.OTHER, True),
+            ("cluster rebuild --allow-split-brain", Contents.OTHER, True),
             ("flash", Contents.OTHER, True),
         ],
     )

@@ -12,7 +12,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 def test_leader_is_updated_last_even_if_it_has_the_first_port(tmp_path):
     with usb_testbed(3, tmp_path) as testbed:
         testbed.run("flash", "--all", "--yes")
-        testbed.run("transfer", 1)
+        testbed.run("transfer-leader", 1)
 
         output = testbed.run("update", "--all")
 

@@ -51,7 +51,7 @@ def test_allowed_exception_restarts_the_app_and_pins_last_until_power_off(app):
         sim.run(0.8)
         assert node.pin(2) == 1
 
-        sim.run_until(lambda: node.output.count("up") == 2)
+        sim.run_until(lambda: node.console_lines.count("up") == 2)
         sim.kill(node)
         assert node.pin(2) == 0
         assert not node.alive
@@ -98,7 +98,7 @@ def test_partition_holds_back_writes_until_it_heals(app):
 
 def test_ends_of_a_row_depend_on_the_node_between_them(app):
     with Simulation(app("pass")) as sim:
-        sim.row()
+        sim.chain()
         sim.set("x", 1)
         sim.kill(2)
         with pytest.raises(SimulationFailure, match="quorum"):
@@ -114,7 +114,7 @@ def test_seed_determines_the_run_even_if_simulations_are_interleaved(app):
             for sim in (one, same, other):
                 sim.chaos(1)
 
-    outputs = [[node.output for node in sim.nodes] for sim in (one, same, other)]
+    outputs = [[node.console_lines for node in sim.nodes] for sim in (one, same, other)]
     first_run, with_same_seed, with_other_seed = outputs
     assert first_run == with_same_seed
     assert first_run != with_other_seed
@@ -125,7 +125,7 @@ def test_chaos_restarts_nodes_and_leaves_the_store_to_the_app(app):
     with Simulation(app("print('up')")) as sim:
         sim.chaos(8)
         assert not sim._world.history.proposals
-        assert any(node.output.count("up") > 1 for node in sim.nodes), "no node restarted"
+        assert any(node.console_lines.count("up") > 1 for node in sim.nodes), "no node restarted"
 
 
 def test_writes_of_the_app_are_checked_for_linearizability(app):
@@ -218,7 +218,7 @@ async def main(cluster):
 """
     with Simulation(app_file(source % call), nodes=1) as sim:
         sim.run(1)
-        assert sim.nodes[0].output == ["caught"]
+        assert sim.nodes[0].console_lines == ["caught"]
 
 
 @pytest.mark.parametrize("pause_s, own_writes, is_worn", [(0.05, 0, True), (1, 100, False)])
@@ -273,7 +273,7 @@ def test_stopwatch_on_the_cluster_time_is_as_exact_as_a_crystal(app, seed):
         sim.run(12)
 
     # A task may wake one step late, and a follower's time is off by the delay of a frame.
-    assert [int(node.output[0]) for node in sim.nodes] == pytest.approx(3 * [10_000], abs=15)
+    assert [int(node.console_lines[0]) for node in sim.nodes] == pytest.approx(3 * [10_000], abs=15)
 
 
 FILLS_THE_STORE = (
@@ -290,12 +290,12 @@ FILLS_THE_STORE = (
 @pytest.mark.filterwarnings("ignore:the app makes .* log entries")
 def test_store_holds_as_much_as_bytes_max_allows(app, options, keys):
     with Simulation(app(*FILLS_THE_STORE), nodes=1, **options) as sim:
-        sim.run_until(lambda: sim.nodes[0].output == [f"full after {keys} keys"])
+        sim.run_until(lambda: sim.nodes[0].console_lines == [f"full after {keys} keys"])
 
 
 @pytest.mark.slow
 def test_demo_can_have_a_larger_store(app, simulated_time):
-    options = "--plain --port 0 --nodes 1 --seconds 4 --bytes-max 6000".split()
+    options = "--no-gui --port 0 --nodes 1 --seconds 4 --bytes-max 6000".split()
 
     assert "full after 57 keys" in output_of("demo", *options, "--app", app(*FILLS_THE_STORE))
 
@@ -304,7 +304,7 @@ def test_store_that_boards_cannot_have_is_rejected(app):
     why = "must be an integer from 100 to 16384"
     with pytest.raises(ValueError, match=why):
         Simulation(app("pass"), bytes_max=20_000)
-    assert why in output_of("demo", "--plain", "--port", 0, "--bytes-max", 0, code=1)
+    assert why in output_of("demo", "--no-gui", "--port", 0, "--bytes-max", 0, code=1)
 
 
 SHOWS_TEXT = """\
@@ -327,7 +327,7 @@ def test_false_condition_shows_the_store_and_the_display_shortened(app_file, met
     app = app_file(_HEAD + textwrap.indent(SHOWS_TEXT, "    "))
 
     with pytest.raises(SimulationFailure) as raised, Simulation(app, nodes=1) as sim:
-        sim.run_until(lambda: sim.nodes[0].displays("Temp"))
+        sim.run_until(lambda: sim.nodes[0].display_contains("Temp"))
         getattr(sim, method)(lambda: sim.get("mode") == "heat")
 
     _, store, display = str(raised.value).splitlines()

@@ -28,8 +28,8 @@ MISTAKES = {
     "node.pin(0)": "no app has used pin 0 as an output",
     "node.pixels('strip')": "number of a pin",
     "node.pixels(4)": "no app has used pin 4 for a NeoPixel",
-    "node.displays('')": "at least one character",
-    "node.displays(21)": "must be a string",
+    "node.display_contains('')": "at least one character",
+    "node.display_contains(21)": "must be a string",
     "sim.kill(node), node.get(None)": "a key must be",
     "node.click(0, seconds=0)": "more than 0",
     "node.press(0), node.click('button')": "release it first",
@@ -51,7 +51,7 @@ MISTAKES = {
     "sim.run_until(lambda: node.pin)": "is always true",
     "sim.run_until(lambda: [1 - each.pin(4) for each in sim.nodes])": "is always true",
     "sim.run_until(lambda: {each.get('a') for each in sim.nodes})": "is always true",
-    "node.displays('21')": "no app has written to a display",
+    "node.display_contains('21')": "no app has written to a display",
     "setattr(node.board, 'chip', 'ESP32-C3')": "has no attribute 'chip'",
     "node.board.i2c.update({'0x76': None})": "is no I2C address",
     "node.board.modules.update({'machine.Adc': None})": "machine has no Adc",
@@ -64,7 +64,7 @@ MISTAKES = {
     "sim.partition(sim.nodes)": "splits nothing",
     "sim.partition(None)": "there is no node None",
     "sim.cut(node, 1)": "two different nodes",
-    "sim.row()": "still hears",
+    "sim.chain()": "still hears",
     "sim.router_on(1.5)": "there is no channel",
     "sim.server_off('http://example.org/')": "no app has tried to reach",
     "sim.server_on('example.org')": "is not off",
@@ -123,13 +123,13 @@ def test_click_in_the_first_line_reaches_the_app(app_file, node):
     with Simulation(app_file(PUMP), 3) as sim:
         sim.node(node).click("button", 0.05)
 
-        assert sim.node(node).output == ["pressed"]
+        assert sim.node(node).console_lines == ["pressed"]
 
 
 def test_always_notices_a_change_of_anything_else_than_pins_and_stores(app_file):
     with pytest.raises(SimulationFailure, match="not always"), Simulation(app_file(PUMP), 1) as sim:
         sim.run(2)
-        sim.always(lambda: "pressed" not in sim.node(1).output)
+        sim.always(lambda: "pressed" not in sim.node(1).console_lines)
         sim.node(1).click("button")
 
 
@@ -144,7 +144,7 @@ def test_app_that_its_node_disables_fails_the_test(app_file):
 
 def test_disabled_app_can_be_allowed(app_file):
     with Simulation(app_file(SLEEPS), 1, allow=testing.AppDisabled) as sim:
-        sim.run_until(lambda: "a voter must not" in str(sim.node(1).output))
+        sim.run_until(lambda: "a voter must not" in str(sim.node(1).console_lines))
 
 
 FAILS_TWICE = """
@@ -193,7 +193,7 @@ def test_click_just_after_a_restart_reaches_the_app(app_file):
 
         sim.node(1).click(0)
 
-        assert sim.node(1).output == ["pressed"]
+        assert sim.node(1).console_lines == ["pressed"]
 
 
 def test_click_before_the_app_has_created_its_button_raises(app_file):

@@ -232,10 +232,8 @@ def signal(facts: Facts, node: Node) -> Problems:
     is_relayed = node.relay_node is not None
     if not is_relayed and node.leader_rssi and node.leader_rssi < WEAK_DBM:
         what = f"{node.label} has a weak signal from the leader ({node.leader_rssi} dBm)"
-        yield (
-            what,
-            f"move it closer, or make a central node the leader: {command_line('transfer NODE')}",
-        )
+        transfer = command_line("transfer-leader NODE")
+        yield what, f"move it closer, or make a central node the leader: {transfer}"
 
 
 def frame_loss(facts: Facts, node: Node) -> Problems:

@@ -68,7 +68,9 @@ def rebuild(session: Session, ports: Sequence[Port], options: Options) -> list[s
 
     is_saved = bool(succession.source) and not options.backup
     _replace_file(session, facts, rebuilding.cluster, None if is_saved else contents)
-    again = "cluster rebuild --ignore-others" if options.ignores_others else "cluster rebuild"
+    again = (
+        "cluster rebuild --allow-split-brain" if options.allows_split_brain else "cluster rebuild"
+    )
     command = session.for_same_boards(again, options.app_path)
     with _on_failure(f"run {command} again, which restores the backup"):
         nodes = _install(session, steps, bare_nodes, Options())

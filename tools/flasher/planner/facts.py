@@ -39,7 +39,7 @@ class Options:
         image: A MicroPython image file, which the cluster file then remembers for these boards.
         app: The app to install on the nodes.
         backup: The file from which a rebuild takes the store.
-        ignores_others: Rebuild although other boards would go on as a second cluster.
+        allows_split_brain: Rebuild although other boards would go on as a second cluster.
         may_be_offline: Give the nodes that setting, and take their vote.
     """
 
@@ -50,7 +50,7 @@ class Options:
     image: Path | None = None
     app: App | None = None
     backup: Path | None = None
-    ignores_others: bool = False
+    allows_split_brain: bool = False
     may_be_offline: bool = False
 
     @property

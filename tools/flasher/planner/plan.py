@@ -31,7 +31,7 @@ _UNUSABLE = {
     Contents.DAMAGED: "has a damaged file system",
     Contents.OTHER: "was used for something else",
 }
-_OTHERS_REMEDY = "Plug those boards in, or switch them off. If you cannot, add --ignore-others"
+_OTHERS_REMEDY = "Plug those boards in, or switch them off. If you cannot, add --allow-split-brain"
 
 # What all commands share
 
@@ -466,7 +466,7 @@ def rebuild(survey: Survey, options: Options, succession: Succession) -> Plan:
     membership.found(outcome, [board.mac for board in survey.boards])
     if not outcome.initial_nodes:
         raise Refusal("plug in a node that may vote")
-    if not options.ignores_others:
+    if not options.allows_split_brain:
         _require_no_other_cluster(clusters)
 
     for position, row in enumerate(rows):
@@ -534,7 +534,8 @@ def _require_no_other_cluster(clusters: Sequence[Survey]) -> None:
         raise Refusal(
             f"boards of a cluster {survey.cluster.name} are running with another secret, so"
             f" {survey.path} may be from before a rebuild: use the newer file. If it is the boards"
-            " that are outdated, flash them or switch them off. If you cannot, add --ignore-others"
+            " that are outdated, flash them or switch them off. If you cannot, add"
+            " --allow-split-brain"
         )
 
 

@@ -247,7 +247,7 @@ REMEDIES: dict[str, Callable[..., Next]] = {
     r"lacks: use its newest copy": Failure.use_newer_version,
     # The wrong boards
     r"second cluster: ([^.]*)\. Plug those boards in": Failure.plug_in_named,
-    r"If you cannot, add (--ignore-others)": Failure.add_option,
+    r"If you cannot, add (--allow-split-brain)": Failure.add_option,
     r"plug in a node that may vote": Failure.plug_in_voter,
     r"the board at (\w+) .*: unplug it": Failure.unplug,
     r"differ in their \w+ \(\S+ at ([^;]*);.*: unplug those": Failure.unplug_all_but,

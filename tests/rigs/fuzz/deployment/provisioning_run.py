@@ -252,7 +252,7 @@ class ErrorProneOperator:
             return False
         stolen = self.random.choice(boards)
         plugged = [board for board in self._some_boards(file) if board is not stolen]
-        options = self.random.choice(([], ["--ignore-others"]))
+        options = self.random.choice(([], ["--allow-split-brain"]))
         return bool(plugged) and self._rebuild(file, plugged, *options)
 
     def do_renew_secret(self) -> bool:

@@ -27,7 +27,7 @@ class WatchedRebuild:
         pool: BoardPool,
         file: Path,
         plugged: list[Board],
-        ignores_others: bool,
+        allows_split_brain: bool,
         source: Path | None,
     ) -> None:
         self._pool = pool
@@ -50,7 +50,7 @@ class WatchedRebuild:
         if self._old.restore_from:
             earlier = (file.parent / self._old.restore_from).with_name("cluster.toml")
             names.append(cluster_in(ClusterConfig.load(earlier)))
-        going_on = [] if ignores_others else list(filter(self._would_go_on, names))
+        going_on = [] if allows_split_brain else list(filter(self._would_go_on, names))
         self._must_refuse = bool(going_on)
         witnesses = [node.board for each in going_on for node in pool.running(each)]
         self._can_listen = any(each in plugged and not pool.is_sleeper(each) for each in witnesses)

@@ -278,9 +278,9 @@ class Shell:
 
     def _rebuild(self, command: Command, plugged: list[Board]) -> str:
         source = dict(pairwise(command.options)).get("--from")
-        ignores_others = "--ignore-others" in command.options
+        allows_split_brain = "--allow-split-brain" in command.options
         watched = WatchedRebuild(
-            self.pool, command.file, plugged, ignores_others, Path(source) if source else None
+            self.pool, command.file, plugged, allows_split_brain, Path(source) if source else None
         )
         with patch.object(self.host.usb, "before_erase", watched.check_backup):
             error = self._run(command)
