@@ -10,7 +10,7 @@ From the top down:
     config/         the cluster file, cluster.toml
     text/           names, keys and values as a user reads and types them
     errors, files   errors for the user, and private files
-    locks           lock files, with which the commands on one host share ports and files
+    file_locks      lock files, with which the commands on one host share ports and files
     tracebacks      exceptions in the form in which they may be logged
 """
 

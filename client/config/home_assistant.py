@@ -212,7 +212,7 @@ def decode_entry(entry: "EntityEntry") -> dict[str, Any]:
     return own | named
 
 
-def contract(entries: "dict[str, EntityEntry]") -> dict[str, Declaration]:
+def collapse(entries: "dict[str, EntityEntry]") -> dict[str, Declaration]:
     """Return a table `entities` for a cluster file, from a result of `expand`.
 
     An option that has its default value is left out. In rare cases, the result therefore does not

@@ -21,7 +21,7 @@ from raftnow.client.errors import UserError
 from raftnow.client.protocol import queries
 from raftnow.client.protocol.client import Client, ReceivedFrame
 from raftnow.client.protocol.reads import REACHABLE_MS
-from raftnow.client.protocol.requests import STATE_INDETERMINATE, Command, Reading
+from raftnow.client.protocol.requests import STATE_INDETERMINATE, Command, ReadRequest
 from raftnow.client.protocol.simulated import ReceivedReport, SimulationClock
 from raftnow.client.status.query import Answer, Query
 from raftnow.client.text.store_text import Key
@@ -220,12 +220,12 @@ class Link:
         Raises:
             LinkError: If the collector is silent for 5 s.
         """
-        end = self.passed_s() + timeout_s
+        end = self.monotonic_s() + timeout_s
         while True:
             self.poll()
             if until():
                 return True
-            left_s = end - self.passed_s()
+            left_s = end - self.monotonic_s()
             if left_s <= 0:
                 return False
             silence = self.transport.silence_reason()
@@ -237,7 +237,7 @@ class Link:
         """Poll for `seconds`. Raises LinkError, as `run` does."""
         self.run(lambda: False, seconds)
 
-    def passed_s(self) -> float:
+    def monotonic_s(self) -> float:
         """Return the elapsed seconds, not counting while the host sleeps or a demo stands still."""
         return time.monotonic() - self._clock.behind_ms() / 1000
 
@@ -255,7 +255,7 @@ class Link:
         """Return the leader's id if it is out of this host's range, but some follower is not."""
         return self.client.distant_leader(self.now_ms())
 
-    def read_node(self, attempt: int = 0) -> int | None:
+    def node_for_reads(self, attempt: int = 0) -> int | None:
         """Return a node that can serve a linearizable read, or None if there is no leader.
 
         If the leader is out of range, each `attempt` gets another of its followers.
@@ -302,10 +302,10 @@ class Link:
     def set(
         self, node: int | None, key: Key | int, value: float | str | bytes, timeout_s: float
     ) -> Command:
-        """Set `key` to `value` and wait for the result, like `change`."""
-        return self.change(node, set_command(key, value), timeout_s)
+        """Set `key` to `value` and wait for the result, like `propose`."""
+        return self.propose(node, set_command(key, value), timeout_s)
 
-    def change(self, node: int | None, data: bytes, timeout_s: float) -> Command:
+    def propose(self, node: int | None, data: bytes, timeout_s: float) -> Command:
         """Submit a state machine command and wait for its result.
 
         If `node` does not respond within 5 s, the command fails over to other nodes. It is
@@ -323,7 +323,7 @@ class Link:
             LinkError: If the collector does not respond or there is no leader.
         """
         began_ms = self.now_ms()
-        command = self.client.change(node, data, began_ms)
+        command = self.client.propose(node, data, began_ms)
         # If `node` is None, the command gets the whole timeout. Otherwise it gets the default of 5
         # s, which leaves time to try other nodes.
         if node is None:
@@ -360,7 +360,7 @@ class Link:
         timeout_s: float,
         level: int = LINEARIZABLE,
         query: Query[Answer] = queries.STORE,
-    ) -> Reading[Answer]:
+    ) -> ReadRequest[Answer]:
         """Read the store, or the answer to another `query`, from `node`.
 
         Returns:

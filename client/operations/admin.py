@@ -72,12 +72,12 @@ def request(link: Link, operation: int, target: int, timeout_s: float) -> None:
     if target_is_node:
         _check_member(link, target)
 
-    end_s = link.passed_s() + timeout_s
+    end_s = link.monotonic_s() + timeout_s
     while True:
         leader = link.wait_leader(timeout_s)
         command = link.client.admin_request(leader, operation, target, link.now_ms())
         link.wait_result(command, timeout_s)
-        if not command.is_transient or link.passed_s() >= end_s:
+        if not command.is_transient or link.monotonic_s() >= end_s:
             break
         _pause_before_retry(link)
 
@@ -166,10 +166,10 @@ def repair(link: Link, node: int, timeout_s: float) -> None:
     if link.wait_result(request, timeout_s).state != DONE:
         raise LinkError(request.text)
 
-    end_s = link.passed_s() + timeout_s
+    end_s = link.monotonic_s() + timeout_s
     # A diverged node rejects linearizable reads, so a successful read shows that it is repaired.
     while link.read(node, MEMBERS_S).state != DONE:
-        if link.passed_s() >= end_s:
+        if link.monotonic_s() >= end_s:
             raise LinkError(
                 f"{link.client.label(node)} is not repaired yet. It continues once the other"
                 " voters have a majority without it, and their leader has not diverged: see"

@@ -19,7 +19,7 @@ from typing import Protocol, runtime_checkable
 
 from raftnow.client.protocol.client import Client
 from raftnow.client.protocol.requests import Command
-from raftnow.client.text.node_names import DEFAULT_NAME, or_one_of, read_node
+from raftnow.client.text.node_names import DEFAULT_NAME, or_one_of, parse_node
 from raftnow.firmware.node.admin import ADMIN_PROMOTE, ADMIN_REMOVE, ADMIN_RESTART, ADMIN_TRANSFER
 from raftnow.firmware.services.fault_injection import (
     DEAFEN,
@@ -212,7 +212,7 @@ def _replace_names_by_ids(text: str, names: Mapping[int, str]) -> str:
     before_separator_or_end = r"(?=[\s/|]|->|$)"
     whole_name = f"{after_separator_or_start}({any_name}){before_separator_or_end}"
     try:
-        return re.sub(whole_name, lambda match: str(read_node(match[1], names)), text)
+        return re.sub(whole_name, lambda match: str(parse_node(match[1], names)), text)
     except ValueError as error:
         raise FaultError(str(error)) from None
 

@@ -12,7 +12,7 @@ from typing import NamedTuple
 from raftnow.client.protocol import queries
 from raftnow.client.protocol.client import Client
 from raftnow.client.protocol.mirror import Boot
-from raftnow.client.protocol.requests import LogPiece, Reading
+from raftnow.client.protocol.requests import LogPiece, ReadRequest
 from raftnow.client.status.console import log_crash_log
 from raftnow.firmware.board.console import POSITION_MASK, QUERY
 from raftnow.raft.wire.message import STALE
@@ -69,7 +69,7 @@ class _Reader:
         self.log = log
         self.position = 0
         self.due_ms = now_ms
-        self.reading: Reading[LogPiece | None] | None = None
+        self.reading: ReadRequest[LogPiece | None] | None = None
         self.boot: Boot | None = None
         # True once everything that the log held at the first poll has been read.
         self.is_complete = False

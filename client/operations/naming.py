@@ -4,7 +4,7 @@ from collections.abc import Callable, Mapping
 from typing import TypeVar
 
 from raftnow.client.connection.link import Link
-from raftnow.client.text.node_names import read_node
+from raftnow.client.text.node_names import parse_node
 
 # How long `with_names` waits for the nodes to announce their names.
 NAMES_S = 2
@@ -45,4 +45,4 @@ def with_names(link: Link, read: Callable[[Mapping[int, str]], _T]) -> _T:
 
 def resolve_node(link: Link, node: str | int) -> int:
     """Return the id of a node, given by its id or name. Raises as `with_names` does."""
-    return with_names(link, lambda names: read_node(node, names))
+    return with_names(link, lambda names: parse_node(node, names))

@@ -4,7 +4,7 @@ from collections.abc import Collection
 
 from raftnow.client.protocol import queries
 from raftnow.client.protocol.client import Client
-from raftnow.client.protocol.requests import Reading
+from raftnow.client.protocol.requests import ReadRequest
 from raftnow.client.status.app_status import AppStatus
 from raftnow.client.text.advice import program
 from raftnow.client.text.node_names import node_names
@@ -63,7 +63,7 @@ class Push:
         self._nodes = nodes
         self._node_count = len(nodes)
         self._tries = 1
-        self._readings: list[Reading[AppStatus]] = []
+        self._readings: list[ReadRequest[AppStatus]] = []
         self._unsent_offsets: list[int] = []
         self._statuses: dict[int, AppStatus] = {}  # each node's latest answer
         self._rounds = 0

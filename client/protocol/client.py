@@ -25,7 +25,7 @@ from raftnow.client.protocol.commands import Commands
 from raftnow.client.protocol.handshake import Handshake
 from raftnow.client.protocol.mirror import KeyRange
 from raftnow.client.protocol.reads import REACHABLE_MS, ClientReads, KnownNode
-from raftnow.client.protocol.requests import Command, Reading
+from raftnow.client.protocol.requests import Command, ReadRequest
 from raftnow.client.protocol.simulated import REPORTS, ReceivedReport
 from raftnow.client.protocol.subscription import Subscription
 from raftnow.client.status.query import Answer, Query
@@ -284,7 +284,7 @@ class Client:
         for record in self.subscription.take(data, now_ms):
             self._receive(record, now_ms)
 
-    def ask(
+    def submit_write(
         self, what: str, node: int | None, key: Key | int, values: Sequence[Value], now_ms: int
     ) -> Command:
         """Submit a write. It is applied at most once, even if it fails over to another node.
@@ -303,14 +303,14 @@ class Client:
         Raises:
             ValueError: If the key or a value is invalid. The message is meant for the user.
         """
-        return self.change(node, CHANGES[what](key, *values), now_ms)
+        return self.propose(node, CHANGES[what](key, *values), now_ms)
 
     def set(self, node: int | None, key: Key | int, value: Value, now_ms: int) -> Command:
-        """Set `key` to `value`. See `ask`."""
-        return self.ask("set", node, key, (value,), now_ms)
+        """Set `key` to `value`. See `submit_write`."""
+        return self.submit_write("set", node, key, (value,), now_ms)
 
-    def change(self, node: int | None, data: bytes, now_ms: int) -> Command:
-        """Submit `data`, an encoded state machine command. See `ask`."""
+    def propose(self, node: int | None, data: bytes, now_ms: int) -> Command:
+        """Submit `data`, an encoded state machine command. See `submit_write`."""
         return self._start(node, now_ms, command_text(data), data=data, any_node=node is None)
 
     def retry(self, command: Command, node: int | None, now_ms: int) -> None:
@@ -425,7 +425,7 @@ class Client:
         query: Query[Answer] = queries.STORE,
         keys: KeyRange = ALL_KEYS,
         payload: bytes = b"",
-    ) -> Reading[Answer]:
+    ) -> ReadRequest[Answer]:
         """Start a read.
 
         Args:
@@ -444,9 +444,9 @@ class Client:
         """
         return self._reads.start(node, now_ms, level, query, keys, payload=payload)
 
-    def cancel(self, request: Command | Reading[object], now_ms: int) -> None:
+    def cancel(self, request: Command | ReadRequest[object], now_ms: int) -> None:
         """Do not send `request` again. A write that was sent may still be committed."""
-        if isinstance(request, Reading):
+        if isinstance(request, ReadRequest):
             self._reads.cancel(request)
         elif not request.finished:
             self._commands.give_up(request, now_ms)

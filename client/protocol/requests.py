@@ -177,7 +177,7 @@ class Chunks:
 
 
 @dataclass(slots=True, eq=False)
-class Reading(Generic[Answer]):
+class ReadRequest(Generic[Answer]):
     """One read, updated in place until it has `finished`.
 
     Its `values` are the node's state at some point after `started_ms`. A read of the store gets a

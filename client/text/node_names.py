@@ -16,7 +16,7 @@ def check_node(node: int) -> None:
         raise ValueError(f"node {node} is outside 1..{FIRST_CLIENT_ID - 1}")
 
 
-def read_node(text: str | int, names: Mapping[int, str]) -> int:
+def parse_node(text: str | int, names: Mapping[int, str]) -> int:
     """Return the id of the node that `text` refers to: `3`, `node3`, `node 3` or its name.
 
     Raises:

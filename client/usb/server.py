@@ -16,7 +16,7 @@ from threading import Thread
 from typing import NamedTuple
 
 from raftnow.client.config.cluster_config import ClusterConfig, ClusterError
-from raftnow.client.locks import shared_file, try_lock
+from raftnow.client.file_locks import shared_file, try_lock
 from raftnow.client.status.console import Crash
 from raftnow.client.tracebacks import safe_traceback
 from raftnow.client.usb.cable import STEP_S, now_ms

@@ -85,7 +85,7 @@ PARTS = (
         """
         firmware/board/usb_tap.py client/usb
         tests/firmware/test_usb_tap.py tests/firmware/virtual/test_usb_link.py
-        tests/client/test_usb_line.py
+        tests/client/test_tap_protocol.py
         """,
     ),
     Part(

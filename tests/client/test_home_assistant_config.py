@@ -6,7 +6,7 @@ import tomllib
 import pytest
 
 from raftnow.client.config.cluster_config import BoardEntry, ClusterConfig, ClusterError
-from raftnow.client.config.home_assistant import COMPONENTS, contract, decode_entry, expand
+from raftnow.client.config.home_assistant import COMPONENTS, collapse, decode_entry, expand
 from raftnow.firmware.store.kvstore import AS_EPHEMERAL
 from tests.project.real_home_assistant import entry_per_component
 from tests.support.portable.entity_testbed import BASE, EntityTestbed, expire
@@ -244,11 +244,11 @@ def test_entities_of_a_lost_cluster_file_are_recovered_from_the_gateway(has_all)
         """
     )
 
-    assert expand(contract(expand(declared))) == expand(declared)
+    assert expand(collapse(expand(declared))) == expand(declared)
 
 
 def test_recovered_entity_begins_with_its_component():
     """MicroPython's dicts have no order, so a node may report the fields in any."""
     reported = {"temp": {"ttl": 60, "component": "sensor"}}
 
-    assert list(contract(reported)["temp"]) == ["component", "ttl"]
+    assert list(collapse(reported)["temp"]) == ["component", "ttl"]

@@ -101,7 +101,7 @@ def test_write_fails_over_when_the_leader_dies(cluster, link, is_first_write):
 
     cluster.kill(1)
     began_ms = link.now_ms()
-    command = link.change(None, add_command(2, 34), timeout_s=10)
+    command = link.propose(None, add_command(2, 34), timeout_s=10)
     took_ms = link.now_ms() - began_ms
     assert command.state == requests.DONE, (command.text, took_ms)
     assert took_ms < 1000, (command.text, took_ms)
@@ -110,7 +110,7 @@ def test_write_fails_over_when_the_leader_dies(cluster, link, is_first_write):
 
 def test_failed_compare_and_set_is_rejected(link):
     # The command expects key 2 to hold 9, but the key holds 0.
-    command = link.change(1, cas_command(2, 9, 1), timeout_s=5)
+    command = link.propose(1, cas_command(2, 9, 1), timeout_s=5)
 
     assert command.state == requests.STATE_REJECTED
     assert "compare-and-set failed" in command.text
@@ -177,7 +177,7 @@ def test_write_whose_response_is_lost_is_reported_as_indeterminate(cluster, link
     with pytest.raises(
         LinkError, match="^the change may still be committed: no answer from the collector"
     ):
-        link.change(None, add_command(2, 34), timeout_s=5)
+        link.propose(None, add_command(2, 34), timeout_s=5)
 
 
 def test_collector_is_not_reported_as_silent_after_the_host_has_paused(cluster, link, monkeypatch):

@@ -25,7 +25,7 @@ from raftnow.client.protocol.requests import (
     STATE_INDETERMINATE,
     STATE_REJECTED,
     Command,
-    Reading,
+    ReadRequest,
 )
 from raftnow.client.text.store_text import (
     change_text,
@@ -97,7 +97,7 @@ def newest(copies: Collection[Backup]) -> Backup:
     return max(copies, key=lambda copy: copy.applied_index)
 
 
-def _backup_of(cluster: ClusterConfig, reading: Reading[object]) -> Backup:
+def _backup_of(cluster: ClusterConfig, reading: ReadRequest[object]) -> Backup:
     return new(cluster.name, reading.applied_index, durable_values(_store_in(reading)))
 
 
@@ -171,17 +171,17 @@ def read_store(link: Link) -> KeyValueStore:
     return _store_in(_read_current_copy(link))
 
 
-def _store_in(reading: Reading[object]) -> KeyValueStore:
+def _store_in(reading: ReadRequest[object]) -> KeyValueStore:
     return store_of(reading.mirror.snapshot())
 
 
-def _read_current_copy(link: Link) -> Reading[object]:
+def _read_current_copy(link: Link) -> ReadRequest[object]:
     """Read the store linearizably. Raise UserError after READS failed attempts."""
     why = ""
     for attempt in range(READS):
-        if not link.run(link.read_node, READ_S):
+        if not link.run(link.node_for_reads, READ_S):
             raise LinkError(link.diagnostics.no_leader_text(READ_S))
-        node = link.read_node(attempt) or link.wait_leader(READ_S)
+        node = link.node_for_reads(attempt) or link.wait_leader(READ_S)
         reading = link.read(node, READ_S)
         if reading.values is not None:
             return reading
@@ -293,13 +293,13 @@ def apply(link: Link, todo: list[Change], on_progress: Callable[[], object]) -> 
 
 def _write(link: Link, command: bytes) -> Command:
     """Try up to WRITES times to commit `command`, which is applied at most once."""
-    write = link.change(None, command, WRITE_S)  # The link chooses the node.
+    write = link.propose(None, command, WRITE_S)  # The link chooses the node.
     for _ in range(WRITES - 1):
         if write.state == DONE:
             break
         link.wait(RETRY_S)
         if write.state == STATE_REJECTED:
-            write = link.change(None, command, WRITE_S)
+            write = link.propose(None, command, WRITE_S)
         elif write.state == STATE_INDETERMINATE:
             # Unlike a new write, a retry has no effect if the first attempt was committed.
             link.client.retry(write, None, link.now_ms())

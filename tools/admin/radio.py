@@ -19,7 +19,7 @@ from raftnow.firmware.node.airtime import airtime_us
 from raftnow.firmware.services.channels import SCAN_MS
 from raftnow.raft.wire.message import STALE
 from raftnow.tools.admin import table
-from raftnow.tools.admin.roll_call import may_be_offline
+from raftnow.tools.admin.health_probe import may_be_offline
 from raftnow.tools.rates import MBITS, RATES
 
 LISTEN_S = 10

@@ -9,7 +9,7 @@ from raftnow.client.errors import UserError
 from raftnow.client.operations import admin
 from raftnow.client.operations.members import all_members, current_members
 from raftnow.client.text.advice import command_line
-from raftnow.client.text.node_names import node_names, read_node
+from raftnow.client.text.node_names import node_names, parse_node
 from raftnow.client.text.printing import node_label
 from raftnow.firmware.node.admin import ADMIN_REMOVE
 from raftnow.raft.wire.message import VOTER
@@ -60,7 +60,7 @@ def remove_node(path: str | PathLike[str], node: str, confirm: Callable[[str], N
     else:
         _check_silent(node_id, label, report)
         question = f"Remove {label} from the cluster, and delete its section from {path}?"
-    if node_id in cluster.sleepers:
+    if node_id in cluster.non_voters:
         question = f"Warning: {label} may only be asleep. {question}"
     elif node_id in report.get("maybe_distant", ()):
         question = f"Warning: {label} may only be out of this host's range. {question}"
@@ -98,7 +98,7 @@ def _resolve_node_id(node: str, cluster: ClusterConfig, report: status.Report) -
     names = {each.id: each.name or "" for each in report["nodes"]}
     names |= cluster.names
     try:
-        node_id = read_node(node, names)
+        node_id = parse_node(node, names)
     except ValueError as error:
         raise UserError(str(error)) from None
     known = cluster.node_ids | names.keys()

@@ -41,7 +41,7 @@ class SavedTime:
         try:
             link.wait_node(_BOOT_S)
             # A battery node may be asleep again before it has passed its time on.
-            if _ask_nodes(link, ignored=link.config.sleepers if link.config else ()) is None:
+            if _ask_nodes(link, ignored=link.config.non_voters if link.config else ()) is None:
                 admin.set_time(link, _BOOT_S, self.offset_s + link.now_ms() / 1000)
         except LinkError as error:
             raise LinkError(f"{not_kept()} ({error})") from None
@@ -78,7 +78,7 @@ def take(link: Link, cluster: ClusterConfig, say: Callable[[str], object]) -> Sa
     if saved.offset_s is not None:
         return saved
     # A silent node may run with another secret, and be the only one that knows the time.
-    if cluster.node_ids - link.client.nodes.keys() - set(cluster.sleepers):
+    if cluster.node_ids - link.client.nodes.keys() - set(cluster.non_voters):
         say(f"not every node answers, so {not_kept()}")
     return None
 

@@ -320,7 +320,7 @@ def _follow_rollout(
     """
     # Wait for each voter that answered before the push, but not for learners, which may sleep.
     voters = {node for node in push_plan.reports if push_plan.members[node] == VOTER}
-    voters.difference_update(cluster.sleepers)  # This push may take a node's vote.
+    voters.difference_update(cluster.non_voters)  # This push may take a node's vote.
     reports: dict[int, SettingsStatus] = {}
     # The restart of these nodes has already been reported.
     announced: set[int] = set()
@@ -373,7 +373,7 @@ def _have_settled(answers: dict[int, SettingsStatus], voters: set[int], desired:
 
 
 def _leaders_report(link: Link) -> SettingsStatus | None:
-    node = link.read_node()  # The restarts may move the leadership out of this host's range.
+    node = link.node_for_reads()  # The restarts may move the leadership out of this host's range.
     if not node:
         return None
     return link.query(node, queries.SETTINGS_STATUS, POLL_S, LINEARIZABLE)

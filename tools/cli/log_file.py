@@ -24,7 +24,7 @@ import platformdirs
 
 import raftnow
 from raftnow.client.errors import BoardError, UserError
-from raftnow.client.locks import try_lock
+from raftnow.client.file_locks import try_lock
 from raftnow.client.text.printing import echo
 from raftnow.client.tracebacks import safe_traceback, with_causes
 from raftnow.tools.build import ROOT

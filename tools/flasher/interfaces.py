@@ -9,8 +9,8 @@ from pathlib import Path
 from typing import Protocol, Self, TypeVar
 
 from raftnow.client.config.cluster_config import ClusterConfig
-from raftnow.client.usb.line import Notice
 from raftnow.client.usb.port_record import Port
+from raftnow.client.usb.tap_protocol import Notice
 from raftnow.tools.image.images import Image, Kind
 
 _Item = TypeVar("_Item")

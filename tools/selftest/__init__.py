@@ -11,7 +11,7 @@ Start with selftest.py, which has the steps in their order. From the top down:
     inspection.py         each board's chip, heap and times, through inspection_on_board.py
     crash_logs.py         what the nodes have logged meanwhile
     harness.py            what the steps above share
-    takeover.py           replaces the owner's app with the test's, and puts it back
+    app_swap.py           replaces the owner's app with the test's, and puts it back
     history.py            the checks of the clients' history
     clients.py            concurrent clients, which record a history
     observer.py           restarts, elections and frames, as the host overhears them

@@ -4,10 +4,10 @@ from collections.abc import Sequence
 
 from raftnow.client.protocol.requests import DONE, Command
 from raftnow.firmware.store.kvstore import set_command
+from raftnow.tools.selftest.app_swap import PATIENCE_S, commit
 from raftnow.tools.selftest.harness import Harness
 from raftnow.tools.selftest.raftnow_selftest import SCRATCH
 from raftnow.tools.selftest.results import NO_ROOM, Check, not_tested, verdict
-from raftnow.tools.selftest.takeover import PATIENCE_S, commit
 
 GUARANTEE = "a repeated write is applied only once"
 _ADDS = 6
@@ -27,7 +27,7 @@ def check_duplicates(harness: Harness) -> Check:
     changes = 0
     for count in range(1, _ADDS + 1):
         leader = harness.leader()
-        add = link.client.ask("add", None, SCRATCH, (1,), link.now_ms())
+        add = link.client.submit_write("add", None, SCRATCH, (1,), link.now_ms())
         harness.wait(PATIENCE_S, lambda add=add: add.session or add.finished)
         copies = _repeat(harness, add, [leader]) + _repeat(harness, add, harness.nodes)
         if changes < _LEADER_CHANGES:
@@ -40,8 +40,8 @@ def check_duplicates(harness: Harness) -> Check:
         highest = max((write.output for write in (add, *copies) if write.state == DONE), default=0)
         if highest > count:
             evidence = f"{count} increments of 1 have added up to {highest}"
-    figure = f"{repeats} repeats, and {changes} changes of the leader"
-    return verdict(GUARANTEE, evidence, figure, "" if repeats else "no repeat was answered")
+    summary = f"{repeats} repeats, and {changes} changes of the leader"
+    return verdict(GUARANTEE, evidence, summary, "" if repeats else "no repeat was answered")
 
 
 def _repeat(harness: Harness, add: Command, nodes: Sequence[int]) -> list[Command]:

@@ -39,8 +39,10 @@ def check_lock(harness: Harness) -> Check:
             continue
         if spare_ms >= 0:
             return verdict(GUARANTEE, "", f"{spare_ms} ms before the next one entered")
-        figure = f"it ran on for {-spare_ms} ms"
-        return verdict(GUARANTEE, f"node {successor} entered after node {holder}: {figure}", figure)
+        summary = f"it ran on for {-spare_ms} ms"
+        return verdict(
+            GUARANTEE, f"node {successor} entered after node {holder}: {summary}", summary
+        )
     return not_tested(GUARANTEE, "the nodes did not get the lock in turn")
 
 

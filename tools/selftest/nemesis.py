@@ -54,12 +54,12 @@ class Nemesis:
         harness = self._harness
         if harness.may_write:
             harness.clients.think_s = BUSY_THINK_S
-        began_s = harness.link.passed_s()
+        began_s = harness.link.monotonic_s()
         for kind in self._kinds:
             self.round([kind])
         # Leave time for the round that begins last, and for the final restart.
-        round_s = (harness.link.passed_s() - began_s) / len(self._kinds)
-        while harness.link.passed_s() < end_s - 2 * round_s:
+        round_s = (harness.link.monotonic_s() - began_s) / len(self._kinds)
+        while harness.link.monotonic_s() < end_s - 2 * round_s:
             self.round(self._random.sample(self._kinds, self._random.randint(1, 3)))
 
         self.round([RESET_ALL])

@@ -10,10 +10,10 @@ from dataclasses import dataclass, field
 from statistics import quantiles
 
 import raftnow
-from raftnow.tools.selftest.results import FAILED, NOT_TESTED, PASSED, Check, Row, ids
+from raftnow.tools.selftest.results import FAILED, NOT_TESTED, PASSED, Check, Metric, ids
 from raftnow.tools.selftest.speed import Latencies
 
-_HEADINGS = Row("figure", "measured", "model")
+_HEADINGS = Metric("figure", "measured", "model")
 _MARKS = {PASSED: "✓", FAILED: "✗", NOT_TESTED: "-"}
 _VIRTUAL = " of virtual boards\n\nIt says nothing about real boards, so please do not send it."
 _BINS = 16
@@ -43,9 +43,9 @@ class Results:
     setup: list[str] = field(default_factory=list)
     checks: list[Check] = field(default_factory=list)
     absent: set[int] = field(default_factory=set)
-    rows: list[Row] = field(default_factory=list)
+    rows: list[Metric] = field(default_factory=list)
     remarks: list[str] = field(default_factory=list)
-    details: dict[str, list[Row]] = field(default_factory=dict)
+    details: dict[str, list[Metric]] = field(default_factory=dict)
     interruption: BaseException | None = None
     cause: str = ""
     crashes: list[str] = field(default_factory=list)
@@ -142,8 +142,8 @@ def _bar(share: float, tallest: float) -> str:
 
 
 def _cells(check: Check) -> tuple[str, str]:
-    figure = check.figure if check.result == PASSED else f"{check.result}: {check.figure}"
-    return f"{_MARKS[check.result]} {check.guarantee}", figure
+    summary = check.summary if check.result == PASSED else f"{check.result}: {check.summary}"
+    return f"{_MARKS[check.result]} {check.guarantee}", summary
 
 
 def _columns(rows: Sequence[Sequence[str]]) -> list[str]:

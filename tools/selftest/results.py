@@ -18,38 +18,38 @@ class Check(NamedTuple):
 
     Attributes:
         result: PASSED, FAILED or NOT_TESTED.
-        figure: What the check has seen, or why it was not tested.
+        summary: What the check has seen, or why it was not tested.
         evidence: The details of a failure. They may show the owner's data, so unlike the other
             fields they stay out of the report.
     """
 
     guarantee: str
     result: str
-    figure: str
+    summary: str
     evidence: str = ""
 
 
-class Row(NamedTuple):
-    """A figure, as measured and in the timing model."""
+class Metric(NamedTuple):
+    """A quantity, as measured and in the timing model."""
 
     name: str
-    figure: str
+    value: str
     model: str = ""
 
 
-def verdict(guarantee: str, evidence: str, figure: str, lacks: str = "") -> Check:
+def verdict(guarantee: str, evidence: str, summary: str, lacks: str = "") -> Check:
     """Return a failure if there is `evidence`, and a pass unless the test `lacks` something."""
     if evidence:
-        return Check(guarantee, FAILED, figure, evidence)
-    return not_tested(guarantee, lacks) if lacks else Check(guarantee, PASSED, figure)
+        return Check(guarantee, FAILED, summary, evidence)
+    return not_tested(guarantee, lacks) if lacks else Check(guarantee, PASSED, summary)
 
 
 def not_tested(guarantee: str, why: str) -> Check:
     return Check(guarantee, NOT_TESTED, why)
 
 
-def left_out(name: str, why: str) -> Row:
-    return Row(name, f"left out: {why}")
+def left_out(name: str, why: str) -> Metric:
+    return Metric(name, f"left out: {why}")
 
 
 def ids(nodes: Iterable[int]) -> str:

@@ -7,7 +7,7 @@ from typing import Any, NamedTuple
 from raftnow.client.operations.faults import PAUSE_MAX_MS, Fault, FaultInjector
 from raftnow.tools.selftest.harness import Harness
 from raftnow.tools.selftest.raftnow_selftest import WRITERS
-from raftnow.tools.selftest.results import NO_ROOM, TOO_FEW_VOTERS, Row, left_out
+from raftnow.tools.selftest.results import NO_ROOM, TOO_FEW_VOTERS, Metric, left_out
 from raftnow.tools.sim.workloads.timed_cluster import TimedCluster
 
 _NO_ANSWER = "the test's app has not answered"
@@ -79,13 +79,13 @@ def _time_writes(harness: Harness, node: int, leader: int) -> list[int]:
     return harness.results(node, _ANSWER_S) or []
 
 
-def latency_rows(harness: Harness, measured: Latencies, model: Latencies) -> list[Row]:
+def latency_rows(harness: Harness, measured: Latencies, model: Latencies) -> list[Metric]:
     rows = []
     for who, times_ms, model_ms in zip(("the leader", "a follower"), measured, model, strict=True):
         check = f"write at {who}, median"
         if times_ms:
-            figure = f"{median(times_ms):.0f} ms (worst of {len(times_ms)}: {max(times_ms)} ms)"
-            rows.append(Row(check, figure, f"{median(model_ms):.0f} ms" if model_ms else ""))
+            value = f"{median(times_ms):.0f} ms (worst of {len(times_ms)}: {max(times_ms)} ms)"
+            rows.append(Metric(check, value, f"{median(model_ms):.0f} ms" if model_ms else ""))
         elif not model_ms:
             rows.append(left_out(check, "it takes two nodes"))
         else:
@@ -93,7 +93,7 @@ def latency_rows(harness: Harness, measured: Latencies, model: Latencies) -> lis
     return rows
 
 
-def measure_throughput(harness: Harness, seconds: int, model: Prediction) -> Row:
+def measure_throughput(harness: Harness, seconds: int, model: Prediction) -> Metric:
     """Let all nodes write without a pause."""
     if not harness.may_write:
         return left_out(_THROUGHPUT, NO_ROOM)
@@ -104,10 +104,10 @@ def measure_throughput(harness: Harness, seconds: int, model: Prediction) -> Row
     if None in results:
         return left_out(_THROUGHPUT, _NO_ANSWER)
     rate = sum(sum(commits or ()) for commits in results) / seconds
-    return Row(_THROUGHPUT, f"{rate:.0f} writes/s", f"{model.writes_per_s:.0f} writes/s")
+    return Metric(_THROUGHPUT, f"{rate:.0f} writes/s", f"{model.writes_per_s:.0f} writes/s")
 
 
-def measure_failover(harness: Harness, times: int, model: Prediction) -> Row:
+def measure_failover(harness: Harness, times: int, model: Prediction) -> Metric:
     """Freeze the leader, and time the gap in the heartbeats. To the others, it has died."""
     if not harness.may_lose_a_voter:
         return left_out(_FAILOVER, TOO_FEW_VOTERS)
@@ -135,5 +135,5 @@ def measure_failover(harness: Harness, times: int, model: Prediction) -> Row:
 
     if not gaps_ms:
         return left_out(_FAILOVER, "the leader could not be frozen")
-    figure = f"{median(gaps_ms):.0f} ms (worst of {len(gaps_ms)}: {max(gaps_ms)} ms)"
-    return Row(_FAILOVER, figure, f"{model.failover_ms:.0f} ms")
+    value = f"{median(gaps_ms):.0f} ms (worst of {len(gaps_ms)}: {max(gaps_ms)} ms)"
+    return Metric(_FAILOVER, value, f"{model.failover_ms:.0f} ms")

@@ -190,8 +190,8 @@ class Cards:
 
     def _state(self, node: NodeState) -> tuple[str, CardState | None]:
         """Return the node's style, and what its card says in place of its role."""
-        way = self._model.way
-        if node.is_reported and way is not None and not way.is_up:
+        host_link = self._model.host_link
+        if node.is_reported and host_link is not None and not host_link.is_up:
             return UNKNOWN, CardState.UNKNOWN  # No report can arrive, and it never times out.
 
         hardware = node.hardware
@@ -222,8 +222,12 @@ class Cards:
 
     def _is_link_recovering(self, node: NodeState) -> bool:
         """Return True if `node` fell silent with all others, and has had no time to return."""
-        way = self._model.way
-        return node.was_link_down and way is not None and self._now_ms - way.at_ms < SILENT_MS
+        host_link = self._model.host_link
+        return (
+            node.was_link_down
+            and host_link is not None
+            and self._now_ms - host_link.at_ms < SILENT_MS
+        )
 
     def _lines(self, node: NodeState, word: str, has_role: bool) -> list[str]:
         if self._options.has_large_terms:
@@ -268,16 +272,16 @@ class Cards:
 
     def _rejection(self, node: NodeState) -> str:
         """Describe the node's newest rejection whose sender has not given up yet."""
-        for verdict in reversed(node.verdicts.values()):
-            sender = self._model.nodes.get(verdict.sender)
+        for decision in reversed(node.decisions.values()):
+            sender = self._model.nodes.get(decision.sender)
             is_asking = (
-                sender and sender.term == verdict.term and sender.role not in (FOLLOWER, None)
+                sender and sender.term == decision.term and sender.role not in (FOLLOWER, None)
             )
             shown_ms = _REJECTION_MS if is_asking else 2 * FLIGHT_MS
             if self._options.is_lesson:  # The next step may be about the sender's next try.
                 shown_ms = _LESSON_REJECTION_MS
-            if verdict.reason and self._now_ms - verdict.at_ms < shown_ms:
-                return f"no to {self._model.label(verdict.sender)}:\n{reason_text(verdict)}"
+            if decision.reason and self._now_ms - decision.at_ms < shown_ms:
+                return f"no to {self._model.label(decision.sender)}:\n{reason_text(decision)}"
         return ""
 
     def _badge(self, node: NodeState) -> Badge | None:

@@ -54,7 +54,7 @@ class Headlines:
             members = [node for node in members if node in model.members or self._cards.is_up(node)]
         up = len(list(filter(self._cards.is_up, members)))
         if not any(map(self._cards.is_up, cards)):
-            if model.way and not model.way.is_up:
+            if model.host_link and not model.host_link.is_up:
                 return "No connection", "the nodes may well be running", "dim"
             is_known = all(card.style == GONE for card in cards.values())
             return "No node is reachable", "", "bad" if is_known else "dim"

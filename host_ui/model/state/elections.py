@@ -5,29 +5,29 @@ from dataclasses import replace
 from raftnow.host_ui.model.state.events import ELECTION, REJECTION
 from raftnow.host_ui.model.state.model import Model
 from raftnow.host_ui.model.state.node_state import NodeState
-from raftnow.host_ui.model.state.report import Reason, Request, Verdict
+from raftnow.host_ui.model.state.report import Reason, Request, RequestDecision
 from raftnow.host_ui.model.state.report_texts import REQUEST_TEXTS, reason_text
 
 _REPEAT_MS = 400  # A sender repeats its request within this time.
 
 
-def apply_verdict(model: Model, verdict: Verdict) -> None:
-    """Record a simulator's `verdict`. Add an event for a new rejection, or a new pre-vote."""
-    now_ms = verdict.at_ms
-    node = model.nodes.setdefault(verdict.node, NodeState(verdict.node, now_ms))
-    previous = node.verdicts.pop(verdict.sender, None)
-    node.verdicts[verdict.sender] = verdict
+def apply_decision(model: Model, decision: RequestDecision) -> None:
+    """Record a simulator's `decision`. Add an event for a new rejection, or a new pre-vote."""
+    now_ms = decision.at_ms
+    node = model.nodes.setdefault(decision.node, NodeState(decision.node, now_ms))
+    previous = node.decisions.pop(decision.sender, None)
+    node.decisions[decision.sender] = decision
     previous_ms = previous.at_ms if previous else 0
-    if previous == replace(verdict, at_ms=previous_ms) and now_ms - previous_ms < _REPEAT_MS:
+    if previous == replace(decision, at_ms=previous_ms) and now_ms - previous_ms < _REPEAT_MS:
         return
 
-    sender = model.label(verdict.sender)
-    if verdict.reason:
-        request = REQUEST_TEXTS[verdict.request]
-        text = f"{node.label} rejects {request} of {sender}: “{reason_text(verdict)}”"
+    sender = model.label(decision.sender)
+    if decision.reason:
+        request = REQUEST_TEXTS[decision.request]
+        text = f"{node.label} rejects {request} of {sender}: “{reason_text(decision)}”"
         model.add_event(now_ms, REJECTION, node.node_id, text)
         note_split_vote(model, now_ms)
-    elif verdict.request == Request.PRE_VOTE:
+    elif decision.request == Request.PRE_VOTE:
         # Its reply may never be sent: that of the next request can take its time slot.
         model.add_event(now_ms, ELECTION, node.node_id, f"{node.label} would vote for {sender}")
 
@@ -50,9 +50,12 @@ def _may_vote_for(voter: NodeState, candidate: NodeState) -> bool:
     """Return True if `voter` has voted for `candidate` in its term, or may still do so."""
     if voter.term == candidate.term and voter.vote:
         return voter.vote == candidate.node_id
-    verdict = voter.verdicts.get(candidate.node_id)
+    decision = voter.decisions.get(candidate.node_id)
     # This reason holds for the rest of the election.
-    is_ruled_out = verdict and (verdict.term, verdict.reason) == (candidate.term, Reason.NEWER_LOG)
+    is_ruled_out = decision and (decision.term, decision.reason) == (
+        candidate.term,
+        Reason.NEWER_LOG,
+    )
     return not (voter.silent or is_ruled_out)
 
 

@@ -16,8 +16,8 @@ from raftnow.host_ui.model.state.node_state import NodeState
 from raftnow.host_ui.model.state.refusals import find_refusals
 from raftnow.host_ui.model.state.report import (
     Hardware,
-    Known,
     Loss,
+    NodeBaseline,
     Report,
     WriteState,
 )
@@ -107,7 +107,7 @@ def _record_missed_metadata(model: Model, report: Report) -> None:
 def _forget_requests(model: Model, sender: NodeState) -> None:
     """Forget the verdicts on the requests of a node that has stopped."""
     for node in model.nodes.values():
-        node.verdicts.pop(sender.node_id, None)
+        node.decisions.pop(sender.node_id, None)
 
 
 def apply_hardware(model: Model, hardware: Hardware) -> None:
@@ -138,19 +138,21 @@ def apply_loss(model: Model, loss: Loss) -> None:
         )
 
 
-def known_of(model: Model, node: NodeState, now_ms: int) -> Known:
+def baseline_of(model: Model, node: NodeState, now_ms: int) -> NodeBaseline:
     """Return what `model` knows of `node` from frames that may never be repeated."""
-    known = Known(now_ms, node.node_id, node.name, node.silent, not node.votes, node.settings)
+    known = NodeBaseline(
+        now_ms, node.node_id, node.name, node.silent, not node.votes, node.settings
+    )
     if node.store is None:
         return known
     digest = next((digest for (_, digest), one in model.stores.items() if one == node.store), 0)
     return replace(known, applied_index=node.store.index, digest=digest, store=node.store.snapshot)
 
 
-def apply_known(model: Model, item: Known) -> None:
+def apply_baseline(model: Model, item: NodeBaseline) -> None:
     """Add a node of which no frame has arrived."""
     model.tick(item.at_ms)
-    node = model.nodes.setdefault(item.known, NodeState(item.known, item.at_ms))
+    node = model.nodes.setdefault(item.node_id, NodeState(item.node_id, item.at_ms))
     node.name = item.name
     node.silent = item.is_silent
     node.votes = not item.is_learner

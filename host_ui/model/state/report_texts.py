@@ -2,7 +2,7 @@
 
 from dataclasses import asdict
 
-from raftnow.host_ui.model.state.report import Reason, Request, Verdict, WriteState
+from raftnow.host_ui.model.state.report import Reason, Request, RequestDecision, WriteState
 
 WRITE_TEXTS = {
     WriteState.WAITING: "write is waiting",
@@ -28,6 +28,6 @@ _REASON_TEXTS = {
 }
 
 
-def reason_text(verdict: Verdict) -> str:
+def reason_text(decision: RequestDecision) -> str:
     """Return why the node rejects the request, in its own words, or "" if it accepts it."""
-    return _REASON_TEXTS[verdict.reason].format(**asdict(verdict)) if verdict.reason else ""
+    return _REASON_TEXTS[decision.reason].format(**asdict(decision)) if decision.reason else ""

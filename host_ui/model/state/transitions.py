@@ -68,7 +68,7 @@ def reset_volatile(node: NodeState) -> None:
     node.commit_index = None
     node.applied_index = None
     node.store = None
-    node.verdicts = {}
+    node.decisions = {}
     # Only the durable entries are sure to have survived.
     if node.log is not None and node.durable_index is not None:
         node.log = node.log.up_to(node.durable_index)

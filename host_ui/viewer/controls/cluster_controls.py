@@ -9,10 +9,10 @@ from raftnow.client.protocol.simulated import first_button
 from raftnow.host_ui.model.presentation.player import Player
 from raftnow.host_ui.viewer.controls.faults import FaultBanner
 from raftnow.host_ui.viewer.source.feed import Feed
-from raftnow.host_ui.viewer.stage.topology import TopologyView
+from raftnow.host_ui.viewer.topology_view.topology import TopologyView
 from raftnow.host_ui.viewer.widgets.actions import Actions
-from raftnow.host_ui.viewer.widgets.keys import NODE, TIME, Row
 from raftnow.host_ui.viewer.widgets.qt import not_null
+from raftnow.host_ui.viewer.widgets.shortcuts import NODE, TIME, ActionSpec
 
 _IS_A_RECORDING = "A recording cannot be changed."
 
@@ -62,18 +62,20 @@ class ClusterControls:
         topology.wall_clicked.connect(faults.heal)
         topology.touched.connect(self._set_input)
 
-    def _rows(self) -> list[Row]:
+    def _rows(self) -> list[ActionSpec]:
         faults = self._faults
         return [
-            Row("clock", TIME, "Set the time of &day from this computer", "", self._set_time),
-            Row("power", NODE, "Switch off", "K", lambda: faults.apply_action("power")),
-            Row("split", NODE, "Split off", "P", lambda: faults.apply_action("split")),
-            Row("stall", NODE, "Pause for 2 s", "", lambda: faults.apply_action("stall")),
-            Row("lead", NODE, "Make it leader", "", lambda: faults.apply_action("lead")),
-            Row("fault", NODE, "Other faults…", "", faults.ask),
-            Row("press", "", "Press the selected node's button", "B", self._press),
-            Row("menu", "", "Open the selected node's menu", "Shift+F10", self._open_menu),
-            Row("heal", "", "End all faults", "H", faults.heal),
+            ActionSpec(
+                "clock", TIME, "Set the time of &day from this computer", "", self._set_time
+            ),
+            ActionSpec("power", NODE, "Switch off", "K", lambda: faults.apply_action("power")),
+            ActionSpec("split", NODE, "Split off", "P", lambda: faults.apply_action("split")),
+            ActionSpec("stall", NODE, "Pause for 2 s", "", lambda: faults.apply_action("stall")),
+            ActionSpec("lead", NODE, "Make it leader", "", lambda: faults.apply_action("lead")),
+            ActionSpec("fault", NODE, "Other faults…", "", faults.ask),
+            ActionSpec("press", "", "Press the selected node's button", "B", self._press),
+            ActionSpec("menu", "", "Open the selected node's menu", "Shift+F10", self._open_menu),
+            ActionSpec("heal", "", "End all faults", "H", faults.heal),
         ]
 
     def _open_menu(self, where: QPoint | None = None) -> None:

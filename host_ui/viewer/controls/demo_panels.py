@@ -6,7 +6,7 @@ from PyQt6.QtWidgets import QMenu
 
 from raftnow.host_ui.model.presentation.examples import ABOUT, EXAMPLES
 from raftnow.host_ui.viewer.source.feed import Feed
-from raftnow.host_ui.viewer.stage.topology import TopologyView
+from raftnow.host_ui.viewer.topology_view.topology import TopologyView
 from raftnow.host_ui.viewer.widgets.banner import Banner
 from raftnow.host_ui.viewer.widgets.qt import not_null
 

@@ -33,7 +33,7 @@ from raftnow.client.operations.faults import (
 )
 from raftnow.host_ui.model.presentation.player import Player
 from raftnow.host_ui.viewer.source.feed import Feed
-from raftnow.host_ui.viewer.stage.topology import TopologyView
+from raftnow.host_ui.viewer.topology_view.topology import TopologyView
 from raftnow.host_ui.viewer.widgets import theme
 from raftnow.host_ui.viewer.widgets.banner import Banner
 from raftnow.host_ui.viewer.widgets.qt import not_null

@@ -13,7 +13,7 @@ from raftnow.host_ui.model.presentation.scene import Flight
 from raftnow.host_ui.model.state.alarms import PROPERTIES
 from raftnow.host_ui.model.state.rules import ON_BOARDS, RULES, unsafe_rules
 from raftnow.host_ui.viewer.source.recordings import ask_to_save_scenario
-from raftnow.host_ui.viewer.stage.topology import TopologyView
+from raftnow.host_ui.viewer.topology_view.topology import TopologyView
 from raftnow.host_ui.viewer.widgets.banner import Banner
 from raftnow.host_ui.viewer.widgets.qt import not_null
 

@@ -8,9 +8,9 @@ from raftnow.host_ui.model.state.events import Event
 from raftnow.host_ui.viewer.controls.demo_panels import DemoBanner
 from raftnow.host_ui.viewer.panels.empty_store import ADD
 from raftnow.host_ui.viewer.panels.panels import Panels
-from raftnow.host_ui.viewer.stage.topology import TopologyView
+from raftnow.host_ui.viewer.topology_view.topology import TopologyView
 from raftnow.host_ui.viewer.widgets.actions import Actions
-from raftnow.host_ui.viewer.widgets.keys import VIEW, Row
+from raftnow.host_ui.viewer.widgets.shortcuts import VIEW, ActionSpec
 
 
 class Navigation:
@@ -40,10 +40,10 @@ class Navigation:
         self._details = actions.by_name["details"]
         self._on_edit_in_past = on_edit_in_past
 
-        write = Row("write", VIEW, "&Change the store", "W", self._open_form)
+        write = ActionSpec("write", VIEW, "&Change the store", "W", self._open_form)
         actions.add([write], is_enabled=panels.form is not None)
         if panels.offer is not None:
-            actions.add([Row("integers", VIEW, ADD, "", panels.offer.add)])
+            actions.add([ActionSpec("integers", VIEW, ADD, "", panels.offer.add)])
         actions.add_digits(self.select)
 
         topology.picked.connect(self.select)

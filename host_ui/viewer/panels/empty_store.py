@@ -38,5 +38,5 @@ class EmptyStoreOffer(Banner):
         # value that an app has just written.
         all_missing = dict.fromkeys(self._missing)  # To expect None is to expect no key.
         command = update_command(dict.fromkeys(self._missing, 0), expect=all_missing)
-        self._command = self._link.client.change(None, command, self._link.now_ms())
+        self._command = self._link.client.propose(None, command, self._link.now_ms())
         self._link.transport.flush()

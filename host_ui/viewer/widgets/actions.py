@@ -7,8 +7,8 @@ from PyQt6.QtGui import QAction, QKeySequence
 from PyQt6.QtWidgets import QFrame, QHBoxLayout, QMenuBar, QWidget
 
 from raftnow.host_ui.viewer.widgets import theme
-from raftnow.host_ui.viewer.widgets.keys import MENUS, NODE, Row
 from raftnow.host_ui.viewer.widgets.menu import Menu
+from raftnow.host_ui.viewer.widgets.shortcuts import MENUS, NODE, ActionSpec
 
 
 class Actions:
@@ -22,11 +22,11 @@ class Actions:
 
     def __init__(self, window: QWidget) -> None:
         self._window = window
-        self.rows: list[Row] = []
+        self.rows: list[ActionSpec] = []
         self.by_name: dict[str, QAction] = {}
         self.menus = {title: Menu(title, window) for title in MENUS}
 
-    def add(self, rows: Iterable[Row], is_enabled: bool = True) -> None:
+    def add(self, rows: Iterable[ActionSpec], is_enabled: bool = True) -> None:
         """Create an action for each of `rows`, at the end of its menu."""
         for row in rows:
             action = QAction(row.text, self._window)

@@ -56,7 +56,7 @@ def failovers_of_a_host(seed: int, names_a_node: bool = False) -> list[Failover]
 
     def begin_write(follower):
         node = follower if names_a_node else None
-        command = client.change(node, set_command("lamp", 1), int(world.now_ms))
+        command = client.propose(node, set_command("lamp", 1), int(world.now_ms))
         return lambda: command.state == DONE
 
     failovers = []

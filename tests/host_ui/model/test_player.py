@@ -1,4 +1,4 @@
-"""The player: pausing and seeking. Its slow motion is tested in ../viewer/test_one_clock.py."""
+"""The player: pausing and seeking. Its slow motion is tested in ../viewer/test_causality.py."""
 
 import pytest
 

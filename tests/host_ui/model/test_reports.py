@@ -12,7 +12,7 @@ from raftnow.host_ui.model.history.recording import RecordingWriter, Unpacker, p
 from raftnow.host_ui.model.history.timeline import Live, load_history
 from raftnow.host_ui.model.presentation.player import Moment
 from raftnow.host_ui.model.presentation.scene import scene_of
-from raftnow.host_ui.model.state.report import SIMULATED, Hardware, Report, Way
+from raftnow.host_ui.model.state.report import SIMULATED, Hardware, HostLink, Report
 from raftnow.raft.wire.message import FOLLOWER
 from tests.support.random_recording import CLUSTER
 
@@ -36,7 +36,7 @@ STATE = json.loads(pack(Report(0, 1, 1, 0, 0, [0, 1], 1, role=FOLLOWER)))
         STATE | {"term": "1"},
         STATE | {"unknown": 1},
         {"at_ms": 0, "node": 1, "seq": 1, "missed": [[2]]},
-        {"at_ms": 0, "known": 1, "settings": {"bytes_max": 1}},
+        {"at_ms": 0, "node_id": 1, "settings": {"bytes_max": 1}},
     ],
 )
 def test_line_that_cannot_be_drawn_is_corrupt(values):
@@ -95,7 +95,7 @@ def test_recording_has_the_boards_and_the_way_although_their_items_are_evicted(
     monkeypatch.setattr(timeline, "CHECKPOINT_EVERY", 5)
     lamp = Part("lamp", 2, level=1)
     live = Live(CLUSTER, 0, keep_ms=1000)
-    live.add(Way(0, SIMULATED, is_up=True))
+    live.add(HostLink(0, SIMULATED, is_up=True))
     live.report(Hardware(0, 1, [lamp], "hall", has_power=True))
     live.report(Hardware(0, 2, [], has_power=False))
     for at_ms in range(0, 10_000, 500):
@@ -106,7 +106,7 @@ def test_recording_has_the_boards_and_the_way_although_their_items_are_evicted(
     replay = load_history(tmp_path / "late.raftlog")
     scene = scene_of(Moment(replay.model, replay.last_ms))
     assert replay.first_ms == live.first_ms > 0
-    assert scene.way.way == SIMULATED
+    assert scene.host_link.medium == SIMULATED
     assert (scene.nodes[1].title, scene.nodes[1].parts) == ("hall", [lamp])
     assert scene.nodes[2].word == "switched off"
 

@@ -6,7 +6,7 @@ from PyQt6.QtWidgets import QMenuBar, QToolButton
 
 from raftnow.firmware.services.expiry import with_ttl
 from raftnow.firmware.store.kvstore import set_command
-from raftnow.host_ui.viewer.stage import way
+from raftnow.host_ui.viewer.topology_view import host_link
 from raftnow.tools.demo.demo import Demo
 from tests.host_ui.viewer.user import drawn_texts, fill
 
@@ -70,9 +70,9 @@ def test_radio_frames_keep_off_the_udp_line(window, qtbot):
             qtbot.wait(1)
             boxes += [placed.box for placed in topology.marks_in_flight()]
 
-    wire = QRectF(way.COLLECTOR.topRight(), way.COMPUTER.bottomLeft())
+    wire = QRectF(host_link.COLLECTOR.topRight(), host_link.COMPUTER.bottomLeft())
     assert boxes
-    assert not any(map(topology._way_transform().mapRect(wire).intersects, boxes))
+    assert not any(map(topology._host_link_transform().mapRect(wire).intersects, boxes))
 
 
 @pytest.mark.parametrize("size", [(1280, 720), (1920, 1080)], ids=["720", "1080"])

@@ -13,7 +13,7 @@ from raftnow.firmware.node.admin import NO_HEAP
 from raftnow.host_ui.model.presentation.cards import GONE
 from raftnow.host_ui.model.state.model import Model
 from raftnow.host_ui.model.state.notes import fault_note
-from raftnow.host_ui.viewer.widgets.keys import NODE
+from raftnow.host_ui.viewer.widgets.shortcuts import NODE
 from raftnow.raft.wire.framing import TAG_SIZE, TYPE_AT
 from raftnow.tools.cli.faults import DISCOVER_S
 from raftnow.tools.demo.demo import Demo

@@ -45,7 +45,7 @@ def open_scenario(open_window, qtbot, monkeypatch):
 
     monkeypatch.setattr(runner, "World", world_with_truth)
     # Gliding cards could cover each other.
-    monkeypatch.setattr("raftnow.host_ui.viewer.stage.topology.GLIDE_SHARE", 1)
+    monkeypatch.setattr("raftnow.host_ui.viewer.topology_view.topology.GLIDE_SHARE", 1)
     return open_paused
 
 
@@ -177,7 +177,7 @@ def test_example_never_draws_as_committed_what_is_not(open_window, qtbot, tmp_pa
 @pytest.fixture
 def open_demo(open_window, qtbot, tmp_path, monkeypatch):
     """Yield a function that opens the five integers in real time, and returns (world, window)."""
-    monkeypatch.setattr("raftnow.host_ui.viewer.stage.topology.GLIDE_SHARE", 1)
+    monkeypatch.setattr("raftnow.host_ui.viewer.topology_view.topology.GLIDE_SHARE", 1)
 
     def open_integers(nodes):
         demo = Demo(nodes, file=tmp_path / "cluster.toml", awaits_client=True)

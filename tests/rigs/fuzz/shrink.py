@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any
 
-from raftnow.tools.sim.actions.forms import CommandError, milliseconds
+from raftnow.tools.sim.actions.syntax import CommandError, milliseconds
 from raftnow.tools.sim.environment import Violation
 from raftnow.tools.sim.scenario.runner import ScenarioRunner, run_line
 from raftnow.tools.sim.workloads.histories import LINEARIZABILITY, check_linearizability

@@ -1,6 +1,6 @@
 """A search for leaks: an old board repeats all that it will do many times in its life.
 
-The rig fakes `machine.Timer`. tests/tools/image/test_timer_repair.py repeats the real one.
+The rig fakes `machine.Timer`. tests/tools/image/test_timer_patch.py repeats the real one.
 """
 
 import pathlib

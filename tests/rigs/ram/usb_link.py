@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from statistics import median_low
 
-from raftnow.client.usb.line import Line
+from raftnow.client.usb.tap_protocol import TapProtocol
 from raftnow.firmware.board import usb_tap
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.wire.framing import SRC_AT
@@ -34,7 +34,7 @@ class UsbViewer(Viewer):
     """
 
     def __init__(self, world: World, uart: Uart) -> None:
-        self.line = Line(int(world.now_ms))
+        self.line = TapProtocol(int(world.now_ms))
         self.seen: set[bytes] = set()
         self._uart = uart
         super().__init__(world)

@@ -1,6 +1,6 @@
 """Three Raft cores that run on a board's clock while its ticks wrap around.
 
-tests/firmware/test_official.py runs this on the chip's interpreter, from just before the wrap.
+tests/firmware/test_official_image.py runs this on the chip's interpreter, just before the wrap.
 """
 
 import time

@@ -61,10 +61,10 @@ def test_flash_does_not_wait_for_a_distant_leader_to_come_into_range(demo):
     demo.live.radio.unheard.add(1)
 
     with demo.link() as link:
-        began_s = link.passed_s()
+        began_s = link.monotonic_s()
         summary._wait_until_joined(link, {1, 2, 3})
 
-        assert link.passed_s() - began_s < 10
+        assert link.monotonic_s() - began_s < 10
 
 
 def test_dead_leader_is_never_taken_for_a_distant_one(demo):

@@ -58,7 +58,7 @@ CHECKS = {
     "power": (facts(switched_off=[4]), "node 4 is switched off"),
     "reachable": ({"node4": {"silent": True}}, "node 4, a learner, is silent"),
     "in range": (facts(out_of_host_range=[4]), "out of this host's range"),
-    "proof": ({"node4": {"leader": NOBODY}}, "node 4 follows no leader"),
+    "probe": ({"node4": {"leader": NOBODY}}, "node 4 follows no leader"),
     "signal": ({"node4": {"leader_rssi": -86}}, "weak signal from the leader (-86 dBm)"),
     "frame loss": ({"node4": {"missed": 14}}, "21 % of the frames of node 4"),
     "restarts": ({"restarts": {4: 5}}, "node 4 restarts often"),

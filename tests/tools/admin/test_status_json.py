@@ -12,7 +12,7 @@ from raftnow.client.status.counters import Wear
 from raftnow.host_ui.model.state.model import Model
 from raftnow.raft.wire.message import VOTER
 from raftnow.tools.admin import node_time, status
-from raftnow.tools.admin.roll_call import ProbeFailure
+from raftnow.tools.admin.health_probe import ProbeFailure
 from raftnow.tools.admin.status.facts import combine
 from raftnow.tools.build import ROOT
 from tests.support.demo_cluster import DemoCluster

@@ -7,7 +7,7 @@ import esptool
 import pytest
 
 import raftnow
-from raftnow.client.locks import try_lock
+from raftnow.client.file_locks import try_lock
 from raftnow.client.tracebacks import safe_traceback
 from raftnow.tools.cli import log_file, store
 from tests.support.cli import run_main

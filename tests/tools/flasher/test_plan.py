@@ -19,10 +19,10 @@ from raftnow.tools.flasher.planner import membership, plan
 from raftnow.tools.flasher.planner.actions import Action, Erasure, Loss
 from raftnow.tools.flasher.planner.facts import (
     BoardConfig,
-    Heard,
+    ClusterObservation,
     Options,
     PluggedBoard,
-    Succession,
+    RebuildInputs,
     Survey,
 )
 from raftnow.tools.flasher.planner.relation import Relation, relation_of
@@ -117,15 +117,19 @@ def files():
 
 
 VOTERS = frozenset({1, 2, 3})
-RUNNING = Heard(
+RUNNING = ClusterObservation(
     has_leader=True, members=VOTERS, voters=VOTERS, running=VOTERS, channel=1, revision=1
 )
-HEARD = {"silence": Heard(), "running": RUNNING, "other secret": Heard(has_other_secret=True)}
+OBSERVATIONS = {
+    "silence": ClusterObservation(),
+    "running": RUNNING,
+    "other secret": ClusterObservation(has_other_secret=True),
+}
 
 
 def rebuild(survey, options):
     successor = replace(survey.cluster.successor(), cluster_id=99)
-    return plan.rebuild(survey, options, Succession(successor, {"key": 1}))
+    return plan.rebuild(survey, options, RebuildInputs(successor, {"key": 1}))
 
 
 # {command: (its planner, its options, the keys of HEARD that can make a difference to it)}
@@ -134,7 +138,7 @@ COMMANDS = {
     "flash --role collector": (plan.flash, Options(role="collector"), ["silence", "running"]),
     "update": (plan.update, Options(), ["silence"]),
     "destroy": (plan.destroy, Options(), ["silence"]),
-    "rebuild": (rebuild, Options(), HEARD),
+    "rebuild": (rebuild, Options(), OBSERVATIONS),
     "rebuild --allow-split-brain": (rebuild, Options(allows_split_brain=True), ["running"]),
 }
 
@@ -180,7 +184,7 @@ def check_row(command, cluster, kind, row):
 
 def check_plan(command, survey, chosen, planned):
     """Check a plan that was not refused."""
-    cluster, heard = survey.cluster, survey.heard
+    cluster, observed = survey.cluster, survey.observed
     for kind, row in zip(chosen, planned.rows, strict=True):
         check_row(command, cluster, kind, row)
         if kind.name == cluster.name and kind.cluster_id != cluster.cluster_id:
@@ -188,14 +192,14 @@ def check_plan(command, survey, chosen, planned):
 
     nodes = [entry.id for entry in planned.cluster.boards if entry.role == "node"]
     assert len(nodes) == len(set(nodes))
-    if planned.founders and planned.cluster.cluster_id == cluster.cluster_id:
+    if planned.initial_nodes and planned.cluster.cluster_id == cluster.cluster_id:
         assert not cluster.initial_nodes
-        assert not heard.members, "a cluster is founded once"
+        assert not observed.members, "a cluster is founded once"
         assert not [k for k in chosen if k.cluster_id == cluster.cluster_id and k.may_have_store]
     if command == "rebuild":
         plugged = {k.board.config.node_id for k in chosen if k.cluster_id == cluster.cluster_id}
-        assert len(heard.running - plugged) <= len(heard.voters) // 2
-        assert not heard.has_other_secret or cluster.restore_from
+        assert len(observed.running - plugged) <= len(observed.voters) // 2
+        assert not observed.has_other_secret or cluster.restore_from
 
 
 @pytest.mark.costly
@@ -211,7 +215,7 @@ def test_every_plan_keeps_the_rules(command, state, monkeypatch):
     for names, chosen in combinations(1 if options.role else 3):
         for situation in situations:
             boards = tuple(kind.board for kind in chosen)
-            survey = Survey(PATH, cluster, HEARD[situation], boards)
+            survey = Survey(PATH, cluster, OBSERVATIONS[situation], boards)
             try:
                 planned = planner(survey, options)
             except Refusal:
@@ -244,8 +248,8 @@ def test_relation_of_a_board_to_the_file(kind, state, relation):
     assert relation_of(kinds()[kind].board, files()[state]) == relation
 
 
-def flash(cluster, *boards, heard=HEARD["silence"], **options):
-    return plan.flash(Survey(PATH, cluster, heard, boards), Options(**options))
+def flash(cluster, *boards, observed=OBSERVATIONS["silence"], **options):
+    return plan.flash(Survey(PATH, cluster, observed, boards), Options(**options))
 
 
 def blank(number):
@@ -256,7 +260,7 @@ def test_blank_boards_and_members_need_no_question():
     first = flash(files()["missing"], blank(1), blank(2))
     later = flash(garden(), kinds()["founder"].board, kinds()["collector"].board, blank(6))
 
-    assert first.founders == (1, 2)
+    assert first.initial_nodes == (1, 2)
     for planned in first, later:
         assert not planned.warnings
         assert not any(row.losses for row in planned.rows)
@@ -277,14 +281,14 @@ def test_advice_to_erase_does_not_trust_the_name_of_a_port_on_native_usb():
 
 
 def test_cluster_of_another_name_does_not_keep_a_new_one_from_being_founded():
-    assert flash(files()["missing"], kinds()["founder"].board).founders == (1,)
+    assert flash(files()["missing"], kinds()["founder"].board).initial_nodes == (1,)
 
 
 def test_node_that_may_not_vote_does_not_keep_its_cluster_from_being_founded():
     cluster = flash(files()["missing"], blank(1), vote=False).cluster
     waiting = running(1, cluster.node_config(1), has_joined=False)
 
-    assert flash(cluster, waiting, blank(2)).founders == (2,)
+    assert flash(cluster, waiting, blank(2)).initial_nodes == (2,)
 
 
 def test_changed_settings_are_named_without_their_passwords():
@@ -299,7 +303,7 @@ def test_changed_settings_are_named_without_their_passwords():
 
 
 def test_new_board_does_not_get_the_id_of_a_member_that_the_cluster_file_lacks():
-    planned = flash(garden(), blank(6), heard=replace(RUNNING, members=VOTERS | {4}))
+    planned = flash(garden(), blank(6), observed=replace(RUNNING, members=VOTERS | {4}))
 
     assert planned.cluster.boards[-1].id == 5
     assert "lacks node 4" in planned.warnings[0]
@@ -323,12 +327,12 @@ def test_flash_sets_name_and_vote_and_keeps_them():
     assert [cluster.own_settings(node) for node in (1, 2)] == [{"name": "shed", "vote": False}, {}]
     config = Config(cluster.node_config(1))
     assert (config.name, config.settings.vote) == ("shed", False)
-    assert planned.founders == (2,)
+    assert planned.initial_nodes == (2,)
 
 
 def test_capacity_can_be_chosen_only_when_the_cluster_is_created():
     cluster = flash(files()["missing"], blank(1), bytes_max=6000).cluster
-    membership.found(cluster, [mac_of(1)])
+    membership.bootstrap(cluster, [mac_of(1)])
 
     assert Config(cluster.node_config(1)).bytes_max == 6000
     with pytest.raises(Refusal, match="cannot be changed, so leave it at 6000"):
@@ -370,17 +374,17 @@ def test_earlier_board_with_the_id_of_a_running_voter_does_not_count_as_that_vot
 
 
 @pytest.mark.parametrize(
-    ("heard", "doubt"),
+    ("observed", "doubt"),
     [
-        (Heard("no link"), "whether the old cluster still runs: no link"),
+        (ClusterObservation("no link"), "whether the old cluster still runs: no link"),
         (replace(RUNNING, voters=frozenset()), "whether the old cluster still runs"),
         (replace(RUNNING, running=frozenset({1})), "are off, or only out of range: nodes 2, 3"),
         (replace(RUNNING, running=frozenset({1}), revision=None), "have newer settings"),
-        (Heard("no link"), "whether the cluster has moved from channel 1"),
+        (ClusterObservation("no link"), "whether the cluster has moved from channel 1"),
     ],
 )
-def test_question_of_a_rebuild_says_what_was_not_heard(heard, doubt):
-    planned = rebuild(Survey(PATH, garden(), heard, (kinds()["founder"].board,)), Options())
+def test_question_of_a_rebuild_says_what_was_not_heard(observed, doubt):
+    planned = rebuild(Survey(PATH, garden(), observed, (kinds()["founder"].board,)), Options())
 
     assert any("not checked" in line and doubt in line for line in planned.warnings)
 
@@ -393,12 +397,12 @@ def test_rebuild_that_has_heard_everything_has_no_doubts():
     assert not any("not checked" in line for line in planned.warnings)
 
 
-@pytest.mark.parametrize("heard", [Heard("no link"), Heard()])
-def test_founding_needs_a_yes_if_the_boards_that_were_flashed_earlier_cannot_be_asked(heard):
+@pytest.mark.parametrize("observed", [ClusterObservation("no link"), ClusterObservation()])
+def test_founding_needs_a_yes_if_the_boards_that_were_flashed_earlier_cannot_be_asked(observed):
     early_copy = flash(files()["missing"], blank(1), vote=False).cluster
     early_copy.boards[0].is_ready = True
 
-    planned = flash(early_copy, blank(2), heard=heard)
+    planned = flash(early_copy, blank(2), observed=observed)
 
     assert "not checked whether the cluster has voters already" in planned.warnings[0]
 
@@ -406,7 +410,10 @@ def test_founding_needs_a_yes_if_the_boards_that_were_flashed_earlier_cannot_be_
 def test_new_id_that_no_node_could_confirm_is_mentioned():
     cluster = replace(garden(), collector_address="", boards=garden().boards[:3])
 
-    assert "No node was asked" in flash(cluster, blank(6), heard=Heard("no link")).notes[0]
+    assert (
+        "No node was asked"
+        in flash(cluster, blank(6), observed=ClusterObservation("no link")).notes[0]
+    )
 
 
 def test_question_says_if_it_is_unknown_whether_the_cluster_can_spare_a_node():
@@ -417,4 +424,4 @@ def test_question_says_if_it_is_unknown_whether_the_cluster_can_spare_a_node():
 
 def test_cluster_is_not_declared_lost_without_saying_that_no_node_was_heard():
     with pytest.raises(Refusal, match="no board is left.*not checked whether cluster.toml lacks"):
-        flash(garden(), blank(1), blank(2), blank(3), heard=Heard("no link"))
+        flash(garden(), blank(1), blank(2), blank(3), observed=ClusterObservation("no link"))

@@ -574,4 +574,4 @@ def test_battery_node_that_sleeps_before_its_port_is_back_is_flashed(usb_host, f
 
     usb_host.run("flash", "--yes", "--no-vote", "--app", app, "--cluster", file, names=["board2"])
 
-    assert ClusterConfig.load(file).sleepers == [2]
+    assert ClusterConfig.load(file).non_voters == [2]

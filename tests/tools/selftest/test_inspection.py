@@ -27,10 +27,10 @@ def test_each_time_is_measured_unless_its_step_fails(monkeypatch):
         found = inspection.inspect(port_of(demo, 1), cpu_mhz=240)
 
     chip, work, flash, heap = found.rows
-    assert "at 240 MHz, MicroPython v1." in chip.figure
-    assert work.figure.endswith(" ms")
-    assert flash.figure.startswith("20 ms, ")
-    assert heap.figure.startswith("left out: ZeroDivisionError")
+    assert "at 240 MHz, MicroPython v1." in chip.value
+    assert work.value.endswith(" ms")
+    assert flash.value.startswith("20 ms, ")
+    assert heap.value.startswith("left out: ZeroDivisionError")
     labels = [row.name for row in found.details if row.model.endswith(" ms")]
     assert len(set(labels)) == len(labels)
     for work in "leader: step", "leader: in Ack", "follower: out Ack", "follower: collect":
@@ -45,7 +45,7 @@ def test_heap_is_in_the_unit_of_the_model():
     inspection._measure_heap(board, found)
 
     (heap,) = found.rows
-    assert heap.figure == f"{heap.model}, of which 50 KB are free"
+    assert heap.value == f"{heap.model}, of which 50 KB are free"
 
 
 def test_failed_measurement_gives_only_the_type_of_its_exception():
@@ -61,8 +61,8 @@ def test_frames_are_counted_at_each_data_rate():
     with VirtualCluster("rates", nodes=2) as demo:
         rows = inspection.try_rates(port_of(demo, 1), port_of(demo, 2), txpower=20)
 
-    took_ms = [int(row.figure.split()[0]) for row in rows]
-    received = [int(row.figure.split()[2]) for row in rows]
+    took_ms = [int(row.value.split()[0]) for row in rows]
+    received = [int(row.value.split()[2]) for row in rows]
     assert took_ms[0] >= 100 * airtime_us(100, rate=1) // 1000
     assert min(received) > 90
 

@@ -220,10 +220,10 @@ def in_range(facts: Facts, node: Node) -> Problems:
         yield what, "to check it, watch through a board nearer to it"
 
 
-def proof(facts: Facts, node: Node) -> Problems:
+def probe(facts: Facts, node: Node) -> Problems:
     is_joining = any(waiting["id"] == node.id for waiting in facts.found["waiting"])
-    is_excused = node.id in facts.found["may_be_offline"]
-    if node.probe_failure and facts.leader and not (is_joining or is_excused):
+    is_optional = node.id in facts.found["may_be_offline"]
+    if node.probe_failure and facts.leader and not (is_joining or is_optional):
         problem = node.probe_failure.problem_of(node.label)
         yield problem["message"], problem["hint"]
 
@@ -412,7 +412,7 @@ def rebuild(facts: Facts) -> Problems:
 # All lists are in the order in which the problems are reported.
 _FIRST_CHECKS = crash, leader, commits
 _CHECKS_OF_A_NODES_REPORTS = restarts, memory, flash_wear, flash_sectors
-_CHECKS_OF_A_REACHABLE_NODE = proof, signal, *_CHECKS_OF_A_NODES_REPORTS, frame_loss
+_CHECKS_OF_A_REACHABLE_NODE = probe, signal, *_CHECKS_OF_A_NODES_REPORTS, frame_loss
 _LAST_CHECKS = (
     boards,
     unflashed,

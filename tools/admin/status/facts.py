@@ -27,8 +27,8 @@ from raftnow.raft.wire.configuration import NODES_MAX
 from raftnow.raft.wire.message import LEADER, LINEARIZABLE, REMOVED, STALE, VOTER, Message
 from raftnow.tools.admin import Problem, node_time
 from raftnow.tools.admin.fault_tolerance import Pair, pairs_out_of_range
+from raftnow.tools.admin.health_probe import HealthProbe, ProbeFailure, ProbeResult, may_be_offline
 from raftnow.tools.admin.node_time import KnownTime, UnknownTime
-from raftnow.tools.admin.roll_call import ProbeFailure, RollCall, Row, may_be_offline
 from raftnow.tools.admin.settings import problems as settings_problems
 from raftnow.tools.app.budget import with_budget
 
@@ -65,7 +65,7 @@ class _GeneralFindings(TypedDict):
     unflashed: list[str]  # the labels of the boards that the file lists as not ready
     host_link: str | None
     crashes: NotRequired[list[Problem]]  # what the boards on USB have printed meanwhile
-    slow_link: NotRequired[int]  # as in RollCall
+    slow_link: NotRequired[int]  # as in HealthProbe
     advice: NotRequired[str]  # what to do if no node answers
     switched_off: NotRequired[list[int]]  # simulated nodes
 
@@ -180,31 +180,33 @@ def gather(cluster: ClusterConfig, seconds: float) -> Facts:
 
     with Link.to(cluster, on_frame) as link:
         expected = _wait_for_reports(link, model, seconds)
-        if not link.read_node():
+        if not link.node_for_reads():
             # The link may have been silent, rather than the leader.
             _wait_for_collector(link)
-            if link.run(link.read_node, 2 * REACHABLE_MS / 1000):
+            if link.run(link.node_for_reads, 2 * REACHABLE_MS / 1000):
                 expected = _wait_for_reports(link, model, seconds)
         everyone = {*expected, *link.client.nodes, *cluster.node_ids}
-        roll = RollCall(link, everyone, may_be_offline(link, expected))
-        roll.call(roll.rows)
+        probe = HealthProbe(link, everyone, may_be_offline(link, expected))
+        probe.call(probe.results)
         # A retired board can answer a stale read in a member's place.
-        member_lists = roll.ask(queries.MEMBERS, LINEARIZABLE)
+        member_lists = probe.ask(queries.MEMBERS, LINEARIZABLE)
         listed = next(filter(None, member_lists.values()), ())
-        wear = roll.ask(queries.WEAR)
-        restarts = roll.ask(queries.RESTARTS)
-        settings = roll.ask(queries.SETTINGS_STATUS)
-        corruption = roll.ask(queries.CORRUPTION)
+        wear = probe.ask(queries.WEAR)
+        restarts = probe.ask(queries.RESTARTS)
+        settings = probe.ask(queries.SETTINGS_STATUS)
+        corruption = probe.ask(queries.CORRUPTION)
         answer = node_time.ask(link, corruption.keys())
         time = node_time.describe(answer, cluster.timezone) if answer else None
 
-        proofs = roll.proofs()
+        quorum_reads = probe.quorum_reads()
         members = roles_of(listed) or expected
         general = _general_findings(link, cluster, members)
-        of_leader = _leader_findings(link, cluster, roll.leader(), members, list(proofs), general)
+        of_leader = _leader_findings(
+            link, cluster, probe.leader(), members, list(quorum_reads), general
+        )
         _measure_loss(link, model)
-        roll.call(proofs)  # All this has taken a while.
-        leader = roll.leader()
+        probe.call(quorum_reads)  # All this has taken a while.
+        leader = probe.leader()
         waiting = _waiting_to_join(cluster, listed, hellos) if leader else []
         # A push does not reach a removed board, which may even have answered in a member's place.
         removed = [node_id for node_id, role in members.items() if role == REMOVED]
@@ -224,20 +226,20 @@ def gather(cluster: ClusterConfig, seconds: float) -> Facts:
         }
         if crashes := link.transport.crashes:
             found["crashes"] = [Problem(message=each.problem, hint=each.advice) for each in crashes]
-        if roll.slow_link:
-            found["slow_link"] = roll.slow_link
+        if probe.slow_link:
+            found["slow_link"] = probe.slow_link
         now_ms = link.now_ms()
 
     model.tick(now_ms)
     if leader in found.get("out_of_host_range", ()):
-        model.commit_index = max(each.applied_index for each in roll.proofs().values())
-    facts = combine(model, leader, members, found, now_ms, roll.rows, cluster.names)
+        model.commit_index = max(each.applied_index for each in probe.quorum_reads().values())
+    facts = combine(model, leader, members, found, now_ms, probe.results, cluster.names)
     for node in facts.nodes:
         node.flash = wear.get(node.id)
         node.restarts = restarts.get(node.id)
-        row = roll.rows.get(node.id)
+        result = probe.results.get(node.id)
         # The model has added this advice to an overheard error.
-        if node.app_error and row and row.app:
+        if node.app_error and result and result.app:
             node.app_error = with_blocking_advice(node.app_error, cluster.has_long_timeouts)
         node.app_error = with_budget(node.app_error, cluster, node.id)
     return facts
@@ -277,7 +279,7 @@ def _general_findings(
     found: _GeneralFindings = {
         "restore_from": cluster.restore_from,
         "bytes_max": cluster.bytes_max,
-        "never_vote": cluster.sleepers,
+        "never_vote": cluster.non_voters,
         "may_be_offline": may_be_offline(link, members),
         "flashed": [board.id for board in cluster.boards if board.id and board.is_ready],
         "unflashed": [board.label for board in cluster.boards if not board.is_ready],
@@ -307,7 +309,7 @@ def _leader_findings(
         found["gateway"] = home_assistant.describe(cluster, report)
         found["is_gateway_unknown"] = report is None
     # The model learns the store's size, its locks and its ephemeral keys.
-    if link.read(link.read_node() or leader, STORE_S, STALE).state != DONE:
+    if link.read(link.node_for_reads() or leader, STORE_S, STALE).state != DONE:
         found["is_store_unknown"] = True
 
     # If the leader hears a member that this host never has, only the advice differs.
@@ -398,7 +400,7 @@ def combine(
     members: dict[int, int],
     found: Findings,
     now_ms: int,
-    rows: dict[int, Row],
+    results: dict[int, ProbeResult],
     names: dict[int, str] | None = None,
 ) -> Facts:
     """Combine the observations of `gather`. The dicts are by node id, and `members` has the roles.
@@ -412,16 +414,16 @@ def combine(
         node = _node(model, members, node_id, now_ms)
         seen = model.nodes.get(node_id)
         node.name = (seen.name if seen else names.get(node_id)) or None
-        row = rows.get(node_id, Row())
-        node.probe_failure = row.failure
-        node.read_confirmed = row.proof is not None
-        if row.app:
-            node.app_error = row.app.app_error
-            node.app_name = row.app.name
-            node.app_number = row.app.running_app
-            node.is_self_test = row.app.is_self_test
-            node.has_previous_app = row.app.has_previous_app
-            node.flashed_digest = row.app.flashed_digest
+        result = results.get(node_id, ProbeResult())
+        node.probe_failure = result.failure
+        node.read_confirmed = result.quorum_read is not None
+        if result.app:
+            node.app_error = result.app.app_error
+            node.app_name = result.app.name
+            node.app_number = result.app.running_app
+            node.is_self_test = result.app.is_self_test
+            node.has_previous_app = result.app.has_previous_app
+            node.flashed_digest = result.app.flashed_digest
         if found["dropped_frames"]:
             # The host's own link has dropped frames, so the radio's loss rate cannot be known.
             node.loss = None

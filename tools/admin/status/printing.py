@@ -8,8 +8,8 @@ from raftnow.client.text.advice import command_line
 from raftnow.client.text.printing import node_label, printable
 from raftnow.host_ui.model.state.node_state import APP_ERROR
 from raftnow.tools.admin import table
+from raftnow.tools.admin.health_probe import unchecked_text
 from raftnow.tools.admin.node_time import KnownTime, UnknownTime
-from raftnow.tools.admin.roll_call import unchecked_text
 from raftnow.tools.admin.status.facts import Node
 from raftnow.tools.admin.status.report import UNKNOWN, Report
 

@@ -250,7 +250,7 @@ def _take_gateway(cluster: ClusterConfig, values: dict[int, NodeSettings]) -> It
     if "gateway_nodes" in own:
         cluster.gateway["nodes"] = own["gateway_nodes"]
     if entries := reported.get("entities"):
-        cluster.gateway["entities"] = home_assistant.contract(entries)
+        cluster.gateway["entities"] = home_assistant.collapse(entries)
         recovered = home_assistant.expand(cluster.gateway["entities"])
         for name, entry in entries.items():
             if recovered.get(name) != entry:

@@ -13,7 +13,7 @@ from raftnow.client.usb.port_record import Port
 from raftnow.tools.flasher import BoardError, saved
 from raftnow.tools.flasher.advice import how_to_erase
 from raftnow.tools.flasher.planner import plan
-from raftnow.tools.flasher.planner.actions import Action, Row
+from raftnow.tools.flasher.planner.actions import Action, BoardPlan
 from raftnow.tools.flasher.planner.facts import Options, PluggedBoard, Survey
 from raftnow.tools.flasher.session import Session
 from raftnow.tools.flasher.steps import apply, survey, writer
@@ -41,7 +41,7 @@ def destroy(session: Session, ports: Sequence[Port]) -> Destruction:
     with changing_nothing():
         facts = Survey(session.path, session.load(()))
         if ports:
-            facts = replace(facts, heard=survey.listen(session, facts.cluster))
+            facts = replace(facts, observed=survey.listen(session, facts.cluster))
         facts = survey.with_boards(session, facts, survey.examine(session, ports, _PURPOSE))
         destruction = steps.plan(plan.destroy, facts)
         steps.confirm(destruction, facts)
@@ -95,7 +95,7 @@ def _without_restore_from(path: Path) -> bytes:
     return document.as_string().encode()
 
 
-def _erase(session: Session, row: Row) -> PluggedBoard:
+def _erase(session: Session, row: BoardPlan) -> PluggedBoard:
     writer.destroy(session, row.board)
     session.reporter.info(row.board.port.name, "is erased")
     return row.board

@@ -54,7 +54,7 @@ def flash(session: Session, ports: Sequence[Port], options: Options, say: Say) -
         if session.path.exists():
             # Only a node's departure is worth the seconds that asking each blank board takes.
             asked = ports if options.role == COLLECTOR else ()
-            facts = replace(facts, heard=survey.listen(session, facts.cluster, asked))
+            facts = replace(facts, observed=survey.listen(session, facts.cluster, asked))
         facts = survey.with_boards(session, facts, survey.examine(session, ports, survey.Purpose()))
         if not session.path.exists() and adoption.offer(session, facts.boards, say):
             return None
@@ -63,13 +63,13 @@ def flash(session: Session, ports: Sequence[Port], options: Options, say: Say) -
 
     departure = first_plan.departure
     if departure and departure.must_leave_first:
-        apply.remove_before(departure, facts.heard.via or facts.cluster)
+        apply.remove_before(departure, facts.observed.via or facts.cluster)
     outcome = steps.install(plan.flash, facts, first_plan)
     if departure and departure.node not in session.load(()).node_ids:
         apply.remove_after(session, departure)
     elif options.role == COLLECTOR:
         # An interrupted run may have taken the node out of the file, but not out of the cluster.
-        for node in sorted(facts.heard.members - facts.cluster.node_ids):
+        for node in sorted(facts.observed.members - facts.cluster.node_ids):
             command = command_line("cluster remove", node)
             session.say(f"if this board was node {node}, run {command}")
 

@@ -35,8 +35,8 @@ from raftnow.tools.admin.backup_record import count_keys
 from raftnow.tools.flasher import BoardError, Refusal, saved
 from raftnow.tools.flasher.advice import app_option
 from raftnow.tools.flasher.planner import plan
-from raftnow.tools.flasher.planner.actions import Plan, Row
-from raftnow.tools.flasher.planner.facts import Options, PluggedBoard, Succession, Survey
+from raftnow.tools.flasher.planner.actions import BoardPlan, Plan
+from raftnow.tools.flasher.planner.facts import Options, PluggedBoard, RebuildInputs, Survey
 from raftnow.tools.flasher.session import Session
 from raftnow.tools.flasher.steps import survey
 from raftnow.tools.flasher.steps.sequence import Steps, changing_nothing
@@ -57,16 +57,16 @@ def rebuild(session: Session, ports: Sequence[Port], options: Options) -> list[s
     """
     steps = Steps(session, options)
     with changing_nothing():
-        facts, succession = _survey(session, ports, options)
-        rebuilding = steps.plan(partial(plan.rebuild, succession=succession), facts)
+        facts, inputs = _survey(session, ports, options)
+        rebuilding = steps.plan(partial(plan.rebuild, inputs=inputs), facts)
         bare_nodes = _without_app(steps, rebuilding)
-        backup.try_restore(KeyValueStore(rebuilding.cluster.bytes_max), succession.values)
+        backup.try_restore(KeyValueStore(rebuilding.cluster.bytes_max), inputs.values)
         steps.confirm(rebuilding, facts)
-        contents = _fresh_backup(session, facts, succession)
+        contents = _fresh_backup(session, facts, inputs)
         values = contents.values
         backup.try_restore(KeyValueStore(rebuilding.cluster.bytes_max), values)
 
-    is_saved = bool(succession.source) and not options.backup
+    is_saved = bool(inputs.source) and not options.backup
     _replace_file(session, facts, rebuilding.cluster, None if is_saved else contents)
     again = (
         "cluster rebuild --allow-split-brain" if options.allows_split_brain else "cluster rebuild"
@@ -89,7 +89,9 @@ def rebuild(session: Session, ports: Sequence[Port], options: Options) -> list[s
 # Before the question
 
 
-def _survey(session: Session, ports: Sequence[Port], options: Options) -> tuple[Survey, Succession]:
+def _survey(
+    session: Session, ports: Sequence[Port], options: Options
+) -> tuple[Survey, RebuildInputs]:
     cluster = session.load(())
     source = str(options.backup or cluster.restore_from)
     stored = _load_backup(session, cluster, options) if source else None
@@ -98,26 +100,26 @@ def _survey(session: Session, ports: Sequence[Port], options: Options) -> tuple[
         source += f" (cluster {stored.cluster or 'unknown'}, {stored.taken or 'no date'})"
     earlier = None
     if cluster.restore_from and (predecessor := _find_predecessor(session, cluster)):
-        heard = survey.listen(session, predecessor, ports, for_rebuild=True)
-        earlier = Survey(session.path, predecessor, heard)
-        leaders_store = heard.store if heard.has_leader else None
+        observed = survey.listen(session, predecessor, ports, for_rebuild=True)
+        earlier = Survey(session.path, predecessor, observed)
+        leaders_store = observed.store if observed.has_leader else None
         if stored and leaders_store and not options.backup and _supersedes(leaders_store, stored):
             values = leaders_store.values
             source = ""
-    heard = survey.listen(session, cluster, ports, for_rebuild=True)
+    observed = survey.listen(session, cluster, ports, for_rebuild=True)
 
     if values is None:
-        heard = survey.wait_for_survivors(session, cluster, heard)
-        values = heard.store.values if heard.store else None
+        observed = survey.wait_for_survivors(session, cluster, observed)
+        values = observed.store.values if observed.store else None
     if values is None:
         raise Refusal(
-            f"the store is not saved: {heard.error}. If no node has it any more, name a backup"
+            f"the store is not saved: {observed.error}. If no node has it any more, name a backup"
             f" with --from. Without one, run {session.for_same_boards('cluster destroy')}, then"
             " flash the boards again. It first saves any store on them, also a sleeping node's"
         )
     boards = survey.examine(session, ports, survey.Purpose())
-    facts = survey.with_boards(session, Survey(session.path, cluster, heard), boards)
-    return facts, Succession(facts.cluster.successor(), values, source, earlier)
+    facts = survey.with_boards(session, Survey(session.path, cluster, observed), boards)
+    return facts, RebuildInputs(facts.cluster.successor(), values, source, earlier)
 
 
 def _supersedes(store: backup.Backup, stored: backup.Backup) -> bool:
@@ -149,11 +151,11 @@ def _find_predecessor(session: Session, cluster: ClusterConfig) -> ClusterConfig
     return None
 
 
-def _rows_of(rebuilding: Plan, role: str) -> list[Row]:
+def _rows_of(rebuilding: Plan, role: str) -> list[BoardPlan]:
     return [row for row in rebuilding.rows if row.entry and row.entry.role == role]
 
 
-def _without_app(steps: Steps, rebuilding: Plan) -> list[Row]:
+def _without_app(steps: Steps, rebuilding: Plan) -> list[BoardPlan]:
     """Return the nodes' rows for phase 3, with their images. An app must not see half a store."""
     rows = []
     for row in _rows_of(rebuilding, NODE):
@@ -164,16 +166,16 @@ def _without_app(steps: Steps, rebuilding: Plan) -> list[Row]:
     return rows
 
 
-def _fresh_backup(session: Session, facts: Survey, succession: Succession) -> backup.Backup:
+def _fresh_backup(session: Session, facts: Survey, inputs: RebuildInputs) -> backup.Backup:
     """Return the backup to restore. The apps have gone on writing while the user was asked."""
-    facts = succession.earlier or facts
-    if succession.source or not facts.heard.store:
-        return backup.new(facts.cluster.name, _USERS_CHOICE, succession.values)
-    if facts.heard.has_leader:
-        with contextlib.suppress(LinkError), Link.to(facts.heard.via or facts.cluster) as link:
+    facts = inputs.earlier or facts
+    if inputs.source or not facts.observed.store:
+        return backup.new(facts.cluster.name, _USERS_CHOICE, inputs.values)
+    if facts.observed.has_leader:
+        with contextlib.suppress(LinkError), Link.to(facts.observed.via or facts.cluster) as link:
             return backup.take(link, facts.cluster)
         session.say("the leader no longer answers, so the copy from before the question is used")
-    return facts.heard.store
+    return facts.observed.store
 
 
 # The phases
@@ -200,7 +202,7 @@ def _replace_file(
 
 
 def _install(
-    session: Session, steps: Steps, rows: list[Row], options: Options
+    session: Session, steps: Steps, rows: list[BoardPlan], options: Options
 ) -> list[PluggedBoard]:
     """Apply `rows`, which erase their boards. From then on, these are flashed like any others."""
     facts = Survey(session.path, session.load(()))

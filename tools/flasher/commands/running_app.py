@@ -11,11 +11,11 @@ from raftnow.client.text.node_names import node_names
 from raftnow.tools.app import packing
 from raftnow.tools.app.budget import WARNING
 from raftnow.tools.flasher.commands.flash import Flashed
-from raftnow.tools.flasher.commands.summary import Verdict
+from raftnow.tools.flasher.commands.summary import FlashResult
 from raftnow.tools.flasher.interfaces import Say
 
 
-def needs_push(app: Path, file: Path, flashed: Flashed, verdict: Verdict, say: Say) -> bool:
+def needs_push(app: Path, file: Path, flashed: Flashed, verdict: FlashResult, say: Say) -> bool:
     """Return whether `app` must be pushed too. That may change only the nodes that were flashed.
 
     Args:

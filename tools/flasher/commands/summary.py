@@ -12,12 +12,12 @@ from raftnow.client.status.app_status import AppStatus
 from raftnow.client.status.console import Crash
 from raftnow.client.text.advice import cluster_option, command_line, programs_under_make
 from raftnow.client.text.printing import node_label, shell_words
-from raftnow.client.usb.line import Notice
 from raftnow.client.usb.port_record import Port
+from raftnow.client.usb.tap_protocol import Notice
 from raftnow.firmware.config.collector import ACCESS_POINT
 from raftnow.raft.wire.message import VOTER
-from raftnow.tools.admin import Problem, roll_call, status
-from raftnow.tools.admin.roll_call import ProbeFailure
+from raftnow.tools.admin import Problem, health_probe, status
+from raftnow.tools.admin.health_probe import ProbeFailure
 from raftnow.tools.admin.upload import read_app_statuses
 from raftnow.tools.flasher.interfaces import Say, Usb
 from raftnow.tools.flasher.session import Session
@@ -39,7 +39,7 @@ class _Seen(NamedTuple):
     crashes: list[Crash]
 
 
-class Verdict(NamedTuple):
+class FlashResult(NamedTuple):
     """The end of a run.
 
     Attributes:
@@ -55,7 +55,7 @@ class Verdict(NamedTuple):
     not_running: Collection[int] = ()
 
 
-def report(session: Session, outcome: Outcome, rebuild: str, say: Say) -> Verdict:
+def report(session: Session, outcome: Outcome, rebuild: str, say: Say) -> FlashResult:
     """Describe the result of a run.
 
     Args:
@@ -72,7 +72,7 @@ def report(session: Session, outcome: Outcome, rebuild: str, say: Say) -> Verdic
     if failed_ports := [board.port.name for board in outcome.failed]:
         say(f"Not flashed: {', '.join(sorted(failed_ports))}. The lines above say why.")
     if not outcome.finished:
-        return Verdict(not outcome.failed, {})
+        return FlashResult(not outcome.failed, {})
 
     cluster = ClusterConfig.load(session.path)
     ports = {
@@ -88,16 +88,16 @@ def report(session: Session, outcome: Outcome, rebuild: str, say: Say) -> Verdic
         if not has_crashed:
             say(_how_to_join(cluster, all(port.is_virtual for port in collectors)))
             say(_next_command())
-        return Verdict(is_sound, {})
+        return FlashResult(is_sound, {})
 
     count = len(cluster.node_ids)
     noun = "node" if count == 1 else "nodes"
     say(f"The cluster {cluster.name} has {count} {noun}: {_labels(cluster, cluster.node_ids)}.")
     if not cluster.initial_nodes:
         say("None of them may vote, so there is no leader yet: flash a board without --no-vote.")
-        return Verdict(not _report_crashes(ports.values(), [], say) and is_sound, {})
+        return FlashResult(not _report_crashes(ports.values(), [], say) and is_sound, {})
 
-    seen = _watch(cluster, ports.keys() - set(cluster.sleepers))
+    seen = _watch(cluster, ports.keys() - set(cluster.non_voters))
     is_working = _describe_cluster(cluster, seen, session.usb, ports, rebuild, say)
     if not is_working:
         _log.warning("the flashed nodes do not work")
@@ -107,17 +107,17 @@ def report(session: Session, outcome: Outcome, rebuild: str, say: Say) -> Verdic
         node.id
         for node in nodes
         if node.probe_failure in (ProbeFailure.APP_NOT_RUNNING, ProbeFailure.RESTARTED)
-        if node.id not in cluster.sleepers
-        if node.id in seen.apps and seen.apps[node.id].since_s < roll_call.RUN_S
+        if node.id not in cluster.non_voters
+        if node.id in seen.apps and seen.apps[node.id].since_s < health_probe.RUN_S
     ]
-    return Verdict(is_working and is_sound, seen.apps, [node.id for node in nodes], not_running)
+    return FlashResult(is_working and is_sound, seen.apps, [node.id for node in nodes], not_running)
 
 
 def _describe_cluster(
     cluster: ClusterConfig, seen: _Seen, usb: Usb, ports: dict[int, Port], rebuild: str, say: Say
 ) -> bool:
     """Describe the running cluster. `ports` are those of the flashed nodes, by id."""
-    voters = ports.keys() - set(cluster.sleepers)
+    voters = ports.keys() - set(cluster.non_voters)
     health = seen.health
     # The link opens only as many ports as it needs, so it may have missed a crash.
     in_doubt = [ports[node] for node in sorted(voters) if _is_in_doubt(node, seen)]
@@ -176,7 +176,7 @@ def _watch(cluster: ClusterConfig, voters: set[int]) -> _Seen:
         with Link.to(cluster) as link:
             try:
                 _wait_until_joined(link, voters)
-                health = status.collect(cluster) if link.read_node() else None
+                health = status.collect(cluster) if link.node_for_reads() else None
                 erased = set() if health else _erased_majority(link, cluster)
                 apps = _ask_for_apps(link)
             finally:
@@ -219,7 +219,7 @@ def _wait_until_joined(link: Link, nodes: set[int]) -> None:
 
     def has_formed() -> bool:
         joined = {node for node, seen in link.client.nodes.items() if seen.reported}
-        return link.read_node() is not None and nodes - {link.distant_leader()} <= joined
+        return link.node_for_reads() is not None and nodes - {link.distant_leader()} <= joined
 
     link.run(has_formed, _FORM_S)
 
@@ -241,7 +241,7 @@ def _describe_fault_tolerance(cluster: ClusterConfig, health: status.Report) -> 
     """Return a sentence on how many voters may fail."""
     if health["fault_tolerance"]:
         return f"{health['fault_tolerance']} of the {health['voters']} voters may fail."
-    possible_voters = len(cluster.node_ids) - len(cluster.sleepers)
+    possible_voters = len(cluster.node_ids) - len(cluster.non_voters)
     if possible_voters < 3:
         return "No voter may fail: surviving a failure takes three boards."
     return "No voter may fail at present."
@@ -249,7 +249,7 @@ def _describe_fault_tolerance(cluster: ClusterConfig, health: status.Report) -> 
 
 def _likely_reason(cluster: ClusterConfig, heard: set[int], flashed: set[int]) -> str:
     """Return why the cluster has no leader. `flashed` are the nodes that certainly have power."""
-    silent = cluster.node_ids - heard - set(cluster.sleepers)
+    silent = cluster.node_ids - heard - set(cluster.non_voters)
     perhaps_off = silent - flashed
     if perhaps_off and not silent & flashed:
         return (

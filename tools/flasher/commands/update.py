@@ -22,7 +22,7 @@ from raftnow.raft.wire.message import VOTER
 from raftnow.tools.app import chips
 from raftnow.tools.flasher import BoardError
 from raftnow.tools.flasher.planner import plan
-from raftnow.tools.flasher.planner.facts import Heard, Options, Survey
+from raftnow.tools.flasher.planner.facts import ClusterObservation, Options, Survey
 from raftnow.tools.flasher.session import Session
 from raftnow.tools.flasher.steps import survey
 from raftnow.tools.flasher.steps.sequence import Steps
@@ -77,7 +77,7 @@ def update(session: Session, ports: Sequence[Port], options: Options) -> None:
     """
     steps = Steps(session, options)
     cluster = session.load(())
-    heard = survey.listen(session, cluster)
+    observed = survey.listen(session, cluster)
     nodes = identify_nodes(session, ports, cluster)
 
     # A download must not fail halfway through the update. A board that has not told its id may be
@@ -91,16 +91,20 @@ def update(session: Session, ports: Sequence[Port], options: Options) -> None:
     targets = [UsbTarget(session, steps, port, node) for port, node in nodes.items()]
     # An interrupted update leaves a board that cannot boot. The others cannot restart without it.
     for port, target in zip(nodes, targets, strict=True):
-        if _is_down(session, port, target.node, cluster, heard):
+        if _is_down(session, port, target.node, cluster, observed):
             target.install()
     with Link.to(session.load(())) as link:
         update_one_by_one(
-            link, targets, partial(session.reporter.info, cluster.name), cluster.sleepers
+            link, targets, partial(session.reporter.info, cluster.name), cluster.non_voters
         )
 
 
 def _is_down(
-    session: Session, port: Port, node: int | None, cluster: ClusterConfig, heard: Heard
+    session: Session,
+    port: Port,
+    node: int | None,
+    cluster: ClusterConfig,
+    observed: ClusterObservation,
 ) -> bool:
     """Return whether the board at `port`, which is `node`, answers neither by radio nor by USB."""
     if node is not None:
@@ -110,12 +114,12 @@ def _is_down(
         candidates = recorded or cluster.node_ids
     else:
         return False
-    silent = candidates - heard.running - set(cluster.sleepers)
-    if heard.running:
+    silent = candidates - observed.running - set(cluster.non_voters)
+    if observed.running:
         silent.discard(0)  # There is a link, so the collector can wait for its turn.
     if not silent or session.usb.find_nodes([port], cluster):
         return False
-    if candidates & heard.running:
+    if candidates & observed.running:
         session.reporter.confirm(
             f"The board at {port.name} does not answer. If it is one of the running nodes, the"
             " cluster may stop while it restarts. Update it first?"
@@ -227,14 +231,14 @@ def _require_all_voters(link: Link, voters: list[int]) -> list[int]:
     def unheard_voters() -> list[int]:
         return [node for node in voters if not _is_in_range(link, node)]
 
-    end_s = link.passed_s() + READ_S
+    end_s = link.monotonic_s() + READ_S
     while not link.run(lambda: not unheard_voters(), REACHABLE_MS / 1000):
         unheard = unheard_voters()
         distant = heard_by_leader(link, unheard)
         silent = [node for node in unheard if node not in distant]
         if not silent:
             return distant
-        if link.passed_s() >= end_s:
+        if link.monotonic_s() >= end_s:
             raise BoardError(
                 f"{link.client.label(silent[0])} is silent, and the others must restart: switch it"
                 " on, or remove it first. If an update has left it half written, plug it into the"
@@ -266,8 +270,8 @@ def _wait_until_back(
         has_restarted = old_boot is None or seen.boot > old_boot
         return has_restarted and applied_index >= (committed or 0)
 
-    end_s = link.passed_s() + BACK_S
-    while link.passed_s() < end_s:
+    end_s = link.monotonic_s() + BACK_S
+    while link.monotonic_s() < end_s:
         if link.run(is_back, READ_S):
             if committed is None:
                 return "is back, but whether it has caught up was not checked"

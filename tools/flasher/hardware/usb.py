@@ -7,9 +7,9 @@ from typing import TypeVar
 
 from raftnow.client.config.cluster_config import ClusterConfig
 from raftnow.client.usb import cable
-from raftnow.client.usb.line import Notice
 from raftnow.client.usb.port_record import Port
 from raftnow.client.usb.ports import locate
+from raftnow.client.usb.tap_protocol import Notice
 from raftnow.tools import build
 from raftnow.tools.flasher.hardware.bootloader import SerialBootloader
 from raftnow.tools.flasher.hardware.serial import SerialBoard, connect

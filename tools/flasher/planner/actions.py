@@ -49,7 +49,7 @@ class Loss(enum.Enum):
 
 
 @dataclass(frozen=True)
-class Row:
+class BoardPlan:
     """The plan for one board.
 
     Attributes:
@@ -113,14 +113,14 @@ class Plan:
     """
 
     cluster: ClusterConfig
-    rows: tuple[Row, ...]
+    rows: tuple[BoardPlan, ...]
     question: str = "Go on?"
     warnings: tuple[str, ...] = ()
     notes: tuple[str, ...] = ()
-    founders: tuple[int, ...] = ()
+    initial_nodes: tuple[int, ...] = ()
     departure: Departure | None = None
 
     @property
-    def active_rows(self) -> list[Row]:
+    def active_rows(self) -> list[BoardPlan]:
         """The rows of the boards that the command works on."""
         return [row for row in self.rows if row.action not in (Action.SKIP, Action.LEAVE)]

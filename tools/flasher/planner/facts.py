@@ -86,7 +86,7 @@ class BoardConfig:
         return self.values.get("id", 0)
 
     @property
-    def is_founder(self) -> bool:
+    def is_initial_node(self) -> bool:
         return bool(self.voters)
 
     @property
@@ -166,7 +166,7 @@ class PluggedBoard:
 
 
 @dataclass(frozen=True)
-class Heard:
+class ClusterObservation:
     """What the host has heard of a cluster, before it restarted any board.
 
     Silence is not a no: False, None, 0 and a missing id all mean "not heard". A plan that relies on
@@ -216,12 +216,12 @@ class Survey:
 
     path: Path
     cluster: ClusterConfig
-    heard: Heard = Heard()
+    observed: ClusterObservation = ClusterObservation()
     boards: tuple[PluggedBoard, ...] = ()
 
 
 @dataclass(frozen=True)
-class Succession:
+class RebuildInputs:
     """The further facts for the plan of a rebuild.
 
     Attributes:

@@ -79,7 +79,7 @@ def _add_entries(
             listed_ids.add(node)
 
     # The file may be an old copy, so the ids of the running cluster are taken too.
-    used_ids = listed_ids | set(cluster.initial_nodes) | survey.heard.members
+    used_ids = listed_ids | set(cluster.initial_nodes) | survey.observed.members
     free_ids = (number for number in range(1, FIRST_CLIENT_ID) if number not in used_ids)
     for board in boards:
         old = cluster.entry_of(board.mac)
@@ -101,15 +101,15 @@ def _present_role(board: PluggedBoard, cluster: ClusterConfig) -> str:
     return board.config.role if board.config and board.config.belongs_to(cluster) else NODE
 
 
-def found(cluster: ClusterConfig, booted: Collection[str]) -> None:
+def bootstrap(cluster: ClusterConfig, booted: Collection[str]) -> None:
     """If `cluster` has no founders, choose the nodes that may vote among the addresses `booted`.
 
     Only a board that has booted becomes a founder, because the others would wait for it forever.
     """
     voters = [entry for entry in cluster.boards if entry.role == NODE and entry.vote]
-    founders = [entry.id for entry in voters if entry.mac in booted]
-    if founders and not cluster.initial_nodes:
-        cluster.begin(founders)
+    initial_nodes = [entry.id for entry in voters if entry.mac in booted]
+    if initial_nodes and not cluster.initial_nodes:
+        cluster.begin(initial_nodes)
 
 
 def enroll(
@@ -128,7 +128,7 @@ def enroll(
     old = board.config if own_id(board, cluster) == entry.id else None
     if old is None:
         entry.was_erased |= entry.is_ready
-    elif config["voters"] and not old.is_founder:
+    elif config["voters"] and not old.is_initial_node:
         # The board was erased, and flashed again with another copy of the file.
         entry.was_erased = True
 

@@ -20,8 +20,8 @@ from raftnow.tools.flasher.advice import app_option, how_to_erase, option
 from raftnow.tools.flasher.installation import Files
 from raftnow.tools.flasher.interfaces import Contents
 from raftnow.tools.flasher.planner import membership
-from raftnow.tools.flasher.planner.actions import Action, Departure, Erasure, Loss, Plan, Row
-from raftnow.tools.flasher.planner.facts import Options, PluggedBoard, Succession, Survey
+from raftnow.tools.flasher.planner.actions import Action, BoardPlan, Departure, Erasure, Loss, Plan
+from raftnow.tools.flasher.planner.facts import Options, PluggedBoard, RebuildInputs, Survey
 from raftnow.tools.flasher.planner.relation import Relation, contradiction, relation_of
 from raftnow.tools.image import images
 
@@ -36,7 +36,7 @@ _OTHERS_REMEDY = "Plug those boards in, or switch them off. If you cannot, add -
 # What all commands share
 
 
-def _begin(survey: Survey) -> list[Row]:
+def _begin(survey: Survey) -> list[BoardPlan]:
     """Return a row for each board that leaves it as it is. Refuse a file from before a rebuild."""
     rows = []
     for board in survey.boards:
@@ -51,7 +51,7 @@ def _begin(survey: Survey) -> list[Row]:
             )
         action = Action.SKIP if board.problem else Action.LEAVE
         is_listed = survey.cluster.entry_of(board.mac) is not None
-        rows.append(Row(board, relation, action, is_listed))
+        rows.append(BoardPlan(board, relation, action, is_listed))
     return rows
 
 
@@ -60,16 +60,16 @@ def _copy(cluster: ClusterConfig) -> ClusterConfig:
     return replace(cluster, boards=[replace(entry) for entry in cluster.boards])
 
 
-def _skip(row: Row, problem: str) -> Row:
-    return Row(replace(row.board, problem=problem), row.relation, Action.SKIP)
+def _skip(row: BoardPlan, problem: str) -> BoardPlan:
+    return BoardPlan(replace(row.board, problem=problem), row.relation, Action.SKIP)
 
 
-def _lose(row: Row, *losses: Loss, note: str = "") -> Row:
+def _lose(row: BoardPlan, *losses: Loss, note: str = "") -> BoardPlan:
     notes = (*row.notes, note) if note else row.notes
     return replace(row, losses=tuple(dict.fromkeys((*row.losses, *losses))), notes=notes)
 
 
-def _erase(row: Row, erasure: Erasure) -> Row:
+def _erase(row: BoardPlan, erasure: Erasure) -> BoardPlan:
     """Return `row` with `erasure`, and with all that the board loses by it."""
     board = row.board
     row = replace(row, erasure=erasure)
@@ -89,12 +89,12 @@ def _erase(row: Row, erasure: Erasure) -> Row:
     return _lose(row, Loss.FILES if board.identity else Loss.UNREAD_FILES)
 
 
-def _replace_start_files(row: Row) -> Row:
+def _replace_start_files(row: BoardPlan) -> BoardPlan:
     has_own = row.board.own_scripts.keys() - {installation.APP_SOURCE}
     return _lose(row, Loss.START_FILES) if has_own else row
 
 
-def _warn_if_newer(row: Row, survey: Survey) -> Row:
+def _warn_if_newer(row: BoardPlan, survey: Survey) -> BoardPlan:
     if row.relation != Relation.NEWER:
         return row
     why = contradiction(row.board, survey.cluster)
@@ -102,7 +102,7 @@ def _warn_if_newer(row: Row, survey: Survey) -> Row:
     return _lose(row, Loss.NEWER_CONFIG, note=note)
 
 
-def _check_rate(row: Row, survey: Survey) -> Row:
+def _check_rate(row: BoardPlan, survey: Survey) -> BoardPlan:
     kind = row.board.kind
     if survey.cluster.rate == FARTHEST and kind and kind.number in images.WIFI_6:
         return _skip(
@@ -113,7 +113,7 @@ def _check_rate(row: Row, survey: Survey) -> Row:
     return row
 
 
-def _require_all(rows: Iterable[Row]) -> None:
+def _require_all(rows: Iterable[BoardPlan]) -> None:
     """Refuse the run if any board is skipped."""
     for row in rows:
         if row.action == Action.SKIP:
@@ -136,7 +136,7 @@ def _new_app(entry: BoardEntry, options: Options) -> Files:
     return options.app.files if options.app and entry.role == NODE else {}
 
 
-def _entry_of(row: Row, cluster: ClusterConfig) -> BoardEntry:
+def _entry_of(row: BoardPlan, cluster: ClusterConfig) -> BoardEntry:
     entry = cluster.entry_of(row.board.mac)
     assert entry is not None
     return entry
@@ -166,8 +166,8 @@ def flash(survey: Survey, options: Options) -> Plan:
 
     # The outcome if every board boots, which tells the founders and each board's config.
     outcome = _copy(cluster)
-    membership.found(outcome, [board.mac for board in boards])
-    warnings, notes = _doubts_about_new_ids(survey, cluster)
+    membership.bootstrap(outcome, [board.mac for board in boards])
+    warnings, notes = _warnings_about_new_ids(survey, cluster)
     departure = None
     without_memory = set()
     for position, row in enumerate(rows):
@@ -182,7 +182,7 @@ def flash(survey: Survey, options: Options) -> Plan:
         if row.relation.is_ours:
             row = replace(row, changes=_changes(row.board, config, row.erasure == Erasure.NONE))
         is_entry_final = entry == _entry_of(row, outcome)
-        if has_joined and is_entry_final and entry.id in survey.heard.running:
+        if has_joined and is_entry_final and entry.id in survey.observed.running:
             row = replace(row, is_up_to_date=_has_all_files(row, config))
 
         old_entry = survey.cluster.entry_of(entry.mac)
@@ -192,17 +192,22 @@ def flash(survey: Survey, options: Options) -> Plan:
         rows[position] = row
 
     nodes = {entry.id for entry in outcome.boards if entry.role == NODE}
-    if outcome.initial_nodes and nodes and (nodes | survey.heard.members) <= without_memory:
+    if outcome.initial_nodes and nodes and (nodes | survey.observed.members) <= without_memory:
         raise Refusal(_describe_lost_cluster(survey, options))
-    founders = () if survey.cluster.initial_nodes else tuple(outcome.initial_nodes)
-    if founders:
-        warnings += tuple(_doubts_about_founding(survey))
+    initial_nodes = () if survey.cluster.initial_nodes else tuple(outcome.initial_nodes)
+    if initial_nodes:
+        warnings += tuple(_warnings_about_bootstrap(survey))
     return Plan(
-        cluster, tuple(rows), warnings=warnings, notes=notes, founders=founders, departure=departure
+        cluster,
+        tuple(rows),
+        warnings=warnings,
+        notes=notes,
+        initial_nodes=initial_nodes,
+        departure=departure,
     )
 
 
-def _has_all_files(row: Row, config: NodeConfig | CollectorConfig) -> bool:
+def _has_all_files(row: BoardPlan, config: NodeConfig | CollectorConfig) -> bool:
     board = row.board
     has_config = board.config is not None and board.config.values == config
     return has_config and board.has_start_files and board.app == row.app and not row.losses
@@ -214,7 +219,7 @@ def _describe_lost_cluster(survey: Survey, options: Options) -> str:
     rebuild = command_line("cluster rebuild --from BACKUP", *app, *ports)
     destroy = command_line("cluster destroy", *ports)
     doubt = ""
-    if not survey.heard.members:
+    if not survey.observed.members:
         doubt = (
             f" No node has named the members, so it was not checked whether {survey.path} lacks"
             " any: if you have a newer copy, use that instead."
@@ -235,9 +240,9 @@ def _require_one_founding(survey: Survey) -> None:
         for board in survey.boards
         if board.config
         and membership.own_id(board, cluster)
-        and (board.config.is_founder or board.has_joined)
+        and (board.config.is_initial_node or board.has_joined)
     ]
-    if survey.heard.has_leader or survey.heard.members:
+    if survey.observed.has_leader or survey.observed.members:
         witnesses.append("a node that answers")
     if witnesses:
         raise Refusal(
@@ -247,13 +252,13 @@ def _require_one_founding(survey: Survey) -> None:
         )
 
 
-def _doubts_about_founding(survey: Survey) -> Iterator[str]:
+def _warnings_about_bootstrap(survey: Survey) -> Iterator[str]:
     """Yield a warning if the file has been in use, and a later copy may have got the founders."""
-    heard = survey.heard
+    observed = survey.observed
     ready_roles = {entry.role for entry in survey.cluster.boards if entry.is_ready}
-    are_nodes_silent = NODE in ready_roles and not heard.running
-    if are_nodes_silent or (ready_roles and heard.error):
-        why = heard.error or "no node answers"
+    are_nodes_silent = NODE in ready_roles and not observed.running
+    if are_nodes_silent or (ready_roles and observed.error):
+        why = observed.error or "no node answers"
         yield (
             f"It was not checked whether the cluster has voters already: {why}. If"
             f" you have flashed any with another copy of {survey.path}, use that copy, or there"
@@ -261,7 +266,7 @@ def _doubts_about_founding(survey: Survey) -> Iterator[str]:
         )
 
 
-def _flash_row(row: Row, survey: Survey, options: Options) -> Row:
+def _flash_row(row: BoardPlan, survey: Survey, options: Options) -> BoardPlan:
     """Decide what is erased on a board that gets `row.entry`, and which app it has afterwards."""
     board, entry = row.board, row.entry
     assert entry is not None
@@ -296,7 +301,7 @@ def _flash_row(row: Row, survey: Survey, options: Options) -> Row:
     return _warn_of_dropped_libraries(row) if row.app else replace(row, app=board.app)
 
 
-def _warn_of_dropped_libraries(row: Row) -> Row:
+def _warn_of_dropped_libraries(row: BoardPlan) -> BoardPlan:
     """Announce it if the pushed app uses frozen libraries that the new image will lack."""
     board = row.board
     if not (board.pushed_app and board.identity):
@@ -314,25 +319,25 @@ def _warn_of_dropped_libraries(row: Row) -> Row:
     return _lose(row, Loss.LIBRARIES, note=note)
 
 
-def _doubts_about_new_ids(
+def _warnings_about_new_ids(
     survey: Survey, cluster: ClusterConfig
 ) -> tuple[tuple[str, ...], tuple[str, ...]]:
     """Return (warnings, notes) if `cluster` has new nodes, whose ids an old file might repeat."""
-    old, heard = survey.cluster, survey.heard
+    old, observed = survey.cluster, survey.observed
     if {entry.id for entry in cluster.boards} <= {0, *(entry.id for entry in old.boards)}:
         return (), ()
-    if text := old.missing_nodes_text(heard.members - cluster.node_ids):
+    if text := old.missing_nodes_text(observed.members - cluster.node_ids):
         return (f"It seems that {text}, and is an old copy.",), ()
 
     # At a recorded port, a new board may have taken the place of a node. Silence is then expected.
     ready = [entry for entry in old.boards if entry.is_ready]
     macs = {board.mac for board in survey.boards}
-    other_ports = heard.link_ports - {board.port.identity for board in survey.boards}
+    other_ports = observed.link_ports - {board.port.identity for board in survey.boards}
     expects_answer = other_ports or any(e.role == COLLECTOR or e.mac in macs for e in ready)
-    if heard.members or not old.initial_nodes:
+    if observed.members or not old.initial_nodes:
         return (), ()
     if expects_answer:
-        why = heard.error or "no node answers"
+        why = observed.error or "no node answers"
         return (), (f"{WARNING}cannot ask the cluster whether this copy lacks any node: {why}",)
     return (), (f"No node was asked which ids are free, so {survey.path} must be the newest copy.",)
 
@@ -340,13 +345,13 @@ def _doubts_about_new_ids(
 def _departure(entry: BoardEntry, survey: Survey) -> tuple[Departure, str]:
     """Return (how the node `entry` leaves the cluster, a note). Refuse if it cannot be spared."""
     cluster = survey.cluster
-    voters = survey.heard.voters or set(cluster.first_voters) & cluster.node_ids
+    voters = survey.observed.voters or set(cluster.first_voters) & cluster.node_ids
     if voters == {entry.id}:
         raise Refusal(
             f"this is {entry.label}, the cluster's only voter: use another board as the collector."
             f" {CABLE_IS_ENOUGH}"
         )
-    silent = survey.heard.voters - survey.heard.running - {entry.id}
+    silent = survey.observed.voters - survey.observed.running - {entry.id}
     staying = voters - silent - {entry.id}
     if entry.id in voters and silent and len(staying) <= len(voters) // 2:
         raise Refusal(
@@ -355,9 +360,9 @@ def _departure(entry: BoardEntry, survey: Survey) -> tuple[Departure, str]:
         )
 
     note = f"This is {entry.label} of the cluster. It leaves, and becomes the collector."
-    if not survey.heard.voters:
+    if not survey.observed.voters:
         note += " It was not checked whether the other voters run. If not, the cluster may stop."
-    possible_voters_left = cluster.node_ids - {entry.id, *cluster.sleepers}
+    possible_voters_left = cluster.node_ids - {entry.id, *cluster.non_voters}
     if entry.id in voters and len(possible_voters_left) < _VOTERS_MIN:
         note += f" Without this board, the cluster survives no failure. {CABLE_IS_ENOUGH}"
     must_leave_first = entry.id in voters and len(voters) == 2
@@ -382,7 +387,7 @@ def update(survey: Survey, options: Options) -> Plan:
     return Plan(cluster, tuple(map(_replace_start_files, updates)))
 
 
-def _why_not_updatable(row: Row, survey: Survey) -> str:
+def _why_not_updatable(row: BoardPlan, survey: Survey) -> str:
     board = row.board
     flash = command_line("flash --port", board.port.name)
     if not survey.cluster.entry_of(board.mac):
@@ -416,7 +421,7 @@ def destroy(survey: Survey, options: Options) -> Plan:
     return Plan(_copy(survey.cluster), rows, question, warnings=(warning,))
 
 
-def _destroy_row(row: Row, survey: Survey) -> Row:
+def _destroy_row(row: BoardPlan, survey: Survey) -> BoardPlan:
     board = row.board
     if row.action == Action.SKIP:
         return row
@@ -449,21 +454,21 @@ def _destroy_row(row: Row, survey: Survey) -> Row:
 # rebuild
 
 
-def rebuild(survey: Survey, options: Options, succession: Succession) -> Plan:
+def rebuild(survey: Survey, options: Options, inputs: RebuildInputs) -> Plan:
     """Plan to erase all boards, and to found the successor of the cluster with them."""
     rows = [_check_rate(row, survey) for row in _begin(survey)]
     _require_all(rows)
     # After an interruption, the boards may belong to the half-built cluster, or to the one before.
     clusters = [survey]
-    if succession.earlier:
-        clusters.append(replace(succession.earlier, boards=survey.boards))
+    if inputs.earlier:
+        clusters.append(replace(inputs.earlier, boards=survey.boards))
 
-    cluster = _copy(succession.successor)
+    cluster = _copy(inputs.successor)
     cluster.channel = _channel_of(survey) or survey.cluster.channel
     membership.register(cluster, survey.boards, survey, options)
     outcome = _copy(cluster)
     outcome.restore_from = ""
-    membership.found(outcome, [board.mac for board in survey.boards])
+    membership.bootstrap(outcome, [board.mac for board in survey.boards])
     if not outcome.initial_nodes:
         raise Refusal("plug in a node that may vote")
     if not options.allows_split_brain:
@@ -484,11 +489,13 @@ def rebuild(survey: Survey, options: Options, succession: Succession) -> Plan:
         rows[position] = row
 
     warnings = (
-        *_store_warnings(clusters, options, succession),
+        *_store_warnings(clusters, options, inputs),
         *_cluster_warnings(clusters, cluster),
     )
     question = f"Rebuild cluster {cluster.name}?"
-    return Plan(cluster, tuple(rows), question, warnings, founders=tuple(outcome.initial_nodes))
+    return Plan(
+        cluster, tuple(rows), question, warnings, initial_nodes=tuple(outcome.initial_nodes)
+    )
 
 
 def _channel_of(survey: Survey) -> int:
@@ -500,14 +507,14 @@ def _channel_of(survey: Survey) -> int:
     """
     if survey.cluster.restore_from:
         return survey.cluster.channel  # The first attempt has recorded it.
-    if survey.heard.has_leader and survey.heard.channel:
-        return survey.heard.channel
+    if survey.observed.has_leader and survey.observed.channel:
+        return survey.observed.channel
     remembered = [
         board.identity.channel
         for board in survey.boards
         if board.identity and board.identity.channel and membership.own_id(board, survey.cluster)
     ]
-    return next(iter(remembered), survey.heard.channel)
+    return next(iter(remembered), survey.observed.channel)
 
 
 def _plugged_ids(survey: Survey) -> set[int]:
@@ -521,16 +528,16 @@ def _plugged_ids(survey: Survey) -> set[int]:
 def _require_no_other_cluster(clusters: Sequence[Survey]) -> None:
     """Refuse if boards that are not plugged in would go on as a cluster of this name."""
     for survey in clusters:
-        heard = survey.heard
-        others = (heard.running & heard.voters) - _plugged_ids(survey)
-        if len(others) > len(heard.voters) // 2:
+        observed = survey.observed
+        others = (observed.running & observed.voters) - _plugged_ids(survey)
+        if len(others) > len(observed.voters) // 2:
             raise Refusal(
                 "a majority is running, and would go on as a second cluster:"
                 f" {labels(survey.cluster, others)}. {_OTHERS_REMEDY}"
             )
     # An interrupted rebuild has itself left boards with two secrets.
     survey = clusters[0]
-    if survey.heard.has_other_secret and not survey.cluster.restore_from:
+    if survey.observed.has_other_secret and not survey.cluster.restore_from:
         raise Refusal(
             f"boards of a cluster {survey.cluster.name} are running with another secret, so"
             f" {survey.path} may be from before a rebuild: use the newer file. If it is the boards"
@@ -539,33 +546,33 @@ def _require_no_other_cluster(clusters: Sequence[Survey]) -> None:
         )
 
 
-def _doubts_about_resuming(survey: Survey, earlier: Survey | None = None) -> Iterator[str]:
+def _warnings_about_resuming(survey: Survey, earlier: Survey | None = None) -> Iterator[str]:
     """Yield what was not heard of the unfinished cluster in `survey`, and of the `earlier` one."""
     # A link's own diagnosis would blame the file for the frames of the other cluster.
     why = "none of its nodes has named the voters"
     if earlier:
-        yield from _doubts_about_others(earlier, "old", why)
+        yield from _warnings_about_others(earlier, "old", why)
     else:
         yield "It was not checked whether the old cluster still runs: its saved file is gone."
     was_founded = bool(survey.cluster.initial_nodes)
     if was_founded:
-        yield from _doubts_about_others(survey, "unfinished", why)
-        if not survey.heard.store:
+        yield from _warnings_about_others(survey, "unfinished", why)
+        if not survey.observed.store:
             yield "It was not checked whether the unfinished cluster has newer values."
 
 
-def _doubts_about_others(survey: Survey, which: str, why: str) -> Iterator[str]:
+def _warnings_about_others(survey: Survey, which: str, why: str) -> Iterator[str]:
     """Yield a warning if only silence suggests that no majority goes on as a second cluster.
 
     `which` is an adjective for the cluster, and `why` the reason if its voters are unknown.
     """
-    heard = survey.heard
-    absent = heard.voters - _plugged_ids(survey)
-    silent = absent - heard.running
+    observed = survey.observed
+    absent = observed.voters - _plugged_ids(survey)
+    silent = absent - observed.running
     risk = "If a majority runs, it goes on as a second cluster."
-    if not heard.voters:
+    if not observed.voters:
         yield f"It was not checked whether the {which} cluster still runs: {why}. {risk}"
-    elif silent and len(absent) > len(heard.voters) // 2:
+    elif silent and len(absent) > len(observed.voters) // 2:
         yield (
             "It was not checked whether these voters are off, or only out of range:"
             f" {labels(survey.cluster, silent)}. {risk}"
@@ -573,28 +580,32 @@ def _doubts_about_others(survey: Survey, which: str, why: str) -> Iterator[str]:
 
 
 def _store_warnings(
-    clusters: Sequence[Survey], options: Options, succession: Succession
+    clusters: Sequence[Survey], options: Options, inputs: RebuildInputs
 ) -> Iterator[str]:
     """Yield where the store of a rebuilt cluster comes from, and what it lacks."""
     survey = clusters[0]
-    old, heard = survey.cluster, survey.heard
-    keys = count_keys(succession.values)
+    old, observed = survey.cluster, survey.observed
+    keys = count_keys(inputs.values)
     if options.backup:
-        yield f"The new cluster gets {keys} from {succession.source}."
-    elif succession.source:
-        yield f"A rebuild was interrupted, so this one takes {keys} from {succession.source}."
-    elif succession.earlier:
+        yield f"The new cluster gets {keys} from {inputs.source}."
+    elif inputs.source:
+        yield f"A rebuild was interrupted, so this one takes {keys} from {inputs.source}."
+    elif inputs.earlier:
         yield f"The old cluster still has a leader, so the new one gets {keys} from there."
     else:
         yield f"The new cluster gets {keys} from the old one."
-        if not heard.has_leader:
+        if not observed.has_leader:
             yield "No leader answers, so the last acknowledged writes may be missing."
-            if silent := (_plugged_ids(survey) | heard.running) - heard.compared:
+            if silent := (_plugged_ids(survey) | observed.running) - observed.compared:
                 yield f"These did not answer, and may have a newer copy: {labels(old, silent)}."
-    if succession.source and clusters[-1].heard.has_leader:
+    if inputs.source and clusters[-1].observed.has_leader:
         yield "The old cluster still has a leader, so its store may be newer than that."
-    if old.restore_from and heard.store and heard.store.values.items() - succession.values.items():
-        if succession.values.keys() <= heard.store.values.keys():
+    if (
+        old.restore_from
+        and observed.store
+        and observed.store.values.items() - inputs.values.items()
+    ):
+        if inputs.values.keys() <= observed.store.values.keys():
             remedy = "name that file with --from"
         else:
             remedy = "set them again afterwards, because that cluster lacks other keys"
@@ -611,18 +622,18 @@ def _store_warnings(
 def _cluster_warnings(clusters: Sequence[Survey], cluster: ClusterConfig) -> Iterator[str]:
     """Yield what else the user must know before the surveyed cluster is replaced by `cluster`."""
     survey = clusters[0]
-    old, heard = survey.cluster, survey.heard
+    old, observed = survey.cluster, survey.observed
     if old.restore_from:
-        yield from _doubts_about_resuming(*clusters)
+        yield from _warnings_about_resuming(*clusters)
     else:
-        yield from _doubts_about_others(
-            survey, "old", heard.error or "no node has named the voters"
+        yield from _warnings_about_others(
+            survey, "old", observed.error or "no node has named the voters"
         )
-    if heard.revision is None:
+    if observed.revision is None:
         yield f"It was not checked whether absent nodes have newer settings than {survey.path}."
-    elif heard.revision > old.revision:
+    elif observed.revision > old.revision:
         yield f"{survey.path} may be an old copy: the nodes have newer settings, which are undone."
-    if text := old.missing_nodes_text(heard.members):
+    if text := old.missing_nodes_text(observed.members):
         yield f"It seems that {text}, and is an old copy."
     if cluster.channel != old.channel:
         yield f"The cluster has moved to channel {cluster.channel}, and stays there."
@@ -631,6 +642,6 @@ def _cluster_warnings(clusters: Sequence[Survey], cluster: ClusterConfig) -> Ite
 
     plugged = {board.mac for board in survey.boards}
     absent = [entry.label for entry in cluster.boards if entry.mac not in plugged]
-    absent += [node_label(node, None) for node in sorted(heard.members - cluster.node_ids)]
+    absent += [node_label(node, None) for node in sorted(observed.members - cluster.node_ids)]
     if absent:
         yield f"These are not plugged in, and must stay off until flashed: {', '.join(absent)}."

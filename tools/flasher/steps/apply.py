@@ -27,7 +27,7 @@ from raftnow.tools.flasher.hardware import provision
 from raftnow.tools.flasher.hardware.serial import START_S, NotRunning
 from raftnow.tools.flasher.interfaces import Repl
 from raftnow.tools.flasher.planner import membership
-from raftnow.tools.flasher.planner.actions import Action, Departure, Erasure, Loss, Plan, Row
+from raftnow.tools.flasher.planner.actions import Action, BoardPlan, Departure, Erasure, Loss, Plan
 from raftnow.tools.flasher.planner.facts import PluggedBoard
 from raftnow.tools.flasher.session import Session
 from raftnow.tools.flasher.steps import writer
@@ -41,11 +41,11 @@ _UP = {NODE: "raftnow: node ", COLLECTOR: "raftnow: collector"}
 
 
 def for_each(
-    session: Session, rows: Sequence[Row], change: Callable[[Row], PluggedBoard]
+    session: Session, rows: Sequence[BoardPlan], change: Callable[[BoardPlan], PluggedBoard]
 ) -> list[PluggedBoard]:
     """Return `change(row)` for all `rows`. A board for which that fails gets a `problem`."""
 
-    def attempt(row: Row) -> PluggedBoard:
+    def attempt(row: BoardPlan) -> PluggedBoard:
         try:
             return change(row)
         except (BoardError, ImageError) as error:
@@ -58,7 +58,7 @@ def for_each(
 def write_images(session: Session, plan: Plan, preparer: Preparer) -> list[PluggedBoard]:
     """Write the images of `plan`. Return all its boards, as they are afterwards."""
 
-    def install(row: Row) -> PluggedBoard:
+    def install(row: BoardPlan) -> PluggedBoard:
         if row.entry is None or row.image is None:
             return row.board
         file = preparer.image_file(row.entry)
@@ -83,7 +83,7 @@ def provision_boards(session: Session, plan: Plan, image_file: str) -> list[Plug
 
 
 def _provision(
-    session: Session, row: Row, booted: Collection[str], image_file: str
+    session: Session, row: BoardPlan, booted: Collection[str], image_file: str
 ) -> PluggedBoard:
     board, port = row.board, row.board.port
     if row.is_up_to_date and board.identity and port not in session.written:
@@ -107,7 +107,7 @@ def _provision(
             # The founders and `was_erased` must be in the file before any board acts on them.
             with editing(session.path) as cluster:
                 _find_entry(cluster, board)
-                membership.found(cluster, booted)
+                membership.bootstrap(cluster, booted)
                 config = membership.enroll(cluster, board, has_joined)
 
         count = provision.provision(repl, installation.start_files() | row.app, config)
@@ -136,7 +136,7 @@ def _wait_until_up(repl: Repl, role: str, may_sleep: bool) -> str:
 
 
 def _record(
-    session: Session, row: Row, identity: installation.BoardIdentity, image_file: str
+    session: Session, row: BoardPlan, identity: installation.BoardIdentity, image_file: str
 ) -> None:
     """Save in the cluster file what the board of `row` has now."""
     with editing(session.path) as cluster:

@@ -6,7 +6,7 @@ from raftnow.client.config.cluster_config import NODE, ClusterConfig
 from raftnow.client.usb.port_record import Port
 from raftnow.tools.flasher import Reporter
 from raftnow.tools.flasher.interfaces import Contents
-from raftnow.tools.flasher.planner.actions import Action, Erasure, Loss, Plan, Row
+from raftnow.tools.flasher.planner.actions import Action, BoardPlan, Erasure, Loss, Plan
 from raftnow.tools.flasher.planner.relation import Relation
 
 _HEADINGS = "port", "board", "action", "loses"
@@ -67,11 +67,11 @@ class Consent:
             self._warnings.update(plan.warnings)
 
 
-def _losses_of(rows: Iterable[Row]) -> set[tuple[str, Loss]]:
+def _losses_of(rows: Iterable[BoardPlan]) -> set[tuple[str, Loss]]:
     return {(row.board.mac, loss) for row in rows for loss in row.losses}
 
 
-def _table(rows: list[Row], cluster: ClusterConfig) -> Iterator[str]:
+def _table(rows: list[BoardPlan], cluster: ClusterConfig) -> Iterator[str]:
     lines: list[tuple[str, ...]] = [_HEADINGS]
     for row in rows:
         losses = ", ".join(loss.value for loss in row.losses) or "nothing"
@@ -81,7 +81,7 @@ def _table(rows: list[Row], cluster: ClusterConfig) -> Iterator[str]:
         yield "  ".join(map(str.ljust, cells, widths)).rstrip()
 
 
-def _describe(row: Row, cluster: ClusterConfig) -> str:
+def _describe(row: BoardPlan, cluster: ClusterConfig) -> str:
     """Say what a board is now."""
     board = row.board
     entry = cluster.entry_of(board.mac)
@@ -101,7 +101,7 @@ def _describe(row: Row, cluster: ClusterConfig) -> str:
     return f"{label}, {state}" if label else state
 
 
-def _action(row: Row) -> str:
+def _action(row: BoardPlan) -> str:
     if row.entry is None:
         words = {Action.SKIP: "skip", Action.LEAVE: "leave as it is", Action.DESTROY: "erase"}
         return words[row.action]
@@ -120,7 +120,7 @@ def _reasons(plan: Plan) -> Iterator[str]:
         yield from row.notes
 
 
-def _changes(rows: Iterable[Row]) -> list[str]:
+def _changes(rows: Iterable[BoardPlan]) -> list[str]:
     """Return a line for each change of a setting, with the ports of the boards that it concerns."""
     ports_by_change: dict[str, list[str]] = {}
     for row in rows:

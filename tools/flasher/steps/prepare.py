@@ -16,7 +16,7 @@ from raftnow.tools.app.budget import WARNING, Footprint, Target
 from raftnow.tools.flasher import BoardError, Refusal, installation
 from raftnow.tools.flasher.advice import app_option, how_to_erase, option
 from raftnow.tools.flasher.installation import Files
-from raftnow.tools.flasher.planner.actions import Action, Erasure, Loss, Plan, Row
+from raftnow.tools.flasher.planner.actions import Action, BoardPlan, Erasure, Loss, Plan
 from raftnow.tools.flasher.planner.facts import Options
 from raftnow.tools.flasher.session import Session
 from raftnow.tools.image import ImageError, images
@@ -45,11 +45,11 @@ class Preparer:
         Raises:
             Refusal: The store of a new cluster leaves a node no heap for an app.
         """
-        if plan.founders:
+        if plan.initial_nodes:
             self._check_store(plan)
         return replace(plan, rows=tuple(self._prepare_row(row, plan.cluster) for row in plan.rows))
 
-    def _prepare_row(self, row: Row, cluster: ClusterConfig) -> Row:
+    def _prepare_row(self, row: BoardPlan, cluster: ClusterConfig) -> BoardPlan:
         if row.entry is None:
             return row
         try:
@@ -58,11 +58,11 @@ class Preparer:
             return self._with_image(row, row.entry, cluster)
         except (BoardError, ImageError) as error:
             _log.info("%s is skipped: %s", row.board.port.name, safe_traceback(error))
-            return Row(replace(row.board, problem=str(error)), row.relation, Action.SKIP)
+            return BoardPlan(replace(row.board, problem=str(error)), row.relation, Action.SKIP)
 
     # Images
 
-    def _with_image(self, row: Row, entry: BoardEntry, cluster: ClusterConfig) -> Row:
+    def _with_image(self, row: BoardPlan, entry: BoardEntry, cluster: ClusterConfig) -> BoardPlan:
         """Return `row` with the image that its board needs, if any."""
         board = row.board
         identity = board.identity
@@ -167,7 +167,7 @@ class Preparer:
         if self._footprint and (problem := self._footprint.problem_on(target)):
             raise BoardError(problem)
 
-    def describe_memory(self, row: Row, cluster: ClusterConfig) -> Iterator[str]:
+    def describe_memory(self, row: BoardPlan, cluster: ClusterConfig) -> Iterator[str]:
         """Yield what the user should know about the heap and the app of a node."""
         if row.entry is None or row.entry.role != NODE or row.board.is_unread:
             return

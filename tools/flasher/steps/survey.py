@@ -24,7 +24,12 @@ from raftnow.tools.flasher.advice import how_to_erase
 from raftnow.tools.flasher.hardware import provision
 from raftnow.tools.flasher.hardware.serial import NotRunning
 from raftnow.tools.flasher.interfaces import Contents, Repl
-from raftnow.tools.flasher.planner.facts import BoardConfig, Heard, PluggedBoard, Survey
+from raftnow.tools.flasher.planner.facts import (
+    BoardConfig,
+    ClusterObservation,
+    PluggedBoard,
+    Survey,
+)
 from raftnow.tools.flasher.session import Session
 
 _log = logging.getLogger(__name__)
@@ -58,21 +63,21 @@ class Purpose:
 
 def listen(
     session: Session, cluster: ClusterConfig, ports: Sequence[Port] = (), for_rebuild: bool = False
-) -> Heard:
+) -> ClusterObservation:
     """Listen to `cluster`, and let `session` keep its time of day. Without a link, do not wait.
 
     If the file's own ways lead to no node, listen through any node at `ports`.
     """
-    heard = _listen_through(session, cluster, for_rebuild)
-    if not heard.running:
-        untried = [port for port in ports if port.identity not in heard.link_ports]
+    observed = _listen_through(session, cluster, for_rebuild)
+    if not observed.running:
+        untried = [port for port in ports if port.identity not in observed.link_ports]
         if moved := session.usb.find_nodes(untried, cluster):
             via = _with_ports(cluster, moved)
-            heard = replace(_listen_through(session, via, for_rebuild), via=via)
+            observed = replace(_listen_through(session, via, for_rebuild), via=via)
 
-    if not heard.running and saved_time.may_run(cluster):
+    if not observed.running and saved_time.may_run(cluster):
         session.say(saved_time.no_answer())
-    return heard
+    return observed
 
 
 def _with_ports(cluster: ClusterConfig, nodes: dict[Port, int]) -> ClusterConfig:
@@ -85,33 +90,35 @@ def _with_ports(cluster: ClusterConfig, nodes: dict[Port, int]) -> ClusterConfig
     return replace(cluster, boards=[*entries, *cluster.boards], path=None)
 
 
-def _listen_through(session: Session, cluster: ClusterConfig, for_rebuild: bool) -> Heard:
+def _listen_through(
+    session: Session, cluster: ClusterConfig, for_rebuild: bool
+) -> ClusterObservation:
     link_ports = frozenset(session.usb.link_ports(cluster))
-    heard = Heard(_NO_LINK)
+    observed = ClusterObservation(_NO_LINK)
     if link_ports or cluster.has_collector:
         try:
             with Link.to(cluster) as link:
-                heard = _ask_for_members(link)
-                if heard.running:
+                observed = _ask_for_members(link)
+                if observed.running:
                     time_of_day = saved_time.take(link, cluster, session.say)
                     session.saved_time = session.saved_time or time_of_day
                 if for_rebuild:
-                    heard = _ask_for_the_rest(link, cluster, heard)
+                    observed = _ask_for_the_rest(link, cluster, observed)
         except LinkError as error:
-            heard = replace(heard, error=str(error))
-    return replace(heard, link_ports=link_ports)
+            observed = replace(observed, error=str(error))
+    return replace(observed, link_ports=link_ports)
 
 
-def _ask_for_members(link: Link) -> Heard:
+def _ask_for_members(link: Link) -> ClusterObservation:
     link.wait_connected()
-    has_leader = link.run(link.read_node, _ELECTION_S)
+    has_leader = link.run(link.node_for_reads, _ELECTION_S)
     roles = known_members(link)
     voters = frozenset(node for node, role in roles.items() if role == VOTER)
     link.run(lambda: voters.issubset(link.client.nodes), NODES_SPEAK_MS / 1000)
     distant = heard_by_leader(link, voters.difference(link.client.nodes))
     if leader := link.distant_leader():
         distant.append(leader)
-    return Heard(
+    return ClusterObservation(
         has_leader=has_leader,
         members=frozenset(node for node, role in roles.items() if role != REMOVED),
         voters=voters,
@@ -119,42 +126,48 @@ def _ask_for_members(link: Link) -> Heard:
     )
 
 
-def _ask_for_the_rest(link: Link, cluster: ClusterConfig, heard: Heard) -> Heard:
+def _ask_for_the_rest(
+    link: Link, cluster: ClusterConfig, observed: ClusterObservation
+) -> ClusterObservation:
     link.wait(NODES_SPEAK_MS / 1000)
     try:
-        if heard.has_leader:
-            heard = replace(heard, store=backup.take(link, cluster))
+        if observed.has_leader:
+            observed = replace(observed, store=backup.take(link, cluster))
         else:
             copies = backup.take_from_each(link, cluster)
-            heard = replace(heard, store=backup.newest(copies.values()), compared=frozenset(copies))
+            observed = replace(
+                observed, store=backup.newest(copies.values()), compared=frozenset(copies)
+            )
     except UserError as error:
-        heard = replace(heard, error=str(error))
+        observed = replace(observed, error=str(error))
     nodes = set(link.client.nodes)
     reports = settings.read_reports(link, sorted(nodes), settings.ANSWER_S)
     return replace(
-        heard,
-        running=heard.running | nodes,
+        observed,
+        running=observed.running | nodes,
         channel=(link.client.subscription.channel or 0) if nodes else 0,
         revision=max((report.revision for report in reports.values()), default=None),
         has_other_secret=link.client.wrong_secret_frames > 0,
     )
 
 
-def wait_for_survivors(session: Session, cluster: ClusterConfig, heard: Heard) -> Heard:
-    """Add the nodes that were away at their router to `heard`, with any newer copy of the store."""
+def wait_for_survivors(
+    session: Session, cluster: ClusterConfig, observed: ClusterObservation
+) -> ClusterObservation:
+    """Add the nodes that were away at their router to `observed`, with any newer store."""
     uses_router = cluster.gateway or cluster.settings.get("app_wifi")
-    has_link = heard.link_ports or cluster.has_collector
-    if heard.has_leader or not (uses_router and has_link):
-        return heard
+    has_link = observed.link_ports or cluster.has_collector
+    if observed.has_leader or not (uses_router and has_link):
+        return observed
 
     session.say(f"waiting up to {_AT_ROUTER_S} s for nodes that may be away at the router")
     # Even a node that was heard may have left before its copy was read.
-    expected = (cluster.node_ids | heard.members) - set(cluster.sleepers)
+    expected = (cluster.node_ids | observed.members) - set(cluster.non_voters)
     copies: dict[int, backup.Backup] = {}
-    latest = heard
-    with contextlib.suppress(LinkError), Link.to(heard.via or cluster) as link:
-        end_s = link.passed_s() + _AT_ROUTER_S
-        while expected - copies.keys() and not link.read_node() and link.passed_s() < end_s:
+    latest = observed
+    with contextlib.suppress(LinkError), Link.to(observed.via or cluster) as link:
+        end_s = link.monotonic_s() + _AT_ROUTER_S
+        while expected - copies.keys() and not link.node_for_reads() and link.monotonic_s() < end_s:
             link.wait(NODES_SPEAK_MS / 1000)
             for node in link.client.nodes.keys() - copies.keys():
                 if copy := backup.take_from(link, cluster, node):
@@ -164,14 +177,14 @@ def wait_for_survivors(session: Session, cluster: ClusterConfig, heard: Heard) -
             latest = _ask_for_members(link)
             latest = _ask_for_the_rest(link, cluster, latest)
 
-    stores = [store for store in (heard.store, latest.store, *copies.values()) if store]
+    stores = [store for store in (observed.store, latest.store, *copies.values()) if store]
     return replace(
-        latest if latest.voters else heard,
-        link_ports=heard.link_ports,
-        via=heard.via,
-        running=heard.running.union(latest.running, copies),
+        latest if latest.voters else observed,
+        link_ports=observed.link_ports,
+        via=observed.via,
+        running=observed.running.union(latest.running, copies),
         store=backup.newest(stores) if stores else None,
-        compared=heard.compared.union(latest.compared, copies),
+        compared=observed.compared.union(latest.compared, copies),
     )
 
 

@@ -20,7 +20,7 @@ from raftnow.tools.flasher.hardware import wiping
 from raftnow.tools.flasher.hardware.serial import NotRunning
 from raftnow.tools.flasher.installation import Files
 from raftnow.tools.flasher.interfaces import Bootloader, Contents, Repl
-from raftnow.tools.flasher.planner.actions import Erasure, Row
+from raftnow.tools.flasher.planner.actions import BoardPlan, Erasure
 from raftnow.tools.flasher.planner.facts import PluggedBoard
 from raftnow.tools.flasher.session import Session, WrittenImage
 from raftnow.tools.flasher.steps import survey
@@ -56,7 +56,7 @@ def forget(session: Session, board: PluggedBoard, repl: Repl) -> None:
     wiping.forget(repl)
 
 
-def install(session: Session, row: Row, file: Path | None, is_fast: bool) -> PluggedBoard:
+def install(session: Session, row: BoardPlan, file: Path | None, is_fast: bool) -> PluggedBoard:
     """Write the image of `row`, start the board, and return the facts about it.
 
     If the bootloader finds data that the plan did not know of and that would be lost, nothing is

@@ -4,7 +4,7 @@ from collections.abc import Callable, Mapping
 from functools import wraps
 from typing import cast
 
-from raftnow.tools.sim.actions.forms import Command, form
+from raftnow.tools.sim.actions.syntax import Command, form
 from raftnow.tools.sim.environment import Environment
 from raftnow.tools.sim.node import SimulatedNode
 

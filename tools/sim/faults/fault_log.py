@@ -3,7 +3,7 @@
 from collections import defaultdict, deque
 from itertools import chain, count
 
-from raftnow.tools.sim.actions.forms import format_command
+from raftnow.tools.sim.actions.syntax import format_command
 from raftnow.tools.sim.node import SimulatedNode
 from raftnow.tools.sim.observer import Observer, PowerLoss
 from raftnow.tools.sim.world import World

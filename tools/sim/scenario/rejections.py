@@ -5,7 +5,7 @@ The reason is read from the node's state, just before its handler runs.
 
 from functools import partial
 
-from raftnow.host_ui.model.state.report import Reason, Request, Verdict
+from raftnow.host_ui.model.state.report import Reason, Request, RequestDecision
 from raftnow.raft.core import Raft
 from raftnow.raft.election import may_campaign
 from raftnow.raft.wire.message import (
@@ -22,27 +22,29 @@ from raftnow.tools.sim.node import SimulatedNode
 from raftnow.tools.sim.scenario.textbook import withholds_vote
 
 
-def verdict_on(node: SimulatedNode, message: Message) -> Verdict | None:
+def decision_on(node: SimulatedNode, message: Message) -> RequestDecision | None:
     """Return what `node` is about to make of `message`, or None if that is no request for it."""
     if message.type not in (APPEND, VOTE_REQUEST) or node.running.persistence.lost:
         return None
     raft = node.raft
     raft.set_time(node.running.transport.polled_ms)  # as the transport does next
-    verdict = partial(Verdict, node.world.now_us // 1000, node.id, message.src, message.term)
+    decision = partial(
+        RequestDecision, node.world.now_us // 1000, node.id, message.src, message.term
+    )
     if message.type == VOTE_REQUEST:
         request = Request.PRE_VOTE if message.flags & PRE_VOTE else Request.VOTE
         reason = _why_no_vote(raft, message)
         vote = id_of(raft.vote) if reason == Reason.VOTED_FOR_ANOTHER else 0
-        return verdict(request, reason, vote)
+        return decision(request, reason, vote)
 
     reason = _why_no_append(raft, message)
     if reason in (None, Reason.HIGHER_TERM):
-        return verdict(Request.APPEND, reason)
+        return decision(Request.APPEND, reason)
     index = message.prev_index
     if reason == Reason.MISSING_ENTRY:
-        return verdict(Request.APPEND, reason, prev_index=index)
+        return decision(Request.APPEND, reason, prev_index=index)
     terms = {"prev_term": message.prev_term, "own_term": raft.log.term_at(index) or 0}
-    return verdict(Request.APPEND, reason, prev_index=index, **terms)
+    return decision(Request.APPEND, reason, prev_index=index, **terms)
 
 
 def _why_no_vote(raft: Raft, message: Message) -> Reason | None:

@@ -39,7 +39,7 @@ from tests.rigs.network.pipe import pipe
 _POLL_MS = 10  # the time between two steps of the collector
 # When the run begins, the host has been up for this long.
 _UPTIME_MS = 1_000_000
-_CHANGE = link.Link.change
+_CHANGE = link.Link.propose
 
 
 class _Terminal:
@@ -128,10 +128,10 @@ class Host:
         random_bytes = self._random.randbytes
         time = SimpleNamespace(monotonic=lambda: world.now_us / 1e6, time=self.unix_s)
 
-        def change(
+        def propose(
             host_link: link.Link, node: int | None, data: bytes, timeout_s: float
         ) -> Command:
-            """Call the real `Link.change`, and record the write in the world's history."""
+            """Call the real `Link.propose`, and record the write in the world's history."""
             self.usb.check_cable()
             proposal = world.history.begin_proposal(FIRST_CLIENT_ID, data)
             command = _CHANGE(host_link, node, data, timeout_s)
@@ -146,7 +146,7 @@ class Host:
             (link, {"os": SimpleNamespace(urandom=random_bytes)}),
             (transport, {"select": SimpleNamespace(select=self._wait)}),
             (transport.Transport, {"_open_socket": lambda to: self._connect(to.config)}),
-            (link.Link, {"change": change}),
+            (link.Link, {"propose": propose}),
             (admin, {"time": time}),
             (cluster_config, {"secrets": SimpleNamespace(token_bytes=random_bytes)}),
         ]

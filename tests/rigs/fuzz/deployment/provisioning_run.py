@@ -19,7 +19,7 @@ from unittest.mock import patch
 from raftnow.client.config.cluster_config import ClusterConfig
 from raftnow.firmware.flash import nvs
 from raftnow.tools.cli.common import connect
-from raftnow.tools.selftest import takeover
+from raftnow.tools.selftest import app_swap
 from raftnow.tools.sim.workloads.liveness import demand
 from tests.rigs.fuzz.deployment import advice, provisioning
 from tests.rigs.fuzz.deployment.deployment import Board
@@ -281,8 +281,8 @@ class ErrorProneOperator:
 
         def begin(cluster: str) -> None:
             with connect(cluster) as link:
-                members, awake = takeover.participants(link, ClusterConfig.load(cluster))
-                takeover.begin(link, {node: members[node] for node in awake})
+                members, awake = app_swap.participants(link, ClusterConfig.load(cluster))
+                app_swap.begin(link, {node: members[node] for node in awake})
 
         return self._run(Command("selftest", self._some_file(), function=begin))
 

@@ -8,7 +8,7 @@ from raftnow.host_ui.model.history import marks
 from raftnow.host_ui.model.presentation.lessons import FREE_TOPICS
 from raftnow.host_ui.model.presentation.scenario_player import FLIGHT_MS
 from raftnow.host_ui.model.presentation.scene import scene_of
-from raftnow.host_ui.model.state.report import Reason, Request, Verdict
+from raftnow.host_ui.model.state.report import Reason, Request, RequestDecision
 from raftnow.host_ui.model.state.report_texts import REQUEST_TEXTS, reason_text
 from raftnow.raft.settings import Settings
 from raftnow.raft.wire.message import GRANTED, LEADER, PRE_VOTE
@@ -76,7 +76,7 @@ def test_board_says_that_it_has_just_restarted(tmp_path):
     lines = ["nodes 3", "elect 1", "until equal", "crash 1 3", "restart 3", "run 100ms"]
     run = write_scenario(tmp_path, "\n".join([*lines, "timeout 2", "run 40ms", "----"])).record()
 
-    assert run.history.model.nodes[3].verdicts[2].reason == Reason.RESTARTED
+    assert run.history.model.nodes[3].decisions[2].reason == Reason.RESTARTED
 
 
 def test_rejection_disappears_once_the_follower_accepts_entries_again():
@@ -178,23 +178,23 @@ def is_switched_off(history, mark, voter):
     return any(0 <= ms - mark.at_ms <= FLIGHT_MS + AIRTIME_MS for ms in times_ms)
 
 
-def check_answer(player, mark, voter, verdicts):
+def check_answer(player, mark, voter, decisions):
     """Check what the viewer shows once the request `mark` has reached `voter`."""
     history = player.history
     request = history.item(mark.number).message
     kind = Request.PRE_VOTE if request.flags & PRE_VOTE else Request.VOTE
     numbers = [
         number
-        for number, verdict in verdicts.items()
-        if (verdict.node, verdict.sender, verdict.term) == (voter, mark.src, mark.term)
-        and verdict.request == kind
-        and 0 <= verdict.at_ms - mark.at_ms - FLIGHT_MS <= AIRTIME_MS
+        for number, decision in decisions.items()
+        if (decision.node, decision.sender, decision.term) == (voter, mark.src, mark.term)
+        and decision.request == kind
+        and 0 <= decision.at_ms - mark.at_ms - FLIGHT_MS <= AIRTIME_MS
     ]
     if not numbers:
         assert is_switched_off(history, mark, voter)
         return
 
-    why = reason_text(verdicts[numbers[0]])
+    why = reason_text(decisions[numbers[0]])
     player.step(numbers[0] - player.number)
     if why:
         assert is_true(why, request, player.model.nodes[voter], player)
@@ -211,14 +211,16 @@ def check_answer(player, mark, voter, verdicts):
 def test_each_vote_request_gets_a_visible_yes_or_a_true_no(game):
     player = random_game(Random())
     history = player.history
-    verdicts = {n: item for n, item in enumerate(history.items(), 1) if isinstance(item, Verdict)}
+    decisions = {
+        n: item for n, item in enumerate(history.items(), 1) if isinstance(item, RequestDecision)
+    }
     sent = history.marks.between(0, history.last_ms - 2 * FLIGHT_MS - REPLY_MS)
     requests = [mark for mark in sent if mark.kind == marks.VOTE_REQUEST]
     assert requests
 
     for mark in requests:
         for voter in history.model.nodes.keys() - {mark.src, *mark.lost_ms}:
-            check_answer(player, mark, voter, verdicts)
+            check_answer(player, mark, voter, decisions)
 
 
 @pytest.mark.parametrize("flown_ms, shown_ms", [(25, 0), (10, 3 * FLIGHT_MS)])

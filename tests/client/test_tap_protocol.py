@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from serial.tools.list_ports_common import ListPortInfo
 
 from raftnow.client.usb import ports
-from raftnow.client.usb.line import Line, Notice
+from raftnow.client.usb.tap_protocol import Notice, TapProtocol
 from raftnow.firmware.board import usb_tap
 from raftnow.raft.wire.framing import DST_AT
 from raftnow.raft.wire.message import FIRST_CLIENT_ID
@@ -38,7 +38,7 @@ def test_encoded_record_has_no_byte_that_stops_a_board_or_runs_a_line(record):
 def test_frames_arrive_whatever_an_app_prints_between_the_chunks(sent, size, printed):
     rssi = struct.pack("b", -60)
     stream = b"".join(usb_tap.encode(rssi + frame) for frame in sent)
-    line = Line(0)
+    line = TapProtocol(0)
 
     for at in range(0, len(stream), size):
         line.take(printed.encode() + chunk(stream[at : at + size]), 0)
@@ -74,7 +74,7 @@ def test_frames_of_another_cluster_do_not_crowd_out_an_answer_on_a_busy_line(mon
     ],
 )
 def test_failure_of_the_tap_is_kept_in_known_words(answer, notice, failure):
-    line = Line(0)
+    line = TapProtocol(0)
 
     line.take(chunk(STATE) + usb_tap.CHUNK + usb_tap.FAILED + answer + b"\r\n", 0)
 
@@ -84,7 +84,7 @@ def test_failure_of_the_tap_is_kept_in_known_words(answer, notice, failure):
 
 
 def test_board_that_has_not_answered_gets_no_frames():
-    line = Line(0)
+    line = TapProtocol(0)
 
     line.send(bytes(100))
 
@@ -92,7 +92,7 @@ def test_board_that_has_not_answered_gets_no_frames():
 
 
 def test_unacknowledged_bytes_fit_into_the_console():
-    line = Line(0)
+    line = TapProtocol(0)
     # The board answers once, and then acknowledges nothing while the host fills its queue.
     line.take(chunk(STATE), 0)
 

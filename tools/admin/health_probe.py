@@ -11,7 +11,7 @@ from enum import StrEnum
 from raftnow.client.connection.link import Link
 from raftnow.client.protocol import queries
 from raftnow.client.protocol.reads import REACHABLE_MS
-from raftnow.client.protocol.requests import DONE, Reading
+from raftnow.client.protocol.requests import DONE, ReadRequest
 from raftnow.client.status.app_status import AppStatus
 from raftnow.client.status.query import Answer, Query
 from raftnow.client.text.advice import command_line
@@ -57,12 +57,12 @@ class ProbeFailure(StrEnum):
 
 
 @dataclass
-class Row:
+class ProbeResult:
     """What one node has said about itself."""
 
-    is_excused: bool = False  # Its doubt is no failure, but an error in `app` is.
+    is_optional: bool = False  # Its doubt is no failure, but an error in `app` is.
     app: AppStatus | None = None  # Its last answer stays if it falls silent.
-    proof: Reading[AppStatus] | None = None  # its answer to the last linearizable read
+    quorum_read: ReadRequest[AppStatus] | None = None  # its answer to the last linearizable read
     is_answering: bool = False
     has_restarted: bool = False
     has_missed_question: bool = False
@@ -74,16 +74,18 @@ class Row:
             return ProbeFailure.RESTARTED
         if self.app is None or self.has_missed_question or not self.is_answering:
             return ProbeFailure.NO_RESPONSE
-        if self.proof is None:
+        if self.quorum_read is None:
             return ProbeFailure.NO_QUORUM
         should_run = (self.app.name or self.app.running_app) and not self.app.error
         return ProbeFailure.APP_NOT_RUNNING if should_run and self.app.since_s < RUN_S else None
 
-    def take(self, answer: Reading[AppStatus] | None, proof: Reading[AppStatus] | None) -> None:
-        """Record the node's `answer` to a stale read, and then its `proof`. None is silence."""
+    def take(
+        self, answer: ReadRequest[AppStatus] | None, quorum_read: ReadRequest[AppStatus] | None
+    ) -> None:
+        """Record its `answer` to a stale read, and then its `quorum_read`. Each may be missing."""
         self.is_answering = answer is not None
-        self.proof = proof
-        newest = proof or answer
+        self.quorum_read = quorum_read
+        newest = quorum_read or answer
         if newest is None or newest.values is None:
             return
         app = newest.values
@@ -93,67 +95,73 @@ class Row:
         self.app = app
 
 
-class RollCall:
-    """The `rows` of `nodes`, by id. Nothing waits for an `excused` node.
+class HealthProbe:
+    """The `results` of `nodes`, by id. Nothing waits for an `optional` node.
 
     Attributes:
         slow_link: The id of the node on the USB cable, if it has missed a stale read while it named
             a leader. That read needs no radio, so missing answers then say nothing of the cluster.
     """
 
-    def __init__(self, link: Link, nodes: Iterable[int], excused: Collection[int]) -> None:
+    def __init__(self, link: Link, nodes: Iterable[int], optional: Collection[int]) -> None:
         self._link = link
         self.slow_link: int | None = None
-        self.rows = {node: Row(node in excused) for node in sorted(nodes)}
+        self.results = {node: ProbeResult(node in optional) for node in sorted(nodes)}
 
     def call(self, nodes: Iterable[int]) -> None:
         """Ask `nodes` for a new proof, until each has given it or has had its time."""
-        began_s = self._link.passed_s()
+        began_s = self._link.monotonic_s()
         pending = list(nodes)
         while pending:
-            waited_s = self._link.passed_s() - began_s
+            waited_s = self._link.monotonic_s() - began_s
             # A node without a leader answers only the first question, which shows its error.
             answers = self._read(pending, queries.APP_STATUS, STALE)
-            proofs = self._read(answers, queries.APP_STATUS, LINEARIZABLE)
+            quorum_reads = self._read(answers, queries.APP_STATUS, LINEARIZABLE)
             for node in pending:
-                self.rows[node].take(answers.get(node), proofs.get(node))
-            pending = [node for node in pending if self.rows[node].failure]
+                self.results[node].take(answers.get(node), quorum_reads.get(node))
+            pending = [node for node in pending if self.results[node].failure]
             if not any(self._may_recover(node, waited_s) for node in pending):
                 return
             self._link.wait(_PAUSE_S)
 
     def ask(self, query: Query[Answer], level: int = STALE) -> dict[int, Answer | None]:
         """Ask the nodes that have answered a read of this `level`. A missing answer is a doubt."""
-        nodes = [node for node, row in self.rows.items() if row.failure != ProbeFailure.NO_RESPONSE]
+        nodes = [
+            node
+            for node, result in self.results.items()
+            if result.failure != ProbeFailure.NO_RESPONSE
+        ]
         if level == LINEARIZABLE:
-            nodes = [node for node in nodes if self.rows[node].proof]
+            nodes = [node for node in nodes if self.results[node].quorum_read]
         answers = self._read(nodes, query, level)
         answers |= self._read([node for node in nodes if node not in answers], query, level)
         for node in nodes:
-            self.rows[node].has_missed_question |= node not in answers
+            self.results[node].has_missed_question |= node not in answers
         return {node: reading.values for node, reading in answers.items()}
 
-    def proofs(self) -> dict[int, Reading[AppStatus]]:
-        return {node: row.proof for node, row in self.rows.items() if row.proof}
+    def quorum_reads(self) -> dict[int, ReadRequest[AppStatus]]:
+        return {
+            node: result.quorum_read for node, result in self.results.items() if result.quorum_read
+        }
 
     def leader(self) -> int | None:
         """Return the newest leader that a proof names."""
-        claims = [each.leadership for each in self.proofs().values() if all(each.leadership)]
+        claims = [each.leadership for each in self.quorum_reads().values() if all(each.leadership)]
         _, leader = max(claims, default=(0, None))
         return leader
 
     def _may_recover(self, node: int, waited_s: float) -> bool:
-        row = self.rows[node]
-        is_hopeless = row.proof and (row.has_restarted or row.has_missed_question)
-        if row.is_excused or is_hopeless or not self._is_awaited(node):
+        result = self.results[node]
+        is_hopeless = result.quorum_read and (result.has_restarted or result.has_missed_question)
+        if result.is_optional or is_hopeless or not self._is_awaited(node):
             return False
         return waited_s < _RECOVERY_S + (
-            RUN_S if row.failure == ProbeFailure.APP_NOT_RUNNING else 0
+            RUN_S if result.failure == ProbeFailure.APP_NOT_RUNNING else 0
         )
 
     def _read(
         self, nodes: Iterable[int], query: Query[Answer], level: int
-    ) -> dict[int, Reading[Answer]]:
+    ) -> dict[int, ReadRequest[Answer]]:
         link = self._link
         readings = [link.client.read(node, link.now_ms(), level, query) for node in nodes]
         on_cable = set()
@@ -172,7 +180,7 @@ class RollCall:
     def _is_awaited(self, node: int) -> bool:
         """Return False if `node` was never heard, or has fallen asleep. That only saves time."""
         known = self._link.client.nodes.get(node)
-        if known and self.rows[node].is_excused:
+        if known and self.results[node].is_optional:
             return self._link.now_ms() - known.last_seen_ms < REACHABLE_MS
         return known is not None
 

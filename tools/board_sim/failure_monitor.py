@@ -41,7 +41,7 @@ class _Simulation(Protocol):
     def node(self, node: int, /) -> _Node: ...
 
 
-class Watcher(Observer[AppNode]):
+class FailureMonitor(Observer[AppNode]):
     """Collects the output of a simulation's nodes, and finds its first failure.
 
     Failures are recorded where they occur and raised later, so that no app can catch them.

@@ -10,7 +10,7 @@ FILE, VIEW, TIME, NODE, HELP = MENUS
 
 
 @dataclass(frozen=True, slots=True)
-class Row:
+class ActionSpec:
     """One action of the viewer.
 
     Attributes:
@@ -34,7 +34,7 @@ class Row:
 SHOWN_KEYS = (("Left", "←"), ("Right", "→"), ("Pg", "Page "), ("+-", "+−"), (";", " "))
 
 
-def _shortcut_descriptions(rows: Iterable[Row]) -> Iterator[tuple[str, str]]:
+def _shortcut_descriptions(rows: Iterable[ActionSpec]) -> Iterator[tuple[str, str]]:
     """Yield (shortcut, description) for the help sheet."""
     for row in rows:
         keys = row.keys
@@ -47,7 +47,7 @@ def _shortcut_descriptions(rows: Iterable[Row]) -> Iterator[tuple[str, str]]:
     yield "1 … 9", "Select that node"
 
 
-def help_text(rows: Iterable[Row]) -> str:
+def help_text(rows: Iterable[ActionSpec]) -> str:
     """Return the help sheet as HTML."""
     cells = [
         f"<td><b>{keys}</b> </td><td>{does} </td>" for keys, does in _shortcut_descriptions(rows)

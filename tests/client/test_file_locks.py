@@ -9,7 +9,7 @@ import time
 import filelock
 import pytest
 
-from raftnow.client import files, locks
+from raftnow.client import file_locks, files
 from raftnow.client.config.cluster_config import ClusterConfig
 from raftnow.tools.admin import backup
 
@@ -26,11 +26,11 @@ for _ in range({EDITS}):
 def test_lock_is_held_until_its_file_is_closed(tmp_path):
     path = tmp_path / "demo.lock"
 
-    with locks.lock(path):
-        assert locks.is_locked(path)
-        assert locks.try_lock(path) is None
+    with file_locks.lock(path):
+        assert file_locks.is_locked(path)
+        assert file_locks.try_lock(path) is None
 
-    assert not locks.is_locked(path)
+    assert not file_locks.is_locked(path)
 
 
 def test_lock_files_that_sudo_has_created_still_work(tmp_path, monkeypatch):
@@ -40,12 +40,12 @@ def test_lock_files_that_sudo_has_created_still_work(tmp_path, monkeypatch):
         return open(path, mode)
 
     path = tmp_path / "demo.lock"
-    assert not locks.is_locked(path)
+    assert not file_locks.is_locked(path)
 
     with monkeypatch.context() as patch:
         patch.setattr(type(path), "open", open_if_reading)
-        with locks.lock(path):
-            assert locks.is_locked(path)
+        with file_locks.lock(path):
+            assert file_locks.is_locked(path)
 
 
 def test_probe_waits_for_another_instead_of_taking_it_for_a_holder(tmp_path, monkeypatch):
@@ -62,13 +62,13 @@ def test_probe_waits_for_another_instead_of_taking_it_for_a_holder(tmp_path, mon
         has_locked = lock_descriptor(descriptor, blocking=blocking)
         if has_locked and os.path.samestat(os.fstat(descriptor), path.stat()):
             with pytest.raises(TimeoutError):
-                locks.is_locked(path)
+                file_locks.is_locked(path)
         return has_locked
 
     with monkeypatch.context() as patch:
         patch.setattr(filelock, "lock_descriptor", lock_and_probe)
         patch.setattr(time, "sleep", wait)
-        assert not locks.is_locked(path)
+        assert not file_locks.is_locked(path)
 
     assert len(waits) == 1
 

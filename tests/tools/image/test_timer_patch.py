@@ -2,7 +2,7 @@
 
 import pytest
 
-from raftnow.tools.image import ImageError, images, timer_repair
+from raftnow.tools.image import ImageError, images, timer_patch
 from raftnow.tools.image.application import Application
 from raftnow.tools.image.freeze import freeze
 from tests.rigs.chip.interpreter import OfficialInterpreter, with_firmware
@@ -72,14 +72,14 @@ def test_the_faulty_code_is_found_exactly_once_and_is_gone_after_freezing(name):
     file = OTHERS_FOLDER / name if name in OTHERS else None
     application = official_application(OTHERS.get(name, name), file)
 
-    assert len(timer_repair.find(Application(application))) == 1
-    assert timer_repair.find(Application(freeze(application, {}))) == []
+    assert len(timer_patch.find(Application(application))) == 1
+    assert timer_patch.find(Application(freeze(application, {}))) == []
 
 
 @pytest.mark.costly
 def test_an_affected_release_with_unknown_timer_code_is_rejected():
     image = Application(official_application("ESP32"))
-    ((address, _),) = timer_repair.find(image)
+    ((address, _),) = timer_patch.find(image)
     image.write(address, bytes(2))
 
     with pytest.raises(ImageError, match="its timers differ"):
@@ -93,4 +93,4 @@ def test_a_later_release_keeps_its_timer_code():
 
     frozen = Application(freeze(image.pack(), {}))
 
-    assert timer_repair.find(frozen) == timer_repair.find(image)
+    assert timer_patch.find(frozen) == timer_patch.find(image)

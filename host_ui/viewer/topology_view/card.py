@@ -15,7 +15,7 @@ from raftnow.host_ui.model.presentation.cards import (
     Badge,
     SceneNode,
 )
-from raftnow.host_ui.viewer.stage import parts, values
+from raftnow.host_ui.viewer.topology_view import parts, values
 from raftnow.host_ui.viewer.widgets.drawing import (
     CENTRE,
     DOT_PITCH,

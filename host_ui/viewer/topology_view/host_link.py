@@ -4,9 +4,9 @@ from PyQt6.QtCore import QPointF, QRectF
 from PyQt6.QtGui import QPainter
 
 from raftnow.host_ui.model.presentation.scene import Scene
-from raftnow.host_ui.model.state.report import SIMULATED, USB, Way
+from raftnow.host_ui.model.state.report import SIMULATED, USB, HostLink
 from raftnow.host_ui.model.state.rules import rules_text, unsafe_rules
-from raftnow.host_ui.viewer.stage.card import paint_copper
+from raftnow.host_ui.viewer.topology_view.card import paint_copper
 from raftnow.host_ui.viewer.widgets.drawing import (
     CENTRE,
     RIGHT,
@@ -32,7 +32,11 @@ _LINK_LEFT = COLLECTOR.right()
 
 
 def radio_text(scene: Scene) -> str:
-    channel = f", channel {scene.way.channel}" if scene.way and scene.way.channel else ""
+    channel = (
+        f", channel {scene.host_link.channel}"
+        if scene.host_link and scene.host_link.channel
+        else ""
+    )
     if not scene.frame_bytes_max:
         return f"ESP-NOW{channel}"
     return f"ESP-NOW{channel} · largest frame {scene.frame_bytes_max} of {FRAME_MAX} bytes"
@@ -54,24 +58,31 @@ def paint_radio(painter: QPainter, scene: Scene, width: float) -> None:
         draw_line(painter, QPointF(20, _RADIO_Y), QPointF(width - 20, _RADIO_Y), pen)
 
 
-def paint_way(painter: QPainter, scene: Scene) -> None:
+def paint_host_link(painter: QPainter, scene: Scene) -> None:
     """Paint the computer, and what connects it to the nodes."""
-    way = scene.way
-    if way is None:  # A scenario has only clients.
+    host_link = scene.host_link
+    if host_link is None:  # A scenario has only clients.
         if scene.has_client:
             _paint_computer(painter, "client")
         return
 
     _paint_computer(painter, "this computer")
-    if way.way == USB:
-        node = scene.nodes.get(way.node)
-        _paint_board(painter, node.title if node else "a node", "also the link", way)
-        _paint_link(painter, "USB cable", way.address, way.is_up)
-    elif way.way:
-        _paint_board(painter, "collector", _hearing(scene) if way.is_up else "no answer", way)
-        _paint_link(painter, "UDP", "simulated" if way.way == SIMULATED else way.address, way.is_up)
+    if host_link.medium == USB:
+        node = scene.nodes.get(host_link.node)
+        _paint_board(painter, node.title if node else "a node", "also the link", host_link)
+        _paint_link(painter, "USB cable", host_link.address, host_link.is_up)
+    elif host_link.medium:
+        _paint_board(
+            painter, "collector", _hearing(scene) if host_link.is_up else "no answer", host_link
+        )
+        _paint_link(
+            painter,
+            "UDP",
+            "simulated" if host_link.medium == SIMULATED else host_link.address,
+            host_link.is_up,
+        )
     else:
-        _paint_board(painter, "collector", "or a node on USB", way)
+        _paint_board(painter, "collector", "or a node on USB", host_link)
         _paint_link(painter, "searching", "", is_up=False)
 
 
@@ -82,15 +93,15 @@ def _hearing(scene: Scene) -> str:
     return f"hears {heard} of {len(scene.nodes)} nodes"
 
 
-def _paint_board(painter: QPainter, title: str, line: str, way: Way) -> None:
+def _paint_board(painter: QPainter, title: str, line: str, host_link: HostLink) -> None:
     box = COLLECTOR
     top = QPointF(box.center().x(), box.top())
-    pen = pen_of("good" if way.is_up else "edge", 1.6, is_dashed=True)
+    pen = pen_of("good" if host_link.is_up else "edge", 1.6, is_dashed=True)
     draw_line(painter, QPointF(top.x(), _RADIO_Y), top, pen)
-    draw_box(painter, box, 9, "board", pen_of("edge", 1.3, is_dashed=not way.is_up))
-    paint_copper(painter, box, "copper" if way.is_up else "line")
+    draw_box(painter, box, 9, "board", pen_of("edge", 1.3, is_dashed=not host_link.is_up))
+    paint_copper(painter, box, "copper" if host_link.is_up else "line")
     row = QRectF(box.left() + 29, box.top() + 12, box.width() - 37, 17)
-    draw_text(painter, row, title, "text" if way.is_up else "dim", 14, bold=True)
+    draw_text(painter, row, title, "text" if host_link.is_up else "dim", 14, bold=True)
     draw_text(painter, row.translated(0, 16), line, "dim", 11)
 
 

@@ -52,7 +52,7 @@ def participants(link: Link, cluster: ClusterConfig) -> Participants:
     if link.transport.is_simulated:
         raise UserError("the self-test is for real boards: name their file with --cluster")
 
-    silent = set(members) - set(cluster.sleepers)
+    silent = set(members) - set(cluster.non_voters)
     statuses: dict[int, AppStatus] = {}
     for _ in range(_CALLS):
         answers = read_app_statuses(link, sorted(silent))
@@ -135,13 +135,13 @@ def end(
 
 def commit(link: Link, command: bytes) -> None:
     """Repeat an idempotent `command` until it is committed. Raises LinkError."""
-    end_s = link.passed_s() + PATIENCE_S
+    end_s = link.monotonic_s() + PATIENCE_S
     while True:
         link.wait_leader(PATIENCE_S)
-        result = link.wait_result(link.client.change(None, command, link.now_ms()), PATIENCE_S)
+        result = link.wait_result(link.client.propose(None, command, link.now_ms()), PATIENCE_S)
         if result.state == DONE:
             return
-        if link.passed_s() > end_s:
+        if link.monotonic_s() > end_s:
             raise LinkError(f"no write was committed for {PATIENCE_S} s: {result.text}")
         link.wait(_PAUSE_S)
 
@@ -157,8 +157,8 @@ def _switch(link: Link, nodes: Collection[int], number: int) -> list[int]:
     client = link.client
     untold = set(nodes)
     late = set(nodes)
-    end_s = link.passed_s() + PATIENCE_S
-    while late and link.passed_s() < end_s:
+    end_s = link.monotonic_s() + PATIENCE_S
+    while late and link.monotonic_s() < end_s:
         requests = {
             n: client.admin_request(n, ADMIN_TEST_APP, number, link.now_ms()) for n in untold
         }

@@ -5,7 +5,7 @@ import json
 import pytest
 
 from raftnow.client.protocol import queries
-from raftnow.client.protocol.requests import Reading
+from raftnow.client.protocol.requests import ReadRequest
 from raftnow.firmware.apps.settings_files import FLASHED
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.wire.message import STALE
@@ -178,13 +178,13 @@ def test_member_is_not_taken_for_the_retired_board_that_answers_in_its_place(
     deployment.run("flash --name mailbox", usb=[deployment.buy()])
     deployment.bring_back(retired)
     deployment.world.run(8000)
-    take_answer = Reading.take_answer
+    take_answer = ReadRequest.take_answer
 
     def take_that_of_the_retired_board(reading, answer):
         is_its_answer = reading.query is queries.MEMBERS and reading.level == STALE
         take_answer(reading, old_members if is_its_answer else answer)
 
-    monkeypatch.setattr(Reading, "take_answer", take_that_of_the_retired_board)
+    monkeypatch.setattr(ReadRequest, "take_answer", take_that_of_the_retired_board)
 
     assert "a retired board, once named shed" in deployment.run("status", code=DEGRADED)
 

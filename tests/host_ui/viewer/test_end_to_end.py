@@ -61,7 +61,10 @@ def test_user_writes_through_node_2_and_sees_the_next_leader(testbed, open_windo
     # Give a false warning time to appear.
     qtbot.wait(3000)
 
-    assert (window.topology.scene.way.way, window.topology.scene.way.is_up) == (via, True)
+    assert (window.topology.scene.host_link.medium, window.topology.scene.host_link.is_up) == (
+        via,
+        True,
+    )
     assert not window.panels.offer.isVisible()
     assert not window.error_banner.isVisible()
     assert not window.model.alarms
@@ -84,7 +87,7 @@ def test_viewer_without_a_link_says_what_to_do_and_recovers(testbed, open_window
     qtbot.waitUntil(lambda: "plug a node into the socket" in window.error_banner.label.text())
 
     testbed.plug(2)
-    qtbot.waitUntil(lambda: window.topology.scene.way.node == 2 and window.model.leader())
+    qtbot.waitUntil(lambda: window.topology.scene.host_link.node == 2 and window.model.leader())
 
     assert not window.error_banner.isVisible()
 
@@ -109,7 +112,7 @@ def test_fault_is_injected_only_after_consent(testbed, open_window, qtbot, monke
     qtbot.waitUntil(lambda: testbed.boards.boots(str(follower)) == boots + 1)
 
 
-def test_dragged_line_partitions_real_boards_and_a_click_heals_them(
+def test_dragged_line_partitions_virtual_boards_and_a_click_heals_them(
     testbed, open_window, qtbot, monkeypatch
 ):
     monkeypatch.setattr(QMessageBox, "question", lambda *_: QMessageBox.StandardButton.Yes)
@@ -149,7 +152,7 @@ def test_blank_boards_are_flashed_and_the_viewer_shows_what_their_app_writes(
         window = open_window(SimpleNamespace(cluster=ClusterConfig.load("cluster.toml")))
 
         qtbot.waitUntil(lambda: row_of(window, 0) == ["34"] * 3)
-        qtbot.waitUntil(lambda: window.topology.scene.way.way == UDP)
+        qtbot.waitUntil(lambda: window.topology.scene.host_link.medium == UDP)
 
         # The bootloader sends each journal in one burst, which the port must not cut.
         assert output_of("cluster", "destroy", "--yes").count("is erased") == 4

@@ -18,9 +18,9 @@ from raftnow.host_ui.model.presentation.player import Moment
 from raftnow.host_ui.model.presentation.scene import Flight, Scene, ring, scene_of
 from raftnow.host_ui.model.state.model import Model
 from raftnow.host_ui.model.state.report import USB
-from raftnow.host_ui.viewer.stage import card, flights, way
-from raftnow.host_ui.viewer.stage.layout import Area, arrange, in_ring_order
-from raftnow.host_ui.viewer.stage.parts import Parts
+from raftnow.host_ui.viewer.topology_view import card, flights, host_link
+from raftnow.host_ui.viewer.topology_view.layout import Area, arrange, in_ring_order
+from raftnow.host_ui.viewer.topology_view.parts import Parts
 from raftnow.host_ui.viewer.widgets import theme
 from raftnow.host_ui.viewer.widgets.drawing import (
     CENTRE,
@@ -152,22 +152,27 @@ class TopologyView(Canvas):
         return card.SIZE if self._needed_size.isNull() else self._needed_size
 
     @property
-    def _way_zoom(self) -> float:
-        return min(self.width() / way.WIDTH, 0.92 * self.text_zoom)
+    def _host_link_zoom(self) -> float:
+        return min(self.width() / host_link.WIDTH, 0.92 * self.text_zoom)
 
     @property
     def _nodes_height(self) -> float:
-        has_host = self.scene.way is not None or self.scene.has_client
-        return self.height() - (way.HEIGHT if has_host else way.RADIO_HEIGHT) * self._way_zoom
+        has_host = self.scene.host_link is not None or self.scene.has_client
+        return (
+            self.height()
+            - (host_link.HEIGHT if has_host else host_link.RADIO_HEIGHT) * self._host_link_zoom
+        )
 
-    def _way_transform(self) -> QTransform:
-        if self.scene.way:
-            left = (self.width() - way.WIDTH * self._way_zoom) / 2
+    def _host_link_transform(self) -> QTransform:
+        if self.scene.host_link:
+            left = (self.width() - host_link.WIDTH * self._host_link_zoom) / 2
         else:
             # A client's marks should pass between the lowest cards, and cross no wall.
             x = self.walls[0] if self.walls else self.width() / 2
-            left = x - way.COMPUTER.center().x() * self._way_zoom
-        return QTransform(self._way_zoom, 0, 0, self._way_zoom, left, self._nodes_height)
+            left = x - host_link.COMPUTER.center().x() * self._host_link_zoom
+        return QTransform(
+            self._host_link_zoom, 0, 0, self._host_link_zoom, left, self._nodes_height
+        )
 
     def _card_transform(self, node: int) -> QTransform:
         box = self.boxes[node]
@@ -226,13 +231,15 @@ class TopologyView(Canvas):
 
     def _ends(self) -> dict[int, QRectF]:
         """Return the boxes between which marks travel. A client's marks end at its antenna."""
-        box = way.ANTENNA if self.scene.way else way.COMPUTER
-        return self.boxes | {FIRST_CLIENT_ID: self._way_transform().mapRect(box)}
+        box = host_link.ANTENNA if self.scene.host_link else host_link.COMPUTER
+        return self.boxes | {FIRST_CLIENT_ID: self._host_link_transform().mapRect(box)}
 
     def marks_in_flight(self) -> list[flights.Placed]:
         ends = self._ends()
         # Below the radio's line, no radio frame travels. Only a scenario's client is there.
-        strip_height = (way.HEIGHT if self.scene.way else way.RADIO_HEIGHT) * self._way_zoom
+        strip_height = (
+            host_link.HEIGHT if self.scene.host_link else host_link.RADIO_HEIGHT
+        ) * self._host_link_zoom
         obstacles = [QRectF(0, self._nodes_height, self.width(), strip_height)]
         obstacles += [centred(at, QSizeF(2, 2) * WALL_REACH) for at in self._cut_marks()]
         for node_id, box in self.boxes.items():
@@ -288,7 +295,7 @@ class TopologyView(Canvas):
         placed = self.marks_in_flight()
         self._paint_links(painter)
         flights.paint_trails(painter, placed, self._ends(), has_waves=not self.scene.is_lesson)
-        self._paint_way(painter)
+        self._paint_host_link(painter)
         self._paint_walls(painter)
 
         self.parts.areas.clear()
@@ -319,12 +326,12 @@ class TopologyView(Canvas):
     def _cut_marks(self) -> list[QPointF]:
         return [(self.boxes[a].center() + self.boxes[b].center()) / 2 for a, b in self.scene.cuts]
 
-    def _paint_way(self, painter: QPainter) -> None:
-        zoom = self._way_zoom
+    def _paint_host_link(self, painter: QPainter) -> None:
+        zoom = self._host_link_zoom
         painter.setTransform(QTransform(zoom, 0, 0, zoom, 0, self._nodes_height))
-        way.paint_radio(painter, self.scene, self.width() / zoom)
-        painter.setTransform(self._way_transform())
-        way.paint_way(painter, self.scene)
+        host_link.paint_radio(painter, self.scene, self.width() / zoom)
+        painter.setTransform(self._host_link_transform())
+        host_link.paint_host_link(painter, self.scene)
         painter.resetTransform()
 
     def _paint_walls(self, painter: QPainter) -> None:
@@ -490,10 +497,14 @@ class TopologyView(Canvas):
         node = self.scene.nodes[node_id]
         ring_box = self._card_transform(node_id).mapRect(card.ring_box(self._card_size))
         if node.timer is not None and ring_box.contains(point):
-            is_real = node.is_on is None and self.scene.way is not None
+            is_real = node.is_on is None and self.scene.host_link is not None
             return TIMER_TIP + (REAL_TIMER_TIP if is_real else "")
         lines = [f"{node.title} runs {node.app}" if node.app else node.title]
-        if self.scene.way and self.scene.way.way == USB and self.scene.way.node == node_id:
+        if (
+            self.scene.host_link
+            and self.scene.host_link.medium == USB
+            and self.scene.host_link.node == node_id
+        ):
             lines.append("its USB cable is the link to this computer")
         if self.is_live and not self.can_drop:
             lines.append("right-click: split it off, pause it, and more")
