@@ -39,7 +39,7 @@ class Push:
 
     Attributes:
         holds: The nodes that have the complete app.
-        silent: The voters that do not respond.
+        unreachable: The voters that do not respond.
         problem: An error message if the transfer failed, otherwise empty.
     """
 
@@ -55,7 +55,7 @@ class Push:
         self._learners = learners
         self._what = what
         self.holds: list[int] = []
-        self.silent: list[int] = []
+        self.unreachable: list[int] = []
         self.problem = ""
         self._client = client
         self._number = number
@@ -150,7 +150,7 @@ class Push:
         # A majority must hold the app. If every node that answered has it and that is still no
         # majority, retry the silent nodes.
         has_majority = 2 * len(self.holds) > self._node_count
-        if not needed_offsets and self.silent and not has_majority:
+        if not needed_offsets and self.unreachable and not has_majority:
             return self._retry_silent_nodes()
 
         self._unsent_offsets = sorted(
@@ -185,18 +185,18 @@ class Push:
         if node in self._learners:
             self._node_count -= 1
         else:
-            self.silent.append(node)
+            self.unreachable.append(node)
 
     def _retry_silent_nodes(self) -> bool:
         """Retry the silent nodes, which may have missed the request. Return True to give up."""
         if self._tries == TRIES:
-            silent_names = node_names(self.silent, count=0, names=self._client.names)
+            silent_names = node_names(self.unreachable, count=0, names=self._client.names)
             self.problem = (
                 f"only {len(self.holds)} of {self._node_count} nodes have {self._what},"
                 f" and {silent_names} do not answer: are they on, and in range?"
             )
             return True
         self._tries += 1
-        self._nodes += self.silent
-        self.silent = []
+        self._nodes += self.unreachable
+        self.unreachable = []
         return False

@@ -4,7 +4,7 @@ import pytest
 
 from raftnow.client.protocol.requests import DONE
 from raftnow.firmware.store.kvstore import set_command
-from raftnow.host_ui.model.state.model import SILENT_MS
+from raftnow.host_ui.model.state.model import UNREACHABLE_MS
 from tests.rigs.ram.usb_link import WatchedLife
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("images", "compiler")]
@@ -56,6 +56,6 @@ def test_overloaded_link_drops_overheard_frames_but_serves_its_client_and_shows_
     assert run.viewer.client.subscription.dropped > 0
     assert run.reading.state == DONE
     assert len(run.reading.values) == KEYS
-    assert max(run.silences_ms) < SILENT_MS
+    assert max(run.silences_ms) < UNREACHABLE_MS
     assert len(run.terms) == 1
     assert run.uart.overruns == 0

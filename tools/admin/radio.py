@@ -54,7 +54,7 @@ class Measurement(NamedTuple):
     """The result of `measure_links`."""
 
     links: list[Quality]
-    silent: list[int]  # the nodes that do not answer this host
+    unreachable: list[int]  # the nodes that do not answer this host
     distant: list[int]  # those of them whose frames still reach other nodes
 
 
@@ -69,7 +69,7 @@ class Report(TypedDict):
     fastest_rate: str | None  # the fastest rate that all `links` support, if there are any
     relays: list[tuple[int, int]]  # (node, its relay node) for each node that needs one
     names: list[tuple[int, str]]  # (node, name) for each named node
-    silent: list[int]
+    unreachable: list[int]
     advice: list[str]
 
 
@@ -95,8 +95,8 @@ def listen(cluster: ClusterConfig, seconds: float = LISTEN_S) -> Report:
         excused = may_be_offline(link, members)
         used_us = 0  # Discard the airtime that `on_frame` has added up so far.
         since_ms = link.now_ms()
-        links, silent, distant = measure_links(link, nodes, seconds)
-        missing = [node for node in silent if node not in excused]
+        links, unreachable, distant = measure_links(link, nodes, seconds)
+        missing = [node for node in unreachable if node not in excused]
         airtime = used_us / 1000 / (link.now_ms() - since_ms)
         channel = link.client.subscription.channel
         names = sorted((node, name) for node, name in link.client.names.items() if name)
@@ -110,9 +110,9 @@ def listen(cluster: ClusterConfig, seconds: float = LISTEN_S) -> Report:
         "fastest_rate": allowed_rate(links),
         "relays": sorted(relays.items()),
         "names": names,
-        "silent": silent,
+        "unreachable": unreachable,
         "advice": [
-            *_isolation_advice(links, set(nodes).difference(silent), names),
+            *_isolation_advice(links, set(nodes).difference(unreachable), names),
             *advice(links, missing, airtime, channel, names, distant),
         ],
     }
@@ -141,12 +141,12 @@ def measure_links(link: Link, nodes: list[int], seconds: float) -> Measurement:
     for receiver in nodes:
         tables = tables_before[receiver], tables_after[receiver]
         links += _link_qualities(receiver, *tables, nodes, excused)
-    silent = [node for node in nodes if tables_after[node] is None]
+    unreachable = [node for node in nodes if tables_after[node] is None]
     heard = {each.sender for each in links if each.loss is not None}
     # A node is distant if it has answered neither of the host's two requests, although other nodes
     # receive its frames. Such a node works, but is out of the host's range.
-    distant = [node for node in silent if tables_before[node] is None and node in heard]
-    return Measurement(links, silent, distant)
+    distant = [node for node in unreachable if tables_before[node] is None and node in heard]
+    return Measurement(links, unreachable, distant)
 
 
 def _keep_counting(link: Link, nodes: list[int], seconds: float) -> None:
@@ -212,15 +212,15 @@ def allowed_rate(links: list[Quality]) -> str | None:
 
 def advice(
     links: list[Quality],
-    silent: list[int],
+    unreachable: list[int],
     airtime: float,
     channel: int | None,
     names: Names = (),
     distant: Collection[int] = (),
 ) -> Iterator[str]:
-    """Yield one line of advice for each problem. `silent` and `distant` are as in Measurement."""
+    """Yield one line of advice for each problem. Measurement explains the lists of nodes."""
     label = _labeller(names)
-    for node in silent:
+    for node in unreachable:
         if node in distant:
             yield (
                 f"{label(node)} reaches the others, but is out of this host's range:"

@@ -59,7 +59,7 @@ class Plan:
     with_less_heap: list[int] = field(default_factory=list)
 
     @property
-    def silent(self) -> list[int]:
+    def unreachable(self) -> list[int]:
         """The members whose settings are unknown."""
         return [node for node in self.members if node not in self.reports]
 
@@ -204,7 +204,7 @@ def warnings(cluster: ClusterConfig, push_plan: Plan) -> Iterator[str]:
     """Yield warnings about the side effects of a push, such as paused writes or less heap."""
     if _is_outdated(cluster, push_plan.reports):
         yield _OUTDATED
-    if text := cluster.missing_nodes_text(push_plan.silent):
+    if text := cluster.missing_nodes_text(push_plan.unreachable):
         yield f"{text}, which will keep the old settings even after returning"
 
     voters = [node for node, role in push_plan.members.items() if role == VOTER]

@@ -41,14 +41,17 @@ def push(yes: Yes = False, cluster: ClusterFile = "") -> None:
                 "nothing was changed, because that needs USB: undo it, or run"
                 f" {command_line('flash')}"
             )
-        if not plan.changes and not plan.silent:
+        if not plan.changes and not plan.unreachable:
             echo("all nodes have the settings of the file. A collector's settings need USB")
             return
 
         _print_changes(config, plan, plan.changes)
-        if plan.silent:
-            silent = settings.labels(config, plan.silent)
-            echo(f"no answer from {silent}: differences there are unknown, and are applied later")
+        if plan.unreachable:
+            unreachable = settings.labels(config, plan.unreachable)
+            echo(
+                f"no response from {unreachable}: differences there are unknown, and are applied"
+                " later"
+            )
         for text in settings.warnings(config, plan):
             echo(WARNING + text)
 

@@ -6,7 +6,7 @@ from typing import NamedTuple
 from raftnow.client.protocol.client import ReceivedFrame
 from raftnow.host_ui.model.history.recording import Item
 from raftnow.host_ui.model.state.events import SILENT
-from raftnow.host_ui.model.state.model import SILENT_MS, Model
+from raftnow.host_ui.model.state.model import UNREACHABLE_MS, Model
 from raftnow.host_ui.model.state.report import Report
 
 # At most this many role changes are kept for each node.
@@ -43,7 +43,7 @@ class Roles:
             if event.kind == SILENT and event.node is not None:
                 # The silence began before it was detected. The node may be back already.
                 node = model.nodes[event.node]
-                since_ms = node.last_seen_ms if node.silent else event.at_ms - SILENT_MS
+                since_ms = node.last_seen_ms if node.unreachable else event.at_ms - UNREACHABLE_MS
                 self._record_role(event.node, since_ms, self.SILENT, None)
         self._event_count = model.event_count
 
@@ -55,7 +55,7 @@ class Roles:
         elif isinstance(item, ReceivedFrame) and item.message:
             node = model.nodes.get(item.message.src)
             # If the sender still counts as silent, the frame was a replay.
-            if node and not node.silent and not node.is_reported:
+            if node and not node.unreachable and not node.is_reported:
                 self._record_role(node.node_id, item.at_ms, node.role, node.term)
 
     def _record_role(self, node: int, at_ms: int, role: int | None, term: int | None) -> None:

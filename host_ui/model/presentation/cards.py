@@ -19,7 +19,7 @@ from raftnow.host_ui.model.presentation.player import Moment
 from raftnow.host_ui.model.presentation.scenario_player import FLIGHT_MS
 from raftnow.host_ui.model.presentation.visible_faults import VisibleFaults
 from raftnow.host_ui.model.state import node_state
-from raftnow.host_ui.model.state.model import QUIET_MS, SILENT_MS
+from raftnow.host_ui.model.state.model import QUIET_MS, UNREACHABLE_MS
 from raftnow.host_ui.model.state.node_state import APP_ERROR, NodeState
 from raftnow.host_ui.model.state.report import WriteState
 from raftnow.host_ui.model.state.report_texts import WRITE_TEXTS, reason_text
@@ -211,9 +211,9 @@ class Cards:
             if node.is_distant:
                 return FOLLOWS, CardState.DISTANT
             is_all_quiet = self._now_ms - self._model.heard_ms > QUIET_MS
-            if node.silent and (is_all_quiet or self._is_link_recovering(node)):
+            if node.unreachable and (is_all_quiet or self._is_link_recovering(node)):
                 return UNKNOWN, CardState.UNKNOWN
-            if node.silent or node.node_id in self._moment.missing:
+            if node.unreachable or node.node_id in self._moment.missing:
                 return GONE, CardState.SILENT
 
         if node.role == PRE_CANDIDATE and not self._options.is_detailed:
@@ -226,7 +226,7 @@ class Cards:
         return (
             node.was_link_down
             and host_link is not None
-            and self._now_ms - host_link.at_ms < SILENT_MS
+            and self._now_ms - host_link.at_ms < UNREACHABLE_MS
         )
 
     def _lines(self, node: NodeState, word: str, has_role: bool) -> list[str]:

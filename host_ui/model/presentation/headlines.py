@@ -62,7 +62,7 @@ class Headlines:
 
         # An unsafe rule can give a term two leaders, of which `model.leader` knows only the first.
         for node in model.nodes.values():
-            leads = node.role == LEADER and node.term == model.term and not node.silent
+            leads = node.role == LEADER and node.term == model.term and not node.unreachable
             if leads and self._cards.is_up(node.node_id):
                 return self._leader_headline(node.node_id, count)
         if leader := self._undisturbed_leader():
@@ -151,7 +151,7 @@ class Headlines:
             is_known_off = leader in self._faults.killed_ms or (
                 node is not None and node.is_reported
             )
-            is_out_of_range = (node is None or node.silent) and not is_known_off
+            is_out_of_range = (node is None or node.unreachable) and not is_known_off
             if is_out_of_range and len(self._live_voters(group)) >= model.majority():
                 return leader
         return None

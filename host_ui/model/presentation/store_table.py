@@ -170,5 +170,5 @@ def _is_spreading(model: Model, key: Key, now_ms: float) -> bool:
 def _cell(node: NodeState, text: str, tip: str, ground: str) -> Cell:
     """Return a cell with the background `ground`, dimmed if `node` is silent or outdated."""
     # Dim text is readable only on the plain background, which is called "field".
-    is_dim = (node.silent or node.outdated) and ground == "field"
+    is_dim = (node.unreachable or node.outdated) and ground == "field"
     return Cell(text, tip, "dim" if is_dim else "text", ground)

@@ -49,7 +49,7 @@ class VisibleFaults:
             for _, node in sorted(self._model.nodes.items())
             if node.leaderless_ms is not None
             and node.votes
-            and not node.silent
+            and not node.unreachable
             and node.last_seen_ms - max(node.leaderless_ms, leader.role_ms) > _WALLED_OFF_MS
         )
 

@@ -38,7 +38,7 @@ def is_vote_split(model: Model) -> bool:
         return False
     voters = [node for node in model.nodes.values() if node.votes]
     candidates = [node for node in voters if (node.term, node.vote) == (model.term, node.node_id)]
-    if len(candidates) < 2 or sum(not node.silent for node in voters) < model.majority():
+    if len(candidates) < 2 or sum(not node.unreachable for node in voters) < model.majority():
         return False
     return all(
         sum(_may_vote_for(voter, candidate) for voter in voters) < model.majority()
@@ -56,7 +56,7 @@ def _may_vote_for(voter: NodeState, candidate: NodeState) -> bool:
         candidate.term,
         Reason.NEWER_LOG,
     )
-    return not (voter.silent or is_ruled_out)
+    return not (voter.unreachable or is_ruled_out)
 
 
 def note_split_vote(model: Model, now_ms: int) -> None:

@@ -141,7 +141,7 @@ def apply_loss(model: Model, loss: Loss) -> None:
 def baseline_of(model: Model, node: NodeState, now_ms: int) -> NodeBaseline:
     """Return what `model` knows of `node` from frames that may never be repeated."""
     known = NodeBaseline(
-        now_ms, node.node_id, node.name, node.silent, not node.votes, node.settings
+        now_ms, node.node_id, node.name, node.unreachable, not node.votes, node.settings
     )
     if node.store is None:
         return known
@@ -154,7 +154,7 @@ def apply_baseline(model: Model, item: NodeBaseline) -> None:
     model.tick(item.at_ms)
     node = model.nodes.setdefault(item.node_id, NodeState(item.node_id, item.at_ms))
     node.name = item.name
-    node.silent = item.is_silent
+    node.unreachable = item.is_unreachable
     node.votes = not item.is_learner
     node.settings = item.settings
     if item.store is not None:

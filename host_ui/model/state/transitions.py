@@ -92,7 +92,7 @@ def record_term(model: Model, node: NodeState, term: int, now_ms: int) -> None:
 
 
 def _note_silent_leader(model: Model, sender: NodeState, now_ms: int) -> None:
-    """At a new term, mark the leader as silent if that is the cause. SILENT_MS would be later."""
+    """Mark the leader as unreachable if that has caused a new term, even before UNREACHABLE_MS."""
     leader = model.nodes.get(model.leader() or NOBODY)
     if leader is not None and leader is not sender and not leader.is_reported:
         if now_ms - leader.last_seen_ms >= leader.timeouts.election_min_ms:

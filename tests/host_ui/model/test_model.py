@@ -21,7 +21,7 @@ from raftnow.firmware.store.kvstore import (
 from raftnow.host_ui.model.presentation.log_table import log_table
 from raftnow.host_ui.model.state import events
 from raftnow.host_ui.model.state.entry_labels import condition_text
-from raftnow.host_ui.model.state.model import EVENTS_MAX, PUSH_MS, SILENT_MS
+from raftnow.host_ui.model.state.model import EVENTS_MAX, PUSH_MS, UNREACHABLE_MS
 from raftnow.raft.wire.configuration import Configuration
 from raftnow.raft.wire.message import (
     ACK,
@@ -132,15 +132,15 @@ def test_conflicting_digest_raises_an_alarm_and_implies_no_store(source):
 
 def test_a_node_becomes_silent_and_comes_back(source):
     source.append(1)
-    source.now_ms += SILENT_MS
+    source.now_ms += UNREACHABLE_MS
     source.model.tick(source.now_ms)
-    assert source.model.nodes[1].silent
+    assert source.model.nodes[1].unreachable
     assert source.model.leader() is None
     assert "it was the leader of term 1" in source.texts(events.SILENT)[0]
 
-    source.now_ms += 500  # With SILENT_MS, this makes 2 s since the node's last frame.
+    source.now_ms += 500  # With UNREACHABLE_MS, this makes 2 s since the node's last frame.
     source.append(1)
-    assert not source.model.nodes[1].silent
+    assert not source.model.nodes[1].unreachable
     assert source.texts(events.BACK)[-1] == "node 1 is back after 2.0 s"
 
 
@@ -169,11 +169,15 @@ def test_silent_nodes_count_towards_the_needed_copies(source):
     # The model hears from five nodes once. Later, it hears only from nodes 1 and 2.
     for node_id in range(1, 6):
         source.says(node_id, FORWARD)
-    source.now_ms += SILENT_MS + 1
+    source.now_ms += UNREACHABLE_MS + 1
     source.append(1, entries=[(1, NOOP, b"")])
     source.append(1, prev=1, prev_term=1)
     source.says(2, ACK, flags=SUCCESS, index=1, applied_index=0)
-    assert [node_id for node_id, node in source.model.nodes.items() if node.silent] == [3, 4, 5]
+    assert [node_id for node_id, node in source.model.nodes.items() if node.unreachable] == [
+        3,
+        4,
+        5,
+    ]
 
     assert log_table(source.model, 9).copies_text == "leader + 1 ack, needs 1 more"
 

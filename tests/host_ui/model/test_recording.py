@@ -222,7 +222,7 @@ def test_recording_keeps_what_only_evicted_items_told(tmp_path, monkeypatch):
 
     def nodes_of(model):
         return {
-            node_id: (node.name, node.votes, node.silent, node.settings, node.store)
+            node_id: (node.name, node.votes, node.unreachable, node.settings, node.store)
             for node_id, node in model.nodes.items()
         }
 

@@ -21,7 +21,7 @@ def scene(model, **options):
 def test_roles_are_distinguishable_without_colour():
     roles = LEADER, FOLLOWER, CANDIDATE, PRE_CANDIDATE
     model = Model(nodes={n: NodeState(n, 0, role=role) for n, role in enumerate(roles, 1)})
-    model.nodes[9] = NodeState(9, 0, silent=True)
+    model.nodes[9] = NodeState(9, 0, unreachable=True)
 
     words = [card.word for card in scene(model).nodes.values()]
 
@@ -35,7 +35,7 @@ def test_roles_are_distinguishable_without_colour():
 def test_group_title_counts_live_voters(is_dead, title):
     """Three of five nodes are not a majority if only one of them is a voter."""
     model = Model(nodes={n: NodeState(n, 0, votes=n < 4, role=FOLLOWER) for n in range(1, 6)})
-    model.nodes[3].silent = is_dead
+    model.nodes[3].unreachable = is_dead
     model.note(fault_note(0, "partition 1 4 5 / 2 3"))
 
     assert scene(model).titles == [("1 of 3 voters", "bad"), title]
@@ -63,7 +63,7 @@ def test_headline_names_the_second_leader_of_a_term_once_the_first_is_gone():
     nodes = {n: NodeState(n, 0, role=LEADER, term=2, leader=n) for n in (1, 2)}
     model = Model(nodes=nodes, term=2, leaders={2: 1})
 
-    nodes[1].silent = True
+    nodes[1].unreachable = True
 
     assert scene(model).headline == "Node 2 leads"
 

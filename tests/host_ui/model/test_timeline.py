@@ -98,7 +98,7 @@ def test_step_back_undoes_silence(live, items):
     before_pause = next(n for n in range(899) if items[n + 1].at_ms - items[n].at_ms > 1900)
     cursor = Cursor(live)
     cursor.go(items[before_pause + 1].at_ms - 1)
-    assert any(node.silent for node in cursor.model.nodes.values())
+    assert any(node.unreachable for node in cursor.model.nodes.values())
 
     # The last item that the cursor has applied is items[before_pause]. One step back undoes it.
     cursor.step(-1)

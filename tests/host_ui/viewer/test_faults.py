@@ -157,7 +157,7 @@ def test_nodes_keep_their_positions_when_the_leader_dies(window, qtbot, cluster)
 
     def record_layout_until_new_leader():
         layouts.append(positions(window))
-        return window.model.nodes[1].silent and window.model.leader() == 2
+        return window.model.nodes[1].unreachable and window.model.leader() == 2
 
     qtbot.waitUntil(record_layout_until_new_leader)
 

@@ -69,7 +69,7 @@ def test_time_bar_shows_who_has_led_and_a_click_goes_back(recorded, qtbot, clust
 def test_timeline_shows_leaders_and_click_seeks(recorded, qtbot, cluster):
     # Make a history in which node 1 leads, falls silent, and returns as a follower of node 2.
     cluster.kill(1)
-    qtbot.waitUntil(lambda: recorded.model.nodes[1].silent)
+    qtbot.waitUntil(lambda: recorded.model.nodes[1].unreachable)
 
     cluster.revive(1)
     old_leader = recorded.model.nodes[1]

@@ -43,7 +43,10 @@ def raise_alarm(model):
 # For each check: the arguments of `status_of` that fail it, and a part of the problem's text.
 # Node 4 is a learner, so its failures do not endanger the quorum too.
 CHECKS = {
-    "link": (facts(slow_link=2) | {"node4": {"silent": True}}, "link through node 2 is too slow"),
+    "link": (
+        facts(slow_link=2) | {"node4": {"unreachable": True}},
+        "link through node 2 is too slow",
+    ),
     "crash": (facts(crashes=[PROBLEM]), PROBLEM["message"]),
     "leader": ({"leader": None}, "no leader"),
     "commits": ({"node1": {"last_index": 893}}, "node 1 has 793 uncommitted entries"),
@@ -56,7 +59,7 @@ CHECKS = {
     "gateway": (facts(gateway=PROBLEM), PROBLEM["message"]),
     "gateway report": (facts(is_gateway_unknown=True), "whether the gateway works"),
     "power": (facts(switched_off=[4]), "node 4 is switched off"),
-    "reachable": ({"node4": {"silent": True}}, "node 4, a learner, is silent"),
+    "reachable": ({"node4": {"unreachable": True}}, "node 4, a learner, is silent"),
     "in range": (facts(out_of_host_range=[4]), "out of this host's range"),
     "probe": ({"node4": {"leader": NOBODY}}, "node 4 follows no leader"),
     "signal": ({"node4": {"leader_rssi": -86}}, "weak signal from the leader (-86 dBm)"),
@@ -129,7 +132,7 @@ def test_one_failed_check_is_the_only_problem(check):
         {"node4": {"applied_index": 84, "leader_rssi": -85, "missed": 12, "lowest_free_kb": 3}},
         {"node4": {"wear": Wear(sectors=64, years=3)}, "restarts": {4: 4}},
         {"node1": {"app": ""}, "node4": {"app": ""}},
-        {"node1": {"app": "a.py"}, "node4": {"app": "", "silent": True}}
+        {"node1": {"app": "a.py"}, "node4": {"app": "", "unreachable": True}}
         | facts(may_be_offline=[4]),
     ],
 )

@@ -196,7 +196,7 @@ def test_status_shows_the_memory_of_apps_and_warns_before_it_runs_out():
     "changes, is_announced",
     [
         ({}, True),
-        ({"node4": {"silent": True}}, False),
+        ({"node4": {"unreachable": True}}, False),
         ({"counts": COUNTS | {"never_vote": [4]}}, False),
         ({"members": ROLES}, False),
     ],
@@ -286,7 +286,7 @@ def test_a_flash_that_wears_out_is_reported():
 @pytest.mark.parametrize(
     "overrides,what",
     [
-        ({"silent": True}, "node 2, a voter, is silent"),
+        ({"unreachable": True}, "node 2, a voter, is silent"),
         ({"leader": NOBODY}, "node 2 follows no leader, or does not get all its entries"),
     ],
 )
@@ -310,7 +310,7 @@ def test_status_lists_switched_off_simulated_nodes_when_no_node_answers():
 
 
 def test_status_explains_how_to_start_a_switched_off_simulated_node():
-    summary = status_of(counts=COUNTS | {"switched_off": [2]}, node2={"silent": True})
+    summary = status_of(counts=COUNTS | {"switched_off": [2]}, node2={"unreachable": True})
     assert summary["problems"][0] == {
         "check": "power",
         "message": "node 2 is switched off",
@@ -328,7 +328,7 @@ def test_a_voter_that_follows_an_old_leader_does_not_count():
 
 
 def test_cluster_without_a_quorum_is_down():
-    summary = status_of(leader=None, node2={"silent": True}, node3={"silent": True})
+    summary = status_of(leader=None, node2={"unreachable": True}, node3={"unreachable": True})
 
     assert summary["state"] == status.DOWN
     problem = summary["problems"][0]

@@ -242,7 +242,7 @@ async def main(cluster):
     garden.edit(lambda cluster: setattr(cluster.boards[2], "name", "well"))
     output = garden.push()
 
-    assert "no answer from well" in output
+    assert "no response from well" in output
     assert "not reached yet: well" in output
 
     # The node wakes within 40 s, applies the settings, and only then sleeps again.

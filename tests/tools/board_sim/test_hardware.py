@@ -574,7 +574,7 @@ async def main(cluster):
         demo.world.nodes[2].end_sleep(TIMER_WAKE)
         watch(5)
 
-        assert model.nodes[2].silent
+        assert model.nodes[2].unreachable
         assert [event.text for event in model.events if "range" in event.text] == []
 
 

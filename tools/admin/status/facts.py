@@ -385,7 +385,7 @@ def _measure_loss(link: Link, model: Model) -> None:
     subscription = link.client.subscription
 
     def is_explained() -> bool:
-        heard = [node for node in model.nodes.values() if not node.silent]
+        heard = [node for node in model.nodes.values() if not node.unreachable]
         is_high = any(node.missed > _LOSS_CLEAR * (node.frames + node.missed) for node in heard)
         return bool(subscription.dropped) or not is_high
 
@@ -449,8 +449,8 @@ def _node(model: Model, members: dict[int, int], node_id: int, now_ms: int) -> N
     return Node(
         id=node_id,
         member=member,
-        unreachable=node.silent,
-        role=UNREACHABLE if node.silent else node.role_name,
+        unreachable=node.unreachable,
+        role=UNREACHABLE if node.unreachable else node.role_name,
         applied_index=node.last_applied,
         uptime_s=node.uptime_s,
         free_kb=node.free_kb,
@@ -459,7 +459,7 @@ def _node(model: Model, members: dict[int, int], node_id: int, now_ms: int) -> N
         settings=node.settings,
         app_error=node.app_error,
         leader_rssi=node.leader_rssi if node.role != LEADER else None,
-        relay_node=None if node.silent else node.via,
+        relay_node=None if node.unreachable else node.via,
         frames=sent,
         loss=round(node.missed / sent, 3) if sent else None,
         last_seen_ms=now_ms - node.last_seen_ms,
