@@ -89,6 +89,7 @@ _RENAMED = {
     "nodes": "initial_nodes",
     "may_be_silent": "may_be_offline",
 }
+_IN_GATEWAY = {"ssid": "wifi", "host": "broker"}  # what a user probably means there
 
 
 def check(values: dict[str, Any]) -> None:
@@ -193,11 +194,15 @@ def _is_host(text: str) -> bool:
 
 def _advice_for_unknown(name: str, table: Section) -> str:
     """Suggest a fix for an unknown name, which may be misspelt or placed in the wrong table."""
+    if table is GATEWAY and name in _IN_GATEWAY:
+        return f"unknown setting {name!r} {table.where}: did you mean {_IN_GATEWAY[name]!r}?"
     if _RENAMED.get(name) in table.settings:
         advice = f"{name!r} {table.where} has a new name: write {_RENAMED[name]!r}"
         if table is TOP and name in GATEWAY.settings:
             advice += f". If it is meant for the MQTT broker, move it {GATEWAY.where}"
         return advice
+    if _RENAMED.get(name) in TOP.settings and name not in GATEWAY.settings:
+        return f"write {_RENAMED[name]!r} {TOP.where}, if you mean the collector's {name}"
 
     # Both the cluster and a board have a `name`.
     is_about_board = table.settings is BOARD_STATE.settings

@@ -364,7 +364,7 @@ class Link:
         """Read the store, or the answer to another `query`, from `node`.
 
         Returns:
-            The Reading. At level LINEARIZABLE, its values are at least as recent as this call.
+            The ReadRequest. At level LINEARIZABLE, its values are at least as recent as this call.
 
         Raises:
             ValueError: If the node id is invalid.

@@ -437,7 +437,7 @@ class Client:
             payload: Which piece of the LOGS to read (client.operations.logs).
 
         Returns:
-            The Reading that tracks the read.
+            The ReadRequest that tracks the read.
 
         Raises:
             ValueError: If the node id is invalid.

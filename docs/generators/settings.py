@@ -27,6 +27,7 @@ def parts() -> dict[str, str]:
     cluster = ClusterConfig.create("garden", [1])
     node_checks = _record_checks(lambda: cluster.firmware_config(1))
     collector_checks = _record_checks(lambda: config.Config(dict(cluster.collector_config())))
+    del collector_checks["udp_host"]  # A board gets another address than that in the file.
     names = schema.COLLECTOR_NAMES_IN_FILE
     collector_checks = {names.get(name, name): each for name, each in collector_checks.items()}
     gateway_checks = _record_checks(

@@ -301,3 +301,10 @@ def test_error_of_the_firmware_names_the_setting_as_the_file_does(tmp_path, sett
 
     with pytest.raises(ClusterError, match=f"toml: {name} "):
         ClusterConfig.load(path)
+
+
+@pytest.mark.parametrize(
+    ("table", "advice"), [("gateway", "did you mean 'wifi'"), ("settings", "'collector_ssid' at")]
+)
+def test_ssid_in_a_table_is_sent_to_a_setting_for_a_network(load, table, advice):
+    assert advice in load({(table, "ssid"): "home"})

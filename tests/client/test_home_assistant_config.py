@@ -217,7 +217,7 @@ def test_mistake_is_reported_with_its_line(tmp_path, toml, advice):
 name = "a"
 state.secret = "{secret}"
 state.cluster_id = 1
-state.nodes = [
+state.initial_nodes = [
 1]
 [gateway.entities]
 lamp.component = "light"

@@ -3,6 +3,7 @@
 import contextlib
 import time
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -77,9 +78,7 @@ class UsbTestbed:
 
     def edit(self, **settings: object) -> None:
         """Change these settings in the cluster file."""
-        cluster = self.cluster
-        vars(cluster).update(settings)
-        cluster.save(self.file)
+        replace(self.cluster, **settings).save(self.file)
 
     def link(self) -> Link:
         return Link.to(self.cluster)

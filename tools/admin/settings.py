@@ -408,9 +408,9 @@ def await_gateway(link: Link, cluster: ClusterConfig) -> GatewayOutcome:
         if leader := link.leader():
             reply = link.query(leader, home_assistant.GATEWAY_STATUS, POLL_S)
         if state := home_assistant.describe(cluster, reply):
-            # `what` describes a problem, and `since_s` is how long the gateway has been active. One
-            # problem-free report is not enough, because it may date from before the restart. Wait
-            # for two in a row, and check that `since_s` has grown.
+            # `message` describes a problem, and `since_s` is how long the gateway has been active.
+            # One problem-free report is not enough, because it may date from before the restart.
+            # Wait for two in a row, and check that `since_s` has grown.
             if last and not last["message"] and not state["message"]:
                 if (state["since_s"] or 0) > (last["since_s"] or 0):
                     return GatewayOutcome(state, is_confirmed=True)

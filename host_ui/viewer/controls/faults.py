@@ -147,7 +147,7 @@ class FaultBanner(Banner):
         """Inject a fault, after confirmation if the boards are real. Raises FaultError."""
         feed = self._feed
         if feed is None or not self._player.live:
-            raise _InThePast
+            raise _InThePast("the past cannot be changed")
         fault = parse(words, feed.link.client.names)
 
         if fault.needs_consent and not (feed.may_inject or feed.simulated):
@@ -161,6 +161,9 @@ class FaultBanner(Banner):
 
     def ask(self) -> None:
         """Open the fault dialog."""
+        if not self._player.live:
+            self._on_edit_in_past()
+            return
         nodes = self._model.node_ids()
         node = self.node or min(nodes, default=1)
         faults = examples(node, [other for other in nodes if other != node])

@@ -144,6 +144,16 @@ def test_node_menu_has_six_actions_and_switches_the_node_off_and_on(open_window,
         qtbot.waitUntil(lambda: window.topology.scene.nodes[leader].style != GONE)
 
 
+@pytest.mark.costly
+def test_fault_dialog_does_not_open_in_the_past(window):
+    window.player.toggle()
+
+    window.faults.ask()
+
+    [box] = window.findChildren(QMessageBox)
+    assert "The past cannot be changed" in box.text()
+
+
 @pytest.mark.slow
 def test_nodes_keep_their_positions_when_the_leader_dies(window, qtbot, cluster):
     before = None

@@ -59,7 +59,7 @@ class VirtualCluster:
         directory.mkdir(parents=True)
 
         self.cluster = ClusterConfig.create(
-            name, range(1, nodes + 1), port=free_udp_port(), gateway=gateway or {}
+            name, range(1, nodes + 1), collector_port=free_udp_port(), gateway=gateway or {}
         )
         if voters is not None:
             self.cluster.settings["planned_voters"] = voters

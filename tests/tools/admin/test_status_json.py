@@ -61,14 +61,17 @@ def test_running_cluster_has_the_documented_keys():
         values = checked_json(status.collect(demo.cluster))
 
     assert (values["state"], values["fault_tolerance"]) == ("healthy", 1)
-    assert {node["probe_failure"] for node in values["nodes"]} == {None}
+    assert {(node["probe_failure"], node["app_error"]) for node in values["nodes"]} == {
+        (None, None)
+    }
+    assert values["locks"] == {}
 
 
 def test_cluster_of_which_nothing_is_known_has_the_same_keys():
     values = checked_json(status.summarize(combine(Model(), None, {}, COUNTS, 0, {})))
 
     assert [problem["check"] for problem in values["problems"]] == ["leader"]
-    assert values["leader"] is values["missing_links"] is values["out_of_host_range"] is None
+    assert values["leader"] is values["missing_links"] is values["locks"] is None
 
 
 def test_node_that_has_sent_no_frame_has_no_measurements():

@@ -75,6 +75,7 @@ def summarize(facts: Facts) -> Report:
         "unchecked": sorted(unchecked),
         "promotion_candidates": _promotion_candidates(facts),
         "nodes": facts.nodes,
+        "has_store": model.newest_store() is not None,
         "locks": model.lock_holders(),
         "ephemeral_keys": model.ephemeral_owners(),
         "problems": problems,

@@ -101,9 +101,7 @@ class Node:
     member: str | None
     unreachable: bool = True
     role: str | None = UNREACHABLE
-    probe_failure: ProbeFailure | None = (
-        ProbeFailure.NO_RESPONSE
-    )  # until its own responses clear it
+    probe_failure: ProbeFailure | None = ProbeFailure.NO_RESPONSE
     read_confirmed: bool = False
     applied_index: int | None = None
     uptime_s: int | None = None

@@ -93,6 +93,7 @@ class Report(Findings):
     unchecked: list[int]  # These may be silent, and have given no proof.
     promotion_candidates: list[int]  # One of these learners is about to get a vote.
     nodes: list[Node]
+    has_store: bool  # If False, the locks and the ephemeral keys are unknown.
     locks: dict[str, int]  # the id of each lock's holder
     ephemeral_keys: dict[str, int]  # the id of each key's owner
     problems: list[FailedCheck]
@@ -101,6 +102,8 @@ class Report(Findings):
 def to_json(report: Report) -> str:
     """Return `report` as one line of JSON, with the keys of docs/reference/status-json.md."""
     values = _select(KEYS, report)
+    if not report["has_store"]:
+        values["locks"] = values["ephemeral_keys"] = None
     values["nodes"] = [_node_json(node) for node in report["nodes"]]
     values["time"] = report["time"] and _select(TIME_KEYS, report["time"])
     return json.dumps(values)
@@ -108,6 +111,7 @@ def to_json(report: Report) -> str:
 
 def _node_json(node: Node) -> dict[str, object]:
     fields = asdict(node) | {"flash": node.flash and node.flash._asdict()}
+    fields["app_error"] = node.app_error or None
     # The defaults of these fields would pass for measurements.
     if node.last_seen_ms is None:
         del fields["frames"]

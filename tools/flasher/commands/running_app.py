@@ -15,14 +15,14 @@ from raftnow.tools.flasher.commands.summary import FlashResult
 from raftnow.tools.flasher.interfaces import Say
 
 
-def needs_push(app: Path, file: Path, flashed: Flashed, verdict: FlashResult, say: Say) -> bool:
+def needs_push(app: Path, file: Path, flashed: Flashed, result: FlashResult, say: Say) -> bool:
     """Return whether `app` must be pushed too. That may change only the nodes that were flashed.
 
     Args:
         app: What the user has flashed.
         file: The cluster file.
         flashed: What the run has done.
-        verdict: What was seen afterwards. A run that has failed pushes nothing.
+        result: What was seen afterwards. A run that has failed pushes nothing.
         say: Prints a line.
 
     Raises:
@@ -31,7 +31,7 @@ def needs_push(app: Path, file: Path, flashed: Flashed, verdict: FlashResult, sa
     if not flashed.macs:
         return False
     cluster = ClusterConfig.load(file)
-    statuses = verdict.apps
+    statuses = result.apps
     nodes = {entry.id for entry in cluster.boards if entry.id and entry.mac in flashed.macs}
     if not nodes:
         return False
@@ -40,13 +40,13 @@ def needs_push(app: Path, file: Path, flashed: Flashed, verdict: FlashResult, sa
     pushed = _pushed_apps(flashed, statuses)
     if pushed - {packing.load(app).number}:
         # The file may be an old copy, which lacks some members.
-        if verdict.is_success and nodes >= {*cluster.node_ids, *verdict.nodes}:
+        if result.is_success and nodes >= {*cluster.node_ids, *result.nodes}:
             return True
         overruled = (
             f"{app} is flashed, but a pushed app overrules it. To run it on all nodes: {push}"
         )
         # A new board is meant to run what the others run. A failed run has its own error.
-        if flashed.members and verdict.is_success:
+        if flashed.members and result.is_success:
             raise UserError(overruled)
         say(WARNING + overruled)
         return False
@@ -60,7 +60,7 @@ def needs_push(app: Path, file: Path, flashed: Flashed, verdict: FlashResult, sa
     errors = {node: statuses[node].failure for node in sorted(nodes & statuses.keys())}
     if texts := app_error_texts(errors, cluster.names):
         raise UserError(f"{app} is flashed, but fails: {texts[0]}. See {logs}")
-    if ending := nodes.intersection(verdict.not_running):
+    if ending := nodes.intersection(result.not_running):
         where = node_names(ending, 0, cluster.names)
         raise UserError(f"{app} is flashed, but does not keep running on {where}: see {logs}")
     return False

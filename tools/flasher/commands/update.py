@@ -142,7 +142,7 @@ def update_one_by_one(
     link: Link,
     boards: Iterable[Target],
     on_progress: Callable[[str], object],
-    sleepers: Collection[int] = (),
+    non_voters: Collection[int] = (),
 ) -> None:
     """Update the boards of a running cluster, one at a time.
 
@@ -150,7 +150,7 @@ def update_one_by_one(
         link: The link to the cluster.
         boards: The boards that are connected.
         on_progress: Called with a message at each step.
-        sleepers: The nodes that may sleep, and so need not come back.
+        non_voters: The nodes that may sleep, and so need not come back.
 
     Raises:
         BoardError: A voter is unreachable, or a board did not come back. The remaining boards are
@@ -197,7 +197,7 @@ def update_one_by_one(
             continue
         on_progress(f"{link.client.label(node)} restarts")
         outcome = _wait_until_back(
-            link, node, boots_before.get(node), committed, may_sleep=node in sleepers
+            link, node, boots_before.get(node), committed, may_sleep=node in non_voters
         )
         on_progress(f"{link.client.label(node)} {outcome}")
         updated.append(node)
