@@ -83,7 +83,7 @@ def _sync_folder_of(path: str | os.PathLike[str]) -> None:
 def replace(source: pathlib.Path, target: pathlib.Path) -> None:
     """Rename `source` to `target` atomically and durably. Raises OSError.
 
-    Windows refuses while `target` is open, as it briefly is for the USB link or a virus scanner.
+    On Windows, renaming fails while the USB link or a virus scanner briefly has `target` open.
     """
     end_s = time.monotonic() + _READER_S
     while True:

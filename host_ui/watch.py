@@ -17,7 +17,7 @@ def format_event(event: Event, since_ms: int, label: Callable[[int], str]) -> st
     """Format an event as one line. Times count from `since_ms`. `label(id)` is a node's name."""
     node = "     -" if event.node is None else label(event.node)
     at_s = (event.at_ms - since_ms) / 1000
-    return f"{at_s:8.3f} s  {event.kind:9} {node:9} {printable(event.text)}"
+    return f"{at_s:8.3f} s  {event.kind:11} {node:9} {printable(event.text)}"
 
 
 @contextlib.contextmanager
@@ -59,8 +59,8 @@ def watch(
 
 def invariant_report(checker: TraceChecker, first_ms: int) -> Iterator[str]:
     """Yield each invariant's finding, and the frames behind each alarm, timed from `first_ms`."""
-    for sign, name, text, doubt in checker.findings():
-        yield printable(f"{sign} {name:21} {doubt or text}")
+    for sign, name, text, caveat in checker.findings():
+        yield printable(f"{sign} {name:21} {caveat or text}")
 
     for alarm in checker.alarms:
         yield f"✘ {alarm.property}: {alarm.text}"

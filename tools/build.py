@@ -361,7 +361,7 @@ def compiled(name: str, source: bytes, level: str = _LEVEL) -> bytes:
         level: The optimisation option of `mpy-cross`.
 
     Raises:
-        ValueError: Compilation failed. The message is the compiler's, and names the line.
+        ValueError: Compilation failed. The message is the compiler's, and includes the line.
     """
     import mpy_cross
 

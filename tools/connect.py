@@ -75,7 +75,7 @@ async def connect(
         try:
             cluster = ClusterConfig.load(_chosen_file(cluster_file, demo))
             link = stack.enter_context(Link.to(cluster))
-            # This comes first, because the search for a name gives up on a silent link.
+            # Connect first, because resolving a name fails if no node responds.
             await Connection(link, timeout).open()
             node_id = None if node is None else resolve_node(link, node)
         except UserError as error:

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 
 class BoardSettings(TypedDict, total=False):
-    """The settings in which a board's section may overrule [settings]."""
+    """The settings in which a board's section may override [settings]."""
 
     led: Annotated[int, "The GPIO of the status LED, or -1 for none."]
     led_low: Annotated[bool, "Whether that LED is active low."]
@@ -50,7 +50,7 @@ class BoardTable(OwnSettings, total=False):
     """A board's section of the cluster file. It adds what only the host needs."""
 
     may_be_offline: Annotated[
-        bool, "Whether it is no problem if the node does not answer. Needs `vote = false`."
+        bool, "Whether the node may be unreachable without an error. Needs `vote = false`."
     ]
 
 

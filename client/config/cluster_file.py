@@ -1,6 +1,6 @@
 """The text of cluster.toml: first what the user may edit, then what raftnow maintains.
 
-The user's part keeps its order and its comments. The table [state] is written anew each time.
+The user's part keeps its order and its comments. The table [state] is rewritten each time.
 """
 
 import re
@@ -21,7 +21,7 @@ _TEMPLATE = """\
 # After an edit, run 'raftnow config push'. It says which changes need 'raftnow flash' instead.
 # Unless this is the nearest cluster.toml, name it in each command, with --cluster.
 
-# Boards hear each other only if they have the same name. After a change, flash all of them.
+# Boards communicate only if they have the same name. After a change, flash all of them.
 name = ""
 
 # The radio's data rate: "fast", or for more range "far" or "farthest".

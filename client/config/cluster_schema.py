@@ -52,7 +52,7 @@ CREATED_WITH = _section("under [state.created_with]", board_config.CreatedWith)
 GATEWAY = _section("under [gateway]", board_config.GatewayTable)
 BOARD = _section("under [boards.<MAC address>]", board_config.BoardTable)
 BOARD_STATE = _section("under [state.boards.<MAC address>]", board_config.BoardState)
-# A board's section may overrule these settings.
+# A board's section may override these settings.
 PER_BOARD = tuple(board_config.BoardSettings.__annotations__)
 _TABLES = (TOP, SETTINGS, BOARD, STATE, GATEWAY, BOARD_STATE)
 

@@ -394,9 +394,9 @@ def _merge_fields(entry: "EntityEntry", wanted: "EntityEntry", name: str, option
             entity `name`.
     """
     for field, value in wanted.items():
-        present = entry[field] = entry.get(field, value)
+        current = entry[field] = entry.get(field, value)
         # The types are compared too, because False == 0.
-        if present != value or isinstance(present, bool) != isinstance(value, bool):
+        if current != value or isinstance(current, bool) != isinstance(value, bool):
             what = "type" if field == "like" else field  # "like" is a sample of the key's type.
             problem = f"names a key to which an entity gives another {what}: use another key"
             raise EntityError(problem, name, option)
@@ -408,7 +408,7 @@ def _check_entry(name: str, declared: Declaration) -> None:
         raise EntityError('must be a table, like { component = "switch" }', name)
     _check_key(name, name)  # `name` is both the key to check and the path of the error.
     if "*" in name[:-1]:
-        raise EntityError('is no prefix: write * only at the end, as in "temp/*"', name)
+        raise EntityError('is not a prefix: write * only at the end, as in "temp/*"', name)
     if not isinstance(declared.get("exclude", False), bool):
         raise EntityError("must be true or false, without quotes", name, "exclude")
 

@@ -44,7 +44,7 @@ class LinkError(UserError):
 
 
 class NoSuchNode(LinkError):
-    """The user has named a node that is no member."""
+    """The user has named a node that is not a member."""
 
 
 # These may be the fault of the hardware, or ours.
@@ -64,8 +64,8 @@ def clock_ms() -> int:
 def _backdate(received: list[ReceivedFrame | ReceivedReport], since_ms: int) -> None:
     """Set the time of each queued frame to the moment at which the collector received it.
 
-    Without this correction, a busy host would conclude that the nodes had been silent. No frame is
-    dated earlier than `since_ms`.
+    Without this correction, a busy host would conclude that the nodes had been unreachable. No
+    frame is dated earlier than `since_ms`.
     """
     # `ticks_ms` is on the collector's clock, and `at_ms` on the host's. The newest frame keeps its
     # time, and `ticks_ms` tells how much older the other frames are.
@@ -170,8 +170,8 @@ class Link:
         """Receive, run the timers and send, without blocking. Return `Client.received`."""
         began_ms = self.now_ms()
         if began_ms - self._polled_ms > AWAY_MS:
-            # The host has not polled for a while. That gap must not count as the collector's
-            # silence.
+            # The host has not polled for a while. That gap must not count towards the collector's
+            # timeout.
             self.transport.listening_since_ms = began_ms
         self.transport.receive()
         self._clock.synchronize(self.client.subscription.state)
@@ -201,7 +201,7 @@ class Link:
     def call_nodes(self) -> None:
         """Poll each node that the cluster file lists, unless it has been seen already.
 
-        A learner that has no leader stays silent unless it is asked.
+        A learner that has no leader sends nothing unless it is polled.
         """
         for node in sorted(self.listed_nodes - self.client.nodes.keys()):
             self.client.read(node, self.now_ms(), STALE, queries.MEMBERS)
@@ -218,7 +218,7 @@ class Link:
             True, or False if `timeout_s` passes first.
 
         Raises:
-            LinkError: If the collector is silent for 5 s.
+            LinkError: If the collector does not respond for 5 s.
         """
         end = self.monotonic_s() + timeout_s
         while True:
@@ -228,9 +228,9 @@ class Link:
             left_s = end - self.monotonic_s()
             if left_s <= 0:
                 return False
-            silence = self.transport.silence_reason()
-            if silence:
-                raise LinkError(silence)
+            problem = self.transport.silence_reason()
+            if problem:
+                raise LinkError(problem)
             self.transport.wait_readable(min(self.tick_s, left_s))
 
     def wait(self, seconds: float) -> None:
@@ -238,7 +238,7 @@ class Link:
         self.run(lambda: False, seconds)
 
     def monotonic_s(self) -> float:
-        """Return the elapsed seconds, not counting while the host sleeps or a demo stands still."""
+        """Return the elapsed seconds, not counting while the host sleeps or a demo is paused."""
         return time.monotonic() - self._clock.behind_ms() / 1000
 
     def leader(self) -> int | None:
@@ -247,7 +247,7 @@ class Link:
             return None
         term, node = self.client.leader
         if self.client.acked_leader and self.client.acked_leader.term > term:
-            return None  # Its successor has not been heard.
+            return None  # No frame has arrived from its successor.
         ago_ms = self.now_ms() - self.client.nodes[node].last_seen_ms
         return node if ago_ms < REACHABLE_MS else None
 

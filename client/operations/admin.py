@@ -117,7 +117,7 @@ def restart(link: Link, node: int, timeout_s: float) -> None:
 
     # A node's `boot` changes each time that the node starts.
     old_boot = reading.boot
-    # The request names the current epoch, so a duplicate cannot restart the node a second time.
+    # The request includes the current epoch, so a duplicate cannot restart the node a second time.
     request = link.client.admin_request(node, ADMIN_RESTART, old_boot.epoch, link.now_ms())
     # The reply may be lost, so a change of the node's `boot` also counts as success.
     link.run(lambda: nodes[node].boot != old_boot or request.state == STATE_REJECTED, timeout_s)
@@ -147,7 +147,7 @@ def repair(link: Link, node: int, timeout_s: float) -> None:
     if leader != node:
         _require_intact_leader(link, leader)
 
-    # Refuse if another node has diverged and `node` has not: the user probably gave the wrong id.
+    # Stop if another node has diverged and `node` has not: the user probably gave the wrong id.
     # If no node reports divergence, go ahead, because a store can be wrong without anyone noticing.
     seems_sound = not is_diverged(link, node)
     if seems_sound:
@@ -181,7 +181,7 @@ def repair(link: Link, node: int, timeout_s: float) -> None:
 def _require_intact_leader(link: Link, leader: int) -> None:
     has_diverged = is_diverged(link, leader)
     if has_diverged is None:
-        raise LinkError("the leader has not said whether its store is intact: try again")
+        raise LinkError("the leader did not report whether its store is intact: try again")
     if has_diverged:
         raise LinkError(f"the leader's store has diverged: see {command_line('status')} first")
 

@@ -22,7 +22,7 @@ ROUND_MS = 600
 # Polls are this far apart on average. At that rate, the replies use half the capacity of a serial
 # line.
 POLL_MS = 50
-# A node that has been silent for this long is not polled.
+# A node that has sent no frame for this long is not polled.
 SILENT_MS = 3000
 # Polls for output have priority, because a node soon overwrites its output. So when several polls
 # are due, a poll for a crash log is treated as if it were due this much later.
@@ -184,7 +184,7 @@ class _OutputReader(_Reader):
         self.due_ms = self._next_poll_ms(is_at_end, is_overrun, now_ms)
 
     def _resume_after_gap(self, data: bytes, now_ms: int) -> Iterator[Line]:
-        """Yield the complete lines from before a gap in the output, and go on with `data`."""
+        """Yield the complete lines from before a gap in the output, and continue with `data`."""
         yield from self._pop_lines(len(self._text), now_ms)
         is_first_piece = self._backlog_bytes is None
         self._gap_notice = EARLIER if is_first_piece else GAP
@@ -372,9 +372,9 @@ class LogFollower:
 
     def _is_due(self, reader: _Reader, now_ms: int) -> bool:
         node = self._client.nodes[reader.node]
-        is_silent = now_ms >= node.last_seen_ms + SILENT_MS
+        is_unreachable = now_ms >= node.last_seen_ms + SILENT_MS
         awaits_answer = reader.reading is not None
-        if is_silent or awaits_answer or now_ms < reader.due_ms:
+        if is_unreachable or awaits_answer or now_ms < reader.due_ms:
             return False
         # A crash log is read only once per boot.
         return reader.log == _OUTPUT or reader.boot != node.boot

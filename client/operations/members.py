@@ -1,4 +1,4 @@
-"""Questions about the members: who they are, who is heard, and whose store has diverged."""
+"""Queries for the member list, for which members are reachable, and for diverged stores."""
 
 from collections.abc import Collection
 
@@ -62,7 +62,7 @@ def ask_whom_leader_hears(link: Link, nodes: Collection[int]) -> list[int] | Non
     """Return those of `nodes` whose frames reach the leader now, or None if no leader answers.
 
     The leader's neighbour table counts each node's frames. It is read twice, and a node counts
-    as heard if its row has changed.
+    as reachable if its row has changed.
     """
     if not nodes:
         return []
@@ -78,7 +78,7 @@ def ask_whom_leader_hears(link: Link, nodes: Collection[int]) -> list[int] | Non
 
 
 def explain_silence(link: Link, node: int, advice: str) -> str:
-    """Say why `node` has not answered. `advice` is for a node that the leader misses too."""
+    """Explain why `node` has not answered. `advice` applies if the leader cannot reach it."""
     label = link.client.label(node)
     if node == link.distant_leader() or heard_by_leader(link, [node]):
         what = f"{label} reaches the others, but is out of this host's range"

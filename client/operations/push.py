@@ -129,7 +129,7 @@ class Push:
             node = reading.node
             status = reading.values
             if status is None:
-                self._drop_silent_node(node)
+                self._drop_unreachable_node(node)
                 continue
 
             self._statuses[node] = status
@@ -148,10 +148,10 @@ class Push:
         self._readings = []  # Makes `step` ask the nodes again in the next round.
 
         # A majority must hold the app. If every node that answered has it and that is still no
-        # majority, retry the silent nodes.
+        # majority, retry the unreachable nodes.
         has_majority = 2 * len(self.holds) > self._node_count
         if not needed_offsets and self.unreachable and not has_majority:
-            return self._retry_silent_nodes()
+            return self._retry_unreachable_nodes()
 
         self._unsent_offsets = sorted(
             offset for offset in needed_offsets if offset < len(self._bundle)
@@ -179,7 +179,7 @@ class Push:
         elif self._rounds == ROUNDS_MAX:
             self.problem = f"{label} did not receive all of it: is it in range?"
 
-    def _drop_silent_node(self, node: int) -> None:
+    def _drop_unreachable_node(self, node: int) -> None:
         """Stop asking `node`. If it is a learner, it no longer counts towards the majority."""
         self._nodes.remove(node)
         if node in self._learners:
@@ -187,13 +187,13 @@ class Push:
         else:
             self.unreachable.append(node)
 
-    def _retry_silent_nodes(self) -> bool:
-        """Retry the silent nodes, which may have missed the request. Return True to give up."""
+    def _retry_unreachable_nodes(self) -> bool:
+        """Retry unreachable nodes, which may have missed the request. Return True to give up."""
         if self._tries == TRIES:
-            silent_names = node_names(self.unreachable, count=0, names=self._client.names)
+            missing_names = node_names(self.unreachable, count=0, names=self._client.names)
             self.problem = (
                 f"only {len(self.holds)} of {self._node_count} nodes have {self._what},"
-                f" and {silent_names} do not answer: are they on, and in range?"
+                f" and {missing_names} do not answer: are they on, and in range?"
             )
             return True
         self._tries += 1

@@ -62,8 +62,8 @@ class SimulationControl:
         self._act("run_example", name)
 
     def _check_link(self) -> None:
-        if silence := self._link.transport.silence_reason():
-            raise FaultError(silence)
+        if problem := self._link.transport.silence_reason():
+            raise FaultError(problem)
 
     def _act_on(self, what: str, node: int, *args: object) -> None:
         if self.state is not None and node not in self.state.power:

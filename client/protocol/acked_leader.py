@@ -13,10 +13,10 @@ class AckedLeader(NamedTuple):
     first_ms: int
     last_ms: int
 
-    def is_distant(self, unheard_since_ms: float, now_ms: float, silent_ms: int) -> bool:
-        """Return True if the acks go on, although the leader has been unheard for `silent_ms`."""
+    def is_distant(self, unseen_since_ms: float, now_ms: float, timeout_ms: int) -> bool:
+        """Return True if acks continue, although the leader was not seen for `timeout_ms`."""
         # The acks of a dead leader end just after its last frame.
-        return now_ms - self.last_ms < silent_ms <= self.last_ms - unheard_since_ms
+        return now_ms - self.last_ms < timeout_ms <= self.last_ms - unseen_since_ms
 
 
 def after_ack(known: AckedLeader | None, ack: Message, now_ms: int) -> AckedLeader:

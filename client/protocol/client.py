@@ -231,14 +231,14 @@ class Client:
         }
 
     def distant_leader(self, now_ms: int) -> int | None:
-        """Return the leader if other nodes keep acking it, while this client does not hear it."""
+        """Return the leader if other nodes keep acking it, but its frames do not arrive here."""
         leader = self.acked_leader
         if leader is None:
             return None
-        unheard_since_ms = leader.first_ms
+        unseen_since_ms = leader.first_ms
         if leader.node in self.nodes:
-            unheard_since_ms = max(unheard_since_ms, self.nodes[leader.node].last_seen_ms)
-        return leader.node if leader.is_distant(unheard_since_ms, now_ms, REACHABLE_MS) else None
+            unseen_since_ms = max(unseen_since_ms, self.nodes[leader.node].last_seen_ms)
+        return leader.node if leader.is_distant(unseen_since_ms, now_ms, REACHABLE_MS) else None
 
     def outgoing(self) -> list[bytes]:
         """Drain the datagrams to send to the collector, oldest first."""

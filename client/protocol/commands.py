@@ -221,7 +221,7 @@ class Commands:
         for command in self._pending.values():
             if command.node == node:
                 command.is_answered = True
-                # A restarted node has forgotten what it did with earlier copies of the command, so
+                # A restarted node has no record of earlier copies of the command, so
                 # it counts as another node.
                 if has_restarted:
                     command.nodes_asked += 1
@@ -249,7 +249,7 @@ class Commands:
             command.log_index = message.index
             command.log_term = message.entry_term
 
-        # A rejection that has no log entry shows only that this node refused the command. If
+        # A rejection that has no log entry shows only that this node rejected the command. If
         # several nodes were asked, another may have applied it.
         may_be_applied_elsewhere = command.nodes_asked > 1 and not has_log_entry
         # An admin request is done once it is accepted, whereas a write must be committed.
@@ -383,7 +383,7 @@ class Commands:
         That write may be `command` itself. The nodes cache the results from this number on.
         """
         if command.session not in (0, self._session):
-            return command.sequence  # Its session has expired, and the next one counts anew.
+            return command.sequence  # Its session has expired, and a new one restarts the count.
 
         # A command that has no sequence number yet would get the next one.
         own_sequence = command.sequence if command.sequence else self._sequence + 1

@@ -28,7 +28,7 @@ STATE = 102
 REPORTS = 103
 # The simulation sends a STATE at this interval.
 EVERY_MS = 200
-# The client's clock stands still while a STATE is overdue. After this long without one, the clock
+# The client's clock is paused while a STATE is overdue. After this long without one, the clock
 # continues in real time.
 HOLDS_MS = 2500
 
@@ -153,7 +153,7 @@ class SimulationState(NamedTuple):
 
 
 class SimulationClock:
-    """A clock that follows simulated time, so that no timeout fires while the nodes stand still.
+    """A clock that follows simulated time, so that no timeout fires while the nodes are paused.
 
     Args:
         host_clock: Returns the host's time in ms. With real boards, it is used unchanged.

@@ -102,7 +102,7 @@ class AppStatus:
     missing: frozenset[int]
     # The node's free flash if an app did not fit, and 0 otherwise.
     free_kb: int
-    since_s: int  # how long the app's present run has lasted; 0 between two runs
+    since_s: int  # how long the app's current run has lasted; 0 between two runs
     # The file name of the running app. Empty if no app runs.
     name: str
     # The error of the running app, or empty if it has none.

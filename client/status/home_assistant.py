@@ -113,7 +113,7 @@ def _diagnose(kind: int, number: int, label: str, cluster: ClusterConfig) -> tup
         )
     if kind == CONNECTING:
         return "there is no active gateway yet", "wait a moment"
-    return f"{label} cannot be the gateway", f"{command_line('logs')} says why: report it"
+    return f"{label} cannot be the gateway", f"run {command_line('logs')}, and report the cause"
 
 
 def _correct_and_push() -> str:
@@ -147,7 +147,10 @@ def _diagnose_rejection(code: int, broker: str, user: str) -> tuple[str, str]:
         return f"{broker} is a broker without MQTT 5", "update it: Mosquitto 1.6 has it"
     if code in _BAD_CREDENTIALS:
         return f"the broker rejects the user '{user}' or the password", _correct_and_push()
-    return f"the broker rejects the nodes, with MQTT code {code}", "the log of the broker says why"
+    return (
+        f"the broker rejects the nodes, with MQTT code {code}",
+        "see the broker's log for the cause",
+    )
 
 
 def format_active(details: GatewayStatus, name: str | None = None) -> str:

@@ -1,4 +1,4 @@
-"""A question to a node, which knows the type of its answer. protocol/queries.py lists them."""
+"""A query to a node, with the type of its response. protocol/queries.py lists the queries."""
 
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -38,7 +38,7 @@ class UsbReport(NamedTuple):
         udp_port: Where its collector listens, or 0 if that is not known yet.
         node: The id of the node that lends its radio, or 0 if none does.
         serial_port: The port of that node.
-        has_leader: Whether that node names a leader.
+        has_leader: Whether that node has a leader.
         problem: Without a node, what was found on USB and what to do.
         crashes: The last crash of each board that has printed one.
     """

@@ -82,7 +82,8 @@ LIMITS = [
         "Erases of the journal's sectors",
         SECTORS * records.ENDURANCE,
         Use("writes: see [flash wear](../reference/app-environment.md#flash-wear)"),
-        "Bad sectors are skipped. With too few left, the node stops, and says to replace the board",
+        "Bad sectors are skipped. With too few left, the node stops, and reports that the board"
+        " must be replaced",
         "test_node_whose_flash_is_worn_out_says_so_and_keeps_its_journal",
     ),
     Limit(
@@ -146,7 +147,7 @@ LIMITS = [
         Settings().uncommitted_max,
         Use("writes and elections without a commit"),
         "The follower takes no more until some are committed. If [elections alone]"
-        "(protocol.md#elections) have added so many, writes stop, and `raftnow status` names the"
+        "(protocol.md#elections) have added so many, writes stop, and `raftnow status` suggests the"
         " remedy",
         "test_full_follower_accepts_entries_again_after_a_commit",
     ),
@@ -189,7 +190,7 @@ LIMITS = [
         "Epochs of a node, at least",
         EPOCH_LIMIT // 2 - restore._SPARE_EPOCHS,
         _BOOTS,
-        "The node stops at boot, and says to erase the board and flash it again",
+        "The node stops at boot, with the advice to erase the board and flash it again",
         "test_node_that_has_used_up_its_epochs_stops_until_it_is_erased",
     ),
     Limit(
@@ -224,7 +225,7 @@ LIMITS = [
         "Verified peers",
         peers._CAPACITY,
         Use("clients, and new incarnations"),
-        "The one that has been silent longest must repeat its handshake",
+        "The least recently seen peer must repeat its handshake",
         "test_many_clients_evict_no_active_peer_and_no_evicted_hello_counts_twice",
     ),
     Limit(
@@ -246,7 +247,7 @@ LIMITS = [
         "A counter in the store",
         _U32 // 2,
         _WRITES,
-        "`add` is rejected, and says why",
+        "`add` is rejected, with the reason",
         "test_add_counts_from_0_and_never_leaves_32_bits",
     ),
     Limit(
@@ -329,7 +330,7 @@ LIMITS = [
         "Revisions of the settings",
         COUNTER_LIMIT,
         Use("a push a minute", 1 / 60),
-        "The host refuses the push",
+        "The host rejects the push",
     ),
     Limit(
         "Count of starts in the crash log",

@@ -218,12 +218,12 @@ def internals_tables() -> dict[str, str]:
 
     def heap_row(case: str, text: str) -> tuple:
         """Return the heap table's row for the measurement `case`, which `text` describes."""
-        figures = results[case]
-        held = "its whole budget" if figures["app_bytes"] else "only its code and data"
-        heap = f"{figures['heap_bytes'] / 1000:.0f} KB"
-        block = f"{figures['largest_block_bytes'] / 1024:.1f} KB"
-        allocation = f"{figures['largest_allocation_bytes']} bytes"
-        return f"`{case}`", text, heap, held, f"{figures['spare_kb']} KB", block, allocation
+        measured = results[case]
+        held = "its whole budget" if measured["app_bytes"] else "only its code and data"
+        heap = f"{measured['heap_bytes'] / 1000:.0f} KB"
+        block = f"{measured['largest_block_bytes'] / 1024:.1f} KB"
+        allocation = f"{measured['largest_allocation_bytes']} bytes"
+        return f"`{case}`", text, heap, held, f"{measured['spare_kb']} KB", block, allocation
 
     heap_rows = [
         heap_row("ordinary", "one of three nodes, with few keys and one task"),
@@ -269,7 +269,7 @@ def home_assistant_parts() -> dict[str, str]:
     size_list = ", ".join(f"`{name}` ({size} bytes)" for name, size in sizes.items())
     costs = (
         "An app has [less heap](../reference/app-environment.md#size) beside the gateway.\n"
-        f"Those figures assume five entries under `entities`: {size_list}.\n"
+        f"Those numbers assume five entries under `entities`: {size_list}.\n"
         "Each further entry takes a similar amount of heap from the app.\n"
     )
 

@@ -1,4 +1,4 @@
-"""Each list of our top-level folders is complete. A tool would skip a missing one in silence."""
+"""Each list of our top-level folders is complete. A tool would silently skip a missing one."""
 
 import json
 import re

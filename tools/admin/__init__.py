@@ -3,7 +3,7 @@
 The single requests that they are made of are in client/operations/.
 
 status/             reports cluster health, with advice
-fault_tolerance.py  finds how many voters may fail, for status/
+fault_tolerance.py  computes the fault tolerance, for status/
 health_probe.py     asks each node to prove that it works
 radio.py            reports link quality between the nodes
 backup.py           backs up and restores the store

@@ -93,7 +93,7 @@ def take_from(link: Link, cluster: ClusterConfig, node: int) -> Backup | None:
 def newest(copies: Collection[Backup]) -> Backup:
     """Return the copy that has applied the most. Raises UserError if there is none."""
     if not copies:
-        raise UserError("no node that answers has an intact copy of the store: switch on others")
+        raise UserError("no reachable node has an intact copy of the store: switch on more nodes")
     return max(copies, key=lambda copy: copy.applied_index)
 
 
@@ -202,8 +202,8 @@ def plan(link: Link, cluster: ClusterConfig, wanted: Values) -> list[Change]:
         LinkError: The cluster is unreachable or has no leader.
         UserError: The store could not be read, or the cluster would reject a change.
     """
-    present = read_store(link)
-    ephemeral_keys = wanted.keys() & ephemeral_owners(present).keys()
+    current = read_store(link)
+    ephemeral_keys = wanted.keys() & ephemeral_owners(current).keys()
     if ephemeral_keys:
         key = min(ephemeral_keys)
         raise UserError(
@@ -214,7 +214,7 @@ def plan(link: Link, cluster: ClusterConfig, wanted: Values) -> list[Change]:
     # All nodes have the same limits on the store, so the config of node 1 will do.
     copy = cluster.firmware_config(1).new_state_machine()
     try:
-        copy.restore([present.snapshot()])
+        copy.restore([current.snapshot()])
     except ValueError:
         raise UserError(
             f"the store is larger than bytes_max in {cluster.path} allows: use the cluster's own"
@@ -238,8 +238,8 @@ def try_restore(store: KeyValueStore, wanted: Values) -> list[Change]:
     return todo
 
 
-def changes(present: Values, wanted: Values) -> list[Change]:
-    """Compute the commands that turn the store `present` into `wanted`.
+def changes(current: Values, wanted: Values) -> list[Change]:
+    """Compute the commands that turn the store `current` into `wanted`.
 
     Returns:
         The changes. Those that free space come first, to make room for those that need more.
@@ -249,13 +249,13 @@ def changes(present: Values, wanted: Values) -> list[Change]:
     """
     deletions = [
         Change(change_text(key, value, None), delete_command(key))
-        for key, value in present.items()
+        for key, value in current.items()
         if key not in wanted
     ]
 
     writes = []  # Each is (growth of the store in bytes, change).
     for key, value in wanted.items():
-        before = present.get(key)
+        before = current.get(key)
         # Compare the encodings, because Python treats 1, 1.0 and True as equal.
         if encode_value(before) != encode_value(value):
             command = set_command(key, value)

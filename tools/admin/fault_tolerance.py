@@ -1,4 +1,4 @@
-"""How many voters may fail, given which of them are in each other's range.
+"""How many failures a cluster tolerates, given which voters are in each other's range.
 
 The remaining voters count as enough only if one of them reaches a majority directly. An election
 that needs relay nodes can take minutes (docs/how-to/extend-the-range.md).
@@ -19,7 +19,7 @@ _Counts = dict[int, dict[int, int]]  # {receiver: {sender: frames received direc
 
 
 def pairs_out_of_range(link: Link, voters: list[int]) -> list[Pair]:
-    """Return the pairs of `voters` that do not both say that they hear each other directly."""
+    """Return the pairs of `voters` without a direct link that both ends report."""
     unconfirmed = list(combinations(sorted(voters), 2))
     before = _frames_received(link, voters)
     for _ in range(_ROUNDS):

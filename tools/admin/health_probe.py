@@ -1,7 +1,7 @@
-"""One row for each node, which is in doubt until that node's own answers prove that it works.
+"""The health probe: a node counts as working only after it has answered the probe's queries.
 
-An answer to a linearizable read proves that the node reaches a leader, that a majority confirms
-that leader, and that the node has applied all that the leader has sent. Nothing is written.
+A completed linearizable read shows that the node can reach a leader, that a majority confirms
+that leader, and that the node has applied all that the leader has sent. The probe writes nothing.
 """
 
 from collections.abc import Collection, Iterable, Mapping
@@ -37,20 +37,20 @@ class ProbeFailure(StrEnum):
         logs = command_line("logs")
         message, hint = {
             ProbeFailure.NO_RESPONSE: (
-                "has not answered every question, so it is not fully checked",
-                "try again; if that persists, watch through a board nearer to it",
+                "did not answer every query, so it was not fully checked",
+                "try again; if that persists, connect through a board closer to it",
             ),
             ProbeFailure.NO_QUORUM: (
-                "follows no leader, or does not get all its entries",
+                "follows no leader, or does not receive all of the leader's entries",
                 "move it closer, or restart it",
             ),
             ProbeFailure.RESTARTED: (
-                "has restarted during this check, or its app has",
+                "or its app restarted during this check",
                 f"if that persists, see {logs}, and check its power supply",
             ),
             ProbeFailure.APP_NOT_RUNNING: (
-                f"does not run its app for {RUN_S} s in a row",
-                f"{logs} shows whether it keeps ending, and why",
+                f"has not run its app for {RUN_S} s without a restart",
+                f"run {logs} to see whether the app keeps exiting, and why",
             ),
         }[self]
         return Problem(message=f"{label} {message}", hint=hint)
@@ -58,21 +58,21 @@ class ProbeFailure(StrEnum):
 
 @dataclass
 class ProbeResult:
-    """What one node has said about itself."""
+    """One node's responses to the probe."""
 
-    is_optional: bool = False  # Its doubt is no failure, but an error in `app` is.
-    app: AppStatus | None = None  # Its last answer stays if it falls silent.
-    quorum_read: ReadRequest[AppStatus] | None = None  # its answer to the last linearizable read
+    is_optional: bool = False  # A failed probe is tolerated, but an error in `app` still counts.
+    app: AppStatus | None = None  # the last response, kept if the node becomes unreachable
+    quorum_read: ReadRequest[AppStatus] | None = None  # the last linearizable read
     is_answering: bool = False
     has_restarted: bool = False
-    has_missed_question: bool = False
+    has_missed_query: bool = False
 
     @property
     def failure(self) -> ProbeFailure | None:
-        """Why the node has not passed, if so. The caller must check the errors in `app` too."""
+        """Why the node has failed the probe, or None. The caller must also check `app.error`."""
         if self.has_restarted:
             return ProbeFailure.RESTARTED
-        if self.app is None or self.has_missed_question or not self.is_answering:
+        if self.app is None or self.has_missed_query or not self.is_answering:
             return ProbeFailure.NO_RESPONSE
         if self.quorum_read is None:
             return ProbeFailure.NO_QUORUM
@@ -82,25 +82,26 @@ class ProbeResult:
     def take(
         self, answer: ReadRequest[AppStatus] | None, quorum_read: ReadRequest[AppStatus] | None
     ) -> None:
-        """Record its `answer` to a stale read, and then its `quorum_read`. Each may be missing."""
+        """Record the `answer` to a stale read, and the later `quorum_read`. Each may be None."""
         self.is_answering = answer is not None
         self.quorum_read = quorum_read
         newest = quorum_read or answer
         if newest is None or newest.values is None:
             return
         app = newest.values
-        # An error explains a restart by itself.
+        # If the app reports an error, that error already explains the restart.
         if self.app and app.label == self.app.label and not app.error:
             self.has_restarted |= app.since_s < self.app.since_s
         self.app = app
 
 
 class HealthProbe:
-    """The `results` of `nodes`, by id. Nothing waits for an `optional` node.
+    """Probes `nodes`, and keeps their `results` by id. It does not wait for an `optional` node.
 
     Attributes:
-        slow_link: The id of the node on the USB cable, if it has missed a stale read while it named
-            a leader. That read needs no radio, so missing answers then say nothing of the cluster.
+        slow_link: The id of the node on the USB cable, if it reported a leader but did not answer a
+            stale read. That read needs no radio, so missing responses are then not evidence about
+            the cluster.
     """
 
     def __init__(self, link: Link, nodes: Iterable[int], optional: Collection[int]) -> None:
@@ -109,12 +110,12 @@ class HealthProbe:
         self.results = {node: ProbeResult(node in optional) for node in sorted(nodes)}
 
     def call(self, nodes: Iterable[int]) -> None:
-        """Ask `nodes` for a new proof, until each has given it or has had its time."""
+        """Probe `nodes` repeatedly, until each has passed or timed out."""
         began_s = self._link.monotonic_s()
         pending = list(nodes)
         while pending:
             waited_s = self._link.monotonic_s() - began_s
-            # A node without a leader answers only the first question, which shows its error.
+            # A node without a leader answers only the stale read, which returns its app error.
             answers = self._read(pending, queries.APP_STATUS, STALE)
             quorum_reads = self._read(answers, queries.APP_STATUS, LINEARIZABLE)
             for node in pending:
@@ -125,7 +126,7 @@ class HealthProbe:
             self._link.wait(_PAUSE_S)
 
     def ask(self, query: Query[Answer], level: int = STALE) -> dict[int, Answer | None]:
-        """Ask the nodes that have answered a read of this `level`. A missing answer is a doubt."""
+        """Query the nodes that have answered a read of this `level`. A timeout fails the probe."""
         nodes = [
             node
             for node, result in self.results.items()
@@ -136,7 +137,7 @@ class HealthProbe:
         answers = self._read(nodes, query, level)
         answers |= self._read([node for node in nodes if node not in answers], query, level)
         for node in nodes:
-            self.results[node].has_missed_question |= node not in answers
+            self.results[node].has_missed_query |= node not in answers
         return {node: reading.values for node, reading in answers.items()}
 
     def quorum_reads(self) -> dict[int, ReadRequest[AppStatus]]:
@@ -145,14 +146,14 @@ class HealthProbe:
         }
 
     def leader(self) -> int | None:
-        """Return the newest leader that a proof names."""
+        """Return the leader of the highest term that any linearizable read has reported."""
         claims = [each.leadership for each in self.quorum_reads().values() if all(each.leadership)]
         _, leader = max(claims, default=(0, None))
         return leader
 
     def _may_recover(self, node: int, waited_s: float) -> bool:
         result = self.results[node]
-        is_hopeless = result.quorum_read and (result.has_restarted or result.has_missed_question)
+        is_hopeless = result.quorum_read and (result.has_restarted or result.has_missed_query)
         if result.is_optional or is_hopeless or not self._is_awaited(node):
             return False
         return waited_s < _RECOVERY_S + (
@@ -178,7 +179,7 @@ class HealthProbe:
         return {reading.node: reading for reading in readings if reading.state == DONE}
 
     def _is_awaited(self, node: int) -> bool:
-        """Return False if `node` was never heard, or has fallen asleep. That only saves time."""
+        """Return False if `node` was never seen, or is asleep. Skipping it only saves time."""
         known = self._link.client.nodes.get(node)
         if known and self.results[node].is_optional:
             return self._link.now_ms() - known.last_seen_ms < REACHABLE_MS
@@ -192,6 +193,6 @@ def may_be_offline(link: Link, members: Mapping[int, int]) -> list[int]:
 
 
 def unchecked_text(count: int) -> str:
-    """Say that `count` nodes with `may_be_offline` have given no proof."""
+    """Report that `count` nodes with `may_be_offline` have not passed the probe."""
     nodes, verb = ("node", "was") if count == 1 else ("nodes", "were")
-    return f"{count} {nodes} that may be silent {verb} not checked"
+    return f"{count} {nodes} that may be offline {verb} not checked"

@@ -54,7 +54,7 @@ class Measurement(NamedTuple):
     """The result of `measure_links`."""
 
     links: list[Quality]
-    unreachable: list[int]  # the nodes that do not answer this host
+    unreachable: list[int]  # the nodes that do not respond to this host
     distant: list[int]  # those of them whose frames still reach other nodes
 
 
@@ -92,11 +92,11 @@ def listen(cluster: ClusterConfig, seconds: float = LISTEN_S) -> Report:
     with Link.to(cluster, on_frame) as link:
         members = current_members(link)
         nodes = list(members)
-        excused = may_be_offline(link, members)
+        offline_allowed = may_be_offline(link, members)
         used_us = 0  # Discard the airtime that `on_frame` has added up so far.
         since_ms = link.now_ms()
         links, unreachable, distant = measure_links(link, nodes, seconds)
-        missing = [node for node in unreachable if node not in excused]
+        missing = [node for node in unreachable if node not in offline_allowed]
         airtime = used_us / 1000 / (link.now_ms() - since_ms)
         channel = link.client.subscription.channel
         names = sorted((node, name) for node, name in link.client.names.items() if name)
@@ -119,13 +119,13 @@ def listen(cluster: ClusterConfig, seconds: float = LISTEN_S) -> Report:
 
 
 def _isolation_advice(links: list[Quality], answering: set[int], names: Names) -> Iterator[str]:
-    """Yield a line for each node that hears no other, or that no other hears."""
+    """Yield a line for each node that has no incoming link, or no outgoing link."""
     if len(answering) < 2:
         return
     senders = {sender for sender, *_ in links}
     receivers = {receiver for _, receiver, *_ in links}
     for node in sorted(answering - (senders & receivers)):
-        yield f"{_labeller(names)(node)} has no link with the nodes that answer: move it closer"
+        yield f"{_labeller(names)(node)} has no link with the reachable nodes: move it closer"
 
 
 def measure_links(link: Link, nodes: list[int], seconds: float) -> Measurement:
@@ -136,11 +136,11 @@ def measure_links(link: Link, nodes: list[int], seconds: float) -> Measurement:
     tables_after = {node: _read_neighbours(link, node) for node in nodes}
 
     # A follower misses a frame whenever it looks for a collector on another channel.
-    excused = math.ceil(1000 * seconds / SCAN_MS)
+    expected_misses = math.ceil(1000 * seconds / SCAN_MS)
     links: list[Quality] = []
     for receiver in nodes:
         tables = tables_before[receiver], tables_after[receiver]
-        links += _link_qualities(receiver, *tables, nodes, excused)
+        links += _link_qualities(receiver, *tables, nodes, expected_misses)
     unreachable = [node for node in nodes if tables_after[node] is None]
     heard = {each.sender for each in links if each.loss is not None}
     # A node is distant if it has answered neither of the host's two requests, although other nodes
@@ -150,7 +150,7 @@ def measure_links(link: Link, nodes: list[int], seconds: float) -> Measurement:
 
 
 def _keep_counting(link: Link, nodes: list[int], seconds: float) -> None:
-    """Wait for `seconds`. A node stops counting frames unless it is asked, so ask in between."""
+    """Wait for `seconds`. Keep querying the nodes, or they stop counting frames."""
     rounds = math.ceil(seconds / (neighbours.LISTEN_MS / 1000 / 2))
     for number in range(rounds):
         for node in nodes if number else ():
@@ -173,11 +173,11 @@ def _link_qualities(
     before: Neighbours | None,
     after: Neighbours | None,
     nodes: list[int],
-    excused: int,
+    expected_misses: int,
 ) -> Iterator[Quality]:
     """Yield the quality of each link to `receiver`, from two readings of its neighbour table.
 
-    Up to `excused` missed frames of each sender do not count as lost.
+    Up to `expected_misses` missed frames of each sender do not count as lost.
     """
     for sender, (rssi, received, missed) in (after or {}).items():
         # `received` is 0 if only relayed copies of the sender's frames have arrived.
@@ -196,7 +196,7 @@ def _link_qualities(
             continue  # The direct link has been lost since an earlier measurement.
 
         sent = received + missed
-        loss = round(max(0, missed - excused) / sent, 3) if sent >= FRAMES_MIN else None
+        loss = round(max(0, missed - expected_misses) / sent, 3) if sent >= FRAMES_MIN else None
         yield Quality(sender, receiver, rssi, loss)
 
 
@@ -224,10 +224,10 @@ def advice(
         if node in distant:
             yield (
                 f"{label(node)} reaches the others, but is out of this host's range:"
-                " watch through a board nearer to it"
+                " connect through a board closer to it"
             )
         else:
-            yield f"{label(node)} does not answer: switch it on, or move it closer"
+            yield f"{label(node)} is unreachable: switch it on, or move it closer"
 
     lossy = [each for each in links if each.loss and each.loss > LOSS_HIGH]
     lossy_but_strong = [each for each in lossy if each.rssi > LOUD_DBM]
@@ -248,8 +248,11 @@ def _interference_advice(channel: int | None) -> str:
     # Nearby channels overlap, so suggest only channels that are more than three away.
     clear = [other for other in SEPARATE_CHANNELS if channel is None or abs(other - channel) > 3]
     choice = " or ".join(map(str, clear))
-    present = "-" if channel is None else channel
-    return f"strong frames are lost to interference on channel {present}: move to channel {choice}"
+    current = "-" if channel is None else channel
+    return (
+        "frames are lost despite a strong signal, which indicates interference on channel"
+        f" {current}: move to channel {choice}"
+    )
 
 
 def to_json(report: Report) -> str:
@@ -277,11 +280,11 @@ def lines(report: Report) -> Iterator[str]:
     yield ""
 
     for far, via in report["relays"]:
-        yield f"{label(far)} has no good link to the leader, and is served via {label(via)}"
-    yield from _verdict(report)
+        yield f"{label(far)} has no good link to the leader, and is relayed through {label(via)}"
+    yield from _conclusion(report)
 
 
-def _verdict(report: Report) -> Iterator[str]:
+def _conclusion(report: Report) -> Iterator[str]:
     """Yield the last lines of the report. A link is good only if its loss was measured."""
     possible = math.perm(len(report["nodes"]), 2)
     measured = len([each for each in report["links"] if each.loss is not None])

@@ -52,7 +52,7 @@ def remove_node(path: str | PathLike[str], node: str, confirm: Callable[[str], N
             )
 
     # A new board may be waiting for this id. Its frames carry the id, so the node does not look
-    # silent even if the old board is off. The new board also needs the node's section in the
+    # unreachable even if the old board is off. The new board also needs the node's section in the
     # cluster file, so that section stays.
     has_successor = bool(waiting)
     if has_successor:
@@ -73,7 +73,7 @@ def remove_node(path: str | PathLike[str], node: str, confirm: Callable[[str], N
 
     with editing(path) as latest:
         latest.boards = [board for board in latest.boards if board.id != node_id]
-    return f"{label} is removed. If its board was stolen: {command_line('cluster rebuild')}"
+    return f"{label} is removed. If its board was stolen, run {command_line('cluster rebuild')}"
 
 
 def remove_member(link: Link, node_id: int, may_rejoin: bool = False) -> None:

@@ -77,7 +77,7 @@ def take(link: Link, cluster: ClusterConfig, say: Callable[[str], object]) -> Sa
         return None
     if saved.offset_s is not None:
         return saved
-    # A silent node may run with another secret, and be the only one that knows the time.
+    # An unreachable node may run with another secret, and be the only one that knows the time.
     if cluster.node_ids - link.client.nodes.keys() - set(cluster.non_voters):
         say(f"not every node answers, so {not_kept()}")
     return None

@@ -105,12 +105,12 @@ def problems(cluster: ClusterConfig, reports: dict[int, SettingsStatus]) -> list
     findings = []
     if need_push:
         what = f"the settings of {labels(cluster, need_push)} differ from the cluster file"
-        advice = f"{command_line('config push')} shows the differences, and applies them"
+        advice = f"run {command_line('config push')} to see and apply the differences"
         # A negative `trial` means that pushed settings have failed on the node.
         if failed := [node for node in reports if reports[node].trial < 0]:
             what += ", and a push has failed on " + labels(cluster, failed)
             advice = (
-                f"{command_line('logs')} says why; correct the file, then run"
+                f"see {command_line('logs')} for the reason; correct the file, then run"
                 f" {command_line('config push')}"
             )
         elif any(reports[node].running != reports[node].desired for node in need_push):
@@ -212,7 +212,7 @@ def warnings(cluster: ClusterConfig, push_plan: Plan) -> Iterator[str]:
     up_during_restart = len(answering_voters) - 1
     majority = len(voters) // 2 + 1
     if up_during_restart < majority:
-        yield "the cluster cannot spare a voter, so writes pause and locks are lost in each restart"
+        yield "the cluster needs all its voters, so writes pause and locks are lost in each restart"
 
     eligible = _eligible_voters(cluster, push_plan.members)
     # It takes three voters to survive a failure. Warn only if this push reduces their number.
@@ -293,7 +293,7 @@ def _is_committed(link: Link, number: int, push_plan: Plan) -> bool:
     """Poll the nodes a few times, and return True once the switch to new settings is committed.
 
     `number` identifies these settings. It appears in a node's `desired` or `trial` only after the
-    commit, so a single node's report is proof enough.
+    commit, so a single node's report is sufficient.
     """
     for _ in range(TRIES):
         # Ask only the nodes that answered before the push: the keys of `push_plan.reports`.
@@ -333,7 +333,7 @@ def _follow_rollout(
         reports |= answers
         if leader_report := _leaders_report(link):
             if leader_report.desired != desired:
-                on_progress("the cluster gives up these settings")
+                on_progress("the cluster abandons these settings")
             if leader_report.turn not in (NOBODY, turn):
                 # It is now another node's turn to restart. Let that restart be announced even if
                 # the node has restarted before, as happens in a rollback.

@@ -1,4 +1,4 @@
-"""Says how two sets of settings differ, and names the nodes that have them."""
+"""Describes how two sets of settings differ, and lists the nodes that have them."""
 
 import json
 from collections.abc import Iterable, Iterator, Mapping

@@ -1,6 +1,6 @@
 """The heap that an app may hold on each chip model. Tools, messages and docs all use this table.
 
-`make ram` checks the figures of the plain ESP32, on a board that has been on for years. On another
+`make ram` checks the limits for the plain ESP32, on a board that has been on for years. On another
 chip, an app's limit differs by as much as the chip's heap differs from an ESP32's. The sizes of
 these other heaps are estimates from the memory map of each official image.
 """

@@ -114,7 +114,7 @@ def _walk(folder: Path, named_paths: Collection[str]) -> Iterator[str]:
     for root, folders, names in os.walk(folder, followlinks=True):
         prefix = "".join(name + "/" for name in Path(root).relative_to(folder).parts)
         if "pyvenv.cfg" in names:
-            # A virtual environment is no part of the app. Keep `os.walk` out of its subfolders.
+            # A virtual environment is not part of the app. Keep `os.walk` out of its subfolders.
             folders.clear()
             continue
 

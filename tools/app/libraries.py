@@ -183,7 +183,7 @@ def _advice(error: Exception) -> str:
 
 @contextlib.contextmanager
 def _socket_timeout() -> Iterator[None]:
-    """Keep `mip`, which has no timeout, from waiting for a silent server forever."""
+    """Keep `mip`, which has no timeout, from waiting forever for an unresponsive server."""
     previous = socket.getdefaulttimeout()
     socket.setdefaulttimeout(TIMEOUT_S)
     try:

@@ -37,7 +37,7 @@ def load(path: Path, is_source: bool = False) -> PackedApp:
         is_source: Bundle source code, for simulated nodes. The app must still compile for boards.
 
     Raises:
-        UserError: The nodes could not run the app. The message names the file and line.
+        UserError: The nodes could not run the app. The message includes the file and line.
     """
     if not is_source:
         app_modules = modules.find(path)

@@ -19,7 +19,7 @@ from raftnow.tools.app import source, subset
 
 # Matches a condition that tests on which platform the code runs.
 TESTS_PLATFORM = re.compile("platform|implementation")
-# Also matches a condition that may do so. That excuses a missing feature, but no misspelt name.
+# Also matches a condition that may do so. It exempts a missing feature, but not a misspelt name.
 MAY_TEST_PLATFORM = re.compile(
     rf"(?i){TESTS_PLATFORM.pattern}"
     r"|TYPE_CHECKING|__name__|(has|get)attr|(?<![a-z])version|uname|python"
@@ -60,7 +60,7 @@ def check(
         unused: (file, line) of the code that nothing calls.
 
     Raises:
-        UserError: A board would certainly fail. The message names the file and line.
+        UserError: A board would certainly fail. The message includes the file and line.
     """
     trees = {file: source.parse_file(file) for file in files}
     assigned, defined = _own_names(trees.values())

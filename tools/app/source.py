@@ -65,7 +65,7 @@ def compile_file(path: Path, name: str) -> bytes:
     """Compile the module in `path` to .mpy. Tracebacks show it as `name`.
 
     Raises:
-        UserError: The file is unreadable or has an error. The message names the line.
+        UserError: The file is unreadable or has an error. The message includes the line.
         NativeCodeError: The module has native code.
     """
     try:

@@ -76,7 +76,7 @@ _KEYWORDS = {
     "str": (),
     "zip": (),
 }
-# The values of the argument `errors` with which CPython goes on after a bad byte or character.
+# The values of the argument `errors` with which CPython continues after a bad byte or character.
 _LENIENT = ("ignore", "replace", "backslashreplace", "surrogateescape", "xmlcharrefreplace")
 _FOR_HINTS = "import it under `if TYPE_CHECKING:`, after `TYPE_CHECKING = False`"
 # Boards lack these modules and names. Each value says what to write instead.

@@ -49,8 +49,8 @@ def names(file: Path, set_elsewhere: Collection[str]) -> Iterator[tuple[int, str
             # Each of these messages quotes the name first.
             name = (message.message % message.message_args).split("'")[1]
             may_exist = may_have_any_name or name in set_elsewhere
-            is_excused = any(_excuses(node, name, message.lineno) for node in ast.walk(tree))
-            yield message.lineno, text.format(name), not (may_exist or is_excused)
+            is_exempt = any(_exempts(node, name, message.lineno) for node in ast.walk(tree))
+            yield message.lineno, text.format(name), not (may_exist or is_exempt)
 
 
 def _adapt(tree: ast.Module) -> set[str]:
@@ -77,7 +77,7 @@ def _adapt(tree: ast.Module) -> set[str]:
     return known
 
 
-def _excuses(node: ast.AST, name: str, line: int) -> bool:
+def _exempts(node: ast.AST, name: str, line: int) -> bool:
     """Return True if `node` contains `line`, and makes it uncertain that `name` fails there."""
     if not _spans(node, line):
         return False

@@ -27,7 +27,7 @@ class Loop(asyncio.BaseEventLoop):
         self.time = now_s
         self._selector = self
         self._is_idle = False
-        self.set_debug(False)  # It would refuse the calls that the world makes while an app pauses.
+        self.set_debug(False)  # Debug mode rejects the world's calls while an app is paused.
         self.unchecked: list[AppTask] = []  # the tasks whose end has not been checked
 
     def select(self, timeout: float | None) -> tuple[()]:

@@ -113,7 +113,7 @@ class FailureMonitor(Observer[AppNode]):
             elif isinstance(error, AppDisabled):
                 what = f"was disabled: {error}"
             elif isinstance(error, Reset):
-                what = f"had to be ended by force: {error}"
+                what = f"had to be forcibly restarted: {error}"
             self.record(f"the app on {self._simulation.node(node.id).name} {what}", error)
 
     def _is_from_the_test(self, error: BaseException) -> bool:

@@ -23,7 +23,7 @@ class ChipSettings(TypedDict, total=False):
 
 @final
 class OutputMessage(TypedDict):
-    """What a fake tells of an output: fields of a Part. A virtual board sends it as JSON."""
+    """A fake's report of an output: fields of a Part. A virtual board sends it as JSON."""
 
     pin: int
     level: NotRequired[float]

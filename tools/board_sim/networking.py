@@ -1,6 +1,6 @@
 """The network as an app on a simulated node sees it: a router, behind which no server answers.
 
-A connection is refused at once, or gets no response at all if a test has made its server silent.
+A connection is refused at once, or gets no response if a test has made its server unreachable.
 An app's own server gets no client. Waits follow the rules of firmware.board.waiting_socket.
 """
 
@@ -144,7 +144,7 @@ class Networking:
             self.block(int(seconds * 1_000_000))
 
     def is_silent(self, host: str) -> bool:
-        """Return True if the node can send to this name or address, but nothing comes back."""
+        """Return True if the node can send to this name or address, but gets no response."""
         if self.router is None:
             return False
         network = self.router.network
@@ -182,8 +182,8 @@ class Networking:
         """Imitate a DNS lookup of `host`. If the name server is unreachable, wait and raise."""
         if self.router is None or is_ip_address(host):
             return
-        # If a test has silenced only this server, its name still resolves. Any other silence is
-        # an outage, which also cuts off the name server.
+        # If a test has switched off only this server, its name still resolves. Otherwise, no
+        # response means an outage, in which the name server is unreachable too.
         network = self.router.network
         is_off_alone = network.has_internet and host.lower() in network.silent_servers
         if self.is_silent(host) and not is_off_alone:
@@ -193,7 +193,7 @@ class Networking:
     def connect(self, host: str, timeout_s: float | None, library_calls: int) -> NoReturn:
         """Fail to connect to `host`, and raise OSError. No server is simulated.
 
-        If the host is silent, the attempt times out. Any other host refuses the connection.
+        If the host does not respond, the attempt times out. Any other host refuses the connection.
         """
         self.look_up(host, library_calls)
         if not self.is_silent(host):
@@ -215,8 +215,8 @@ class Networking:
     ) -> list[tuple[int, int, int, str, _Address]]:
         """Implement `socket.getaddrinfo`, with `host` itself as the address.
 
-        An IP address is accepted, but a host name raises OSError. Only the name of a silent server
-        resolves, so that the app can go on to connect and time out.
+        An IP address is accepted, but a host name raises OSError. Only the name of an unresponsive
+        server resolves, so that the app can then try to connect, and time out.
         """
         host = _as_str(host) or "0.0.0.0"
         self.look_up(host, _SOCKET_CALLS)
@@ -246,7 +246,7 @@ class Networking:
         self.connect(urlsplit(url).hostname or "", timeout, _LIBRARY_CALLS)
 
     async def _open_connection(self, host: str, *others: object, **options: object) -> NoReturn:
-        """Implement `asyncio.open_connection`: wait while `host` is silent, then raise OSError."""
+        """Implement `asyncio.open_connection`: wait while `host` is unresponsive, then fail."""
         # On a board, `open_connection` itself is one more call on the stack.
         self.look_up(_as_str(host), _SOCKET_CALLS + 1)
         while self.is_silent(_as_str(host)):
@@ -388,7 +388,7 @@ class socket:
             OSError: The socket is TCP, or there is no Wi-Fi.
         """
         host = _as_str(address[0]) if address else ""
-        # `getaddrinfo` gives a silent server's name as its address.
+        # `getaddrinfo` returns an unresponsive server's name as its address.
         if host and not (self._network.is_silent(host) or is_ip_address(host)):
             raise ValueError("invalid arguments: sendto needs an address from getaddrinfo")
         if not (self._is_udp and self._network.is_connected()):

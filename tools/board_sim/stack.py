@@ -1,6 +1,6 @@
 """Estimates whether a waiting app leaves enough of an ESP32's stack for its node to run.
 
-The figures were measured on the official image in an emulated ESP32. At that time, 3,536 bytes of
+The sizes were measured on the official image in an emulated ESP32. At that time, 3,536 bytes of
 stack were in use when the app's `main` began. The firmware now reaches `main` with three calls
 fewer. MAIN_BYTES subtracts only two calls, to keep a margin.
 """

@@ -78,7 +78,7 @@ def _report(config: ClusterConfig, outcome: settings.Outcome) -> None:
     if outcome.failed:
         result = "only the others have them" if outcome.is_kept else "the nodes went back"
         failed = settings.labels(config, outcome.failed)
-        fail(f"the new settings failed on {failed}, so {result}: {command_line('logs')} says why")
+        fail(f"the new settings failed on {failed}, so {result}: see {command_line('logs')}")
     if not outcome.is_kept:
         fail("a node has failed with the new settings, or another push has replaced them")
     which = "the other" if outcome.late else "all"

@@ -26,7 +26,7 @@ group = typer.Typer()
 WAIT_S = 10
 # After the first node has answered, the command waits this long for the others.
 DISCOVER_S = 0.3
-# "heal" waits this long for the silent nodes, which may simply be off.
+# "heal" waits this long for unreachable nodes, which may simply be off.
 SILENT_S = 2
 
 
@@ -101,9 +101,9 @@ def _heal_silent_nodes(link: Link, injector: FaultInjector, nodes: set[int]) -> 
 
     A deafened node answers no poll, so the command may not discover it until it has been healed.
     """
-    silent = sorted(nodes - link.client.nodes.keys())
-    if silent:
-        commands = injector.do(Fault("heal", (tuple(silent),)), link.now_ms())
+    unreachable = sorted(nodes - link.client.nodes.keys())
+    if unreachable:
+        commands = injector.do(Fault("heal", (tuple(unreachable),)), link.now_ms())
         link.run(lambda: all(command.finished for command in commands), SILENT_S)
 
 

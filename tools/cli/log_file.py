@@ -1,6 +1,6 @@
 """raftnow.log, which a user attaches to a bug report. It is always written.
 
-The level of a record says when a command names the file:
+The level of a record decides when a command prints the file's path:
 
     INFO      never
     WARNING   if the command fails: a board or the link has misbehaved

@@ -46,7 +46,7 @@ class SimulatedCollector(Collector):
         """Bridge pending frames, and send the simulation state if it has changed or is due.
 
         Args:
-            now_s: The real time. Simulated time would not do, because it can stand still.
+            now_s: The real time. Simulated time would not do, because it can be paused.
         """
         live = self._live
         now_ms = int(live.world.now_ms)

@@ -13,7 +13,7 @@ BUTTON_S = 60  # A command that has asked the user to press a button waits this 
 
 
 class Refusal(BoardError):
-    """The whole run must not go on. The message gives the reason and the remedy."""
+    """The whole run must not continue. The message gives the reason and the remedy."""
 
 
 class Declined(BoardError):

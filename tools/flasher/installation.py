@@ -113,7 +113,7 @@ def compiled_app(path: Path) -> Files:
         {path on the board: data}. The whole app is one file, so that it is replaced atomically.
 
     Raises:
-        BoardError: The app is too large, or has an error. The message names the line.
+        BoardError: The app is too large, or has an error. The message includes the line.
     """
     return {APP: app_files.file_data(packing.load(path).bundle)}
 

@@ -16,6 +16,6 @@ Start with selftest.py, which has the steps in their order. From the top down:
     clients.py            concurrent clients, which record a history
     observer.py           restarts, elections and frames, as the host overhears them
     cables.py             the boards on USB: their resets, their output, and the link through them
-    results.py            verdicts and figures
+    results.py            checks and measurements
     raftnow_selftest.py   the app that the nodes run meanwhile
 """

@@ -52,12 +52,12 @@ def participants(link: Link, cluster: ClusterConfig) -> Participants:
     if link.transport.is_simulated:
         raise UserError("the self-test is for real boards: name their file with --cluster")
 
-    silent = set(members) - set(cluster.non_voters)
+    unreachable = set(members) - set(cluster.non_voters)
     statuses: dict[int, AppStatus] = {}
     for _ in range(_CALLS):
-        answers = read_app_statuses(link, sorted(silent))
+        answers = read_app_statuses(link, sorted(unreachable))
         statuses |= {node: status for node, status in answers.items() if status}
-        silent -= statuses.keys()
+        unreachable -= statuses.keys()
 
     # The test's resets would count against a trial, and could roll it back.
     if any(status.is_on_trial for status in statuses.values()):
@@ -90,8 +90,8 @@ def has_room(link: Link, cluster: ClusterConfig, nodes: Collection[int]) -> bool
     """Return True if the store can take all keys that the test has at one time."""
     # All nodes have the same limits on the store, so the config of node 1 will do.
     store = cluster.firmware_config(1).new_state_machine()
-    present = backup.read_store(link)
-    store.restore([present.snapshot()])
+    current = backup.read_store(link)
+    store.restore([current.snapshot()])
 
     values: backup.Values = dict.fromkeys((*clients.REGISTERS, clients.COUNTER), 1 << 20)
     values[raftnow_selftest.SCRATCH] = 1 << 20

@@ -7,7 +7,7 @@ from raftnow.firmware.store.kvstore import set_command
 from raftnow.tools.selftest.app_swap import PATIENCE_S, commit
 from raftnow.tools.selftest.harness import Harness
 from raftnow.tools.selftest.raftnow_selftest import SCRATCH
-from raftnow.tools.selftest.results import NO_ROOM, Check, not_tested, verdict
+from raftnow.tools.selftest.results import NO_ROOM, Check, not_tested, result_of
 
 GUARANTEE = "a repeated write is applied only once"
 _ADDS = 6
@@ -41,7 +41,7 @@ def check_duplicates(harness: Harness) -> Check:
         if highest > count:
             evidence = f"{count} increments of 1 have added up to {highest}"
     summary = f"{repeats} repeats, and {changes} changes of the leader"
-    return verdict(GUARANTEE, evidence, summary, "" if repeats else "no repeat was answered")
+    return result_of(GUARANTEE, evidence, summary, "" if repeats else "no repeat was answered")
 
 
 def _repeat(harness: Harness, add: Command, nodes: Sequence[int]) -> list[Command]:

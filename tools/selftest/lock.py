@@ -11,9 +11,9 @@ from raftnow.client.protocol.client import ReceivedFrame
 from raftnow.host_ui.model.history.timeline import Live
 from raftnow.tools.selftest.harness import Harness
 from raftnow.tools.selftest.raftnow_selftest import ENTERED, HANG_MS, SIGN_OF_LIFE
-from raftnow.tools.selftest.results import NO_ROOM, TOO_FEW_VOTERS, Check, not_tested, verdict
+from raftnow.tools.selftest.results import NO_ROOM, TOO_FEW_VOTERS, Check, not_tested, result_of
 
-GUARANTEE = "a hung lock holder is ended in time"
+GUARANTEE = "a hung lock holder is stopped in time"
 _ATTEMPTS = 3  # If the radio loses many frames, the holder may lose the lock before it hangs.
 _WATCH_S = 2 * HANG_MS / 1000
 
@@ -38,9 +38,9 @@ def check_lock(harness: Harness) -> Check:
         if spare_ms is None:
             continue
         if spare_ms >= 0:
-            return verdict(GUARANTEE, "", f"{spare_ms} ms before the next one entered")
+            return result_of(GUARANTEE, "", f"{spare_ms} ms before the next one entered")
         summary = f"it ran on for {-spare_ms} ms"
-        return verdict(
+        return result_of(
             GUARANTEE, f"node {successor} entered after node {holder}: {summary}", summary
         )
     return not_tested(GUARANTEE, "the nodes did not get the lock in turn")

@@ -1,6 +1,6 @@
 """The results of a test: as text for the terminal, and as a report in Markdown.
 
-The report is meant for a public issue. So it is made only of figures, node ids and our own words.
+The report is meant for a public issue. So it is made only of numbers, node ids and our own words.
 """
 
 import platform
@@ -13,7 +13,7 @@ import raftnow
 from raftnow.tools.selftest.results import FAILED, NOT_TESTED, PASSED, Check, Metric, ids
 from raftnow.tools.selftest.speed import Latencies
 
-_HEADINGS = Metric("figure", "measured", "model")
+_HEADINGS = Metric("metric", "measured", "model")
 _MARKS = {PASSED: "✓", FAILED: "✗", NOT_TESTED: "-"}
 _VIRTUAL = " of virtual boards\n\nIt says nothing about real boards, so please do not send it."
 _BINS = 16
@@ -27,16 +27,16 @@ class Results:
 
     Attributes:
         setup: Sentences on the cluster and the run.
-        checks: The verdict on each guarantee.
+        checks: The result for each guarantee.
         absent: The members that have taken no part.
-        rows: The main figures.
+        rows: The main measurements.
         remarks: Sentences on what was left out, and advice.
         details: {heading: rows} of further tables for the report.
         interruption: What has ended the test early or kept it from cleaning up, if anything.
         cause: Why the test has ended early, in our own words. Otherwise "".
         crashes: Sentences on the crashes that the boards have printed.
         is_virtual: Whether the boards were those of `make boards`.
-        unexamined: Those of Raft's rules that the frames have not put to the test.
+        unexamined: The Raft safety invariants that the frames have not exercised.
         latencies: The measured latencies and those of the model, once there are any.
     """
 
@@ -58,10 +58,10 @@ class Results:
         return [check for check in self.checks if check.result == FAILED]
 
     @property
-    def verdict(self) -> str:
+    def conclusion(self) -> str:
         sentences = [*self.crashes, self._summary()]
         if self.unexamined and not (self.failures or self.cause):
-            sentences.append(f"Not examined of Raft's rules: {', '.join(self.unexamined)}.")
+            sentences.append(f"Raft safety invariants not examined: {', '.join(self.unexamined)}.")
         if self.absent:
             sentences.append(f"The test has left out {ids(self.absent)}.")
         return " ".join(sentences)
@@ -92,7 +92,7 @@ def lines(results: Results) -> Iterator[str]:
         yield from ("", *_columns([_HEADINGS, *results.rows]))
     if results.remarks:
         yield from ("", *(f"! {remark}" for remark in results.remarks))
-    yield from ("", results.verdict)
+    yield from ("", results.conclusion)
 
 
 def markdown(results: Results) -> str:
@@ -100,11 +100,12 @@ def markdown(results: Results) -> str:
     system = f"{platform.system()} {platform.machine()}, Python {platform.python_version()}"
     parts = [
         "# raftnow self-test" + (_VIRTUAL if results.is_virtual else ""),
-        f"**{results.verdict}**",
+        f"**{results.conclusion}**",
         _table(("check", "seen"), [_cells(check) for check in results.checks]),
         _table(_HEADINGS, results.rows),
-        "The model is a simulation of as many plain ESP32s, at the first board's clock speeds and"
-        " without frame loss. A figure that differs from it is no failure.",
+        "The model is a simulation of the same number of plain ESP32s, at the first board's clock"
+        " speeds and without frame loss. A measurement that differs from the model does not fail"
+        " the test.",
         _bullets([*results.remarks, f"raftnow {raftnow.__version__} on {system}", *results.setup]),
     ]
     if results.latencies and any(results.latencies[0]):

@@ -1,4 +1,4 @@
-"""The results of single steps: verdicts on guarantees, and figures."""
+"""The results of single steps: checks of guarantees, and measurements."""
 
 from collections.abc import Iterable
 from typing import NamedTuple
@@ -14,7 +14,7 @@ TOO_FEW_VOTERS = "it takes three voters"
 
 
 class Check(NamedTuple):
-    """The verdict on a guarantee.
+    """The result of checking a guarantee.
 
     Attributes:
         result: PASSED, FAILED or NOT_TESTED.
@@ -37,7 +37,7 @@ class Metric(NamedTuple):
     model: str = ""
 
 
-def verdict(guarantee: str, evidence: str, summary: str, lacks: str = "") -> Check:
+def result_of(guarantee: str, evidence: str, summary: str, lacks: str = "") -> Check:
     """Return a failure if there is `evidence`, and a pass unless the test `lacks` something."""
     if evidence:
         return Check(guarantee, FAILED, summary, evidence)

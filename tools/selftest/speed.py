@@ -29,7 +29,7 @@ class Latencies(NamedTuple):
 
 
 class Prediction(NamedTuple):
-    """The figures of a simulated cluster that loses no frames."""
+    """The measurements of a simulated cluster that loses no frames."""
 
     latencies: Latencies
     writes_per_s: float

@@ -76,7 +76,7 @@ class NodeOutput:
         If several nodes print the same text, their lines are merged into one. A line therefore
         waits until all nodes have printed its text, but no longer than MERGE_MS.
         """
-        # The nodes in the cluster file count even if this host has not heard from them yet.
+        # The nodes in the cluster file count even if this host has not seen them yet.
         node_count = len(link.listed_nodes | link.client.nodes.keys())
         while self._waiting:
             # Take the line that is due first, and find all nodes whose next line has the same text.

@@ -16,7 +16,7 @@ CHANGES_MAX = 4000
 class RoleChange(NamedTuple):
     """A node's role and term from `at_ms` on.
 
-    The role is None while it is unknown, and `Roles.SILENT` while the node is silent.
+    The role is None while it is unknown, and `Roles.SILENT` while the node is unreachable.
     """
 
     at_ms: int
@@ -41,7 +41,7 @@ class Roles:
         """Record the roles in `model` after it has processed `item`. Call this for each item."""
         for event in model.events_after(self._event_count):
             if event.kind == SILENT and event.node is not None:
-                # The silence began before it was detected. The node may be back already.
+                # The outage began before it was detected. The node may be back already.
                 node = model.nodes[event.node]
                 since_ms = node.last_seen_ms if node.unreachable else event.at_ms - UNREACHABLE_MS
                 self._record_role(event.node, since_ms, self.SILENT, None)
@@ -54,7 +54,7 @@ class Roles:
                 self._record_role(item.node, item.at_ms, item.role, item.term)
         elif isinstance(item, ReceivedFrame) and item.message:
             node = model.nodes.get(item.message.src)
-            # If the sender still counts as silent, the frame was a replay.
+            # If the sender still counts as unreachable, the frame was a replay.
             if node and not node.unreachable and not node.is_reported:
                 self._record_role(node.node_id, item.at_ms, node.role, node.term)
 

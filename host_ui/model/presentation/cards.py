@@ -54,7 +54,7 @@ class CardState(Enum):
 
     SWITCHED_OFF = "switched off", "off"
     RESTARTING = "restarting"
-    SILENT = "silent"
+    UNREACHABLE = "unreachable", "no signal"
     UNKNOWN = "unknown"
     ASLEEP = node_state.ASLEEP
     DISTANT = node_state.DISTANT
@@ -214,14 +214,14 @@ class Cards:
             if node.unreachable and (is_all_quiet or self._is_link_recovering(node)):
                 return UNKNOWN, CardState.UNKNOWN
             if node.unreachable or node.node_id in self._moment.missing:
-                return GONE, CardState.SILENT
+                return GONE, CardState.UNREACHABLE
 
         if node.role == PRE_CANDIDATE and not self._options.is_detailed:
             return CAMPAIGNS, CardState.NO_LEADER
         return _STYLES.get(node.role, FOLLOWS), None
 
     def _is_link_recovering(self, node: NodeState) -> bool:
-        """Return True if `node` fell silent with all others, and has had no time to return."""
+        """Return True if all nodes became unreachable at once, and `node` may still return."""
         host_link = self._model.host_link
         return (
             node.was_link_down

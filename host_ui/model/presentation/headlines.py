@@ -102,10 +102,10 @@ class Headlines:
             return headline, term + count, "dim"
         if self._faults.groups:
             count = f"its side has {len(side)} of {len(self._cards.by_id)} nodes"
-        verdict, colour = self._verdict(model.nodes[leader], side)
-        return headline, f"{term}{count} · {verdict}", colour
+        health, colour = self._health(model.nodes[leader], side)
+        return headline, f"{term}{count} · {health}", colour
 
-    def _verdict(self, leader: NodeState, side: list[int]) -> tuple[str, str]:
+    def _health(self, leader: NodeState, side: list[int]) -> tuple[str, str]:
         """Return the end of the summary and the colour, for a `leader` that can reach `side`."""
         model = self._model
         majority = model.majority()
@@ -141,7 +141,7 @@ class Headlines:
         return f"{majority} {verb} a majority"
 
     def _leader_out_of_range(self) -> int | None:
-        """Return a leader that this host does not hear, if it gets acks or a majority names it."""
+        """Return a leader out of this host's range, if it gets acks or a majority reports it."""
         model = self._model
         acked = model.distant_leader(self._now_ms)
         if acked is not None and self._cards.is_up(acked):

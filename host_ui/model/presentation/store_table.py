@@ -129,7 +129,7 @@ def _lock_cell(model: Model, node: NodeState, lock: str) -> Cell:
     tip = f"{tip}, after entry {node.store.index}"
 
     # Highlight a holder that differs from the one in the newest store. An `outdated` node is not
-    # compared, because this host does not have its present store.
+    # compared, because this host does not have its current store.
     ground = "field"  # the plain background
     if not node.outdated and holder != model.lock_holders().get(lock):
         text = f"{text} (old)"
@@ -162,13 +162,13 @@ def _value_cell(model: Model, node: NodeState, key: Key, newest: Store, now_ms: 
 
 
 def _is_spreading(model: Model, key: Key, now_ms: float) -> bool:
-    """Return True just after a write, when it is no fault that only some nodes have it."""
+    """Return True just after a write, when it is normal that only some nodes have it."""
     changes_ms = (node.changed_ms.get(key, -SPREADS_MS) for node in model.nodes.values())
     return any(now_ms - changed_ms < SPREADS_MS for changed_ms in changes_ms)
 
 
 def _cell(node: NodeState, text: str, tip: str, ground: str) -> Cell:
-    """Return a cell with the background `ground`, dimmed if `node` is silent or outdated."""
+    """Return a cell with the background `ground`, dimmed if `node` is unreachable or outdated."""
     # Dim text is readable only on the plain background, which is called "field".
     is_dim = (node.unreachable or node.outdated) and ground == "field"
     return Cell(text, tip, "dim" if is_dim else "text", ground)

@@ -44,7 +44,7 @@ PROPERTIES: dict[str, str] = {
 EVIDENCE = {
     Invariant.ELECTION_SAFETY: "two frames from a leader",
     Invariant.ONE_VOTE_PER_TERM: "a vote in an election",
-    Invariant.LEADER_APPEND_ONLY: "a leader that names an entry twice",
+    Invariant.LEADER_APPEND_ONLY: "a leader that reports an entry twice",
     Invariant.LOG_MATCHING: "an entry that is sent twice",
     Invariant.COMMIT_RULE: "a new commit",
     Invariant.LEADER_COMPLETENESS: "a commit, and each later leader's first entry",

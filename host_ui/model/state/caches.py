@@ -1,4 +1,4 @@
-"""Bounds the dicts in which the model remembers the past."""
+"""Bounds the dicts in which the model stores past observations."""
 
 from itertools import islice
 from typing import TypeVar

@@ -6,11 +6,11 @@ from dataclasses import dataclass
 ROLE = "role"
 ELECTION = "election"
 COMMIT = "commit"
-REFUSAL = "refusal"  # The store has refused a committed entry.
+REFUSAL = "refusal"  # The store has rejected a committed entry.
 REJECTION = "rejection"  # A node has rejected a RequestVote or an AppendEntries.
 ROLLBACK = "rollback"
 REBOOT = "reboot"
-SILENT = "silent"
+SILENT = "unreachable"
 BACK = "back"
 # A `FAILURE` event reports an error in a node's app, or warns that memory is low.
 FAILURE = "app"

@@ -105,7 +105,7 @@ def _record_missed_metadata(model: Model, report: Report) -> None:
 
 
 def _forget_requests(model: Model, sender: NodeState) -> None:
-    """Forget the verdicts on the requests of a node that has stopped."""
+    """Forget the decisions on the requests of a node that has stopped."""
     for node in model.nodes.values():
         node.decisions.pop(sender.node_id, None)
 
@@ -126,7 +126,7 @@ def apply_hardware(model: Model, hardware: Hardware) -> None:
     if hardware.has_power != before.has_power:
         kind, state = (BACK, "on") if hardware.has_power else (FAULT, "off")
         model.add_event(now_ms, kind, node.node_id, f"{node.label} is switched {state}")
-        # A node forgets its own faults when it loses power.
+        # A loss of power clears a node's own faults.
         model.faults = {one: ms for one, ms in model.faults.items() if one.nodes != (node.node_id,)}
 
 

@@ -1,6 +1,6 @@
-"""Finds the committed entries that the store has refused, such as a failed compare-and-set.
+"""Finds the committed entries that the store has rejected, such as a failed compare-and-set.
 
-No frame tells the result of an app's write. So this host applies the entries between two known
+No frame contains the result of an app's write. So this host applies the entries between two known
 stores to the earlier one, and trusts the results only if it arrives at the later one.
 """
 
@@ -20,7 +20,7 @@ _KEPT = 64  # The results of this many of the newest entries are kept.
 
 
 def find_refusals(model: Model, node: NodeState, now_ms: int) -> None:
-    """Bring `model.refusals` up to the store of `node`, and add an event for each refusal."""
+    """Bring `model.refusals` up to the store of `node`, and add an event for each rejection."""
     before, after = model.checked_store, node.store
     if after is None or model.committed_term(after.index) is None:
         return
@@ -35,13 +35,13 @@ def find_refusals(model: Model, node: NodeState, now_ms: int) -> None:
         model.refusals[index] = why
         if why:
             _make_commit_a_detail(model, index)
-            text = f"{what or 'a write'} is refused, as entry {index}: {why}"
-            model.add_event(now_ms, REFUSAL, None, text, not what, f"{what} is refused: {why}")
+            text = f"{what or 'a write'} is rejected, as entry {index}: {why}"
+            model.add_event(now_ms, REFUSAL, None, text, not what, f"{what} is rejected: {why}")
     model.refusals = {i: why for i, why in model.refusals.items() if i > after.index - _KEPT}
 
 
 def _make_commit_a_detail(model: Model, index: int) -> None:
-    """Keep the commit of a refused entry from reading as a write that has succeeded."""
+    """Keep the commit of a rejected entry from reading as a write that has succeeded."""
     for position, event in enumerate(model.events):
         if event.index == index:
             model.events[position] = replace(event, is_detail=True)
@@ -51,7 +51,7 @@ def _make_commit_a_detail(model: Model, index: int) -> None:
 def _replay(
     model: Model, before: Store, after: Store, bytes_max: int
 ) -> dict[int, tuple[str, str]]:
-    """Return {index: (what it writes, why it was refused or "")}, or {} if that is unknown."""
+    """Return {index: (what it writes, why it was rejected or "")}, or {} if that is unknown."""
     try:
         store = KeyValueStore(bytes_max)
         store.restore([before.snapshot])

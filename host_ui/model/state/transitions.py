@@ -77,7 +77,7 @@ def reset_volatile(node: NodeState) -> None:
 def record_term(model: Model, node: NodeState, term: int, now_ms: int) -> None:
     """Record that `node` is in `term`, which may be the same term as before."""
     if model.term is not None and term > model.term:
-        _note_silent_leader(model, node, now_ms)
+        _note_unreachable_leader(model, node, now_ms)
     if node.role == LEADER and term > (node.term or 0):
         text = f"{node.label} steps down: it has seen the newer term {term}"
         model.add_event(now_ms, ROLE, node.node_id, text)
@@ -91,7 +91,7 @@ def record_term(model: Model, node: NodeState, term: int, now_ms: int) -> None:
         model.term = term
 
 
-def _note_silent_leader(model: Model, sender: NodeState, now_ms: int) -> None:
+def _note_unreachable_leader(model: Model, sender: NodeState, now_ms: int) -> None:
     """Mark the leader as unreachable if that has caused a new term, even before UNREACHABLE_MS."""
     leader = model.nodes.get(model.leader() or NOBODY)
     if leader is not None and leader is not sender and not leader.is_reported:

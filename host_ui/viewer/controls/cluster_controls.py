@@ -81,7 +81,7 @@ class ClusterControls:
     def _open_menu(self, where: QPoint | None = None) -> None:
         """Open the Node menu at `where`, or in the middle of the view. The view must be live."""
         if not self._player.live:
-            self._refuse_edit()
+            self._reject_edit()
         else:
             middle = self._topology.mapToGlobal(self._topology.rect().center())
             self._menu.popup(where or middle)
@@ -95,9 +95,9 @@ class ClusterControls:
             self._feed.simulated.set_input(node, pin, value)
         elif value:
             self._topology.parts.release()  # The message takes the mouse away.
-            self._refuse_edit()
+            self._reject_edit()
 
-    def _refuse_edit(self) -> None:
+    def _reject_edit(self) -> None:
         if self._feed is None:
             self._show_error(_IS_A_RECORDING)
         else:

@@ -78,10 +78,10 @@ class InvariantBanner(Banner):
         """Return an HTML table of all invariants and whether each holds."""
         checker = self._player.model.checker
         rows = ""
-        for sign, name, text, doubt in checker.findings():
+        for sign, name, text, caveat in checker.findings():
             cell = escape(text)
-            if doubt:
-                cell += f"<br><i>{escape(doubt)}</i>"
+            if caveat:
+                cell += f"<br><i>{escape(caveat)}</i>"
             rows += f"<tr><td>{sign}</td><td><b>{escape(name)}</b>&nbsp;</td><td>{cell}</td></tr>"
         summary = f"This host has checked {checker.frames} frames, and missed {checker.missed}."
         return f"<table cellpadding='2'>{rows}</table><p>{summary}</p>"

@@ -70,7 +70,7 @@ class Feed:
 
     def problems(self) -> list[str]:
         """Return what is wrong with the connection or the nodes, as sentences for the user."""
-        # Just after the start, silence is normal, because nobody has had time to answer.
+        # Just after the start, no node has had time to respond.
         if self.link.now_ms() - self._opened_ms <= OPENING_MS:
             return []
         texts = self._status.diagnosis(), self.history.warning.capitalize()

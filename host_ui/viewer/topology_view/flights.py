@@ -71,7 +71,7 @@ def place(
     """Yield the flights between `boxes`. A lost one that meets any of `walls` is a dot up to there.
 
     A label takes the nearest place within `view` that is free of `obstacles` and of other marks. If
-    there is none, it becomes a dot. Dots that stand still step aside, so that each can be clicked.
+    there is none, it becomes a dot. Paused dots move apart, so that each can be clicked.
     """
     taken: list[QRectF] = []
     can_search = is_paused or len(flights) <= _CROWD

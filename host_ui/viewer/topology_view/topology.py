@@ -69,9 +69,9 @@ class TopologyView(Canvas):
     Attributes:
         boxes: {node id: its card, in px}.
         selected: The id of the node to which the Node menu applies, or None.
-        highlighted: The ids of the nodes that a lesson names.
+        highlighted: The ids of the nodes that a lesson mentions.
         is_live: Whether the user can act on the nodes.
-        is_paused: Whether marks stand still, so that they can be clicked.
+        is_paused: Whether marks are paused, so that they can be clicked.
         can_drop: Whether frames can be dropped. Their marks can then be clicked while they move.
         boost: The user's zoom, as a factor.
         sides: The index in `scene.groups` of each side of a partition, from left to right.

@@ -45,11 +45,11 @@ class ExceptionReporter:
         if origin in self._origins:
             return
         self._origins.add(origin)
-        _log.error("the viewer goes on after %s", safe_traceback(error))
+        _log.error("the viewer continues after %s", safe_traceback(error))
         self._previous_hook(kind, error, traceback)
         text = (
             f"The viewer has a bug ({kind.__name__}: {error}), so what it shows may be wrong."
-            " Please report it, with the log that your terminal names when you quit."
+            " Please report it, with the log whose path your terminal shows when you quit."
         )
         # No window may open during a paint event.
         QTimer.singleShot(0, lambda: self._show_error(text))

@@ -52,7 +52,7 @@ def test_random_recording_covers_all_event_kinds(items):
     model = model_after(items)
 
     kinds = {event.kind for event in model.events}
-    assert {"role", "election", "commit", "reboot", "silent", "back", "alarm", "note"} <= kinds
+    assert {"role", "election", "commit", "reboot", "unreachable", "back", "alarm", "note"} <= kinds
     assert any(node.store and node.store.values for node in model.nodes.values())
     drop_reasons = {item.reason for item in items if isinstance(item, ReceivedFrame)}
     assert len(drop_reasons) > 3
@@ -72,7 +72,7 @@ def test_state_does_not_depend_on_tick_frequency(items):
         apply(model, item)
         apply(ticked_model, item)
 
-    assert any(event.kind == "silent" for event in model.events)
+    assert any(event.kind == "unreachable" for event in model.events)
     assert state(ticked_model) == state(model)
 
 

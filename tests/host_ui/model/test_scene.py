@@ -25,7 +25,7 @@ def test_roles_are_distinguishable_without_colour():
 
     words = [card.word for card in scene(model).nodes.values()]
 
-    assert words == ["leader", "follower", "candidate", "has no leader", "silent"]
+    assert words == ["leader", "follower", "candidate", "has no leader", "unreachable"]
     assert scene(model, is_detailed=True).nodes[4].word == "pre-candidate"
 
 

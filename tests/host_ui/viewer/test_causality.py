@@ -139,7 +139,7 @@ def test_frames_alone_show_no_effect_before_its_cause(open_window, qtbot):
 
     assert (spectator.seen["crown"], spectator.seen["value"]) == (1, 5)
     assert event_words(window)[-3:] == [
-        "Node 1 is silent",
+        "Node 1 is unreachable",
         "Node 2 asks for votes in term 2",
         "Node 2 has a majority, and leads term 2",
     ]

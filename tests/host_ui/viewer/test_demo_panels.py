@@ -209,7 +209,7 @@ def test_pump_lists_its_lock_as_taken_once(window, qtbot):
 
     taken, *others = event_words(window)
     assert taken.startswith("lock pump (for node ")
-    assert all(words.startswith("lock pump is refused") for words in others)
+    assert all(words.startswith("lock pump is rejected") for words in others)
 
 
 @pytest.mark.costly

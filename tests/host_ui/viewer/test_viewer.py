@@ -143,7 +143,7 @@ def test_retry_of_an_indeterminate_write_is_applied_once(window, qtbot, cluster,
 def test_dead_node_is_shown_as_silent_with_stale_values(window, qtbot, cluster):
     cluster.kill(1)
     qtbot.waitUntil(lambda: re.search("Node 2 leads.*4 of 5 nodes", window.header.label.text()))
-    qtbot.waitUntil(lambda: node_fact(window, 1, "role") == "✕ silent")
+    qtbot.waitUntil(lambda: node_fact(window, 1, "role") == "✕ unreachable")
     assert node_fact(window, 2, "role") == "♛ leader"
     assert node_fact(window, 3, "term") == "2"
 
@@ -303,7 +303,7 @@ def test_stall_of_the_viewer_does_not_mark_nodes_silent(window, qtbot, cluster):
     # Let the window read the frames that have queued up.
     qtbot.waitUntil(lambda: window.history.count > count + 10)
 
-    assert not [event for event in window.history.events if event.kind == "silent"]
+    assert not [event for event in window.history.events if event.kind == "unreachable"]
 
 
 RUN_VIEWER = """

@@ -23,4 +23,4 @@ def test_cluster_is_not_healthy_while_the_state_of_its_gateway_is_unknown(monkey
         summary = status.collect(replace(demo.cluster, gateway={"wifi": "a", "broker": "b"}))
 
     assert summary["state"] != status.HEALTHY
-    assert "has not said whether the gateway works" in "\n".join(status.lines(summary))
+    assert "did not report whether the gateway works" in "\n".join(status.lines(summary))

@@ -52,18 +52,18 @@ CHECKS = {
     "commits": ({"node1": {"last_index": 893}}, "node 1 has 793 uncommitted entries"),
     "second voter": ({"members": {1: VOTER, 2: LEARNER}}, "only node 1 can vote"),
     "spare voter": ({"node2": {"leader": 3}}, "one more failure loses the quorum"),
-    "free space": (store_of(4276, 100), "the store is full, or nearly"),
+    "free space": (store_of(4276, 100), "the store is full or nearly full"),
     "store report": (facts(is_store_unknown=True), "how full the store is"),
     "equal stores": (facts(diverged=[4]), "the store of node 4 differs"),
     "invariants": ({"change": raise_alarm}, "two leaders"),
     "gateway": (facts(gateway=PROBLEM), PROBLEM["message"]),
     "gateway report": (facts(is_gateway_unknown=True), "whether the gateway works"),
     "power": (facts(switched_off=[4]), "node 4 is switched off"),
-    "reachable": ({"node4": {"unreachable": True}}, "node 4, a learner, is silent"),
+    "reachable": ({"node4": {"unreachable": True}}, "node 4, a learner, is unreachable"),
     "in range": (facts(out_of_host_range=[4]), "out of this host's range"),
     "probe": ({"node4": {"leader": NOBODY}}, "node 4 follows no leader"),
     "signal": ({"node4": {"leader_rssi": -86}}, "weak signal from the leader (-86 dBm)"),
-    "frame loss": ({"node4": {"missed": 14}}, "21 % of the frames of node 4"),
+    "frame loss": ({"node4": {"missed": 14}}, "21 % of the frames from node 4"),
     "restarts": ({"restarts": {4: 5}}, "node 4 restarts often"),
     "memory": ({"node4": {"lowest_free_kb": 2}}, "node 4 is low on memory"),
     "flash wear": ({"node4": {"wear": Wear(sectors=64, years=2)}}, "wears out"),
@@ -71,13 +71,13 @@ CHECKS = {
     "app error": ({"node4": {"app_error": "app.py has ended"}}, "node 4: app.py has ended"),
     "app everywhere": ({"node1": {"app": "a.py"}, "node4": {"app": ""}}, "node 4: no app"),
     "same app": ({"node1": {"app": "a.py"}, "node4": {"app": "b.py"}}, "with different apps"),
-    "boards": (facts(flashed=[6]), "node 6 is in the cluster file, but is silent"),
+    "boards": (facts(flashed=[6]), "node 6 is in the cluster file, but is unreachable"),
     "unflashed": (facts(unflashed=["attic"]), "not flashed for it: attic"),
     "joining": (facts(waiting=[{"id": 6} | PROBLEM]), "node 6 " + PROBLEM["message"]),
     "names": ({"node1": {"name": "hall"}, "node4": {"name": "hall"}}, "the same name"),
     "shared settings": (
         {"node1": {"settings": SETTINGS}, "node4": {"settings": {"bytes_max": 1}}},
-        "the others refuse node 4",
+        "the cluster rejects node 4",
     ),
     "capacity": (facts(bytes_max=1) | {"node1": {"settings": SETTINGS}}, "created with 4500"),
     "settings": (facts(differences=[PROBLEM]), PROBLEM["message"]),
@@ -168,7 +168,7 @@ def test_store_that_rejects_new_keys_is_reported(value):
 
         [problem] = status.collect(demo.cluster)["problems"]
 
-    assert problem["message"].startswith("the store is full, or nearly")
+    assert problem["message"].startswith("the store is full or nearly full")
 
 
 def test_store_that_cannot_be_read_does_not_count_as_having_space(monkeypatch):
@@ -250,7 +250,7 @@ def test_unanswered_question_does_not_count_as_a_passed_check(query):
     with DemoCluster(2) as demo, ignore_polls(1, getattr(queries, query)):
         [problem] = status.collect(demo.cluster)["problems"]
 
-    assert problem["message"].startswith("node 1 has not answered every question")
+    assert problem["message"].startswith("node 1 did not answer every query")
 
 
 @pytest.mark.costly
@@ -269,7 +269,7 @@ def test_unheard_node_is_not_called_lost_unless_the_leader_misses_it_too():
         with pytest.raises(InterruptedError):
             remove_node(demo.cluster.path, "3", confirm)
 
-    assert "the leader has not said whether it hears it" in problem["message"]
+    assert "the leader did not report whether it can reach the node" in problem["message"]
     assert "remove" not in problem["hint"]
     assert "may only be out of this host's range" in confirm.call_args.args[0]
 

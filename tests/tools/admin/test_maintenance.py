@@ -26,7 +26,7 @@ def test_dead_voter_is_reported_until_a_person_removes_it(deployment):
     deployment.world.run(32_000)
     report = deployment.run("status", code=DEGRADED)
     assert "3 of 3 voters" in report
-    assert "cellar, a learner, is silent" in report
+    assert "cellar, a learner, is unreachable" in report
 
     deployment.run("cluster remove cellar", answers="y")
     assert "cellar" not in deployment.run("status")
@@ -42,7 +42,7 @@ def test_removal_of_a_wrong_node_changes_nothing(deployment, node, reason):
     before = deployment.cluster
     assert reason in deployment.run(f"cluster remove {node}", answers="n", code=1)
     assert deployment.cluster == before
-    assert "shed, a learner, is silent" in deployment.run("status", code=DEGRADED)
+    assert "shed, a learner, is unreachable" in deployment.run("status", code=DEGRADED)
 
 
 @pytest.mark.parametrize("is_back_ms", [0, 8000])
@@ -202,7 +202,7 @@ def test_board_that_an_old_file_gave_the_id_of_a_sleeper_gets_another(deployment
     deployment.run("flash", usb=[new])
     newest.save(deployment.file)
 
-    assert "flash the new one again" in deployment.run("status", code=DEGRADED)
+    assert "flash the new board again" in deployment.run("status", code=DEGRADED)
     assert "another board would take the id" in deployment.run("cluster remove 4 --yes", code=1)
 
     deployment.run("flash --yes --name garage", usb=[new])

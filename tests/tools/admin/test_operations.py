@@ -207,7 +207,7 @@ def test_status_announces_a_learner_that_is_about_to_vote(changes, is_announced)
 
     text = "\n".join(status.lines(status_of(**two_voters | changes)))
 
-    assert ("about to get its vote: node 4" in text) == is_announced
+    assert ("about to be promoted to voter: node 4" in text) == is_announced
 
 
 def test_a_healthy_cluster_has_no_problems():
@@ -218,14 +218,14 @@ def test_a_healthy_cluster_has_no_problems():
     assert (summary["voters"], summary["voters_reachable"], summary["fault_tolerance"]) == (3, 3, 1)
     assert [node.id for node in summary["nodes"]] == [1, 2, 3, 4], "5 was removed, and is gone"
     text = "\n".join(status.lines(summary))
-    assert "node 1 leads, term 7, 3 of 3 voters reachable, 1 more may fail" in text
+    assert "node 1 leads, term 7, 3 of 3 voters reachable, tolerates 1 more failure" in text
 
 
 @pytest.mark.parametrize(
     "overrides,what",
     [
         ({"leader_rssi": -91}, "node 2 has a weak signal from the leader (-91 dBm)"),
-        ({"missed": 50}, "50 % of the frames of node 2"),
+        ({"missed": 50}, "50 % of the frames from node 2"),
         ({"app_error": "app.py line 6: NameError: x"}, "node 2: app.py line 6: NameError: x"),
     ],
 )
@@ -267,8 +267,8 @@ def test_node_that_restarts_often_is_named(demo):
     (problem,) = status.collect(demo.cluster)["problems"]
 
     assert problem["message"].startswith("node 2 restarts often: 5 times in a row")
-    assert "switching it off yourself counts too" in problem["hint"]
-    assert "cable or supply, or a lower txpower" in problem["hint"]
+    assert "switching it off yourself also counts" in problem["hint"]
+    assert "cable or power supply, or a lower txpower" in problem["hint"]
 
 
 def test_a_flash_that_wears_out_is_reported():
@@ -286,8 +286,11 @@ def test_a_flash_that_wears_out_is_reported():
 @pytest.mark.parametrize(
     "overrides,what",
     [
-        ({"unreachable": True}, "node 2, a voter, is silent"),
-        ({"leader": NOBODY}, "node 2 follows no leader, or does not get all its entries"),
+        ({"unreachable": True}, "node 2, a voter, is unreachable"),
+        (
+            {"leader": NOBODY},
+            "node 2 follows no leader, or does not receive all of the leader's entries",
+        ),
     ],
 )
 def test_unavailable_voter_leaves_no_fault_tolerance(overrides, what):
@@ -306,7 +309,7 @@ def test_status_lists_switched_off_simulated_nodes_when_no_node_answers():
     )
 
     lines = list(status.lines(summary))
-    assert "! node 2 is switched off: 'raftnow fault start 2' switches it on" in lines
+    assert "! node 2 is switched off: run 'raftnow fault start 2' to switch it on" in lines
 
 
 def test_status_explains_how_to_start_a_switched_off_simulated_node():
@@ -314,16 +317,19 @@ def test_status_explains_how_to_start_a_switched_off_simulated_node():
     assert summary["problems"][0] == {
         "check": "power",
         "message": "node 2 is switched off",
-        "hint": "'raftnow fault start 2' switches it on",
+        "hint": "run 'raftnow fault start 2' to switch it on",
     }
 
 
 def test_a_voter_that_follows_an_old_leader_does_not_count():
     text = "\n".join(status.lines(status_of(node2={"leader": 3})))
 
-    assert "3 of 3 voters reachable but only 2 are known to follow it, 0 more may fail" in text
+    assert (
+        "3 of 3 voters reachable but only 2 are known to follow it, tolerates 0 more failures"
+        in text
+    )
     # The advice is to move the node, not to switch it on.
-    assert "into its range" in text
+    assert "into the leader's range" in text
     assert "switch" not in text
 
 
@@ -386,7 +392,7 @@ def test_radio_report_gives_advice():
     airtime = 0.3
     channel = 6
     about_silence, about_loss, about_airtime = radio.advice(links, silent_nodes, airtime, channel)
-    assert about_silence.startswith("node 4 does")
+    assert about_silence.startswith("node 4 is unreachable")
     assert about_loss.startswith("node 1 miss")
     assert about_airtime.startswith("the cluster")
 
@@ -556,7 +562,7 @@ def test_status_says_why_the_others_refuse_a_node(demo, is_wiped, setting, diffe
     assert summary["state"] == status.DEGRADED
     assert summary["fault_tolerance"] == 0
     problem = summary["problems"][0]
-    assert problem["message"] == f"the others refuse node 3, because it has {difference}"
+    assert problem["message"] == f"the cluster rejects node 3, because it has {difference}"
 
 
 @pytest.mark.slow
@@ -583,7 +589,7 @@ def test_status_says_why_a_new_board_cannot_take_the_id_of_a_dead_one(demo):
     assert (
         summary["problems"][0]["message"] == "node 3 cannot join, because another board has its id"
     )
-    assert "flash the new one again" in summary["problems"][0]["hint"]
+    assert "flash the new board again" in summary["problems"][0]["hint"]
     assert summary["fault_tolerance"] == 0
 
 
@@ -660,7 +666,7 @@ def unanswered_corruption_check(monkeypatch):
 def test_repair_does_not_copy_from_a_leader_that_is_unchecked(demo, unanswered_corruption_check):
     done = run_cli("cluster", "repair", "2", "--yes", on=demo)
 
-    assert "the leader has not said whether its store is intact" in str(done.exception)
+    assert "the leader did not report whether its store is intact" in str(done.exception)
 
 
 @pytest.mark.costly

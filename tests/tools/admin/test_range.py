@@ -33,7 +33,9 @@ def test_status_and_radio_name_the_relay_node():
     assert "dBm" not in row
     direct_links = sorted((sender, receiver) for sender, receiver, *_ in report["links"])
     assert direct_links == [(1, 2), (2, 1), (2, 3), (3, 2)]
-    assert "node 3 has no good link to the leader, and is served via node 2" in radio.lines(report)
+    assert "node 3 has no good link to the leader, and is relayed through node 2" in radio.lines(
+        report
+    )
 
 
 @pytest.mark.parametrize(
@@ -80,7 +82,7 @@ def test_node_outside_the_range_of_the_collector_is_not_reported_as_silent():
     assert summary["voters_reachable"] == 3
     assert summary["fault_tolerance"] == 0
     problems = [problem["message"] for problem in summary["problems"]]
-    assert problems == ["node 3 is heard by the leader, but is out of this host's range"]
+    assert problems == ["node 3 is reachable from the leader, but is out of this host's range"]
 
 
 def boards_of(demo, *nodes):
@@ -111,7 +113,7 @@ def test_update_does_not_count_on_a_distant_voter_that_is_off():
         demo.live.radio.unheard.add(3)
         demo.kill(3)
 
-        with pytest.raises(BoardError, match="node 3 is silent"):
+        with pytest.raises(BoardError, match="node 3 is unreachable"):
             update.update_one_by_one(link, boards_of(demo, 2), lambda text: None)
 
 
@@ -174,7 +176,7 @@ def test_demo_can_put_a_node_out_of_the_leaders_range(option, monkeypatch):
     done = run_cli("demo", "--no-gui", "--nodes", "3", *option.split())
 
     assert done.exit_code == 0
-    assert demo.world.relays() == {3: 2}, "node 3 is served via node 2"
+    assert demo.world.relays() == {3: 2}, "node 3 is relayed through node 2"
 
 
 def test_topology_view_shows_each_hop():

@@ -299,7 +299,7 @@ def test_every_supported_chip_is_simulated():
         ("machine.freq(240_000_000)", "ESP32-C5", "ESP32-C6", "frequency must be"),
         ("machine.ADC(4)", "ESP32-C3", "ESP32", "has no ADC"),
         ("machine.Timer(2)", "ESP32", "ESP32-C6", "invalid Timer"),
-        ("esp32.wake_on_ext0(Pin(5), 1)", "ESP32-S2", "ESP32", "no wake-up pin"),
+        ("esp32.wake_on_ext0(Pin(5), 1)", "ESP32-S2", "ESP32", "not a wake-up pin"),
         ("esp32.wake_on_ext0(Pin(4), 1)", "ESP32", "ESP32-C3", "wake_on_ext0"),
     ],
 )
@@ -603,8 +603,11 @@ def i2c_device(answer):
     [
         (async_attach, "remove `async`"),
         (lambda board: setattr(board, "i2c", {5: i2c_device(b"ab")}), "do not replace `board.i2c`"),
-        (lambda board: board.i2c.update({"0x05": i2c_device(b"ab")}), "'0x05' is no I2C address"),
-        (lambda board: board.i2c.update({0xEC: i2c_device(b"ab")}), "236 is no I2C address"),
+        (
+            lambda board: board.i2c.update({"0x05": i2c_device(b"ab")}),
+            "'0x05' is not an I2C address",
+        ),
+        (lambda board: board.i2c.update({0xEC: i2c_device(b"ab")}), "236 is not an I2C address"),
         (lambda board: board.i2c.update({5: i2c_device(2)}), "0x05 must return bytes"),
         (lambda board: board.i2c.update({5: i2c_device(None)}), "0x05 must return bytes"),
         (lambda board: board.drive(4, lambda: "1"), "function of pin 4 must return a number"),

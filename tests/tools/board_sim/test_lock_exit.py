@@ -129,7 +129,7 @@ def is_replaced(cluster):
 
     assert pumps.world.run_until_true(lambda: pumps.first not in pumps.active_nodes(), 3000)
     assert boots(pumps.world) == [1, 1, 1]
-    assert "restarts by force" not in pumps.lines
+    assert "is forcibly restarted" not in pumps.lines
 
 
 @pytest.mark.parametrize("pause_ms", [300, 10_000])
@@ -141,7 +141,7 @@ def test_guard_watches_a_holder_that_a_fault_pauses(pause_ms):
 
     assert not pumps.overlaps
     assert len(pumps.active_nodes()) == 1
-    assert ("restarts by force" in pumps.lines) == (pause_ms > 2000)
+    assert ("is forcibly restarted" in pumps.lines) == (pause_ms > 2000)
 
 
 @pytest.mark.parametrize("ending", ENDINGS)

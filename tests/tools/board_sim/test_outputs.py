@@ -106,7 +106,7 @@ def test_output_is_driven_to_off_before_force_releases_it(simulate):
 
     code = "await cluster.lock('pump').__aenter__()\npump.on()"
     with simulate(code, hardware=attach, allow=Reset) as sim:
-        sim.run_until(lambda: "restarts by force" in sim.nodes[0].console_lines)
+        sim.run_until(lambda: "is forcibly restarted" in sim.nodes[0].console_lines)
 
     assert [level for level in levels if level is not None][-2:] == [1, 0]
 

@@ -54,7 +54,7 @@ def test_holder_that_is_cut_off_in_a_sleep_leaves_well_before_the_next_enters(bo
     left_ms = pumps.world.now_ms
     pumps.await_next_holder()
     assert pumps.world.now_ms - left_ms >= 300
-    assert "restarts by force" not in pumps.lines
+    assert "is forcibly restarted" not in pumps.lines
 
 
 @pytest.mark.parametrize(
@@ -72,7 +72,7 @@ def test_correct_holder_is_not_ended_by_force_because_another_task_sleeps(source
     pumps.cut_off_holder()
     pumps.await_next_holder()
 
-    assert "restarts by force" not in pumps.lines
+    assert "is forcibly restarted" not in pumps.lines
 
 
 def test_holder_in_a_long_sleep_is_cancelled_as_soon_as_one_that_awaits():

@@ -47,7 +47,7 @@ def test_rollback_names_both_versions_before_it_acts(demo, push):
     announcement, *nodes = output_of("app", "rollback", on=demo).splitlines()
 
     assert first != second
-    assert announcement == f"going back from app.py ({second}) to {first}"
+    assert announcement == f"rolling back from app.py ({second}) to {first}"
     assert [f"app.py ({first})" in line for line in nodes] == [True] * 3
     assert json.loads(output_of("app", "--json", on=demo))["1"]["version"] == first[-6:]
 
@@ -71,7 +71,7 @@ def test_pushes_that_fail_on_one_follower_keep_the_last_good_app(demo, push, has
 
     announcement, *_ = output_of("app", "rollback", on=demo).splitlines()
 
-    assert announcement == f"going back from app.py ({broken}) to {good}"
+    assert announcement == f"rolling back from app.py ({broken}) to {good}"
 
 
 @pytest.mark.parametrize("has_long_timeouts", [False, True])
@@ -131,7 +131,9 @@ def test_unknown_time_is_mentioned_only_if_an_app_has_asked_for_it(cluster, aski
 
     output = output_of("status", on=cluster)
 
-    assert ("the time of day is unknown: 'raftnow time set'" in output) == bool(asking_node)
+    assert ("the time of day is unknown: set it with 'raftnow time set'" in output) == bool(
+        asking_node
+    )
 
 
 def test_status_asks_the_followers_for_the_time_all_at_once(cluster, monkeypatch):

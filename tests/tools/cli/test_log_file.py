@@ -29,7 +29,7 @@ def test_successful_command_is_logged_without_its_arguments_and_in_silence(clust
     text = log.read_text()
     assert "=== raftnow set on " in text
     assert f"raftnow {raftnow.__version__}" in text
-    assert "last heard node" in text
+    assert "last seen node" in text
     assert "door" not in text
     assert "sesame" not in text
     assert capsys.readouterr().err == ""

@@ -48,7 +48,7 @@ def test_status_takes_the_name_of_a_dead_node_from_the_cluster_file():
         demo.kill(3)
         text = "\n".join(status.lines(status.collect(demo.cluster, 1)))
 
-        assert "gate, a voter, is silent" in text
+        assert "gate, a voter, is unreachable" in text
 
 
 def test_cluster_file_with_a_duplicate_name_is_rejected(tmp_path):

@@ -107,7 +107,7 @@ def test_update_restarts_no_running_voter_while_another_is_off(owner):
 
     output = owner.run("update", "--all", version=2, code=1)
 
-    assert "node 3 is silent" in output
+    assert "node 3 is unreachable" in output
     assert "probing" not in output
 
 

@@ -20,7 +20,7 @@ def test_make_passes_on_the_advised_option_with_the_earlier_ones(monkeypatch, ta
     monkeypatch.setenv("RAFTNOW_MAKE", "build/venv/bin")
     monkeypatch.setenv("ARGS", "--cluster 'my lab.toml'")
     with pytest.raises(BoardError) as refusal:
-        ConsoleReporter().confirm("Go on?")
+        ConsoleReporter().confirm("Continue?")
     advice = shlex.split(re.search("pass (.*) to confirm", str(refusal.value))[1])
 
     recipe = subprocess.check_output(["make", "--dry-run", target, *advice], cwd=ROOT, text=True)

@@ -37,9 +37,9 @@ def members(testbed):
 @pytest.mark.parametrize(
     "count, nodes, tolerance",
     [
-        (1, "1 node: node 1.", "No voter may fail"),
-        (2, "2 nodes: node 1, node 2.", "No voter may fail"),
-        (3, "3 nodes: node 1, node 2, node 3.", "1 of the 3 voters may fail"),
+        (1, "1 node: node 1.", "tolerates no failure"),
+        (2, "2 nodes: node 1, node 2.", "tolerates no failure"),
+        (3, "3 nodes: node 1, node 2, node 3.", "tolerates the failure of 1 of its 3 voters"),
     ],
 )
 @pytest.mark.nightly
@@ -79,7 +79,7 @@ def test_with_one_cable_the_only_voter_does_not_become_the_collector(tmp_path):
         error = make_collector(testbed, "--yes", code=1)
 
     # `output` comes from flashing the third board. The other two were unplugged at the time.
-    assert "node 1, node 2 cannot be heard. That is to be expected" in output
+    assert "unreachable: node 1, node 2. That is expected" in output
     assert "warning" not in output
     assert "the cluster's only voter" in error
 
@@ -121,7 +121,7 @@ def test_node_becomes_the_collector_after_a_warning_and_then_a_node_again(testbe
     assert "one node's USB cable is enough. Which board should become the collector?" in output
     # The user chooses the third board, but without --yes cannot confirm the warning.
     monkeypatch.setattr(ConsoleReporter, "choose", lambda _, question, ports: [*ports][2])
-    assert "the cluster survives no failure" in make_collector(testbed, code=1)
+    assert "the cluster tolerates no failure" in make_collector(testbed, code=1)
 
     assert "node 3 has left the cluster" in make_collector(testbed, "--yes")
     assert members(testbed) == {1: VOTER, 2: VOTER}

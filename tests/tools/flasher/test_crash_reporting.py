@@ -150,7 +150,7 @@ def test_mute_board_gets_the_advice_on_antennas_and_fails_flash_if_it_has_a_vote
     words = "flash", "--yes", "--vote" if has_vote else "--no-vote"
     output = owner.run(*words, names=["board2"], code=1 if has_vote else 0)
 
-    assert ("No frames of node 2 arrive by radio" in output) == has_vote
+    assert ("No frames from node 2 arrive by radio" in output) == has_vote
 
 
 @pytest.mark.parametrize(

@@ -684,7 +684,7 @@ def holds(board, address, data):
 def test_flash_erases_stale_data_of_another_layout_after_asking(file, reporter, other_layout):
     assert run_flash(file, ports.find(), reporter)
 
-    assert "was used for something else.\nGo on?" in reporter.text
+    assert "was used for something else.\nContinue?" in reporter.text
     assert holds(other_layout, *images.get(ESP32).table)
     assert all(holds(other_layout, at, b"\xff" * len(STALE)) for at in DATA_ADDRESSES)
 
@@ -789,7 +789,7 @@ def test_only_one_board_becomes_the_collector(file):
 
 def test_cluster_is_reported_lost_only_if_no_board_remembers_it(file, port):
     """The file lists the only board as ready, but the board has no config: it was erased."""
-    lost = "nothing was changed: no board is left that remembers this cluster"
+    lost = "nothing was changed: no board has this cluster's state any more"
     with pytest.raises(BoardError, match=lost):
         run_flash(file, [port])
 

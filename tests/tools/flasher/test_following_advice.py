@@ -99,5 +99,5 @@ def test_flash_and_status_advise_a_rebuild_once_each_board_was_erased_and_flashe
     with shell.host.in_simulation():
         status = output_of("status", "--cluster", command.file, code=1)
 
-    assert "no node remembers this cluster: run 'raftnow cluster rebuild" in status
+    assert "no node has this cluster's state any more: run 'raftnow cluster rebuild" in status
     assert "Too many voters were erased" in follow_advice_of(shell, command)

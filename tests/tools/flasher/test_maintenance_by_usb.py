@@ -217,7 +217,7 @@ def test_sleeping_node_is_renamed_without_its_button(owner, sleeper):
 def test_sleeping_node_is_destroyed_too(owner, sleeper):
     output = owner.run("cluster", "destroy", "--yes")
 
-    assert "does not start" not in output
+    assert "does not boot" not in output
     assert set(sleeper.flash.data) == {0xFF}
 
 
@@ -389,12 +389,12 @@ def test_flashed_app_runs_or_flash_says_why_not(owner, app_file):
 
     old_file = owner.file.read_bytes()
     owner.usb_host.add()
-    assert re.search("warning: .* a pushed app overrules it", flash(3, names=["board3"]))
+    assert re.search("warning: .* a pushed app overrides it", flash(3, names=["board3"]))
 
     # By an old copy of the file, two boards are all nodes.
     new_file = owner.file.read_bytes()
     owner.file.write_bytes(old_file)
-    assert "a pushed app overrules it" in flash(3, code=1, names=["board1", "board2"])
+    assert "a pushed app overrides it" in flash(3, code=1, names=["board1", "board2"])
     assert last_versions() == [2, 2, 2]
     owner.file.write_bytes(new_file)
 
@@ -411,7 +411,7 @@ def test_flash_that_fails_pushes_nothing_but_names_the_pushed_app(owner, app_fil
 
     output = owner.run("flash", "--all", "--yes", "--app", app, code=1)
 
-    assert "a pushed app overrules it" in output
+    assert "a pushed app overrides it" in output
     assert "is now pushed too" not in output
 
 

@@ -419,9 +419,9 @@ def test_new_id_that_no_node_could_confirm_is_mentioned():
 def test_question_says_if_it_is_unknown_whether_the_cluster_can_spare_a_node():
     (row,) = flash(garden(), kinds()["founder"].board, role="collector").rows
 
-    assert "not checked whether the other voters run" in row.notes[-1]
+    assert "not checked whether the other voters are running" in row.notes[-1]
 
 
 def test_cluster_is_not_declared_lost_without_saying_that_no_node_was_heard():
-    with pytest.raises(Refusal, match="no board is left.*not checked whether cluster.toml lacks"):
+    with pytest.raises(Refusal, match="no board has.*not checked whether cluster.toml lists"):
         flash(garden(), blank(1), blank(2), blank(3), observed=ClusterObservation("no link"))

@@ -92,7 +92,7 @@ def test_one_survivor_is_enough_and_the_old_boards_join_under_their_names(pool):
     assert output.count("[y/N]") == 1
     assert "last acknowledged writes may be missing" in output
     assert "No app will run" in output
-    assert "must stay off until flashed: attic, cellar" in output
+    assert "must stay off until they are flashed: attic, cellar" in output
     assert pool.store_on(pool.hall) == VALUES
     (saved,) = pool.backups()
     assert backup.load(saved).values == VALUES
@@ -120,7 +120,7 @@ def test_status_reports_an_old_majority_that_returns(pool):
 @pytest.mark.parametrize(
     "options, plugged, answer, reason",
     [
-        ("", [0], "y", "would go on as a second cluster: attic, cellar"),
+        ("", [0], "y", "would continue as a second cluster: attic, cellar"),
         ("--bytes-max 100", [0, 1], "y", "does not fit"),
         ("--bytes-max 7", [0, 1], "y", "bytes_max"),
         ("--app broken.py", [0, 1], "y", "broken.py"),
@@ -246,7 +246,7 @@ def test_question_names_a_silent_board_whose_newer_copy_would_be_erased(pool):
 
     output = pool.run("cluster rebuild", pool.hall, pool.cellar, answers="n", code=1)
 
-    assert "did not answer, and may have a newer copy: hall." in output
+    assert "did not respond, and may have a newer copy: hall." in output
 
 
 def test_collector_that_is_not_plugged_in_is_not_said_to_have_a_new_password(tmp_path):
@@ -345,7 +345,7 @@ def test_cluster_without_survivors_is_rebuilt_from_a_backup(tmp_path):
     pool.switch_off(*pool.boards[:3])
     refusal = pool.run("cluster rebuild", new_board, code=1)
     assert "name a backup with --from" in refusal
-    assert "also a sleeping node's" in refusal
+    assert "even that of a sleeping node" in refusal
 
     pool.run(f"cluster rebuild --from '{tmp_path}/monday.json'", new_board)
 
@@ -378,7 +378,7 @@ def test_store_that_leaves_a_gateway_no_heap_is_refused_and_a_smaller_one_gets_a
 def test_file_from_before_the_founding_does_not_found_the_running_cluster_again(pool):
     replace(pool.cluster, initial_nodes=[], created_with={}, boards=[]).save(pool.file)
 
-    assert "found it a second time" in pool.run("flash --yes", pool.boards[3], code=1)
+    assert "bootstrap a second cluster" in pool.run("flash --yes", pool.boards[3], code=1)
     assert not config_of(pool.boards[3])
 
 
@@ -392,7 +392,7 @@ def test_voter_that_the_majority_needs_does_not_become_the_collector(pool):
     pool.switch_off(pool.cellar)
 
     refusal = pool.run("flash --role collector", pool.attic, code=1)
-    assert "no majority. Switch on cellar" in refusal
+    assert "not a majority. Switch on cellar" in refusal
 
     pool.switch_on(pool.cellar)
     assert "node 2 has left the cluster" in pool.run("flash --role collector", pool.attic)

@@ -389,7 +389,7 @@ def test_firmware_that_reads_no_input_does_not_hold_up_the_flasher(usb_host, fla
 @pytest.mark.parametrize(
     "output, advice",
     [
-        (b"", "is silent"),
+        (b"", "prints nothing"),
         (b"Brownout detector was triggered\r\n", "lacks power"),
         (b"flash read err, 1000\r\n", "cannot read its flash chip"),
     ],
@@ -409,7 +409,7 @@ def test_image_stays_on_a_board_that_is_not_seen_to_crash(usb_host, flash, outpu
 
 def test_board_that_browns_out_only_once_its_radio_starts_gets_advice(usb_host, flash, monkeypatch):
     def brown_out(*_):
-        raise NotRunning("it has not come up", "Brownout detector was triggered")
+        raise NotRunning("it has not booted", "Brownout detector was triggered")
 
     usb_host.add()
     monkeypatch.setattr(SerialBoard, "wait_for", brown_out)

@@ -35,8 +35,8 @@ def collect(cluster: ClusterConfig, seconds: float = LISTEN_S) -> Report:
     """
     report = summarize(gather(cluster, seconds))
     for node in report["nodes"]:
-        figures = {name: getattr(node, name) for name in _LOGGED}
-        _log.info("status: node %d %s, %s", node.id, node.probe_failure or "works", figures)
+        metrics = {name: getattr(node, name) for name in _LOGGED}
+        _log.info("status: node %d %s, %s", node.id, node.probe_failure or "works", metrics)
     is_demo = "switched_off" in report
     is_alarming = report.get("crashes") or (report["state"] == DOWN and not is_demo)
     _log.log(logging.WARNING if is_alarming else logging.INFO, "status: %s", report["state"])
@@ -47,21 +47,21 @@ def summarize(facts: Facts) -> Report:
     """Run the checks on `facts`, and return the report."""
     model, leader, voters = facts.model, facts.leader, facts.voters
     problems = checks.problems(facts)
-    in_doubt = {node.id for node in facts.nodes if node.probe_failure}
-    without_doubt = {node.id for node in facts.nodes} - in_doubt
-    unchecked = set(facts.found["may_be_offline"]) - without_doubt
+    unverified = {node.id for node in facts.nodes if node.probe_failure}
+    passed = {node.id for node in facts.nodes} - unverified
+    unchecked = set(facts.found["may_be_offline"]) - passed
     if problems and "slow_link" in facts.found:
         state = UNKNOWN
     elif leader is None:
         state = DOWN
-    elif problems or in_doubt - unchecked:
+    elif problems or unverified - unchecked:
         state = DEGRADED
     else:
         state = HEALTHY
     following = [node.id for node in voters.following] if leader else []
-    proved = [node_id for node_id in following if node_id not in in_doubt]
-    fatal = fewest_fatal_failures(proved, voters.majority, facts.found.get("missing_links", ()))
-    is_limited_by_range = len(fatal) <= len(proved) - voters.majority
+    verified = [node_id for node_id in following if node_id not in unverified]
+    fatal = fewest_fatal_failures(verified, voters.majority, facts.found.get("missing_links", ()))
+    is_limited_by_range = len(fatal) <= len(verified) - voters.majority
     return {
         "state": state,
         "leader": leader,

@@ -50,29 +50,36 @@ def crash(facts: Facts) -> Problems:
 
 
 def leader(facts: Facts) -> Problems:
-    heard, count, needed = len(facts.voters.reachable), len(facts.voters.all), facts.voters.majority
+    reached, count, needed = (
+        len(facts.voters.reachable),
+        len(facts.voters.all),
+        facts.voters.majority,
+    )
     if facts.leader:
         return
-    what = f"no leader: {heard} of {count} voters are reachable, {needed} are needed"
+    what = f"no leader: {reached} of {count} voters are reachable, {needed} are needed"
     erased = {node.node_id for node in facts.model.nodes.values() if node.incarnation == 0}
     if facts.found.get("crashes"):
-        yield "there is no leader", "a crash is the likely cause"
+        yield "there is no leader", "fix the crash first, which is the likely cause"
     elif not count and erased and erased >= set(facts.found["flashed"]):
         yield (
-            "no node remembers this cluster",
+            "no node has this cluster's state any more",
             f"run {command_line('cluster rebuild --from BACKUP')}. Without a backup, run"
             f" {command_line('cluster destroy')}, and flash the boards again",
         )
     elif not count:
         yield "no node answers", facts.found.get("advice", "switch the nodes on")
-    elif heard >= needed:
+    elif reached >= needed:
         if claimant := facts.model.leader():
-            what = f"{facts.label(claimant)} acts as the leader, but no node can confirm a read"
+            what = (
+                f"{facts.label(claimant)} acts as the leader, but no node can complete a"
+                " linearizable read"
+            )
         yield what, "wait a moment; if that does not help, move the nodes closer together"
     else:
         advice = (
-            "switch the others on; if they are on, they may be working out of this host's range;"
-            f" if they are permanently lost: {command_line('cluster rebuild')}"
+            "switch the other nodes on; if they are on, they may be working outside this host's"
+            f" range; if they are permanently lost, run {command_line('cluster rebuild')}"
         )
         yield what, advice
 
@@ -106,7 +113,7 @@ def second_voter(facts: Facts) -> Problems:
 def spare_voter(facts: Facts) -> Problems:
     unchecked = {*facts.found.get("out_of_host_range", ()), *facts.found.get("maybe_distant", ())}
     if any(node.id in unchecked for node in facts.voters.all):
-        return  # `reachable` or `in_range` says that it is unknown whether these follow.
+        return  # `reachable` or `in_range` reports that these could not be checked.
     count = len(facts.voters.all)
     following = len(facts.voters.following)
     if facts.leader and following == facts.voters.majority and following < count:
@@ -114,9 +121,14 @@ def spare_voter(facts: Facts) -> Problems:
             f"only {following} of {count} voters follow the leader:"
             " one more failure loses the quorum"
         )
-        # If this host hears a voter that does not follow the leader, that one is on already.
+        # A reachable voter that does not follow the leader is switched on already.
         are_others_off = facts.voters.following == facts.voters.reachable
-        yield what, "switch the others on" if are_others_off else "bring the others into its range"
+        yield (
+            what,
+            "switch the other voters on"
+            if are_others_off
+            else "move the other voters into the leader's range",
+        )
 
 
 def free_space(facts: Facts) -> Problems:
@@ -130,7 +142,7 @@ def free_space(facts: Facts) -> Problems:
     )
     for used, capacity, unit in usage:
         if 100 * used > FULL_PERCENT * capacity:
-            what = f"the store is full, or nearly: it has {used} of at most {capacity} {unit}"
+            what = f"the store is full or nearly full: it has {used} of at most {capacity} {unit}"
             delete = command_line("delete KEY")
             yield what, f"let keys expire, or delete those that you no longer need: {delete}"
             return
@@ -138,18 +150,18 @@ def free_space(facts: Facts) -> Problems:
 
 def store_report(facts: Facts) -> Problems:
     if facts.found.get("is_store_unknown"):
-        yield "the leader has not said how full the store is", "try again"
+        yield "the leader did not report how full the store is", "try again"
 
 
 def equal_stores(facts: Facts) -> Problems:
     for node_id in facts.found["diverged"]:
         is_only_voter = [node.id for node in facts.voters.all] == [node_id]
-        effect = "makes them the cluster's" if is_only_voter else "replaces them with the leader's"
+        effect = "adopt them for the cluster" if is_only_voter else "replace them with the leader's"
         label = facts.label(node_id)
         yield (
             f"the store of {label} differs from that of most nodes, so it runs no app",
-            f"{command_line('get --stale --node', node_id)} shows its data, and"
-            f" {command_line('cluster repair', node_id)} {effect}",
+            f"run {command_line('get --stale --node', node_id)} to see its data, and"
+            f" {command_line('cluster repair', node_id)} to {effect}",
         )
 
 
@@ -180,12 +192,12 @@ def gateway(facts: Facts) -> Problems:
 
 def gateway_report(facts: Facts) -> Problems:
     if facts.found.get("is_gateway_unknown"):
-        yield "the leader has not said whether the gateway works", _how_to_ask_leader(facts)
+        yield "the leader did not report whether the gateway works", _how_to_ask_leader(facts)
 
 
 def _how_to_ask_leader(facts: Facts) -> str:
     if facts.leader in facts.found.get("out_of_host_range", ()):
-        return "watch through a board nearer to the leader"
+        return "connect through a board closer to the leader"
     return "try again"
 
 
@@ -196,28 +208,31 @@ def power(facts: Facts, node: Node) -> Problems:
     if node.id in facts.found.get("switched_off", ()):
         yield (
             f"{node.label} is switched off",
-            f"{command_line('fault start', node.id)} switches it on",
+            f"run {command_line('fault start', node.id)} to switch it on",
         )
 
 
 def reachable(facts: Facts, node: Node) -> Problems:
     if node.unreachable and node.id in facts.found.get("maybe_distant", ()):
-        what = f"{node.label} is not heard here, and the leader has not said whether it hears it"
+        what = (
+            f"{node.label} is unreachable from this host, and the leader did not report whether it"
+            " can reach the node"
+        )
         yield what, _how_to_ask_leader(facts)
     elif node.unreachable and node.member in ("voter", "learner"):
         remedy = "check its power, or move it closer"
         if facts.leader:
-            remedy += f"; if it is permanently lost: {command_line('cluster remove', node.id)}"
+            remedy += f"; if it is permanently lost, run {command_line('cluster remove', node.id)}"
         if node.id in facts.found["never_vote"] and node.member == "learner":
-            remedy += "; if it sleeps, give it may_be_offline = true in the cluster file"
-        yield f"{node.label}, a {node.member}, is silent", remedy
+            remedy += "; if it sleeps, set may_be_offline = true for it in the cluster file"
+        yield f"{node.label}, a {node.member}, is unreachable", remedy
 
 
 def in_range(facts: Facts, node: Node) -> Problems:
     if node.id in facts.found.get("out_of_host_range", ()):
-        verb = "leads" if node.id == facts.leader else "is heard by the leader"
+        verb = "leads" if node.id == facts.leader else "is reachable from the leader"
         what = f"{node.label} {verb}, but is out of this host's range"
-        yield what, "to check it, watch through a board nearer to it"
+        yield what, "to check it, connect through a board closer to it"
 
 
 def probe(facts: Facts, node: Node) -> Problems:
@@ -239,8 +254,8 @@ def signal(facts: Facts, node: Node) -> Problems:
 def frame_loss(facts: Facts, node: Node) -> Problems:
     has_enough_samples = node.frames >= LOSS_FRAMES
     if has_enough_samples and node.loss and node.loss > LOSS_HIGH:
-        what = f"{int(100 * node.loss)} % of the frames of {node.label} do not reach this host"
-        yield what, f"{command_line('radio')} shows whether they reach the other nodes"
+        what = f"{int(100 * node.loss)} % of the frames from {node.label} do not reach this host"
+        yield what, f"run {command_line('radio')} to see whether they reach the other nodes"
 
 
 def restarts(facts: Facts, node: Node) -> Problems:
@@ -250,9 +265,8 @@ def restarts(facts: Facts, node: Node) -> Problems:
             f" within {STABLE_MS // 60_000} minutes"
         )
         remedy = (
-            "switching it off yourself counts too. If that was not you, and"
-            f" {command_line('logs')} shows no crashes, use another cable or supply, or a lower"
-            " txpower"
+            f"switching it off yourself also counts. If you did not, and {command_line('logs')}"
+            " shows no crashes, use another cable or power supply, or a lower txpower"
         )
         yield what, remedy
 
@@ -290,7 +304,7 @@ def app_error(facts: Facts) -> Problems:
         f" {command_line('app push APP')}"
     )
     if any(node.has_previous_app and app_errors[node.id] for node in facts.nodes):
-        advice += f". Or go back to the previous app: {command_line('app rollback')}"
+        advice += f". Or roll back to the previous app: {command_line('app rollback')}"
     end_test = f"to end the test, plug in the boards, and run {command_line('selftest --end')}"
     for is_self_test, hint in (False, advice), (True, end_test):
         errors = {
@@ -309,7 +323,7 @@ def app_everywhere(facts: Facts) -> Problems:
         labels = node_names(idle, len(facts.nodes), facts.names)
         what = f"{labels}: no app, although other nodes run {printable(apps[0])}"
         push = command_line("app push APP")
-        yield what, f"{push} gives an app to all nodes, also to those that join later"
+        yield what, f"run {push} to give an app to all nodes, including those that join later"
 
 
 def same_app(facts: Facts) -> Problems:
@@ -320,7 +334,7 @@ def same_app(facts: Facts) -> Problems:
         what = f"{node_names(odd, 0, facts.names)} and the others were flashed with different apps"
         push = command_line("app push APP")
         flash = command_line("flash --app APP")
-        yield what, f"{push} gives all the same one, and so does {flash}"
+        yield what, f"run {push} or {flash} to give all nodes the same app"
 
 
 # The configuration
@@ -333,8 +347,8 @@ def boards(facts: Facts) -> Problems:
     for node_id in sorted(expected - {node.id for node in facts.nodes}):
         label = node_label(node_id, facts.names_in_file.get(node_id))
         yield (
-            f"{label} is in the cluster file, but is silent and no member",
-            "bring it into range; if it is permanently lost:"
+            f"{label} is in the cluster file, but is unreachable and not a member",
+            "bring it into range; if it is permanently lost, run"
             f" {command_line('cluster remove', node_id)}",
         )
 
@@ -344,17 +358,17 @@ def unflashed(facts: Facts) -> Problems:
     if labels and not facts.found["restore_from"]:
         yield (
             f"these boards are in the cluster file, but not flashed for it: {', '.join(labels)}",
-            f"add them with {command_line('flash --app APP')}; for a lost node:"
+            f"add them with {command_line('flash --app APP')}; for a lost node, run"
             f" {command_line('cluster remove NODE')}",
         )
 
 
 def joining(facts: Facts) -> Problems:
-    # `shared_settings` has already explained why a refused node cannot join.
-    refused = [node.id for node in facts.nodes if node.is_refused(facts.agreed)]
+    # `shared_settings` has already explained why a rejected node cannot join.
+    rejected = [node.id for node in facts.nodes if node.is_rejected(facts.agreed)]
     for waiting in facts.found["waiting"]:
-        if waiting["id"] not in refused:
-            # Two boards may have this id, so the name that was heard may be the wrong one's.
+        if waiting["id"] not in rejected:
+            # Two boards may have this id, so the reported name may belong to the wrong board.
             yield f"node {waiting['id']} {waiting['message']}", waiting["hint"]
 
 
@@ -367,7 +381,7 @@ def names(facts: Facts) -> Problems:
 
 
 def shared_settings(facts: Facts, node: Node) -> Problems:
-    if not facts.agreed or not node.settings or not node.is_refused(facts.agreed):
+    if not facts.agreed or not node.settings or not node.is_rejected(facts.agreed):
         return
     differences = [
         f"{key} = {value} instead of {facts.agreed[key]}"
@@ -375,8 +389,8 @@ def shared_settings(facts: Facts, node: Node) -> Problems:
         if value != facts.agreed[key]
     ]
     yield (
-        f"the others refuse {node.label}, because it has {' and '.join(differences)}",
-        "give it the same bytes_max, rate and long_timeouts as they have, with"
+        f"the cluster rejects {node.label}, because it has {' and '.join(differences)}",
+        "give it the same bytes_max, rate and long_timeouts as the other nodes, with"
         f" {command_line('flash')}",
     )
 
@@ -385,7 +399,10 @@ def capacity(facts: Facts) -> Problems:
     wanted = facts.found["bytes_max"]
     if facts.agreed and wanted != (actual := facts.agreed["bytes_max"]):
         what = f"the cluster file has bytes_max = {wanted}, but the store was created with {actual}"
-        yield what, "correct the file, or no new node can join. Only a rebuild can change it"
+        yield (
+            what,
+            "correct the file, or no new node can join. Only a rebuild can change the store's size",
+        )
 
 
 def settings(facts: Facts) -> Problems:
@@ -398,8 +415,8 @@ def settings(facts: Facts) -> Problems:
 def secret(facts: Facts) -> Problems:
     if count := facts.found["wrong_secret_frames"]:
         advice = (
-            "if they are from before a rebuild, they may hold locks of their own. Switch them"
-            f" off, and add them with {command_line('flash --app APP')}"
+            f"switch them off, and add them with {command_line('flash --app APP')}. If they are"
+            " from before a rebuild, they may hold locks of their own"
         )
         yield f"boards with another secret are running ({count} frames fail authentication)", advice
 

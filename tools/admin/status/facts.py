@@ -76,8 +76,8 @@ class _LeaderFindings(TypedDict, total=False):
     gateway: home_assistant.GatewayStatus | None
     is_gateway_unknown: bool
     is_store_unknown: bool
-    out_of_host_range: Collection[int]  # The leader hears these members, but this host misses them.
-    maybe_distant: list[int]  # The leader has not said whether it hears these silent members.
+    out_of_host_range: Collection[int]  # reachable from the leader, but not from this host
+    maybe_distant: list[int]  # unreachable from this host, and not reported on by the leader
     missing_links: list[Pair]  # of voters
 
 
@@ -128,8 +128,8 @@ class Node:
     def label(self) -> str:
         return node_label(self.id, self.name)
 
-    def is_refused(self, agreed: AgreedSettings | None) -> bool:
-        """Return whether the others refuse it, because its settings are not the `agreed` ones."""
+    def is_rejected(self, agreed: AgreedSettings | None) -> bool:
+        """Return whether the cluster rejects it, because its settings are not the `agreed` ones."""
         return bool(self.settings) and self.settings != agreed
 
 
@@ -179,7 +179,7 @@ def gather(cluster: ClusterConfig, seconds: float) -> Facts:
     with Link.to(cluster, on_frame) as link:
         expected = _wait_for_reports(link, model, seconds)
         if not link.node_for_reads():
-            # The link may have been silent, rather than the leader.
+            # The link may have failed, rather than the leader.
             _wait_for_collector(link)
             if link.run(link.node_for_reads, 2 * REACHABLE_MS / 1000):
                 expected = _wait_for_reports(link, model, seconds)
@@ -217,7 +217,7 @@ def gather(cluster: ClusterConfig, seconds: float) -> Facts:
             "diverged": [node_id for node_id, is_diverged in corruption.items() if is_diverged],
             "differences": settings_problems(cluster, settings),
             "waiting": waiting,
-            # These three have gone on counting during the questions above.
+            # These three have kept counting during the queries above.
             "dropped_frames": link.client.subscription.dropped,
             "lost_datagrams": link.client.subscription.lost,
             "wrong_secret_frames": link.client.wrong_secret_frames,
@@ -295,7 +295,7 @@ def _leader_findings(
     cluster: ClusterConfig,
     leader: int | None,
     members: dict[int, int],
-    proved: list[int],
+    verified: list[int],
     general: _GeneralFindings,
 ) -> _LeaderFindings:
     found: _LeaderFindings = {}
@@ -310,7 +310,7 @@ def _leader_findings(
     if link.read(link.node_for_reads() or leader, STORE_S, STALE).state != DONE:
         found["is_store_unknown"] = True
 
-    # If the leader hears a member that this host never has, only the advice differs.
+    # If the leader can reach a member that this host never has, only the advice differs.
     away = *general.get("switched_off", ()), *general["may_be_offline"]
     explained = {leader, *link.client.nodes, *away}
     missing = [node for node, role in members.items() if role != REMOVED and node not in explained]
@@ -319,7 +319,7 @@ def _leader_findings(
         found["maybe_distant"] = missing
     found["out_of_host_range"] = sorted({leader, *(distant or ())} - link.client.nodes.keys())
 
-    voters = [node_id for node_id in proved if members.get(node_id) == VOTER]
+    voters = [node_id for node_id in verified if members.get(node_id) == VOTER]
     found["missing_links"] = pairs_out_of_range(link, voters) if len(voters) > 2 else []
     return found
 
@@ -348,11 +348,12 @@ def _waiting_to_join(
             continue
         elif is_id_taken:
             what = "cannot join, because another board has its id"
-            remedy = "flash the new one again, with the newest cluster file"
+            remedy = "flash the new board again, with the newest cluster file"
             if not is_intruder:
                 remove = command_line("cluster remove", node_id)
                 remedy = (
-                    f"if that one is gone, and not just asleep, run {remove}; otherwise {remedy}"
+                    f"if the other board is gone, and not just asleep, run {remove}; otherwise"
+                    f" {remedy}"
                 )
         elif node_id not in chip_ids and len(chip_ids) >= NODES_MAX:
             what = f"cannot join, because the cluster has {NODES_MAX} nodes already"
@@ -363,7 +364,7 @@ def _waiting_to_join(
         else:
             what = "is waiting to join"
             remedy = (
-                "wait a moment; if it goes on, switch on all voters, and move it closer to the"
+                "wait a moment; if that persists, switch on all voters, and move it closer to the"
                 " leader"
             )
         waiting.append(
@@ -428,9 +429,9 @@ def combine(
         nodes.append(node)
 
     agreed = _agreed_settings(nodes, leader)
-    # Hide former members, unless the report must explain that they are refused for their settings.
+    # Hide former members, unless the report must explain that they are rejected for their settings.
     gone = [node for node in nodes if node.member == "removed" and node.unreachable]
-    nodes = [node for node in nodes if node not in gone or node.is_refused(agreed)]
+    nodes = [node for node in nodes if node not in gone or node.is_rejected(agreed)]
     _explain_silence(nodes, leader, found)
     voters = _classify_voters(model, nodes)
     return Facts(model, leader, nodes, voters, agreed, found, names)

@@ -29,7 +29,10 @@ def lines(status: Report) -> Iterator[str]:
         labels = " or ".join(
             _label(status["nodes"], node_id) for node_id in status["promotion_candidates"]
         )
-        yield f"a learner is about to get its vote: {labels}, once it has kept up for a minute"
+        yield (
+            f"a learner is about to be promoted to voter: {labels}, once it has kept up for a"
+            " minute"
+        )
     if status["critical_voters"]:
         labels = ", ".join(
             _label(status["nodes"], node_id) for node_id in status["critical_voters"]
@@ -46,8 +49,8 @@ def lines(status: Report) -> Iterator[str]:
         yield f"seen through {status['host_link']}"
     if status["dropped_frames"]:
         yield (
-            f"the USB link dropped {status['dropped_frames']} overheard frames, for which it is"
-            " too slow"
+            f"the USB link dropped {status['dropped_frames']} overheard frames, because it is"
+            " slower than the radio"
         )
 
     if status["nodes"]:
@@ -86,7 +89,8 @@ def _headline(status: Report) -> str:
 
     if status["voters_following"] < status["voters_reachable"]:
         text += f" but only {status['voters_following']} are known to follow it"
-    text += f", {status['fault_tolerance']} more may fail"
+    tolerance = status["fault_tolerance"]
+    text += f", tolerates {tolerance} more {'failure' if tolerance == 1 else 'failures'}"
     if status["unchecked"]:
         text += f"; {unchecked_text(len(status['unchecked']))}"
     return text
@@ -95,7 +99,7 @@ def _headline(status: Report) -> str:
 def time_line(node_time: KnownTime | UnknownTime, names: dict[int, str]) -> str:
     """Format the time of day as one sentence. `names` is {node id: name}."""
     if "is_needed" in node_time:
-        return f"the time of day is unknown: {command_line('time set')} sets it"
+        return f"the time of day is unknown: set it with {command_line('time set')}"
 
     source = node_time["source"]
     if source == "host":

@@ -86,12 +86,12 @@ class Report(Findings):
     voters: int
     voters_reachable: int
     voters_following: int
-    fault_tolerance: int  # This many nodes may fail, whichever they are.
+    fault_tolerance: int  # The cluster survives the failure of any this many nodes.
     # If their range lets fewer voters fail than their number suggests: some whose failure would be
     # too much.
     critical_voters: list[int]
-    unchecked: list[int]  # These may be silent, and have given no proof.
-    promotion_candidates: list[int]  # One of these learners is about to get a vote.
+    unchecked: list[int]  # These may be offline, and have not passed the probe.
+    promotion_candidates: list[int]  # One of these learners is about to be promoted.
     nodes: list[Node]
     has_store: bool  # If False, the locks and the ephemeral keys are unknown.
     locks: dict[str, int]  # the id of each lock's holder

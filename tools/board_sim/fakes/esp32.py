@@ -20,7 +20,7 @@ def _wake_on(
         numbers = tuple([_pin.number_of(_pin.Pin(pin)) for pin in get_array(pins)])
     for number in numbers:
         if number not in valid_pins:
-            raise _pin.pin_error("invalid pin", number, "is no wake-up pin")
+            raise _pin.pin_error("invalid pin", number, "is not a wake-up pin")
     _chip.wake_sources[source] = numbers, bool(old_level if level is OMITTED else level)
 
 

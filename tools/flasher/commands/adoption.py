@@ -96,8 +96,8 @@ def offer(session: Session, plugged: Sequence[PluggedBoard], say: Say) -> bool:
             lost = _ask_cluster(link, cluster, boards)
     except LinkError as error:
         raise BoardError(
-            f"nothing was changed, because only a running cluster can be adopted: {error}. To give"
-            " up its data, run this again without --yes, and decline to adopt it"
+            f"nothing was changed, because only a running cluster can be adopted: {error}. To"
+            " discard its data, run this again without --yes, and decline to adopt it"
         ) from None
 
     with session.locked():
@@ -199,13 +199,13 @@ def _take_members(cluster: ClusterConfig, members: list[Member]) -> Iterator[str
         else:
             yield f"the board of node {node}, which has never answered the leader"
             continue
-        # A silent learner may be asleep. The settings of a node that answers overrule this guess.
+        # An unreachable learner may be asleep. A node's reported settings override this guess.
         entry.vote = role == VOTER
         cluster.boards.append(entry)
 
     for entry in plugged:
         if entry not in cluster.boards:
-            yield f"the board {entry.mac}, which was {entry.label} once, but is no member"
+            yield f"the board {entry.mac}, which was {entry.label} once, but is not a member"
 
 
 def _take_settings(

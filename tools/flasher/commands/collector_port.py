@@ -13,7 +13,7 @@ from raftnow.tools.flasher.planner.plan import CABLE_IS_ENOUGH
 def port_for_collector(
     ports: Sequence[Port], path: Path, usb: Usb, choose: Callable[[str, dict[str, str]], str]
 ) -> Port:
-    """Return the port of the board that becomes the collector. If in doubt, ask the user.
+    """Return the port of the board that becomes the collector. If that is ambiguous, ask.
 
     Args:
         ports: The boards on USB. Only the ports of the cluster file's nodes are opened.

@@ -53,7 +53,7 @@ def rebuild(session: Session, ports: Sequence[Port], options: Options) -> list[s
 
     Raises:
         UserError: The run is refused or declined, or a phase has failed. The message says how to
-            go on.
+            continue.
     """
     steps = Steps(session, options)
     with changing_nothing():
@@ -115,7 +115,8 @@ def _survey(
         raise Refusal(
             f"the store is not saved: {observed.error}. If no node has it any more, name a backup"
             f" with --from. Without one, run {session.for_same_boards('cluster destroy')}, then"
-            " flash the boards again. It first saves any store on them, also a sleeping node's"
+            " flash the boards again. That command first saves any store on the boards, even that"
+            " of a sleeping node"
         )
     boards = survey.examine(session, ports, survey.Purpose())
     facts = survey.with_boards(session, Survey(session.path, cluster, observed), boards)
@@ -167,14 +168,16 @@ def _without_app(steps: Steps, rebuilding: Plan) -> list[BoardPlan]:
 
 
 def _fresh_backup(session: Session, facts: Survey, inputs: RebuildInputs) -> backup.Backup:
-    """Return the backup to restore. The apps have gone on writing while the user was asked."""
+    """Return the backup to restore. The apps may have written during the prompt."""
     facts = inputs.earlier or facts
     if inputs.source or not facts.observed.store:
         return backup.new(facts.cluster.name, _USERS_CHOICE, inputs.values)
     if facts.observed.has_leader:
         with contextlib.suppress(LinkError), Link.to(facts.observed.via or facts.cluster) as link:
             return backup.take(link, facts.cluster)
-        session.say("the leader no longer answers, so the copy from before the question is used")
+        session.say(
+            "the leader no longer answers, so the copy from before the confirmation is used"
+        )
     return facts.observed.store
 
 
@@ -241,7 +244,7 @@ def _report(session: Session, old: ClusterConfig, keys: str, options: Options) -
         command = command_line("flash", *app_option(options.app_path))
         yield f"Add these with {command}, one at a time: {', '.join(absent)}."
         removal = command_line("cluster remove NODE")
-        yield f"For a node that is gone for good, run {removal}."
+        yield f"For a node that is permanently lost, run {removal}."
     is_collector_flashed = any(entry.role == COLLECTOR and entry.is_ready for entry in new.boards)
     if is_collector_flashed and new.collector_password != old.collector_password:
         network = f"The collector's network {new.collector_ssid!r}"

@@ -1,4 +1,4 @@
-"""Whether the app of `raftnow flash --app` really runs. A pushed app overrules a flashed one."""
+"""Whether the app of `raftnow flash --app` really runs. A pushed app overrides a flashed one."""
 
 from collections.abc import Mapping
 from pathlib import Path
@@ -42,13 +42,13 @@ def needs_push(app: Path, file: Path, flashed: Flashed, result: FlashResult, say
         # The file may be an old copy, which lacks some members.
         if result.is_success and nodes >= {*cluster.node_ids, *result.nodes}:
             return True
-        overruled = (
-            f"{app} is flashed, but a pushed app overrules it. To run it on all nodes: {push}"
+        overridden = (
+            f"{app} is flashed, but a pushed app overrides it. To run it on all nodes: {push}"
         )
         # A new board is meant to run what the others run. A failed run has its own error.
         if flashed.members and result.is_success:
-            raise UserError(overruled)
-        say(WARNING + overruled)
+            raise UserError(overridden)
+        say(WARNING + overridden)
         return False
 
     # This compares the file's records, because a node that sleeps or is off cannot answer.

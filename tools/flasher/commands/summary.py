@@ -1,4 +1,4 @@
-"""The last lines of `raftnow flash`: what it has made, and what to do next."""
+"""The last lines of `raftnow flash`: the state of the cluster, and what to do next."""
 
 import logging
 from collections.abc import Collection, Iterable
@@ -29,9 +29,9 @@ _FORM_S = 15  # A node that has to search all channels finds its cluster within 
 
 
 class _Seen(NamedTuple):
-    """What the link has shown of the cluster. With an `error`, it has shown no node."""
+    """What the link has observed of the cluster. If `error` is set, no node was reached."""
 
-    heard: set[int]
+    reachable: set[int]
     health: status.Report | None
     erased: set[int]
     apps: dict[int, AppStatus]
@@ -40,13 +40,13 @@ class _Seen(NamedTuple):
 
 
 class FlashResult(NamedTuple):
-    """The end of a run.
+    """The result of a run.
 
     Attributes:
         is_success: Whether every board was flashed, and works.
-        apps: {node id: what it has said of its app}.
-        nodes: The ids of all nodes that the cluster has reported, also of silent ones.
-        not_running: The nodes that follow a leader, but whose app keeps ending.
+        apps: {node id: the app status that it has reported}.
+        nodes: The ids of all nodes that the cluster has reported, including unreachable ones.
+        not_running: The nodes that follow a leader, but whose app keeps exiting.
     """
 
     is_success: bool
@@ -60,17 +60,18 @@ def report(session: Session, outcome: Outcome, rebuild: str, say: Say) -> FlashR
 
     Args:
         session: The run. Its cluster file exists if any board was flashed.
-        outcome: What has become of the boards.
+        outcome: Which boards were flashed, and which have failed.
         rebuild: The command that would rebuild the cluster on these boards.
         say: Prints a line.
 
     Returns:
-        The boards do not work if our firmware has crashed, if a voter of this run is not heard, if
-        no leader can be elected, or if none was although this run has flashed every node.
+        The result. The run has failed if the firmware has crashed, if a newly flashed voter is
+        unreachable, if no leader can be elected, or if this run has flashed every node and no
+        leader was elected.
     """
     say("")
     if failed_ports := [board.port.name for board in outcome.failed]:
-        say(f"Not flashed: {', '.join(sorted(failed_ports))}. The lines above say why.")
+        say(f"Not flashed: {', '.join(sorted(failed_ports))}. See the errors above.")
     if not outcome.finished:
         return FlashResult(not outcome.failed, {})
 
@@ -102,7 +103,8 @@ def report(session: Session, outcome: Outcome, rebuild: str, say: Say) -> FlashR
     if not is_working:
         _log.warning("the flashed nodes do not work")
     nodes = seen.health["nodes"] if seen.health else []
-    # `seen.apps` is newer than the roll call, so an app that has restarted only once runs by now.
+    # `seen.apps` is newer than the health probe, so an app that has restarted only once runs by
+    # now.
     not_running = [
         node.id
         for node in nodes
@@ -120,42 +122,42 @@ def _describe_cluster(
     voters = ports.keys() - set(cluster.non_voters)
     health = seen.health
     # The link opens only as many ports as it needs, so it may have missed a crash.
-    in_doubt = [ports[node] for node in sorted(voters) if _is_in_doubt(node, seen)]
-    notices = usb.map(usb.listen, in_doubt)
+    unverified = [ports[node] for node in sorted(voters) if _is_unverified(node, seen)]
+    notices = usb.map(usb.listen, unverified)
     if _report_crashes(ports.values(), seen.crashes, say):
         return False
     if seen.error:
-        say(f"The boards have started, but this host cannot watch them: {seen.error}")
+        say(f"The boards have started, but this host cannot reach them: {seen.error}")
         return not voters or Notice.NO_MEMORY in notices
 
-    unheard = voters - seen.heard
+    unreachable = voters - seen.reachable
     if health and health["state"] == status.UNKNOWN:
         say("The boards have started, but the state of the cluster is unknown.")
         link_problem, *problems = health["problems"]
         say(f"! {link_problem['message']}: plug in another node, and run {command_line('status')}")
         _report_problems(problems, say)
-        if unheard:
-            say(f"This host could not check {_labels(cluster, unheard)}.")
-        return not unheard
+        if unreachable:
+            say(f"This host could not check {_labels(cluster, unreachable)}.")
+        return not unreachable
     if health is None or health["leader"] is None:
-        reason = _likely_reason(cluster, seen.heard, set(ports))
+        reason = _likely_reason(cluster, seen.reachable, set(ports))
         if seen.erased:
-            aim = "begin anew" if seen.erased >= cluster.node_ids else "keep the store"
+            aim = "start from scratch" if seen.erased >= cluster.node_ids else "keep the store"
             reason = (
                 "Too many voters were erased, and only a leader can admit them again:"
                 f" {_labels(cluster, seen.erased)}. To {aim}, run {rebuild}."
             )
         say(f"There is no leader after {_FORM_S} s. {reason}")
-        say(f"{command_line('status')} looks again.")
+        say(f"Run {command_line('status')} to check again.")
         # Unless this run has flashed every node, the others may simply be unplugged.
-        return not (unheard or seen.erased) and ports.keys() != cluster.node_ids
+        return not (unreachable or seen.erased) and ports.keys() != cluster.node_ids
 
     leader = _labels(cluster, [health["leader"]])
     say(f"The leader is {leader}, as seen through {health['host_link']}.")
     say(_describe_fault_tolerance(cluster, health))
     _report_problems(health["problems"], say)
-    if unheard:
-        say(_no_frames_text(cluster, unheard))
+    if unreachable:
+        say(_no_frames_text(cluster, unreachable))
         return False
     say(_next_command())
     say(f"To test the boards in five minutes: {_target_or_command('selftest', 'selftest')}")
@@ -181,31 +183,31 @@ def _watch(cluster: ClusterConfig, voters: set[int]) -> _Seen:
                 apps = _ask_for_apps(link)
             finally:
                 crashes = link.transport.crashes
-            heard = set(link.client.nodes)
-            # `status` has listened later, and also knows whom only the leader hears.
-            heard.update(
+            reachable = set(link.client.nodes)
+            # `status` is more recent, and also covers nodes that only the leader can reach.
+            reachable.update(
                 node.id for node in (health["nodes"] if health else ()) if not node.unreachable
             )
-            return _Seen(heard, health, erased, apps, None, crashes)
+            return _Seen(reachable, health, erased, apps, None, crashes)
     except LinkError as error:
         return _Seen(set(), None, set(), {}, error, crashes)
 
 
 def _ask_for_apps(link: Link) -> dict[int, AppStatus]:
-    link.wait(NODES_SPEAK_MS / 1000)  # This link has stood still while `status` used its own.
+    link.wait(NODES_SPEAK_MS / 1000)  # This link was idle while `status` used its own.
     since_ms = link.now_ms() - NODES_SPEAK_MS
     awake = [node for node, known in link.client.nodes.items() if known.last_seen_ms >= since_ms]
     return {node: app for node, app in read_app_statuses(link, awake).items() if app}
 
 
-def _is_in_doubt(node_id: int, seen: _Seen) -> bool:
+def _is_unverified(node_id: int, seen: _Seen) -> bool:
     if seen.health is None:
         return True
     return not any(node.id == node_id and not node.probe_failure for node in seen.health["nodes"])
 
 
 def _report_crashes(ports: Iterable[Port], others: list[Crash], say: Say) -> bool:
-    """Say what the boards at `ports` have printed of crashes, and the `others`. True if any."""
+    """Report the crashes of the boards at `ports`, and the `others`. Return True if any."""
     own = [port.console.crash for port in ports if port.console.crash]
     vague_first = sorted(others + own, key=lambda crash: crash.has_cause)
     by_port = {crash.port: crash for crash in vague_first}
@@ -225,11 +227,11 @@ def _wait_until_joined(link: Link, nodes: set[int]) -> None:
 
 
 def _erased_majority(link: Link, cluster: ClusterConfig) -> set[int]:
-    """Return the voters that have lost their identity, if the others are no majority."""
+    """Return the voters that have lost their identity, if the others are not a majority."""
     voters = {node for node, role in known_members(link).items() if role == VOTER}
     waiting = {node for node, seen in link.client.nodes.items() if not seen.boot.incarnation}
     if not voters and waiting >= cluster.node_ids:
-        return waiting  # No node is left to name the voters.
+        return waiting  # No node is left that could report the voters.
     return voters & waiting if len(voters - waiting) <= len(voters) // 2 else set()
 
 
@@ -238,33 +240,38 @@ def _labels(cluster: ClusterConfig, nodes: Collection[int]) -> str:
 
 
 def _describe_fault_tolerance(cluster: ClusterConfig, health: status.Report) -> str:
-    """Return a sentence on how many voters may fail."""
+    """Return a sentence on how many failures the cluster tolerates."""
     if health["fault_tolerance"]:
-        return f"{health['fault_tolerance']} of the {health['voters']} voters may fail."
+        return (
+            f"The cluster tolerates the failure of {health['fault_tolerance']} of its"
+            f" {health['voters']} voters."
+        )
     possible_voters = len(cluster.node_ids) - len(cluster.non_voters)
     if possible_voters < 3:
-        return "No voter may fail: surviving a failure takes three boards."
-    return "No voter may fail at present."
+        return "The cluster tolerates no failure: tolerating one takes three boards."
+    return "The cluster currently tolerates no failure."
 
 
-def _likely_reason(cluster: ClusterConfig, heard: set[int], flashed: set[int]) -> str:
+def _likely_reason(cluster: ClusterConfig, reachable: set[int], flashed: set[int]) -> str:
     """Return why the cluster has no leader. `flashed` are the nodes that certainly have power."""
-    silent = cluster.node_ids - heard - set(cluster.non_voters)
-    perhaps_off = silent - flashed
-    if perhaps_off and not silent & flashed:
+    unreachable = cluster.node_ids - reachable - set(cluster.non_voters)
+    perhaps_off = unreachable - flashed
+    if perhaps_off and not unreachable & flashed:
         return (
-            f"At present, {_labels(cluster, perhaps_off)} cannot be heard. That is to be"
-            " expected if you flash one board at a time: flash the rest, and then power them all."
+            f"Currently unreachable: {_labels(cluster, perhaps_off)}. That is expected if you flash"
+            " one board at a time: flash the rest, and then power them all."
         )
-    if silent:
-        return _no_frames_text(cluster, silent & flashed)
-    return "All nodes are heard, so they probably lose too many frames: move them closer together."
-
-
-def _no_frames_text(cluster: ClusterConfig, silent: set[int]) -> str:
+    if unreachable:
+        return _no_frames_text(cluster, unreachable & flashed)
     return (
-        f"No frames of {_labels(cluster, silent)} arrive by radio. A board that transmits draws"
-        " more than some USB hubs supply: use a powered hub, or set txpower = 8 under"
+        "All nodes are reachable, so they probably lose too many frames: move them closer together."
+    )
+
+
+def _no_frames_text(cluster: ClusterConfig, unreachable: set[int]) -> str:
+    return (
+        f"No frames from {_labels(cluster, unreachable)} arrive by radio. A board that transmits"
+        " draws more than some USB hubs supply: use a powered hub, or set txpower = 8 under"
         f" [settings] in {cluster.path} and flash again. Keep the antennas clear of metal."
     )
 
@@ -280,7 +287,8 @@ def _how_to_join(cluster: ClusterConfig, is_virtual: bool) -> str:
         )
     return (
         f"The collector has started. Whether it can join the network {ssid!r} was not"
-        f" checked: join that too, and see whether {command_line('status')} names the collector."
+        f" checked: connect this computer to that network, and check that {command_line('status')}"
+        " shows the collector."
     )
 
 

@@ -31,7 +31,7 @@ from raftnow.tools.image import images
 LEADER_S = 20
 READ_S = 10
 BACK_S = 60  # A board must restart and catch up within this time.
-REACHABLE_MS = 3000  # A healthy node is never silent for this long.
+REACHABLE_MS = 3000  # A healthy node sends frames more often than this.
 
 
 class Target(Protocol):
@@ -69,10 +69,10 @@ class UsbTarget:
 
 
 def update(session: Session, ports: Sequence[Port], options: Options) -> None:
-    """Give the boards at `ports` the present firmware, one at a time.
+    """Give the boards at `ports` the current firmware, one at a time.
 
     Raises:
-        UserError: A board is refused, or the update cannot go on. The remaining boards are
+        UserError: A board is rejected, or the update cannot continue. The remaining boards are
             unchanged.
     """
     steps = Steps(session, options)
@@ -114,10 +114,10 @@ def _is_down(
         candidates = recorded or cluster.node_ids
     else:
         return False
-    silent = candidates - observed.running - set(cluster.non_voters)
+    unreachable = candidates - observed.running - set(cluster.non_voters)
     if observed.running:
-        silent.discard(0)  # There is a link, so the collector can wait for its turn.
-    if not silent or session.usb.find_nodes([port], cluster):
+        unreachable.discard(0)  # There is a link, so the collector can wait for its turn.
+    if not unreachable or session.usb.find_nodes([port], cluster):
         return False
     if candidates & observed.running:
         session.reporter.confirm(
@@ -235,14 +235,14 @@ def _require_all_voters(link: Link, voters: list[int]) -> list[int]:
     while not link.run(lambda: not unheard_voters(), REACHABLE_MS / 1000):
         unheard = unheard_voters()
         distant = heard_by_leader(link, unheard)
-        silent = [node for node in unheard if node not in distant]
-        if not silent:
+        unreachable = [node for node in unheard if node not in distant]
+        if not unreachable:
             return distant
         if link.monotonic_s() >= end_s:
             raise BoardError(
-                f"{link.client.label(silent[0])} is silent, and the others must restart: switch it"
-                " on, or remove it first. If an update has left it half written, plug it into the"
-                " socket at which it was flashed, and run this again"
+                f"{link.client.label(unreachable[0])} is unreachable, and the others must restart:"
+                " switch it on, or remove it first. If an update has left it half written, plug it"
+                " into the socket at which it was flashed, and run this again"
             )
     return []
 
@@ -258,7 +258,7 @@ def _wait_until_back(
     """Wait until `node` reports a later boot than `old_boot`, and has applied index `committed`.
 
     `committed` is None if the leader has not told it.
-    Of a node that is out of this host's range, it must suffice that the leader hears it again.
+    Of a node that is out of this host's range, it must suffice that the leader can reach it again.
     Return a phrase that says which has happened.
     """
 
@@ -277,7 +277,7 @@ def _wait_until_back(
                 return "is back, but whether it has caught up was not checked"
             return "is back, and has caught up"
         if may_sleep:
-            return "has started, but was not heard catching up: it may be asleep again"
+            return "has started, but was not seen catching up: it may be asleep again"
         if heard_by_leader(link, [node]) and not _is_in_range(link, node):
             return "is back, but out of this host's range"
     raise BoardError(

@@ -115,7 +115,7 @@ class SerialBootloader:
 
     @property
     def port(self) -> str:
-        """The present name of the board's port."""
+        """The current name of the board's port."""
         return self._port.name
 
     def _enter_bootloader(self) -> esptool.ESPLoader:
@@ -180,7 +180,7 @@ class SerialBootloader:
         if self._esp.CHIP_NAME not in images.KINDS:
             self._reject(f"an {self._esp.CHIP_NAME}, which raftnow does not support")
         if feature := _security_feature(self._esp):
-            what = f"{feature} enabled for good, and our image could stop it from ever booting"
+            what = f"{feature} enabled permanently, and our image could stop it from ever booting"
             self._reject(what, advice="nothing was written. Use another board")
         self.kind = images.KINDS[self._esp.CHIP_NAME]
         _log.info("%s has the chip revision %d", self.port, self._esp.get_chip_revision())

@@ -201,7 +201,7 @@ def logs(port: Port) -> dict[str, str]:
 
 
 def restart(board: Repl) -> None:
-    """Restart a board, and wait a few seconds for its firmware. A crash is no error."""
+    """Restart a board, and wait a few seconds for its firmware. A crash raises no error."""
     board.restart()
     with contextlib.suppress(BoardError):
         board.wait_for(_UP, _UP_S)

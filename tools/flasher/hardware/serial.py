@@ -40,7 +40,7 @@ _ANSWER_S = 10
 _WRITE_S = 3
 # A board delays its reset by `_RESET_MS`, so that its answer is sent before native USB disconnects.
 _RESET_MS = 100
-_BOOT_S = 8  # A board that is silent for longer may need its RESET button.
+_BOOT_S = 8  # A board that prints nothing for longer may need its RESET button.
 # One command transfers this many bytes of a file. The board holds two copies of them in memory.
 _CHUNK = 1024
 # The host tries three times to reach the REPL. The first two attempts use a soft reset, which frees
@@ -122,7 +122,7 @@ class SerialBoard:
 
     @property
     def port(self) -> str:
-        """The present name of the board's port."""
+        """The current name of the board's port."""
         return self._port.name
 
     def __enter__(self) -> Self:
@@ -131,7 +131,7 @@ class SerialBoard:
     def __exit__(self, exception_type: type | None, error: object = None, *_: object) -> None:
         if exception_type is KeyboardInterrupt:
             self._must_restart |= self._is_stopping
-            self._is_stopped = False  # A request may be half sent, so enter the raw REPL anew.
+            self._is_stopped = False  # A request may be half sent, so enter the raw REPL again.
         try:
             if self._must_restart:
                 self.restart()
@@ -231,7 +231,7 @@ class SerialBoard:
 
     def _set_read_timeout(self, timeout_s: float) -> None:
         port = ports.serial_of(self._transport)
-        if port.timeout != timeout_s:  # Each assignment configures the port anew.
+        if port.timeout != timeout_s:  # Each assignment reconfigures the port.
             port.timeout = timeout_s
 
     def _resync(self) -> None:
@@ -424,7 +424,7 @@ class SerialBoard:
             traceback = error.error_output.strip().splitlines()
             raise CodeFailed(self.port, traceback[-1] if traceback else "no reason") from None
         except _DAMAGED_RESPONSE:
-            self._is_stopped = False  # The rest may still come, so enter the raw REPL anew.
+            self._is_stopped = False  # The rest may still come, so enter the raw REPL again.
             guess = f"the board at {self.port} stopped answering: try again, or use another cable"
             raise BoardError(self._crash_or(guess)) from None
         except ports.PORT_ERRORS as error:

@@ -63,7 +63,7 @@ class BoardPlan:
         losses: What it loses.
         notes: Sentences that explain the losses, or warn.
         changes: A description of each setting that changes on it.
-        is_up_to_date: Whether it was heard running, and has all the files that it would get.
+        is_up_to_date: Whether it was seen running, and has all the files that it would get.
         image: The image to write, or None if it needs none. The step Prepare fills this in.
     """
 
@@ -103,18 +103,18 @@ class Plan:
     """What a command will do.
 
     Attributes:
-        cluster: The cluster file with the boards registered. Its founders are chosen later.
+        cluster: The cluster file with the boards registered. Its initial nodes are chosen later.
         rows: One for each plugged board.
         question: What to ask if anything is lost.
         warnings: Sentences about the whole cluster that need a yes, like a loss.
         notes: Sentences about the whole cluster that need none.
-        founders: The ids of the nodes that found the cluster, if they all boot.
+        initial_nodes: The ids of the nodes that bootstrap the cluster, if they all boot.
         departure: The node that leaves, if any.
     """
 
     cluster: ClusterConfig
     rows: tuple[BoardPlan, ...]
-    question: str = "Go on?"
+    question: str = "Continue?"
     warnings: tuple[str, ...] = ()
     notes: tuple[str, ...] = ()
     initial_nodes: tuple[int, ...] = ()

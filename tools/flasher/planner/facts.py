@@ -39,7 +39,7 @@ class Options:
         image: A MicroPython image file, which the cluster file then remembers for these boards.
         app: The app to install on the nodes.
         backup: The file from which a rebuild takes the store.
-        allows_split_brain: Rebuild although other boards would go on as a second cluster.
+        allows_split_brain: Rebuild although other boards would continue as a second cluster.
         may_be_offline: Give the nodes that setting, and take their vote.
     """
 
@@ -126,7 +126,7 @@ class PluggedBoard:
             case, the fields below are unknown.
         config: Its config, or None if it has none.
         app: Its flashed app.
-        has_start_files: Whether it has the present installation.start_files.
+        has_start_files: Whether it has the current installation.start_files.
         own_scripts: Its installation.APP_SOURCE, and any start files that differ from ours.
         pushed_app: {module: digest} of its pushed app, beginning with the main module.
         files: All its files, if it runs other firmware than ours. They are saved before it is
@@ -167,24 +167,24 @@ class PluggedBoard:
 
 @dataclass(frozen=True)
 class ClusterObservation:
-    """What the host has heard of a cluster, before it restarted any board.
+    """What the host has observed of a cluster, before it restarted any board.
 
-    Silence is not a no: False, None, 0 and a missing id all mean "not heard". A plan that relies on
+    False, None, 0 and a missing id all mean "not observed", not "absent". A plan that relies on
     such a value must tell the user so.
 
     Attributes:
         error: Why the link has failed, or "".
         link_ports: The identities of the ports through which the link may have gone.
         via: The cluster file with the ports of nodes that have moved, if the link needed those.
-        has_leader: Whether a leader was heard.
+        has_leader: Whether a leader was seen.
         members: The ids of its voters and learners, according to any node.
         voters: The ids of its voters.
-        running: The ids of the nodes that this host or the leader hears.
+        running: The ids of the nodes that this host or the leader can reach.
 
     Only a rebuild listens for the rest:
-        channel: The channel on which its nodes were heard, or 0.
+        channel: The channel on which its nodes were seen, or 0.
         revision: The highest revision of a node's settings, or None if no node has told it.
-        has_other_secret: Whether frames with its name, but another secret, were heard.
+        has_other_secret: Whether frames with its name, but another secret, were received.
         store: The leader's backup or, without a leader, the newest copy of a node that answers.
         compared: Without a leader, the ids of the nodes whose copies were read.
     """
@@ -210,7 +210,7 @@ class Survey:
     Attributes:
         path: The cluster file, which need not exist.
         cluster: Its contents or, if it does not exist, a new cluster without boards.
-        heard: What was heard of that cluster.
+        observed: What was observed of that cluster.
         boards: The plugged boards. A board that has two ports appears once.
     """
 

@@ -1,4 +1,4 @@
-"""The planner's rules for the cluster file: roles, node ids, founders and each board's config.
+"""The planner's rules for the cluster file: roles, node ids, initial nodes and configs.
 
 The functions change only the ClusterConfig that they are given.
 """
@@ -102,9 +102,10 @@ def _present_role(board: PluggedBoard, cluster: ClusterConfig) -> str:
 
 
 def bootstrap(cluster: ClusterConfig, booted: Collection[str]) -> None:
-    """If `cluster` has no founders, choose the nodes that may vote among the addresses `booted`.
+    """If `cluster` has no initial nodes, choose those among `booted` (addresses) that may vote.
 
-    Only a board that has booted becomes a founder, because the others would wait for it forever.
+    Only a board that has booted becomes an initial node, because the others would wait for it
+    forever.
     """
     voters = [entry for entry in cluster.boards if entry.role == NODE and entry.vote]
     initial_nodes = [entry.id for entry in voters if entry.mac in booted]

@@ -1,4 +1,4 @@
-"""Step 2, Plan: the facts and the options become an action for each board, or a Refusal.
+"""Step 2, Plan: derive an action for each board from the facts and options, or raise Refusal.
 
 These functions do no I/O, and change none of their arguments.
 """
@@ -37,15 +37,15 @@ _OTHERS_REMEDY = "Plug those boards in, or switch them off. If you cannot, add -
 
 
 def _begin(survey: Survey) -> list[BoardPlan]:
-    """Return a row for each board that leaves it as it is. Refuse a file from before a rebuild."""
+    """Return a no-op row for each board. Reject a cluster file from before a rebuild."""
     rows = []
     for board in survey.boards:
         relation = relation_of(board, survey.cluster)
         if relation == Relation.SUCCESSOR:
             raise Refusal(
                 f"{survey.path} may be from before a rebuild: the board at {board.port.name}"
-                f" belongs to another cluster that is called {survey.cluster.name} too. Use the"
-                " newer file. If there is none, move this one away, and adopt the cluster with"
+                f" belongs to another cluster that is also named {survey.cluster.name}. Use the"
+                " newer file. If there is none, move this file away, and adopt the cluster with"
                 f" {command_line('flash --all')}. If you are sure that the board is outdated,"
                 f" {how_to_erase(board.port)}"
             )
@@ -70,7 +70,7 @@ def _lose(row: BoardPlan, *losses: Loss, note: str = "") -> BoardPlan:
 
 
 def _erase(row: BoardPlan, erasure: Erasure) -> BoardPlan:
-    """Return `row` with `erasure`, and with all that the board loses by it."""
+    """Return `row` with `erasure`, and with the losses that it causes."""
     board = row.board
     row = replace(row, erasure=erasure)
     is_node = board.config is not None and board.config.role == NODE
@@ -114,7 +114,7 @@ def _check_rate(row: BoardPlan, survey: Survey) -> BoardPlan:
 
 
 def _require_all(rows: Iterable[BoardPlan]) -> None:
-    """Refuse the run if any board is skipped."""
+    """Raise Refusal if any board is skipped."""
     for row in rows:
         if row.action == Action.SKIP:
             raise Refusal(row.board.problem)
@@ -148,7 +148,7 @@ def _entry_of(row: BoardPlan, cluster: ClusterConfig) -> BoardEntry:
 def check_flash_options(options: Options, port_count: int) -> None:
     """Raise Refusal if `options` contradict each other, or the number of boards."""
     if options.vote and options.may_be_offline:
-        raise Refusal("a node that may be silent cannot vote: leave out one of these options")
+        raise Refusal("a node that may be offline cannot vote: omit --vote or --may-be-offline")
     is_for_nodes = options.name or options.vote is not None or options.may_be_offline
     if options.role == COLLECTOR and is_for_nodes:
         raise Refusal("a collector has no name and no vote: those options are for nodes")
@@ -159,12 +159,12 @@ def check_flash_options(options: Options, port_count: int) -> None:
 def flash(survey: Survey, options: Options) -> Plan:
     """Plan to make the boards members of the cluster. An unsuitable board is skipped."""
     rows = [_check_rate(row, survey) for row in _begin(survey)]
-    _require_one_founding(survey)
+    _require_single_bootstrap(survey)
     boards = [row.board for row in rows if row.action != Action.SKIP]
     cluster = _copy(survey.cluster)
     membership.register(cluster, boards, survey, options)
 
-    # The outcome if every board boots, which tells the founders and each board's config.
+    # The outcome if every board boots, which determines the initial nodes and the configs.
     outcome = _copy(cluster)
     membership.bootstrap(outcome, [board.mac for board in boards])
     warnings, notes = _warnings_about_new_ids(survey, cluster)
@@ -218,24 +218,25 @@ def _describe_lost_cluster(survey: Survey, options: Options) -> str:
     ports = [word for board in survey.boards for word in ("--port", board.port.name)]
     rebuild = command_line("cluster rebuild --from BACKUP", *app, *ports)
     destroy = command_line("cluster destroy", *ports)
-    doubt = ""
+    caveat = ""
     if not survey.observed.members:
-        doubt = (
-            f" No node has named the members, so it was not checked whether {survey.path} lacks"
-            " any: if you have a newer copy, use that instead."
+        caveat = (
+            f" No node has reported the members, so it was not checked whether {survey.path} lists"
+            " them all: if you have a newer copy of that file, use it instead."
         )
     return (
-        f"no board is left that remembers this cluster, and none can bootstrap it again.{doubt} To"
-        f" begin anew, run {rebuild}. Without a backup, run {destroy}, then flash them again"
+        f"no board has this cluster's state any more, and none can bootstrap it again.{caveat} To"
+        f" start from a backup, run {rebuild}. Without a backup, run {destroy}, then flash the"
+        " boards again"
     )
 
 
-def _require_one_founding(survey: Survey) -> None:
-    """Refuse a file without founders if its cluster has some: a cluster is founded once."""
+def _require_single_bootstrap(survey: Survey) -> None:
+    """Reject a cluster file from before the bootstrap, which would bootstrap a second cluster."""
     cluster = survey.cluster
     if cluster.initial_nodes:
         return
-    witnesses = [
+    evidence = [
         f"the board at {board.port.name}"
         for board in survey.boards
         if board.config
@@ -243,26 +244,27 @@ def _require_one_founding(survey: Survey) -> None:
         and (board.config.is_initial_node or board.has_joined)
     ]
     if survey.observed.has_leader or survey.observed.members:
-        witnesses.append("a node that answers")
-    if witnesses:
+        evidence.append("a running node")
+    if evidence:
         raise Refusal(
-            f"{survey.path} is a copy from before the cluster was founded, as {witnesses[0]} shows,"
-            " and would found it a second time. Use the newer file. If that is lost, move this one"
-            " away, and run this again with one of the nodes among the boards, to adopt the cluster"
+            f"{survey.path} is a copy from before the cluster was bootstrapped, as {evidence[0]}"
+            " shows, and would bootstrap a second cluster. Use the newer file. If that file is"
+            " lost, adopt the cluster: move this file away, and run this again with one of the"
+            " cluster's nodes among the boards to flash"
         )
 
 
 def _warnings_about_bootstrap(survey: Survey) -> Iterator[str]:
-    """Yield a warning if the file has been in use, and a later copy may have got the founders."""
+    """Yield a warning if the file was used before, so that a later copy may list initial nodes."""
     observed = survey.observed
     ready_roles = {entry.role for entry in survey.cluster.boards if entry.is_ready}
-    are_nodes_silent = NODE in ready_roles and not observed.running
-    if are_nodes_silent or (ready_roles and observed.error):
+    are_nodes_unreachable = NODE in ready_roles and not observed.running
+    if are_nodes_unreachable or (ready_roles and observed.error):
         why = observed.error or "no node answers"
         yield (
-            f"It was not checked whether the cluster has voters already: {why}. If"
-            f" you have flashed any with another copy of {survey.path}, use that copy, or there"
-            " will be two clusters."
+            f"It was not checked whether the cluster has voters already: {why}. If you have flashed"
+            f" a voter with another copy of {survey.path}, use that copy, or there will be two"
+            " clusters."
         )
 
 
@@ -282,10 +284,10 @@ def _flash_row(row: BoardPlan, survey: Survey, options: Options) -> BoardPlan:
     if board.contents in _UNUSABLE:
         return _lose(_erase(row, Erasure.DATA), note=f"{where} {_UNUSABLE[board.contents]}.")
     if board.is_unread and not row.is_listed:
-        note = f"{where} does not start, so it may belong to another cluster."
+        note = f"{where} does not boot, so it may belong to another cluster."
         row = _lose(row, Loss.FIRMWARE, note=note)
     if board.identity is None:
-        return row  # Whatever files it has, they stay, and it is planned again once they show.
+        return row  # Its files are kept, and it is planned again once they can be read.
 
     row = _replace_start_files(row)
     if row.app and installation.APP_SOURCE in board.own_scripts:
@@ -294,15 +296,15 @@ def _flash_row(row: BoardPlan, survey: Survey, options: Options) -> BoardPlan:
         )
         row = _lose(row, Loss.SOURCE, note=note)
     keeps_identity = membership.own_id(board, survey.cluster) == entry.id
-    # A listed board that has merely lost its config keeps its journal. If that is another
-    # cluster's, the firmware does not use it.
+    # A listed board that has merely lost its config keeps its journal. If the journal belongs to
+    # another cluster, the firmware does not use it.
     if not keeps_identity and (board.config or not entry.is_ready):
         return _erase(row, Erasure.STATE)
     return _warn_of_dropped_libraries(row) if row.app else replace(row, app=board.app)
 
 
 def _warn_of_dropped_libraries(row: BoardPlan) -> BoardPlan:
-    """Announce it if the pushed app uses frozen libraries that the new image will lack."""
+    """Add a warning if the pushed app uses frozen libraries that the new image will lack."""
     board = row.board
     if not (board.pushed_app and board.identity):
         return row
@@ -313,8 +315,8 @@ def _warn_of_dropped_libraries(row: BoardPlan) -> BoardPlan:
     if not needed:
         return row
     note = (
-        f"The pushed app {main} needs {needed}, which will no longer be frozen. It may then run out"
-        " of memory, until you push the new app."
+        f"The pushed app {main} needs {needed}, which will no longer be frozen. The app may then"
+        " run out of memory, until you push the new app."
     )
     return _lose(row, Loss.LIBRARIES, note=note)
 
@@ -322,14 +324,14 @@ def _warn_of_dropped_libraries(row: BoardPlan) -> BoardPlan:
 def _warnings_about_new_ids(
     survey: Survey, cluster: ClusterConfig
 ) -> tuple[tuple[str, ...], tuple[str, ...]]:
-    """Return (warnings, notes) if `cluster` has new nodes, whose ids an old file might repeat."""
+    """Return (warnings, notes) if `cluster` has new nodes, whose ids an old file might reuse."""
     old, observed = survey.cluster, survey.observed
     if {entry.id for entry in cluster.boards} <= {0, *(entry.id for entry in old.boards)}:
         return (), ()
     if text := old.missing_nodes_text(observed.members - cluster.node_ids):
         return (f"It seems that {text}, and is an old copy.",), ()
 
-    # At a recorded port, a new board may have taken the place of a node. Silence is then expected.
+    # At a recorded port, a new board may have replaced a node. No response is expected then.
     ready = [entry for entry in old.boards if entry.is_ready]
     macs = {board.mac for board in survey.boards}
     other_ports = observed.link_ports - {board.port.identity for board in survey.boards}
@@ -338,12 +340,13 @@ def _warnings_about_new_ids(
         return (), ()
     if expects_answer:
         why = observed.error or "no node answers"
-        return (), (f"{WARNING}cannot ask the cluster whether this copy lacks any node: {why}",)
-    return (), (f"No node was asked which ids are free, so {survey.path} must be the newest copy.",)
+        return (), (f"{WARNING}cannot check whether the cluster file lists every node: {why}",)
+    note = f"No node was asked which ids are free: make sure that {survey.path} is the newest copy."
+    return (), (note,)
 
 
 def _departure(entry: BoardEntry, survey: Survey) -> tuple[Departure, str]:
-    """Return (how the node `entry` leaves the cluster, a note). Refuse if it cannot be spared."""
+    """Return (how the node `entry` leaves the cluster, a note). Refuse if the cluster needs it."""
     cluster = survey.cluster
     voters = survey.observed.voters or set(cluster.first_voters) & cluster.node_ids
     if voters == {entry.id}:
@@ -351,20 +354,24 @@ def _departure(entry: BoardEntry, survey: Survey) -> tuple[Departure, str]:
             f"this is {entry.label}, the cluster's only voter: use another board as the collector."
             f" {CABLE_IS_ENOUGH}"
         )
-    silent = survey.observed.voters - survey.observed.running - {entry.id}
-    staying = voters - silent - {entry.id}
-    if entry.id in voters and silent and len(staying) <= len(voters) // 2:
+    unreachable = survey.observed.voters - survey.observed.running - {entry.id}
+    staying = voters - unreachable - {entry.id}
+    if entry.id in voters and unreachable and len(staying) <= len(voters) // 2:
         raise Refusal(
-            f"without {entry.label}, the voters that answer are no majority. Switch on"
-            f" {labels(cluster, silent)}, or use another board as the collector. {CABLE_IS_ENOUGH}"
+            f"without {entry.label}, the reachable voters are not a majority. Switch on"
+            f" {labels(cluster, unreachable)}, or use another board as the collector."
+            f" {CABLE_IS_ENOUGH}"
         )
 
     note = f"This is {entry.label} of the cluster. It leaves, and becomes the collector."
     if not survey.observed.voters:
-        note += " It was not checked whether the other voters run. If not, the cluster may stop."
+        note += (
+            " It was not checked whether the other voters are running. If they are not, the cluster"
+            " may stop."
+        )
     possible_voters_left = cluster.node_ids - {entry.id, *cluster.non_voters}
     if entry.id in voters and len(possible_voters_left) < _VOTERS_MIN:
-        note += f" Without this board, the cluster survives no failure. {CABLE_IS_ENOUGH}"
+        note += f" Without this board, the cluster tolerates no failure. {CABLE_IS_ENOUGH}"
     must_leave_first = entry.id in voters and len(voters) == 2
     return Departure(entry.id, entry.label, must_leave_first), note
 
@@ -373,7 +380,7 @@ def _departure(entry: BoardEntry, survey: Survey) -> tuple[Departure, str]:
 
 
 def update(survey: Survey, options: Options) -> Plan:
-    """Plan to give the boards new firmware, and nothing else. Refuse whatever would erase data."""
+    """Plan to give the boards new firmware, and nothing else. Refuse if that would erase data."""
     rows = [_check_rate(row, survey) for row in _begin(survey)]
     _require_all(rows)
     cluster = _copy(survey.cluster)
@@ -394,8 +401,8 @@ def _why_not_updatable(row: BoardPlan, survey: Survey) -> str:
         return f"is not in {survey.path}: unplug it, or add it with {flash}. Then run this again"
     if board.config and not row.relation.is_ours:
         return (
-            f"belongs to another cluster, {board.config.cluster_name}, so it is left as it is:"
-            f" unplug it, or take it back with {flash}"
+            f"belongs to another cluster, {board.config.cluster_name}, so it is left unchanged:"
+            f" unplug it, or add it to this cluster with {flash}"
         )
     if board.contents in _UNUSABLE:
         return (
@@ -411,7 +418,7 @@ def _why_not_updatable(row: BoardPlan, survey: Survey) -> str:
 
 
 def destroy(survey: Survey, options: Options) -> Plan:
-    """Plan to erase the boards of the cluster. All others are left as they are."""
+    """Plan to erase the boards of the cluster. All other boards are left unchanged."""
     rows = tuple(_destroy_row(row, survey) for row in _begin(survey))
     warning = (
         f"Afterwards {survey.path}, with the secret, is moved to the folder 'saved', even if boards"
@@ -428,13 +435,14 @@ def _destroy_row(row: BoardPlan, survey: Survey) -> BoardPlan:
     if board.is_unread or board.contents == Contents.DAMAGED:
         if row.is_listed:
             note = (
-                f"The board at {board.port.name} does not start, so only the file says whose it is."
+                f"The board at {board.port.name} does not boot. Only {survey.path} shows that it"
+                " belongs to this cluster."
             )
             row = _erase(replace(row, action=Action.DESTROY), Erasure.FLASH)
             return _lose(row, Loss.MICROPYTHON, note=note)
         return _skip(
             row,
-            f"the board at {board.port.name} does not start, so it cannot tell whose it is: press"
+            f"the board at {board.port.name} does not boot, so its cluster is unknown: press"
             f" its RESET button and run this again, or {how_to_erase(board.port)}",
         )
     # Without a config, a listed board may be left over from an interrupted run. But it may also run
@@ -455,7 +463,7 @@ def _destroy_row(row: BoardPlan, survey: Survey) -> BoardPlan:
 
 
 def rebuild(survey: Survey, options: Options, inputs: RebuildInputs) -> Plan:
-    """Plan to erase all boards, and to found the successor of the cluster with them."""
+    """Plan to erase all boards, and to bootstrap the cluster's successor on them."""
     rows = [_check_rate(row, survey) for row in _begin(survey)]
     _require_all(rows)
     # After an interruption, the boards may belong to the half-built cluster, or to the one before.
@@ -501,20 +509,20 @@ def rebuild(survey: Survey, options: Options, inputs: RebuildInputs) -> Plan:
 def _channel_of(survey: Survey) -> int:
     """Return the channel on which the cluster runs, and on which its lost boards would return.
 
-    `set-channel` and a router move a cluster without its file. A node that has no leader visits
-    other channels, so then the channel that a plugged member remembers is the better witness.
-    Without any witness, return 0.
+    `set-channel` and a router change the channel without updating the cluster file. A node without
+    a leader scans other channels, so the channel that a plugged member has stored is then more
+    reliable than the observed one. Return 0 if neither is known.
     """
     if survey.cluster.restore_from:
         return survey.cluster.channel  # The first attempt has recorded it.
     if survey.observed.has_leader and survey.observed.channel:
         return survey.observed.channel
-    remembered = [
+    stored = [
         board.identity.channel
         for board in survey.boards
         if board.identity and board.identity.channel and membership.own_id(board, survey.cluster)
     ]
-    return next(iter(remembered), survey.observed.channel)
+    return next(iter(stored), survey.observed.channel)
 
 
 def _plugged_ids(survey: Survey) -> set[int]:
@@ -526,13 +534,13 @@ def _plugged_ids(survey: Survey) -> set[int]:
 
 
 def _require_no_other_cluster(clusters: Sequence[Survey]) -> None:
-    """Refuse if boards that are not plugged in would go on as a cluster of this name."""
+    """Refuse if boards that are not plugged in would keep running as a cluster of this name."""
     for survey in clusters:
         observed = survey.observed
         others = (observed.running & observed.voters) - _plugged_ids(survey)
         if len(others) > len(observed.voters) // 2:
             raise Refusal(
-                "a majority is running, and would go on as a second cluster:"
+                "a majority is running, and would continue as a second cluster:"
                 f" {labels(survey.cluster, others)}. {_OTHERS_REMEDY}"
             )
     # An interrupted rebuild has itself left boards with two secrets.
@@ -540,16 +548,16 @@ def _require_no_other_cluster(clusters: Sequence[Survey]) -> None:
     if survey.observed.has_other_secret and not survey.cluster.restore_from:
         raise Refusal(
             f"boards of a cluster {survey.cluster.name} are running with another secret, so"
-            f" {survey.path} may be from before a rebuild: use the newer file. If it is the boards"
-            " that are outdated, flash them or switch them off. If you cannot, add"
+            f" {survey.path} may be from before a rebuild: use the newer file. If the boards are"
+            " outdated instead, flash them or switch them off. If you cannot, add"
             " --allow-split-brain"
         )
 
 
 def _warnings_about_resuming(survey: Survey, earlier: Survey | None = None) -> Iterator[str]:
-    """Yield what was not heard of the unfinished cluster in `survey`, and of the `earlier` one."""
+    """Yield what is unknown about the unfinished cluster in `survey`, and the `earlier` one."""
     # A link's own diagnosis would blame the file for the frames of the other cluster.
-    why = "none of its nodes has named the voters"
+    why = "none of its nodes has reported the voters"
     if earlier:
         yield from _warnings_about_others(earlier, "old", why)
     else:
@@ -562,20 +570,20 @@ def _warnings_about_resuming(survey: Survey, earlier: Survey | None = None) -> I
 
 
 def _warnings_about_others(survey: Survey, which: str, why: str) -> Iterator[str]:
-    """Yield a warning if only silence suggests that no majority goes on as a second cluster.
+    """Yield a warning if unreachable voters might still be running as a second cluster.
 
     `which` is an adjective for the cluster, and `why` the reason if its voters are unknown.
     """
     observed = survey.observed
     absent = observed.voters - _plugged_ids(survey)
-    silent = absent - observed.running
-    risk = "If a majority runs, it goes on as a second cluster."
+    unreachable = absent - observed.running
+    risk = "If a majority is running, it continues as a second cluster."
     if not observed.voters:
         yield f"It was not checked whether the {which} cluster still runs: {why}. {risk}"
-    elif silent and len(absent) > len(observed.voters) // 2:
+    elif unreachable and len(absent) > len(observed.voters) // 2:
         yield (
             "It was not checked whether these voters are off, or only out of range:"
-            f" {labels(survey.cluster, silent)}. {risk}"
+            f" {labels(survey.cluster, unreachable)}. {risk}"
         )
 
 
@@ -591,22 +599,25 @@ def _store_warnings(
     elif inputs.source:
         yield f"A rebuild was interrupted, so this one takes {keys} from {inputs.source}."
     elif inputs.earlier:
-        yield f"The old cluster still has a leader, so the new one gets {keys} from there."
+        yield f"The old cluster still has a leader, so the new cluster gets {keys} from it."
     else:
         yield f"The new cluster gets {keys} from the old one."
         if not observed.has_leader:
             yield "No leader answers, so the last acknowledged writes may be missing."
-            if silent := (_plugged_ids(survey) | observed.running) - observed.compared:
-                yield f"These did not answer, and may have a newer copy: {labels(old, silent)}."
+            if unread := (_plugged_ids(survey) | observed.running) - observed.compared:
+                yield (
+                    "These nodes did not respond, and may have a newer copy:"
+                    f" {labels(old, unread)}."
+                )
     if inputs.source and clusters[-1].observed.has_leader:
-        yield "The old cluster still has a leader, so its store may be newer than that."
+        yield "The old cluster still has a leader, so its store may be newer than that backup."
     if (
         old.restore_from
         and observed.store
         and observed.store.values.items() - inputs.values.items()
     ):
         if inputs.values.keys() <= observed.store.values.keys():
-            remedy = "name that file with --from"
+            remedy = "pass that file with --from"
         else:
             remedy = "set them again afterwards, because that cluster lacks other keys"
         yield (
@@ -614,7 +625,7 @@ def _store_warnings(
             f" with {command_line('backup FILE')}, and {remedy}."
         )
     yield "You lose all later writes, the locks, ephemeral and expiring keys, and the apps' files."
-    yield "Fencing tokens begin again at a low number."
+    yield "Fencing tokens restart at a low number."
     if options.app is None:
         yield "No app will run, because there is no --app."
 
@@ -627,12 +638,14 @@ def _cluster_warnings(clusters: Sequence[Survey], cluster: ClusterConfig) -> Ite
         yield from _warnings_about_resuming(*clusters)
     else:
         yield from _warnings_about_others(
-            survey, "old", observed.error or "no node has named the voters"
+            survey, "old", observed.error or "no node has reported the voters"
         )
     if observed.revision is None:
         yield f"It was not checked whether absent nodes have newer settings than {survey.path}."
     elif observed.revision > old.revision:
-        yield f"{survey.path} may be an old copy: the nodes have newer settings, which are undone."
+        yield (
+            f"{survey.path} may be an old copy: the nodes have newer settings, which will be lost."
+        )
     if text := old.missing_nodes_text(observed.members):
         yield f"It seems that {text}, and is an old copy."
     if cluster.channel != old.channel:
@@ -644,4 +657,7 @@ def _cluster_warnings(clusters: Sequence[Survey], cluster: ClusterConfig) -> Ite
     absent = [entry.label for entry in cluster.boards if entry.mac not in plugged]
     absent += [node_label(node, None) for node in sorted(observed.members - cluster.node_ids)]
     if absent:
-        yield f"These are not plugged in, and must stay off until flashed: {', '.join(absent)}."
+        yield (
+            "These boards are not plugged in, and must stay off until they are flashed:"
+            f" {', '.join(absent)}."
+        )

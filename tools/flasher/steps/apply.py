@@ -104,7 +104,7 @@ def _provision(
             writer.forget(session, board, repl)
         if row.action == Action.FLASH:
             has_joined = identity.has_joined and row.erasure == Erasure.NONE
-            # The founders and `was_erased` must be in the file before any board acts on them.
+            # The initial nodes and `was_erased` must be in the file before any board acts on them.
             with editing(session.path) as cluster:
                 _find_entry(cluster, board)
                 membership.bootstrap(cluster, booted)
@@ -126,13 +126,13 @@ def _provision(
 
 
 def _wait_until_up(repl: Repl, role: str, may_sleep: bool) -> str:
-    """Return a line on the board's start. On native USB, a node can sleep before it is heard."""
+    """Return a line on the board's start. On native USB, a node can sleep before it prints."""
     try:
         return repl.wait_for(_UP[role], START_S)
     except NotRunning as error:
         if error.output.strip() or not may_sleep:
             raise
-    return "its start was not checked, because it is silent and may be asleep"
+    return "its start was not checked, because it prints nothing and may be asleep"
 
 
 def _record(

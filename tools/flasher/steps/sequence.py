@@ -120,7 +120,7 @@ class Steps:
 
     def _give_up(self, board: PluggedBoard) -> PluggedBoard:
         problem = (
-            f"the board at {board.port.name} does not keep what is written to it:"
+            f"the board at {board.port.name} does not retain what is written to it:"
             f" {how_to_erase(board.port)}. That deletes its files and its store. Then run this"
             " again"
         )

@@ -160,8 +160,8 @@ def wait_for_survivors(
     if observed.has_leader or not (uses_router and has_link):
         return observed
 
-    session.say(f"waiting up to {_AT_ROUTER_S} s for nodes that may be away at the router")
-    # Even a node that was heard may have left before its copy was read.
+    session.say(f"waiting up to {_AT_ROUTER_S} s for nodes that may be on the router's channel")
+    # Even a node that was seen may have left before its copy was read.
     expected = (cluster.node_ids | observed.members) - set(cluster.non_voters)
     copies: dict[int, backup.Backup] = {}
     latest = observed

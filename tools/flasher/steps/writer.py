@@ -194,7 +194,9 @@ def _why_not_started(port: Port, output: str) -> str:
             " check its power supply, and run this again"
         )
     last_line = output.strip().rpartition("\n")[2]
-    symptom = f"has not come up, and has last printed {last_line!r}" if last_line else "is silent"
+    symptom = (
+        f"has not booted, and its last output was {last_line!r}" if last_line else "prints nothing"
+    )
     return (
         f"{opening} {symptom}. Unplug it, plug it in without holding BOOT, and run this again."
         " If that does not help, try its other socket, another cable, or nothing on its pins"

@@ -8,11 +8,11 @@ _MILLION = 1_000_000
 class NodeClock:
     """A clock that is `drift_ppm` faster than the time of `world`.
 
-    The world's time stands still during an event, so this clock keeps track of how long the node's
+    The world's time is paused during an event, so this clock keeps track of how long the node's
     work takes. Times in microseconds are the world's; those in milliseconds are the node's own.
 
     Attributes:
-        began_us: When the present work began.
+        began_us: When the current work began.
         elapsed_us: How long that work has taken so far.
         stale_us: In the step after a stall, the outdated time that the driver still sees.
     """
@@ -25,8 +25,8 @@ class NodeClock:
         # In each second of the world's time, this clock advances by `_rate` microseconds.
         self._rate = _MILLION + drift_ppm
         self._zero_us = 0
-        # The clock never shows less than `_stopped_ms`. So after a backward jump, the clock stands
-        # still for a while.
+        # The clock never shows less than `_stopped_ms`. So after a backward jump, the clock is
+        # paused for a while.
         self._stopped_ms = 0
 
     def restart(self, zero_us: int) -> None:
@@ -41,7 +41,7 @@ class NodeClock:
 
     @property
     def time_us(self) -> int:
-        """The time that the present work has reached."""
+        """The time that the current work has reached."""
         return self.began_us + self.elapsed_us
 
     def now_ms(self) -> int:

@@ -20,7 +20,7 @@ class MemoryNetwork(AccessPoint):
         clock: Returns the time in ms.
         has_router: False while the router is off.
         has_internet: False while an app gets no answer from DNS, or from a public address.
-        silent_servers: The names and addresses from which an app gets not even a refusal.
+        silent_servers: The names and addresses from which an app gets no response at all.
         wanted_servers: The names and addresses that an app has tried to reach.
         repeaters: Further access points of the network, which are off while the router is.
         neighbours: Access points with the same name that stay on while the router is off.
@@ -76,7 +76,7 @@ class MemoryRouter(Router):
 
 
 class _WirelessStream:
-    """A stream that is silent while the router is gone."""
+    """A stream that carries no data while the router is unreachable."""
 
     def __init__(self, stream: "Stream", wlan: WifiDriver) -> None:
         self._stream = stream

@@ -109,7 +109,7 @@ class WifiDriver:
         self._remaining: list[int] = []
         self._answering: AccessPoint | None = None
         # When the router went missing.
-        self._silent_since_ms: float | None = None
+        self._missing_since_ms: float | None = None
 
     # The methods of `network.WLAN`.
 
@@ -182,7 +182,7 @@ class WifiDriver:
     def has_link(self) -> bool:
         """Return True if packets reach the router. `isconnected` is slow to see an outage."""
         self.advance()
-        return self._state == _CONNECTED and self._silent_since_ms is None
+        return self._state == _CONNECTED and self._missing_since_ms is None
 
     def tune(self, channel: int) -> None:
         """Put the radio on `channel`."""
@@ -198,7 +198,7 @@ class WifiDriver:
             if self._answering is not None:  # A router has answered on this channel.
                 self._state = _ASSOCIATED
                 self._since_ms = end_ms
-                self._silent_since_ms = None
+                self._missing_since_ms = None
                 self._answered = self.ssid, self._key
             elif self._remaining:  # There are more channels to try.
                 self._visit(self._remaining.pop(0), end_ms)
@@ -244,14 +244,14 @@ class WifiDriver:
     def _follow_router(self, now_ms: float) -> None:
         """Advance a connection: it gets an address, is rejected, or loses its router."""
         router = self._access_point()
-        if self._silent_since_ms is not None:
+        if self._missing_since_ms is not None:
             # The router went missing earlier. The connection ends after LOSS_MS. It also ends if
-            # the router comes back sooner, because we assume that the router has forgotten its
+            # the router comes back sooner, because we assume that the router has dropped its
             # clients.
-            if router is not None or now_ms - self._silent_since_ms >= LOSS_MS:
+            if router is not None or now_ms - self._missing_since_ms >= LOSS_MS:
                 self._fail(STAT_BEACON_TIMEOUT, now_ms)
         elif router is None:  # The router has just gone missing.
-            self._silent_since_ms = now_ms
+            self._missing_since_ms = now_ms
         elif router.rejection or router.key not in (None, self._key):
             # The router rejects all stations, or the password is wrong.
             if now_ms - self._since_ms >= _REJECTION_MS:

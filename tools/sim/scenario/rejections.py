@@ -1,4 +1,4 @@
-"""Why a node rejects a RequestVote or an AppendEntries, which no frame tells.
+"""Why a node rejects a RequestVote or an AppendEntries. No frame contains the reason.
 
 The reason is read from the node's state, just before its handler runs.
 """
@@ -23,7 +23,7 @@ from raftnow.tools.sim.scenario.textbook import withholds_vote
 
 
 def decision_on(node: SimulatedNode, message: Message) -> RequestDecision | None:
-    """Return what `node` is about to make of `message`, or None if that is no request for it."""
+    """Return how `node` will decide on `message`, or None if it is not a request to `node`."""
     if message.type not in (APPEND, VOTE_REQUEST) or node.running.persistence.lost:
         return None
     raft = node.raft

@@ -92,7 +92,7 @@ class TextbookRaft(Raft):
         return True
 
     def _answer_vote_request(self, request: Message) -> None:
-        """Reply at once, and also with a no. A board waits for its time slot, or stays silent."""
+        """Reply at once, also to reject. A board waits for its time slot, or does not reply."""
         if request.term > self.term:
             self.become_follower(request.term, NOBODY)
         election.on_vote_request(self, request)

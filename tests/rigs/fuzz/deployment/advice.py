@@ -217,7 +217,7 @@ class Failure:
 
 
 _COMMAND = r"'((?:raftnow|esptool) [^']+)'"
-_NO_LEADER = "no leader|no node answers|no collector of this cluster answers|is silent"
+_NO_LEADER = "no leader|no node answers|no collector of this cluster answers|is unreachable"
 # {a pattern of the advice: its remedy}
 REMEDIES: dict[str, Callable[..., Next]] = {
     # Interrupted commands
@@ -231,16 +231,16 @@ REMEDIES: dict[str, Callable[..., Next]] = {
     r"go online": Failure.run_again,
     r"If an update has left it half written, plug it into": Failure.plug_in_if_half_written,
     # A busy cluster
-    rf"a pushed app overrules it\. To run it on all nodes: {_COMMAND}": Failure.push_app,
+    rf"a pushed app overrides it\. To run it on all nodes: {_COMMAND}": Failure.push_app,
     r"on trial: try again (?:later|in two minutes)": Failure.wait_for_trial,
     r"a self-test is running: wait for it, or run 'raftnow selftest --end": Failure.end_selftest,
     # The wrong file
     r"name your cluster's file with --cluster": Failure.name_existing_file,
     r"the board at (\w+) belongs to [^.]*\. Use the newer file": Failure.use_newer_file,
     r"(.*If you are sure that the board is outdated.*)": Failure.erase_outdated,
-    r"a second time\. Use the newer file|rebuild: use the newer file": Failure.use_newer_file,
-    r"if you have a newer copy, use that instead": Failure.use_newer_file,
-    r"If that is lost, move this one away": Failure.move_file_away,
+    r"a second cluster\. Use the newer file|rebuild: use the newer file": Failure.use_newer_file,
+    r"if you have a newer copy of that file, use it instead": Failure.use_newer_file,
+    r"If that file is lost, adopt the cluster: move this file away": Failure.move_file_away,
     r"use the cluster file with which the boards were flashed": Failure.use_newer_file,
     r"is this the newest cluster file": Failure.use_newer_file,
     r"use the file with which that node was flashed": Failure.use_newer_version,
@@ -254,7 +254,7 @@ REMEDIES: dict[str, Callable[..., Next]] = {
     r"and decline to adopt it": Failure.decline_to_adopt,
     rf"set it up again with {_COMMAND}": Failure.run_first,
     rf"run {_COMMAND}\. Without a backup, run {_COMMAND}": Failure.rebuild_or_begin_anew,
-    r"(.*does not start, so it cannot tell whose it is.*)": Failure.erase_outdated,
+    r"(.*does not boot, so its cluster is unknown.*)": Failure.erase_outdated,
     # No link, or no leader
     rf"Too many voters were erased.* run {_COMMAND}": Failure.run_instead,
     rf"if (\w+) is a node, run {_COMMAND} once": Failure.use_port_if_node,
@@ -266,7 +266,7 @@ REMEDIES: dict[str, Callable[..., Next]] = {
     rf"run {_COMMAND} for details": Failure.run_first,
     r"if they are permanently lost": Failure.give_up_if_majority_is_gone,
     _NO_LEADER: Failure.give_up_if_majority_is_gone,
-    r"node (\d+) is silent.* or remove it first": Failure.remove_node,
+    r"node (\d+) is unreachable.* or remove it first": Failure.remove_node,
 }
 
 

@@ -381,7 +381,7 @@ class Ending:
             return "full" in self._deployment.features
         if any(text in what for text in _WEAK_LINK):
             return True
-        if "has not answered every question" in what:
+        if "did not answer every query" in what:
             return any(node.loss for node in report["nodes"])
 
         nodes = self._deployment.nodes(with_battery=True)
