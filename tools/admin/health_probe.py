@@ -195,4 +195,4 @@ def may_be_offline(link: Link, members: Mapping[int, int]) -> list[int]:
 def unchecked_text(count: int) -> str:
     """Report that `count` nodes with `may_be_offline` have not passed the probe."""
     nodes, verb = ("node", "was") if count == 1 else ("nodes", "were")
-    return f"{count} {nodes} that may be offline {verb} not checked"
+    return f"{count} {nodes} with may_be_offline {verb} not checked"

@@ -212,7 +212,10 @@ def warnings(cluster: ClusterConfig, push_plan: Plan) -> Iterator[str]:
     up_during_restart = len(answering_voters) - 1
     majority = len(voters) // 2 + 1
     if up_during_restart < majority:
-        yield "the cluster needs all its voters, so writes pause and locks are lost in each restart"
+        yield (
+            "the cluster needs all its reachable voters, so writes pause and locks are lost in each"
+            " restart"
+        )
 
     eligible = _eligible_voters(cluster, push_plan.members)
     # It takes three voters to survive a failure. Warn only if this push reduces their number.

@@ -84,7 +84,7 @@ def test_viewer_without_a_link_says_what_to_do_and_recovers(testbed, open_window
     testbed.unplug(1, 2, 3, keeps_power=True)
     window = open_window(testbed)
 
-    qtbot.waitUntil(lambda: "plug a node into the socket" in window.error_banner.label.text())
+    qtbot.waitUntil(lambda: "plug a node into the USB socket" in window.error_banner.label.text())
 
     testbed.plug(2)
     qtbot.waitUntil(lambda: window.topology.scene.host_link.node == 2 and window.model.leader())

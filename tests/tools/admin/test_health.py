@@ -72,7 +72,7 @@ CHECKS = {
     "app everywhere": ({"node1": {"app": "a.py"}, "node4": {"app": ""}}, "node 4: no app"),
     "same app": ({"node1": {"app": "a.py"}, "node4": {"app": "b.py"}}, "with different apps"),
     "boards": (facts(flashed=[6]), "node 6 is in the cluster file, but is unreachable"),
-    "unflashed": (facts(unflashed=["attic"]), "not flashed for it: attic"),
+    "unflashed": (facts(unflashed=["attic"]), "not flashed for this cluster: attic"),
     "joining": (facts(waiting=[{"id": 6} | PROBLEM]), "node 6 " + PROBLEM["message"]),
     "names": ({"node1": {"name": "hall"}, "node4": {"name": "hall"}}, "the same name"),
     "shared settings": (
@@ -228,7 +228,7 @@ def test_limit_on_uncommitted_entries_is_that_of_a_node_with_wifi():
 def test_store_of_a_cluster_that_cannot_commit_is_saved_from_the_node_that_has_applied_most():
     [problem] = status_of(node1={"last_index": 893}, node3={"applied_index": 101})["problems"]
 
-    assert "leave only node 3 on" in problem["hint"]
+    assert "every node except node 3" in problem["hint"]
 
 
 def ignore_polls(node, query):

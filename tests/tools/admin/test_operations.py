@@ -1,6 +1,7 @@
 """Commands that manage a cluster: status, radio, backup, restore."""
 
 import json
+import re
 from functools import partial
 from types import SimpleNamespace
 from unittest.mock import Mock
@@ -188,7 +189,7 @@ def test_restore_names_the_change_that_keeps_failing(demo, monkeypatch):
 def test_status_shows_the_memory_of_apps_and_warns_before_it_runs_out():
     text = "\n".join(status.lines(status_of(node2={"lowest_free_kb": 2})))
 
-    assert "20 KB   12 KB" in text
+    assert re.search(r"20 KB +12 KB", text)
     assert "! node 2 is low on memory: at times, only 2 KB were free for its app: use" in text
 
 
@@ -267,7 +268,7 @@ def test_node_that_restarts_often_is_named(demo):
     (problem,) = status.collect(demo.cluster)["problems"]
 
     assert problem["message"].startswith("node 2 restarts often: 5 times in a row")
-    assert "switching it off yourself also counts" in problem["hint"]
+    assert "unless you switched it off yourself" in problem["hint"]
     assert "cable or power supply, or a lower txpower" in problem["hint"]
 
 

@@ -31,7 +31,7 @@ def test_status_radio_and_the_views_show_names():
         text = "\n".join(radio.lines(radio.listen(demo.cluster, 1.5)))
         assert "received by shed" in text
         assert "gate has no good link" in text
-        assert "via shed" in text
+        assert "relayed through shed" in text
 
         with Link.to(demo.cluster, lambda received: observe.apply_frame(model, received)) as link:
             # Collect frames for two seconds, then build the scene that the viewer draws.

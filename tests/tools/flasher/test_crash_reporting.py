@@ -187,7 +187,7 @@ def test_noise_on_the_line_gets_advice_on_the_cable(owner, monkeypatch):
     # The lowest bit is stuck, as in esptool#1082.
     monkeypatch.setattr(UsbBoard, "_send", lambda b, data: send(b, bytes(x | 1 for x in data)))
 
-    assert "but noise arrives: use another cable" in flash(owner, boards=1, code=1)
+    assert "only noise: use another cable" in flash(owner, boards=1, code=1)
 
 
 def test_second_reader_of_a_port_is_suspected_and_logged(owner, monkeypatch, caplog):

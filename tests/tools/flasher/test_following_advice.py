@@ -82,7 +82,7 @@ def test_flash_advises_a_rebuild_once_most_voters_were_erased(tmp_path):
     for board in boards[:2]:
         shell.esptool(f"esptool --port {board.mac} erase-flash", board)
 
-    assert "Too many voters were erased" in follow_advice_of(shell, replace(command, boards=boards))
+    assert "these voters were erased" in follow_advice_of(shell, replace(command, boards=boards))
 
 
 def test_flash_and_status_advise_a_rebuild_once_each_board_was_erased_and_flashed_alone(tmp_path):
@@ -100,4 +100,4 @@ def test_flash_and_status_advise_a_rebuild_once_each_board_was_erased_and_flashe
         status = output_of("status", "--cluster", command.file, code=1)
 
     assert "no node has this cluster's state any more: run 'raftnow cluster rebuild" in status
-    assert "Too many voters were erased" in follow_advice_of(shell, command)
+    assert "these voters were erased" in follow_advice_of(shell, command)

@@ -107,7 +107,7 @@ def test_status_reports_an_old_majority_that_returns(pool):
     pool.switch_off(pool.attic, pool.cellar)
     pool.run("cluster rebuild", pool.hall)
     report = pool.run("status", code=DEGRADED)
-    assert "not flashed for it: attic, cellar" in report
+    assert "not flashed for this cluster: attic, cellar" in report
     assert "another secret" not in report
 
     pool.switch_on(pool.attic, pool.cellar)

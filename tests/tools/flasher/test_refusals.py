@@ -95,7 +95,7 @@ class TestInTheBootloader:
     def test_flash_chip_that_does_not_answer(self, refusal, monkeypatch, flash_id):
         monkeypatch.setattr(protocol, "MOCK_FLASH_ID", flash_id)
 
-        assert "take everything off the board's pins" in refusal("--yes")
+        assert "disconnect everything from the board's pins" in refusal("--yes")
 
     def test_flash_chip_that_stores_nothing(self, refusal, monkeypatch):
         digest = server.FlashImage.md5_stub_response
@@ -107,7 +107,7 @@ class TestInTheBootloader:
 
         monkeypatch.setattr(server.FlashImage, "md5_stub_response", digest_of_old_contents)
 
-        assert "take everything off the board's pins" in refusal("--yes")
+        assert "disconnect everything from the board's pins" in refusal("--yes")
 
     def test_used_board_without_a_yes(self, refusal):
         assert "all of its data (there is no copy)" in refusal()

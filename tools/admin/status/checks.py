@@ -78,8 +78,8 @@ def leader(facts: Facts) -> Problems:
         yield what, "wait a moment; if that does not help, move the nodes closer together"
     else:
         advice = (
-            "switch the other nodes on; if they are on, they may be working outside this host's"
-            f" range; if they are permanently lost, run {command_line('cluster rebuild')}"
+            "switch the other nodes on; if they are on, they may still have a quorum outside this"
+            f" host's range; if they are permanently lost, run {command_line('cluster rebuild')}"
         )
         yield what, advice
 
@@ -95,8 +95,8 @@ def commits(facts: Facts) -> Problems:
         yield (
             f"{facts.label(state.node_id)} has {count} uncommitted entries after many elections,"
             " more than a follower may hold, so writes fail",
-            f"if that persists, leave only {facts.label(newest.node_id)} on, which has the newest"
-            f" store, run {command_line('backup --stale store.json')}, and then"
+            f"if that persists, switch off every node except {facts.label(newest.node_id)}, which"
+            f" has the newest store. Then run {command_line('backup --stale store.json')} and"
             f" {command_line('cluster rebuild --from store.json')}",
         )
 
@@ -104,7 +104,7 @@ def commits(facts: Facts) -> Problems:
 def second_voter(facts: Facts) -> Problems:
     if facts.leader and len(facts.voters.all) == 1 and len(facts.nodes) > 1:
         what = f"only {facts.label(facts.leader)} can vote, so everything depends on it"
-        advice = "wait: after a minute, two more nodes become voters if they may vote"
+        advice = "wait a minute: two learners will then be promoted to voters, if they are eligible"
         if len(facts.nodes) == 2:
             advice = "flash a third board: nodes become voters two at a time"
         yield what, advice
@@ -262,11 +262,11 @@ def restarts(facts: Facts, node: Node) -> Problems:
     if (node.restarts or 0) >= RESTARTS_HIGH:
         what = (
             f"{node.label} restarts often: {node.restarts} times in a row, it lost power or crashed"
-            f" within {STABLE_MS // 60_000} minutes"
+            f" within {STABLE_MS // 60_000} minutes of booting"
         )
         remedy = (
-            f"switching it off yourself also counts. If you did not, and {command_line('logs')}"
-            " shows no crashes, use another cable or power supply, or a lower txpower"
+            f"unless you switched it off yourself, which also counts, see {command_line('logs')}."
+            " If that shows no crashes, use another cable or power supply, or a lower txpower"
         )
         yield what, remedy
 
@@ -357,7 +357,8 @@ def unflashed(facts: Facts) -> Problems:
     labels = facts.found["unflashed"]
     if labels and not facts.found["restore_from"]:
         yield (
-            f"these boards are in the cluster file, but not flashed for it: {', '.join(labels)}",
+            "these boards are in the cluster file, but were not flashed for this cluster:"
+            f" {', '.join(labels)}",
             f"add them with {command_line('flash --app APP')}; for a lost node, run"
             f" {command_line('cluster remove NODE')}",
         )
@@ -415,8 +416,8 @@ def settings(facts: Facts) -> Problems:
 def secret(facts: Facts) -> Problems:
     if count := facts.found["wrong_secret_frames"]:
         advice = (
-            f"switch them off, and add them with {command_line('flash --app APP')}. If they are"
-            " from before a rebuild, they may hold locks of their own"
+            f"switch them off until you can flash them with {command_line('flash --app APP')}. If"
+            " they are from before a rebuild, they may hold locks of their own"
         )
         yield f"boards with another secret are running ({count} frames fail authentication)", advice
 

@@ -127,10 +127,10 @@ def _cells(node: Node, nodes: list[Node]) -> dict[str, str]:
         "role": _cell(node.role),
         "applied": _cell(node.applied_index),
         "up": _cell(uptime),
-        "free": _cell(node.free_kb, "{} KB"),
-        "lowest": _cell(node.lowest_free_kb, "{} KB"),
+        "free heap": _cell(node.free_kb, "{} KB"),
+        "min free": _cell(node.lowest_free_kb, "{} KB"),
         "signal": _cell(node.leader_rssi, "{} dBm"),
-        "lost": _cell(node.loss, "{:.0%}"),
+        "loss": _cell(node.loss, "{:.0%}"),
         "last seen": _cell(last_seen_s, "{:.1f} s ago"),
     }
     if node.app_error and not node.unreachable and node.role is not None:

@@ -127,7 +127,8 @@ def _describe_cluster(
     if _report_crashes(ports.values(), seen.crashes, say):
         return False
     if seen.error:
-        say(f"The boards have started, but this host cannot reach them: {seen.error}")
+        say("The boards have started, but this host cannot reach them.")
+        say(f"! {seen.error}")
         return not voters or Notice.NO_MEMORY in notices
 
     unreachable = voters - seen.reachable
@@ -144,8 +145,9 @@ def _describe_cluster(
         if seen.erased:
             aim = "start from scratch" if seen.erased >= cluster.node_ids else "keep the store"
             reason = (
-                "Too many voters were erased, and only a leader can admit them again:"
-                f" {_labels(cluster, seen.erased)}. To {aim}, run {rebuild}."
+                "The quorum is lost, because these voters were erased:"
+                f" {_labels(cluster, seen.erased)}. They cannot rejoin without a leader. To {aim},"
+                f" run {rebuild}."
             )
         say(f"There is no leader after {_FORM_S} s. {reason}")
         say(f"Run {command_line('status')} to check again.")
@@ -248,7 +250,7 @@ def _describe_fault_tolerance(cluster: ClusterConfig, health: status.Report) -> 
         )
     possible_voters = len(cluster.node_ids) - len(cluster.non_voters)
     if possible_voters < 3:
-        return "The cluster tolerates no failure: tolerating one takes three boards."
+        return "The cluster tolerates no failure: it needs three voters to survive one."
     return "The cluster currently tolerates no failure."
 
 
@@ -270,9 +272,10 @@ def _likely_reason(cluster: ClusterConfig, reachable: set[int], flashed: set[int
 
 def _no_frames_text(cluster: ClusterConfig, unreachable: set[int]) -> str:
     return (
-        f"No frames from {_labels(cluster, unreachable)} arrive by radio. A board that transmits"
-        " draws more than some USB hubs supply: use a powered hub, or set txpower = 8 under"
-        f" [settings] in {cluster.path} and flash again. Keep the antennas clear of metal."
+        f"No frames from {_labels(cluster, unreachable)} arrive by radio. Some USB hubs cannot"
+        " supply enough current for a board while it transmits: use a powered hub, or set txpower"
+        f" = 8 under [settings] in {cluster.path} and flash again. Keep the antennas clear of"
+        " metal."
     )
 
 

@@ -242,7 +242,7 @@ def _require_all_voters(link: Link, voters: list[int]) -> list[int]:
             raise BoardError(
                 f"{link.client.label(unreachable[0])} is unreachable, and the others must restart:"
                 " switch it on, or remove it first. If an update has left it half written, plug it"
-                " into the socket at which it was flashed, and run this again"
+                " into the USB socket in which it was flashed, and run this again"
             )
     return []
 

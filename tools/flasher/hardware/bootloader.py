@@ -62,8 +62,13 @@ _NO_STUB = (
     "on a Mac, a board with a CH9102 needs WCH's driver: install it from"
     " github.com/WCHSoftGroup/ch34xser_macos. Otherwise use another cable. Then run this again"
 )
-_CHECK_CABLE = "use another cable and socket, take everything off its pins, and run this again"
-_CHECK_FLASH = "take everything off the board's pins, check its power supply, and run this again"
+_CHECK_CABLE = (
+    "use another cable and USB socket, disconnect everything from the board's pins, and run this"
+    " again"
+)
+_CHECK_FLASH = (
+    "disconnect everything from the board's pins, check its power supply, and run this again"
+)
 # esptool's errors for a flash chip that has not stored the data.
 _NOT_STORED = ("MD5 of file does not match", "Write failed")
 _USE_SUPPORTED = f"use one with {', '.join(images.KINDS)}"
@@ -127,11 +132,13 @@ class SerialBootloader:
         if self._port.is_unknown:
             # Each attempt resets the device, and nothing shows that it is a board.
             buttons = (
-                "If this is a board whose buttons must be pressed, run this again with"
+                "If the board needs its BOOT button to enter the bootloader, run this again with"
                 f" {option('--port', self.port)}"
             )
             if self._has_read_noise:
-                raise NotRunning(f"no ESP32 answers, but noise arrives: {_CHECK_CABLE}. {buttons}")
+                raise NotRunning(
+                    f"no ESP32 answers, and the port returns only noise: {_CHECK_CABLE}. {buttons}"
+                )
             raise NotRunning(f"no ESP32 answers. {buttons}. Otherwise {_CHECK_CABLE}")
         _log.info("%s: waiting for the BOOT button", self.port)
         self._say(_PRESS_BOOT)

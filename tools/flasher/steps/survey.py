@@ -40,7 +40,7 @@ _ELECTION_S = 5  # A majority of the voters elects a leader within this time.
 _AT_ROUTER_S = 60
 _NO_LINK = (
     "it has no collector, and no node is at a port that the cluster file names: plug a node into"
-    " the socket at which it was flashed"
+    " the USB socket in which that node was flashed"
 )
 
 

@@ -190,8 +190,8 @@ def _why_not_started(port: Port, output: str) -> str:
         return str(port.console.crash)
     if match := NO_FLASH.search(output):
         return (
-            f"{opening} cannot read its flash chip ({match[0]}): take everything off its pins,"
-            " check its power supply, and run this again"
+            f"{opening} cannot read its flash chip ({match[0]}): disconnect everything from its"
+            " pins, check its power supply, and run this again"
         )
     last_line = output.strip().rpartition("\n")[2]
     symptom = (

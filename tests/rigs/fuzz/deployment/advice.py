@@ -256,10 +256,10 @@ REMEDIES: dict[str, Callable[..., Next]] = {
     rf"run {_COMMAND}\. Without a backup, run {_COMMAND}": Failure.rebuild_or_begin_anew,
     r"(.*does not boot, so its cluster is unknown.*)": Failure.erase_outdated,
     # No link, or no leader
-    rf"Too many voters were erased.* run {_COMMAND}": Failure.run_instead,
+    rf"these voters were erased.* run {_COMMAND}": Failure.run_instead,
     rf"if (\w+) is a node, run {_COMMAND} once": Failure.use_port_if_node,
     r"is this host in (?:the|its) network": Failure.join_network,
-    r"plug (?:a|another) node into the socket at which it was flashed": Failure.plug_in_node,
+    r"plug (?:a|another) node into the USB socket in which": Failure.plug_in_node,
     r"[Ss]witch (?:[\w ]+ )?on\b|power them all": Failure.switch_nodes_on,
     r"plug in all boards, and run .* \((.*) may still run": Failure.power_tested_nodes,
     r"If no node has it any more, name a backup with --from": Failure.name_backup_if_no_node,
