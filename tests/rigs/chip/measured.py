@@ -261,7 +261,7 @@ class MeasuredChip(OfficialInterpreter):
         self.busy_us += time_us
         self._advance_clock(time_us)
 
-    def _now_us(self) -> int:
+    def now_us(self) -> int:
         """Bring the clock up to date, report the time to `on_time`, and return it."""
         self._account()
         self._on_time(round(self._clock_us))
@@ -280,13 +280,13 @@ class MeasuredChip(OfficialInterpreter):
         """Wait for `ticks` FreeRTOS ticks. The rest of the current tick counts as the first."""
         since_last_tick_us = self._clock_us % model.TICK_US
         self._advance_clock(ticks * model.TICK_US - since_last_tick_us)
-        return self._now_us()
+        return self.now_us()
 
     def _poll(self, argument: int) -> None:
         """Wait for a frame or a timeout. Like the real `ipoll`, check only once per tick."""
         self._begin_wait()
         timeout_ms = _size(argument)
-        end_us = self._now_us() + 1000 * timeout_ms
+        end_us = self.now_us() + 1000 * timeout_ms
         while not self._frames and self._clock_us < end_us:
             self._wait(1)  # one tick
 
@@ -296,7 +296,7 @@ class MeasuredChip(OfficialInterpreter):
         The poll counts as a wait, and lets the peers catch up.
         """
         self._begin_wait()
-        self._now_us()  # Calls `on_time`, in which the peers run.
+        self.now_us()  # Calls `on_time`, in which the peers run.
 
     # Kinds of work
 
@@ -418,7 +418,7 @@ class MeasuredChip(OfficialInterpreter):
     def _send(self, argument: int) -> None:
         """Transmit the frame in the chip's outbox."""
         # Reading the clock lets the peers catch up with the chip first.
-        self._now_us()
+        self.now_us()
         self._on_send(bytes(self._cpu.mem_read(_OUTBOX, _size(argument))))
 
     def _program(self, argument: int) -> None:

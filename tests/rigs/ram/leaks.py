@@ -25,9 +25,9 @@ _LATE_PEER = 5
 class _UntimedBoard(EmulatedBoard):
     is_timed = False
 
-    def _now_us(self) -> int:
+    def now_us(self) -> int:
         self._advance_clock(CLOCK_READ_US)  # Otherwise a loop that polls the clock would never end.
-        return super()._now_us()
+        return super().now_us()
 
 
 class Repetitions(Workload):

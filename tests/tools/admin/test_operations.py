@@ -536,7 +536,7 @@ def test_backup_of_one_cluster_is_restored_on_another(tmp_path):
         # `radio` must find that half of the frames from node 2 to node 3 are lost.
         demo.boards.air.call("set_loss", 0.5, *map(demo.boards.mac, ("node2", "node3")))
         report = json.loads(run_cli("radio", "--seconds", "5", "--json", on=demo).stdout)
-    losses = {(sender, to): loss for sender, to, _, loss in report["links"]}
+    losses = {(link["sender"], link["receiver"]): link["loss"] for link in report["links"]}
     assert losses[2, 3] > 0.2, report
     assert losses[3, 2] < 0.1, report
     assert 0 < report["airtime"] < 0.2
