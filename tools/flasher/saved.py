@@ -97,6 +97,17 @@ class Archive:
                 text += f". If you have made it with sudo, run 'sudo chown -R $USER {folder}'"
             raise BoardError(text) from None
 
+    def new_path(self, prefix: str) -> Path:
+        """Return an unused path in the archive, which is `prefix` followed by the date and time."""
+        name = prefix + time.strftime("%Y-%m-%d-%H%M%S")
+        path = self.folder / name
+        count = 1
+        # A script may run the command twice within a second.
+        while path.exists():
+            count += 1
+            path = self.folder / f"{name}-{count}"
+        return path
+
     def save(self, name: str, contents: dict[str, bytes]) -> Path:
         """Save `contents`, {path: data}, in a new folder under `name`, and return that folder.
 
@@ -104,14 +115,7 @@ class Archive:
             BoardError: A file cannot be written.
         """
         self.create()
-        stamp = time.strftime("%Y-%m-%d-%H%M%S")
-        folder = self.folder / name / stamp
-        count = 1
-        # A script may run the command twice within a second.
-        while folder.exists():
-            count += 1
-            folder = folder.with_name(f"{stamp}-{count}")
-
+        folder = self.new_path(name + "/")
         for path, data in contents.items():
             try:
                 files.save(folder, path, data)
