@@ -61,7 +61,7 @@ class Change(NamedTuple):
 def take(link: Link, cluster: ClusterConfig, stale: bool = False) -> Backup:
     """Return a backup of `cluster` that includes every write acknowledged before the call.
 
-    A `stale` backup needs no leader, but may lack such writes. It has the newest copy in range.
+    A `stale` backup needs no leader, but may lack such writes. It has the newest reachable copy.
 
     Raises:
         LinkError: The cluster is unreachable or has no leader.

@@ -18,7 +18,7 @@ from raftnow.client.text.advice import command_line
 from raftnow.raft.wire.message import REMOVED
 from raftnow.tools.admin import node_time
 
-NOT_KEPT = "the time of day may be lost, if one was set"
+NOT_KEPT = "the time of day may be lost"
 _BOOT_S = 15  # A node that has to search all channels finds its cluster within this time.
 
 
@@ -115,7 +115,7 @@ def _ask_nodes(link: Link, ignored: Collection[int] = ()) -> float | None:
 
 def not_kept() -> str:
     """Return the warning NOT_KEPT, with its remedy."""
-    return f"{NOT_KEPT}: then run {command_line('time set')} afterwards"
+    return f"{NOT_KEPT}: if you had set it, run {command_line('time set')} afterwards"
 
 
 def no_answer() -> str:

@@ -54,7 +54,7 @@ def test_board_that_looks_like_another_product_is_known_once_it_was_flashed(usb_
     usb_host.add().device.info.product = "Zigbee DevKit"
     last_line = usb_host.run("flash", "--yes", code=1).splitlines()[-1]
     assert "'Zigbee DevKit'" in last_line
-    assert "name it with --port" in last_line
+    assert "select it with --port" in last_line
 
     usb_host.run("flash", names=["board1"])
 

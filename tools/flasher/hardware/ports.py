@@ -116,7 +116,8 @@ def left_out_text(path: str | PathLike[str]) -> str:
     names = ", ".join(f"{port.product!r} at {port.name}" for port in left_out)
     if not names:
         return ""
-    return f"Left out: {names}. If that is an ESP32 board, name it with {option('--port', 'PORT')}."
+    port_option = option("--port", "PORT")
+    return f"Left out: {names}. If that is an ESP32 board, select it with {port_option}."
 
 
 def _sort_ports(path: str | PathLike[str]) -> tuple[list[Port], list[Port]]:
