@@ -58,6 +58,7 @@ def pytest_configure():
 def pytest_collection_modifyitems(items):
     """Add derived marks, and keep each file in one process to share its fixtures."""
     marks.defer_costly(items)
+    marks.defer_repeated(items)
     for item in items:
         if not needs.of(item).isdisjoint(needs.SYSTEM):
             item.add_marker(pytest.mark.system)

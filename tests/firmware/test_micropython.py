@@ -7,7 +7,6 @@ import pytest
 from raftnow.tools.build import ROOT, inlined_sources, modules
 from tests.rigs.unix_port.interpreter import chosen_path, micropython
 from tests.rigs.unix_port.portable import FILES, MODULES
-from tests.support.harness.marks import slow_except
 
 pytestmark = pytest.mark.needs("micropython")
 
@@ -18,6 +17,8 @@ FAST -= {"raft.test_snapshot", "raft.test_membership", "raft.test_raw_node", "ra
 FAST -= {"raft.test_invalid_frames"}
 FAST |= {"firmware.services.test_restarts", "firmware.flash.test_journal"}
 FAST |= {"firmware.store.test_text"}
+# These take longest, and `firmware.home_assistant.test_gateway` runs the same board code.
+NIGHTLY = {f"firmware.home_assistant.test_gateway_{name}" for name in ("faults", "entities")}
 
 
 @pytest.fixture(scope="module")
@@ -46,8 +47,14 @@ def run_portable(folder, *names):
     return subprocess.run(command, cwd=folder, capture_output=True, text=True)
 
 
-# If MICROPYTHON is set, all modules run on that interpreter, even in `make test`.
-@pytest.mark.parametrize("module", slow_except(MODULES if chosen_path() else FAST, MODULES))
+def marks_of(module):
+    # If MICROPYTHON is set, all modules run on that interpreter, even in `make test`.
+    if module in FAST or chosen_path():
+        return []
+    return [pytest.mark.slow, pytest.mark.nightly] if module in NIGHTLY else [pytest.mark.slow]
+
+
+@pytest.mark.parametrize("module", [pytest.param(name, marks=marks_of(name)) for name in MODULES])
 def test_on_micropython(module, build_folder):
     # The build leaves RawNode out, so its tests run on the source.
     folder = ROOT if module == "raft.test_raw_node" else build_folder

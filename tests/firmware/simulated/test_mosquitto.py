@@ -121,6 +121,7 @@ def building(broker):
     ],
     ids=["nothing", "own topics only", "no states", "no commands"],
 )
+@pytest.mark.repeated(daily_cases=1)
 def test_status_names_access_rules_that_deny_what_the_gateway_needs(building, broker, rules):
     # Rules before the first line "user" apply to anonymous clients, such as the test's own.
     for_the_test = "topic readwrite #\n"

@@ -69,6 +69,7 @@ def gateway_id(world: World) -> int:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("layout", LAYOUTS)
+@pytest.mark.repeated(daily_cases=1)
 def test_outage_costs_nothing_and_a_gateway_is_soon_back_on_any_channel(layout):
     (row,) = router_outage(minutes=1.5, layouts=[layout], seed=random.randrange(1000))
 

@@ -28,6 +28,7 @@ def cut_off_holder(pumps: Pumps) -> str:
 
 
 @pytest.mark.parametrize("body", WAITING.values(), ids=WAITING)
+@pytest.mark.repeated(daily_cases=2)
 def test_lost_lock_is_reported_only_after_its_tasks_have_ended(body):
     with Pumps(child_apps.source(body), nodes=3) as pumps:
         console = pumps.boards.wait_for(cut_off_holder(pumps), LEFT)
@@ -66,6 +67,7 @@ def test_task_that_stays_in_a_lost_lock_is_ended_by_force(body):
 
 
 @pytest.mark.parametrize("body, warnings", ENDING.values(), ids=ENDING)
+@pytest.mark.repeated(daily_cases=4)
 def test_body_ends_only_with_its_tasks(body, warnings):
     with Pumps(child_apps.source(body)) as pumps:
         console = pumps.boards.wait_for("node1", LEFT)

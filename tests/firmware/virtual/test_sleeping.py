@@ -119,6 +119,7 @@ def test_holder_that_blocks_runs_its_finally_before_it_is_ended_by_force():
     ],
     ids=["sleeps", "sleeps in a bare except", "computes"],
 )
+@pytest.mark.repeated(daily_cases=1)
 def test_app_that_never_awaits_is_replaced_by_a_push(source, cleans_up, tmp_path):
     (tmp_path / "next.py").write_text("async def main(cluster):\n    print('NEXT')\n")
     with VirtualCluster("sleeping", nodes=1, app=source) as running:

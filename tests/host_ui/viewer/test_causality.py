@@ -83,6 +83,7 @@ def play_at_random(demo, window, qtbot, random, loss, actions):
 @pytest.mark.parametrize("loss", [0, 0.15])
 @pytest.mark.parametrize("run", range(2))
 @pytest.mark.slow
+@pytest.mark.repeated(daily_cases=1)
 def test_no_effect_is_drawn_before_its_cause(open_demo, qtbot, run, loss):
     random = Random()
     demo, window = open_demo(seed=random.randrange(1, 1000))

@@ -385,6 +385,7 @@ def test_removed_node_is_no_longer_counted(window, qtbot, cluster):
 
 
 @pytest.mark.costly
+@pytest.mark.nightly
 def test_wall_holds_after_nodes_on_both_sides_have_restarted(open_window, qtbot, tmp_path):
     with Demo(5, file=tmp_path / "cluster.toml") as demo:
         window = open_window(demo)

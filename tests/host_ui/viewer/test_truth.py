@@ -116,6 +116,7 @@ def test_game_draws_the_truth(open_scenario, name):
     "game",
     [pytest.param(game, marks=pytest.mark.nightly if game >= 3 else ()) for game in range(60)],
 )
+@pytest.mark.repeated(daily_cases=1)
 def test_random_game_draws_the_truth(open_scenario, game):
     window = open_scenario(FREE_PLAY)
     player = window.player
@@ -141,6 +142,7 @@ def state_at_next_frame(player, truth):
 
 
 @pytest.mark.parametrize("name", EXAMPLES)
+@pytest.mark.repeated(daily_cases=2)
 def test_example_never_draws_as_committed_what_is_not(open_window, qtbot, tmp_path, name):
     """The leader is cut off with writes that it can never commit, and is then replaced."""
     demo = Demo(file=tmp_path / "cluster.toml", awaits_client=True)
@@ -195,6 +197,7 @@ def open_demo(open_window, qtbot, tmp_path, monkeypatch):
 
 
 @pytest.mark.parametrize("nodes", [3, 5, 9])
+@pytest.mark.repeated(daily_cases=1)
 def test_card_shows_each_key_with_its_value_or_counts_it(open_demo, qtbot, nodes):
     world, window = open_demo(nodes)
     random = Random()

@@ -17,6 +17,7 @@ ROUNDS = 150
 SAMPLES = 10
 
 
+@pytest.mark.nightly
 def test_app_with_too_many_tasks_or_data_is_stopped_and_runs_again_without_a_node_restart():
     """`Overload` raises if the board restarts, or if the app does not write again."""
     overload = Overload(Case(0, tasks=1), [("tasks", 200), ("held", 50_000)], lambda text: None)

@@ -1,6 +1,6 @@
 """Marks that divide the tests among `make test`, `make test-all` and `make nightly`."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 
 import pytest
 
@@ -21,21 +21,37 @@ def defer_costly(items: Iterable[pytest.Item]) -> None:
 
     With `costly(fast_cases=n)`, n cases stay fast, evenly spread from the first case to the last.
     """
+    fast = [item for item in items if not item.get_closest_marker("slow")]
+    for case in _surplus_cases(fast, "costly", "fast_cases"):
+        case.add_marker(pytest.mark.slow(is_only_costly=True))
+
+
+def defer_repeated(items: Iterable[pytest.Item]) -> None:
+    """Leave the slow cases of a `repeated(daily_cases=n)` test to `make nightly`, except for n."""
+    daily = [
+        item
+        for item in items
+        if item.get_closest_marker("slow") and not item.get_closest_marker("nightly")
+    ]
+    for case in _surplus_cases(daily, "repeated", "daily_cases"):
+        case.add_marker(pytest.mark.nightly)
+
+
+def _surplus_cases(items: Iterable[pytest.Item], mark: str, argument: str) -> Iterator[pytest.Item]:
+    """Yield the cases of each test with `mark`, except for as many as its `argument` says."""
     cases_by_function: dict[str, list[pytest.Item]] = {}
     for item in items:
-        if item.get_closest_marker("costly") and not item.get_closest_marker("slow"):
+        if item.get_closest_marker(mark):
             function, _, _ = item.nodeid.partition("[")
             cases_by_function.setdefault(function, []).append(item)
 
     for cases in cases_by_function.values():
-        fast_count = cases[0].get_closest_marker("costly").kwargs.get("fast_cases", 0)
-        # For example, 3 fast cases among 11 are at the positions 0, 5 and 10.
+        kept_count = cases[0].get_closest_marker(mark).kwargs.get(argument, 0)
+        # For example, 3 cases among 11 are kept at the positions 0, 5 and 10.
         last_position = len(cases) - 1
-        gaps = max(1, fast_count - 1)
-        fast_positions = {number * last_position // gaps for number in range(fast_count)}
-        for position, case in enumerate(cases):
-            if position not in fast_positions:
-                case.add_marker(pytest.mark.slow(is_only_costly=True))
+        gaps = max(1, kept_count - 1)
+        kept_positions = {number * last_position // gaps for number in range(kept_count)}
+        yield from (case for position, case in enumerate(cases) if position not in kept_positions)
 
 
 def runs_like_a_fast_test(item: pytest.Item) -> bool:

@@ -111,6 +111,7 @@ def test_app_prints_and_reboots_as_its_case_expects(run_until, case):
 
 
 @pytest.mark.parametrize("ending", app_endings.ENDINGS)
+@pytest.mark.repeated(daily_cases=4)
 def test_every_finally_runs_when_an_app_ends(run_until, ending):
     statement, report = app_endings.ENDINGS[ending]
     output, boots = run_until(app_endings.SOURCE % statement, report)

@@ -48,6 +48,7 @@ def move_to_another_socket(board):
     time.sleep(5)
 
 
+@pytest.mark.nightly
 def test_rebuild_listens_through_a_node_in_another_socket(owner):
     owner.set_up([UsbBoard] * 3)
     moved, *others = owner.usb_host.usb.values()

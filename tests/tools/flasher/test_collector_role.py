@@ -66,6 +66,7 @@ def test_flash_reports_a_cluster_that_does_not_form(tmp_path):
     assert "use a powered hub" in output
 
 
+@pytest.mark.nightly
 def test_with_one_cable_the_only_voter_does_not_become_the_collector(tmp_path):
     with usb_testbed(0, tmp_path) as testbed:
         # The boards are flashed in turn at one socket, so only the first becomes a voter.
@@ -136,6 +137,7 @@ def test_node_becomes_the_collector_after_a_warning_and_then_a_node_again(testbe
 
 
 @pytest.mark.parametrize("board", [1, 2])
+@pytest.mark.repeated(daily_cases=1)
 def test_cluster_of_two_keeps_working_when_either_voter_becomes_the_collector(tmp_path, board):
     with usb_testbed(2, tmp_path) as testbed:
         testbed.run("flash", "--all", "--yes")
@@ -146,6 +148,7 @@ def test_cluster_of_two_keeps_working_when_either_voter_becomes_the_collector(tm
         assert members(testbed) == {other: VOTER}
 
 
+@pytest.mark.nightly
 def test_channel_that_the_access_point_cannot_use_is_rejected_or_reported(testbed):
     # A real cluster can end up on channel 12 by following its router.
     testbed.run("cluster", "set-channel", 12)

@@ -126,6 +126,7 @@ def roles(link):
     return {member: role for member, _, role, _ in reading.values}
 
 
+@pytest.mark.nightly
 def test_blank_boards_form_a_cluster_that_grows_and_survives_an_interrupted_update(
     usb_host, boards, file, app_file
 ):
@@ -313,6 +314,7 @@ def test_a_run_that_was_killed_is_completed_by_the_next(usb_host, file, kill_ste
         assert not [path for path in board.files() if path.endswith(".new")]
 
 
+@pytest.mark.nightly
 def test_cluster_file_remembers_the_custom_image_of_a_board(usb_host, file, small_image):
     words = ("flash", "--all", "--yes", "--cluster", file)
     board = usb_host.add()
@@ -365,6 +367,7 @@ def test_own_build_of_micropython_is_kept(usb_host, file, monkeypatch):
 
 
 @pytest.mark.parametrize("script", ["import no_esp32", "print('21 degrees')"])
+@pytest.mark.repeated(daily_cases=1)
 def test_board_with_another_kind_of_repl_gets_advice(usb_host, file, monkeypatch, script):
     usb_host.add()
     usb_host.run("flash", "--yes", "--cluster", file)
@@ -730,6 +733,7 @@ def test_flash_erases_a_file_system_only_if_it_cannot_be_mounted(
         assert loader.contents() == Contents.RAFTNOW
 
 
+@pytest.mark.nightly
 def test_data_that_only_the_bootloader_finds_is_erased_only_after_a_yes(usb_host, file):
     """MicroPython reports our partitions, but the flash has another table."""
     board = usb_host.add()

@@ -97,6 +97,7 @@ def test_cluster_that_has_lost_two_of_three_boards_is_rebuilt_and_gets_two_new_o
         assert usb_host.boards.level(name, PIN) == 1
 
 
+@pytest.mark.nightly
 def test_board_that_has_missed_a_rebuild_is_erased_whole(owner):
     usb_host = owner.usb_host
     owner.set_up([UsbBoard] * 3)
@@ -133,6 +134,7 @@ def test_store_is_restored_while_the_collector_still_has_the_old_secret(owner):
     assert "collector" in owner.status()["host_link"]
 
 
+@pytest.mark.nightly
 def test_commands_work_on_a_board_whose_app_has_filled_its_flash(owner, app_file):
     usb_host = owner.usb_host
     usb_host.add(program_us=0, erase_us=0)
@@ -199,6 +201,7 @@ def test_sleeping_node_is_updated_without_its_button(owner, sleeper):
     assert "RESET" not in output
 
 
+@pytest.mark.nightly
 def test_sleeping_node_of_another_cluster_is_not_written_before_the_question(owner, sleeper):
     lab = owner.folder / "lab.toml"
     replace(owner.cluster, name="lab", cluster_id=7, path=None).save(lab)
@@ -210,10 +213,12 @@ def test_sleeping_node_of_another_cluster_is_not_written_before_the_question(own
     assert frozen_app(bytes(sleeper.flash.data)) == before
 
 
+@pytest.mark.nightly
 def test_sleeping_node_is_renamed_without_its_button(owner, sleeper):
     assert "RESET" not in owner.run("flash", "--name", "mailbox", names=["board2"])
 
 
+@pytest.mark.nightly
 def test_sleeping_node_is_destroyed_too(owner, sleeper):
     output = owner.run("cluster", "destroy", "--yes")
 
@@ -277,6 +282,7 @@ def test_no_restarts_the_boards_and_keeps_the_time_of_day(owner):
     assert abs(owner.status()["time"]["ahead_s"] - AHEAD_S) < 15
 
 
+@pytest.mark.nightly
 def test_rebuild_replaces_a_pushed_app_that_has_deafened_all_nodes(owner, app_file):
     usb_host = owner.usb_host
     owner.set_up([UsbBoard] * 3)
@@ -346,6 +352,7 @@ def test_command_that_has_interrupted_a_boot_leaves_no_crash_to_show(owner):
     assert "KeyboardInterrupt" not in owner.run("logs", "--all")
 
 
+@pytest.mark.nightly
 def test_flashing_one_node_with_another_app_is_warned_of_and_not_healthy(tmp_path):
     with owner_in(tmp_path) as owner:
         for _ in range(2):
@@ -369,6 +376,7 @@ def test_flashing_one_node_with_another_app_is_warned_of_and_not_healthy(tmp_pat
         assert "flashed with different apps" in owner.run("status", code=DEGRADED)
 
 
+@pytest.mark.nightly
 def test_flashed_app_runs_or_flash_says_why_not(owner, app_file):
     def flash(version, code=0, names=()):
         app = app_file(f"async def main(cluster):\n    print('version', {version})\n")

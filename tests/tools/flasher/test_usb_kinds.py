@@ -89,7 +89,7 @@ def assert_each_board_has_its_own_identity(usb_host, file):
     assert not ids  # Each entry of the file has been matched with a board.
 
 
-@pytest.mark.parametrize("kind", nightly_except(KINDS[:2], [*KINDS, "three at once"]))
+@pytest.mark.parametrize("kind", nightly_except(KINDS[1:2], [*KINDS, "three at once"]))
 def test_boards_are_flashed_twice_updated_and_watched(usb_host, flash, file, app_file, kind):
     """`kind` is the class of a single board, or "three at once" for a mix of three boards."""
     random = usb_host.random
