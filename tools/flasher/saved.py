@@ -9,6 +9,7 @@ saved/selftest-<date>/          the results of a self-test
 """
 
 import contextlib
+import os
 import struct
 import time
 from collections.abc import Iterator
@@ -103,7 +104,7 @@ class Archive:
         path = self.folder / name
         count = 1
         # A script may run the command twice within a second.
-        while path.exists():
+        while os.path.exists(path):  # Path.exists raises for a folder that sudo has made
             count += 1
             path = self.folder / f"{name}-{count}"
         return path

@@ -1,5 +1,6 @@
 """No store is erased without a copy, and the folder `saved` keeps its secrets."""
 
+import os
 from unittest.mock import Mock
 
 import pytest
@@ -50,6 +51,17 @@ def test_folder_that_sudo_has_made_gets_advice(tmp_path, monkeypatch):
 
     with pytest.raises(BoardError, match="sudo chown -R .*saved"):
         archive.save("destroy", {"cluster.toml": b"secret"})
+
+
+def test_folder_that_cannot_be_read_is_reported_only_when_it_is_written(tmp_path, monkeypatch):
+    """The self-test chooses its path first, and `create` has the advice."""
+    archive = Archive(tmp_path / "cluster.toml")
+
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "stat", Mock(side_effect=PermissionError))
+        path = archive.new_path("selftest-")
+
+    assert path.parent == archive.folder
 
 
 @pytest.mark.costly
