@@ -171,12 +171,12 @@ def test_node_health_is_shown_and_recorded(window, qtbot, cluster, tmp_path):
     qtbot.waitUntil(lambda: node_fact(window, 3, "flash, years") == "1")
     qtbot.waitUntil(lambda: node_fact(window, 3, "app") not in (None, "·"))
     assert int(node_fact(window, 3, "signal, dBm")) < 0
-    assert node_fact(window, 3, "lost, %") == "0"
+    assert node_fact(window, 3, "loss, %") == "0"
     assert node_fact(window, 3, "free heap, KB") == "·", "a simulated node cannot tell"
 
     # Make the node report 9,000 free bytes now, and 2,100 at the lowest.
     cluster.nodes[3].driver.transport._status._free_heap = lambda: (9000, 2100)
-    qtbot.waitUntil(lambda: node_fact(window, 3, "lowest, KB") == "⚠ 2")
+    qtbot.waitUntil(lambda: node_fact(window, 3, "min free, KB") == "⚠ 2")
     assert node_fact(window, 3, "free heap, KB") == "8"
 
     RecordingWriter(tmp_path / "one.raftlog", window.history.encode_recording()).close()
