@@ -80,7 +80,7 @@ def play_at_random(demo, window, qtbot, random, loss, actions):
     return spectator.seen
 
 
-@pytest.mark.parametrize("loss", [0, 0.15])
+@pytest.mark.parametrize("loss", [0.15, 0])
 @pytest.mark.parametrize("run", range(2))
 @pytest.mark.slow
 @pytest.mark.repeated(daily_cases=1)

@@ -196,7 +196,7 @@ def open_demo(open_window, qtbot, tmp_path, monkeypatch):
         yield open_integers
 
 
-@pytest.mark.parametrize("nodes", [3, 5, 9])
+@pytest.mark.parametrize("nodes", [9, 5, 3])
 @pytest.mark.repeated(daily_cases=1)
 def test_card_shows_each_key_with_its_value_or_counts_it(open_demo, qtbot, nodes):
     world, window = open_demo(nodes)

@@ -18,7 +18,7 @@ from tests.rigs.fuzz import campaign
 pytestmark = pytest.mark.slow
 
 
-@pytest.mark.parametrize("nodes", [1, 2, 3])
+@pytest.mark.parametrize("nodes", [3, 2, 1])
 @pytest.mark.repeated(daily_cases=1)
 def test_error_prone_operator_does_no_harm(nodes):
     result = campaign.run(random.randrange(1_000_000), nodes, profile="provisioning")

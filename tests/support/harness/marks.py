@@ -46,7 +46,9 @@ def _surplus_cases(items: Iterable[pytest.Item], mark: str, argument: str) -> It
             cases_by_function.setdefault(function, []).append(item)
 
     for cases in cases_by_function.values():
-        kept_count = cases[0].get_closest_marker(mark).kwargs.get(argument, 0)
+        marker = cases[0].get_closest_marker(mark)
+        assert not marker.args, f"write {mark}({argument}=...)"
+        kept_count = marker.kwargs.get(argument, 0)
         # For example, 3 cases among 11 are kept at the positions 0, 5 and 10.
         last_position = len(cases) - 1
         gaps = max(1, kept_count - 1)

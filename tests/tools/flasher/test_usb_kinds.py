@@ -101,7 +101,9 @@ def test_boards_are_flashed_twice_updated_and_watched(usb_host, flash, file, app
 
     # A silent board that needs its buttons must be named, or it is taken for another device.
     needs_names = WithoutAutoReset in kinds
-    flash("--app", app_file(APP % 1), names=list(usb_host.usb) if needs_names else ())
+    output = flash("--app", app_file(APP % 1), names=list(usb_host.usb) if needs_names else ())
+    # The next command reads the config through the REPL, whose answers are in the same log.
+    consoles = [usb_host.boards.log(name).read_text(errors="replace") for name in usb_host.usb]
     flash("--app", app_file(APP % 2))
     updated = usb_host.run("update", "--all", "--cluster", file, version=2)
     status = usb_host.run("status", "--cluster", file, code=None)
@@ -109,6 +111,9 @@ def test_boards_are_flashed_twice_updated_and_watched(usb_host, flash, file, app
     assert updated.count("writing MicroPython") == len(usb_host.usb)
     assert " leads, " in status
     assert " on USB (" in status
+
+    secret = ClusterConfig.load(file).secret.hex()
+    assert not [text for text in (output, updated, status, *consoles) if secret in text]
 
     for name in usb_host.usb:
         usb_host.boards.wait_for(name, "app number 2 /.frozen/")
