@@ -30,7 +30,8 @@ def request(folder: Path, *action: str | float) -> list[BoardState]:
     """Return the states of the boards in `folder`, after an optional action and its arguments."""
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as client:
         client.bind("")  # Linux chooses an address for the response.
-        client.sendto(json.dumps(action).encode(), str(folder / _SOCKET))
+        with contextlib.suppress(BlockingIOError):  # The queue of stopped boards fills up.
+            client.sendto(json.dumps(action).encode(), socket.MSG_DONTWAIT, str(folder / _SOCKET))
         if not any(select.select([client], [], [], _ANSWER_S)):
             raise UserError("the virtual boards have stopped: type 'exit', and start them again")
         return [BoardState(*fields) for fields in json.loads(client.recv(_DATAGRAM_BYTES))]
