@@ -819,7 +819,7 @@ def test_cluster_is_reported_lost_only_if_no_board_remembers_it(file, port):
         ({"name": "house"}, "knows this cluster by the name garden"),
         ({"cluster_id": 7}, "may be from before a rebuild"),
         (
-            {"cluster_id": 7, "name": "house", "boards": [], "nodes": []},
+            {"cluster_id": 7, "name": "house", "boards": [], "initial_nodes": []},
             "of another cluster, garden",
         ),
     ],

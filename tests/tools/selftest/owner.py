@@ -101,7 +101,7 @@ class Owner:
         assert self.state() == before
         time.sleep(TIME_SPREADS_S)
         status = self.status()
-        assert status["state"] == health
+        assert status["state"] == health, status["problems"]
         # Each time that the time is set, it is rounded to seconds.
         assert abs(status["time"].get("ahead_s", 0) - AHEAD_S) < 15, status["time"]
         for name in self.usb_host.usb:
