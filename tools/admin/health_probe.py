@@ -21,6 +21,7 @@ from raftnow.tools.admin import Problem
 RUN_S = 4  # An app counts as running after this time. Most of its errors appear sooner.
 _RECOVERY_S = 4  # An election, a boot or the unpacking of an app may take this long.
 _READ_S = 3
+_LOCAL_READ_S = 1.5  # An idle node on the USB cable needs under 0.2 s, even in a cluster of 20.
 _PAUSE_S = 0.5
 
 
@@ -100,8 +101,8 @@ class HealthProbe:
 
     Attributes:
         slow_link: The id of the node on the USB cable, if it reported a leader but did not answer a
-            stale read. That read needs no radio, so missing responses are then not evidence about
-            the cluster.
+            stale read in time. That read needs no radio, so missing responses are then not evidence
+            about the cluster.
     """
 
     def __init__(self, link: Link, nodes: Iterable[int], optional: Collection[int]) -> None:
@@ -171,9 +172,11 @@ class HealthProbe:
             on_cable.add(link.transport.usb_node_with_leader())
             return all(each.finished or not self._is_awaited(each.node) for each in readings)
 
-        link.run(is_over, _READ_S)
+        link.run(is_over, _LOCAL_READ_S)
+        late = [each.node for each in readings if level == STALE and not each.finished]
+        link.run(is_over, _READ_S - _LOCAL_READ_S)
         for reading in readings:
-            if level == STALE and not reading.finished and on_cable == {reading.node}:
+            if reading.node in late and on_cable == {reading.node}:
                 self.slow_link = reading.node
             link.client.cancel(reading, link.now_ms())
         return {reading.node: reading for reading in readings if reading.state == DONE}
