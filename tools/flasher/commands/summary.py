@@ -29,7 +29,10 @@ _FORM_S = 15  # A node that has to search all channels finds its cluster within 
 
 
 class _Seen(NamedTuple):
-    """What the link has observed of the cluster. If `error` is set, no node was reached."""
+    """What the link has observed of the cluster. If `error` is set, no node was reached.
+
+    `restarted` are the nodes that have restarted meanwhile, without the link on their console.
+    """
 
     reachable: set[int]
     health: status.Report | None
@@ -37,6 +40,7 @@ class _Seen(NamedTuple):
     apps: dict[int, AppStatus]
     error: LinkError | None
     crashes: list[Crash]
+    restarted: Collection[int] = ()
 
 
 class FlashResult(NamedTuple):
@@ -178,9 +182,11 @@ def _watch(cluster: ClusterConfig, voters: set[int]) -> _Seen:
     crashes: list[Crash] = []
     try:
         with Link.to(cluster) as link:
+            began_s = link.monotonic_s()
             try:
                 _wait_until_joined(link, voters)
                 health = status.collect(cluster) if link.node_for_reads() else None
+                restarted = _restarted_since(began_s, link, health) if health else ()
                 erased = set() if health else _erased_majority(link, cluster)
                 apps = _ask_for_apps(link)
             finally:
@@ -190,9 +196,21 @@ def _watch(cluster: ClusterConfig, voters: set[int]) -> _Seen:
             reachable.update(
                 node.id for node in (health["nodes"] if health else ()) if not node.unreachable
             )
-            return _Seen(reachable, health, erased, apps, None, crashes)
+            return _Seen(reachable, health, erased, apps, None, crashes, restarted)
     except LinkError as error:
         return _Seen(set(), None, set(), {}, error, crashes)
+
+
+def _restarted_since(began_s: float, link: Link, health: status.Report) -> list[int]:
+    """Return the nodes that have restarted since `began_s`, except the one on the link's cable."""
+    watched_s = link.monotonic_s() - began_s
+    on_cable, _ = link.transport.usb_node() or (None, "")
+    return [
+        node.id
+        for node in health["nodes"]
+        if node.restarts and node.id != on_cable
+        if node.uptime_s is not None and node.uptime_s + 1 < watched_s  # It is rounded down.
+    ]
 
 
 def _ask_for_apps(link: Link) -> dict[int, AppStatus]:
@@ -203,7 +221,7 @@ def _ask_for_apps(link: Link) -> dict[int, AppStatus]:
 
 
 def _is_unverified(node_id: int, seen: _Seen) -> bool:
-    if seen.health is None:
+    if seen.health is None or node_id in seen.restarted:
         return True
     return not any(node.id == node_id and not node.probe_failure for node in seen.health["nodes"])
 
