@@ -40,6 +40,7 @@ class UsbReport(NamedTuple):
         serial_port: The port of that node.
         has_leader: Whether that node has a leader.
         problem: Without a node, what was found on USB and what to do.
+        resets: How often opening a port has restarted its board.
         crashes: The last crash of each board that has printed one.
     """
 
@@ -48,6 +49,7 @@ class UsbReport(NamedTuple):
     serial_port: str = ""
     has_leader: bool = False
     problem: str = ""
+    resets: int = 0
     crashes: tuple[Crash, ...] = ()
 
     @property
@@ -138,9 +140,10 @@ class UsbServer:
         if radio.cable and (node := radio.node):
             has_leader = node.leader != NOBODY
             port = radio.cable.port
-            report = UsbReport(udp_port, node.id, port, has_leader, crashes=radio.crashes())
+            report = UsbReport(udp_port, node.id, port, has_leader)
         else:
-            report = UsbReport(udp_port, problem=radio.problem(), crashes=radio.crashes())
+            report = UsbReport(udp_port, problem=radio.problem())
+        report = report._replace(resets=radio.resets(), crashes=radio.crashes())
         if report != self.report:
             self.report = report
             report_file.write_text(json.dumps(report), "utf-8")

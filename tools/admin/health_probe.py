@@ -107,6 +107,7 @@ class HealthProbe:
 
     def __init__(self, link: Link, nodes: Iterable[int], optional: Collection[int]) -> None:
         self._link = link
+        self._usb_resets = link.transport.usb_resets
         self.slow_link: int | None = None
         self.results = {node: ProbeResult(node in optional) for node in sorted(nodes)}
 
@@ -121,6 +122,8 @@ class HealthProbe:
             quorum_reads = self._read(answers, queries.APP_STATUS, LINEARIZABLE)
             for node in pending:
                 self.results[node].take(answers.get(node), quorum_reads.get(node))
+                if self._link.transport.usb_resets != self._usb_resets:
+                    self.results[node].has_restarted = False  # The link may have caused it.
             pending = [node for node in pending if self.results[node].failure]
             if not any(self._may_recover(node, waited_s) for node in pending):
                 return

@@ -509,6 +509,26 @@ def test_watching_restarts_only_one_of_three_cams(usb_host, flash, file):
     assert sum(board.virtual.boots for board in boards) == boots + 1
 
 
+def test_status_does_not_report_the_restart_that_its_own_link_has_caused(
+    usb_host, flash, file, app_file
+):
+    """The first port leads to the leader, so the link opens a follower's during the probe."""
+    for kind in UsbBoard, Esp32Cam, Esp32Cam:
+        usb_host.add(kind)
+    app = app_file(PRINTS % 1)
+    flash("--app", app)
+    usb_host.run("transfer-leader", 1, "--cluster", file)
+    # The probe waits until this new start of the app is some seconds old.
+    usb_host.usb["board3"].press_reset()
+    time.sleep(2)
+    boots = usb_host.usb["board2"].virtual.boots
+
+    output = usb_host.run("status", "--cluster", file, code=None)
+
+    assert usb_host.usb["board2"].virtual.boots == boots + 1
+    assert output.startswith("healthy: "), output
+
+
 def test_cam_that_declines_the_link_is_restarted_only_once(usb_host, flash, file):
     """An ESP32-CAM restarts whenever its port is opened. This board belongs to another cluster."""
     board = usb_host.add(Esp32Cam)
