@@ -23,6 +23,7 @@ from raftnow.client.usb import ports
 from raftnow.client.usb.port_record import VIRTUAL
 from raftnow.tools import build
 from raftnow.tools.cli import log_file
+from raftnow.tools.flasher.commands import summary
 from raftnow.tools.flasher.hardware.serial import SerialBoard
 from raftnow.tools.flasher.installation import CONFIG
 from raftnow.tools.selftest import selftest
@@ -107,6 +108,21 @@ def test_flash_finds_the_brown_outs_of_a_board_that_is_not_its_link(owner, break
     output = flash(owner, boards=3, code=1)
 
     assert f"{owner.usb_host.port('board3')} lacks power" in output
+
+
+def test_flash_names_a_restart_that_follows_the_health_probe(owner, monkeypatch):
+    ask_for_apps = summary._ask_for_apps
+
+    def restart_and_ask(link):
+        owner.usb_host.usb["board3"].press_reset()
+        link.wait(3)
+        return ask_for_apps(link)
+
+    monkeypatch.setattr(summary, "_ask_for_apps", restart_and_ask)
+
+    output = flash(owner, boards=3)
+
+    assert re.findall(r"! (.*) has restarted", output) == ["node 3"]
 
 
 def test_selftest_reports_a_crash_that_nobody_has_watched(owner, break_firmware):

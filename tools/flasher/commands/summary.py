@@ -29,10 +29,7 @@ _FORM_S = 15  # A node that has to search all channels finds its cluster within 
 
 
 class _Seen(NamedTuple):
-    """What the link has observed of the cluster. If `error` is set, no node was reached.
-
-    `restarted` are the nodes that have restarted meanwhile, without the link on their console.
-    """
+    """What the link has observed of the cluster. If `error` is set, no node was reached."""
 
     reachable: set[int]
     health: status.Report | None
@@ -40,7 +37,7 @@ class _Seen(NamedTuple):
     apps: dict[int, AppStatus]
     error: LinkError | None
     crashes: list[Crash]
-    restarted: Collection[int] = ()
+    restarted: Collection[int] = ()  # the voters that have restarted since they joined
 
 
 class FlashResult(NamedTuple):
@@ -135,6 +132,10 @@ def _describe_cluster(
         say(f"! {seen.error}")
         return not voters or Notice.NO_MEMORY in notices
 
+    logs = command_line("logs")
+    for node in seen.restarted:
+        say(f"! {_labels(cluster, [node])} has restarted since it was flashed: see {logs}")
+
     unreachable = voters - seen.reachable
     if health and health["state"] == status.UNKNOWN:
         say("The boards have started, but the state of the cluster is unknown.")
@@ -182,11 +183,10 @@ def _watch(cluster: ClusterConfig, voters: set[int]) -> _Seen:
     crashes: list[Crash] = []
     try:
         with Link.to(cluster) as link:
-            began_s = link.monotonic_s()
             try:
                 _wait_until_joined(link, voters)
+                boots = {node: known.boot for node, known in link.client.nodes.items()}
                 health = status.collect(cluster) if link.node_for_reads() else None
-                restarted = _restarted_since(began_s, link, health) if health else ()
                 erased = set() if health else _erased_majority(link, cluster)
                 apps = _ask_for_apps(link)
             finally:
@@ -196,21 +196,14 @@ def _watch(cluster: ClusterConfig, voters: set[int]) -> _Seen:
             reachable.update(
                 node.id for node in (health["nodes"] if health else ()) if not node.unreachable
             )
+            restarted = [
+                node
+                for node in sorted(voters & boots.keys() - link.transport.usb_resets.keys())
+                if boots[node].incarnation and boots[node] != link.client.nodes[node].boot
+            ]
             return _Seen(reachable, health, erased, apps, None, crashes, restarted)
     except LinkError as error:
         return _Seen(set(), None, set(), {}, error, crashes)
-
-
-def _restarted_since(began_s: float, link: Link, health: status.Report) -> list[int]:
-    """Return the nodes that have restarted since `began_s`, except the one on the link's cable."""
-    watched_s = link.monotonic_s() - began_s
-    on_cable, _ = link.transport.usb_node() or (None, "")
-    return [
-        node.id
-        for node in health["nodes"]
-        if node.restarts and node.id != on_cable
-        if node.uptime_s is not None and node.uptime_s + 1 < watched_s  # It is rounded down.
-    ]
 
 
 def _ask_for_apps(link: Link) -> dict[int, AppStatus]:
@@ -221,7 +214,7 @@ def _ask_for_apps(link: Link) -> dict[int, AppStatus]:
 
 
 def _is_unverified(node_id: int, seen: _Seen) -> bool:
-    if seen.health is None or node_id in seen.restarted:
+    if seen.health is None or node_id in seen.restarted or node_id not in seen.apps:
         return True
     return not any(node.id == node_id and not node.probe_failure for node in seen.health["nodes"])
 
