@@ -11,6 +11,7 @@ import logging
 import os
 import socket
 import time
+from collections.abc import Sequence
 from pathlib import Path
 from threading import Thread
 from typing import NamedTuple
@@ -40,7 +41,7 @@ class UsbReport(NamedTuple):
         serial_port: The port of that node.
         has_leader: Whether that node has a leader.
         problem: Without a node, what was found on USB and what to do.
-        resets: How often opening a port has restarted its board.
+        resets: The items of `UsbRadio.resets`.
         crashes: The last crash of each board that has printed one.
     """
 
@@ -49,7 +50,7 @@ class UsbReport(NamedTuple):
     serial_port: str = ""
     has_leader: bool = False
     problem: str = ""
-    resets: int = 0
+    resets: Sequence[tuple[int, int]] = ()
     crashes: tuple[Crash, ...] = ()
 
     @property
@@ -143,7 +144,7 @@ class UsbServer:
             report = UsbReport(udp_port, node.id, port, has_leader)
         else:
             report = UsbReport(udp_port, problem=radio.problem())
-        report = report._replace(resets=radio.resets(), crashes=radio.crashes())
+        report = report._replace(resets=tuple(radio.resets.items()), crashes=radio.crashes())
         if report != self.report:
             self.report = report
             report_file.write_text(json.dumps(report), "utf-8")

@@ -64,6 +64,7 @@ class ProbeResult:
     is_optional: bool = False  # A failed probe is tolerated, but an error in `app` still counts.
     app: AppStatus | None = None  # the last response, kept if the node becomes unreachable
     quorum_read: ReadRequest[AppStatus] | None = None  # the last linearizable read
+    reset_ms: int | None = None  # the node's entry in `usb_resets`, from before `app` was read
     is_answering: bool = False
     has_restarted: bool = False
     has_missed_query: bool = False
@@ -81,9 +82,15 @@ class ProbeResult:
         return ProbeFailure.APP_NOT_RUNNING if should_run and self.app.since_s < RUN_S else None
 
     def take(
-        self, answer: ReadRequest[AppStatus] | None, quorum_read: ReadRequest[AppStatus] | None
+        self,
+        answer: ReadRequest[AppStatus] | None,
+        quorum_read: ReadRequest[AppStatus] | None,
+        was_reset: bool,
     ) -> None:
-        """Record the `answer` to a stale read, and the later `quorum_read`. Each may be None."""
+        """Record the `answer` to a stale read, and the later `quorum_read`. Each may be None.
+
+        `was_reset` is True if the USB link has restarted the node since its previous answer.
+        """
         self.is_answering = answer is not None
         self.quorum_read = quorum_read
         newest = quorum_read or answer
@@ -91,7 +98,7 @@ class ProbeResult:
             return
         app = newest.values
         # If the app reports an error, that error already explains the restart.
-        if self.app and app.label == self.app.label and not app.error:
+        if self.app and app.label == self.app.label and not (app.error or was_reset):
             self.has_restarted |= app.since_s < self.app.since_s
         self.app = app
 
@@ -107,7 +114,6 @@ class HealthProbe:
 
     def __init__(self, link: Link, nodes: Iterable[int], optional: Collection[int]) -> None:
         self._link = link
-        self._usb_resets = link.transport.usb_resets
         self.slow_link: int | None = None
         self.results = {node: ProbeResult(node in optional) for node in sorted(nodes)}
 
@@ -117,13 +123,16 @@ class HealthProbe:
         pending = list(nodes)
         while pending:
             waited_s = self._link.monotonic_s() - began_s
+            resets = self._link.transport.usb_resets
             # A node without a leader answers only the stale read, which returns its app error.
             answers = self._read(pending, queries.APP_STATUS, STALE)
             quorum_reads = self._read(answers, queries.APP_STATUS, LINEARIZABLE)
             for node in pending:
-                self.results[node].take(answers.get(node), quorum_reads.get(node))
-                if self._link.transport.usb_resets != self._usb_resets:
-                    self.results[node].has_restarted = False  # The link may have caused it.
+                result = self.results[node]
+                was_reset = self._link.transport.usb_resets.get(node) != result.reset_ms
+                result.take(answers.get(node), quorum_reads.get(node), was_reset)
+                if node in answers:
+                    result.reset_ms = resets.get(node)
             pending = [node for node in pending if self.results[node].failure]
             if not any(self._may_recover(node, waited_s) for node in pending):
                 return

@@ -16,7 +16,7 @@ class DelayedLink:
         self._now_s = 0
         self._reads = []
         self.client = Mock(read=self._read, nodes={1: Mock()})
-        self.transport = Mock(usb_node_with_leader=lambda: 1, usb_resets=0)
+        self.transport = Mock(usb_node_with_leader=lambda: 1, usb_resets={})
 
     def _read(self, node, *_):
         due_s = self._now_s + self._delay_s

@@ -16,6 +16,7 @@ from raftnow.client.config.cluster_config import ClusterConfig
 from raftnow.client.connection.link import Link
 from raftnow.client.usb import ports
 from raftnow.client.usb.port_record import RETURN_S
+from raftnow.tools.admin.status import facts
 from raftnow.tools.flasher.commands.update import identify_nodes
 from raftnow.tools.flasher.hardware import provision
 from raftnow.tools.flasher.hardware.bootloader import SerialBootloader
@@ -509,8 +510,9 @@ def test_watching_restarts_only_one_of_three_cams(usb_host, flash, file):
     assert sum(board.virtual.boots for board in boards) == boots + 1
 
 
-def test_status_does_not_report_the_restart_that_its_own_link_has_caused(
-    usb_host, flash, file, app_file
+@pytest.mark.parametrize("also_restarts", [(), (3,)])
+def test_status_ignores_only_the_restart_that_its_own_link_has_caused(
+    usb_host, flash, file, app_file, monkeypatch, also_restarts
 ):
     """The first port leads to the leader, so the link opens a follower's during the probe."""
     for kind in UsbBoard, Esp32Cam, Esp32Cam:
@@ -522,11 +524,25 @@ def test_status_does_not_report_the_restart_that_its_own_link_has_caused(
     usb_host.usb["board3"].press_reset()
     time.sleep(2)
     boots = usb_host.usb["board2"].virtual.boots
+    measure_loss = facts._measure_loss
 
-    output = usb_host.run("status", "--cluster", file, code=None)
+    def restart_and_measure(*arguments):
+        for node in also_restarts:
+            usb_host.usb[f"board{node}"].press_reset()
+        measure_loss(*arguments)
+
+    monkeypatch.setattr(facts, "_measure_loss", restart_and_measure)
+
+    report = json.loads(
+        usb_host.run("status", "--json", "--cluster", file, code=None).split("\n")[0]
+    )
 
     assert usb_host.usb["board2"].virtual.boots == boots + 1
-    assert output.startswith("healthy: "), output
+    failures = {
+        node["id"]: node["probe_failure"] for node in report["nodes"] if node["probe_failure"]
+    }
+    assert failures == dict.fromkeys(also_restarts, "restarted")
+    assert report["state"] == ("degraded" if also_restarts else "healthy")
 
 
 def test_cam_that_declines_the_link_is_restarted_only_once(usb_host, flash, file):
