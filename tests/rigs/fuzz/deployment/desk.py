@@ -90,6 +90,7 @@ class _UsbServer:
 
     address = _USB_LINK
     crashes = ()
+    resets = ()
     has_leader = False  # This link is never too slow, so nothing asks.
 
     def __init__(self, sockets: Sockets, cluster: ClusterConfig) -> None:
