@@ -129,7 +129,7 @@ class HealthProbe:
             quorum_reads = self._read(answers, queries.APP_STATUS, LINEARIZABLE)
             for node in pending:
                 result = self.results[node]
-                was_reset = self._link.transport.usb_resets.get(node) != result.reset_ms
+                was_reset = self._link.transport.usb_resets.get(node) not in (None, result.reset_ms)
                 result.take(answers.get(node), quorum_reads.get(node), was_reset)
                 if node in answers:
                     result.reset_ms = resets.get(node)
