@@ -21,7 +21,7 @@ from raftnow.tools.admin import Problem
 RUN_S = 4  # An app counts as running after this time. Most of its errors appear sooner.
 _RECOVERY_S = 4  # An election, a boot or the unpacking of an app may take this long.
 _READ_S = 3
-_LOCAL_READ_S = 1.5  # An idle node on the USB cable needs under 0.2 s, even in a cluster of 20.
+_LOCAL_READ_S = 1.5  # An idle virtual board on the cable needs under 0.2 s, even among 20 nodes.
 _PAUSE_S = 0.5
 
 
