@@ -165,6 +165,25 @@ def test_flash_lifetime_is_unknown_until_a_node_has_an_estimate():
     assert [cell.text for cell in rows["flash, years"]] == [UNKNOWN]
 
 
+@pytest.mark.parametrize(
+    ("count", "is_distant", "text", "tip"),
+    [
+        (5, False, "✕ no reply", "✕ unreachable"),
+        (5, True, "· distant", "· far from host"),
+        (7, False, "✕", "✕ unreachable"),
+        (7, True, "·", "· far from host"),
+    ],
+)
+def test_tooltip_names_a_role_that_does_not_fit(count, is_distant, text, tip):
+    nodes = {node: NodeState(node_id=node, last_seen_ms=0) for node in range(1, count + 1)}
+    nodes[1].unreachable = True
+    nodes[1].is_distant = is_distant
+
+    rows = {line.head: line.cells for line in tables.nodes_table(Model(nodes=nodes))}
+
+    assert (rows["role"][0].text, rows["role"][0].tip) == (text, tip)
+
+
 @pytest.mark.costly
 def test_node_health_is_shown_and_recorded(window, qtbot, cluster, tmp_path):
     cluster.nodes[3].storage.years = lambda uptime_s: 1
@@ -295,6 +314,13 @@ def test_nothing_is_cut_off_on_a_small_laptop(open_window, cluster, qtbot):
         window.panels.show(panel)
         settle(window, qtbot)
         assert_nothing_is_cut_off(window)
+
+    # The longest cell sets the width of all columns.
+    window.panels.show("nodes")
+    cluster.kill(5)
+    qtbot.waitUntil(lambda: window.model.nodes[5].unreachable)
+    settle(window, qtbot)
+    assert_nothing_is_cut_off(window)
 
 
 @pytest.mark.needs("font")

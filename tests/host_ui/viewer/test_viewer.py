@@ -140,10 +140,10 @@ def test_retry_of_an_indeterminate_write_is_applied_once(window, qtbot, cluster,
 
 
 @pytest.mark.costly
-def test_dead_node_is_shown_as_silent_with_stale_values(window, qtbot, cluster):
+def test_dead_node_is_shown_as_unreachable_with_stale_values(window, qtbot, cluster):
     cluster.kill(1)
     qtbot.waitUntil(lambda: re.search("Node 2 leads.*4 of 5 nodes", window.header.label.text()))
-    qtbot.waitUntil(lambda: node_fact(window, 1, "role") == "✕ unreachable")
+    qtbot.waitUntil(lambda: node_fact(window, 1, "role") == "✕ no reply")
     assert node_fact(window, 2, "role") == "♛ leader"
     assert node_fact(window, 3, "term") == "2"
 
