@@ -155,7 +155,7 @@ def test_slow_link_leaves_only_the_errors_that_nodes_have_reported(check):
     assert output.startswith("unknown: ")
     assert status.EXIT_CODES[report["state"]] == 1
     assert (text in output) == (check in reported)
-    assert not re.search("rebuild|closer|silent", output)
+    assert not re.search("rebuild|closer|unreachable", output)
 
 
 @pytest.mark.parametrize("value", ["x" * 100, True], ids=["bytes", "keys"])

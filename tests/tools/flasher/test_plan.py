@@ -132,7 +132,7 @@ def rebuild(survey, options):
     return plan.rebuild(survey, options, RebuildInputs(successor, {"key": 1}))
 
 
-# {command: (its planner, its options, the keys of HEARD that can make a difference to it)}
+# {command: (its planner, its options, the keys of OBSERVATIONS that can matter to it)}
 COMMANDS = {
     "flash": (plan.flash, Options(), ["silence", "running"]),
     "flash --role collector": (plan.flash, Options(role="collector"), ["silence", "running"]),

@@ -407,7 +407,7 @@ def test_image_stays_on_a_board_that_is_not_seen_to_crash(usb_host, flash, outpu
     error = flash(code=1)
 
     assert advice in error
-    assert "bug report" not in error
+    assert "Please report this" not in error
     # The board ends up with our image, not the official one. Only ours has this text, which
     # small_freeze adds.
     assert b"app: {}" in board.flash.data[partitions.APPLICATION.address :]
