@@ -19,8 +19,8 @@ def nearest_cluster_file() -> Path:
     """Return cluster.toml in the current folder or its nearest ancestor. It may not exist.
 
     Raises:
-        ClusterError: It is another user's. A stranger may have put it there, as into /tmp. Or sudo
-            has made it, and skipping it would found a second cluster.
+        ClusterError: The file belongs to another user, who may have planted it, as in /tmp. It is
+            not skipped: if sudo has created it, that would bootstrap a second cluster.
     """
     here = Path.cwd()
     for folder in (here, *here.parents):

@@ -21,7 +21,7 @@ _TEMPLATE = """\
 # After an edit, run 'raftnow config push'. It says which changes need 'raftnow flash' instead.
 # Unless this is the nearest cluster.toml, name it in each command, with --cluster.
 
-# Boards communicate only if they have the same name. After a change, flash all of them.
+# The cluster's name, which must be the same on all boards. After a change, flash all of them.
 name = ""
 
 # The radio's data rate: "fast", or for more range "far" or "farthest".

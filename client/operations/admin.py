@@ -187,7 +187,7 @@ def _require_intact_leader(link: Link, leader: int) -> None:
 
 
 def _require_majority_without(link: Link, node: int) -> None:
-    """Raise LinkError if the repair would stop the app of `node`, and then wait for a voter."""
+    """Raise LinkError if `node` is a voter, and the other voters have no majority without it."""
     voters = {member for member, role in current_members(link).items() if role == VOTER}
     others = voters - {node}
     if node not in voters or not others:

@@ -82,5 +82,5 @@ def explain_silence(link: Link, node: int, advice: str) -> str:
     label = link.client.label(node)
     if node == link.distant_leader() or heard_by_leader(link, [node]):
         what = f"{label} reaches the others, but is out of this host's range"
-        return f"{what}: use a board nearer to it"
+        return f"{what}: connect through a board closer to it"
     return f"{label} does not answer: {advice}"

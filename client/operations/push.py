@@ -193,7 +193,7 @@ class Push:
             missing_names = node_names(self.unreachable, count=0, names=self._client.names)
             self.problem = (
                 f"only {len(self.holds)} of {self._node_count} nodes have {self._what},"
-                f" and {missing_names} do not answer: are they on, and in range?"
+                f" and there is no answer from {missing_names}: check power and radio range"
             )
             return True
         self._tries += 1

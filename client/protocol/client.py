@@ -90,7 +90,7 @@ class ReceivedFrame:
         at_ms: The time on the client's clock.
         frame: The frame's bytes, decrypted if it is authentic.
         message: The decoded message, or None if the frame was dropped.
-        reason: Why it was dropped: one of wire.DROP_REASONS, "replay" or "unverified"
+        reason: Why it was dropped: one of framing.DROP_REASONS, "replay" or "unverified"
             (firmware.node.peers).
         ours: True if this client sent it.
         store: The snapshot data of the sender's store if this frame completed it, otherwise None.

@@ -68,7 +68,7 @@ class Part:
     __pydantic_config__ = {"strict": False}
 
     def is_drawable(self) -> bool:
-        """Return True if all fields are in range. An app or an edited recording may exceed it."""
+        """Return True if all fields are in range. An app or a recording may supply any value."""
         try:
             return type(self.pin) is int and type(self.name) is str and self._is_state_valid()
         except (OverflowError, TypeError, ValueError):

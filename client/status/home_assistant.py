@@ -164,4 +164,4 @@ def format_active(details: GatewayStatus, name: str | None = None) -> str:
     broker = details["broker"]
     channel = details["channel"]
     since = timedelta(seconds=details["since_s"] or 0)
-    return f"{label} is the gateway to {broker}, on channel {channel}, since {since}"
+    return f"{label} is the gateway to {broker}, on channel {channel}, for {since}"

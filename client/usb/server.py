@@ -1,8 +1,8 @@
 """A collector on this host, whose radio is that of a node on USB.
 
 A serial port can be open only once. So each command runs a UsbServer, but only the one that gets
-the cluster's lock file serves, at a UDP port of the loopback interface. It tells the others that
-port in a file. When its command ends, or is killed, another server gets the lock.
+the cluster's lock file serves, at a UDP port of the loopback interface. It publishes that port in a
+file. When its command ends, or is killed, another server gets the lock.
 """
 
 import contextlib
@@ -37,7 +37,7 @@ class UsbReport(NamedTuple):
 
     Attributes:
         udp_port: Where its collector listens, or 0 if that is not known yet.
-        node: The id of the node that lends its radio, or 0 if none does.
+        node: The id of the node whose radio the link uses, or 0 if there is none.
         serial_port: The port of that node.
         has_leader: Whether that node has a leader.
         problem: Without a node, what was found on USB and what to do.

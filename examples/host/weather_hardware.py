@@ -14,7 +14,7 @@ READINGS = 0xF7
 class BME280:
     """A BME280 as its I2C bus sees it. Its calibration makes the datasheet's formulas linear.
 
-    Each argument is a function that returns the present value, such as a slider.
+    Each argument is a function that returns the current value, such as a slider.
     """
 
     def __init__(self, celsius, percent, hpa):

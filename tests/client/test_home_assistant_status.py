@@ -28,7 +28,7 @@ def test_status_names_the_active_gateway_and_its_uptime():
     description = home_assistant.describe(CLUSTER, GatewayReport(NODE, CHANNEL, ACTIVE, 3723))
 
     assert description["message"] is None, "there is no problem to report"
-    text = "node 3 is the gateway to 10.0.0.5, on channel 6, since 1:02:03"
+    text = "node 3 is the gateway to 10.0.0.5, on channel 6, for 1:02:03"
     assert home_assistant.format_active(description) == text
     assert home_assistant.describe(CLUSTER, None) is None
 

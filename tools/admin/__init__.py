@@ -4,14 +4,14 @@ The single requests that they are made of are in client/operations/.
 
 status/             reports cluster health, with advice
 fault_tolerance.py  computes the fault tolerance, for status/
-health_probe.py     asks each node to prove that it works
+health_probe.py     checks that each node works
 radio.py            reports link quality between the nodes
 backup.py           backs up and restores the store
 backup_record.py    holds the contents of a backup
 removal.py          removes a dead node from the cluster and its file
 upload.py           sends an app or settings to the nodes, and waits until they have it
 settings.py         compares the nodes' settings with the cluster file, and changes them
-settings_text.py    words those differences
+settings_text.py    describes those differences
 node_time.py        asks the nodes for the time of day
 saved_time.py       carries the time of day over a restart of all nodes
 """

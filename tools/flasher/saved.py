@@ -50,7 +50,7 @@ def decode_journal(partition: bytes) -> DecodedJournal:
     """Replay the bytes of a journal partition. The last entries may never have been committed.
 
     Raises:
-        JournalDamaged: The bytes are no intact journal.
+        JournalDamaged: The bytes are not an intact journal.
     """
     try:
         recovery = Recovery(RingStorage(MemoryFlash(image=bytearray(partition))))

@@ -3,7 +3,7 @@
 Start with selftest.py, which has the steps in their order. From the top down:
 
     report.py             the last screen, and the report in Markdown
-    guarantees.py         the verdicts after the faults
+    guarantees.py         the checks after the faults
     nemesis.py            the faults
     lock.py               the check of a hung lock holder
     duplicates.py         the check of repeated writes

@@ -1,4 +1,4 @@
-"""The check that a hung lock holder is ended before the next one enters (docs/reference/locks.md).
+"""The check that a hung lock holder stops before the next one enters (docs/reference/locks.md).
 
 The holder blocks, so its node sends nothing. It shows that it still runs by printing to its cable.
 The next holder shows by a write that it has entered. The host takes the earliest possible time for

@@ -121,7 +121,7 @@ def measure_failover(harness: Harness, times: int, model: Prediction) -> Metric:
         with observer.disturbance("the leader freezes"):
             leader = harness.leader()
             if not harness.boards.avoid({leader}):
-                # The only cable leads to the leader, so the host would not hear the election.
+                # The only cable leads to the leader, so the host would miss the election.
                 leader = harness.lead_among(set(harness.nodes) - {leader})
             if leader is None:
                 continue

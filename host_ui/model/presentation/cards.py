@@ -351,7 +351,7 @@ class Cards:
                 return 1
             return self._left_of(node, node.timer_set_ms, node.election_at_ms)
 
-        # A real board does not tell its random timeout, so assume the longest one.
+        # A real board does not report its random timeout, so assume the longest one.
         leader = self._model.nodes.get(node.leader or 0)
         if node.role == CANDIDATE:
             reset_ms = node.role_ms

@@ -51,7 +51,7 @@ WALL_REACH = 14  # A click this close to a wall hits it.
 AS_TEXT = "The Nodes and Events panels show the same information as text"
 TIMER_TIP = "its election timer: each heartbeat of the leader fills it again"
 REAL_TIMER_TIP = (
-    "\nA board does not tell its random timeout, so the ring assumes the longest one,"
+    "\nA board does not report its random timeout, so the ring assumes the longest one,"
     "\nunless this node is the first to time out."
 )
 
@@ -64,7 +64,7 @@ class _Click(NamedTuple):
 
 
 class TopologyView(Canvas):
-    """The nodes, the marks between them, and the way to this computer. Call `show_scene` often.
+    """The nodes, the marks between them, and the link to this host. Call `show_scene` often.
 
     Attributes:
         boxes: {node id: its card, in px}.

@@ -89,7 +89,7 @@ class Building:
         return report[0] if report and report[2] == ACTIVE else None
 
     def problem(self, name: str) -> str:
-        """Return what `raftnow status` has to say against the cluster's gateway."""
+        """Return the problem that `raftnow status` reports for the cluster's gateway."""
         cluster = ClusterConfig(name, bytes(32), [1], gateway=self._gateway)
         details = home_assistant.describe(cluster, self._report(name))
         return (details and details["message"]) or ""

@@ -19,7 +19,7 @@ from raftnow.tools.admin.status.report import to_json as to_json
 _log = logging.getLogger(__name__)
 
 EXIT_CODES = {HEALTHY: 0, DOWN: 1, UNKNOWN: 1, DEGRADED: 3}
-# The other fields of a node may hold the owner's words.
+# The other fields of a node may contain the user's data.
 _LOGGED = "member", "role", "uptime_s", "restarts", "lowest_free_kb", "leader_rssi", "loss"
 
 
@@ -84,7 +84,7 @@ def summarize(facts: Facts) -> Report:
 
 
 def _promotion_candidates(facts: Facts) -> list[int]:
-    """Return the learners that can complete an even number of voters (firmware.node.voters)."""
+    """Return the promotable learners, if the number of voters is even (firmware.node.voters)."""
     if facts.leader is None or len(facts.voters.all) % 2:
         return []
     learners = [node for node in facts.nodes if node.member == "learner" and not node.unreachable]

@@ -310,7 +310,7 @@ def _leader_findings(
     if link.read(link.node_for_reads() or leader, STORE_S, STALE).state != DONE:
         found["is_store_unknown"] = True
 
-    # If the leader can reach a member that this host never has, only the advice differs.
+    # If the leader can reach a member that this host has never seen, only the advice differs.
     away = *general.get("switched_off", ()), *general["may_be_offline"]
     explained = {leader, *link.client.nodes, *away}
     missing = [node for node, role in members.items() if role != REMOVED and node not in explained]

@@ -86,9 +86,8 @@ class Report(Findings):
     voters: int
     voters_reachable: int
     voters_following: int
-    fault_tolerance: int  # The cluster survives the failure of any this many nodes.
-    # If their range lets fewer voters fail than their number suggests: some whose failure would be
-    # too much.
+    fault_tolerance: int  # how many more voter failures the cluster tolerates, whichever fail
+    # If radio range lowers the fault tolerance: a smallest set of voters that must not all fail.
     critical_voters: list[int]
     unchecked: list[int]  # These may be offline, and have not passed the probe.
     promotion_candidates: list[int]  # One of these learners is about to be promoted.

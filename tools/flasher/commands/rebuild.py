@@ -1,6 +1,6 @@
 """The `raftnow cluster rebuild` command: makes a new cluster from a backup of the old one.
 
-The new cluster has another id and secret, so the old members are strangers to it, as after etcd's
+The new cluster has another id and secret, so it rejects the old members, as after etcd's
 `snapshot restore`. The confirmed plan is applied in five phases:
 
 1. Save a backup, and the old cluster file.
@@ -86,7 +86,7 @@ def rebuild(session: Session, ports: Sequence[Port], options: Options) -> list[s
     return list(_report(session, facts.cluster, count_keys(values), options))
 
 
-# Before the question
+# Before the confirmation
 
 
 def _survey(
@@ -194,7 +194,7 @@ def _replace_file(
         restore_from = old.restore_from
         if contents:
             files = {saved.STORE: backup.encode(contents)}
-            # A copy of an unfinished rebuild's file would found a second cluster, even years later.
+            # A copy of an unfinished rebuild's file could bootstrap a second cluster at any time.
             original = _find_predecessor(session, old) if restore_from else old
             if original and original.path:
                 files[saved.CLUSTER_FILE] = original.path.read_bytes()

@@ -196,7 +196,7 @@ def logs(port: Port) -> dict[str, str]:
         log_crash_log(port.name, "\n".join(texts.values()))
         restart(board)
     if "KeyboardInterrupt" in texts.get(BOOT_LOG, ""):
-        del texts[BOOT_LOG]  # It is no crash that a command has stopped the board in boot.py.
+        del texts[BOOT_LOG]  # A command has interrupted boot.py, which is not a crash.
     return texts
 
 

@@ -15,7 +15,7 @@ class Action(enum.Enum):
     """What a command does with a board."""
 
     SKIP = enum.auto()  # The board has a `problem`, so the command fails for it.
-    LEAVE = enum.auto()  # The board is none of the command's business.
+    LEAVE = enum.auto()  # The command does not apply to the board.
     FLASH = enum.auto()  # It gets the firmware, the app and a config.
     UPDATE = enum.auto()  # It gets the firmware, and keeps its app and its config.
     DESTROY = enum.auto()

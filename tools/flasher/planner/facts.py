@@ -40,7 +40,7 @@ class Options:
         app: The app to install on the nodes.
         backup: The file from which a rebuild takes the store.
         allows_split_brain: Rebuild although other boards would continue as a second cluster.
-        may_be_offline: Give the nodes that setting, and take their vote.
+        may_be_offline: Give the nodes that setting, and make them learners.
     """
 
     role: str | None = None

@@ -16,7 +16,7 @@ from raftnow.tools.flasher.planner.facts import Options, PluggedBoard, Survey
 
 
 def own_id(board: PluggedBoard, cluster: ClusterConfig) -> int | None:
-    """Return the id that `board` has in `cluster`: 0 for a collector, or None for a stranger."""
+    """Return the id that `board` has in `cluster`: 0 for a collector, None for a non-member."""
     if board.config and board.config.belongs_to(cluster):
         return board.config.node_id
     return None

@@ -562,8 +562,8 @@ def _warnings_about_resuming(survey: Survey, earlier: Survey | None = None) -> I
         yield from _warnings_about_others(earlier, "old", why)
     else:
         yield "It was not checked whether the old cluster still runs: its saved file is gone."
-    was_founded = bool(survey.cluster.initial_nodes)
-    if was_founded:
+    was_bootstrapped = bool(survey.cluster.initial_nodes)
+    if was_bootstrapped:
         yield from _warnings_about_others(survey, "unfinished", why)
         if not survey.observed.store:
             yield "It was not checked whether the unfinished cluster has newer values."

@@ -74,7 +74,8 @@ class Steps:
     ) -> Outcome:
         """Apply the confirmed `plan`: write its images, and provision the boards that boot.
 
-        Much shows only once MicroPython runs, so `planner` plans again after each round of images.
+        Some facts can be read only once MicroPython runs, so `planner` plans again after each round
+        of images.
 
         Raises:
             BoardError: A later plan is refused or declined.

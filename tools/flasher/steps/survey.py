@@ -66,7 +66,7 @@ def listen(
 ) -> ClusterObservation:
     """Listen to `cluster`, and let `session` keep its time of day. Without a link, do not wait.
 
-    If the file's own ways lead to no node, listen through any node at `ports`.
+    If the file's collector and ports reach no node, listen through any node at `ports`.
     """
     observed = _listen_through(session, cluster, for_rebuild)
     if not observed.running:
