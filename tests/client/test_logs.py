@@ -146,6 +146,7 @@ def test_skip_to_works_for_a_node_that_the_host_has_not_seen_yet():
 
 @pytest.mark.parametrize("seed", slow_except([0], range(8)))
 @pytest.mark.costly
+@pytest.mark.repeated(daily_cases=2)
 def test_gaps_are_marked_and_no_line_is_repeated_or_out_of_order(seed):
     world, reader, printed = world_with_log_reader(seed)
     random = Random(seed)

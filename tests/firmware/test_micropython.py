@@ -17,8 +17,8 @@ FAST -= {"raft.test_snapshot", "raft.test_membership", "raft.test_raw_node", "ra
 FAST -= {"raft.test_invalid_frames"}
 FAST |= {"firmware.services.test_restarts", "firmware.flash.test_journal"}
 FAST |= {"firmware.store.test_text"}
-# These take longest, and `firmware.home_assistant.test_gateway` runs the same board code.
-NIGHTLY = {f"firmware.home_assistant.test_gateway_{name}" for name in ("faults", "entities")}
+# These take longest, and tests/firmware/virtual/test_gateway.py also runs the gateway there.
+NIGHTLY = {name for name in MODULES if name.startswith("firmware.home_assistant.test_gateway")}
 
 
 @pytest.fixture(scope="module")

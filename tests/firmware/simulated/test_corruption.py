@@ -34,6 +34,7 @@ def diverged_nodes(world: World[AppNode]) -> list[int]:
 
 
 @pytest.mark.parametrize("seed", slow_except([1], range(1, 13)))
+@pytest.mark.repeated(daily_cases=3)
 def test_only_the_diverged_node_stops_until_it_is_repaired(seed):
     random = Random(seed)
     world = unchecked_world(seed, random.choice((3, 4, 6)), voters=5)

@@ -442,6 +442,7 @@ def test_power_cut_in_any_write_leaves_old_or_new_settings(case, cuts_all):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
+@pytest.mark.repeated(daily_cases=1)
 def test_cluster_ends_with_one_revision_and_one_app_despite_random_faults(seed):
     site = Site(seed, nodes=5 if seed % 2 else 3)
     draws = Random(seed)

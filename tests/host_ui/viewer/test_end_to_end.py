@@ -35,6 +35,7 @@ def row_of(window, key):
 
 
 @pytest.mark.parametrize("via", [USB, UDP])
+@pytest.mark.repeated(daily_cases=1)
 def test_user_writes_through_node_2_and_sees_the_next_leader(testbed, open_window, qtbot, via):
     if via == UDP:
         # Flash a fourth board as the collector, and unplug all boards so that only UDP is left.

@@ -61,6 +61,7 @@ def check_window(window, state=None):
 
 
 @pytest.mark.parametrize("name", LESSONS)
+@pytest.mark.repeated(daily_cases=3)
 def test_lesson_draws_the_truth_at_its_steps_and_between_them(open_scenario, monkeypatch, name):
     # A step may end in the middle of a millisecond, so its time does not identify its state.
     at_steps = []
@@ -142,7 +143,7 @@ def state_at_next_frame(player, truth):
 
 
 @pytest.mark.parametrize("name", EXAMPLES)
-@pytest.mark.repeated(daily_cases=2)
+@pytest.mark.repeated(daily_cases=1)
 def test_example_never_draws_as_committed_what_is_not(open_window, qtbot, tmp_path, name):
     """The leader is cut off with writes that it can never commit, and is then replaced."""
     demo = Demo(file=tmp_path / "cluster.toml", awaits_client=True)

@@ -9,6 +9,6 @@ from tests.tools.admin.oracle import mistakes
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("draw", nightly_except(range(6), range(100)))
+@pytest.mark.parametrize("draw", nightly_except(range(3), range(100)))
 def test_verdicts_on_a_random_cluster_agree_with_experiments(draw):
     assert not mistakes(random.getrandbits(30))

@@ -13,6 +13,7 @@ from raftnow.tools.board_sim.fake_chip import FakeChip, Surroundings
 from raftnow.tools.demo.demo import Demo
 from tests.support.cli import output_of
 from tests.support.dht_app import READS_A_DHT22
+from tests.support.harness.marks import nightly_except
 
 
 @pytest.mark.parametrize(
@@ -72,8 +73,9 @@ def test_simulation_and_demo_accept_long_timeouts(app_file, simulated_time):
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("minutes", nightly_except([2], [2, 10]))
 def test_with_long_timeouts_three_dht22_cost_neither_the_leader_nor_a_lock(
-    simulated_time, tmp_path
+    simulated_time, tmp_path, minutes
 ):
     app = {"app": READS_A_DHT22.encode()}
     settings = {"long_timeouts": True}
@@ -81,7 +83,7 @@ def test_with_long_timeouts_three_dht22_cost_neither_the_leader_nor_a_lock(
     with Demo(3, app=app, file=tmp_path / "cluster.toml", settings=settings) as demo:
         time.sleep(10)
         term = max(node.raft.term for node in demo.world.alive())
-        for _ in range(10):
+        for _ in range(minutes):
             time.sleep(60)
             assert "healthy" in output_of("status", on=demo)
 

@@ -255,6 +255,7 @@ def test_node_that_becomes_the_collector_leaves_a_copy_of_its_store(owner):
 
 
 @pytest.mark.parametrize("command", ["flash --all", "update --all", "cluster rebuild"])
+@pytest.mark.repeated(daily_cases=1)
 def test_command_without_the_internet_changes_nothing(owner, monkeypatch, command):
     def fail_to_download(*_):
         raise ImageError("MicroPython cannot be downloaded", "go online")

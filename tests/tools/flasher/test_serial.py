@@ -83,6 +83,7 @@ def test_files_can_be_written_listed_read_and_deleted(boards):
 
 
 @pytest.mark.parametrize("writes", range(1, 11))
+@pytest.mark.repeated(daily_cases=3)
 def test_firmware_runs_again_after_a_ctrl_c_at_any_moment(boards, monkeypatch, writes):
     """Ten writes cover the way into the raw REPL, and one request."""
     with SerialBoard(boards.port("board")) as board:

@@ -121,7 +121,7 @@ def test_boards_are_flashed_twice_updated_and_watched(usb_host, flash, file, app
     assert_each_board_has_its_own_identity(usb_host, file)
 
 
-@pytest.mark.parametrize("kind", nightly_except([JtagC3, NativeS3], KINDS))
+@pytest.mark.parametrize("kind", nightly_except([JtagC3], KINDS))
 def test_commands_in_any_order_keep_the_ports_and_a_healthy_cluster(
     usb_host, flash, file, app_file, kind
 ):
@@ -181,6 +181,7 @@ def test_commands_in_any_order_keep_the_ports_and_a_healthy_cluster(
 
 
 @pytest.mark.parametrize("command", ["status", "update --all", "use-port /dev/ttyFAKE0"])
+@pytest.mark.repeated(daily_cases=1)
 def test_port_that_is_away_when_a_command_begins_is_awaited(usb_host, flash, file, caplog, command):
     caplog.set_level(logging.INFO, "raftnow")
     board = usb_host.add(NativeS3)

@@ -72,6 +72,7 @@ def read(called_us, returned_us, states, index, level):
 
 @pytest.mark.costly(fast_cases=1)
 @pytest.mark.parametrize("first_seed", range(0, 10 * SEEDS, SEEDS))
+@pytest.mark.repeated(daily_cases=3)
 def test_correct_store_raises_no_alarm(first_seed):
     for seed in range(first_seed, first_seed + SEEDS):
         history = random_history(Random(seed))

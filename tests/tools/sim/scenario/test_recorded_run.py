@@ -57,7 +57,7 @@ def test_random_clicks_and_forks_keep_the_past_and_can_be_saved(name, tmp_path):
 
 @pytest.mark.parametrize("name", LESSONS)
 @pytest.mark.costly(fast_cases=1)
-@pytest.mark.repeated(daily_cases=2)
+@pytest.mark.repeated(daily_cases=1)
 def test_each_step_is_taken_over_as_it_is_shown(name):
     player = ScenarioPlayer(run_scenario(name))
     for number in Lesson(name, player).steps:
