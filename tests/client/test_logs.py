@@ -114,6 +114,7 @@ def stop_apps(world: World) -> None:
 
 @pytest.mark.parametrize("seed", slow_except([0], range(4)))
 @pytest.mark.costly
+@pytest.mark.repeated(daily_cases=1)
 def test_no_line_is_lost_at_five_lines_a_second(seed):
     world, reader, printed = world_with_log_reader(seed, nodes=5)
     world.links.lose(Random(seed).choice((0.05, 0.1)))

@@ -228,7 +228,6 @@ class House:
 @pytest.mark.parametrize("seed", range(2))
 @pytest.mark.parametrize("name", RECIPES)
 @pytest.mark.costly(fast_cases=1)
-@pytest.mark.repeated(daily_cases=7)
 def test_one_device_is_on_through_a_release_a_loss_and_a_push(name, seed, app_file):
     house = House(RECIPES[name], app_file, seed)
 

@@ -93,6 +93,7 @@ def test_irrigation_is_not_repeated_after_a_failed_claim_while_the_date_was_wron
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
+@pytest.mark.repeated(daily_cases=1)
 def test_leader_death_at_six_skips_irrigation_only_if_the_leader_had_claimed_the_day(app, seed):
     with Simulation(app, seed=seed) as sim:
         sim.always(lambda: open_valves(sim) <= 1)

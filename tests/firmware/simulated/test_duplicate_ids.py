@@ -41,6 +41,7 @@ def holders_in_log(raft):
 
 @pytest.mark.costly
 @pytest.mark.parametrize("seed", range(3))
+@pytest.mark.repeated(daily_cases=1)
 def test_id_passes_to_another_board_only_through_a_removal(seed):
     random = Random(seed)
     # Without snapshots, the log keeps every configuration.

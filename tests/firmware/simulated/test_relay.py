@@ -480,6 +480,7 @@ def test_row_elects_a_leader_although_its_middle_node_is_no_voter(change):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(8))
+@pytest.mark.repeated(daily_cases=3)
 def test_row_elects_a_leader_whichever_nodes_vote(seed):
     random = Random(seed)
     world = world_in_a_row(leader=3, nodes=5)

@@ -402,7 +402,6 @@ EXAMPLE_NAMES = (
 
 
 @pytest.mark.parametrize("name", EXAMPLE_NAMES.split())
-@pytest.mark.repeated(daily_cases=3)
 def test_examples_run_on_micropython(name):
     """This looks only for errors. The examples' behaviour is tested on simulated nodes."""
     with ClusterWithApp(EXAMPLES / (name + ".py")) as running, running.link() as link:

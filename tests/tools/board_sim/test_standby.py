@@ -74,6 +74,7 @@ def test_app_that_sleeps_for_five_seconds_at_a_time_gets_its_lock():
 
 @pytest.mark.parametrize("seed", range(3))
 @pytest.mark.costly
+@pytest.mark.repeated(daily_cases=1)
 def test_standby_that_wakes_around_its_deadline_is_never_a_second_holder(seed):
     pumps = pumps_with([2, 3], stuck_s=round(Random(seed).uniform(2, 3), 2))
 

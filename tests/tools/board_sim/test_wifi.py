@@ -231,7 +231,7 @@ def test_far_node_stays_on_the_routers_channel_even_if_it_misses_the_leaders_ans
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("channel", [1, 6, 13])
+@pytest.mark.parametrize("channel", [6, 1, 13])
 @pytest.mark.repeated(daily_cases=1)
 def test_node_without_a_leader_joins_on_any_channel_and_finds_its_cluster_again(channel):
     world, wifi, _ = start_retrying_apps(

@@ -181,7 +181,6 @@ def test_commands_in_any_order_keep_the_ports_and_a_healthy_cluster(
 
 
 @pytest.mark.parametrize("command", ["status", "update --all", "use-port /dev/ttyFAKE0"])
-@pytest.mark.repeated(daily_cases=1)
 def test_port_that_is_away_when_a_command_begins_is_awaited(usb_host, flash, file, caplog, command):
     caplog.set_level(logging.INFO, "raftnow")
     board = usb_host.add(NativeS3)
