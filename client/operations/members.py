@@ -78,9 +78,9 @@ def ask_whom_leader_hears(link: Link, nodes: Collection[int]) -> list[int] | Non
 
 
 def explain_silence(link: Link, node: int, advice: str) -> str:
-    """Explain why `node` has not answered. `advice` applies if the leader cannot reach it."""
+    """Explain why `node` has not answered. `advice` applies if nothing better is known."""
     label = link.client.label(node)
     if node == link.distant_leader() or heard_by_leader(link, [node]):
         what = f"{label} reaches the others, but is out of this host's range"
         return f"{what}: connect through a board closer to it"
-    return f"{label} does not answer: {advice}"
+    return f"{label} does not answer: {link.diagnostics.advice_by_usb(node) or advice}"

@@ -37,6 +37,11 @@ def command_line(words: str, *values: object, file: File = None) -> str:
     return program("raftnow", *words.split(), *map(str, values), *cluster_option(file))
 
 
+def radio_remedy(file: File) -> str:
+    """Return what to do about a running board whose frames do not arrive, in the cluster `file`."""
+    return f"use a powered hub, or set txpower = 8 under [settings] in {file} and flash again"
+
+
 def program(name: str, *arguments: str) -> str:
     """Return the quoted command line for one of the programs that are installed with raftnow."""
     folder = programs_under_make()  # The PATH of a user of make may lack them.

@@ -21,6 +21,7 @@ from raftnow.client.file_locks import shared_file, try_lock
 from raftnow.client.status.console import Crash
 from raftnow.client.tracebacks import safe_traceback
 from raftnow.client.usb.cable import STEP_S, now_ms
+from raftnow.client.usb.port_record import Sighting
 from raftnow.client.usb.radio import UsbRadio
 from raftnow.collector.bridge import Collector
 from raftnow.raft.wire.message import NOBODY
@@ -42,6 +43,8 @@ class UsbReport(NamedTuple):
         has_leader: Whether that node has a leader.
         problem: Without a node, what was found on USB and what to do.
         resets: The items of `UsbRadio.resets`.
+        garbled_port: As `UsbRadio.garbled_port` returns it.
+        sightings: The values of `UsbRadio.sightings`.
         crashes: The last crash of each board that has printed one.
     """
 
@@ -51,6 +54,8 @@ class UsbReport(NamedTuple):
     has_leader: bool = False
     problem: str = ""
     resets: Sequence[tuple[int, int]] = ()
+    garbled_port: str = ""
+    sightings: tuple[Sighting, ...] = ()
     crashes: tuple[Crash, ...] = ()
 
     @property
@@ -111,8 +116,11 @@ class UsbServer:
         """Another raftnow process runs the USB link. Read its report, and wait a moment."""
         # The file may be missing or incomplete while that process writes it.
         with contextlib.suppress(FileNotFoundError, ValueError, TypeError):
-            *fields, crashes = json.loads(report_file.read_bytes())
-            self.report = UsbReport(*fields)._replace(crashes=tuple(map(Crash._make, crashes)))
+            *fields, sightings, crashes = json.loads(report_file.read_bytes())
+            self.report = UsbReport(*fields)._replace(
+                sightings=tuple(map(Sighting._make, sightings)),
+                crashes=tuple(map(Crash._make, crashes)),
+            )
         self._reload()
         time.sleep(_STANDBY_S)
 
@@ -144,7 +152,12 @@ class UsbServer:
             report = UsbReport(udp_port, node.id, port, has_leader)
         else:
             report = UsbReport(udp_port, problem=radio.problem())
-        report = report._replace(resets=tuple(radio.resets.items()), crashes=radio.crashes())
+        report = report._replace(
+            resets=tuple(radio.resets.items()),
+            garbled_port=radio.garbled_port(),
+            sightings=tuple(radio.sightings.values()),
+            crashes=radio.crashes(),
+        )
         if report != self.report:
             self.report = report
             report_file.write_text(json.dumps(report), "utf-8")

@@ -11,7 +11,7 @@ import ifaddr
 import pytest
 
 from raftnow.client.connection import link as link_module
-from raftnow.client.connection import transport
+from raftnow.client.connection import route, transport
 from raftnow.client.connection.link import Link, LinkError
 from raftnow.client.connection.transport import _subnet_broadcasts
 from raftnow.client.operations import admin
@@ -138,10 +138,13 @@ def test_closed_port_is_reported(monkeypatch, simulated_time):
 
 
 @pytest.mark.parametrize("host", ["192.0.2.1", ""], ids=["known", "searched"])
-@pytest.mark.parametrize("number", [errno.EPERM, errno.ENETUNREACH, errno.EHOSTDOWN])
+@pytest.mark.parametrize("name", ["EPERM", "ENETUNREACH", "EHOSTUNREACH", "EHOSTDOWN"])
+@pytest.mark.parametrize("platform", ["linux", "darwin"])
 def test_send_that_this_host_refuses_is_not_blamed_on_the_collector(
-    monkeypatch, simulated_time, host, number
+    monkeypatch, simulated_time, host, name, platform
 ):
+    number = getattr(errno, name)
+    monkeypatch.setattr(route, "sys", SimpleNamespace(platform=platform))
     monkeypatch.setattr(transport, "COLLECTOR_SILENT_MS", 300)
     monkeypatch.setattr(transport, "NEAR", ("127.0.0.1", "192.0.2.1"))
     monkeypatch.setattr(socket.socket, "connect", Mock())
@@ -152,7 +155,10 @@ def test_send_that_this_host_refuses_is_not_blamed_on_the_collector(
         link.wait_leader(WAIT_S)
 
     is_blamed_on_this_host = "this computer cannot send" in str(raised.value)
-    assert is_blamed_on_this_host == (number != errno.EHOSTDOWN)
+    assert is_blamed_on_this_host == (name != "EHOSTDOWN")
+    assert ("has power" in str(raised.value)) == (name == "EHOSTUNREACH")
+    lacks_permission = (name, platform) == ("EHOSTUNREACH", "darwin")
+    assert ("'Local Network'" in str(raised.value)) == lacks_permission
 
 
 def test_silent_collector_is_reported(cluster, link, monkeypatch):

@@ -21,7 +21,7 @@ from raftnow.tools.admin import Problem
 RUN_S = 4  # An app counts as running after this time. Most of its errors appear sooner.
 _RECOVERY_S = 4  # An election, a boot or the unpacking of an app may take this long.
 _READ_S = 3
-_LOCAL_READ_S = 1.5  # An idle virtual board on the cable needs under 0.2 s, even among 20 nodes.
+_LOCAL_READ_S = 1  # An idle virtual board on the cable needs under 0.2 s, even among 20 nodes.
 _PAUSE_S = 0.5
 
 
@@ -106,16 +106,27 @@ class ProbeResult:
 class HealthProbe:
     """Probes `nodes`, and keeps their `results` by id. It does not wait for an `optional` node.
 
+    With `may_give_up`, it asks nothing more once a node has failed behind a slow link.
+
     Attributes:
         slow_link: The id of the node on the USB cable, if it reported a leader but did not answer a
             stale read in time. That read needs no radio, so missing responses are then not evidence
             about the cluster.
     """
 
-    def __init__(self, link: Link, nodes: Iterable[int], optional: Collection[int]) -> None:
+    def __init__(
+        self, link: Link, nodes: Iterable[int], optional: Collection[int], may_give_up: bool = False
+    ) -> None:
         self._link = link
+        self._may_give_up = may_give_up
         self.slow_link: int | None = None
         self.results = {node: ProbeResult(node in optional) for node in sorted(nodes)}
+
+    @property
+    def has_given_up(self) -> bool:
+        """Whether further answers could no longer tell a fault of the cluster from a slow link."""
+        has_failed = any(each.failure and not each.is_optional for each in self.results.values())
+        return self._may_give_up and self.slow_link is not None and has_failed
 
     def call(self, nodes: Iterable[int]) -> None:
         """Probe `nodes` repeatedly, until each has passed or timed out."""
@@ -140,6 +151,8 @@ class HealthProbe:
 
     def ask(self, query: Query[Answer], level: int = STALE) -> dict[int, Answer | None]:
         """Query the nodes that have answered a read of this `level`. A timeout fails the probe."""
+        if self.has_given_up:
+            return {}
         nodes = [
             node
             for node, result in self.results.items()

@@ -305,9 +305,7 @@ class Experiment:
 
     def _check_status(self) -> tuple[Truth, dict[str, object]]:
         exit_code, output = self._run("status", "--json")
-        report = (
-            json.loads(output) if output else {"state": DOWN, "fault_tolerance": 0, "problems": []}
-        )
+        report = json.loads(output)
         state = report["state"]
         self.log += [problem["message"] for problem in report["problems"]]
         truth = self._find_truth()

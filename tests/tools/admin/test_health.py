@@ -8,6 +8,7 @@ import pytest
 
 from raftnow.client.config.cluster_config import ClusterConfig
 from raftnow.client.connection.link import Link
+from raftnow.client.errors import UserError
 from raftnow.client.protocol import queries
 from raftnow.client.protocol.reads import ClientReads
 from raftnow.client.status.counters import Wear
@@ -156,6 +157,27 @@ def test_slow_link_leaves_only_the_errors_that_nodes_have_reported(check):
     assert status.EXIT_CODES[report["state"]] == 1
     assert (text in output) == (check in reported)
     assert not re.search("rebuild|closer|unreachable", output)
+
+
+def test_no_node_is_removed_while_the_state_is_unknown(tmp_path):
+    ClusterConfig.create("house", [1, 2, 3]).save(tmp_path / "cluster.toml")
+    report = status_of(**CHECKS["link"][0])
+
+    with patch.object(status, "collect", return_value=report), pytest.raises(UserError) as raised:
+        remove_node(tmp_path / "cluster.toml", "4", confirm=pytest.fail)
+
+    assert "too slow" in str(raised.value)
+
+
+@pytest.mark.parametrize("is_confirmed", [True, False])
+def test_running_node_that_is_no_member_is_erased_only_on_the_leaders_word(is_confirmed):
+    returned = {"unreachable": False, "leader": NOBODY}
+
+    report = status_of(node5=returned, **facts(is_membership_confirmed=is_confirmed))
+
+    [problem] = report["problems"]
+    assert problem["message"].startswith("node 5 was removed from the cluster")
+    assert ("erase" in problem["hint"]) == is_confirmed
 
 
 @pytest.mark.parametrize("value", ["x" * 100, True], ids=["bytes", "keys"])

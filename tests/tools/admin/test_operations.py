@@ -253,11 +253,14 @@ def test_an_error_of_an_app_is_reported_once_for_all_nodes():
     assert mixed == ["nodes 1, 3: app.py line 6: NameError", "node 4: app.py line 6: KeyError"]
 
 
-def test_frames_dropped_by_the_usb_link_are_shown_but_not_blamed_on_a_node():
-    summary = status_of(counts=COUNTS | {"dropped_frames": 60}, node2={"missed": 60})
+def test_frames_dropped_by_the_usb_link_are_no_problem_and_are_shown_only_beside_one():
+    counts = COUNTS | {"dropped_frames": 60}
+    healthy = status_of(counts=counts, node2={"missed": 60})
+    degraded = status_of(counts=counts, node4={"unreachable": True})
 
-    assert summary["state"] == status.HEALTHY
-    assert "the USB link dropped 60 overheard frames" in "\n".join(status.lines(summary))
+    assert healthy["state"] == status.HEALTHY
+    assert "dropped" not in "\n".join(status.lines(healthy))
+    assert "the USB link dropped 60 overheard frames" in "\n".join(status.lines(degraded))
 
 
 def test_node_that_restarts_often_is_named(demo):

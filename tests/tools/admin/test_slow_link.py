@@ -42,9 +42,11 @@ def plug_in_only_the_last(owner, app_file, count, busy_ms=0):
 def test_sound_cluster_behind_a_busy_node_is_unknown_or_healthy(owner, app_file, count):
     plug_in_only_the_last(owner, app_file, count, owner.usb_host.random.choice([50, 70, 90, 90]))
 
+    began_s = time.monotonic()
     output = owner.run("status", code=None)
 
     assert output.startswith(("unknown: ", "healthy: ")), output
+    assert output.startswith("healthy: ") or time.monotonic() - began_s < 30
 
 
 @pytest.mark.nightly

@@ -2,11 +2,13 @@
 
 import json
 import re
+from unittest.mock import patch
 
 import pytest
 
 from raftnow.client.config.cluster_config import ClusterConfig
 from raftnow.client.config.time_of_day import NodeTime
+from raftnow.client.connection.transport import Transport
 from raftnow.client.status import home_assistant
 from raftnow.client.status.counters import Wear
 from raftnow.host_ui.model.state.model import Model
@@ -15,6 +17,7 @@ from raftnow.tools.admin import node_time, status
 from raftnow.tools.admin.health_probe import ProbeFailure
 from raftnow.tools.admin.status.facts import combine
 from raftnow.tools.build import ROOT
+from tests.support.cli import run_cli
 from tests.support.demo_cluster import DemoCluster
 from tests.support.status_reports import COUNTS, ROLES, status_of
 
@@ -44,7 +47,10 @@ def check_object(values, heading):
 
 
 def checked_json(report):
-    values = json.loads(status.to_json(report))
+    return checked(json.loads(status.to_json(report)))
+
+
+def checked(values):
     check_object(values, "The cluster")
     check_object(values["time"], "The time of day")
     check_object(values["gateway"], "The gateway")
@@ -72,6 +78,24 @@ def test_cluster_of_which_nothing_is_known_has_the_same_keys():
 
     assert [problem["check"] for problem in values["problems"]] == ["leader"]
     assert values["leader"] is values["missing_links"] is values["locks"] is None
+
+
+def test_cluster_without_a_link_is_unknown():
+    with DemoCluster(1) as demo:
+        demo.network.is_down = True
+
+        done = run_cli("status", "--json", on=demo)
+
+    values = checked(json.loads(done.stdout))
+    [problem] = values["problems"]
+    assert (done.exit_code, values["state"], values["host_link"]) == (1, "unknown", None)
+    assert problem["check"] == "link"
+    assert f"{problem['message']}: {problem['hint']}" == str(done.exception)
+
+
+def test_link_without_a_description_is_null():
+    with DemoCluster(1) as demo, patch.object(Transport, "via", return_value=""):
+        assert checked_json(status.collect(demo.cluster))["host_link"] is None
 
 
 def test_node_that_has_sent_no_frame_has_no_measurements():

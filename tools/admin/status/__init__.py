@@ -9,9 +9,10 @@ printing.py  formats the report as text
 import logging
 
 from raftnow.client.config.cluster_config import ClusterConfig
+from raftnow.client.connection.link import LinkError
 from raftnow.tools.admin.fault_tolerance import fewest_fatal_failures
 from raftnow.tools.admin.status import checks
-from raftnow.tools.admin.status.facts import LISTEN_S, Facts, gather
+from raftnow.tools.admin.status.facts import LISTEN_S, Facts, gather, without_link
 from raftnow.tools.admin.status.printing import lines as lines
 from raftnow.tools.admin.status.report import DEGRADED, DOWN, HEALTHY, UNKNOWN, Report
 from raftnow.tools.admin.status.report import to_json as to_json
@@ -43,6 +44,11 @@ def collect(cluster: ClusterConfig, seconds: float = LISTEN_S) -> Report:
     return report
 
 
+def of_link_error(cluster: ClusterConfig, error: LinkError) -> Report:
+    """Return the report on a cluster for which `collect` has raised `error`. It is "unknown"."""
+    return summarize(without_link(cluster, error))
+
+
 def summarize(facts: Facts) -> Report:
     """Run the checks on `facts`, and return the report."""
     model, leader, voters = facts.model, facts.leader, facts.voters
@@ -50,7 +56,7 @@ def summarize(facts: Facts) -> Report:
     unverified = {node.id for node in facts.nodes if node.probe_failure}
     passed = {node.id for node in facts.nodes} - unverified
     unchecked = set(facts.found["may_be_offline"]) - passed
-    if problems and "slow_link" in facts.found:
+    if problems and any(checks.link(facts)):
         state = UNKNOWN
     elif leader is None:
         state = DOWN

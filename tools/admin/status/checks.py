@@ -16,7 +16,7 @@ from raftnow.firmware.services.restarts import STABLE_MS
 from raftnow.firmware.store.kvstore import BYTES_PER_KEY
 from raftnow.host_ui.model.state import node_state
 from raftnow.host_ui.model.state.alarms import Invariant
-from raftnow.tools.admin.status.facts import LOSS_HIGH, Facts, Node
+from raftnow.tools.admin.status.facts import LOSS_HIGH, Facts, Node, how_to_erase
 from raftnow.tools.admin.status.report import FailedCheck
 
 _log = logging.getLogger(__name__)
@@ -28,6 +28,8 @@ LOSS_FRAMES = 40  # With fewer frames than this, the loss rate is not assessed.
 UNCOMMITTED_MAX = 792  # `Settings.uncommitted_max` of a node with Wi-Fi, which has the lowest.
 FULL_PERCENT = 95  # Above this share of its capacity, the store is about to reject writes.
 
+_SEE_EACH_NODE = "follow the advice for each unreachable voter"
+
 # A check yields two strings for each problem: what is wrong, and what to do about it.
 Problems = Iterator[tuple[str, str]]
 
@@ -36,7 +38,9 @@ Problems = Iterator[tuple[str, str]]
 
 
 def link(facts: Facts) -> Problems:
-    if node_id := facts.found.get("slow_link"):
+    if error := facts.found.get("link_error"):
+        yield error["message"], error["hint"]
+    elif node_id := facts.found.get("slow_link"):
         label = facts.label(node_id)
         yield (
             f"the USB link through {label} is too slow to check the cluster",
@@ -68,7 +72,8 @@ def leader(facts: Facts) -> Problems:
             f" {command_line('cluster destroy')}, and flash the boards again",
         )
     elif not count:
-        yield "no node answers", facts.found.get("advice", "switch the nodes on")
+        what = "no node knows the members" if facts.model.nodes else "no node answers"
+        yield what, facts.found.get("advice", "switch the nodes on")
     elif reached >= needed:
         if claimant := facts.model.leader():
             what = (
@@ -81,7 +86,11 @@ def leader(facts: Facts) -> Problems:
             "switch the other nodes on; if they are on, they may still have a quorum outside this"
             f" host's range; if they are permanently lost, run {command_line('cluster rebuild')}"
         )
-        yield what, advice
+        yield what, _SEE_EACH_NODE if _is_a_missing_voter_on_usb(facts) else advice
+
+
+def _is_a_missing_voter_on_usb(facts: Facts) -> bool:
+    return any(facts.advice_by_usb(node) for node in facts.voters.all)
 
 
 def commits(facts: Facts) -> Problems:
@@ -122,13 +131,12 @@ def spare_voter(facts: Facts) -> Problems:
             " one more failure loses the quorum"
         )
         # A reachable voter that does not follow the leader is switched on already.
-        are_others_off = facts.voters.following == facts.voters.reachable
-        yield (
-            what,
-            "switch the other voters on"
-            if are_others_off
-            else "move the other voters into the leader's range",
-        )
+        if facts.voters.following != facts.voters.reachable:
+            yield what, "move the other voters into the leader's range"
+        elif _is_a_missing_voter_on_usb(facts):
+            yield what, _SEE_EACH_NODE
+        else:
+            yield what, "switch the other voters on"
 
 
 def free_space(facts: Facts) -> Problems:
@@ -223,6 +231,7 @@ def reachable(facts: Facts, node: Node) -> Problems:
         remedy = "check its power, or move it closer"
         if facts.leader:
             remedy += f"; if it is permanently lost, run {command_line('cluster remove', node.id)}"
+        remedy = facts.advice_by_usb(node) or remedy
         if node.id in facts.found["never_vote"] and node.member == "learner":
             remedy += "; if it sleeps, set may_be_offline = true for it in the cluster file"
         yield f"{node.label}, a {node.member}, is unreachable", remedy
@@ -238,7 +247,15 @@ def in_range(facts: Facts, node: Node) -> Problems:
 def probe(facts: Facts, node: Node) -> Problems:
     is_joining = any(waiting["id"] == node.id for waiting in facts.found["waiting"])
     is_optional = node.id in facts.found["may_be_offline"]
-    if node.probe_failure and facts.leader and not (is_joining or is_optional):
+    if not (node.probe_failure and facts.leader) or is_joining or is_optional:
+        return
+    if node.member == "removed" and facts.found.get("is_membership_confirmed"):
+        what = f"{node.label} was removed from the cluster, but is running"
+        yield what, f"switch it off; or, {how_to_erase('removed')}"
+    elif node.member == "removed":
+        what = f"{node.label} was removed from the cluster, or has only just joined"
+        yield what, "try again, because the leader has not listed the members"
+    else:
         problem = node.probe_failure.problem_of(node.label)
         yield problem["message"], problem["hint"]
 
@@ -461,8 +478,9 @@ def problems(facts: Facts) -> list[FailedCheck]:
         found += _problems_of(node, facts)
     found += _run(_LAST_CHECKS, facts)
     if found and any(link(facts)):
-        found = _problems_on_a_slow_link(facts)
-    _log.info("status: the checks %s fail", [problem["check"] for problem in found])
+        found = _problems_on_a_bad_link(facts)
+    if found:
+        _log.info("status: the checks %s fail", [problem["check"] for problem in found])
     return found
 
 
@@ -476,7 +494,7 @@ def _problems_of(node: Node, facts: Facts) -> list[FailedCheck]:
     return _run(_CHECKS_OF_A_REACHABLE_NODE, facts, node)
 
 
-def _problems_on_a_slow_link(facts: Facts) -> list[FailedCheck]:
+def _problems_on_a_bad_link(facts: Facts) -> list[FailedCheck]:
     """Run the checks that draw no conclusion from a missing response."""
     found = _run((link, crash), facts)
     for node in facts.nodes:

@@ -18,6 +18,7 @@ from raftnow.client.status.members import Member, roles_of
 from raftnow.client.text.advice import command_line, program
 from raftnow.client.text.names import MEMBER_NAMES
 from raftnow.client.text.printing import node_label, printable
+from raftnow.client.usb.port_record import garbled_problem
 from raftnow.firmware.frame_types import HELLO, JOINED, LOST
 from raftnow.firmware.node.peers import name_in
 from raftnow.host_ui.model.state import observe
@@ -66,7 +67,9 @@ class _GeneralFindings(TypedDict):
     host_link: str | None
     crashes: NotRequired[list[Problem]]  # what the boards on USB have printed meanwhile
     slow_link: NotRequired[int]  # as in HealthProbe
+    link_error: NotRequired[Problem]  # The link has failed, or damages most frames.
     advice: NotRequired[str]  # what to do if no node answers
+    advice_by_usb: NotRequired[dict[int, str]]  # for each unreachable node that is on USB, by id
     switched_off: NotRequired[list[int]]  # simulated nodes
 
 
@@ -75,6 +78,7 @@ class _LeaderFindings(TypedDict, total=False):
 
     gateway: home_assistant.GatewayStatus | None
     is_gateway_unknown: bool
+    is_membership_confirmed: bool  # by a linearizable read
     is_store_unknown: bool
     out_of_host_range: Collection[int]  # reachable from the leader, but not from this host
     maybe_distant: list[int]  # unreachable from this host, and not reported on by the leader
@@ -160,6 +164,10 @@ class Facts(NamedTuple):
     def names(self) -> dict[int, str]:
         return {node.id: node.name or "" for node in self.nodes}
 
+    def advice_by_usb(self, node: Node) -> str:
+        """Return what to do if `node` is unreachable although its board is on USB, or else ""."""
+        return self.found.get("advice_by_usb", {}).get(node.id, "") if node.unreachable else ""
+
     def label(self, node_id: int) -> str:
         return node_label(node_id, self.names.get(node_id))
 
@@ -184,7 +192,9 @@ def gather(cluster: ClusterConfig, seconds: float) -> Facts:
             if link.run(link.node_for_reads, 2 * REACHABLE_MS / 1000):
                 expected = _wait_for_reports(link, model, seconds)
         everyone = {*expected, *link.client.nodes, *cluster.node_ids}
-        probe = HealthProbe(link, everyone, may_be_offline(link, expected))
+        removed = [node_id for node_id, role in expected.items() if role == REMOVED]
+        optional = [*may_be_offline(link, expected), *(removed - link.client.nodes.keys())]
+        probe = HealthProbe(link, everyone, optional, may_give_up=True)
         probe.call(probe.results)
         # A retired board can answer a stale read in a member's place.
         member_lists = probe.ask(queries.MEMBERS, LINEARIZABLE)
@@ -193,17 +203,20 @@ def gather(cluster: ClusterConfig, seconds: float) -> Facts:
         restarts = probe.ask(queries.RESTARTS)
         settings = probe.ask(queries.SETTINGS_STATUS)
         corruption = probe.ask(queries.CORRUPTION)
-        answer = node_time.ask(link, corruption.keys())
+        answer = None if probe.has_given_up else node_time.ask(link, corruption.keys())
         time = node_time.describe(answer, cluster.timezone) if answer else None
 
         quorum_reads = probe.quorum_reads()
         members = roles_of(listed) or expected
         general = _general_findings(link, cluster, members)
-        of_leader = _leader_findings(
-            link, cluster, probe.leader(), members, list(quorum_reads), general
-        )
-        _measure_loss(link, model)
-        probe.call(quorum_reads)  # All this has taken a while.
+        if probe.has_given_up:
+            of_leader: _LeaderFindings = {"is_store_unknown": True}
+        else:
+            of_leader = _leader_findings(
+                link, cluster, probe.leader(), members, list(quorum_reads), general
+            )
+            _measure_loss(link, model)
+            probe.call(quorum_reads)  # All this has taken a while.
         leader = probe.leader()
         waiting = _waiting_to_join(cluster, listed, hellos) if leader else []
         # A push does not reach a removed board, which may even have answered in a member's place.
@@ -214,6 +227,7 @@ def gather(cluster: ClusterConfig, seconds: float) -> Facts:
             **general,
             "time": time,
             **of_leader,
+            "is_membership_confirmed": bool(listed),
             "diverged": [node_id for node_id, is_diverged in corruption.items() if is_diverged],
             "differences": settings_problems(cluster, settings),
             "waiting": waiting,
@@ -226,6 +240,11 @@ def gather(cluster: ClusterConfig, seconds: float) -> Facts:
             found["crashes"] = [Problem(message=each.problem, hint=each.advice) for each in crashes]
         if probe.slow_link:
             found["slow_link"] = probe.slow_link
+        if port := link.transport.garbled_port:
+            message, hint = garbled_problem(port)
+            found["link_error"] = Problem(message=message, hint=hint)
+        silent = [node_id for node_id, result in probe.results.items() if not result.is_answering]
+        found["advice_by_usb"] = {each: link.diagnostics.advice_by_usb(each) for each in silent}
         now_ms = link.now_ms()
 
     model.tick(now_ms)
@@ -271,18 +290,41 @@ def _wait_for_collector(link: Link) -> None:
     link.run(lambda: subscription.last_seen_ms != seen_ms, COLLECTOR_S)
 
 
-def _general_findings(
-    link: Link, cluster: ClusterConfig, members: dict[int, int]
-) -> _GeneralFindings:
-    found: _GeneralFindings = {
+def without_link(cluster: ClusterConfig, error: LinkError) -> Facts:
+    """Return the little that is known if `gather` has raised `error`."""
+    message, _, hint = str(error).partition(": ")
+    found: Findings = {
+        **_findings_in_file(cluster),
+        "link_error": Problem(message=message, hint=hint or "try again"),
+        "time": None,
+        "diverged": [],
+        "differences": [],
+        "waiting": [],
+        "dropped_frames": 0,
+        "lost_datagrams": 0,
+        "wrong_secret_frames": 0,
+    }
+    return combine(Model(), None, {}, found, 0, {})
+
+
+def _findings_in_file(cluster: ClusterConfig) -> _GeneralFindings:
+    return {
         "restore_from": cluster.restore_from,
         "bytes_max": cluster.bytes_max,
         "never_vote": cluster.non_voters,
-        "may_be_offline": may_be_offline(link, members),
+        "may_be_offline": [board.id for board in cluster.boards if board.may_be_offline],
         "flashed": [board.id for board in cluster.boards if board.id and board.is_ready],
         "unflashed": [board.label for board in cluster.boards if not board.is_ready],
-        "host_link": link.transport.via(),
+        "host_link": None,
     }
+
+
+def _general_findings(
+    link: Link, cluster: ClusterConfig, members: dict[int, int]
+) -> _GeneralFindings:
+    found = _findings_in_file(cluster)
+    found["may_be_offline"] = may_be_offline(link, members)
+    found["host_link"] = link.transport.via() or None
     if not members:
         found["advice"] = link.diagnostics.advice_without_nodes()
     if simulation := link.client.subscription.state:
@@ -342,8 +384,7 @@ def _waiting_to_join(
             what = "shares its id with a retired board"
             if name := name_in(hello):
                 what += f", once named {printable(name)}"
-            erase = program("esptool", "erase-flash")
-            remedy = f"with only the retired board on USB, erase it with {erase}"
+            remedy = how_to_erase("retired")
         elif hello.state != LOST:
             continue
         elif is_id_taken:
@@ -377,6 +418,11 @@ def _waiting_to_join(
             )
         )
     return waiting
+
+
+def how_to_erase(adjective: str) -> str:
+    erase = program("esptool", "erase-flash")
+    return f"with only the {adjective} board on USB, erase it with {erase}"
 
 
 def _measure_loss(link: Link, model: Model) -> None:

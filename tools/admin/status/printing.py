@@ -47,7 +47,7 @@ def lines(status: Report) -> Iterator[str]:
         yield time_line(status["time"], _names(status["nodes"]))
     if status["host_link"]:
         yield f"seen through {status['host_link']}"
-    if status["dropped_frames"]:
+    if status["dropped_frames"] and status["problems"]:  # A sound link drops some too.
         yield (
             f"the USB link dropped {status['dropped_frames']} overheard frames, because it is"
             " slower than the radio"

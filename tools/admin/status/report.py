@@ -10,7 +10,7 @@ from raftnow.tools.admin.status.facts import Findings, Node
 HEALTHY = "healthy"
 DEGRADED = "degraded"  # available, but with problems
 DOWN = "down"  # No node confirms a leader, so there are no writes.
-UNKNOWN = "unknown"  # The link to the cluster is too slow to tell.
+UNKNOWN = "unknown"  # The link to the cluster has failed, or is too slow to tell.
 
 # Scripts rely on these keys of the JSON form. Each is always there, and null if it is unknown.
 KEYS = (

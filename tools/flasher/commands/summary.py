@@ -10,7 +10,12 @@ from raftnow.client.connection.link import Link, LinkError
 from raftnow.client.operations.members import known_members
 from raftnow.client.status.app_status import AppStatus
 from raftnow.client.status.console import Crash
-from raftnow.client.text.advice import cluster_option, command_line, programs_under_make
+from raftnow.client.text.advice import (
+    cluster_option,
+    command_line,
+    programs_under_make,
+    radio_remedy,
+)
 from raftnow.client.text.printing import node_label, shell_words
 from raftnow.client.usb.port_record import Port
 from raftnow.client.usb.tap_protocol import Notice
@@ -284,9 +289,8 @@ def _likely_reason(cluster: ClusterConfig, reachable: set[int], flashed: set[int
 def _no_frames_text(cluster: ClusterConfig, unreachable: set[int]) -> str:
     return (
         f"No frames from {_labels(cluster, unreachable)} arrive by radio. Some USB hubs cannot"
-        " supply enough current for a board while it transmits: use a powered hub, or set txpower"
-        f" = 8 under [settings] in {cluster.path} and flash again. Keep the antennas clear of"
-        " metal."
+        f" supply enough current for a board while it transmits: {radio_remedy(cluster.path)}."
+        " Keep the antennas clear of metal."
     )
 
 

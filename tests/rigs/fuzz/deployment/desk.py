@@ -91,6 +91,8 @@ class _UsbServer:
     address = _USB_LINK
     crashes = ()
     resets = ()
+    sightings = ()
+    garbled_port = ""
     has_leader = False  # This link is never too slow, so nothing asks.
 
     def __init__(self, sockets: Sockets, cluster: ClusterConfig) -> None:
