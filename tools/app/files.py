@@ -2,7 +2,7 @@
 
 import os
 import re
-from collections.abc import Collection, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
@@ -62,9 +62,12 @@ def find(path: Path, app_modules: list[modules.AppModule]) -> AppFiles:
         return AppFiles(sent={}, left_out=[], missed=sorted(missed), backups=[])
 
     files = AppFiles(sent={}, left_out=[], missed=[], backups=[])
-    for name in sorted(_walk(path, named_paths)):
+    for name in sorted(walk(path)):
         if name.endswith("/"):
             files.backups.append(name)
+            continue
+        is_hidden = Path(name).name.startswith(".") and f"{name}/" not in named_paths
+        if is_hidden or name.endswith(_CODE):
             continue
         # Every path in `named_paths` ends with a slash. One prefix test thus covers both cases: the
         # code mentions this file, or a folder that contains it.
@@ -105,11 +108,11 @@ def _may_enter(folder: Path) -> bool:
     return not links_to_ancestor
 
 
-def _walk(folder: Path, named_paths: Collection[str]) -> Iterator[str]:
+def walk(folder: Path) -> Iterator[str]:
     """Yield the relative paths of the files in `folder` and its subfolders.
 
-    Code files are skipped. So are hidden files, unless they are in `named_paths`. For a folder
-    of backups, only its own path is yielded, with a final slash.
+    Hidden folders are skipped. For a folder of backups, only its own path is yielded, with a final
+    slash.
     """
     for root, folders, names in os.walk(folder, followlinks=True):
         prefix = "".join(name + "/" for name in Path(root).relative_to(folder).parts)
@@ -121,7 +124,4 @@ def _walk(folder: Path, named_paths: Collection[str]) -> Iterator[str]:
         if SAVED in folders:
             yield f"{prefix}{SAVED}/"
         folders[:] = [name for name in folders if _may_enter(Path(root, name))]
-        for name in names:
-            is_hidden = name.startswith(".") and f"{prefix}{name}/" not in named_paths
-            if not is_hidden and not name.endswith(_CODE):
-                yield prefix + name
+        yield from (prefix + name for name in names)

@@ -3,6 +3,7 @@
 import ast
 import codecs
 import re
+import threading
 import warnings
 from collections import defaultdict
 from collections.abc import Iterator
@@ -36,6 +37,9 @@ _F_STRING = re.compile(
     rb"""(?ix) \b(f|fr|rf) (['"])
     ( (?> (?: \{\{ | \\. | \{ (?: [^{}] | \{[^{}]*\} )* \} | (?!\2)[^\\{] )+ ) ) \2"""
 )
+# Python 3.11 cannot parse in two threads at once (CPython's issue 106905). The demo checks an app
+# while its nodes load one.
+_PARSER_LOCK = threading.Lock()
 
 
 class NativeCodeError(UserError):
@@ -108,7 +112,8 @@ def parse(source: bytes, file: str = "<unknown>") -> ast.Module:
     requoted = set()
     while True:
         try:
-            return ast.parse(b"".join(lines), file)
+            with _PARSER_LOCK:
+                return ast.parse(b"".join(lines), file)
         except SyntaxError as error:
             if _parenthesize_generator(lines, error):
                 continue
