@@ -61,7 +61,21 @@ def check_api_use(path: Path, is_entry_point: bool) -> None:
 
     `is_entry_point` is True for the module whose `main` the node calls.
     """
-    for node, mistake in _mistakes(parse_file(path), is_entry_point):
+    tree = parse_file(path)
+    parents = {child: node for node in ast.walk(tree) for child in ast.iter_child_nodes(node)}
+    top_level = {node.name: node for node in tree.body if isinstance(node, ast.AsyncFunctionDef)}
+    main = top_level.get("main") if is_entry_point else None
+    owners = _parameter_owners(tree, parents, main)
+    unrelated = _called_without(tree, _cluster_expressions(tree, parents, set(owners)))
+    variables = {
+        node for node, owner in owners.items() if owner is main or owner.name not in unrelated
+    }
+    clusters = _cluster_expressions(tree, parents, variables)
+
+    for node, mistake in _mistakes(tree, parents, clusters):
+        used = node.value if isinstance(node, ast.Attribute) else node
+        if used in clusters and owners.get(used, tree) is not main:
+            mistake += ". If the parameter `cluster` is not raftnow's, rename it"
         raise error_at(path, node.lineno, mistake)
 
 
@@ -154,14 +168,14 @@ def error_at(path: Path, line: int | None, what: str) -> UserError:
     return UserError(f"{where}: {what}")
 
 
-def _mistakes(tree: ast.Module, is_entry_point: bool) -> Iterator[tuple[ast.expr, str]]:
+def _mistakes(
+    tree: ast.Module, parents: coroutines.Parents, clusters: set[ast.AST]
+) -> Iterator[tuple[ast.expr, str]]:
     """Yield (where, what to do) for each use of the API that cannot work."""
-    parents = {child: node for node in ast.walk(tree) for child in ast.iter_child_nodes(node)}
     attributes = [node for node in ast.walk(tree) if isinstance(node, ast.Attribute)]
     assigned = {node.attr for node in attributes if isinstance(node.ctx, ast.Store)}
     # The app may add its own attributes to `cluster`, so any attribute that it assigns is accepted.
     known = assigned | set(dir(Cluster))
-    clusters = _cluster_expressions(tree, parents, is_entry_point)
     yield from _misplaced_awaits(tree, parents)
 
     api_coroutines = set()
@@ -229,23 +243,12 @@ def _misplaced_awaits(
 
 
 def _cluster_expressions(
-    tree: ast.Module, parents: coroutines.Parents, is_entry_point: bool
+    tree: ast.Module, parents: coroutines.Parents, variables: set[ast.AST]
 ) -> set[ast.AST]:
-    """Return the expressions that refer to the app's Cluster.
-
-    These are the variables of `_is_cluster`, and each attribute of `self` to which nothing but such
-    a variable is assigned.
-    """
-    functions = [node for node in tree.body if isinstance(node, ast.AsyncFunctionDef)]
-    main = {function.name: function for function in functions}.get("main")
-    variables: set[ast.AST] = set()
+    """Return `variables`, and each attribute of `self` to which nothing else is assigned."""
     attributes = defaultdict(list)
     for node in ast.walk(tree):
         match node:
-            case ast.Name(id=name):
-                enclosing = _enclosing_functions(node, parents)
-                if _is_cluster(name, enclosing, main if is_entry_point else None):
-                    variables.add(node)
             case ast.Attribute(value=ast.Name(id="self"), attr=name):
                 attributes[name].append(node)
 
@@ -258,21 +261,34 @@ def _cluster_expressions(
     return clusters
 
 
-def _is_cluster(variable: str, functions: list[_Function], main: ast.AST | None) -> bool:
-    """Return whether `variable` refers to the app's Cluster.
+def _parameter_owners(
+    tree: ast.Module, parents: coroutines.Parents, main: ast.AST | None
+) -> dict[ast.AST, _Function]:
+    """Return {variable: its function} for the variables that may refer to the app's Cluster.
 
     Two variables count: the first parameter of the app's `main`, and a parameter called `cluster`
     in any other function. A variable that is reassigned does not count.
-
-    `functions` are the functions around the variable, innermost first.
     """
-    # Look the name up as Python does, from the innermost function outwards.
-    for function in functions:
-        parameters = [argument.arg for argument in function.args.args]
-        if variable in parameters:
-            cluster_parameter = parameters[0] if function is main else "cluster"
-            return variable == cluster_parameter and not _is_assigned(variable, function)
-    return False
+    owners: dict[ast.AST, _Function] = {}
+    for node in [node for node in ast.walk(tree) if isinstance(node, ast.Name)]:
+        # Look the name up as Python does, from the innermost function outwards.
+        for function in _enclosing_functions(node, parents):
+            parameters = [argument.arg for argument in function.args.args]
+            if node.id in parameters:
+                cluster_parameter = parameters[0] if function is main else "cluster"
+                if node.id == cluster_parameter and not _is_assigned(node.id, function):
+                    owners[node] = function
+                break
+    return owners
+
+
+def _called_without(tree: ast.Module, clusters: set[ast.AST]) -> set[str]:
+    """Return the names of the functions that `tree` calls, but never with one of `clusters`."""
+    calls = defaultdict(set)
+    for node in ast.walk(tree):
+        if isinstance(node, ast.Call) and isinstance(node.func, ast.Name):
+            calls[node.func.id].update(ast.walk(node))
+    return {name for name, nodes in calls.items() if nodes.isdisjoint(clusters)}
 
 
 def _is_assigned(name: str, function: _Function) -> bool:

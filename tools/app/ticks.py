@@ -13,7 +13,7 @@ _SOURCES = "ticks_ms", "ticks_us", "ticks_cpu", "ticks_add"
 _FUNCTIONS = ast.FunctionDef, ast.AsyncFunctionDef, ast.Lambda
 _ORDERINGS = ast.Lt, ast.LtE, ast.Gt, ast.GtE
 ADVICE = (
-    "ticks wrap after 12.4 days, or 18 minutes for `ticks_us`, and this line then fails:"
+    "ticks wrap after 12.4 days, or 18 minutes for `ticks_us`, and this line may then fail:"
     " subtract and compare them with `time.ticks_diff`, and add with `time.ticks_add`"
 )
 
@@ -61,7 +61,7 @@ class Ticks:
         return any(any(map(self._is_tick, pair)) for pair in pairs if not any(map(_is_zero, pair)))
 
     def _is_reduced(self, result: ast.expr) -> bool:
-        """Return whether `result` goes straight into an operation that undoes a wrap."""
+        """Return whether `result` goes straight into an operation to which a wrap is harmless."""
         match parent := self._parents[result]:
             case ast.BinOp(op=ast.Add() | ast.Sub()):
                 return self._is_reduced(parent)
@@ -69,7 +69,7 @@ class Ticks:
                 return left is result  # On the right, it is an argument of a format string.
             case ast.BinOp(op=ast.BitAnd()):
                 return True
-        return _called_name(parent) == "ticks_diff"
+        return _called_name(parent) in ("ticks_diff", "seed")
 
     def _is_tick(self, node: ast.expr) -> bool:
         origins = list(self._origins(node, set()))

@@ -59,6 +59,12 @@ def test_an_app_that_boards_could_not_run_is_rejected(app_file, source, why, is_
         ("print(cluster.me)", "there is no `cluster.me`: use `cluster.node.id`"),
         ("cluster.on_change(print)", "there is no `cluster.on_change`: use `async for"),
         ("print(cluster.term)", "there is no `cluster.term`: use one of add, cas,"),
+        ("def show(cluster): cluster.me\n    show(cluster)", "there is no `cluster.me`"),
+        (
+            "def grow(cluster): cluster.me",
+            "there is no `cluster.me`: use `cluster.node.id`."
+            " If the parameter `cluster` is not raftnow's, rename it",
+        ),
         (
             "def pressed(pin): cluster.add(0, 1)",
             "`cluster.add(...)` does nothing here: use `asyncio.create_task(cluster.add(...))`",
@@ -107,6 +113,13 @@ async def main(c):
 async def more(cluster):
     cluster = Other()
     cluster.set(0, 1)
+
+def median(cluster):
+    cluster.sort()
+    return cluster[len(cluster) // 2]
+
+readings = [3, 1, 2]
+median(readings)
 """
     assert load(app_file(source, "lamp.py")).name == "lamp.py"
 

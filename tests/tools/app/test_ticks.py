@@ -36,6 +36,7 @@ def warned_lines(app):
         "t = ticks_ms()\nprint(t > 0, 0 <= t, t - 0, t == 5, t // 10, t % 10)",
         "t = ticks_ms()\nprint((t - 5) % 9, 7 & (t + 1), ticks_diff(t + 1, t), (t - 1 + 2) & 3)",
         "print(ticks_diff(ticks_ms(), 5) > 9, cluster.clock_ms() - 5)",
+        "import random\nrandom.seed(time.ticks_us() + cluster.node.id)",
         # Something else is assigned too, or the name is another variable.
         "t = ticks_ms()\nt = 5\nprint(t - 1)",
         "t = 0\nt = None\nprint(t - 1)",

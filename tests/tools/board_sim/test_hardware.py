@@ -360,6 +360,10 @@ def test_use_of_a_pin_that_differs_on_a_board_gets_a_warning(output, call, warni
         output(call, on_chip("ESP32-S3"))
 
 
+def test_input_may_be_held(output):
+    assert output("Pin(4, Pin.IN, Pin.PULL_UP, hold=True); Pin(4, hold=True)") == []
+
+
 @pytest.mark.parametrize("clock", ["time.ticks_us", "time.time_ns"])
 @pytest.mark.filterwarnings("ignore:.*ticks wrap")
 def test_clock_advances_between_any_two_readings(output, clock):
