@@ -169,6 +169,14 @@ def test_get_prints_the_value_and_nothing_else(garden):
         assert run(failing) == (1, "")
 
 
+@pytest.mark.parametrize("typed, stored", [("5\n", "5"), ("a b\r\n", '"a b"'), ("-", '"-"')])
+def test_set_reads_a_dash_from_the_standard_input(garden, typed, stored):
+    output_of("set", "goal", "-", typed=typed)
+
+    assert "the standard input is empty" in output_of("set", "goal", "-", code=1)
+    assert output_of("get", "goal", "--json") == stored + "\n"
+
+
 @pytest.mark.costly
 def test_watch_follows_one_key(garden):
     # The key is created after 1 s, in the middle of the first watch.
