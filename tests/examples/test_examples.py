@@ -9,7 +9,7 @@ import pytest
 
 import raftnow
 from raftnow.firmware.apps.run import BLOCKED_MS
-from raftnow.testing import Simulation
+from raftnow.testing import AppDisabled, Simulation
 
 EXAMPLES = Path(__file__).parents[2] / "examples"
 BUTTON = 0
@@ -438,3 +438,12 @@ def test_lamps_agree_after_two_presses_a_power_cut_and_the_loss_of_a_board(seed)
         sim.restart(3)
 
         sim.run_until(lambda: sim.node(2).pin(2) and sim.node(3).pin(2))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("app", sorted(EXAMPLES.glob("*.py")), ids=lambda app: app.stem)
+@pytest.mark.filterwarnings("ignore:the app makes .* log entries")
+def test_no_example_starves_a_task(app):
+    """The other tests may end before the warning, which pyproject.toml makes an error."""
+    with Simulation(app, nodes=1, learners=1, allow=AppDisabled) as sim:
+        sim.run(seconds=35)

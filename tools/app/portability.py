@@ -34,7 +34,11 @@ _FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef, ast.Lambda)
 _NEVER_EVALUATED = ("annotation", "returns")
 # A board's files have these methods, although the streams in subset.txt lack them.
 _FILE_METHODS = ("readlines",)
-_NO_THREADS = "a thread would outlive the app, as it cannot be stopped: use asyncio.create_task"
+_NO_THREADS = (
+    "a thread would outlive the app, as it cannot be stopped: use asyncio.create_task. A task that"
+    " waits without `await` stops all others, so its sleeps must become `await asyncio.sleep`, and"
+    " its sockets `asyncio.start_server` or `asyncio.open_connection`"
+)
 _LITERALS = {ast.JoinedStr: "str", ast.List: "list", ast.Dict: "dict", ast.Set: "set"}
 
 

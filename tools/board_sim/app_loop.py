@@ -54,6 +54,16 @@ class Loop(asyncio.BaseEventLoop):
         timers = vars(self)["_scheduled"]
         return bool(ready or (timers and timers[0].when() <= now_us / 1_000_000))
 
+    def due_tasks(self, completing: list[object]) -> list[asyncio.Task[object]]:
+        """Return the tasks that could run next, also those that await a future in `completing`."""
+        expired = [timer for timer in vars(self)["_scheduled"] if timer.when() <= self.time()]
+        futures = list(completing)
+        for handle in [*vars(self)["_ready"], *expired]:
+            futures += handle._args or ()  # noqa: SLF001  a sleep passes its future to its timer
+        others = asyncio.all_tasks(self) - {asyncio.current_task(self)}
+        awaited = {task: getattr(task, "_fut_waiter", None) for task in others}
+        return [task for task, it in awaited.items() if it is None or it.done() or it in futures]
+
     def step(self) -> None:
         """Run what is due, but stop once STEP_MS have passed, so that the node gets its turn."""
         began_s = self.time()

@@ -1,14 +1,24 @@
 """Checks the arguments that a test passes to `raftnow.testing`. Raises TypeError or ValueError."""
 
 import math
+import sys
 from collections.abc import Collection, Sequence
 from datetime import date, datetime, tzinfo
 from numbers import Real
+from os import PathLike
+from pathlib import Path
 
 from raftnow.client.config.board_config import OwnSettings
 from raftnow.client.config.cluster_config import check_names, check_size
 from raftnow.firmware.config.values import CHANNELS
 from raftnow.firmware.services.time_of_day import check_unix_time
+
+
+def find_path(path: str | PathLike[str]) -> Path:
+    """Return `path`. If it exists only beside the file that has called our caller, return that."""
+    calling_file = sys._getframe(2).f_code.co_filename  # noqa: SLF001  documented, despite its name
+    beside = Path(calling_file).parent / path
+    return beside if beside.exists() and not Path(path).exists() else Path(path)
 
 
 def node_settings(

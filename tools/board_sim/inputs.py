@@ -18,6 +18,7 @@ class Inputs:
     def __init__(self, world: World[AppNode]) -> None:
         self._world = world
         self._unchecked: list[tuple[AppNode, int | str, float]] = []
+        self._warnings: list[str] = []
 
     def set(self, node: AppNode, which: int | str, value: float) -> None:
         """Set the input with the pin or name `which`. Raises ValueError if that is a mistake."""
@@ -28,6 +29,7 @@ class Inputs:
         elif mistake := self._mistake(node, which, value):
             raise ValueError(mistake)
 
+        self._warnings += _pressed_outputs(node)  # before a release hides them
         presets.pop(which, None)  # The latest value must come last.
         presets[which] = float(value)
         if not isinstance(which, str):
@@ -45,6 +47,12 @@ class Inputs:
     def early_mistakes(self) -> Iterator[str]:
         """Yield the mistakes that `set` could not see, because the apps had not started."""
         return filter(None, (self._mistake(*call) for call in self._unchecked))
+
+    def warnings(self) -> Iterator[str]:
+        """Yield a warning for each button that was or is pressed while its pin is an output."""
+        yield from self._warnings
+        for node in self._world.nodes.values():
+            yield from _pressed_outputs(node)
 
     def _mistake(self, node: AppNode, which: int | str, value: float) -> str | None:
         # A standby may not have created an input yet that the active node has.
@@ -67,6 +75,17 @@ class Inputs:
             return None if value in (0, 1) else f"set the button {which!r} to 0 or 1, not {value}"
         low, high = parts[0].range or _RANGES[parts[0].kind]
         return None if low <= value <= high else f"set {which!r} from {low} to {high}, not {value}"
+
+
+def _pressed_outputs(node: AppNode) -> Iterator[str]:
+    circuit = node.circuit
+    for pin, value in circuit.user_inputs.items():
+        is_button = pin not in circuit.app_inputs or circuit.app_inputs[pin].kind == "button"
+        if is_button and value == 1 and circuit.output(pin) is not None:
+            yield (
+                f"the test presses pin {pin} of node {node.id}, which the app drives as an output."
+                " On a board, that can be a short circuit: set up only the pins that this node uses"
+            )
 
 
 def _find(node: AppNode, which: int | str) -> list[Part]:

@@ -22,6 +22,8 @@ from tests.support.demo_cluster import DemoCluster
 # The code on this page needs a third-party driver, so test_real_project.py tests it.
 TESTED_ELSEWHERE = "a-real-project.md"
 PAGES = [page for page in DOCUMENTS if python_files(page) and page.name != TESTED_ELSEWHERE]
+MAIN = "async def main(cluster"
+PAGES_WITH_APPS = [page for page in PAGES if MAIN in "".join(python_files(page).values())]
 # If an app in the docs has no test, it must write to one of these keys.
 EXPECTED_KEYS = "lamp", "visitors", "presses", "online/node1"
 # For each test in the guides, a bug that it must find: (code in the app, its replacement).
@@ -104,6 +106,21 @@ def test_tank_test_finds_each_kind_of_broken_app(bug, tmp_path, monkeypatch):
 
     with pytest.raises(AssertionError, match="always"):
         run_tests_in("test_tank.py")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("page", PAGES_WITH_APPS, ids=lambda page: page.stem)
+def test_no_app_of_a_guide_starves_a_task(page, tmp_path, monkeypatch):
+    """The guides' own tests may end before the warning, which pyproject.toml makes an error."""
+    monkeypatch.chdir(tmp_path)
+    files = python_files(page)
+    write_files(files)
+
+    for name, source in files.items():
+        if MAIN in source:
+            # Without its test's hardware, an app may fail.
+            with Simulation(name.split("/")[0], nodes=1, allow=Exception) as sim:
+                sim.run(seconds=35)
 
 
 def write_files(files):

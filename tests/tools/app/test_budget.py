@@ -138,6 +138,19 @@ def test_use_of_tls_gets_a_warning_on_a_chip_with_too_little_memory(
     assert warnings_with_psram == []
 
 
+@pytest.mark.filterwarnings("error")
+def test_simulation_forecasts_for_the_chip_of_each_board(tmp_path):
+    app = write(tmp_path, {"lamp.py": "import ssl\n" + MAIN})
+
+    def simulate(*models):
+        Simulation(app, len(models), hardware=lambda board: board.set_chip(models[board.id - 1]))
+
+    simulate("ESP32-S3", "ESP32-S2")
+    with pytest.warns(UserWarning, match="an ESP32-C3 has too little memory for TLS") as issued:
+        simulate("ESP32-S3", "ESP32-C3", "ESP32-C3")
+    assert len(issued) == 1
+
+
 def test_second_timer_is_refused_on_a_chip_that_has_only_two(tmp_path):
     code = "import machine\nmachine.Timer(1)\n"
     footprint = Footprint(write(tmp_path, {"lamp.py": code + MAIN}))

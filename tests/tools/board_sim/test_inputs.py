@@ -99,6 +99,18 @@ def test_last_value_counts_for_an_input_that_the_app_creates_late(app_file, firs
         assert set(node.console_lines) == {"65535 1"}
 
 
+@pytest.mark.parametrize("seconds", [0, 1], ids=["held from the start", "clicked"])
+def test_press_of_a_button_whose_pin_has_become_an_output_gets_a_warning(app_file, seconds):
+    app = app_file(APP.replace("    keys", "    relay = Pin(0, Pin.OUT, value=1)\n    keys"))
+
+    with pytest.warns(UserWarning, match="presses pin 0 of node 1"), Simulation(app, 1) as sim:
+        sim.run(seconds)
+        if seconds:
+            sim.node(1).click(0)
+        else:
+            sim.node(1).press(0)
+
+
 COUNTS_PRESSES = """
 import asyncio
 from machine import Pin
