@@ -113,8 +113,7 @@ def install(settings: dict) -> object:
 
     for name in _PARTS:
         __import__(name)
-    if "dns_port" in settings:
-        sys.modules["socket"] = __import__("lwip")
+    sys.modules["socket"] = __import__("lwip")
     # A soft reset leaves the interfaces up.
     wlan = settings.get("wlan")
     if wlan:
