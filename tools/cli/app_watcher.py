@@ -6,7 +6,6 @@ from pathlib import Path
 from threading import Thread
 from typing import Self
 
-from raftnow.client.config.cluster_config import ClusterConfig
 from raftnow.client.connection.link import Link
 from raftnow.client.errors import UserError
 from raftnow.client.operations.members import current_members
@@ -15,6 +14,7 @@ from raftnow.tools.app import files, packing
 from raftnow.tools.app.budget import Footprint
 from raftnow.tools.cli.apps import deploy
 from raftnow.tools.cli.common import progress
+from raftnow.tools.demo.demo import Demo
 
 _POLL_S = 0.25
 _Stamps = dict[Path, tuple[int, int, int] | None]  # each file's (inode, mtime in ns, size)
@@ -23,13 +23,13 @@ _Stamps = dict[Path, tuple[int, int, int] | None]  # each file's (inode, mtime i
 class AppWatcher:
     """Watches the app at `path` during a `with` block, in a thread.
 
-    `sources` is the app with which the nodes of `cluster` have started, from `packing.sources`.
+    `sources` is the app with which the nodes of `demo` have started, from `packing.sources`.
     """
 
-    def __init__(self, path: Path, sources: dict[str, bytes], cluster: ClusterConfig) -> None:
+    def __init__(self, path: Path, sources: dict[str, bytes], demo: Demo) -> None:
         self._path = path
         self._sources = sources  # as of the last check that has passed
-        self._cluster = cluster
+        self._demo = demo
         self._pushed: packing.PackedApp | None = packing.pack(sources)  # None if it is unknown
         self._checked: _Stamps | None = None
         self._is_closed = False
@@ -80,13 +80,10 @@ class AppWatcher:
         if len(app.bundle) > packing.SIZE_MAX:
             raise UserError(f"the source of {app.name} is too large to push: restart the demo")
         footprint = Footprint(self._path)
-        cluster = self._cluster
+        cluster = self._demo.cluster
         if footprint.wifi_import and not (cluster.settings.get("app_wifi") or cluster.gateway):
             raise UserError(f"{app.name} now needs Wi-Fi: restart the demo")
-        forecast = footprint.forecast(
-            bool(cluster.gateway), cluster.has_long_timeouts, cluster.bytes_max
-        )
-        for remark in forecast:
+        for remark in self._demo.forecast(footprint):
             if remark.is_warning:
                 progress(str(remark))
         return app
@@ -94,7 +91,7 @@ class AppWatcher:
     def _push(self, app: packing.PackedApp) -> None:
         """Push `app` once there is a leader, unless a file is saved before that."""
         label = app_label(app.name, app.number)
-        with Link.to(self._cluster) as link:
+        with Link.to(self._demo.cluster) as link:
             while self._pushed != app:
                 if not link.run(link.leader, 4 * _POLL_S):
                     progress(f"{label} waits for a leader")

@@ -60,7 +60,7 @@ def maker(tmp_path, monkeypatch):
     sources = packing.sources(folder)
     maker.demo = Demo(3, app=sources, file=tmp_path / "cluster.toml")
     maker.demo.world.observers.append(maker)
-    with maker.demo, AppWatcher(folder, sources, maker.demo.cluster):
+    with maker.demo, AppWatcher(folder, sources, maker.demo):
         maker.wait_for("version 1 a")
         yield maker
 

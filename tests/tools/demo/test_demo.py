@@ -75,6 +75,17 @@ def test_demo_without_a_window_fails_if_its_app_has_crashed(app_file, monkeypatc
     assert ("the app has failed" in output) == bool(code)
 
 
+@pytest.mark.parametrize("chip, warns", [("ESP32", True), ("ESP32-S3", False)])
+def test_forecast_of_the_demo_is_for_the_chip_of_its_hardware(app_file, monkeypatch, chip, warns):
+    monkeypatch.setattr("raftnow.tools.cli.demo.show", lambda *_, **__: None)
+    app = app_file("import ssl\nasync def main(cluster):\n    pass\n")
+    hardware = app_file(f"def attach(board):\n    board.set_chip({chip!r})\n", "hardware.py")
+
+    output = output_of("demo", "--no-gui", "--port=0", f"--app={app}", f"--hardware={hardware}")
+
+    assert ("too little memory for TLS" in output) == warns
+
+
 def test_second_demo_needs_another_port_and_gets_its_own_cluster_file(demo):
     assert is_running(demo.cluster.path)
     with Demo(3, file=demo.cluster.path) as second:
