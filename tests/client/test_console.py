@@ -98,6 +98,7 @@ def test_other_firmware_an_app_and_our_own_commands_are_not_our_crash(printed):
         ("rst:0x1 (POWERON_RESET),boot:0x7 (DOWNLOAD_BOOT(UART0/UART1))", "DOWNLOAD_BOOT"),
         (NO_VOTE + "the record at byte 20 of sector 3 is damaged", "sector 3 is damaged"),
         (NO_VOTE + "the journal is empty, but this node has joined before", "journal is empty"),
+        (traceback("KeyboardInterrupt: ", "boot.py", SUPERVISOR), "Ctrl-C has interrupted boot.py"),
         ("Saved PC:0x42041a2c", "Saved PC:0x42041a2c"),
         ("ESP_ERROR_CHECK failed: esp_err_t 0x101 (ESP_ERR_NO_MEM) at 0x4202c3d4", "ERR_NO_MEM"),
     ],

@@ -46,6 +46,16 @@ def test_frames_arrive_whatever_an_app_prints_between_the_chunks(sent, size, pri
     assert list(line.frames) == [(-60, frame) for frame in sent]
 
 
+@pytest.mark.parametrize("has_answered", [False, True])
+def test_opening_has_reset_the_board_only_if_its_node_has_not_answered_since(has_answered):
+    line = TapProtocol(0)
+
+    line.take(chunk(STATE) if has_answered else b"", 50)
+    line.take(b"rst:0xc (SW_CPU_RESET)\r\n", 600)
+
+    assert line.was_reset != has_answered
+
+
 def test_frames_of_another_cluster_do_not_crowd_out_an_answer_on_a_busy_line(monkeypatch):
     monkeypatch.setattr(usb_tap.Tap, "_flush", lambda tap: None)  # The line takes nothing.
     driver = Mock()
