@@ -149,7 +149,9 @@ class Link:
 
     def __exit__(self, _kind: object, error: BaseException | None, _traceback: object) -> None:
         failures = [each for each in with_causes(error) if isinstance(each, _LINK_FAILURES)]
-        if failures and not (self.transport.is_simulated or isinstance(error, NoSuchNode)):
+        may_be_off = self.client.leader is None
+        is_harmless = may_be_off or self.transport.is_simulated or isinstance(error, NoSuchNode)
+        if failures and not is_harmless:
             _log.warning("a request has failed with %s", type(failures[0]).__name__)
         if isinstance(error, UserError):
             untold = [crash for crash in self.transport.crashes if crash.problem not in str(error)]

@@ -7,6 +7,7 @@ import esptool
 import pytest
 
 import raftnow
+from raftnow.client.connection.transport import Transport
 from raftnow.client.file_locks import try_lock
 from raftnow.client.tracebacks import safe_traceback
 from raftnow.tools.cli import log_file, store
@@ -45,6 +46,17 @@ def test_command_that_opens_nothing_leaves_no_log(log):
 def test_mistake_of_the_user_does_not_name_the_log(cluster, log, capsys):
     assert run_main("get", "missing", "--cluster", cluster.cluster.path) == 1
     assert run_main("transfer-leader", 99, "--cluster", cluster.cluster.path) == 1
+
+    assert NAMED not in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("command", ["status", "get"])
+def test_boards_that_are_off_do_not_name_the_log(cluster, log, monkeypatch, capsys, command):
+    monkeypatch.setattr(Transport, "is_simulated", False)
+    for node in cluster.nodes:
+        cluster.kill(node)
+
+    assert run_main(command, "--cluster", cluster.cluster.path) == 1
 
     assert NAMED not in capsys.readouterr().err
 

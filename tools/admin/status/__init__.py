@@ -39,7 +39,8 @@ def collect(cluster: ClusterConfig, seconds: float = LISTEN_S) -> Report:
         metrics = {name: getattr(node, name) for name in _LOGGED}
         _log.info("status: node %d %s, %s", node.id, node.probe_failure or "works", metrics)
     is_demo = "switched_off" in report
-    is_alarming = report.get("crashes") or (report["state"] == DOWN and not is_demo)
+    may_be_off = report["voters_reachable"] <= report["voters"] // 2
+    is_alarming = report.get("crashes") or (report["state"] == DOWN and not (is_demo or may_be_off))
     _log.log(logging.WARNING if is_alarming else logging.INFO, "status: %s", report["state"])
     return report
 
