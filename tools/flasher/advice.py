@@ -9,15 +9,22 @@ from raftnow.client.usb.port_record import Port
 
 
 def how_to_erase(port: Port | None) -> str:
-    """Say how to erase the board at `port` and no other. None is a board that is not plugged in.
+    """Say how to erase the board at `port` and no other. None is a board that is not plugged in."""
+    return _with_esptool(port, "erase it", "erase-flash")
 
-    Without --port, esptool erases the first board that answers.
-    """
+
+def how_to_unprotect(port: Port) -> str:
+    """Say how to clear the block-protect bits in the flash of the board at `port`."""
+    return _with_esptool(port, "unprotect it", "write-flash-status", "--non-volatile", "0")
+
+
+def _with_esptool(port: Port | None, aim: str, *words: str) -> str:
+    """Advise a command for one board. Without --port, esptool takes the first that answers."""
     # On native USB, the serial number is the MAC address. Such boards may swap the names of their
     # ports when they restart, as they do after the survey.
     if port is None or (port.mac and port.serial_number == port.mac):
-        return f"unplug all other boards, and erase it with {program('esptool', 'erase-flash')}"
-    return "erase it with " + program("esptool", "--port", port.name, "erase-flash")
+        return f"unplug all other boards, and {aim} with {program('esptool', *words)}"
+    return f"{aim} with {program('esptool', '--port', port.name, *words)}"
 
 
 def app_option(app: Path | None) -> list[str]:

@@ -95,7 +95,10 @@ class TestInTheBootloader:
     def test_flash_chip_that_does_not_answer(self, refusal, monkeypatch, flash_id):
         monkeypatch.setattr(protocol, "MOCK_FLASH_ID", flash_id)
 
-        assert "disconnect everything from the board's pins" in refusal("--yes")
+        output = refusal("--yes")
+
+        assert "disconnect everything from the board's pins" in output
+        assert ("sold without flash" in output) == (flash_id == 0xFFFFFF)
 
     def test_flash_chip_that_stores_nothing(self, refusal, monkeypatch):
         digest = server.FlashImage.md5_stub_response
@@ -107,7 +110,10 @@ class TestInTheBootloader:
 
         monkeypatch.setattr(server.FlashImage, "md5_stub_response", digest_of_old_contents)
 
-        assert "disconnect everything from the board's pins" in refusal("--yes")
+        output = refusal("--yes")
+
+        assert "disconnect everything from the board's pins" in output
+        assert "write-flash-status --non-volatile 0" in output
 
     def test_used_board_without_a_yes(self, refusal):
         assert "all of its data (there is no copy)" in refusal()

@@ -22,7 +22,7 @@ from raftnow.client.tracebacks import safe_summary, safe_traceback
 from raftnow.client.usb.port_record import Port
 from raftnow.client.usb.ports import PORT_ERRORS, PortGone, opened, serial_of
 from raftnow.tools.flasher import BUTTON_S, BoardError
-from raftnow.tools.flasher.advice import option
+from raftnow.tools.flasher.advice import how_to_unprotect, option
 from raftnow.tools.flasher.hardware.serial import NotRunning
 from raftnow.tools.flasher.interfaces import Contents
 from raftnow.tools.image import images, partitions
@@ -69,6 +69,7 @@ _CHECK_CABLE = (
 _CHECK_FLASH = (
     "disconnect everything from the board's pins, check its power supply, and run this again"
 )
+_NO_FLASH_ID = 0xFFFFFF  # Nothing drives the data line.
 # esptool's errors for a flash chip that has not stored the data.
 _NOT_STORED = ("MD5 of file does not match", "Write failed")
 _USE_SUPPORTED = f"use one with {', '.join(images.KINDS)}"
@@ -111,6 +112,11 @@ class SerialBootloader:
             flash_id = self._call_with_retry(methodcaller("flash_id"))
             _log.info("%s has the flash chip %06x, of %s", self.port, flash_id, size)
             self.flash_bytes = flash_size_bytes(size) or 0
+            if flash_id == _NO_FLASH_ID:
+                remedy = (
+                    "If that fails, its chip may have been sold without flash: replace the board"
+                )
+                self._reject("no flash chip that answers", f"{_CHECK_FLASH}. {remedy}")
             if not size:
                 self._reject("a flash chip that does not answer, or an unknown one", _CHECK_FLASH)
             if self.flash_bytes < partitions.MIN_FLASH_BYTES:
@@ -387,7 +393,10 @@ class SerialBootloader:
             first_line, is_unsuitable, _ = first_line.partition(_FORCE_HINT)
             advice = _NO_STUB if "write to target RAM" in first_line else _CHECK_CABLE
             if first_line.startswith(_NOT_STORED):
-                advice = _CHECK_FLASH
+                advice = (
+                    f"{_CHECK_FLASH}. If that fails, its flash may be write-protected:"
+                    f" {how_to_unprotect(self._port)}"
+                )
             if is_unsuitable:
                 advice = (
                     f"nothing was written. Use another board, or pass {option('--image', 'FILE')}"
