@@ -299,13 +299,15 @@ def test_choosing_a_collector_restarts_at_most_one_board(usb_host, flash, file):
     assert "Which board should become the collector?" in output
 
 
-def test_flash_with_a_name_does_not_suggest_all_boards(usb_host, file):
+def test_flash_with_a_name_does_not_suggest_all_boards_and_tells_which_is_new(usb_host, file):
     usb_host.add()
+    usb_host.run("flash", "--yes", "--name", "fan", "--cluster", file)
     usb_host.add()
 
     output = usb_host.run("flash", "--name", "shed", "--cluster", file, code=1)
 
-    assert "select one with --port" in output
+    old, new = usb_host.port("board1"), usb_host.port("board2")
+    assert f"({old}: fan, {new}: not in the cluster file): select one with --port" in output
     assert "--all" not in output
 
 

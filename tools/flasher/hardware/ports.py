@@ -96,9 +96,18 @@ def _require_boards(
         advice = f"select one with {option('--port', 'PORT')}"
         if suggests_all:
             advice = f"pass --all, or {advice}"
-        names = ", ".join(port.name for port in found)
+        boards = _boards_in(path)
+        names = ", ".join(_with_board(port, boards) if boards else port.name for port in found)
         raise Declined(f"there are {len(found)} boards ({names}): {advice}")
     return found
+
+
+def _with_board(port: Port, boards: Sequence[BoardEntry]) -> str:
+    """Name `port`, and the board that the cluster file has for it."""
+    by_address = [board.label for board in boards if board.mac == port.serial_number]
+    # Boards that were flashed one after the other share a socket.
+    by_socket = [board.label for board in boards if board.usb and board.usb == port.identity]
+    return f"{port.name}: {' or '.join(by_address or by_socket) or 'not in the cluster file'}"
 
 
 def discover(path: str | PathLike[str], reporter: Reporter) -> list[Port]:
