@@ -4,7 +4,7 @@ from collections.abc import Collection
 
 from raftnow.client.connection.link import Link, LinkError
 from raftnow.client.protocol import queries
-from raftnow.client.status.members import roles_of
+from raftnow.client.status.members import Member, roles_of
 from raftnow.raft.wire.message import REMOVED
 
 # How long `all_members` waits for a leader.
@@ -41,11 +41,17 @@ def current_members(link: Link) -> dict[int, int]:
 
 def known_members(link: Link) -> dict[int, int]:
     """Return {id: role} from any node that answers, or {}. This needs no leader."""
+    _, members = read_members(link)
+    return roles_of(members)
+
+
+def read_members(link: Link) -> tuple[int | None, tuple[Member, ...]]:
+    """Return (the first node that answers, its list of members), or (None, ())."""
     leader_first = sorted(link.client.nodes, key=lambda node: (node != link.leader(), node))
     for node in leader_first:
         if members := link.query(node, queries.MEMBERS, MEMBERS_S):
-            return roles_of(members)
-    return {}
+            return node, members
+    return None, ()
 
 
 def is_diverged(link: Link, node: int) -> bool | None:

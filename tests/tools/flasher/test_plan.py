@@ -9,9 +9,12 @@ from typing import NamedTuple
 import pytest
 
 from raftnow.client.config import cluster_config
+from raftnow.client.config.chip_id import chip_id_of
 from raftnow.client.config.cluster_config import BoardEntry, ClusterConfig
+from raftnow.client.status.members import Member
 from raftnow.client.usb.port_record import Port
 from raftnow.firmware.config import Config
+from raftnow.raft.wire.message import REMOVED, VOTER
 from raftnow.tools.flasher import Refusal
 from raftnow.tools.flasher.installation import BoardIdentity
 from raftnow.tools.flasher.interfaces import Contents
@@ -34,6 +37,9 @@ ESP32 = images.KINDS["ESP32"]
 
 def mac_of(number):
     return f"{number:012x}"
+
+
+CHIP_OF_5 = chip_id_of(bytes.fromhex(mac_of(5)))
 
 
 def garden():
@@ -271,6 +277,29 @@ def test_refusal_of_a_file_from_before_a_rebuild_names_both_remedies():
         Refusal, match="from before a rebuild.*newer file.*esptool --port port3 erase-flash"
     ):
         flash(garden(), kinds()["rebuilt"].board, blank(6))
+
+
+@pytest.mark.parametrize(
+    ("leaders_list", "is_removed"),
+    [
+        ([Member(1, 1, VOTER, 0)], True),
+        ([Member(5, 1, REMOVED, CHIP_OF_5)], True),
+        ([Member(5, 2, VOTER, CHIP_OF_5 + 1)], True),
+        ([Member(5, 1, VOTER, CHIP_OF_5)], False),
+        ([Member(5, 1, VOTER, 0)], False),
+        ([], False),
+    ],
+)
+def test_unlisted_node_is_to_be_erased_only_if_the_leader_lacks_it(leaders_list, is_removed):
+    observed = replace(RUNNING, leaders_list=tuple(leaders_list))
+
+    (row,) = flash(garden(), kinds()["unlisted"].board, observed=observed).rows
+
+    (note,) = row.notes
+    assert row.losses
+    assert "was removed" in note
+    assert ("esptool --port port5 erase-flash" in note) == is_removed
+    assert ("may be an old copy" in note) != is_removed
 
 
 def test_advice_to_erase_does_not_trust_the_name_of_a_port_on_native_usb():

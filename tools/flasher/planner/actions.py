@@ -43,6 +43,7 @@ class Loss(enum.Enum):
     VARIANT = "its variant of MicroPython"
     MEMBERSHIP = "its membership"
     NEWER_CONFIG = "its newer config"
+    OLD_CONFIG = "its old config"
     START_FILES = "its version of boot.py or main.py (saved first)"
     SOURCE = f"{APP_SOURCE} (saved first)"
     LIBRARIES = "frozen libraries"

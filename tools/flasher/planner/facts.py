@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import Any
 
 from raftnow.client.config.cluster_config import COLLECTOR, NODE, ClusterConfig
+from raftnow.client.status.members import Member
 from raftnow.client.usb.port_record import Port
 from raftnow.tools.admin.backup_record import Backup, Values
 from raftnow.tools.flasher import installation
@@ -179,6 +180,7 @@ class ClusterObservation:
         has_leader: Whether a leader was seen.
         members: The ids of its voters and learners, according to any node.
         voters: The ids of its voters.
+        leaders_list: The members according to the leader. Another node's list may be outdated.
         running: The ids of the nodes that this host or the leader can reach.
 
     Only a rebuild listens for the rest:
@@ -195,6 +197,7 @@ class ClusterObservation:
     has_leader: bool = False
     members: frozenset[int] = frozenset()
     voters: frozenset[int] = frozenset()
+    leaders_list: tuple[Member, ...] = ()
     running: frozenset[int] = frozenset()
     channel: int = 0
     revision: int | None = None

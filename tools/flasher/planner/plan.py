@@ -22,7 +22,7 @@ from raftnow.tools.flasher.interfaces import Contents
 from raftnow.tools.flasher.planner import membership
 from raftnow.tools.flasher.planner.actions import Action, BoardPlan, Departure, Erasure, Loss, Plan
 from raftnow.tools.flasher.planner.facts import Options, PluggedBoard, RebuildInputs, Survey
-from raftnow.tools.flasher.planner.relation import Relation, contradiction, relation_of
+from raftnow.tools.flasher.planner.relation import Relation, contradiction, relation_of, was_removed
 from raftnow.tools.image import images
 
 CABLE_IS_ENOUGH = "You need no collector to watch the cluster: one node's USB cable is enough."
@@ -99,6 +99,8 @@ def _warn_if_newer(row: BoardPlan, survey: Survey) -> BoardPlan:
         return row
     why = contradiction(row.board, survey.cluster)
     note = f"{survey.path} may be an old copy: the board at {row.board.port.name} {why}."
+    if row.board.has_joined and not row.is_listed:
+        note += " Or the board was removed from the cluster, and has come back."
     return _lose(row, Loss.NEWER_CONFIG, note=note)
 
 
@@ -273,6 +275,12 @@ def _flash_row(row: BoardPlan, survey: Survey, options: Options) -> BoardPlan:
     board, entry = row.board, row.entry
     assert entry is not None
     where = f"The board at {board.port.name}"
+    if row.relation == Relation.NEWER and not row.is_listed and was_removed(board, survey.observed):
+        note = (
+            f"{where} was removed from this cluster, and flashing adds it again. To retire it"
+            f" instead, {how_to_erase(board.port)}."
+        )
+        row = _lose(replace(row, relation=Relation.REMOVED), Loss.OLD_CONFIG, note=note)
     row = _warn_if_newer(replace(row, app=_new_app(entry, options)), survey)
 
     if board.config and not row.relation.is_ours:

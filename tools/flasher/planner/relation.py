@@ -6,8 +6,10 @@ board's own config decides whose board it is.
 
 import enum
 
+from raftnow.client.config.chip_id import chip_id_of
 from raftnow.client.config.cluster_config import ClusterConfig, fingerprint
-from raftnow.tools.flasher.planner.facts import PluggedBoard
+from raftnow.raft.wire.message import REMOVED
+from raftnow.tools.flasher.planner.facts import ClusterObservation, PluggedBoard
 
 
 class Relation(enum.Enum):
@@ -16,6 +18,7 @@ class Relation(enum.Enum):
     BLANK = enum.auto()  # It has no config, or none that can be read yet.
     MEMBER = enum.auto()
     NEWER = enum.auto()  # It belongs to this cluster, but has a `contradiction`.
+    REMOVED = enum.auto()  # It is NEWER by the file, but `was_removed` knows better.
     LEFT_OVER = enum.auto()  # It has missed the rebuild that made this file.
     FOREIGN = enum.auto()  # Its cluster has another name and another id.
     # Its cluster has this name and another id, so it may have been rebuilt from this one.
@@ -24,7 +27,7 @@ class Relation(enum.Enum):
     @property
     def is_ours(self) -> bool:
         """Whether the board's config has the cluster's id."""
-        return self in (Relation.MEMBER, Relation.NEWER)
+        return self in (Relation.MEMBER, Relation.NEWER, Relation.REMOVED)
 
 
 def relation_of(board: PluggedBoard, cluster: ClusterConfig) -> Relation:
@@ -38,6 +41,15 @@ def relation_of(board: PluggedBoard, cluster: ClusterConfig) -> Relation:
     # A rebuild lists every board as not ready, until that board has got its new config.
     entry = cluster.entry_of(board.mac)
     return Relation.LEFT_OVER if entry and not entry.is_ready else Relation.SUCCESSOR
+
+
+def was_removed(board: PluggedBoard, observed: ClusterObservation) -> bool:
+    """Return whether `board` has been a node of the cluster, but the leader's list lacks it."""
+    if not (board.config and board.has_joined and observed.leaders_list):
+        return False
+    chip_ids = 0, chip_id_of(bytes.fromhex(board.mac))  # 0 if unknown
+    ids = [m.id for m in observed.leaders_list if m.role != REMOVED and m.chip_id in chip_ids]
+    return board.config.node_id not in ids
 
 
 def contradiction(board: PluggedBoard, cluster: ClusterConfig) -> str:

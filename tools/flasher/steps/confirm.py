@@ -92,6 +92,8 @@ def _describe(row: BoardPlan, cluster: ClusterConfig) -> str:
         return label
     if row.relation == Relation.NEWER:
         state = "newer than the file"
+    elif row.relation == Relation.REMOVED:
+        state = "removed from the cluster"
     elif row.relation == Relation.LEFT_OVER:
         state = "left over from a rebuild"
     elif board.problem and board.kind is None:

@@ -13,7 +13,8 @@ from raftnow.client.config.cluster_config import NODE, BoardEntry, ClusterConfig
 from raftnow.client.connection.diagnostics import NODES_SPEAK_MS
 from raftnow.client.connection.link import Link, LinkError
 from raftnow.client.errors import UserError
-from raftnow.client.operations.members import heard_by_leader, known_members
+from raftnow.client.operations.members import heard_by_leader, read_members
+from raftnow.client.status.members import roles_of
 from raftnow.client.tracebacks import safe_traceback
 from raftnow.client.usb.port_record import Port
 from raftnow.raft.wire.message import REMOVED, VOTER
@@ -112,7 +113,9 @@ def _listen_through(
 def _ask_for_members(link: Link) -> ClusterObservation:
     link.wait_connected()
     has_leader = link.run(link.node_for_reads, _ELECTION_S)
-    roles = known_members(link)
+    source, members = read_members(link)
+    roles = roles_of(members)
+    is_leaders_list = source == link.leader()
     voters = frozenset(node for node, role in roles.items() if role == VOTER)
     link.run(lambda: voters.issubset(link.client.nodes), NODES_SPEAK_MS / 1000)
     distant = heard_by_leader(link, voters.difference(link.client.nodes))
@@ -122,6 +125,7 @@ def _ask_for_members(link: Link) -> ClusterObservation:
         has_leader=has_leader,
         members=frozenset(node for node, role in roles.items() if role != REMOVED),
         voters=voters,
+        leaders_list=members if is_leaders_list else (),
         running=frozenset([*link.client.nodes, *distant]),
     )
 
