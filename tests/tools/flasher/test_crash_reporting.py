@@ -16,7 +16,7 @@ import pytest
 import serial
 from mpremote.transport import TransportError
 
-from raftnow.client.config.cluster_config import ClusterConfig
+from raftnow.client.config.cluster_config import ClusterConfig, editing
 from raftnow.client.connection.transport import Transport
 from raftnow.client.errors import BoardError
 from raftnow.client.usb import ports
@@ -125,6 +125,31 @@ def test_flash_names_a_restart_that_follows_the_health_probe(owner, monkeypatch)
     assert re.findall(r"! (.*) has restarted", output) == ["node 3"]
 
 
+@pytest.mark.parametrize("loses_power", [False, pytest.param(True, marks=pytest.mark.nightly)])
+def test_new_board_may_restart_once_to_take_the_pushed_settings(owner, monkeypatch, loses_power):
+    flash(owner, boards=2)
+    with editing(owner.file) as cluster:
+        cluster.settings["led"] = 13
+    owner.run("config", "push", "--yes")
+    new = owner.usb_host.add()
+    ask_for_apps = summary._ask_for_apps
+
+    def wait_and_ask(link):
+        console = owner.usb_host.boards.log("board3")
+        assert link.run(lambda: console.read_bytes().count(b"node 3, up") == 2, 60)
+        link.wait(3)
+        if loses_power:
+            new.press_reset()
+        link.wait(3)
+        return ask_for_apps(link)
+
+    monkeypatch.setattr(summary, "_ask_for_apps", wait_and_ask)
+
+    output = owner.run("flash", "--yes", names=["board3"])
+
+    assert ("has restarted" in output) == loses_power
+
+
 def test_selftest_reports_a_crash_that_nobody_has_watched(owner, break_firmware):
     # With so long a message, the third crash moves the log to its older file.
     break_firmware(
@@ -167,6 +192,21 @@ def test_mute_board_gets_the_advice_on_antennas_and_fails_flash_if_it_has_a_vote
     output = owner.run(*words, names=["board2"], code=1 if has_vote else 0)
 
     assert ("No frames from node 2 arrive by radio" in output) == has_vote
+
+
+def test_node_on_usb_is_a_suspect_if_it_reaches_no_other(owner, caplog):
+    caplog.set_level(logging.INFO, "raftnow")
+    one, other = owner.usb_host.add(), owner.usb_host.add()
+    owner.usb_host.boards.air.call("cut", one.virtual.mac, other.virtual.mac)
+
+    output = flash(owner, code=1)
+
+    (blamed,) = re.findall(r"No frames from node (\d)", output)
+    (suspect,) = re.findall(r"may also be that of node (\d)", output)
+    assert {blamed, suspect} == {"1", "2"}
+    assert re.search(
+        "the verdict is that no leader was seen: .* txpower {1: 20, 2: 20}", caplog.text
+    )
 
 
 @pytest.mark.parametrize(

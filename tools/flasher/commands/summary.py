@@ -8,6 +8,7 @@ from raftnow.client.config.cluster_config import NODE, ClusterConfig
 from raftnow.client.connection.diagnostics import NODES_SPEAK_MS
 from raftnow.client.connection.link import Link, LinkError
 from raftnow.client.operations.members import known_members
+from raftnow.client.protocol.mirror import Boot
 from raftnow.client.status.app_status import AppStatus
 from raftnow.client.status.console import Crash
 from raftnow.client.text.advice import (
@@ -21,7 +22,7 @@ from raftnow.client.usb.port_record import Port
 from raftnow.client.usb.tap_protocol import Notice
 from raftnow.firmware.config.collector import ACCESS_POINT
 from raftnow.raft.wire.message import VOTER
-from raftnow.tools.admin import Problem, health_probe, status
+from raftnow.tools.admin import Problem, health_probe, settings, status
 from raftnow.tools.admin.health_probe import ProbeFailure
 from raftnow.tools.admin.upload import read_app_statuses
 from raftnow.tools.flasher.interfaces import Say, Usb
@@ -43,6 +44,7 @@ class _Seen(NamedTuple):
     error: LinkError | None
     crashes: list[Crash]
     restarted: Collection[int] = ()  # the voters that have restarted since they joined
+    usb_node: int | None = None  # the node through which the link goes
 
 
 class FlashResult(NamedTuple):
@@ -106,6 +108,13 @@ def report(session: Session, outcome: Outcome, rebuild: str, say: Say) -> FlashR
 
     seen = _watch(cluster, ports.keys() - set(cluster.non_voters))
     is_working = _describe_cluster(cluster, seen, session.usb, ports, rebuild, say)
+    _log.info(
+        "the verdict is %s: through node %s, the nodes %s are reachable; txpower %s",
+        seen.health["state"] if seen.health else "that no leader was seen",
+        seen.usb_node,
+        sorted(seen.reachable),
+        {node: cluster.firmware_config(node).txpower for node in sorted(ports)},
+    )
     if not is_working:
         _log.warning("the flashed nodes do not work")
     nodes = seen.health["nodes"] if seen.health else []
@@ -160,6 +169,8 @@ def _describe_cluster(
                 f" run {rebuild}."
             )
         say(f"There is no leader after {_FORM_S} s. {reason}")
+        if unreachable:
+            _suspect_usb_node(cluster, seen, say)
         say(f"Run {command_line('status')} to check again.")
         # Unless this run has flashed every node, the others may simply be unplugged.
         return not (unreachable or seen.erased) and ports.keys() != cluster.node_ids
@@ -170,6 +181,7 @@ def _describe_cluster(
     _report_problems(health["problems"], say)
     if unreachable:
         say(_no_frames_text(cluster, unreachable))
+        _suspect_usb_node(cluster, seen, say)
         return False
     say(_next_command())
     say(f"To test the boards in five minutes: {_target_or_command('selftest', 'selftest')}")
@@ -177,6 +189,13 @@ def _describe_cluster(
         make_collector = _target_or_command("collector", "flash --role collector")
         say(f"To watch without a cable, plug in one more board, and run: {make_collector}")
     return True
+
+
+def _suspect_usb_node(cluster: ClusterConfig, seen: _Seen, say: Say) -> None:
+    """If the node on USB reaches no other, nothing shows that its own radio works."""
+    if seen.reachable == {seen.usb_node}:
+        label = _labels(cluster, seen.reachable)
+        say(f"The faulty radio may also be that of {label}, through which this host listens.")
 
 
 def _report_problems(problems: Iterable[Problem], say: Say) -> None:
@@ -190,6 +209,7 @@ def _watch(cluster: ClusterConfig, voters: set[int]) -> _Seen:
         with Link.to(cluster) as link:
             try:
                 _wait_until_joined(link, voters)
+                old_settings = _running_settings(link, voters & link.client.nodes.keys())
                 boots = {node: known.boot for node, known in link.client.nodes.items()}
                 health = status.collect(cluster) if link.node_for_reads() else None
                 erased = set() if health else _erased_majority(link, cluster)
@@ -205,10 +225,25 @@ def _watch(cluster: ClusterConfig, voters: set[int]) -> _Seen:
                 node
                 for node in sorted(voters & boots.keys() - link.transport.usb_resets.keys())
                 if boots[node].incarnation and boots[node] != link.client.nodes[node].boot
+                if not _has_taken_settings(link, node, boots[node], old_settings.get(node, 0))
             ]
-            return _Seen(reachable, health, erased, apps, None, crashes, restarted)
+            usb_node, _ = link.transport.usb_node() or (None, "")
+            return _Seen(reachable, health, erased, apps, None, crashes, restarted, usb_node)
     except LinkError as error:
         return _Seen(set(), None, set(), {}, error, crashes)
+
+
+def _running_settings(link: Link, nodes: Iterable[int]) -> dict[int, int]:
+    """Return {node: the number of its pushed settings, or 0} for those that answer."""
+    reports = settings.read_reports(link, nodes, NODES_SPEAK_MS / 1000)
+    return {node: report.running for node, report in reports.items()}
+
+
+def _has_taken_settings(link: Link, node: int, old_boot: Boot, old_settings: int) -> bool:
+    """Return whether `node` has restarted only once, and has other pushed settings since."""
+    new_settings = _running_settings(link, [node]).get(node, old_settings)
+    next_boot = old_boot._replace(epoch=old_boot.epoch + 1)
+    return new_settings != old_settings and link.client.nodes[node].boot == next_boot
 
 
 def _ask_for_apps(link: Link) -> dict[int, AppStatus]:
