@@ -239,6 +239,15 @@ def test_problems_of_a_node_are_reported(overrides, what):
     assert what in "\n".join(status.lines(summary))
 
 
+@pytest.mark.parametrize("may_have_xiao", [False, True])
+def test_weak_signal_of_a_c6_may_be_due_to_its_antenna_switch(may_have_xiao):
+    counts = COUNTS | {"may_have_xiao": may_have_xiao}
+
+    (problem,) = status_of(counts=counts, node2={"leader_rssi": -91})["problems"]
+
+    assert ("GPIO 3" in problem["hint"]) == may_have_xiao
+
+
 def test_an_error_of_an_app_is_reported_once_for_all_nodes():
     def problems_with(**nodes):
         return [problem["message"] for problem in status_of(**nodes)["problems"]]

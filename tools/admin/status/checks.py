@@ -23,6 +23,7 @@ _log = logging.getLogger(__name__)
 
 # How many restarts in a row are reported as a problem. Fewer may just be manual resets.
 RESTARTS_HIGH = 5
+XIAO_ANTENNA = "a XIAO ESP32-C6 has no antenna until Pin(3, Pin.OUT, value=0) sets GPIO 3 low"
 WEAK_DBM = -85  # Slightly below this RSSI, most of the leader's frames are lost.
 LOSS_FRAMES = 40  # With fewer frames than this, the loss rate is not assessed.
 UNCOMMITTED_MAX = 792  # `Settings.uncommitted_max` of a node with Wi-Fi, which has the lowest.
@@ -265,7 +266,10 @@ def signal(facts: Facts, node: Node) -> Problems:
     if not is_relayed and node.leader_rssi and node.leader_rssi < WEAK_DBM:
         what = f"{node.label} has a weak signal from the leader ({node.leader_rssi} dBm)"
         transfer = command_line("transfer-leader NODE")
-        yield what, f"move it closer, or make a central node the leader: {transfer}"
+        remedy = f"move it closer, or make a central node the leader: {transfer}"
+        if facts.found.get("may_have_xiao"):
+            remedy += f". Also, {XIAO_ANTENNA}: let its app begin with that"
+        yield what, remedy
 
 
 def frame_loss(facts: Facts, node: Node) -> Problems:

@@ -60,6 +60,7 @@ class _GeneralFindings(TypedDict):
 
     restore_from: str | None  # the backup that an unfinished rebuild must restore
     bytes_max: int  # according to the cluster file
+    may_have_xiao: NotRequired[bool]
     never_vote: list[int]
     may_be_offline: list[int]
     flashed: list[int]
@@ -311,6 +312,7 @@ def _findings_in_file(cluster: ClusterConfig) -> _GeneralFindings:
     return {
         "restore_from": cluster.restore_from,
         "bytes_max": cluster.bytes_max,
+        "may_have_xiao": cluster.may_have_xiao,
         "never_vote": cluster.non_voters,
         "may_be_offline": [board.id for board in cluster.boards if board.may_be_offline],
         "flashed": [board.id for board in cluster.boards if board.id and board.is_ready],
