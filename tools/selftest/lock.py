@@ -11,7 +11,7 @@ from raftnow.client.protocol.client import ReceivedFrame
 from raftnow.host_ui.model.history.timeline import Live
 from raftnow.tools.selftest.harness import Harness
 from raftnow.tools.selftest.raftnow_selftest import ENTERED, HANG_MS, SIGN_OF_LIFE
-from raftnow.tools.selftest.results import NO_ROOM, TOO_FEW_VOTERS, Check, not_tested, result_of
+from raftnow.tools.selftest.results import NO_ROOM, Check, not_tested, result_of
 
 GUARANTEE = "a hung lock holder is stopped in time"
 _ATTEMPTS = 3  # If the radio loses many frames, the holder may lose the lock before it hangs.
@@ -22,8 +22,8 @@ def check_lock(harness: Harness) -> Check:
     """Let one node hang inside a lock, for which another node waits."""
     if not harness.may_write:
         return not_tested(GUARANTEE, NO_ROOM)
-    if not harness.may_lose_a_voter:
-        return not_tested(GUARANTEE, TOO_FEW_VOTERS)
+    if why := harness.why_no_voter_may_fail():
+        return not_tested(GUARANTEE, why)
     holders = harness.resettable
     holder = harness.random.choice(holders) if holders else None
     if holder is None or not harness.boards.avoid({holder}):

@@ -10,7 +10,6 @@ FAILED = "FAILED"
 NOT_TESTED = "not tested"
 NO_ROOM = "the store has no room for the test's keys"
 TOO_EARLY = "the test has ended early"
-TOO_FEW_VOTERS = "it takes three voters"
 
 
 class Check(NamedTuple):

@@ -7,7 +7,7 @@ from typing import Any, NamedTuple
 from raftnow.client.operations.faults import PAUSE_MAX_MS, Fault, FaultInjector
 from raftnow.tools.selftest.harness import Harness
 from raftnow.tools.selftest.raftnow_selftest import WRITERS
-from raftnow.tools.selftest.results import NO_ROOM, TOO_FEW_VOTERS, Metric, left_out
+from raftnow.tools.selftest.results import NO_ROOM, Metric, left_out
 from raftnow.tools.sim.workloads.timed_cluster import TimedCluster
 
 _NO_ANSWER = "the test's app has not answered"
@@ -109,8 +109,8 @@ def measure_throughput(harness: Harness, seconds: int, model: Prediction) -> Met
 
 def measure_failover(harness: Harness, times: int, model: Prediction) -> Metric:
     """Freeze the leader, and time the gap in the heartbeats. To the others, it has died."""
-    if not harness.may_lose_a_voter:
-        return left_out(_FAILOVER, TOO_FEW_VOTERS)
+    if why := harness.why_no_voter_may_fail():
+        return left_out(_FAILOVER, why)
     harness.announce("freezing the leader")
     observer = harness.observer
     pause_ms = min(harness.settings.quorum_ms, PAUSE_MAX_MS)
