@@ -85,7 +85,7 @@ def _label(parameter: Any) -> str:
         label = parameter.name.upper() + ("..." if is_repeatable else "")
         return label if parameter.required else f"[{label}]"
     label = " / ".join([parameter.opts[0], *parameter.secondary_opts])
-    return label if parameter.is_flag else f"{label} {parameter.name.upper()}"
+    return label if parameter.is_flag else f"{label} {parameter.metavar}"
 
 
 def _help_with_default(parameter: Any) -> str:

@@ -420,6 +420,15 @@ def test_help_lists_every_command_on_one_screen():
     assert listed >= defined
 
 
+@pytest.mark.parametrize("words", [["logs"], ["cluster", "rebuild"]])
+def test_help_names_values_and_not_their_python_types(words):
+    output = output_of(*words, "--help")
+
+    assert "--port PORT" in output
+    assert "--cluster FILE" in output
+    assert not re.search(r"<\w", output)
+
+
 def test_a_misspelled_command_gets_a_suggestion():
     assert "'status'" in output_of("stauts", code=2)
 
