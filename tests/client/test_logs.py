@@ -342,8 +342,9 @@ def test_logs_shows_equal_tracebacks_once_unless_it_follows(demo):
 
     crash(1, "first", line=7)
     crash(1, "second", line=7)
+    crash(1, "again", line=7)
     crash(2, "third", line=7)
-    demo.nodes[2].print("goes on")
+    demo.nodes[2].print(f'{logs.CUT}last):\n  File "app.py", line 7\nTypeError: x\ngoes on')
     demo.nodes[3].print('Traceback (most recent call last):\n  File "app.py", line 8\nTypeError: x')
 
     shown = re.sub(TIME, "", output_of("logs", on=demo)).splitlines()
@@ -351,22 +352,25 @@ def test_logs_shows_equal_tracebacks_once_unless_it_follows(demo):
     assert sorted(shown[:-5]) == [
         "fan: [traceback 1]",
         "fan: [traceback 1]",
+        "fan: [traceback 1]",
+        "fan: crash log: again [traceback 1]",
         "fan: crash log: first [traceback 1]",
         "fan: crash log: second [traceback 1]",
         'node 3:   File "app.py", line 8',
         "node 3: Traceback (most recent call last):",
         "node 3: TypeError: x",
         "shed: [traceback 1]",
+        "shed: [traceback 1]",
         "shed: crash log: third [traceback 1]",
         "shed: goes on",
     ]
     assert shown[-4:] == [
-        "[traceback 1] once on shed; 2 times on fan:",
+        "[traceback 1] 2 times on shed; 3 times on fan:",
         "Traceback (most recent call last):",
         '  File "app.py", line 7',
         "TypeError: x",
     ]
-    assert output_of("logs", "--follow", "--seconds", 1, on=demo).count("line 7") == 6
+    assert output_of("logs", "--follow", "--seconds", 1, on=demo).count("line 7") == 9
 
 
 def test_logs_names_the_nodes_that_do_not_answer_or_are_unknown(demo):
