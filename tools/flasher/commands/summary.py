@@ -153,9 +153,8 @@ def _describe_cluster(
     unreachable = voters - seen.reachable
     if health and health["state"] == status.UNKNOWN:
         say("The boards have started, but the state of the cluster is unknown.")
-        link_problem, *problems = health["problems"]
-        say(f"! {link_problem['message']}: plug in another node, and run {command_line('status')}")
-        _report_problems(problems, say)
+        _report_problems(health["problems"], say)
+        say(f"Then run {command_line('status')}.")
         if unreachable:
             say(f"This host could not check {_labels(cluster, unreachable)}.")
         return not unreachable
@@ -176,7 +175,8 @@ def _describe_cluster(
         return not (unreachable or seen.erased) and ports.keys() != cluster.node_ids
 
     leader = _labels(cluster, [health["leader"]])
-    say(f"The leader is {leader}, as seen through {health['host_link']}.")
+    through = f", as seen through {health['host_link']}" if health["host_link"] else ""
+    say(f"The leader is {leader}{through}.")
     say(_describe_fault_tolerance(cluster, health))
     _report_problems(health["problems"], say)
     if unreachable:
