@@ -89,4 +89,6 @@ def explain_silence(link: Link, node: int, advice: str) -> str:
     if node == link.distant_leader() or heard_by_leader(link, [node]):
         what = f"{label} reaches the others, but is out of this host's range"
         return f"{what}: connect through a board closer to it"
-    return f"{label} does not answer: {link.diagnostics.advice_by_usb(node) or advice}"
+    if node not in link.client.nodes:  # Otherwise it runs, and its frames arrive.
+        advice = link.diagnostics.advice_by_usb(node) or advice
+    return f"{label} does not answer: {advice}"

@@ -5,6 +5,8 @@ from random import Random
 
 import pytest
 
+from raftnow.client.config.cluster_config import editing
+from raftnow.client.operations.logs import LogFollower
 from tests.support.cli import DEGRADED
 from tests.support.harness.marks import nightly_except
 from tests.tools.selftest.owner import owner_in
@@ -78,13 +80,28 @@ def test_nodes_that_answer_on_usb_get_the_advice_on_their_radio(owner, has_forme
     assert not [words for words in POWER if words in output]
 
 
-@pytest.mark.nightly
-def test_node_that_is_not_on_usb_may_be_switched_off(owner):
-    flash_three(owner)[3].unplug()
+@pytest.mark.parametrize("shares_socket", nightly_except([True], [False, True]))
+def test_node_that_is_not_on_usb_may_be_switched_off(owner, shares_socket):
+    boards = flash_three(owner)
+    owner.run("transfer-leader", 3)  # The link stays with node 1, and opens no other port.
+    boards[2].unplug()
+    if shares_socket:  # Node 2 was flashed in the socket that has node 3 now.
+        with editing(owner.file) as cluster:
+            cluster.boards[1].usb = cluster.boards[2].usb
 
     output = owner.run("status", code=DEGRADED)
 
     assert "check its power" in output
+    assert RADIO not in output
+
+
+def test_node_whose_frames_arrive_gets_no_advice_on_its_radio(owner, monkeypatch):
+    flash_three(owner)
+    monkeypatch.setattr(LogFollower, "is_complete", lambda *_: False)  # as behind a slow link
+
+    output = owner.run("logs", 1, code=1)
+
+    assert "node 1 does not answer" in output
     assert RADIO not in output
 
 
