@@ -307,7 +307,8 @@ def test_flash_with_a_name_does_not_suggest_all_boards_and_tells_which_is_new(us
     output = usb_host.run("flash", "--name", "shed", "--cluster", file, code=1)
 
     old, new = usb_host.port("board1"), usb_host.port("board2")
-    assert f"({old}: fan, {new}: not in the cluster file): select one with --port" in output
+    assert f"({old}: fan, {new}: not in the cluster file, unless a board has changed its" in output
+    assert "select one with --port" in output
     assert "--all" not in output
 
 

@@ -98,6 +98,8 @@ def _require_boards(
             advice = f"pass --all, or {advice}"
         boards = _boards_in(path)
         names = ", ".join(_with_board(port, boards) if boards else port.name for port in found)
+        if any(board.usb and not vanishes_at_reset(board.usb) for board in boards):
+            names += ", unless a board has changed its socket"  # Most adapters look alike.
         raise Declined(f"there are {len(found)} boards ({names}): {advice}")
     return found
 
