@@ -87,9 +87,10 @@ def latency_rows(harness: Harness, measured: Latencies, model: Latencies) -> lis
             value = f"{median(times_ms):.0f} ms (worst of {len(times_ms)}: {max(times_ms)} ms)"
             rows.append(Metric(check, value, f"{median(model_ms):.0f} ms" if model_ms else ""))
         elif not model_ms:
-            rows.append(left_out(check, "it takes two nodes"))
+            rows.append(left_out(check, "the test has only one node"))
         else:
-            rows.append(left_out(check, _NO_ANSWER if harness.may_write else NO_ROOM))
+            why = f"{_NO_ANSWER}, or does not run there"  # The leader may be left out.
+            rows.append(left_out(check, why if harness.may_write else NO_ROOM))
     return rows
 
 
