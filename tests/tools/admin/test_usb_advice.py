@@ -41,7 +41,8 @@ def mute(owner, *boards):
     "stopped, code, advice",
     [
         ([2], DEGRADED, "was stopped: press its RESET button"),
-        ([3], DEGRADED, "mpremote or an editor may have stopped"),
+        # From a port that is not open, a board that cannot boot looks the same.
+        ([3], DEGRADED, "may have stopped. Otherwise its radio may fail, or it may not boot"),
         pytest.param([2, 3], 1, "was stopped: press its RESET button", marks=pytest.mark.nightly),
     ],
 )
@@ -59,6 +60,7 @@ def test_node_at_the_prompt_is_not_taken_for_switched_off(owner, stopped, code, 
 
     assert advice in output
     assert advice in error
+    assert "the fault is in the radio" not in output, "only an answer on USB shows that it runs"
     assert not [words for words in POWER if words in output]
     assert owner.run("status").startswith("healthy")
 
