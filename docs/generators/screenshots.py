@@ -13,10 +13,10 @@ from PyQt6.QtWidgets import QApplication
 from raftnow.client.connection.link import Link
 from raftnow.client.errors import UserError
 from raftnow.host_ui.model.history import marks
-from raftnow.host_ui.model.presentation.cards import TIME_OUT
 from raftnow.host_ui.model.presentation.examples import FIRST
 from raftnow.host_ui.model.presentation.lessons import LESSONS
 from raftnow.host_ui.model.presentation.player import LOOKAHEAD_MS
+from raftnow.host_ui.model.presentation.stage_cards import TIME_OUT
 from raftnow.host_ui.model.state.rules import VOTE_BLINDLY
 from raftnow.host_ui.viewer.controls.header import FREE_PLAY_BUTTON
 from raftnow.host_ui.viewer.widgets import qt, theme
@@ -80,13 +80,15 @@ def start_qt() -> QApplication:
 
 
 def take_lesson(path: pathlib.Path) -> None:
-    """Save a screenshot of the first lesson, at the step that shows the commit."""
+    """Save a screenshot of the first lesson, at the step where the leader applies a write."""
     with window_of() as (_, window):
         window.lessons.actions()[0].trigger()
         lesson = qt.not_null(window.lesson).lesson
-        while "result is in flight" not in lesson.text.statement:
+        while len({card.value for card in window.topology.scene.nodes.values()}) == 1:
             if lesson.is_over:
-                raise UserError("no step of the first lesson has the phrase that marks its commit")
+                raise UserError(
+                    "at no step of the first lesson has only the leader applied a write"
+                )
             if lesson.asks:
                 lesson.guess("Yes")
             else:

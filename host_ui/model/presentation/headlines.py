@@ -5,7 +5,6 @@ from collections.abc import Collection
 from raftnow.client.text.node_names import node_names
 from raftnow.host_ui.model.presentation.cards import CAMPAIGNS, GONE, Cards
 from raftnow.host_ui.model.presentation.display_options import DisplayOptions
-from raftnow.host_ui.model.presentation.lessons import has_terms
 from raftnow.host_ui.model.presentation.player import Moment
 from raftnow.host_ui.model.presentation.visible_faults import VisibleFaults
 from raftnow.host_ui.model.state.elections import is_vote_split
@@ -34,11 +33,9 @@ class Headlines:
 
     def group_title(self, group: list[int]) -> tuple[str, str]:
         """Return the heading and the colour of one side of a partition."""
-        if self._options.is_secret:
-            return "", "dim"
         votes = len(self._live_voters(group))
         colour = "good" if votes >= self._model.majority() else "bad"
-        noun = "nodes" if self._options.is_lesson else "voters"
+        noun = "nodes" if self._options.is_basic else "voters"
         return f"{votes} of {len(self._model.voters())} {noun}", colour
 
     def headline(self) -> tuple[str, str, str]:
@@ -67,7 +64,7 @@ class Headlines:
                 return self._leader_headline(node.node_id, count)
         if leader := self._undisturbed_leader():
             return self._leader_headline(leader, count)
-        if is_vote_split(model) and not self._options.is_secret:
+        if is_vote_split(model):
             summary = f"no candidate can get {model.majority()} votes in term {model.term}"
             return "Split vote", f"{summary} · {count}", "campaign"
         candidates = [node for node in model.nodes.values() if node.role == CANDIDATE]
@@ -95,11 +92,9 @@ class Headlines:
 
     def _leader_headline(self, leader: int, count: str) -> tuple[str, str, str]:
         model = self._model
-        term = f"term {model.nodes[leader].term} · " if has_terms(self._options.shows) else ""
+        term = f"term {model.nodes[leader].term} · "
         side = [node_id for node_id in self._cards.by_id if self._cards.can_reach(node_id, leader)]
         headline = capitalized(f"{model.label(leader)} leads")
-        if self._options.is_secret:
-            return headline, term + count, "dim"
         if self._faults.groups:
             count = f"its side has {len(side)} of {len(self._cards.by_id)} nodes"
         health, colour = self._health(model.nodes[leader], side)
@@ -162,8 +157,6 @@ class Headlines:
             headline = capitalized(f"{model.label(leader)} leads")
             return headline, f"term {model.term} · it is out of this host's range", "lead"
 
-        if self._options.is_secret:
-            return "No leader", count, "dim"
         sides = self._faults.groups or [list(self._cards.by_id)]
         if all(len(self._live_voters(side)) < model.majority() for side in sides):
             return "No leader", f"{count} · no majority: nothing can be committed", "bad"

@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Sequence
 from functools import lru_cache
 from itertools import combinations
-from math import dist
+from math import cos, dist, radians, sin
 from typing import NamedTuple
 
 from raftnow.host_ui.model.presentation.scene import ring
@@ -17,6 +17,8 @@ _ZOOM_MIN = 0.1  # Between many walls, the margins alone may fill an area.
 _ZOOM_MAX = 1.5
 _RING_ZOOM_MIN = 0.8  # Below this zoom, a ring is not worth its empty corners.
 _RING_PREFERENCE = 1.15  # The user's zoom breaks up a ring once it asks for this much more.
+_STAGE_GAP = 64  # Messages need this much room between two cards of a scenario.
+_WALL_GAP = 12  # px
 _STRETCH_MAX = 1.8  # the largest ratio of a ring's width to its height
 
 
@@ -50,28 +52,66 @@ def arrange(
         for count, area in zip(counts, areas, strict=True)
     ]
     zoom = max(_ZOOM_MIN, min(_ZOOM_MAX * text_zoom, *(its_zoom for its_zoom, _ in choices)))
-    width, height = card[0] * zoom, card[1] * zoom
+    pairs = zip(choices, areas, strict=True)
+    return zoom, [_centres(places, area, card, zoom) for (_, places), area in pairs]
 
-    centres = []
-    for (_, places), area in zip(choices, areas, strict=True):
-        range_x = min(area.width, _STRETCH_MAX * area.height + width) - width
-        range_y = area.height - height
-        middle_x = area.left + area.width / 2
-        middle_y = area.top + area.height / 2
-        centres.append(
-            [(middle_x + (x - 0.5) * range_x, middle_y + (y - 0.5) * range_y) for x, y in places]
-        )
-    return zoom, centres
+
+def _centres(
+    places: Places, area: Area, card: tuple[float, float], zoom: float
+) -> list[tuple[float, float]]:
+    width, height = card[0] * zoom, card[1] * zoom
+    range_x = min(area.width, _STRETCH_MAX * area.height + width) - width
+    range_y = area.height - height
+    middle_x = area.left + area.width / 2
+    middle_y = area.top + area.height / 2
+    return [(middle_x + (x - 0.5) * range_x, middle_y + (y - 0.5) * range_y) for x, y in places]
+
+
+def on_ring(
+    count: int, area: Area, card: tuple[float, float], zoom_max: float
+) -> tuple[float, list[tuple[float, float]]]:
+    """Return the zoom and the centres of `count` cards on a ring, however small they must be."""
+    circle = _circle(count, area)
+    zoom = max(_ZOOM_MIN, min(zoom_max, _zoom(circle, area, card, _STAGE_GAP)))
+    return zoom, _centres(circle, area, card, zoom)
+
+
+@lru_cache(maxsize=8)
+def wall_between(
+    sides: tuple[Places, ...], card: tuple[float, float]
+) -> tuple[float, float, float, float] | None:
+    """Return x and y of both ends of the straight wall that passes two `sides` of cards widest.
+
+    Each side has the centres of its cards, in px. Return None if no such wall fits.
+    """
+    if len(sides) != 2 or not all(sides):
+        return None
+
+    def gap(normal: tuple[float, float]) -> tuple[float, float]:
+        """Return the width of the gap along `normal`, and where its middle is."""
+        one, other = ([x * normal[0] + y * normal[1] for x, y in side] for side in sides)
+        extent = abs(card[0] * normal[0]) + abs(card[1] * normal[1])
+        return min(other) - max(one) - extent, (min(other) + max(one)) / 2
+
+    nx, ny = max(((cos(radians(angle)), sin(radians(angle))) for angle in range(360)), key=gap)
+    width, middle = gap((nx, ny))
+    if width < _WALL_GAP:
+        return None
+    along = [y * nx - x * ny for side in sides for x, y in side]
+    first, last = min(along) - card[1] / 2, max(along) + card[1] / 2
+    x, y = middle * nx, middle * ny
+    return x - first * ny, y + first * nx, x - last * ny, y + last * nx
+
+
+def _circle(count: int, area: Area) -> Places:
+    return ((0, 0.5), (1, 0.5)) if count == 2 and area.width > area.height else tuple(ring(count))
 
 
 def _best_places(
     count: int, area: Area, card: tuple[float, float], boost: float, text_zoom: float
 ) -> tuple[float, Places]:
     """Return (zoom, places) of the arrangement that shows `count` cards best."""
-    circle = tuple(ring(count))
-    if count == 2 and area.width > area.height:
-        circle = ((0, 0.5), (1, 0.5))
-
+    circle = _circle(count, area)
     ring_zoom = _zoom(circle, area, card, _GAP)
     ring_zoom_min = _RING_ZOOM_MIN * text_zoom / boost
     wanted = text_zoom

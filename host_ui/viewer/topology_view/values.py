@@ -38,12 +38,9 @@ def paint(painter: QPainter, node: SceneNode, box: QRectF) -> None:
 
 def _paint_field(painter: QPainter, node: SceneNode, field: Field, box: QRectF) -> None:
     key, value = field
-    if key in node.named_keys:
-        fill, key_colour, value_colour = "text", "window", "window"
-    else:
-        fill, key_colour, value_colour = "field", "dim", "dim" if node.is_outdated else "text"
-    draw_box(painter, box, 5, fill)
-    draw_text(painter, box.adjusted(2, 2, -2, -20), key, key_colour, _KEY_PX, CENTRE)
+    value_colour = "dim" if node.is_outdated else "text"
+    draw_box(painter, box, 5, "field")
+    draw_text(painter, box.adjusted(2, 2, -2, -20), key, "dim", _KEY_PX, CENTRE)
     draw_text(painter, box.adjusted(2, 14, -2, -1), value, value_colour, _VALUE_PX, CENTRE)
 
 

@@ -1,7 +1,9 @@
 """Shapes and text that the painted parts of the window share. Sizes are in px."""
 
 import math
+from collections.abc import Sequence
 from functools import lru_cache
+from typing import NamedTuple
 
 from PyQt6.QtCore import QPointF, QRectF, QSizeF, Qt
 from PyQt6.QtGui import QColor, QFont, QFontMetricsF, QPainter, QPaintEvent, QPen
@@ -14,6 +16,7 @@ RIGHT = Qt.AlignmentFlag.AlignRight | Qt.AlignmentFlag.AlignVCenter
 CENTRE = Qt.AlignmentFlag.AlignCenter
 _SHRINK_MAX = 0.75  # Text that does not fit shrinks to this share of its size, and is then elided.
 DOT_PITCH = 12
+_LEADING = 1.1  # the height of a line, relative to its font
 _PLAIN_PX = 13  # Sizes are given for a font of this size.
 
 
@@ -74,6 +77,30 @@ def draw_text(
     painter.setFont(font_of(px, bold))
     painter.setPen(colour(shade))
     painter.drawText(box, align | Qt.TextFlag.TextDontClip, text)
+
+
+class Line(NamedTuple):
+    """A line of bold text."""
+
+    text: str
+    px: float
+
+
+def size_of_lines(lines: Sequence[Line], px: float) -> QSizeF:
+    """Return the size of a box around `lines`, with a padding that suits text of `px`."""
+    width = max((text_width(*line, bold=True) for line in lines), default=0)
+    return QSizeF(width + 0.8 * px, _LEADING * sum(line.px for line in lines) + 0.4 * px)
+
+
+def draw_lines(painter: QPainter, box: QRectF, lines: Sequence[Line], shade: str) -> None:
+    """Draw `lines` below each other, in the middle of `box`. They shrink if it is too low."""
+    height = _LEADING * sum(line.px for line in lines)
+    scale = min(1, box.height() / max(1, height))
+    top = box.center().y() - scale * height / 2
+    for text, px in lines:
+        row = QRectF(box.left() + 2, top, box.width() - 4, scale * _LEADING * px)
+        draw_text(painter, row, text, shade, scale * px, CENTRE, bold=True)
+        top = row.bottom()
 
 
 def faded(shade: str, opacity: float) -> QColor:

@@ -9,7 +9,7 @@ from PyQt6.QtWidgets import QMenu, QPushButton
 from raftnow.host_ui.model.presentation.cards import LEADS
 from raftnow.host_ui.model.presentation.lessons import FREE_PLAY
 from tests.host_ui.viewer import user
-from tests.host_ui.viewer.user import LEFT, column, drawn_texts, message_boxes
+from tests.host_ui.viewer.user import LEFT, drawn_texts, message_boxes
 
 REACTION_MS = 400
 
@@ -140,7 +140,9 @@ class Student:
         return ["".join(str(cell.term) for cell in row if cell) for row in rows]
 
     def values(self):
-        return [column(self.window, position)["x"].split()[0] for position in range(5)]
+        """Return the value of x on each card."""
+        cards = self.window.topology.scene.nodes.values()
+        return [card.value.text.removeprefix("x = ") for card in cards]
 
     def card(self, node):
         return self.window.topology.scene.nodes[node]
@@ -148,9 +150,20 @@ class Student:
     def leaders(self):
         return [n for n, card in self.window.topology.scene.nodes.items() if card.style == LEADS]
 
-    def in_flight(self, caption):
+    def in_flight(self, text):
+        """Return (sender, receiver) of each message in mid-flight whose label has `text`."""
+        flights = [one for one in self.window.topology.scene.flights if one.label]
+        return [
+            (one.src, one.dst)
+            for one in flights
+            if one.progress > 0.4
+            and text in (one.label.text, one.label.note, *(tile.text for tile in one.label.tiles))
+        ]
+
+    def lost(self):
+        """Return (sender, receiver) of each message that is drawn as lost."""
         flights = self.window.topology.scene.flights
-        return [one for one in flights if one.mark.caption == caption and one.progress > 0.4]
+        return sorted((one.src, one.dst) for one in flights if one.is_lost)
 
     def texts(self):
         return {drawn.text for drawn in drawn_texts(self.window.topology)}

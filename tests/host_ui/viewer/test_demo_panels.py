@@ -146,7 +146,7 @@ def test_titles_of_a_partition_stay_on_their_sides_in_a_small_window(window, qtb
     window.faults.inject("partition 1 2 / 3 4 5")
     qtbot.waitUntil(lambda: window.topology.scene.titles)
 
-    edges = 0, *window.topology.walls, window.topology.width()
+    edges = 0, *(wall.x1() for wall in window.topology.walls), window.topology.width()
     margin = 4
     # The title of each side says whether that side has a majority.
     titles = [label for label in drawn_texts(window.topology) if "voters" in label.text]

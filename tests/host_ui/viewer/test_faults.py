@@ -177,8 +177,8 @@ def test_nodes_keep_their_positions_when_the_leader_dies(window, qtbot, cluster)
 
 
 def nodes_left_of_the_wall(window):
-    (wall_x,) = window.topology.walls
-    return sorted(node for node, at in positions(window).items() if at.x() < wall_x)
+    (wall,) = window.topology.walls
+    return sorted(node for node, at in positions(window).items() if at.x() < wall.x1())
 
 
 @pytest.mark.costly

@@ -5,10 +5,10 @@ A new game has two entries of term 1, so each entry is one index later than in t
 
 import pytest
 
-from raftnow.host_ui.model.presentation.cards import TIME_OUT, WRITE
 from raftnow.host_ui.model.presentation.log_table import APPENDED, COMMITTED
+from raftnow.host_ui.model.presentation.stage_cards import TIME_OUT, WRITE
 from raftnow.host_ui.model.state.rules import COMMIT_OLD, NO_OP, PRE_VOTE_RULE, RULES, VOTE_BLINDLY
-from tests.host_ui.viewer.picture import Shapes
+from tests.host_ui.viewer.picture import read_log
 from tests.host_ui.viewer.student import Student
 from tests.host_ui.viewer.user import LEFT, event_words, message_boxes
 from tests.support.free_play import play_on
@@ -207,13 +207,14 @@ def test_events_list_a_violation_once(broken):
     assert "".join(event_words(broken)).lower().count("leader completeness") == 1
 
 
-def test_legend_has_its_own_frame_and_does_not_predict_which_entry_survives(broken):
-    shapes = Shapes(broken.panels.logs)
+def test_legend_is_outside_the_log_and_does_not_predict_which_entry_survives(broken):
+    legend = broken.panels.sections["logs"].subtitle
+    rows = read_log(broken.panels.logs).rows
 
-    framed = [" ".join(shapes.texts_in(box)) for box in shapes.boxes]
-
-    (legend,) = [text for text in framed if text.startswith("Legend")]
-    assert legend.endswith("conflicts with a committed entry")
+    assert legend.isVisible()
+    assert legend.text().startswith("hollow: its node does not know that it is committed")
+    assert (rows[1][-1].text, rows[1][-1].is_hollow) == ("x = 1", True)
+    assert not any(cell.is_struck for cells in rows.values() for cell in cells)
 
 
 @pytest.mark.parametrize("left_out", [None, COMMIT_OLD, VOTE_BLINDLY])

@@ -159,6 +159,7 @@ def test_minimized_window_draws_nothing_but_checks_and_then_shows_the_present(
 def test_clients_write_passes_behind_no_card(open_window, qtbot, size):
     window = open_window(lesson="one_write")
     window.resize(*size)
+    window.lesson.lesson.skip_to_end()
     qtbot.wait(1500)
 
     boxes = window.topology._ends()

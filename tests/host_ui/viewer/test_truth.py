@@ -5,6 +5,7 @@ from functools import partial
 from random import Random
 
 import pytest
+from PyQt6.QtWidgets import QApplication
 
 from raftnow.client.protocol.client import ReceivedFrame
 from raftnow.firmware.store.kvstore import set_command
@@ -55,9 +56,12 @@ def check_window(window, state=None):
     player.playing = False
     window.tick()
     state = state or player.run.runner.world.find(Truth).at(player.at_ms)
+    hidden = player.moment().hidden
+    QApplication.processEvents()  # A panel that has just appeared gets its size.
+    assert window.panels.logs.isVisible() == ("log" in window._shows and "log" not in hidden)
     if window.panels.logs.isVisible():
-        check_log(read_log(window.panels.logs), state, "progress" in window._shows)
-    check_cards(read_cards(window.topology), state, player.at_ms, window._shows)
+        check_log(read_log(window.panels.logs), state, window._shows, hidden)
+    check_cards(read_cards(window.topology), state, player.at_ms, window._shows, hidden)
 
 
 @pytest.mark.parametrize("name", LESSONS)
@@ -76,7 +80,7 @@ def test_lesson_draws_the_truth_at_its_steps_and_between_them(open_scenario, mon
     window.lesson.lesson.guessed = "Yes"
     random = Random()
 
-    for number, state in zip(player.stops, at_steps, strict=True):
+    for number, state in zip(player.steps, at_steps, strict=True):
         player.step(number - player.number)
         check_window(window, state)
     for at_ms in sorted(random.sample(range(player.history.last_ms), MOMENTS)):
@@ -96,6 +100,7 @@ GAMES = {
         *("partition 1 | 2 3 4 5", "append 1 x=1", "timeout 2", 50),
         *(*writes(2, 14), 150, "heal", 150),
     ],
+    "log that ends within a fold": ["crash 5", *writes(1, 14), 100],
 }
 
 

@@ -131,8 +131,14 @@ def cut_off(window, qtbot, node):
 
 
 def click_wall(window, qtbot):
-    (x,) = window.topology.walls
-    qtbot.mouseClick(window.topology, LEFT, pos=QPointF(x, 40).toPoint())
+    """Click the wall where no frame is."""
+    topology = window.topology
+    (wall,) = topology.walls
+    points = [wall.pointAt(step / 20).toPoint() for step in range(1, 20)]
+    free = (
+        at for at in points if topology.rect().contains(at) and not topology.flight_at(QPointF(at))
+    )
+    qtbot.mouseClick(topology, LEFT, pos=next(free))
 
 
 class DrawnText(NamedTuple):

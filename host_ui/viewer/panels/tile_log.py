@@ -1,0 +1,206 @@
+"""The Log panel of a lesson or of free play, whose entries are large tiles."""
+
+from collections.abc import Collection
+from itertools import pairwise
+
+from PyQt6.QtCore import QPointF, QRectF, QSize
+from PyQt6.QtGui import QPainter
+
+from raftnow.host_ui.model.presentation.cards import GONE
+from raftnow.host_ui.model.presentation.log_table import COMMITTED, UP_TO, LogCell
+from raftnow.host_ui.model.presentation.player import Moment
+from raftnow.host_ui.model.presentation.scene import Scene, scene_of
+from raftnow.host_ui.model.presentation.tiles import Tile
+from raftnow.host_ui.model.state.model import Model
+from raftnow.host_ui.viewer.panels.log_view import GAP, Column, LogView
+from raftnow.host_ui.viewer.widgets import theme
+from raftnow.host_ui.viewer.widgets.drawing import (
+    CENTRE,
+    RIGHT,
+    draw_box,
+    draw_circle,
+    draw_line,
+    draw_text,
+    pen_of,
+    text_width,
+)
+from raftnow.host_ui.viewer.widgets.tiles import draw_tile, tile_size
+
+_GONE_OPACITY = 0.7
+_TRAY_PADDING = 4  # px
+
+
+class TileLog(LogView):
+    """Shows the logs for the topics `shows`. A lesson shows all its entries, and fills the panel.
+
+    An entry is hollow until its node knows that it is committed.
+
+    Attributes:
+        highlighted: The indexes that a lesson names.
+    """
+
+    def __init__(self, shows: Collection[str], is_lesson: bool) -> None:
+        super().__init__(shows)
+        self._may_fold = not is_lesson
+        self._scale_max = 1.7 if "terms" in shows else 1.25
+        self._is_lesson = is_lesson
+        self._scene = scene_of(Moment(Model(), 0))
+        self.highlighted: frozenset[int] = frozenset()
+
+    def refresh(self, model: Model, scene: Scene) -> None:
+        self._scene = scene
+        super().refresh(model, scene)
+
+    def _appearance(self) -> tuple[object, ...]:
+        scene = self._scene
+        gone = [node.style == GONE for node in scene.nodes.values()]
+        return (
+            *super()._appearance(),
+            self.highlighted,
+            scene.options,
+            scene.struck,
+            scene.groups,
+            gone,
+        )
+
+    # Geometry.
+
+    @property
+    def _px(self) -> float:
+        return min(1.75 * self.fontInfo().pixelSize(), self.width() / 21, 0.36 * self._row_height)
+
+    @property
+    def _tile_px(self) -> float:
+        has_room = (self._is_lesson or "terms" in self._shows) and "members" not in self._shows
+        return (1.25 if has_room else 1) * self._px
+
+    @property
+    def _margin(self) -> float:
+        return 2.3 * self.fontInfo().pixelSize()
+
+    @property
+    def _row_ems(self) -> float:
+        if len(self._heads) > 6:
+            return 2.6
+        is_large = self._is_lesson or "terms" in self._shows or self._scene.options.is_basic
+        return 9 if is_large else 4.6
+
+    def minimumSizeHint(self) -> QSize:
+        return QSize(200, self._height_for(2.2))
+
+    def _tile_of(self, cell: LogCell, is_narrow: bool) -> Tile:
+        """Return the tile of `cell`. A fold is grey, and says only where a shorter log ends."""
+        if not cell.term:
+            return Tile(cell.text.replace(UP_TO, "up to\n") if UP_TO in cell.text else "", 0)
+        return Tile("" if is_narrow else cell.text, cell.term, self._scene.options.has("terms"))
+
+    def _head_of(self, indexes: range) -> str:
+        return f"{indexes.start}–{indexes[-1]}" if len(indexes) > 1 else str(indexes.start)
+
+    def _width_of(self, indexes: range, cells: set[LogCell], is_narrow: bool) -> float:
+        head = self._head_of(indexes) if self._scene.options.has("indexes") else ""
+        widths = [
+            tile_size(self._tile_of(cell, is_narrow), self._tile_px).width() for cell in cells
+        ]
+        return max([text_width(head, self._head_px(indexes)), *widths]) + GAP
+
+    def _head_px(self, indexes: range) -> int:
+        # With a fraction, a head that must shrink a little could keep its font, and be elided.
+        return round(self._px if indexes.start in self.table.indexes else 0.7 * self._px)
+
+    def _row_box(self, row: int) -> QRectF:
+        gap = self._row_height / 7
+        top = self._margin + row * self._row_height + gap / 2
+        return QRectF(self._left, top, self._room, self._row_height - gap)
+
+    def _cell_box(self, column: Column, row: int) -> QRectF:
+        tray = self._row_box(row)
+        box = QRectF(column.left, tray.top(), column.width - GAP, tray.height())
+        return box.adjusted(0, _TRAY_PADDING, 0, -_TRAY_PADDING)
+
+    def match_marks(self) -> dict[int, QPointF]:
+        """Return {node id: the point in its row that follows the entry at its match index}.
+
+        There is no such point within a fold.
+        """
+        columns = self._columns()
+        marks = {}
+        for row, node_id in enumerate(self.table.rows):
+            match = self.table.matches.get(node_id)
+            if match is None or not columns:
+                continue
+            if any(match in column.indexes[:-1] for column in columns):
+                continue
+            matched = [column for column in columns if column.indexes.start <= match]
+            box = self._cell_box(matched[-1] if matched else columns[0], row)
+            x = box.right() + GAP / 2 if matched else box.left() - GAP / 2
+            marks[node_id] = QPointF(x, box.center().y())
+        return marks
+
+    # Painting.
+
+    def paint(self, painter: QPainter) -> None:
+        options = self._scene.options
+        self._paint_names(painter)
+        for row in range(len(self._heads)):
+            tray = self._row_box(row).adjusted(-_TRAY_PADDING, 0, 0, 0)
+            draw_box(painter, tray, 9, "window", pen_of("line"))
+        self._paint_walls(painter)
+
+        columns = self._columns()
+        for column in columns:
+            self._paint_column(painter, column)
+        if columns and options.has("indexes"):
+            self._paint_corner(painter, 0.8 * self._px)
+        if columns and self.table.commit_index and not options.is_basic:
+            self._paint_commit_line(painter, columns)
+        for at in self.match_marks().values():
+            draw_circle(painter, at, 0.36 * self._px, "crown", pen_of("text", 1.2))
+
+    def _paint_commit_line(self, painter: QPainter, columns: list[Column]) -> None:
+        """Draw the line in each row after that log's last committed entry.
+
+        A straight line would put entries that conflict with committed ones on the committed side.
+        """
+        points = []
+        for row in range(len(self._heads)):
+            held = [one for one in columns if (cell := one.cells[row]) and cell.is_committed]
+            x = (held[-1].left + held[-1].width if held else columns[0].left) - GAP / 2
+            top = self._margin + row * self._row_height
+            points += [QPointF(x, top), QPointF(x, top + self._row_height)]
+        footer = QRectF(0, points[-1].y(), points[-1].x() - 8, self._margin - 2)
+        points.append(QPointF(points[-1].x(), footer.bottom()))
+        for start, end in pairwise(points):
+            draw_line(painter, start, end, pen_of("good", 3))
+        draw_text(painter, footer, "committed", "good", 0.72 * self._px, RIGHT)
+
+    def _paint_walls(self, painter: QPainter) -> None:
+        for row, pair in enumerate(pairwise(self.table.rows), 1):
+            if any(len({node in side for node in pair}) > 1 for side in self._scene.groups):
+                y = self._margin + row * self._row_height
+                ends = QPointF(theme.MARGIN, y), QPointF(self.width() - theme.MARGIN, y)
+                draw_line(painter, *ends, pen_of("bad", 3, is_dashed=True))
+
+    def _paint_column(self, painter: QPainter, column: Column) -> None:
+        is_named = column.index in self.highlighted
+        head = QRectF(column.left, 0, column.width - GAP, self._margin)
+        if self._scene.options.has("indexes"):
+            if is_named:
+                whole = head.adjusted(-2, 1, 2, len(self._heads) * self._row_height)
+                draw_box(painter, whole, 7, None, pen_of("text", 2))
+            text = self._head_of(column.indexes)
+            px = self._head_px(column.indexes)
+            draw_text(painter, head, text, "text" if column.index else "dim", px, CENTRE, is_named)
+
+        for row, (node_id, cell) in enumerate(zip(self.table.rows, column.cells, strict=True)):
+            if cell is None:
+                continue
+            box = self._cell_box(column, row)
+            node = self._scene.nodes.get(node_id)
+            painter.setOpacity(_GONE_OPACITY if node and node.style == GONE else 1)
+            tile = self._tile_of(cell, column.is_narrow)
+            draw_tile(painter, box, tile, self._tile_px, is_hollow=cell.state != COMMITTED)
+            painter.setOpacity(1)
+            if column.indexes[-1] >= self._scene.struck.get(node_id, column.indexes.stop):
+                ends = box.bottomLeft() + QPointF(3, -3), box.topRight() + QPointF(-3, 3)
+                draw_line(painter, *ends, pen_of("bad", self._px / 7))

@@ -1,0 +1,193 @@
+"""The topology view of a lesson or of free play, drawn for the back row of a lecture hall."""
+
+from collections.abc import Iterator
+
+from PyQt6.QtCore import QLineF, QPointF, QRectF, QSizeF
+from PyQt6.QtGui import QPainter, QResizeEvent, QTransform
+
+from raftnow.host_ui.model.presentation.cards import SceneNode
+from raftnow.host_ui.model.state.rules import rules_text, unsafe_rules
+from raftnow.host_ui.viewer.topology_view import flights, messages, stage_card
+from raftnow.host_ui.viewer.topology_view.layout import Area, on_ring, wall_between
+from raftnow.host_ui.viewer.topology_view.topology import CROWD, TITLE_HEIGHT, TopologyView
+from raftnow.host_ui.viewer.widgets import theme
+from raftnow.host_ui.viewer.widgets.drawing import RIGHT, centred, draw_text
+from raftnow.raft.wire.message import FIRST_CLIENT_ID
+
+_MARGIN = 14  # px, to the left and the right of the cards
+_RULES_HEIGHT = 22
+_CLEARANCE = 5  # between a label and a card
+_ZOOMS = {1: 1.8, 2: 1.25, 3: 1.25, 4: 1.1}  # Fewer nodes have room for larger cards.
+_FREE_ZOOM = 0.82  # Free play has more on its cards, and more messages at once.
+_CORNER_NODES_MAX = 5  # A ring of more nodes has no room for the client in its corner.
+
+
+class StageView(TopologyView):
+    """A TopologyView whose nodes keep their places, unless no straight wall fits between them."""
+
+    _wall_zoom = 1.8
+
+    # Geometry.
+
+    def _size_of(self, node: SceneNode) -> QSizeF:
+        return stage_card.size_of(node, self.scene.options.is_free)
+
+    @property
+    def _card_size(self) -> QSizeF:
+        return self._needed_size.expandedTo(QSizeF(stage_card.WIDTH, 1))
+
+    @property
+    def _switch_box(self) -> QRectF:
+        return stage_card.SWITCH
+
+    @property
+    def _ring_box(self) -> QRectF:
+        return stage_card.RING
+
+    @property
+    def _has_rules(self) -> bool:
+        """A lesson names its rules only if they are not the paper's."""
+        return self.scene.options.is_free or self.scene.rules != frozenset()
+
+    @property
+    def _nodes_height(self) -> float:
+        return self.height() - (_RULES_HEIGHT * self.text_zoom if self._has_rules else 0)
+
+    def _margins(self) -> tuple[float, float]:
+        note = stage_card.NOTE_HEIGHT * self._label_zoom
+        client = stage_card.CLIENT.height() * self._label_zoom if self.scene.has_client else 0
+        return max(note, client) + TITLE_HEIGHT * self.text_zoom * bool(self.scene.groups), note
+
+    @property
+    def _label_zoom(self) -> float:
+        """The zoom of all but the cards. The user's zoom would leave no room on the arrows."""
+        zoom = min(self.text_zoom, self.height() / 560, self.width() / 760)
+        return zoom * (_FREE_ZOOM if self.scene.options.is_free else 1)
+
+    def _places(self) -> dict[int, QPointF]:
+        scene = self.scene
+        count = len(scene.nodes)
+        if count > CROWD or (scene.has_client and count > _CORNER_NODES_MAX):
+            return super()._places()
+        note = stage_card.NOTE_HEIGHT * self._label_zoom
+        area = Area(_MARGIN, note, self.width() - 2 * _MARGIN, self._nodes_height - 2 * note)
+        size = self._card_size
+        zoom_max = (
+            self.text_zoom * _ZOOMS.get(count, 1) * (_FREE_ZOOM if scene.options.is_free else 1)
+        )
+        zoom, centres = on_ring(count, area, (size.width(), size.height()), zoom_max)
+
+        by_node = dict(zip(scene.nodes, centres, strict=True))
+        sides = tuple(tuple(by_node[n] for n in group if n in by_node) for group in scene.groups)
+        wall = wall_between(sides, (size.width() * zoom, size.height() * zoom))
+        if sides and wall is None:
+            return super()._places()
+        self._zoom = zoom
+        self.sides = []
+        self.walls = [self._clear_of_client(QLineF(*wall))] if wall else []
+        return {node: QPointF(*centre) for node, centre in by_node.items()}
+
+    def _clear_of_client(self, wall: QLineF) -> QLineF:
+        """Shorten `wall` where it would cross the client, which can reach both sides."""
+        client = self._client_box.adjusted(0, 0, _MARGIN, _MARGIN)
+        points = [wall.pointAt(step / 50) for step in range(51)]
+        free = [at for at in points if not (self.scene.has_client and client.contains(at))]
+        return QLineF(free[0], free[-1]) if free else wall
+
+    def resizeEvent(self, event: QResizeEvent) -> None:
+        """Let the cards glide aside when the log appears."""
+        if event.size().height() != event.oldSize().height():
+            self.boxes = {}
+        self._arrange()
+
+    @property
+    def _client_box(self) -> QRectF:
+        return QRectF(QPointF(_MARGIN, _MARGIN), stage_card.CLIENT * self._label_zoom)
+
+    def _notes(self, node_id: int) -> Iterator[tuple[QRectF, bool]]:
+        """Yield (box, whether it is the count) for a card's notes, first on the ring's outside."""
+        node = self.scene.nodes[node_id]
+        card = self.boxes[node_id]
+        is_below = card.top() > self._nodes_height / 2
+        notes = [(stage_card.count_size(node.badge), True)] if node.badge else []
+        if node.rejection:
+            notes.append((stage_card.rejection_size(node.rejection), False))
+        for size, is_count in notes:
+            size *= self._label_zoom
+            reach = size.height() / 2 - 3
+            y = card.bottom() + reach if is_below else card.top() - reach
+            half = size.width() / 2 + 4
+            x = max(half, min(card.center().x(), self.width() - half))
+            yield centred(QPointF(x, y), size), is_count
+            is_below = not is_below
+
+    def _ends(self) -> dict[int, QRectF]:
+        """Return the boxes between which messages travel, each with the notes of its card."""
+        ends = {FIRST_CLIENT_ID: self._client_box} if self.scene.has_client else {}
+        for node_id, card in self.boxes.items():
+            boxes = [card, *(box for box, _ in self._notes(node_id))]
+            top = min(box.top() for box in boxes)
+            bottom = max(box.bottom() for box in boxes)
+            ends[node_id] = QRectF(card.left(), top, card.width(), bottom - top)
+        return ends
+
+    def marks_in_flight(self) -> list[flights.Placed]:
+        zoom = self._label_zoom
+        ends = self._ends()
+        ways = list(flights.ways_of(self.scene.flights, ends, self.walls, zoom, ends_at_loss=True))
+        # Outside the ring, a label covers no other arrow.
+        middle = QPointF(self.rect().center())
+        for way in ways:
+            outward = (way.start + way.end) / 2 - middle
+            way.sidesteps.sort(
+                key=lambda step, outward=outward: QPointF.dotProduct(step, outward) < 0
+            )
+        notes = [box for node_id in self.boxes for box, _ in self._notes(node_id)]
+        cross = QSizeF(2, 2) * messages.CROSS_RADIUS * zoom
+        crosses = [centred(way.end, cross) for way in ways if way.flight.is_lost]
+        obstacles = [
+            box.adjusted(-_CLEARANCE, -_CLEARANCE, _CLEARANCE, _CLEARANCE)
+            for box in (*ends.values(), *notes, *crosses)
+        ]
+        view = QRectF(0, 0, self.width(), self._nodes_height)
+        scales = zoom, 0.87 * zoom, 0.75 * zoom
+        is_picking = self.is_paused and self.can_drop
+        return list(flights.place(ways, messages.size_of, obstacles, view, scales, is_picking))
+
+    # Painting.
+
+    def _paint_pulses(self, painter: QPainter) -> None:
+        """Do nothing, because a scenario draws each heartbeat."""
+
+    def _paint_still(self, painter: QPainter) -> None:
+        scene = self.scene
+        zoom = self._label_zoom
+        painter.fillRect(self.rect(), theme.colour("window"))
+        placed = self.marks_in_flight()
+        self._paint_links(painter)
+        self._paint_walls(painter)
+        if self._has_rules:
+            row = QRectF(0, self._nodes_height, self.width() - theme.MARGIN, 18 * self.text_zoom)
+            shade = "bad" if unsafe_rules(scene.rules) else "text"
+            draw_text(painter, row, rules_text(scene.rules), shade, 14 * self.text_zoom, RIGHT)
+        self._paint_nodes(painter)
+        messages.paint_arrows(painter, placed, zoom)
+
+        if scene.has_client:
+            painter.setTransform(QTransform(zoom, 0, 0, zoom, _MARGIN, _MARGIN))
+            stage_card.paint_client(painter, scene.outcomes)
+        for node_id, node in scene.nodes.items():
+            for box, is_count in self._notes(node_id):
+                painter.setTransform(QTransform(zoom, 0, 0, zoom, box.left(), box.top()))
+                own_box = QRectF(QPointF(), box.size() / zoom)
+                if is_count and node.badge:
+                    stage_card.paint_count(painter, node.badge, own_box)
+                else:
+                    stage_card.paint_rejection(painter, node.rejection, own_box)
+        painter.resetTransform()
+        messages.paint_labels(painter, placed)
+        self._paint_gesture(painter)
+
+    def _paint_card(self, painter: QPainter, node: SceneNode) -> None:
+        stage_card.paint(painter, node, self._card_size)
+        self.parts.paint(painter, node, stage_card.BUTTON)
