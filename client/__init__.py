@@ -2,6 +2,7 @@
 
 From the top down:
 
+    observer/       what a host learns by listening: the cluster's state and its history
     operations/     members and changes to them, faults, logs and pushes
     connection/     a client with a socket and a clock
     usb/            the link through a node's USB cable

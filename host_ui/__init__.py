@@ -1,1 +1,1 @@
-"""What shows a cluster on a host: its model, the viewer, and events as text."""
+"""What shows a cluster on a host: the viewer, what it presents, and events as text."""

@@ -7,10 +7,10 @@ import time
 from collections.abc import Callable, Iterator
 
 from raftnow.client.config.cluster_config import ClusterConfig
+from raftnow.client.observer.history.watch import POLL_S, Watch
+from raftnow.client.observer.state.events import Event
+from raftnow.client.observer.state.trace_checker import TraceChecker
 from raftnow.client.text.printing import echo, printable
-from raftnow.host_ui.model.history.watch import POLL_S, Watch
-from raftnow.host_ui.model.state.events import Event
-from raftnow.host_ui.model.state.trace_checker import TraceChecker
 
 
 def format_event(event: Event, since_ms: int, label: Callable[[int], str]) -> str:

@@ -6,7 +6,7 @@ This adds three kinds of datagram to `collector.protocol`. All are signed and ca
 |---|---|---|
 | ACT | host -> nodes | an action, such as `["kill", 3, 10]` |
 | STATE | nodes -> host | a `SimulationState`, on every change and every 200 ms |
-| REPORTS | nodes -> host | lines of a recording (host_ui.model.state.report), among the frames |
+| REPORTS | nodes -> host | lines of a recording (client.observer.state.report), among the frames |
 
 simulation_control.py sends the actions, and tools/demo/collector.py executes them.
 """

@@ -54,12 +54,8 @@ PARTS = (
         tests/client
         """,
     ),
-    Part(
-        "The viewer and its model",
-        ESSENTIAL,
-        _EMULATOR,
-        "host_ui tests/host_ui",
-    ),
+    Part("The observer", ESSENTIAL, _EMULATOR, "client/observer tests/client/observer"),
+    Part("The viewer", ESSENTIAL, _EMULATOR, "host_ui tests/host_ui"),
     Part(
         "Building and flashing",
         ESSENTIAL,

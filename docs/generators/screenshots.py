@@ -12,12 +12,12 @@ from PyQt6.QtWidgets import QApplication
 
 from raftnow.client.connection.link import Link
 from raftnow.client.errors import UserError
-from raftnow.host_ui.model.history import marks
-from raftnow.host_ui.model.presentation.examples import FIRST
-from raftnow.host_ui.model.presentation.lessons import LESSONS
-from raftnow.host_ui.model.presentation.player import LOOKAHEAD_MS
-from raftnow.host_ui.model.presentation.stage_cards import TIME_OUT
-from raftnow.host_ui.model.state.rules import VOTE_BLINDLY
+from raftnow.client.observer.history import marks
+from raftnow.client.observer.state.rules import VOTE_BLINDLY
+from raftnow.host_ui.presentation.examples import FIRST
+from raftnow.host_ui.presentation.lessons import LESSONS
+from raftnow.host_ui.presentation.player import LOOKAHEAD_MS
+from raftnow.host_ui.presentation.stage_cards import TIME_OUT
 from raftnow.host_ui.viewer.controls.header import FREE_PLAY_BUTTON
 from raftnow.host_ui.viewer.widgets import qt, theme
 from raftnow.host_ui.viewer.window import Window

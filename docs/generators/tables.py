@@ -14,7 +14,7 @@ from raftnow.client.config.cluster_config import NODES_MAX
 from raftnow.client.errors import UserError
 from raftnow.firmware.board import led, usb_tap
 from raftnow.firmware.store.kvstore import BYTES_MAX
-from raftnow.host_ui.model.presentation.lessons import LESSONS
+from raftnow.host_ui.presentation.lessons import LESSONS
 from raftnow.tools.app import chips, packing
 from raftnow.tools.board_sim.fakes._models import MODELS as SIMULATED_CHIPS
 from raftnow.tools.build import ROOT

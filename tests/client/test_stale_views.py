@@ -5,8 +5,8 @@ import asyncio
 import pytest
 
 import raftnow
+from raftnow.client.observer.history.watch import Watch
 from raftnow.firmware.store.kvstore import set_command
-from raftnow.host_ui.model.history.watch import Watch
 from raftnow.tools.sim.environment import OUTSIDER
 from raftnow.tools.sim.node import mac_of
 from tests.support.cli import run_cli

@@ -2,9 +2,9 @@
 
 import pytest
 
+from raftnow.client.observer.state.model import UNREACHABLE_MS
 from raftnow.client.protocol.requests import DONE
 from raftnow.firmware.store.kvstore import set_command
-from raftnow.host_ui.model.state.model import UNREACHABLE_MS
 from tests.rigs.ram.usb_link import WatchedLife
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("images", "compiler")]

@@ -1,10 +1,10 @@
 """A player of free play who needs no window."""
 
-from raftnow.host_ui.model.presentation.lessons import FREE_PLAY, FREE_TOPICS
-from raftnow.host_ui.model.presentation.scenario_player import ScenarioPlayer
-from raftnow.host_ui.model.presentation.scene import scene_of
-from raftnow.host_ui.model.presentation.stage_cards import WRITE
-from raftnow.host_ui.model.state.rules import RULES
+from raftnow.client.observer.state.rules import RULES
+from raftnow.host_ui.presentation.lessons import FREE_PLAY, FREE_TOPICS
+from raftnow.host_ui.presentation.scenario_player import ScenarioPlayer
+from raftnow.host_ui.presentation.scene import scene_of
+from raftnow.host_ui.presentation.stage_cards import WRITE
 from raftnow.raft.wire.message import FIRST_CLIENT_ID
 from raftnow.tools.sim.scenario.scenario import run_scenario
 

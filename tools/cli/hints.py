@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
 from raftnow.client.operations.faults import KINDS
-from raftnow.host_ui.model.presentation.examples import EXAMPLES
+from raftnow.host_ui.presentation.examples import EXAMPLES
 
 if TYPE_CHECKING:
     from typer._click import Command

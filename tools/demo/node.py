@@ -2,10 +2,10 @@
 
 from collections.abc import Mapping
 
+from raftnow.client.observer.state.report import WriteState
 from raftnow.client.protocol.simulated import Part
 from raftnow.firmware.api import errors
 from raftnow.firmware.apps.run import Run
-from raftnow.host_ui.model.state.report import WriteState
 from raftnow.tools.board_sim.app_node import CLICK_MS, AppNode
 from raftnow.tools.sim.node import describe_error
 from raftnow.tools.sim.timing.model import Timing

@@ -7,8 +7,8 @@ the first, and the latest for the second, so that a slow host raises no false al
 
 from collections import deque
 
+from raftnow.client.observer.history.timeline import Live
 from raftnow.client.protocol.client import ReceivedFrame
-from raftnow.host_ui.model.history.timeline import Live
 from raftnow.tools.selftest.harness import Harness
 from raftnow.tools.selftest.raftnow_selftest import ENTERED, HANG_MS, SIGN_OF_LIFE
 from raftnow.tools.selftest.results import NO_ROOM, Check, not_tested, result_of

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from PyQt6.QtCore import QPoint
 
 from raftnow.client.protocol.simulated import first_button
-from raftnow.host_ui.model.presentation.player import Player
+from raftnow.host_ui.presentation.player import Player
 from raftnow.host_ui.viewer.controls.faults import FaultBanner
 from raftnow.host_ui.viewer.source.feed import Feed
 from raftnow.host_ui.viewer.topology_view.topology import TopologyView

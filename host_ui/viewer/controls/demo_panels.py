@@ -4,7 +4,7 @@ from html import escape
 
 from PyQt6.QtWidgets import QMenu
 
-from raftnow.host_ui.model.presentation.examples import ABOUT, EXAMPLES
+from raftnow.host_ui.presentation.examples import ABOUT, EXAMPLES
 from raftnow.host_ui.viewer.source.feed import Feed
 from raftnow.host_ui.viewer.topology_view.topology import TopologyView
 from raftnow.host_ui.viewer.widgets.banner import Banner

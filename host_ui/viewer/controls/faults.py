@@ -31,7 +31,7 @@ from raftnow.client.operations.faults import (
     examples,
     parse,
 )
-from raftnow.host_ui.model.presentation.player import Player
+from raftnow.host_ui.presentation.player import Player
 from raftnow.host_ui.viewer.source.feed import Feed
 from raftnow.host_ui.viewer.topology_view.topology import TopologyView
 from raftnow.host_ui.viewer.widgets import theme

@@ -6,10 +6,10 @@ from html import escape
 from PyQt6.QtCore import Qt
 from PyQt6.QtWidgets import QLabel, QMenu, QPushButton, QVBoxLayout, QWidget, QWidgetAction
 
+from raftnow.client.observer.history.frames import in_papers_words, member_name
 from raftnow.client.protocol.client import ReceivedFrame
-from raftnow.host_ui.model.history.frames import in_papers_words, member_name
-from raftnow.host_ui.model.presentation.player import Player
-from raftnow.host_ui.model.presentation.traffic import Flight
+from raftnow.host_ui.presentation.player import Player
+from raftnow.host_ui.presentation.traffic import Flight
 from raftnow.host_ui.viewer.widgets import theme
 from raftnow.host_ui.viewer.widgets.qt import not_null
 from raftnow.raft.wire.message import EVERYONE

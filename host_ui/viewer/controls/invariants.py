@@ -5,9 +5,9 @@ from html import escape
 
 from PyQt6.QtWidgets import QPushButton
 
-from raftnow.host_ui.model.history.output import clock_time
-from raftnow.host_ui.model.presentation.player import Player
-from raftnow.host_ui.model.state.alarms import PROPERTIES, Alarm
+from raftnow.client.observer.history.output import clock_time
+from raftnow.client.observer.state.alarms import PROPERTIES, Alarm
+from raftnow.host_ui.presentation.player import Player
 from raftnow.host_ui.viewer.widgets.banner import Banner
 
 

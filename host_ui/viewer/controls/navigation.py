@@ -2,9 +2,9 @@
 
 from collections.abc import Callable
 
-from raftnow.host_ui.model.presentation.cards import GONE, UNKNOWN, SceneNode
-from raftnow.host_ui.model.presentation.player import Player
-from raftnow.host_ui.model.state.events import Event
+from raftnow.client.observer.state.events import Event
+from raftnow.host_ui.presentation.cards import GONE, UNKNOWN, SceneNode
+from raftnow.host_ui.presentation.player import Player
 from raftnow.host_ui.viewer.controls.demo_panels import DemoBanner
 from raftnow.host_ui.viewer.panels.empty_store import ADD
 from raftnow.host_ui.viewer.panels.panels import Panels

@@ -1,9 +1,9 @@
 """The offer to fill an empty store, so that a new cluster has something to show."""
 
 from raftnow.client.connection.link import Link
+from raftnow.client.observer.state.model import Model
 from raftnow.client.protocol.requests import Command
 from raftnow.firmware.store.kvstore import update_command
-from raftnow.host_ui.model.state.model import Model
 from raftnow.host_ui.viewer.widgets.banner import Banner
 
 ADD = "Add five integers"

@@ -6,10 +6,10 @@ from PyQt6.QtCore import QPointF, QRectF, Qt
 from PyQt6.QtGui import QColor, QPainter, QPainterPath, QPen
 from PyQt6.QtWidgets import QComboBox, QHBoxLayout, QWidget
 
+from raftnow.client.observer.history.series import Point
 from raftnow.client.text.store_text import Key, key_label, natural_order
 from raftnow.firmware.store.text import format_text
-from raftnow.host_ui.model.history.series import Point
-from raftnow.host_ui.model.presentation.player import Player
+from raftnow.host_ui.presentation.player import Player
 from raftnow.host_ui.viewer.panels.time_chart import TimeChart
 from raftnow.host_ui.viewer.widgets import theme
 from raftnow.host_ui.viewer.widgets.theme import look

@@ -6,12 +6,12 @@ from itertools import pairwise
 from PyQt6.QtCore import QPointF, QRectF, QSize
 from PyQt6.QtGui import QPainter
 
-from raftnow.host_ui.model.presentation.cards import GONE
-from raftnow.host_ui.model.presentation.log_table import COMMITTED, UP_TO, LogCell
-from raftnow.host_ui.model.presentation.player import Moment
-from raftnow.host_ui.model.presentation.scene import Scene, scene_of
-from raftnow.host_ui.model.presentation.tiles import Tile
-from raftnow.host_ui.model.state.model import Model
+from raftnow.client.observer.state.model import Model
+from raftnow.host_ui.presentation.cards import GONE
+from raftnow.host_ui.presentation.log_table import COMMITTED, UP_TO, LogCell
+from raftnow.host_ui.presentation.player import Moment
+from raftnow.host_ui.presentation.scene import Scene, scene_of
+from raftnow.host_ui.presentation.tiles import Tile
 from raftnow.host_ui.viewer.panels.log_view import GAP, Column, LogView
 from raftnow.host_ui.viewer.widgets import theme
 from raftnow.host_ui.viewer.widgets.drawing import (

@@ -5,8 +5,8 @@ import math
 from PyQt6.QtCore import QPointF, QSize, Qt, pyqtSignal
 from PyQt6.QtGui import QColor, QKeyEvent, QMouseEvent, QPainter, QPen, QWheelEvent
 
-from raftnow.host_ui.model.history.output import clock_time
-from raftnow.host_ui.model.presentation.player import Player
+from raftnow.client.observer.history.output import clock_time
+from raftnow.host_ui.presentation.player import Player
 from raftnow.host_ui.viewer.widgets import theme
 from raftnow.host_ui.viewer.widgets.drawing import Canvas
 from raftnow.host_ui.viewer.widgets.theme import look

@@ -3,10 +3,10 @@
 from pathlib import Path
 
 from raftnow.client.connection.link import Link
+from raftnow.client.observer.history.node_actions import NodeActions, is_news
+from raftnow.client.observer.history.timeline import Live
 from raftnow.client.operations.simulation_control import SimulationControl
 from raftnow.client.protocol.requests import DONE
-from raftnow.host_ui.model.history.node_actions import NodeActions, is_news
-from raftnow.host_ui.model.history.timeline import Live
 from raftnow.host_ui.viewer.source.recordings import save_alarm
 from raftnow.host_ui.viewer.source.status import StatusMonitor
 

@@ -6,7 +6,7 @@ from itertools import combinations
 from math import cos, dist, radians, sin
 from typing import NamedTuple
 
-from raftnow.host_ui.model.presentation.scene import ring
+from raftnow.host_ui.presentation.scene import ring
 
 Places = tuple[tuple[float, float], ...]  # x and y of each card, from 0 to 1
 # The space between two cards, at zoom 1. It grows with them, to leave room for the marks.

@@ -6,8 +6,8 @@ Sizes are in px before a label is magnified. Hearts and crosses are drawn, as a 
 from PyQt6.QtCore import QPointF, QRectF, QSizeF
 from PyQt6.QtGui import QPainter, QPainterPath, QPolygonF
 
-from raftnow.host_ui.model.presentation.stage_traffic import OF_TERM
-from raftnow.host_ui.model.presentation.traffic import Flight, Label
+from raftnow.host_ui.presentation.stage_traffic import OF_TERM
+from raftnow.host_ui.presentation.traffic import Flight, Label
 from raftnow.host_ui.viewer.topology_view.flights import Placed
 from raftnow.host_ui.viewer.widgets import theme
 from raftnow.host_ui.viewer.widgets.drawing import (

@@ -14,8 +14,8 @@ from PyQt6.QtGui import QColor, QImage, QPainter, QRadialGradient
 
 from raftnow.client.protocol.simulated import INPUT_KINDS, Part
 from raftnow.client.text.store_text import shorten
-from raftnow.host_ui.model.presentation.cards import SceneNode
-from raftnow.host_ui.model.presentation.part_labels import (
+from raftnow.host_ui.presentation.cards import SceneNode
+from raftnow.host_ui.presentation.part_labels import (
     RANGES,
     caption_of,
     label_of,

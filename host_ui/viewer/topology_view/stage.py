@@ -5,8 +5,8 @@ from collections.abc import Iterator
 from PyQt6.QtCore import QLineF, QPointF, QRectF, QSizeF
 from PyQt6.QtGui import QPainter, QResizeEvent, QTransform
 
-from raftnow.host_ui.model.presentation.cards import SceneNode
-from raftnow.host_ui.model.state.rules import rules_text, unsafe_rules
+from raftnow.client.observer.state.rules import rules_text, unsafe_rules
+from raftnow.host_ui.presentation.cards import SceneNode
 from raftnow.host_ui.viewer.topology_view import flights, messages, stage_card
 from raftnow.host_ui.viewer.topology_view.layout import Area, on_ring, wall_between
 from raftnow.host_ui.viewer.topology_view.topology import CROWD, TITLE_HEIGHT, TopologyView

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from PyQt6.QtCore import QPointF, QRectF, QSizeF
 from PyQt6.QtGui import QPainter
 
-from raftnow.host_ui.model.presentation.cards import GONE, Badge, SceneNode
+from raftnow.host_ui.presentation.cards import GONE, Badge, SceneNode
 from raftnow.host_ui.viewer.topology_view import card
 from raftnow.host_ui.viewer.widgets import theme
 from raftnow.host_ui.viewer.widgets.drawing import (

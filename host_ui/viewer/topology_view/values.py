@@ -5,7 +5,7 @@ from functools import lru_cache
 from PyQt6.QtCore import QRectF
 from PyQt6.QtGui import QPainter
 
-from raftnow.host_ui.model.presentation.cards import SceneNode
+from raftnow.host_ui.presentation.cards import SceneNode
 from raftnow.host_ui.viewer.widgets.drawing import CENTRE, draw_box, draw_text, text_width
 
 Field = tuple[str, str]  # a key and its value

@@ -3,7 +3,7 @@
 from PyQt6.QtCore import QRectF, QSizeF
 from PyQt6.QtGui import QPainter
 
-from raftnow.host_ui.model.presentation.tiles import Tile
+from raftnow.host_ui.presentation.tiles import Tile
 from raftnow.host_ui.viewer.widgets import theme
 from raftnow.host_ui.viewer.widgets.drawing import Line, draw_box, draw_lines, pen_of, size_of_lines
 

@@ -3,11 +3,11 @@
 import re
 from collections import Counter
 
-from raftnow.host_ui.model.history import marks
-from raftnow.host_ui.model.presentation.cards import LEADS
-from raftnow.host_ui.model.presentation.player import LAG_MAX_MS
-from raftnow.host_ui.model.presentation.store_table import UNKNOWN
-from raftnow.host_ui.model.state.report import WriteState
+from raftnow.client.observer.history import marks
+from raftnow.client.observer.state.report import WriteState
+from raftnow.host_ui.presentation.cards import LEADS
+from raftnow.host_ui.presentation.player import LAG_MAX_MS
+from raftnow.host_ui.presentation.store_table import UNKNOWN
 
 PROMPT_MS = 500
 

@@ -6,8 +6,8 @@ import pytest
 from PyQt6.QtCore import QPointF
 from PyQt6.QtWidgets import QMenu, QPushButton
 
-from raftnow.host_ui.model.presentation.cards import LEADS
-from raftnow.host_ui.model.presentation.lessons import FREE_PLAY
+from raftnow.host_ui.presentation.cards import LEADS
+from raftnow.host_ui.presentation.lessons import FREE_PLAY
 from tests.host_ui.viewer import user
 from tests.host_ui.viewer.user import LEFT, drawn_texts, message_boxes
 

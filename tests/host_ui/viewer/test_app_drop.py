@@ -7,9 +7,9 @@ from PyQt6.QtCore import QMimeData, QPointF, Qt, QUrl
 from PyQt6.QtGui import QDropEvent
 from PyQt6.QtWidgets import QToolTip
 
+from raftnow.client.observer.history.watch import Watch
 from raftnow.client.status.app_status import short_version
 from raftnow.firmware.apps.restart_policy import app_label
-from raftnow.host_ui.model.history.watch import Watch
 from raftnow.host_ui.viewer.source.app_drop import AppDrop
 from raftnow.tools.admin.upload import read_app_statuses
 from raftnow.tools.cli.view import load

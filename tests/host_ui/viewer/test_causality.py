@@ -6,9 +6,9 @@ from random import Random
 import pytest
 
 from raftnow.client.connection.link import clock_ms
-from raftnow.host_ui.model.history import marks
-from raftnow.host_ui.model.presentation.cards import CAMPAIGNS, GONE
-from raftnow.host_ui.model.presentation.player import LOOKAHEAD_MS, Player
+from raftnow.client.observer.history import marks
+from raftnow.host_ui.presentation.cards import CAMPAIGNS, GONE
+from raftnow.host_ui.presentation.player import LOOKAHEAD_MS, Player
 from raftnow.tools.demo.demo import Demo
 from tests.host_ui.viewer.causality import Spectator, check_events
 from tests.host_ui.viewer.user import (

@@ -6,8 +6,8 @@ import pytest
 from PyQt6.QtCore import Qt
 from PyQt6.QtWidgets import QLineEdit, QMenuBar, QPushButton, QToolButton
 
-from raftnow.host_ui.model.presentation.examples import ABOUT, EXAMPLES, FIRST, NO_APP
-from raftnow.host_ui.model.state.node_state import APP_ERROR
+from raftnow.client.observer.state.node_state import APP_ERROR
+from raftnow.host_ui.presentation.examples import ABOUT, EXAMPLES, FIRST, NO_APP
 from raftnow.tools.demo.demo import Demo
 from tests.host_ui.viewer.user import (
     LEFT,

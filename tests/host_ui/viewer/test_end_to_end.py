@@ -7,7 +7,7 @@ from PyQt6.QtCore import Qt
 from PyQt6.QtWidgets import QMessageBox
 
 from raftnow.client.config.cluster_config import ClusterConfig
-from raftnow.host_ui.model.state.report import UDP, USB
+from raftnow.client.observer.state.report import UDP, USB
 from raftnow.host_ui.viewer.panels.empty_store import ADD
 from raftnow.tools.flasher.hardware.usb import SerialUsb
 from tests.host_ui.viewer.user import click_wall, cut_off, injected_faults

@@ -6,7 +6,7 @@ import sys
 import pytest
 from PyQt6.QtWidgets import QMessageBox
 
-from raftnow.host_ui.model.presentation.lessons import FREE_PLAY
+from raftnow.host_ui.presentation.lessons import FREE_PLAY
 from raftnow.tools.build import ROOT
 from tests.host_ui.viewer.user import LEFT, close_popup
 from tests.support.harness.waiting import REAL_WAIT_S

@@ -6,13 +6,13 @@ import pytest
 from PyQt6.QtCore import QPointF, Qt
 from PyQt6.QtWidgets import QDialog, QMessageBox
 
+from raftnow.client.observer.state.model import Model
+from raftnow.client.observer.state.notes import fault_note
 from raftnow.client.operations.faults import KINDS, POWER, FaultInjector, parse
 from raftnow.collector import protocol
 from raftnow.firmware import frame_types
 from raftnow.firmware.node.admin import NO_HEAP
-from raftnow.host_ui.model.presentation.cards import GONE
-from raftnow.host_ui.model.state.model import Model
-from raftnow.host_ui.model.state.notes import fault_note
+from raftnow.host_ui.presentation.cards import GONE
 from raftnow.host_ui.viewer.widgets.shortcuts import NODE
 from raftnow.raft.wire.framing import TAG_SIZE, TYPE_AT
 from raftnow.tools.cli.faults import DISCOVER_S

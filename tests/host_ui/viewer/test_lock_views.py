@@ -7,10 +7,10 @@ from types import SimpleNamespace
 import pytest
 
 from raftnow.client.connection.link import Link
-from raftnow.host_ui.model.history.timeline import Live
-from raftnow.host_ui.model.presentation.player import Moment
-from raftnow.host_ui.model.presentation.scene import scene_of
-from raftnow.host_ui.model.presentation.store_table import store_table
+from raftnow.client.observer.history.timeline import Live
+from raftnow.host_ui.presentation.player import Moment
+from raftnow.host_ui.presentation.scene import scene_of
+from raftnow.host_ui.presentation.store_table import store_table
 from raftnow.tools.admin import status
 from raftnow.tools.build import ROOT
 from tests.host_ui.viewer.user import submit

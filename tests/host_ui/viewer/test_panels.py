@@ -8,23 +8,23 @@ from PyQt6.QtCore import QPoint, QPointF, QSettings, QSize, Qt
 from PyQt6.QtGui import QFontDatabase, QWheelEvent
 from PyQt6.QtWidgets import QApplication, QLabel, QPushButton, QToolButton
 
+from raftnow.client.observer.history.output import clock_time
+from raftnow.client.observer.history.recording import RecordingWriter
+from raftnow.client.observer.history.timeline import Live, load_history
+from raftnow.client.observer.state.model import Model
+from raftnow.client.observer.state.node_state import NodeState
 from raftnow.client.protocol.client import ReceivedFrame
 from raftnow.client.status.counters import Wear
 from raftnow.firmware.store.kvstore import set_command
-from raftnow.host_ui.model.history.output import clock_time
-from raftnow.host_ui.model.history.recording import RecordingWriter
-from raftnow.host_ui.model.history.timeline import Live, load_history
-from raftnow.host_ui.model.presentation.player import Moment, Player
-from raftnow.host_ui.model.presentation.scene import scene_of
-from raftnow.host_ui.model.presentation.store_table import UNKNOWN
-from raftnow.host_ui.model.state.model import Model
-from raftnow.host_ui.model.state.node_state import NodeState
+from raftnow.host_ui.presentation.player import Moment, Player
+from raftnow.host_ui.presentation.scene import scene_of
+from raftnow.host_ui.presentation.store_table import UNKNOWN
 from raftnow.host_ui.viewer.panels import events, tables
 from raftnow.host_ui.viewer.panels.log_view import LogView
 from raftnow.host_ui.viewer.widgets import theme
 from raftnow.host_ui.viewer.widgets.preferences import Preferences
 from raftnow.raft.wire.message import COMMAND
-from tests.host_ui.model.frame_source import FrameSource
+from tests.client.observer.frame_source import FrameSource
 from tests.host_ui.viewer.user import (
     close_popup,
     drawn_texts,

@@ -8,7 +8,7 @@ from PyQt6.QtGui import QContextMenuEvent
 from PyQt6.QtWidgets import QApplication, QFileDialog, QMessageBox, QWidget
 
 from raftnow.client.connection import link
-from raftnow.host_ui.model.presentation.lessons import FREE_PLAY, LESSONS
+from raftnow.host_ui.presentation.lessons import FREE_PLAY, LESSONS
 from raftnow.host_ui.viewer.window import Window
 from raftnow.tools.demo.demo import Demo
 from tests.host_ui.viewer.user import LEFT

@@ -5,9 +5,15 @@ A new game has two entries of term 1, so each entry is one index later than in t
 
 import pytest
 
-from raftnow.host_ui.model.presentation.log_table import APPENDED, COMMITTED
-from raftnow.host_ui.model.presentation.stage_cards import TIME_OUT, WRITE
-from raftnow.host_ui.model.state.rules import COMMIT_OLD, NO_OP, PRE_VOTE_RULE, RULES, VOTE_BLINDLY
+from raftnow.client.observer.state.rules import (
+    COMMIT_OLD,
+    NO_OP,
+    PRE_VOTE_RULE,
+    RULES,
+    VOTE_BLINDLY,
+)
+from raftnow.host_ui.presentation.log_table import APPENDED, COMMITTED
+from raftnow.host_ui.presentation.stage_cards import TIME_OUT, WRITE
 from tests.host_ui.viewer.picture import read_log
 from tests.host_ui.viewer.student import Student
 from tests.host_ui.viewer.user import LEFT, event_words, message_boxes

@@ -4,9 +4,9 @@ import pytest
 from PyQt6.QtCore import QPointF, Qt
 from PyQt6.QtWidgets import QFileDialog
 
-from raftnow.host_ui.model.history.recording import RecordingWriter
-from raftnow.host_ui.model.history.roles import Roles
-from raftnow.host_ui.model.history.timeline import load_history
+from raftnow.client.observer.history.recording import RecordingWriter
+from raftnow.client.observer.history.roles import Roles
+from raftnow.client.observer.history.timeline import load_history
 from raftnow.host_ui.viewer.controls.header import BACK
 from raftnow.raft.wire.message import CANDIDATE, FOLLOWER, LEADER
 from raftnow.tools.cli import view

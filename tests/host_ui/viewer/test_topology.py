@@ -6,14 +6,14 @@ from unittest.mock import Mock
 import pytest
 from PyQt6.QtCore import QLineF, QPoint, QRectF
 
+from raftnow.client.observer.history.marks import ACK, ENTRY, WRITE, Mark
+from raftnow.client.observer.state.model import Model
+from raftnow.client.observer.state.node_state import NodeState
+from raftnow.client.observer.state.notes import fault_note
+from raftnow.client.observer.state.report import Hardware
 from raftnow.client.protocol.simulated import Part
-from raftnow.host_ui.model.history.marks import ACK, ENTRY, WRITE, Mark
-from raftnow.host_ui.model.presentation.player import Moment
-from raftnow.host_ui.model.presentation.scene import scene_of
-from raftnow.host_ui.model.state.model import Model
-from raftnow.host_ui.model.state.node_state import NodeState
-from raftnow.host_ui.model.state.notes import fault_note
-from raftnow.host_ui.model.state.report import Hardware
+from raftnow.host_ui.presentation.player import Moment
+from raftnow.host_ui.presentation.scene import scene_of
 from raftnow.host_ui.viewer.topology_view.topology import TopologyView
 from raftnow.raft.wire.message import FIRST_CLIENT_ID, FOLLOWER
 from raftnow.tools.demo.demo import Demo

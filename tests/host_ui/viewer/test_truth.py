@@ -9,8 +9,8 @@ from PyQt6.QtWidgets import QApplication
 
 from raftnow.client.protocol.client import ReceivedFrame
 from raftnow.firmware.store.kvstore import set_command
-from raftnow.host_ui.model.presentation.examples import EXAMPLES, NO_APP
-from raftnow.host_ui.model.presentation.lessons import FREE_PLAY, LESSONS
+from raftnow.host_ui.presentation.examples import EXAMPLES, NO_APP
+from raftnow.host_ui.presentation.lessons import FREE_PLAY, LESSONS
 from raftnow.raft.core import Raft
 from raftnow.raft.wire.message import PRE_CANDIDATE
 from raftnow.tools.demo.demo import Demo

@@ -6,9 +6,9 @@ from PyQt6.QtCore import QPoint, QPointF, Qt
 from PyQt6.QtGui import QImage, QPainter
 from PyQt6.QtWidgets import QLabel, QMenu, QMessageBox
 
-from raftnow.host_ui.model.presentation.log_table import COMMITTED
-from raftnow.host_ui.model.presentation.player import LOOKAHEAD_MS
-from raftnow.host_ui.model.state.notes import Note, NoteKind
+from raftnow.client.observer.state.notes import Note, NoteKind
+from raftnow.host_ui.presentation.log_table import COMMITTED
+from raftnow.host_ui.presentation.player import LOOKAHEAD_MS
 
 LEFT = Qt.MouseButton.LeftButton
 

@@ -5,8 +5,8 @@ It measures this computer's CPU time. So it runs only on request, and its figure
 
 import time
 
-from raftnow.host_ui.model.presentation.lessons import FREE_PLAY
-from raftnow.host_ui.model.presentation.scenario_player import SLOWDOWNS, ScenarioPlayer
+from raftnow.host_ui.presentation.lessons import FREE_PLAY
+from raftnow.host_ui.presentation.scenario_player import SLOWDOWNS, ScenarioPlayer
 from raftnow.tools.sim.scenario.scenario import run_scenario
 
 _WRITE_EVERY_S = 30

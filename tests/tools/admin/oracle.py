@@ -14,11 +14,11 @@ from unittest.mock import patch
 
 from raftnow.client.config.cluster_config import editing
 from raftnow.client.errors import UserError
+from raftnow.client.observer.history.watch import Watch
 from raftnow.firmware.flash import nvs
 from raftnow.firmware.store.kvstore import set_command
-from raftnow.host_ui.model.history.watch import Watch
-from raftnow.host_ui.model.presentation.player import Moment
-from raftnow.host_ui.model.presentation.scene import scene_of
+from raftnow.host_ui.presentation.player import Moment
+from raftnow.host_ui.presentation.scene import scene_of
 from raftnow.raft.wire.message import COMMITTED
 from raftnow.tools.admin.status import DEGRADED, DOWN, EXIT_CODES, HEALTHY, UNKNOWN
 from raftnow.tools.app.packing import load

@@ -9,13 +9,13 @@ import pytest
 from raftnow.client.config.cluster_config import ClusterConfig
 from raftnow.client.connection.link import Link
 from raftnow.client.errors import UserError
+from raftnow.client.observer.state.alarms import Invariant
+from raftnow.client.observer.state.stores import Store
 from raftnow.client.protocol import queries
 from raftnow.client.protocol.reads import ClientReads
 from raftnow.client.status.counters import Wear
 from raftnow.firmware.config import Config
 from raftnow.firmware.store.kvstore import set_command
-from raftnow.host_ui.model.state.alarms import Invariant
-from raftnow.host_ui.model.state.stores import Store
 from raftnow.raft.wire.message import COMMITTED, LEARNER, LINEARIZABLE, NOBODY, VOTER
 from raftnow.tools.admin import node_time, status
 from raftnow.tools.admin.removal import remove_node

@@ -11,12 +11,12 @@ import pytest
 from raftnow.client.config.cluster_config import BoardEntry, ClusterConfig
 from raftnow.client.connection.link import Link, LinkError
 from raftnow.client.errors import UserError
+from raftnow.client.observer.state.model import Model
 from raftnow.client.protocol import queries
 from raftnow.client.status.counters import Wear
 from raftnow.collector import protocol
 from raftnow.firmware.flash import nvs
 from raftnow.firmware.store.kvstore import KeyValueStore, delete_command, set_command
-from raftnow.host_ui.model.state.model import Model
 from raftnow.raft.wire.configuration import NODES_MAX
 from raftnow.raft.wire.message import (
     COMMITTED,

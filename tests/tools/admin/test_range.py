@@ -5,12 +5,12 @@ from types import SimpleNamespace
 
 import pytest
 
+from raftnow.client.observer.history.marks import Mark
+from raftnow.client.observer.history.watch import Watch
 from raftnow.firmware.node import neighbours
-from raftnow.host_ui.model.history.marks import Mark
-from raftnow.host_ui.model.history.watch import Watch
-from raftnow.host_ui.model.presentation.cards import GONE
-from raftnow.host_ui.model.presentation.player import Moment
-from raftnow.host_ui.model.presentation.scene import scene_of
+from raftnow.host_ui.presentation.cards import GONE
+from raftnow.host_ui.presentation.player import Moment
+from raftnow.host_ui.presentation.scene import scene_of
 from raftnow.tools.admin import radio, status
 from raftnow.tools.flasher import BoardError
 from raftnow.tools.flasher.commands import update

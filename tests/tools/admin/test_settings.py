@@ -4,11 +4,11 @@ import pytest
 
 from raftnow.client.config import cluster_schema
 from raftnow.client.config.cluster_config import ClusterConfig
+from raftnow.client.observer.history import frames
 from raftnow.client.protocol.client import Client
 from raftnow.firmware.apps import settings_files
 from raftnow.firmware.apps.settings_files import PUSHED, USB_ONLY, seal, unseal
 from raftnow.firmware.store.kvstore import set_command
-from raftnow.host_ui.model.history import frames
 from raftnow.host_ui.watch import watch
 from raftnow.tools.admin import settings
 from raftnow.tools.app import chips

@@ -9,9 +9,9 @@ import pytest
 from raftnow.client.config.cluster_config import ClusterConfig
 from raftnow.client.config.time_of_day import NodeTime
 from raftnow.client.connection.transport import Transport
+from raftnow.client.observer.state.model import Model
 from raftnow.client.status import home_assistant
 from raftnow.client.status.counters import Wear
-from raftnow.host_ui.model.state.model import Model
 from raftnow.raft.wire.message import VOTER
 from raftnow.tools.admin import node_time, status
 from raftnow.tools.admin.health_probe import ProbeFailure

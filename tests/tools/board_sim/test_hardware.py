@@ -9,10 +9,10 @@ import pytest
 
 from raftnow.client.config.cluster_config import BoardEntry, ClusterConfig
 from raftnow.client.connection.link import Link
-from raftnow.host_ui.model.history.timeline import Live
-from raftnow.host_ui.model.history.watch import Watch
-from raftnow.host_ui.model.presentation.player import Moment
-from raftnow.host_ui.model.presentation.scene import scene_of
+from raftnow.client.observer.history.timeline import Live
+from raftnow.client.observer.history.watch import Watch
+from raftnow.host_ui.presentation.player import Moment
+from raftnow.host_ui.presentation.scene import scene_of
 from raftnow.testing import AppDisabled, Board, Simulation, SimulationFailure
 from raftnow.tools.admin import status
 from raftnow.tools.app import chips

@@ -20,12 +20,12 @@ import typer
 
 from raftnow.client.config.cluster_config import ClusterConfig
 from raftnow.client.connection import transport
+from raftnow.client.observer.history.recording import RecordingWriter, header, pack
+from raftnow.client.observer.state.notes import Note
 from raftnow.client.operations import members
 from raftnow.collector import protocol
 from raftnow.firmware.frame_types import ADMIN_REQUEST
 from raftnow.firmware.store.kvstore import set_command
-from raftnow.host_ui.model.history.recording import RecordingWriter, header, pack
-from raftnow.host_ui.model.state.notes import Note
 from raftnow.tools.build import HOST_FOLDERS, ROOT
 from raftnow.tools.cli import apps, faults, store, view
 from raftnow.tools.cli import common as commands

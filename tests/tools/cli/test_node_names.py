@@ -4,11 +4,11 @@ import pytest
 
 from raftnow.client.config.cluster_config import BoardEntry, ClusterConfig, ClusterError
 from raftnow.client.connection.link import Link
+from raftnow.client.observer.state import observe
+from raftnow.client.observer.state.model import Model
 from raftnow.client.operations.naming import resolve_node
-from raftnow.host_ui.model.presentation.player import Moment
-from raftnow.host_ui.model.presentation.scene import scene_of
-from raftnow.host_ui.model.state import observe
-from raftnow.host_ui.model.state.model import Model
+from raftnow.host_ui.presentation.player import Moment
+from raftnow.host_ui.presentation.scene import scene_of
 from raftnow.tools.admin import radio, status
 from tests.support.cli import output_of
 from tests.support.demo_cluster import DemoCluster

@@ -8,9 +8,9 @@ from unittest.mock import Mock
 import pytest
 
 from raftnow.client.connection.link import Link
+from raftnow.client.observer.history.watch import Watch
 from raftnow.client.operations.simulation_control import SimulationControl
 from raftnow.client.text.printing import echo
-from raftnow.host_ui.model.history.watch import Watch
 from raftnow.tools.build import ROOT
 from raftnow.tools.demo.demo import Demo
 from tests.support.cli import output_of

@@ -5,9 +5,9 @@ import time
 import pytest
 
 from raftnow.client.connection.link import Link
+from raftnow.client.observer.history.watch import Watch
 from raftnow.client.operations.simulation_control import SimulationControl
 from raftnow.client.protocol.simulated import Part
-from raftnow.host_ui.model.history.watch import Watch
 from raftnow.tools.board_sim.hardware import attach
 from raftnow.tools.build import ROOT
 from raftnow.tools.demo.demo import Demo

@@ -6,8 +6,8 @@ import pytest
 
 from raftnow.client.config.cluster_config import ClusterConfig
 from raftnow.client.connection import link
+from raftnow.client.observer.history.timeline import Live
 from raftnow.client.protocol.simulated import SimulationClock, SimulationState
-from raftnow.host_ui.model.history.timeline import Live
 from raftnow.tools.demo.collector import SimulatedCollector
 from raftnow.tools.demo.live import LiveCluster
 from tests.rigs.network.pipe import pipe

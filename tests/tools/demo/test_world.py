@@ -5,8 +5,8 @@ from collections import deque
 import pytest
 
 from raftnow.firmware.store.kvstore import update_command
-from raftnow.host_ui.model.presentation.examples import EXAMPLES, FIRST, NO_APP
-from raftnow.host_ui.model.presentation.part_labels import caption_of
+from raftnow.host_ui.presentation.examples import EXAMPLES, FIRST, NO_APP
+from raftnow.host_ui.presentation.part_labels import caption_of
 from raftnow.tools.demo.live import STEP_MAX_MS, LiveCluster, random_ranges
 from raftnow.tools.sim.collector_radio import CollectorRadio
 from tests.support.app_worlds import LEADER_MS, live_cluster, live_world

@@ -7,6 +7,8 @@ The functions have the names and the order of that page. Each yields the problem
 import logging
 from collections.abc import Callable, Iterable, Iterator
 
+from raftnow.client.observer.state import node_state
+from raftnow.client.observer.state.alarms import Invariant
 from raftnow.client.status.app_status import app_error_texts, with_another_app
 from raftnow.client.text.advice import command_line
 from raftnow.client.text.node_names import node_names
@@ -14,8 +16,6 @@ from raftnow.client.text.printing import node_label, printable
 from raftnow.firmware.apps.restart_policy import app_label
 from raftnow.firmware.services.restarts import STABLE_MS
 from raftnow.firmware.store.kvstore import BYTES_PER_KEY
-from raftnow.host_ui.model.state import node_state
-from raftnow.host_ui.model.state.alarms import Invariant
 from raftnow.tools.admin.status.facts import LOSS_HIGH, Facts, Node, how_to_erase
 from raftnow.tools.admin.status.report import FailedCheck
 

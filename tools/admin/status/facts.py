@@ -6,6 +6,9 @@ from typing import NamedTuple, NotRequired, TypedDict
 
 from raftnow.client.config.cluster_config import ClusterConfig
 from raftnow.client.connection.link import Link, LinkError
+from raftnow.client.observer.state import observe
+from raftnow.client.observer.state.model import Model
+from raftnow.client.observer.state.node_state import ASLEEP
 from raftnow.client.operations.members import ask_whom_leader_hears, known_members
 from raftnow.client.protocol import queries
 from raftnow.client.protocol.client import ReceivedFrame
@@ -21,9 +24,6 @@ from raftnow.client.text.printing import node_label, printable
 from raftnow.client.usb.port_record import garbled_problem
 from raftnow.firmware.frame_types import HELLO, JOINED, LOST
 from raftnow.firmware.node.peers import name_in
-from raftnow.host_ui.model.state import observe
-from raftnow.host_ui.model.state.model import Model
-from raftnow.host_ui.model.state.node_state import ASLEEP
 from raftnow.raft.wire.configuration import NODES_MAX
 from raftnow.raft.wire.message import LEADER, LINEARIZABLE, REMOVED, STALE, VOTER, Message
 from raftnow.tools.admin import Problem, node_time

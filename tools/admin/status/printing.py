@@ -3,10 +3,10 @@
 from collections.abc import Iterator
 from datetime import timedelta
 
+from raftnow.client.observer.state.node_state import APP_ERROR
 from raftnow.client.status import home_assistant
 from raftnow.client.text.advice import command_line
 from raftnow.client.text.printing import node_label, printable
-from raftnow.host_ui.model.state.node_state import APP_ERROR
 from raftnow.tools.admin import table
 from raftnow.tools.admin.health_probe import unchecked_text
 from raftnow.tools.admin.node_time import KnownTime, UnknownTime

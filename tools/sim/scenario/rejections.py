@@ -5,7 +5,7 @@ The reason is read from the node's state, just before its handler runs.
 
 from functools import partial
 
-from raftnow.host_ui.model.state.report import Reason, Request, RequestDecision
+from raftnow.client.observer.state.report import Reason, Request, RequestDecision
 from raftnow.raft.core import Raft
 from raftnow.raft.election import may_campaign
 from raftnow.raft.wire.message import (

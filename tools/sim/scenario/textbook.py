@@ -6,16 +6,16 @@ The switches are in a subclass of the core, so that none of them can reach a boa
 from collections.abc import Callable
 from copy import copy
 
-from raftnow.firmware.frame_types import HELLO
-from raftnow.firmware.node.peers import Peers, echo
-from raftnow.firmware.services.channels import Channels
-from raftnow.host_ui.model.state.rules import (
+from raftnow.client.observer.state.rules import (
     CHECK_QUORUM,
     COMMIT_OLD,
     NO_OP,
     PRE_VOTE_RULE,
     VOTE_BLINDLY,
 )
+from raftnow.firmware.frame_types import HELLO
+from raftnow.firmware.node.peers import Peers, echo
+from raftnow.firmware.services.channels import Channels
 from raftnow.raft import election
 from raftnow.raft.broadcast import votes
 from raftnow.raft.core import Raft
@@ -43,7 +43,7 @@ class Textbook(Observer[SimulatedNode]):
     channel scan.
 
     Attributes:
-        rules: The keys of host_ui.model.state.rules.RULES that are on, for all nodes.
+        rules: The keys of client.observer.state.rules.RULES that are on, for all nodes.
     """
 
     def __init__(self) -> None:

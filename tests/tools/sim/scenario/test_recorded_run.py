@@ -5,8 +5,8 @@ from random import Random
 import pytest
 
 from raftnow.client.protocol.client import ReceivedFrame
-from raftnow.host_ui.model.presentation.lessons import FREE_PLAY, LESSONS, Lesson
-from raftnow.host_ui.model.presentation.scenario_player import ScenarioPlayer
+from raftnow.host_ui.presentation.lessons import FREE_PLAY, LESSONS, Lesson
+from raftnow.host_ui.presentation.scenario_player import ScenarioPlayer
 from raftnow.raft.wire.message import CANDIDATE, LEADER
 from raftnow.tools.sim.scenario.scenario import run_scenario
 from tests.rigs.common.digest import digest_of

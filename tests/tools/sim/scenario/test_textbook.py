@@ -4,11 +4,11 @@ from random import Random
 
 import pytest
 
-from raftnow.host_ui.model.history import marks
-from raftnow.host_ui.model.presentation.lessons import FREE_TOPICS
-from raftnow.host_ui.model.presentation.log_table import log_table
-from raftnow.host_ui.model.presentation.scene import scene_of
-from raftnow.host_ui.model.state.rules import RULES
+from raftnow.client.observer.history import marks
+from raftnow.client.observer.state.rules import RULES
+from raftnow.host_ui.presentation.lessons import FREE_TOPICS
+from raftnow.host_ui.presentation.log_table import log_table
+from raftnow.host_ui.presentation.scene import scene_of
 from raftnow.raft.wire.message import CANDIDATE, FOLLOWER, LEADER, PRE_CANDIDATE
 from raftnow.tools.sim.scenario.scenario import ScenarioError, manual
 from tests.support.free_play import play, play_on, random_click, random_rules
