@@ -18,5 +18,5 @@ class DisplayOptions(NamedTuple):
         return "basics" in self.shows
 
     def has(self, part: str) -> bool:
-        """Return whether `part`, one of `lessons.PARTS`, is drawn."""
+        """Return whether `part`, one of `staging.PARTS`, is drawn."""
         return part not in self.hidden

@@ -44,7 +44,7 @@ class Moment(NamedTuple):
         timeout: The request that a node is about to send, because its election timer expires.
         shown_ms: The time of the last mark that has travelled in slow motion.
         is_free: True in free play, where each node has a switch and a button.
-        hidden: The `lessons.PARTS` that a lesson leaves out at this step.
+        hidden: The `staging.PARTS` that a lesson leaves out at this step.
         outcomes: (a write of a scenario's client, whether the client has been told "done").
     """
 

@@ -19,13 +19,13 @@ from raftnow.client.observer.history.marks import (
     WRITE,
     Mark,
 )
+from raftnow.client.observer.history.staging import FLIGHT_MS
 from raftnow.client.observer.history.timeline import Cursor, History
 from raftnow.client.observer.state.notes import Note
 from raftnow.host_ui.presentation.player import Moment, Player
 from raftnow.host_ui.presentation.tiles import SET_UP
 from raftnow.raft.wire.message import FIRST_CLIENT_ID
 
-FLIGHT_MS = 20  # how long a frame is in flight: the `latency` of the scenarios
 _AIRTIME_MS = 4  # A frame takes effect up to this long after its mark has landed.
 _OUTCOMES_MAX = 2
 SLOWDOWNS = (5, 20, 50, 100, 200)
@@ -38,7 +38,7 @@ class ScenarioRun(Protocol):
     """Simulated nodes, with the commands that they have run so far.
 
     Attributes:
-        shows: The `lessons.TOPICS` that the scenario is about.
+        shows: The `staging.TOPICS` that the scenario is about.
         is_free: True for free play. Only then may `run_to` and `act` be called.
         opens_at_end: True for a game that is to be continued, and not watched from its start.
         opens_paused: True for a game that was paused when it was saved.

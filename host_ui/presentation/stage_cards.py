@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 from functools import cached_property
 
+from raftnow.client.observer.history.staging import FLIGHT_MS
 from raftnow.client.observer.state.entry_labels import written_text
 from raftnow.client.observer.state.node_state import NodeState
 from raftnow.client.observer.state.report_texts import reason_text
@@ -11,7 +12,6 @@ from raftnow.client.text.printing import printable
 from raftnow.client.text.store_text import Key, key_label
 from raftnow.firmware.store.text import format_text
 from raftnow.host_ui.presentation.cards import FOLLOWS, Badge, Cards, SceneNode
-from raftnow.host_ui.presentation.scenario_player import FLIGHT_MS
 from raftnow.host_ui.presentation.tiles import SET_UP, Tile
 from raftnow.raft.wire.configuration import decode
 from raftnow.raft.wire.message import CANDIDATE, CONFIGURATION, FOLLOWER, LEADER, LEARNER, VOTER

@@ -3,6 +3,7 @@
 from collections.abc import Collection, Sequence
 from typing import NamedTuple
 
+from raftnow.client.observer.history.staging import FLIGHT_MS
 from raftnow.client.observer.state.model import Model
 from raftnow.client.observer.state.node_state import NodeState
 from raftnow.client.observer.state.stores import Store
@@ -10,7 +11,6 @@ from raftnow.client.text.printing import printable
 from raftnow.client.text.store_text import Key, key_label, key_text, shorten, value_text
 from raftnow.firmware.store.text import format_text
 from raftnow.host_ui.presentation.cards import GONE, SceneNode
-from raftnow.host_ui.presentation.scenario_player import FLIGHT_MS
 from raftnow.host_ui.presentation.scene import Scene
 
 # A changed value is highlighted for this long. A scenario plays in slow motion all the time.

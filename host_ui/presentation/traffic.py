@@ -7,10 +7,10 @@ from typing import NamedTuple
 
 from raftnow.client.observer.history import marks
 from raftnow.client.observer.history.marks import Mark
+from raftnow.client.observer.history.staging import FLIGHT_MS
 from raftnow.host_ui.presentation.cards import FOLLOWS, Cards
 from raftnow.host_ui.presentation.display_options import DisplayOptions
 from raftnow.host_ui.presentation.player import Moment
-from raftnow.host_ui.presentation.scenario_player import FLIGHT_MS
 from raftnow.host_ui.presentation.tiles import Tile
 from raftnow.host_ui.presentation.visible_faults import VisibleFaults
 from raftnow.raft.wire.message import FIRST_CLIENT_ID

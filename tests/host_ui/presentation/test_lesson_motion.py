@@ -20,6 +20,7 @@ from raftnow.client.observer.history.marks import (
     WRITE,
     Mark,
 )
+from raftnow.client.observer.history.staging import FLIGHT_MS
 from raftnow.client.observer.state.node_state import NodeState
 from raftnow.client.observer.state.notes import Note
 from raftnow.host_ui.presentation.lessons import (
@@ -30,7 +31,7 @@ from raftnow.host_ui.presentation.lessons import (
     Lesson,
     topics_after_take_over,
 )
-from raftnow.host_ui.presentation.scenario_player import FLIGHT_MS, ScenarioPlayer
+from raftnow.host_ui.presentation.scenario_player import ScenarioPlayer
 from raftnow.host_ui.presentation.scene import Scene, scene_of
 from raftnow.raft.wire.message import FIRST_CLIENT_ID
 from raftnow.tools.sim.scenario.scenario import run_scenario

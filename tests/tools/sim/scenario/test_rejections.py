@@ -5,10 +5,10 @@ from random import Random
 import pytest
 
 from raftnow.client.observer.history import marks
+from raftnow.client.observer.history.staging import FLIGHT_MS
 from raftnow.client.observer.state.report import Reason, Request, RequestDecision
 from raftnow.client.observer.state.report_texts import REQUEST_TEXTS, reason_text
 from raftnow.host_ui.presentation.lessons import FREE_TOPICS
-from raftnow.host_ui.presentation.scenario_player import FLIGHT_MS
 from raftnow.host_ui.presentation.scene import scene_of
 from raftnow.raft.settings import Settings
 from raftnow.raft.wire.message import GRANTED, LEADER, PRE_VOTE
