@@ -63,7 +63,7 @@ def test_rebuild_that_forgets_the_channel_is_detected(monkeypatch):
 def test_advice_of_status_that_names_no_cluster_is_detected(monkeypatch):
     monkeypatch.setattr(checks, "command_line", lambda words, *_: f"'raftnow {words}'")
 
-    assert "does not name" in first_violation("switch_off", nodes=3)["facts"]
+    assert "does not name" in first_violation("lose_majority", nodes=3)["facts"]
 
 
 def test_lost_time_of_day_is_detected(monkeypatch):
