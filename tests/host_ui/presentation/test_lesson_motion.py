@@ -41,7 +41,7 @@ AIRTIME_MS = 4  # A frame arrives up to this long after its mark has landed.
 RING_NOISE = 0.02  # Nobody sees a ring grow by this share.
 # With these words, a caption announces an entry that no client's message has brought.
 NEW_ENTRY = re.compile(
-    r"gets (a new|another|one more) write|has a new entry"
+    r"gets (a new|another|one more) write|has got a new write"
     r"|asks the leader to remove|adds the new node|changes the list"
 )
 

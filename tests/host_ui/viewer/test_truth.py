@@ -169,7 +169,7 @@ def test_example_never_draws_as_committed_what_is_not(open_window, qtbot, tmp_pa
         window = open_window(demo, offers_examples=True)
         window.resize(*SIZE)
         window.setUpdatesEnabled(False)  # Painting every frame would only take time.
-        qtbot.waitUntil(lambda: checked_log().commit_index and world.now_ms > 2000)
+        qtbot.waitUntil(lambda: any(checked_log().commit_indexes.values()) and world.now_ms > 2000)
 
         leader = world.leader()
         demo.live.part([[leader], list(world.nodes.keys() - {leader})])
