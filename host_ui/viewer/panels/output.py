@@ -4,6 +4,7 @@ from PyQt6.QtCore import QSize
 from PyQt6.QtWidgets import QPlainTextEdit
 
 from raftnow.client.observer.history.output import LINES_MAX, NodeOutput, clock_time
+from raftnow.host_ui.viewer.widgets.copying import Copier
 
 
 class Output(QPlainTextEdit):
@@ -21,6 +22,7 @@ class Output(QPlainTextEdit):
         self.setMaximumBlockCount(LINES_MAX)
         self.setAccessibleName("output of the apps")
         self.setPlaceholderText("Nothing has been printed yet.")
+        Copier(self, lambda: [[self.toPlainText()]], lambda: self.textCursor().hasSelection())
 
     def sizeHint(self) -> QSize:
         return QSize(200, 4 * self.fontMetrics().height())

@@ -28,6 +28,7 @@ from tests.client.observer.frame_source import FrameSource
 from tests.host_ui.viewer.user import (
     close_popup,
     drawn_texts,
+    event_words,
     fill,
     log_texts,
     message_boxes,
@@ -453,3 +454,47 @@ def test_log_shows_a_write_although_this_host_has_missed_the_newest_entries(qtbo
 
     assert logs.table.indexes[-1] == 14
     assert "temperature = 11" in {drawn.text for drawn in drawn_texts(logs)}
+
+
+def copied_after_click(window, qtbot, widget, at):
+    """Click `widget`, press Ctrl+C wherever the focus then is, and return the rows of the copy."""
+    QApplication.clipboard().clear()
+    qtbot.mouseClick(widget, Qt.MouseButton.LeftButton, pos=at)
+    qtbot.keyClick(window.focusWidget(), Qt.Key.Key_C, Qt.KeyboardModifier.ControlModifier)
+    return [row.split("\t") for row in QApplication.clipboard().text().splitlines()]
+
+
+def test_ctrl_c_copies_the_panel_that_was_clicked(window, qtbot):
+    panels = window.panels
+    at = QPoint(10, 10)
+    panels.form.value.setText("34")  # A click in the store selects this text.
+    qtbot.waitUntil(lambda: panels.store.item(4, 2).text() == "0")
+
+    head, *rows = copied_after_click(window, qtbot, panels.store.viewport(), at)
+    assert [name.split()[-1] for name in head[1:]] == ["1", "2", "3", "4", "5"]
+    assert rows == [[f"[{key}]", *["0"] * 5] for key in range(5)]
+
+    rows = copied_after_click(window, qtbot, panels.logs, at)
+    assert [row[0] for row in rows] == ["index", *(f"node {node}" for node in range(1, 6))]
+
+    window._feed.note("a note")
+    qtbot.waitUntil(lambda: panels.events.model.rows)
+    rows = copied_after_click(window, qtbot, panels.events.view.viewport(), at)
+    assert [words for _, words in rows] == event_words(window)
+
+
+def test_ctrl_c_copies_the_text_that_was_selected_in_the_form(window, qtbot):
+    copied_after_click(window, qtbot, window.panels.store.viewport(), QPoint(10, 10))
+    field = window.panels.form.value
+    qtbot.keyClicks(field, "34")
+    field.selectAll()
+
+    qtbot.keyClick(field, Qt.Key.Key_C, Qt.KeyboardModifier.ControlModifier)
+
+    assert QApplication.clipboard().text() == "34"
+
+
+def test_line_below_the_form_follows_the_theme(window, qtbot):
+    window.appearance.toggle_theme()
+
+    qtbot.waitUntil(lambda: theme.LIGHT.dim in window.panels.form.result.styleSheet())
