@@ -83,7 +83,7 @@ class Player:
         self._pacing = Pacing(history)
         self._cursor = Cursor(history)
         self._clock_ms: int | None = None
-        self._seek(history.last_ms - LOOKAHEAD_MS if live else history.first_ms)
+        self._seek(history.last_ms - LOOKAHEAD_MS if live else history.opening_ms)
 
     # The position.
 
@@ -110,15 +110,19 @@ class Player:
     def lag_ms(self) -> float:
         return self.history.last_ms - self.at_ms
 
+    @property
+    def is_slowed(self) -> bool:
+        """See Moment."""
+        return self._is_in_burst or self._is_waiting
+
     def moment(self) -> Moment:
         """Return what to show now."""
         marks = list(self._hop.progress(self._hop_screen_ms)) if self._hop else []
-        is_slowed = self._is_in_burst or self._is_waiting
         timeout = self._pacing.next_timeout(self.number, self.at_ms + _MISSING_MS)
         shown_ms = self._last_mark.at_ms if self._last_mark else -math.inf
         glow = self._glow()
         return Moment(
-            self.model, self.at_ms, marks, is_slowed, glow, self._missing(), timeout, shown_ms
+            self.model, self.at_ms, marks, self.is_slowed, glow, self._missing(), timeout, shown_ms
         )
 
     def time_text(self, at_ms: float, with_ms: bool) -> str:
@@ -181,7 +185,7 @@ class Player:
     def advance(self, clock_ms: int) -> None:
         """Advance playback to the host's time `clock_ms`."""
         screen_ms = 0 if self._clock_ms is None else clock_ms - self._clock_ms
-        self._clock_ms = clock_ms
+        self._clock_ms = clock_ms if self.playing else None  # A paused view calls this rarely.
         if self.playing and not self._is_at_present:
             self._play(screen_ms)
 
@@ -277,7 +281,7 @@ class Player:
         if self.playing:
             self._leave_live()
         elif not self.is_history_growing and self.lag_ms <= 0 and self._hop is None:
-            self._seek(self.history.first_ms)
+            self._seek(self.history.opening_ms)
         self.playing = not self.playing
 
     def go(self, at_ms: float) -> None:

@@ -58,6 +58,12 @@ class Roles:
             if node and not node.unreachable and not node.is_reported:
                 self._record_role(node.node_id, item.at_ms, node.role, node.term)
 
+    def evict(self, first_ms: int) -> None:
+        """Forget the roles that had ended by `first_ms`."""
+        for lane in self.lanes.values():
+            while len(lane) > 1 and lane[1].at_ms <= first_ms:
+                lane.popleft()
+
     def _record_role(self, node: int, at_ms: int, role: int | None, term: int | None) -> None:
         """Append the role and term to the node's lane, unless both are unchanged."""
         lane = self.lanes.setdefault(node, deque(maxlen=CHANGES_MAX))

@@ -61,6 +61,8 @@ CHECKPOINT_EVERY = 1000
 # Limits the checkpoints that are kept, because each takes about 200 KB of memory.
 CHECKPOINTS_MAX = 250
 EVENTS_MAX = 100_000
+# Within this time, frames show the roles that a recording lacks if its start was evicted.
+_ROLES_MS = 500
 _COPY_COST = 100  # Copying a checkpoint takes about as long as replaying this many items.
 
 
@@ -109,6 +111,11 @@ class History:
     def first_ms(self) -> int:
         """The earliest time that can be shown."""
         return self.checkpoints[0].at_ms
+
+    @property
+    def opening_ms(self) -> int:
+        """The time at which a replay begins."""
+        return self.first_ms
 
     @property
     def last_ms(self) -> int:
@@ -192,10 +199,8 @@ class Live(History):
     """
 
     def __init__(self, cluster: str, now_ms: int, keep_ms: int = KEEP_MS) -> None:
-        # Adding `wall_ms` to a time on the link's clock gives Unix time.
-        unix_ms = time.time_ns() // 1_000_000
-        wall_ms = max(0, unix_ms - now_ms)
-        super().__init__(cluster_hash(cluster), wall_ms, now_ms)
+        super().__init__(cluster_hash(cluster), 0, now_ms)
+        self.set_wall_clock(now_ms)
         self.output = NodeOutput()
         self.on_frame: Callable[[ReceivedFrame], object] = lambda received: None
         self._writers = []
@@ -221,6 +226,10 @@ class Live(History):
     def warning(self) -> str:
         """A warning for the user if the values shown may be out of date, otherwise ""."""
         return WARNING if self._freshness.is_behind else ""
+
+    def set_wall_clock(self, now_ms: int) -> None:
+        """Set `wall_ms`, so that `now_ms` on the link's clock is the host's time of day."""
+        self.wall_ms = max(0, time.time_ns() // 1_000_000 - now_ms)
 
     def record(self, path: str) -> RecordingWriter:
         """Record the retained items and all later ones to the new file `path`.
@@ -386,6 +395,7 @@ class Live(History):
             del self._lines[: end.number - start.number]
             self.marks.evict(end.number)
             del checkpoints[0]
+            self.roles.evict(self.first_ms)
             while self.events and self.events[0].at_ms < self.first_ms:
                 self.events.popleft()
 
@@ -398,6 +408,13 @@ class Replay(History):
         start_ms = first.at_ms if first else 0
         super().__init__(recording.cluster, recording.wall_ms, start_ms)
         self._unread = recording.lines()
+        self._skipped_ms = _ROLES_MS if isinstance(first, NodeBaseline) else 0
+        while self.last_ms < self.opening_ms and not self.read(0):
+            pass
+
+    @property
+    def opening_ms(self) -> int:
+        return self.first_ms + self._skipped_ms
 
     def read(self, seconds: float | None = None) -> bool:
         """Load more items for up to `seconds`. Return True once the whole recording is loaded."""

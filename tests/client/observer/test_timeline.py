@@ -154,6 +154,16 @@ def test_memory_is_bounded(monkeypatch, keep_ms):
             assert 10_000 <= kept_ms < 16_000
 
 
+def test_roles_are_evicted_with_their_items(items):
+    live = live_after(items, keep_ms=1000)
+    whole = live_after(items)
+
+    for node, lane in live.roles.lanes.items():
+        old = [change for change in whole.roles.lanes[node] if change.at_ms <= live.first_ms]
+        assert len(old) > 1
+        assert list(lane) == list(whole.roles.lanes[node])[len(old) - 1 :]
+
+
 def test_silence_without_new_frames_is_an_event(live):
     now_ms = live.last_ms + 5000
     live.tick(now_ms)

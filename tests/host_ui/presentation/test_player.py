@@ -2,9 +2,12 @@
 
 import pytest
 
-from raftnow.client.observer.history.timeline import load_history
+from raftnow.client.observer.history.recording import Recording
+from raftnow.client.observer.history.timeline import Live, Replay, load_history
 from raftnow.host_ui.presentation.player import LAG_MAX_MS, LOOKAHEAD_MS, Player
+from raftnow.host_ui.presentation.scene import scene_of
 from tests.client.observer.playback import live_after, play
+from tests.support.demo_cluster import DemoCluster
 from tests.support.random_recording import RandomRecording, state
 
 
@@ -130,3 +133,20 @@ def test_a_recording_plays_from_its_beginning_to_its_end(live, tmp_path):
     player.go_live()
     assert player.at_ms == history.last_ms
     assert not player.live
+
+
+@pytest.mark.costly
+def test_recording_whose_start_was_evicted_opens_with_its_leader(tmp_path, monkeypatch):
+    monkeypatch.setattr("raftnow.client.observer.history.timeline.CHECKPOINT_EVERY", 50)
+    path = str(tmp_path / "long.raftlog")
+    with DemoCluster() as cluster, cluster.link() as link:
+        live = Live(link.cluster, link.now_ms(), keep_ms=1000)
+        for _ in range(100):
+            cluster.sleep(0.05)
+            live.follow(link, link.now_ms())
+    live.record(path).close()
+
+    scene = scene_of(Player(Replay(Recording(path)), live=False).moment())
+
+    assert live.checkpoints[0].number > 0
+    assert (scene.headline, scene.colour) == ("Node 1 leads", "good")
