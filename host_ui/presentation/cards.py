@@ -255,7 +255,8 @@ class Cards:
         counted_ms, index = node.counted or (-math.inf, 0)
         was_shown = abs(counted_ms - self._moment.shown_ms) <= BURST_GAP_MS
         is_newest = index == node.last_index and node.role != LEADER
-        if was_shown and is_newest and self._now_ms - counted_ms < _COUNTED_MS:
+        is_recent = self._now_ms - counted_ms < _COUNTED_MS
+        if self._options.is_detailed and was_shown and is_newest and is_recent:
             return Badge("has counted a majority itself", "good")
         return None
 

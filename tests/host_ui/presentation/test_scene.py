@@ -29,6 +29,14 @@ def test_roles_are_distinguishable_without_colour():
     assert scene(model, is_detailed=True).nodes[4].word == "pre-candidate"
 
 
+def test_only_details_say_that_a_follower_has_counted_a_majority():
+    node = NodeState(1, 0, role=FOLLOWER, last_index=4, counted=(0, 4))
+    moment = Moment(Model(nodes={1: node}), 0, shown_ms=0)
+
+    assert scene_of(moment).nodes[1].badge is None
+    assert scene_of(moment, is_detailed=True).nodes[1].badge.text.startswith("has counted")
+
+
 @pytest.mark.parametrize(
     "is_dead, title", [(False, ("2 of 3 voters", "good")), (True, ("1 of 3 voters", "bad"))]
 )

@@ -236,7 +236,7 @@ def test_write_takes_three_seconds_at_most_and_an_election_six(open_demo, qtbot)
     click_switch(window, qtbot, leader)
     election = stages_until_calm(window, qtbot)
 
-    assert list(write) == ["write", "write is waiting", "entry", "ack", "overheard", "has counted"]
+    assert list(write) == ["write", "write is waiting", "entry", "ack", "overheard"]
     assert write["ack"][1] - write["write"][0] <= 3000
     assert list(election) == [
         "no leader",
@@ -248,7 +248,6 @@ def test_write_takes_three_seconds_at_most_and_an_election_six(open_demo, qtbot)
         "entry",
         "ack",
         "overheard",
-        "has counted",
     ]
     assert election["1 vote, 3 needed"][0] - election["no leader"][0] >= 1000
     assert election["ack"][1] - election["no leader"][0] <= 6000
