@@ -113,13 +113,17 @@ class ScenarioPlayer(Player):
     def _hidden(self) -> Collection[str]:
         return self.steps[self.told_step].hidden if self.told_step else ()
 
+    @property
+    def is_slowed(self) -> bool:
+        return True
+
     def moment(self) -> Moment:
         at_ms = self.at_ms
         marks = self.history.marks.back_from(self.number)
         recent = takewhile(lambda mark: at_ms - mark.at_ms < FLIGHT_MS + _AIRTIME_MS, marks)
         drawn = (mark for mark in recent if self._is_drawn(mark))
         in_flight = [(mark, (at_ms - mark.at_ms) / FLIGHT_MS) for mark in drawn]
-        moment = Moment(self.model, at_ms, in_flight, True, shown_ms=at_ms)
+        moment = Moment(self.model, at_ms, in_flight, self.is_slowed, shown_ms=at_ms)
         outcomes = self._outcomes() if self.model.has_client else ()
         return moment._replace(is_free=self.run.is_free, hidden=self._hidden, outcomes=outcomes)
 

@@ -76,7 +76,6 @@ def scene_of(moment: Moment, is_detailed: bool = False, shows: Collection[str] =
     cards = (StageCards if shows else Cards)(moment, faults, options)
     traffic = (StageTraffic if shows else Traffic)(moment, faults, cards, options)
     headlines = Headlines(moment, faults, cards, options)
-    pulse = None if moment.is_slowed else moment.at_ms % _PULSE_MS / _PULSE_MS
     nodes = cards.by_id if options.has("others") else dict(list(cards.by_id.items())[:1])
     return Scene(
         nodes,
@@ -85,7 +84,7 @@ def scene_of(moment: Moment, is_detailed: bool = False, shows: Collection[str] =
         sorted(pair for pair in faults.cuts if nodes.keys() >= set(pair)),
         list(traffic.links()),
         list(traffic.flights()),
-        pulse,
+        None if moment.is_slowed else pulse_at(moment.at_ms),
         moment.glow,
         *headlines.headline(),
         model.host_link,
@@ -96,6 +95,11 @@ def scene_of(moment: Moment, is_detailed: bool = False, shows: Collection[str] =
         moment.outcomes,
         traffic.struck() if isinstance(traffic, StageTraffic) else {},
     )
+
+
+def pulse_at(at_ms: float) -> float:
+    """Return `Scene.pulse` for a time that is not slowed."""
+    return at_ms % _PULSE_MS / _PULSE_MS
 
 
 def ring(count: int) -> list[tuple[float, float]]:

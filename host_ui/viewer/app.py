@@ -63,6 +63,8 @@ def teach(name: str, run_scenario: Callable[[str], ScenarioRun]) -> int:
 def _show(link: Link | None, title: str, seconds: float = 0, **options: Any) -> int:
     """Run a window until it closes, and return the exit code. See `run` for the arguments."""
     old_handlers = {}
+    # Qt would hand each small shape to other threads, which costs more than painting it.
+    os.environ.setdefault("QT_NO_GUI_THREADPOOL", "1")
     try:
         app = application() if QApplication.instance() else QApplication([title])
         app.setStyle("Fusion")

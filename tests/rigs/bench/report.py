@@ -14,6 +14,7 @@ from raftnow.tools.sim.timing.model import FLASH_MHZ
 from tests.rigs.bench import (
     chip,
     fork,
+    idle,
     locks,
     neighbours,
     plots,
@@ -132,7 +133,7 @@ def bench(names: Sequence[str] = (), folder: pathlib.Path = FOLDER, **options: f
     Raises:
         UserError: There is no benchmark of such a name.
     """
-    available = BENCHMARKS | {"fork": fork.fork}
+    available = BENCHMARKS | {"fork": fork.fork, "idle": idle.idle}
     unknown = sorted(set(names) - set(available))
     if unknown:
         choices = ", ".join(available)
