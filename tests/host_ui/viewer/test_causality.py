@@ -209,7 +209,7 @@ def stages_until_calm(window, qtbot):
         scene = window.topology.scene
         shown = {flight.mark.kind for flight in scene.flights}
         badges = [node.badge.text for node in scene.nodes.values() if node.badge]
-        shown |= {badge.removesuffix(" a majority itself") for badge in badges}
+        shown |= set(badges)
         if any(flight.is_overheard for flight in scene.flights):
             shown.add("overheard")
         if any(0 < (node.timer or 0) < 0.5 for node in scene.nodes.values()):
