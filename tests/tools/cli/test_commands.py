@@ -385,7 +385,7 @@ def test_check_of_a_recording_without_frames_fails(tmp_path):
 
 @pytest.mark.parametrize(
     ("files", "advice"),
-    [(["base.installed"], "'make setup FOR=flash'"), ([], """'pip install ".[flash]"'""")],
+    [(["base.installed"], "'make setup FOR=flash'"), ([], """'pip install "raftnow[flash]"'""")],
 )
 def test_missing_optional_package_gives_an_install_hint(
     garden, monkeypatch, tmp_path, files, advice
