@@ -78,7 +78,7 @@ lint: $(VENV)/lint.installed $(VENV)/test.installed $(VENV)/docs.installed $(VEN
 	@$(BIN)/basedpyright --project pyright-host.json --pythonpath $(BIN)/python
 
 docs: $(VENV)/docs.installed ## build the website in build/site
-	@$(BIN)/python -m docs.generators.site build/pages
+	@$(BIN)/python -m docs.generators.site build/pages $(REPO_URL)
 	@$(BIN)/zensical build --strict
 	@echo "to read it: python3 -m http.server --directory build/site"
 

@@ -63,6 +63,12 @@ jobs:
       contents: write
     steps:
       - uses: actions/checkout@v4
+        with:
+          persist-credentials: false  # Only the last step needs the token that can write.
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.13"
+      - run: sudo apt-get update && xargs sudo apt-get install --yes mosquitto xvfb <host_ui/viewer/debian-packages.txt
       - run: .ci/release "${GITHUB_REF_NAME#v}" "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY"
       - run: gh release create "$GITHUB_REF_NAME" --notes-file build/release/notes.md build/release/*.{whl,tar.gz,bin}
         env:
@@ -81,7 +87,7 @@ jobs:
       - uses: actions/setup-python@v5
         with:
           python-version: "3.13"
-      - run: make docs
+      - run: make docs REPO_URL="$GITHUB_SERVER_URL/$GITHUB_REPOSITORY"
       - uses: actions/upload-pages-artifact@v3
         with:
           path: build/site

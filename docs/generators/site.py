@@ -1,4 +1,4 @@
-"""Collects the Markdown pages of the website: `python -m docs.generators.site FOLDER`.
+"""Collects the Markdown pages of the website: `python -m docs.generators.site FOLDER [URL]`.
 
 The documents are written for the repository, so their links are relative paths in it. A source file
 that they link to becomes a page of the website too.
@@ -23,8 +23,12 @@ _LINK = re.compile(r"(?<=\]\()(?!\w+://|#)[^)\s]+")
 _SOURCE_PAGE = "---\nsearch:\n  exclude: true\n---\n\n# %s\n\n````%s\n%s````\n"
 
 
-def collect(folder: Path) -> None:
-    """Fill `folder` with the documents, their images and the linked source files."""
+def collect(folder: Path, repo_url: str = "") -> None:
+    """Fill `folder` with the documents, their images and the linked source files.
+
+    Each page ends with a link to `repo_url`. The theme's own link would load GitHub's statistics.
+    """
+    footer = f"\n---\n\n[Source code, releases and issues]({repo_url})\n" if repo_url else ""
     shutil.rmtree(folder, ignore_errors=True)
     shutil.copytree(ROOT / "docs", folder / "docs", ignore=shutil.ignore_patterns("generators"))
     for document in DOCUMENTS:
@@ -32,7 +36,7 @@ def collect(folder: Path) -> None:
         text = _relink_all(document.read_text(), name, folder)
         page = folder / _MOVED.get(name, name)
         page.parent.mkdir(exist_ok=True)
-        page.write_text(text)
+        page.write_text(text + footer)
 
 
 def _relink_all(text: str, document: str, folder: Path) -> str:
@@ -56,4 +60,4 @@ def _relink(link: str, document: str, folder: Path) -> str:
 
 
 if __name__ == "__main__":
-    collect(Path(sys.argv[1]))
+    collect(Path(sys.argv[1]), *sys.argv[2:])
