@@ -6,6 +6,7 @@ import re
 import pytest
 
 from docs.generators import tables
+from tests.rigs.common import scenarios
 from tests.rigs.spec import campaign, searches, tlc, validation
 
 
@@ -96,3 +97,26 @@ def test_tracer_observes_a_heartbeat_that_proves_a_match():
     accepted = [event for event in trace["events"] if event["action"] == "AcceptEntries"]
     # A heartbeat carries no entries, so its last index equals its previous index.
     assert any(event["prev"] == event["last"] for event in accepted)
+
+
+def _appends_before_it_leads(trace):
+    """Apply one rule of the specification: AppendEntries follows BecomeLeader in that term."""
+    leaders = set()
+    for event in trace["events"]:
+        if event["action"] == "BecomeLeader":
+            leaders.add((event["node"], event["after"][0]))
+        elif event.get("type") == "AppendEntries" and (event["node"], event["term"]) not in leaders:
+            return True
+    return False
+
+
+@pytest.mark.slow
+def test_validation_gets_the_published_scenarios_and_none_that_it_must_reject():
+    traces = validation.record([each.path.stem for each in scenarios.load_all()])
+    validated = validation.of_core(traces)
+    published = json.loads(campaign.RESULTS.read_text())["traces"]
+
+    assert [trace["run"] for trace in validated if _appends_before_it_leads(trace)] == []
+    assert [trace["run"] for trace in validated if trace["error"]] == []
+    assert [trace["run"] for trace in traces if trace not in validated] == published["left_out"]
+    assert any(map(_appends_before_it_leads, traces)), "this check can no longer fail"

@@ -84,10 +84,11 @@ def run(parts: Sequence[str], seed: int, save: bool, progress: Progress) -> dict
 
     for arguments in _planned_searches(parts):
         search(*arguments)
-    is_default_run = not parts
-    if is_default_run or "traces" in parts:
-        names = SCENARIOS if is_default_run else [each.path.stem for each in scenarios.load_all()]
-        results["traces"] = _validate_traces(names, seed, failed)
+    if not parts or "traces" in parts:
+        every = [each.path.stem for each in scenarios.load_all()] if parts else SCENARIOS
+        names = [trace["run"] for trace in validation.of_core(validation.record(every))]
+        left_out = [name for name in every if name not in names]
+        results["traces"] = _validate_traces(names, seed, failed) | {"left_out": left_out}
     if "mutants" in parts:
         results["mutants"] = _validate_mutants(progress)
 
@@ -156,9 +157,8 @@ def _validate_mutants(progress: Progress) -> dict:
         progress("recording: " + mutant.name)
         killers = map(Killer.parse, mutant.killers)
         runs = [killer.name for killer in killers if killer.is_scenario] + [_MUTANT_SEED]
-        recorded = {
-            str(trace["events"]): trace for trace in validation.record(runs, mutant.texts())
-        }
+        of_core = validation.of_core(validation.record(runs, mutant.texts()))
+        recorded = {str(trace["events"]): trace for trace in of_core}
         trace_keys[mutant.name] = list(recorded)
         traces |= recorded
 
@@ -211,7 +211,8 @@ def traces_text() -> str:
     total = saved["mutants"]["mutants"]
     return (
         f"All {traces['events']} events of {traces['scenarios']} scenarios"
-        f" and {traces['runs']} fuzz runs (from seed {traces['first_seed']}) were accepted.\n\n"
+        f" and {traces['runs']} fuzz runs (from seed {traces['first_seed']}) were accepted.\n"
+        f"Left out are {', '.join(f'`{name}`' for name in traces['left_out'])}.\n\n"
         f"Trace validation alone detects {detected} of the core's {total} mutants. "
         "[results.json](../../spec/results.json) names them.\n"
     )

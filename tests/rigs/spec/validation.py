@@ -22,6 +22,11 @@ def record(runs: list[str], sources: dict[str, str] | None = None) -> list[dict]
     return [json.loads(line) for line in output.splitlines()]
 
 
+def of_core(traces: list[dict]) -> list[dict]:
+    """Leave out the traces in which a node has run TextbookRaft, which is not what is specified."""
+    return [trace for trace in traces if not trace["is_textbook"]]
+
+
 def validate(traces: list[dict]) -> list[str | None]:
     """Return, for each trace, a description of the first event that is not allowed, or None."""
     # One run of TLC checks a batch of traces, given here by their indexes. All traces of a batch
