@@ -1,4 +1,4 @@
-"""Ctrl+C copies the panel that was clicked last, as text with tabs."""
+"""Ctrl+C copies the visible panel that was clicked last, as text with tabs."""
 
 from collections.abc import Callable, Iterable
 from itertools import count
@@ -30,6 +30,7 @@ class Copier(QObject):
         has_selection: Callable[[], bool] = lambda: False,
     ) -> None:
         super().__init__(widget)
+        self.widget = widget
         self.rows = rows
         self.turn = 0  # The higher it is, the later the user has turned to `widget`.
         self._has_selection = has_selection
@@ -50,7 +51,7 @@ class Copier(QObject):
 
     def _copy(self, window: QWidget) -> bool:
         """Copy a panel. Return False instead if the user has selected some text since."""
-        panels = [one for one in window.findChildren(Copier) if one.rows and one.turn]
+        panels = [one for one in window.findChildren(Copier) if one.rows and one.widget.isVisible()]
         panel = max(panels, key=lambda one: one.turn, default=self)
         if panel.rows is None or (self.turn >= panel.turn and self._has_selection()):
             return False

@@ -482,6 +482,13 @@ def test_ctrl_c_copies_the_panel_that_was_clicked(window, qtbot):
     rows = copied_after_click(window, qtbot, panels.events.view.viewport(), at)
     assert [words for _, words in rows] == event_words(window)
 
+    window.commands.by_name["details"].trigger()
+    qtbot.waitUntil(panels.tabs.isVisible)
+    panels.show("nodes")
+    qtbot.waitUntil(lambda: panels.nodes.lines)
+    _, *rows = copied_after_click(window, qtbot, panels.tabs.buttons["nodes"], at)
+    assert [row[0] for row in rows] == [line.head for line in panels.nodes.lines]
+
 
 def test_ctrl_c_copies_the_text_that_was_selected_in_the_form(window, qtbot):
     copied_after_click(window, qtbot, window.panels.store.viewport(), QPoint(10, 10))
