@@ -20,6 +20,18 @@ from tests.host_ui.viewer.user import event_words
 from tests.support.harness.isolation import SEED
 
 LATE_MS = 250
+FLASH = b"""
+import asyncio
+from machine import Pin
+
+async def main(cluster):
+    lamp = Pin(2, Pin.OUT)
+    while True:
+        await asyncio.sleep(1.5)
+        lamp.on()
+        await asyncio.sleep(0.05)
+        lamp.off()
+"""
 
 
 class Watcher:
@@ -169,6 +181,21 @@ def test_idle_window_draws_rarely_even_if_a_node_is_off(cluster, open_window):
     watcher.run(2000)
 
     assert watcher.draws - draws <= 2000 / (REST_MS - FRAME_MS) + 1
+
+    watcher.window.commands.by_name["details"].trigger()
+    watcher.window.panels.show("timeline")
+    watcher.run(1000)
+    draws = watcher.draws
+    watcher.run(1000)
+    assert watcher.draws - draws == 1000 / FRAME_MS  # The chart scrolls.
+
+
+def test_resting_window_shows_each_brief_flash_of_a_lamp(qtbot, tmp_path, open_window):
+    with Demo(3, seed=int(SEED), file=tmp_path / "cluster.toml", app={"flash": FLASH}) as demo:
+        watcher = Watcher(open_window(demo))
+        watcher.run(10_000)
+
+    assert all(_parts_of(watcher.window.topology.scene))
 
 
 def test_motion_after_a_rest_begins_at_its_start(open_window):

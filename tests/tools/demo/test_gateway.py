@@ -53,6 +53,7 @@ def test_float_and_switch_flow_both_ways_without_configuration(broker, tmp_path)
         Link.to(demo.cluster) as link,
         closing(MqttUser(broker, "demo")) as person,
     ):
+        demo.set_aside(True)  # With a broker, the nodes keep running behind a lesson.
 
         def try_to_set(key: str, value: float) -> bool:
             # Keep the person's connection to the broker alive.
