@@ -15,6 +15,7 @@ MINUTES :=
 NODES :=
 PORT :=
 SECONDS :=
+REPO_URL :=
 SEED :=
 FOR := viewer flash
 
