@@ -51,9 +51,11 @@ def test_playback_resumes_where_it_was_paused(player, live, items):
     assert player.at_ms == paused_ms
     assert state(player.model) == before
 
-    # Resume. Only the 200 ms since the last call of `advance` are played.
+    # Resume. A paused view calls `advance` rarely, so the time since the last call is not played.
     player.toggle()
-    player.advance(1200)
+    player.advance(1150)
+    assert player.at_ms == paused_ms
+    player.advance(1350)
     assert player.at_ms == paused_ms + 200
 
     # When playback reaches the present, it is live again.
