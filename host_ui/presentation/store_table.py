@@ -33,6 +33,7 @@ class Cell(NamedTuple):
     colour: str = "text"
     ground: str = "panel"
     short_text: str = ""  # for a column header that has no room for `text`
+    full_text: str = ""  # what is copied, if `text` may be shortened
 
 
 class Line(NamedTuple):
@@ -145,6 +146,7 @@ def _value_cell(model: Model, node: NodeState, key: Key, newest: Store, now_ms: 
     value = node.store.values.get(key)
     text = NOTHING if value is None else printable(format_text(value))
     tip = f"{value_text(value)}, after entry {node.store.index}"
+    full_text = text
     # An integer is never shortened, because it would then look like another number.
     if not isinstance(value, int):
         text = shorten(text, LETTERS_MAX if has_wide_columns(model) else LETTERS_MAX // 2)
@@ -158,7 +160,7 @@ def _value_cell(model: Model, node: NodeState, key: Key, newest: Store, now_ms: 
         ground = "differs"
         latest = value_text(newest.values.get(key))
         tip += f"; the newest store, after {newest.index}, has {latest}"
-    return _cell(node, text, tip, ground)
+    return _cell(node, text, tip, ground)._replace(full_text=full_text)
 
 
 def _is_spreading(model: Model, key: Key, now_ms: float) -> bool:

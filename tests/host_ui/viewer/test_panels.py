@@ -490,6 +490,16 @@ def test_ctrl_c_copies_the_panel_that_was_clicked(window, qtbot):
     assert [row[0] for row in rows] == [line.head for line in panels.nodes.lines]
 
 
+def test_ctrl_c_copies_a_value_whole_although_its_cell_is_too_narrow(window, cluster, qtbot):
+    cluster.world.propose(1, set_command("greeting", "hello, wide world"))
+    store = window.panels.store
+    qtbot.waitUntil(lambda: "…" in store.lines[-1].cells[0].text)
+
+    rows = copied_after_click(window, qtbot, store.viewport(), QPoint(10, 10))
+
+    assert "hello, wide world" in rows[-1][1]
+
+
 def test_ctrl_c_copies_the_text_that_was_selected_in_the_form(window, qtbot):
     copied_after_click(window, qtbot, window.panels.store.viewport(), QPoint(10, 10))
     field = window.panels.form.value
