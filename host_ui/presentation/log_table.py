@@ -54,6 +54,13 @@ class LogCell(NamedTuple):
     def is_committed(self) -> bool:
         return self.state in (STORED, COMMITTED)
 
+    @property
+    def full_text(self) -> str:
+        """What is copied. It has words for what the picture shows by outlines."""
+        state = "committed" if self.is_committed else "not committed"
+        facts = ", ".join(filter(None, [f"term {self.term}", state, self.note]))
+        return f"{self.text} ({facts})".strip()
+
 
 class Copies(NamedTuple):
     """The number of voters known to hold an entry, including the leader, and the quorum size."""

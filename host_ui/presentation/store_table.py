@@ -123,10 +123,12 @@ def _lock_cell(model: Model, node: NodeState, lock: str) -> Cell:
 
     holder = node.store.lock_holders.get(lock)
     text = NOTHING
+    full_text = NOTHING
     tip = "free"
     if holder is not None:
-        tip = f"held by {model.label(holder)}"
-        text = shorten(model.label(holder), LETTERS_MAX) if has_wide_columns(model) else str(holder)
+        full_text = model.label(holder)
+        tip = f"held by {full_text}"
+        text = shorten(full_text, LETTERS_MAX) if has_wide_columns(model) else str(holder)
     tip = f"{tip}, after entry {node.store.index}"
 
     # Highlight a holder that differs from the one in the newest store. An `outdated` node is not
@@ -135,7 +137,7 @@ def _lock_cell(model: Model, node: NodeState, lock: str) -> Cell:
     if not node.outdated and holder != model.lock_holders().get(lock):
         text = f"{text} (old)"
         ground = "differs"
-    return _cell(node, text, tip, ground)
+    return _cell(node, text, tip, ground)._replace(full_text=full_text)
 
 
 def _value_cell(model: Model, node: NodeState, key: Key, newest: Store, now_ms: float) -> Cell:

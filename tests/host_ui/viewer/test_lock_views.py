@@ -90,6 +90,7 @@ def test_views_follow_a_lock_to_its_next_holder(demo):
     # The dead node's column is out of date: it still shows the dead node as the holder.
     expected = [dead + " (old)" if name == dead else holder for name in NAMES]
     assert [cell.text for cell in rows["lock pump"]] == expected
+    assert {cell.full_text for cell in rows["lock pump"]} == {dead, holder}
 
 
 def test_views_show_the_ttl_of_a_key(demo):

@@ -15,7 +15,8 @@ from raftnow.client.observer.state.model import Model
 from raftnow.client.observer.state.node_state import NodeState
 from raftnow.client.protocol.client import ReceivedFrame
 from raftnow.client.status.counters import Wear
-from raftnow.firmware.store.kvstore import set_command
+from raftnow.firmware.store.encoding import encode_key
+from raftnow.firmware.store.kvstore import set_command, swap_command
 from raftnow.host_ui.presentation.player import Moment, Player
 from raftnow.host_ui.presentation.scene import scene_of
 from raftnow.host_ui.presentation.store_table import UNKNOWN
@@ -498,6 +499,16 @@ def test_ctrl_c_copies_a_value_whole_although_its_cell_is_too_narrow(window, clu
     rows = copied_after_click(window, qtbot, store.viewport(), QPoint(10, 10))
 
     assert "hello, wide world" in rows[-1][1]
+
+
+def test_copied_log_says_that_an_entry_was_rejected(window, cluster, qtbot):
+    cluster.world.propose(1, swap_command(encode_key("lamp"), "dim", "bright"))
+    logs = window.panels.logs
+    qtbot.waitUntil(lambda: any(one and one.is_refused for one in logs.table.rows[1]))
+
+    _, first, *_ = copied_after_click(window, qtbot, logs, QPoint(10, 10))
+
+    assert first[-1] == "lamp = bright (term 1, committed, if it was dim: rejected)"
 
 
 def test_ctrl_c_copies_the_text_that_was_selected_in_the_form(window, qtbot):
