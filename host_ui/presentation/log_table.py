@@ -56,10 +56,10 @@ class LogCell(NamedTuple):
 
     @property
     def full_text(self) -> str:
-        """What is copied. It has words for what the picture shows by outlines."""
+        """What is copied: one line, which also says whether the entry is committed."""
         state = "committed" if self.is_committed else "not committed"
         facts = ", ".join(filter(None, [f"term {self.term}", state, self.note]))
-        return f"{self.text} ({facts})".strip()
+        return f"{self.text} ({facts})".strip().replace("\n", " ")
 
 
 class Copies(NamedTuple):

@@ -22,6 +22,7 @@ WIDE_COLUMNS_MAX = 6
 UNKNOWN = "·"  # the symbol for an unknown value
 # Stands for a missing key or a free lock.
 NOTHING = "–"
+_OLD = " (old)"  # follows a value that differs from the newest store's
 LETTERS_MAX = 9  # Longer strings are truncated. The tooltip shows them in full.
 
 
@@ -135,7 +136,8 @@ def _lock_cell(model: Model, node: NodeState, lock: str) -> Cell:
     # compared, because this host does not have its current store.
     ground = "field"  # the plain background
     if not node.outdated and holder != model.lock_holders().get(lock):
-        text = f"{text} (old)"
+        text += _OLD
+        full_text += _OLD
         ground = "differs"
     return _cell(node, text, tip, ground)._replace(full_text=full_text)
 
@@ -158,7 +160,8 @@ def _value_cell(model: Model, node: NodeState, key: Key, newest: Store, now_ms: 
     is_fresh = key in node.changed_ms and now_ms - node.changed_ms[key] < fresh_ms
     ground = "fresh" if is_fresh else "field"
     if model.differs(node.node_id, key, newest) and not _is_spreading(model, key, now_ms):
-        text = f"{text} (old)"
+        text += _OLD
+        full_text += _OLD
         ground = "differs"
         latest = value_text(newest.values.get(key))
         tip += f"; the newest store, after {newest.index}, has {latest}"

@@ -17,7 +17,7 @@ from tests.host_ui.viewer.user import submit
 from tests.support.cli import run_cli
 from tests.support.demo_cluster import DemoCluster
 
-NAMES = ["house", "shed", "gate"]
+NAMES = ["greenhouse", "garden-shed", "garden-gate"]  # too long for a cell
 PUMP = (ROOT / "examples" / "pump.py").read_bytes()
 APP = b"""
 import pump
@@ -57,10 +57,10 @@ def test_status_names_the_holder_and_the_owners(demo):
     summary = status.collect(demo.cluster)
 
     assert summary["locks"] == {"pump": pumping_node(demo)}
-    assert summary["ephemeral_keys"] == {"up/house": 1, "up/shed": 2, "up/gate": 3}
+    assert summary["ephemeral_keys"] == {f"up/{name}": node for node, name in enumerate(NAMES, 1)}
     lines = list(status.lines(summary))
     assert f"{NAMES[pumping_node(demo) - 1]} holds the lock pump" in lines
-    assert "ephemeral keys of shed: up/shed" in lines
+    assert "ephemeral keys of garden-shed: up/garden-shed" in lines
 
 
 @pytest.mark.costly
@@ -89,8 +89,9 @@ def test_views_follow_a_lock_to_its_next_holder(demo):
     assert f"up/{holder} (owner: {holder})" in rows
     # The dead node's column is out of date: it still shows the dead node as the holder.
     expected = [dead + " (old)" if name == dead else holder for name in NAMES]
-    assert [cell.text for cell in rows["lock pump"]] == expected
-    assert {cell.full_text for cell in rows["lock pump"]} == {dead, holder}
+    assert [cell.full_text for cell in rows["lock pump"]] == expected
+    shown = [f"{dead[:8]}… (old)" if name == dead else f"{holder[:8]}…" for name in NAMES]
+    assert [cell.text for cell in rows["lock pump"]] == shown
 
 
 def test_views_show_the_ttl_of_a_key(demo):

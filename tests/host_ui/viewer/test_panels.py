@@ -511,6 +511,16 @@ def test_copied_log_says_that_an_entry_was_rejected(window, cluster, qtbot):
     assert first[-1] == "lamp = bright (term 1, committed, if it was dim: rejected)"
 
 
+def test_copied_log_has_one_line_for_each_node_although_a_cell_has_two(open_window, qtbot):
+    window = open_window(lesson="replace_node")
+    logs = window.panels.logs
+    qtbot.waitUntil(lambda: any(one and "\n" in one.text for one in logs.table.rows.get(1, ())))
+
+    _, *rows = copied_after_click(window, qtbot, logs, QPoint(10, 10))
+
+    assert len(rows) == len(logs.table.rows)
+
+
 def test_ctrl_c_copies_the_text_that_was_selected_in_the_form(window, qtbot):
     copied_after_click(window, qtbot, window.panels.store.viewport(), QPoint(10, 10))
     field = window.panels.form.value
