@@ -91,7 +91,7 @@ def test_tracer_observes_every_action_that_a_trace_can_contain():
 
 @pytest.mark.slow
 def test_tracer_observes_a_heartbeat_that_proves_a_match():
-    """Without that event, the specification would reject the commit that follows."""
+    """A commit may rest on that event. No scenario of the core has one, so TextbookRaft runs."""
     (trace,) = validation.record(["stale_tail"])
 
     accepted = [event for event in trace["events"] if event["action"] == "AcceptEntries"]
