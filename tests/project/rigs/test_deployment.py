@@ -5,6 +5,7 @@ import pytest
 from raftnow.client.status import home_assistant as gateway_status
 from raftnow.client.usb.port_record import Port
 from raftnow.firmware.home_assistant import entities
+from raftnow.firmware.store.kvstore import update_command
 from raftnow.firmware.wifi import station
 from raftnow.tools.admin import status
 from raftnow.tools.cli import store
@@ -142,6 +143,18 @@ def test_final_write_is_repeated_if_its_node_restarts():
     settle(world)
 
     assert world.propose == propose, "the restart must have happened"
+
+
+@pytest.mark.slow
+def test_app_fills_the_store_although_its_log_has_a_gap(monkeypatch):
+    """Regression: after a restore, it rewrote one key for ever, and so never asked for a lock."""
+
+    def add_late_key(values, expected):
+        return update_command(values | {"log/9": "x"}, expected)
+
+    monkeypatch.setattr(run, "update_command", add_late_key)
+
+    assert play_deployment("full,locks")["ok"]
 
 
 @pytest.mark.slow
