@@ -112,8 +112,14 @@ def specification_parts() -> dict[str, str]:
 def answers_tables() -> dict[str, str]:
     """Return {name: Markdown} for the generated parts of docs/how-to/lesson-answers.md."""
     lessons = [Scenario(path_of(name)) for name in LESSONS]
-    rows = [(lesson.question, f"**{lesson.answer}.** {lesson.moral}") for lesson in lessons]
-    return {"lessons": table(("question", "what happens, and why"), rows)}
+    rows = [
+        (str(number), question, f"**{answer}.** {moral}")
+        for number, lesson in enumerate(lessons, 1)
+        for question, answer, moral in zip(
+            lesson.questions, lesson.answers, lesson.morals, strict=True
+        )
+    ]
+    return {"lessons": table(("lesson", "question", "what happens, and why"), rows)}
 
 
 def _usable_chips() -> dict[str, chips.Model]:

@@ -6,6 +6,7 @@ from itertools import pairwise
 from typing import NamedTuple
 
 from raftnow.client.observer.state.notes import LESSON_KINDS, Note, NoteKind
+from raftnow.client.observer.state.report import Report
 from raftnow.host_ui.presentation.scenario_player import ScenarioPlayer
 
 # Maps the name of each lesson's scenario to its title. The easiest lesson comes first.
@@ -63,24 +64,29 @@ class Lesson:
     """A lesson that plays the scenario `name` in `player`.
 
     Playback pauses at each step. On the way to a step, the caption is that step's announcement.
-    Playback does not pass the question until the user has answered Yes or No.
+    Playback does not pass a question until the user has answered Yes or No.
 
     Attributes:
         preceding, following: The names of the previous lesson and of the next one, or None.
         steps: {item number in the history: step}, in ascending order.
-        guessed: The user's answer, "" if the user has skipped the question, or None.
+        guesses: {a question's item number: the user's answer, or "" if the user has skipped it}.
+        log_length: The length of the longest log, at any time.
     """
 
     def __init__(self, name: str, player: ScenarioPlayer) -> None:
         self.preceding = dict(pairwise(reversed(LESSONS))).get(name)
         self.following = dict(pairwise(LESSONS)).get(name)
-        self.guessed: str | None = None
+        self.guesses: dict[int, str] = {}
         self.title = player.run.title
+        if name in LESSONS:  # Captions refer to a lesson by its number.
+            self.title = f"Lesson {list(LESSONS).index(name) + 1}. {self.title}"
         self.player = player
 
         items = enumerate(player.history.items(), 1)
         notes = {number: item for number, item in items if isinstance(item, Note)}
         self.steps = {number: note for number, note in notes.items() if note.kind in LESSON_KINDS}
+        reports = [item for item in player.history.items() if isinstance(item, Report)]
+        self.log_length = max((one.first + len(one.terms) - 1 for one in reports), default=0)
 
         player.steps = self.steps
         if self.steps:
@@ -93,13 +99,13 @@ class Lesson:
 
     @property
     def named(self) -> Named:
-        """What the current step names. A list of all nodes singles none out, so it is ignored."""
+        """What the current step names. Nodes are left out if it names all, or outlines groups."""
         text = self.step.text if self.step else ""
         everybody = self.player.model.nodes.keys()
         phrases = re.findall(rf"\bnodes? {_LIST}", text, re.IGNORECASE)
         lists = [_numbers_after("nodes", f"nodes {phrase}") for phrase in phrases]
         nodes = frozenset().union(*(ids for ids in lists if ids != everybody))
-        if nodes == everybody:
+        if nodes == everybody or (self.step and self.player.run.figures[self.player.number].groups):
             nodes = frozenset()
         return Named(nodes, _numbers_after("entry|entries", text), _numbers_after("key", text))
 
@@ -111,10 +117,9 @@ class Lesson:
 
     @property
     def asks(self) -> bool:
-        """True while the question is shown and the user has not answered."""
-        return (
-            self.guessed is None and self.step is not None and self.step.kind == NoteKind.QUESTION
-        )
+        """True while a question is shown and the user has not answered."""
+        is_question = self.step is not None and self.step.kind == NoteKind.QUESTION
+        return is_question and self.player.number not in self.guesses
 
     @property
     def is_over(self) -> bool:
@@ -135,6 +140,9 @@ class Lesson:
         """Return the item numbers of the steps that playback has reached."""
         return [number for number in self.steps if number <= self.player.number]
 
+    def _questions(self) -> list[int]:
+        return [number for number, step in self.steps.items() if step.kind == NoteKind.QUESTION]
+
     def _previous_step(self) -> int | None:
         """Return the previous step's item number, or None if there is no previous step."""
         reached = self._reached_steps()
@@ -143,20 +151,22 @@ class Lesson:
         return max(reached, default=None)
 
     def back(self) -> None:
-        """Return to the previous step. If that is the question, it is asked again."""
+        """Return to the previous step. If that is a question, it is asked again."""
         number = self._previous_step()
         if number is None:
             return
-        if self.steps[number].kind == NoteKind.QUESTION:
-            self.guessed = None
+        self.guesses.pop(number, None)
         self._pause_at(number)
 
     def return_to_step(self) -> None:
         """Pause at the last step that playback has reached, or else at the first one."""
         self._pause_at(max(self._reached_steps(), default=min(self.steps)))
 
+    def skip_questions(self) -> None:
+        self.guesses = dict.fromkeys(self._questions(), "")
+
     def skip_to_end(self) -> None:
-        self.guessed = ""
+        self.skip_questions()
         self._pause_at(max(self.steps))
 
     def _pause_at(self, number: int) -> None:
@@ -183,15 +193,15 @@ class Lesson:
     def guess(self, word: str) -> None:
         """Record the user's answer, Yes or No or "" for none, and resume playback."""
         if self.asks:
-            self.guessed = word
+            self.guesses[self.player.number] = word
             self.resume()
 
     def hold_at_question(self) -> None:
-        """Return to the question, if playback has passed it without an answer."""
+        """Return to the first question that playback has passed without an answer."""
         player = self.player
-        for number, step in self.steps.items():
-            is_unanswered = step.kind == NoteKind.QUESTION and self.guessed is None
-            is_paused_at_question = self.asks and not player.playing
+        for number in self._questions():
+            is_unanswered = number not in self.guesses
+            is_paused_at_question = player.number == number and self.asks and not player.playing
             if is_unanswered and player.number >= number and not is_paused_at_question:
                 self._pause_at(number)
 
@@ -199,7 +209,9 @@ class Lesson:
     def text(self) -> Caption:
         """The caption. It tells a step's outcome only once the picture shows that."""
         if self.step is not None or self.player.next_step is None:
-            return self.caption_of(self.steps[self.player.told_step or 0], self.guessed)
+            told = self.player.told_step or 0
+            asked = max((number for number in self._questions() if number <= told), default=0)
+            return self.caption_of(self.steps[told], self.guesses.get(asked))
         return Caption(self.steps[self.player.next_step].announcement or "…")
 
     @staticmethod

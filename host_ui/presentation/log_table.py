@@ -14,7 +14,7 @@ from raftnow.client.observer.state.model import Model
 from raftnow.client.observer.state.node_state import NodeState
 from raftnow.client.observer.state.rules import COMMIT_OLD
 from raftnow.client.text.store_text import entry_text
-from raftnow.host_ui.presentation.tiles import SET_UP, text_of
+from raftnow.host_ui.presentation.tiles import start_up_index, text_of
 from raftnow.raft.wire.message import CONFIGURATION, METADATA, OPEN_SESSION
 
 APPENDED = "appended"
@@ -87,7 +87,6 @@ class LogTable(NamedTuple):
         commit_index: The highest index that is known to be committed.
         copies: Those of the leader's first uncommitted entry of its own term, or None.
         matches: {node id: the match index that its leader has for it}, with the topic `progress`.
-        note: Why an entry that a majority holds is not committed, or "". Only in a scenario.
     """
 
     indexes: range
@@ -96,7 +95,6 @@ class LogTable(NamedTuple):
     commit_index: int
     copies: Copies | None
     matches: dict[int, int]
-    note: str
 
     @property
     def copies_text(self) -> str:
@@ -145,8 +143,7 @@ def log_table(model: Model, entries_max: int, shows: Collection[str] = ()) -> Lo
         for node in nodes
         if "progress" in shows and (leader := model.tracker_of(node))
     }
-    note = _majority_note(model, range(commit_index + 1, last + 1)) if shows else ""
-    return LogTable(indexes, rows, folds, commit_index, copies, matches, note)
+    return LogTable(indexes, rows, folds, commit_index, copies, matches)
 
 
 def _commit_index(model: Model) -> int:
@@ -156,12 +153,10 @@ def _commit_index(model: Model) -> int:
     return max((node.commit_index or 0 for node in model.nodes.values()), default=0)
 
 
-def _majority_note(model: Model, uncommitted: range) -> str:
-    """Return `LogTable.note`, for the first of the indexes `uncommitted`."""
-    if not uncommitted:
-        return ""
+def majority_note(model: Model) -> str:
+    """Return why an entry that a majority holds is not committed, or "". For a scenario."""
     # By Log Matching, a majority that holds a later entry holds this one too.
-    index = uncommitted.start
+    index = _commit_index(model) + 1
     logs = [model.nodes[voter].log for voter in model.voters()]
     terms = Counter(log.term_at(index) for log in logs if log and log.term_at(index))
     term, count = max(terms.items(), key=lambda item: item[1], default=(0, 0))
@@ -170,16 +165,13 @@ def _majority_note(model: Model, uncommitted: range) -> str:
 
     leader = model.acting_leader()
     if leader is None or leader.log is None:
-        why = f"Only the leader of term {term} may commit it by counting copies, and has not"
+        why = f"Only in term {term} could acks have committed it"
     elif leader.log.term_at(index) != term:
         why = f"The leader of term {leader.term} lacks it, and will overwrite it"
     elif leader.term == term or COMMIT_OLD in (model.rules or ()):
         return ""  # The leader only waits for acks.
     else:
-        why = (
-            f"The leader of term {leader.term} counts copies only of entries of its own term."
-            " The first that it commits will commit this one too"
-        )
+        why = f"The leader must first commit an entry of term {leader.term}"
     held = f"Entry {index} of term {term} is on {count} of {len(logs)} nodes, but is not committed"
     return f"{held}. {why} (§5.4.2)."
 
@@ -191,7 +183,8 @@ def _committed_entry(model: Model, index: int) -> tuple[int, bytes] | None:
 def _is_start_up(model: Model, index: int) -> bool:
     """Return True if the entry at `index` is committed, and only prepares writes."""
     kind, data = _committed_entry(model, index) or (None, b"")
-    is_zeroing = model.is_scenario and kind is not None and written_text(kind, data) in SET_UP
+    is_write = kind is not None and bool(written_text(kind, data))
+    is_zeroing = model.is_scenario and is_write and index == start_up_index(model)
     return is_zeroing or kind == OPEN_SESSION or (kind, index) == (CONFIGURATION, 1)
 
 

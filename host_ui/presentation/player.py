@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 from raftnow.client.observer.history.marks import Mark
 from raftnow.client.observer.history.output import clock_time
+from raftnow.client.observer.history.staging import Figure
 from raftnow.client.observer.history.timeline import Cursor, History
 from raftnow.client.observer.state.model import Model
 from raftnow.host_ui.presentation.pacing import (
@@ -46,6 +47,7 @@ class Moment(NamedTuple):
         is_free: True in free play, where each node has a switch and a button.
         hidden: The `staging.PARTS` that a lesson leaves out at this step.
         outcomes: (a write of a scenario's client, whether the client has been told "done").
+        figure: What a lesson draws at this step.
     """
 
     model: Model
@@ -59,6 +61,7 @@ class Moment(NamedTuple):
     is_free: bool = False
     hidden: Collection[str] = ()
     outcomes: Sequence[tuple[str, bool]] = ()
+    figure: Figure = Figure()
 
 
 class Player:

@@ -19,11 +19,11 @@ from raftnow.client.observer.history.marks import (
     WRITE,
     Mark,
 )
-from raftnow.client.observer.history.staging import FLIGHT_MS
+from raftnow.client.observer.history.staging import FLIGHT_MS, Figure
 from raftnow.client.observer.history.timeline import Cursor, History
 from raftnow.client.observer.state.notes import Note
 from raftnow.host_ui.presentation.player import Moment, Player
-from raftnow.host_ui.presentation.tiles import SET_UP
+from raftnow.host_ui.presentation.tiles import start_up_index
 from raftnow.raft.wire.message import FIRST_CLIENT_ID
 
 _AIRTIME_MS = 4  # A frame takes effect up to this long after its mark has landed.
@@ -44,6 +44,7 @@ class ScenarioRun(Protocol):
         opens_paused: True for a game that was paused when it was saved.
         flights_after: Frames up to this item number are not drawn in flight. They took less than
             FLIGHT_MS, so their effects would show before they arrive.
+        figures: {the item number of a lesson's step: what it draws}.
     """
 
     title: str
@@ -52,6 +53,7 @@ class ScenarioRun(Protocol):
     opens_at_end: bool
     opens_paused: bool
     flights_after: int
+    figures: dict[int, Figure]
 
     @property
     def history(self) -> History: ...
@@ -124,6 +126,8 @@ class ScenarioPlayer(Player):
         drawn = (mark for mark in recent if self._is_drawn(mark))
         in_flight = [(mark, (at_ms - mark.at_ms) / FLIGHT_MS) for mark in drawn]
         moment = Moment(self.model, at_ms, in_flight, self.is_slowed, shown_ms=at_ms)
+        if self.is_at_step:
+            moment = moment._replace(figure=self.run.figures[self.number])
         outcomes = self._outcomes() if self.model.has_client else ()
         return moment._replace(is_free=self.run.is_free, hidden=self._hidden, outcomes=outcomes)
 
@@ -131,16 +135,20 @@ class ScenarioPlayer(Player):
         """Return `Moment.outcomes` for the client's last writes, the oldest first."""
         outcomes = []
         done = set()
+        start_up = set()  # requests
+        last_index = start_up_index(self.model)
         for mark in self.history.marks.back_from(self.number):
             if len(outcomes) == _OUTCOMES_MAX:
                 break
             if not (mark.is_notable and max(mark.src, mark.dst or 0) >= FIRST_CLIENT_ID):
                 continue
-            if mark.kind == RESULT and self.at_ms - mark.at_ms >= FLIGHT_MS:
+            if mark.kind == RESULT and mark.result_index <= last_index:
+                start_up.add(mark.request)
+            elif mark.kind == WRITE and mark.request in start_up:
+                break
+            elif mark.kind == RESULT and self.at_ms - mark.at_ms >= FLIGHT_MS:
                 done.add(mark.request)
-            elif mark.kind == WRITE:
-                if mark.caption in SET_UP:
-                    break
+            elif mark.kind == WRITE and " = " in mark.caption:  # not the opening of a session
                 outcomes.append((mark.caption, mark.request in done))
         return outcomes[::-1]
 

@@ -4,6 +4,7 @@ import math
 from collections.abc import Collection, Sequence
 from typing import NamedTuple
 
+from raftnow.client.observer.history.staging import Figure
 from raftnow.client.observer.state.report import HostLink
 from raftnow.host_ui.presentation.cards import GONE, UNKNOWN, Cards, CardState, SceneNode
 from raftnow.host_ui.presentation.display_options import DisplayOptions
@@ -32,7 +33,7 @@ class Scene(NamedTuple):
         colour: The colour of the headline's dot.
         host_link: How this host reaches the cluster. None in a scenario.
         rules: See Model.
-        outcomes: See Moment.
+        outcomes, figure: See Moment.
         struck: {node id: the first index that a message in flight will overwrite in its log}.
     """
 
@@ -53,6 +54,7 @@ class Scene(NamedTuple):
     rules: frozenset[str] | None
     options: DisplayOptions
     outcomes: Sequence[tuple[str, bool]]
+    figure: Figure
     struck: dict[int, int]
 
     @property
@@ -93,6 +95,7 @@ def scene_of(moment: Moment, is_detailed: bool = False, shows: Collection[str] =
         model.rules,
         options,
         moment.outcomes,
+        moment.figure,
         traffic.struck() if isinstance(traffic, StageTraffic) else {},
     )
 

@@ -12,7 +12,7 @@ from raftnow.client.text.printing import printable
 from raftnow.client.text.store_text import Key, key_label
 from raftnow.firmware.store.text import format_text
 from raftnow.host_ui.presentation.cards import FOLLOWS, Badge, Cards, SceneNode
-from raftnow.host_ui.presentation.tiles import SET_UP, Tile
+from raftnow.host_ui.presentation.tiles import Tile, start_up_index
 from raftnow.raft.wire.configuration import decode
 from raftnow.raft.wire.message import CANDIDATE, CONFIGURATION, FOLLOWER, LEADER, LEARNER, VOTER
 
@@ -71,8 +71,7 @@ class StageCards(Cards):
             yield f"voted for {whom}" if node.vote else "has not voted"
         if "progress" in options.shows:
             leader = self._model.tracker_of(node)
-            match = leader and leader.match_indexes[node.node_id]
-            yield f"match {match}, next {leader.next_index}" if leader else ""
+            yield f"match index {leader.match_indexes[node.node_id]}" if leader else ""
         if "timers" in options.shows and not options.is_basic:
             if node.election_at_ms is None or node.role == LEADER:
                 yield "no election timer"
@@ -92,9 +91,10 @@ class StageCards(Cards):
         if value is None:
             return Tile("", 0)
         text = printable(f"{key_label(self._key)} = {format_text(value)}")
-        if self._options.is_basic and text in SET_UP:
+        applied_index = node.applied_index or 0
+        if self._options.is_basic and applied_index <= start_up_index(self._model):
             return Tile(text, 0)
-        entries = self._entries_back_from(node, node.applied_index or 0)
+        entries = self._entries_back_from(node, applied_index)
         terms = (term for term, kind, data in entries if written_text(kind, data) == text)
         return Tile(text, next(terms, 0))
 
@@ -119,6 +119,11 @@ class StageCards(Cards):
         if node.role != LEADER or node.log is None:
             return None
 
+        commit_index = node.commit_index or 0
+        if commit_index < self._moment.figure.counted <= node.log.last:
+            count = self._acks(node, self._moment.figure.counted, names_entry=True)
+            return count._replace(colour="flight")  # However many they are, it is not committed.
+
         others = [other for other in self._model.nodes.values() if other is not node]
         own_index, last_term = node.log.runs[-1]
         if last_term != node.term:
@@ -131,12 +136,17 @@ class StageCards(Cards):
             return None if is_known else won
 
         # A leader counts the copies only of an entry of its own term (§5.4.2).
-        index = min(max((node.commit_index or 0) + 1, own_index), node.log.last)
+        index = min(max(commit_index + 1, own_index), node.log.last)
         is_known = any((other.commit_index or 0) >= index for other in others)
-        if is_known and index <= (node.commit_index or 0):
+        if is_known and index <= commit_index:
             return None
-        acks = [node.match_indexes.get(voter, 0) >= index for voter in self._model.voters()]
-        return self._tally(sum(acks), "ack", "flight")
+        has_several = node.log.last > commit_index + 1
+        return self._acks(node, index, names_entry=has_several and self._options.has("indexes"))
+
+    def _acks(self, leader: NodeState, index: int, names_entry: bool) -> Badge:
+        acks = [leader.match_indexes.get(voter, 0) >= index for voter in self._model.voters()]
+        count = self._tally(sum(acks), "ack", "flight")
+        return count._replace(text=f"entry {index}: {count.text}") if names_entry else count
 
     def _tally(self, others: int, noun: str, colour: str) -> Badge:
         """Return the count of a node that has `others` votes or acks besides its own."""

@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from raftnow.client.observer.history import marks
 from raftnow.client.observer.history.marks import Mark
 from raftnow.client.observer.state.node_state import NodeState
+from raftnow.client.observer.state.report import Reason
 from raftnow.host_ui.presentation.tiles import Tile, text_of
 from raftnow.host_ui.presentation.traffic import Flight, Label, Traffic
 
@@ -72,11 +73,10 @@ class StageTraffic(Traffic):
                 return self._entries_label(mark, receiver)
             case marks.HEARTBEAT | marks.COMMIT if receiver:
                 return self._heartbeat_label(mark, receiver)
+            case marks.ACK if mark.is_rejection and mark.reason == Reason.HIGHER_TERM:
+                return Label("refused", f"I am in term {mark.term}")
             case marks.ACK if mark.is_rejection:
-                is_stale = mark.dst in mark.news_for
-                return (
-                    Label("refused", f"I am in term {mark.term}") if is_stale else Label("no match")
-                )
+                return Label("no match" if mark.reason else "refused")
             case marks.ACK:
                 return Label("ack") if mark.is_notable else None
             case marks.VOTE_REQUEST:

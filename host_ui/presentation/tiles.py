@@ -1,13 +1,14 @@
 """The tile: how a write looks in a lesson, whether it flies, lies in a log, or is applied."""
 
+import re
 from collections.abc import Collection
 from typing import NamedTuple
 
-from raftnow.client.observer.state.entry_labels import entry_label, members_label
+from raftnow.client.observer.state.entry_labels import entry_label, members_label, written_text
+from raftnow.client.observer.state.model import Model
 from raftnow.raft.wire.message import CONFIGURATION
 
-# The labels of the entries with which a lesson's client creates its keys before the first step.
-SET_UP = "session", "x = 0", "[0] = 0 and 4 more keys"
+_ZEROING = re.compile(r"\S+ = 0( and \d+ more keys?)?")
 
 
 class Tile(NamedTuple):
@@ -31,3 +32,16 @@ def text_of(entry: tuple[int, bytes] | None, shows: Collection[str]) -> str:
     if "members" in shows and kind == CONFIGURATION:
         return members_label(data).replace("voters ", "voters\n").replace(", ", "\n")
     return "" if "terms" in shows else entry_label(kind, data)
+
+
+def start_up_index(model: Model) -> int:
+    """Return the last of the committed entries with which a scenario only prepares its story.
+
+    Those are the entries before its first write, and that write if it creates its keys with 0.
+    """
+    index = 0
+    while entry := model.entry(index + 1, model.committed_term(index + 1) or 0):
+        if text := written_text(*entry):
+            return index + 1 if _ZEROING.fullmatch(text) else index
+        index += 1
+    return index

@@ -188,7 +188,7 @@ def test_saved_game_opens_where_it_was_saved():
 def test_lesson_plays_as_it_was_written(name):
     lesson = Scenario(SAMPLES / name)
 
-    assert (lesson.title, lesson.answer) == ("Three nodes ask for votes at once", "No")
+    assert (lesson.title, lesson.answers) == ("Three nodes ask for votes at once", ["No"])
     assert lesson.shows == ["log", "basics", "votes", "timers"]
     assert not lesson.record().is_free
     assert lesson.play() == lesson.text

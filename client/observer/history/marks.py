@@ -9,7 +9,7 @@ from operator import attrgetter
 from raftnow.client.observer.state.entry_labels import entry_label, written_text
 from raftnow.client.observer.state.model import Model
 from raftnow.client.observer.state.node_state import NodeState
-from raftnow.client.observer.state.report import Loss
+from raftnow.client.observer.state.report import Loss, Reason
 from raftnow.client.protocol.client import ReceivedFrame
 from raftnow.raft.wire import message as codes
 from raftnow.raft.wire.message import Message
@@ -47,11 +47,13 @@ class Mark:
         entries: (index, term) of each entry that it carries.
         commit_index: That of its sender, if it is an AppendEntries.
         request: The number of a write, which its result repeats.
+        result_index: The index of the entry whose result it is.
         news_for: In a scenario, the nodes that lack its term. For a heartbeat, all those for which
             it does more than reset the timer.
         is_notable: False for a frame that says nothing new, such as a heartbeat or a repetition.
         is_election: True for a vote request, a vote, and a new leader's first entry.
         is_rejection: True for an ack or a vote that says no.
+        reason: In a scenario, why the sender of an ack says no.
         is_repeated: True for an ack or a vote that says the same as the last one that arrived, and
             for entries that their sender has only just sent.
         is_receipt: True for a result that only says that a request has arrived.
@@ -74,10 +76,12 @@ class Mark:
     entries: tuple[tuple[int, int], ...] = ()
     commit_index: int = 0
     request: int = 0
+    result_index: int = 0
     news_for: frozenset[int] = frozenset()
     is_notable: bool = False
     is_election: bool = False
     is_rejection: bool = False
+    reason: Reason | None = None
     is_repeated: bool = False
     is_receipt: bool = False
     is_frequent: bool = False
@@ -175,6 +179,8 @@ class Marks:
         elif model.is_scenario:
             nodes = model.nodes.values()
             mark.news_for = frozenset(one.node_id for one in nodes if (one.term or 0) < mark.term)
+        if mark.kind == ACK and sender and (decision := sender.decisions.get(dst or 0)):
+            mark.reason = decision.reason
         if self._is_set_up(mark, message) and not model.is_scenario:
             mark.is_notable = False
 
@@ -326,6 +332,7 @@ class Marks:
             mark.caption = "receipt"
             mark.is_receipt = True
             return
+        mark.result_index = message.index
         mark.caption = f"#{message.index} is committed"
         mark.is_notable = self._is_new(mark, (message.dst, message.index))
         # A follower may know of a commit before its own ack has told the leader.

@@ -1,5 +1,7 @@
 """What a scenario can ask of a view, on which the simulator and the viewer must agree."""
 
+from typing import NamedTuple
+
 FLIGHT_MS = 20  # how long a frame is in flight: the `latency` of the scenarios
 # A lesson's header lists what to show besides roles and terms. These are the choices.
 TOPICS = {
@@ -9,7 +11,7 @@ TOPICS = {
     "members": "the members that the entries list",
     "votes": "each node's vote",
     "timers": "each node's election timer",
-    "progress": "each follower's match index and next index, and why an entry is not committed",
+    "progress": "each follower's match index, and why an entry is not committed",
     "previous": "on each AppendEntries, the index and term of the entry that it must follow",
     "basics": "a value on each card. Terms then need `votes`, and heartbeats need `timers`",
 }
@@ -25,3 +27,27 @@ PARTS = {
     "log": "the logs",
     "indexes": "the indexes of the entries",
 }
+
+
+class Group(NamedTuple):
+    """A majority. It `is_fact` of the run, or else one of several that are possible."""
+
+    nodes: frozenset[int]
+    label: str
+    is_fact: bool
+
+
+class Figure(NamedTuple):
+    """What one step of a lesson draws besides the run. Recordings do not store it.
+
+    Attributes:
+        groups: At most two majorities.
+        compared: (node id, the label of its last entry).
+        counted: The index of the entry whose acks the leader shows, or 0 for the usual one.
+        summary: Rows of text that replace the nodes, each like `Heading: text`.
+    """
+
+    groups: tuple[Group, ...] = ()
+    compared: tuple[tuple[int, str], ...] = ()
+    counted: int = 0
+    summary: tuple[str, ...] = ()

@@ -65,8 +65,8 @@ class Ack(NamedTuple):
 class NodeState:
     """The last known state of a node. A field is None while it is unknown.
 
-    Only a simulator sets `is_off`, `is_member`, `election_at_ms`, `hardware`, `match_indexes`,
-    `next_index` and `decisions`.
+    Only a simulator sets `is_off`, `is_member`, `election_at_ms`, `hardware`, `match_indexes`
+    and `decisions`.
     """
 
     node_id: int
@@ -92,7 +92,6 @@ class NodeState:
     counted: tuple[int, int] | None = None
     # What a leader knows of its followers: see Report.
     match_indexes: dict[int, int] = field(default_factory=dict)
-    next_index: int = 0
     granted: int = 0  # the votes that it has received as a candidate, including its own
     # {sender: the decision on its newest request}, the newest last
     decisions: dict[int, RequestDecision] = field(default_factory=dict)

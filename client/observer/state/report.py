@@ -82,7 +82,6 @@ class NodeFacts(TypedDict):
     election_at_ms: int | None
     granted: int
     match_indexes: dict[int, int]
-    next_index: int
     applied_index: int
     durable_index: int
     commit_index: int
@@ -103,7 +102,7 @@ class Report:
         election_at_ms: When its election timer expires. May be None while heartbeats reset it.
         granted: How many votes it has received as a candidate.
         matches: On a leader, (node id, match index) of each follower.
-        next_index: On a leader, the next entry to broadcast. All followers share it.
+        next_index: Unused. Recordings may have it.
         entries: The entries that no earlier report had.
     """
 
@@ -168,7 +167,6 @@ class Report:
             "election_at_ms": self.election_at_ms,
             "granted": self.granted,
             "match_indexes": dict(self.matches),
-            "next_index": self.next_index,
             "applied_index": self.applied_index,
             "durable_index": self.durable_index,
             "commit_index": self.commit_index,

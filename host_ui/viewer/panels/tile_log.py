@@ -17,11 +17,16 @@ from raftnow.host_ui.viewer.widgets import theme
 from raftnow.host_ui.viewer.widgets.drawing import (
     CENTRE,
     RIGHT,
+    Line,
+    centred,
     draw_box,
     draw_circle,
     draw_line,
+    draw_lines,
     draw_text,
+    faded,
     pen_of,
+    size_of_lines,
     text_width,
 )
 from raftnow.host_ui.viewer.widgets.tiles import draw_tile, tile_size
@@ -58,6 +63,7 @@ class TileLog(LogView):
             *super()._appearance(),
             self.highlighted,
             scene.options,
+            scene.figure,
             scene.struck,
             scene.groups,
             gone,
@@ -156,6 +162,32 @@ class TileLog(LogView):
             self._paint_commit_line(painter, columns)
         for at in self.match_marks().values():
             draw_circle(painter, at, 0.36 * self._px, "crown", pen_of("text", 1.2))
+        if self._scene.figure.compared:
+            self._paint_compared(painter, columns)
+
+    def _paint_compared(self, painter: QPainter, columns: list[Column]) -> None:
+        """Veil the logs, except for the last entries that the step compares, and label those."""
+        logs = QRectF(self._left - 6, self._margin, self.width(), self.height())
+        painter.fillRect(logs, faded("panel", 0.6))
+        labels = dict(self._scene.figure.compared)
+        for row, node_id in enumerate(self.table.rows):
+            held = [(column, cell) for column in columns if (cell := column.cells[row])]
+            if not held or node_id not in labels:
+                continue
+            column, cell = held[-1]
+            box = self._cell_box(column, row)
+            draw_box(painter, box.adjusted(-4, -4, 4, 4), 10, "panel", pen_of("text", 4))
+            tile = self._tile_of(cell, column.is_narrow)
+            draw_tile(painter, box, tile, 1.3 * self._tile_px, is_hollow=cell.state != COMMITTED)
+
+            lines = [Line(word, self._px) for word in labels[node_id].split()]
+            size = size_of_lines(lines, self._px)
+            reach = QPointF((box.width() + size.width()) / 2 + 4, 0)
+            label = centred(box.center() + reach, size)
+            if label.right() > self.width():
+                label = centred(box.center() - reach, size)
+            draw_box(painter, label, 6, "text")
+            draw_lines(painter, label, lines, "on_bright")
 
     def _paint_commit_line(self, painter: QPainter, columns: list[Column]) -> None:
         """Draw the line in each row after that log's last committed entry.

@@ -68,11 +68,14 @@ def _centres(
 
 
 def on_ring(
-    count: int, area: Area, card: tuple[float, float], zoom_max: float
+    count: int, area: Area, card: tuple[float, float], zoom_max: float, boost: float
 ) -> tuple[float, list[tuple[float, float]]]:
-    """Return the zoom and the centres of `count` cards on a ring, however small they must be."""
+    """Return the zoom and the centres of `count` cards on a ring, however small they must be.
+
+    The user's zoom `boost` lets them grow into the room for the messages.
+    """
     circle = _circle(count, area)
-    zoom = max(_ZOOM_MIN, min(zoom_max, _zoom(circle, area, card, _STAGE_GAP)))
+    zoom = max(_ZOOM_MIN, min(zoom_max, _zoom(circle, area, card, _STAGE_GAP / max(1, boost) ** 2)))
     return zoom, _centres(circle, area, card, zoom)
 
 

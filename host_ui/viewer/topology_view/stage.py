@@ -1,17 +1,18 @@
 """The topology view of a lesson or of free play, drawn for the back row of a lecture hall."""
 
 from collections.abc import Iterator
+from itertools import permutations
 
 from PyQt6.QtCore import QLineF, QPointF, QRectF, QSizeF
 from PyQt6.QtGui import QPainter, QResizeEvent, QTransform
 
 from raftnow.client.observer.state.rules import rules_text, unsafe_rules
 from raftnow.host_ui.presentation.cards import SceneNode
-from raftnow.host_ui.viewer.topology_view import flights, messages, stage_card
+from raftnow.host_ui.viewer.topology_view import figures, flights, messages, stage_card
 from raftnow.host_ui.viewer.topology_view.layout import Area, on_ring, wall_between
 from raftnow.host_ui.viewer.topology_view.topology import CROWD, TITLE_HEIGHT, TopologyView
 from raftnow.host_ui.viewer.widgets import theme
-from raftnow.host_ui.viewer.widgets.drawing import RIGHT, centred, draw_text
+from raftnow.host_ui.viewer.widgets.drawing import RIGHT, centred, draw_text, length_of
 from raftnow.raft.wire.message import FIRST_CLIENT_ID
 
 _MARGIN = 14  # px, to the left and the right of the cards
@@ -20,6 +21,10 @@ _CLEARANCE = 5  # between a label and a card
 _ZOOMS = {1: 1.8, 2: 1.25, 3: 1.25, 4: 1.1}  # Fewer nodes have room for larger cards.
 _FREE_ZOOM = 0.82  # Free play has more on its cards, and more messages at once.
 _CORNER_NODES_MAX = 5  # A ring of more nodes has no room for the client in its corner.
+
+
+def _points_along(wall: QLineF) -> list[QPointF]:
+    return [wall.pointAt(step / 50) for step in range(51)]
 
 
 class StageView(TopologyView):
@@ -75,7 +80,8 @@ class StageView(TopologyView):
         zoom_max = (
             self.text_zoom * _ZOOMS.get(count, 1) * (_FREE_ZOOM if scene.options.is_free else 1)
         )
-        zoom, centres = on_ring(count, area, (size.width(), size.height()), zoom_max)
+        boost = self.boost if scene.options.is_free else 1  # A lesson needs all its labels.
+        zoom, centres = on_ring(count, area, (size.width(), size.height()), zoom_max, boost)
 
         by_node = dict(zip(scene.nodes, centres, strict=True))
         sides = tuple(tuple(by_node[n] for n in group if n in by_node) for group in scene.groups)
@@ -84,15 +90,31 @@ class StageView(TopologyView):
             return super()._places()
         self._zoom = zoom
         self.sides = []
-        self.walls = [self._clear_of_client(QLineF(*wall))] if wall else []
+        self.walls = [self._shortened(QLineF(*wall))] if wall else []
         return {node: QPointF(*centre) for node, centre in by_node.items()}
 
-    def _clear_of_client(self, wall: QLineF) -> QLineF:
-        """Shorten `wall` where it would cross the client, which can reach both sides."""
+    def _shortened(self, wall: QLineF) -> QLineF:
+        """End `wall` above the line of rules, and before the client, which reaches both sides."""
         client = self._client_box.adjusted(0, 0, _MARGIN, _MARGIN)
-        points = [wall.pointAt(step / 50) for step in range(51)]
+        points = [at for at in _points_along(wall) if at.y() < self._nodes_height - _MARGIN]
         free = [at for at in points if not (self.scene.has_client and client.contains(at))]
         return QLineF(free[0], free[-1]) if free else wall
+
+    def _wall_label_at(self, wall: QLineF, length: float) -> QPointF:
+        """Return the point of `wall` that is farthest from where any message could end at it."""
+        centres = [box.center() for box in self.boxes.values()]
+        ways = [QLineF(*ends) for ends in permutations(centres, 2)]
+        shares = [(way, flights.share_at(wall, way.p1(), way.p2())) for way in ways]
+        crosses = [way.pointAt(share) for way, share in shares if 0 < share < 1]
+        view = QRectF(0, 0, self.width(), self._nodes_height)
+        fitting = [
+            at for at in _points_along(wall) if view.contains(centred(at, QSizeF(length, length)))
+        ]
+        return max(
+            fitting,
+            key=lambda at: min((length_of(at - cross) for cross in crosses), default=0),
+            default=wall.center(),
+        )
 
     def resizeEvent(self, event: QResizeEvent) -> None:
         """Let the cards glide aside when the log appears."""
@@ -154,6 +176,14 @@ class StageView(TopologyView):
         is_picking = self.is_paused and self.can_drop
         return list(flights.place(ways, messages.size_of, obstacles, view, scales, is_picking))
 
+    def tags(self, placed: list[flights.Placed]) -> list[figures.Tag]:
+        """Return the labels of the step's majorities, clear of the cards and of all `placed`."""
+        notes = [box for node_id in self.boxes for box, _ in self._notes(node_id)]
+        obstacles = [*self._ends().values(), *notes, *(one.box for one in placed)]
+        view = QRectF(0, 0, self.width(), self._nodes_height)
+        groups = self.scene.figure.groups
+        return list(figures.place_tags(groups, self.boxes, obstacles, view, self._label_zoom))
+
     # Painting.
 
     def _paint_pulses(self, painter: QPainter) -> None:
@@ -163,7 +193,11 @@ class StageView(TopologyView):
         scene = self.scene
         zoom = self._label_zoom
         painter.fillRect(self.rect(), theme.colour("window"))
+        if scene.figure.summary:
+            figures.paint_summary(painter, QRectF(self.rect()), scene.figure.summary)
+            return
         placed = self.marks_in_flight()
+        figures.paint_hulls(painter, scene.figure.groups, self.boxes, zoom)
         self._paint_links(painter)
         self._paint_walls(painter)
         if self._has_rules:
@@ -186,6 +220,8 @@ class StageView(TopologyView):
                     stage_card.paint_rejection(painter, node.rejection, own_box)
         painter.resetTransform()
         messages.paint_labels(painter, placed)
+        for tag in self.tags(placed):
+            figures.paint_tag(painter, tag)
         self._paint_gesture(painter)
 
     def _paint_card(self, painter: QPainter, node: SceneNode) -> None:

@@ -41,7 +41,7 @@ AIRTIME_MS = 4  # A frame arrives up to this long after its mark has landed.
 RING_NOISE = 0.02  # Nobody sees a ring grow by this share.
 # With these words, a caption announces an entry that no client's message has brought.
 NEW_ENTRY = re.compile(
-    r"gets (a new|another|one more) write|has got a new write"
+    r"gets (a new|another|one more) write|winner adds an entry"
     r"|asks the leader to remove|adds the new node|changes the list"
 )
 
@@ -81,7 +81,7 @@ def film_of(name: str) -> list[Still]:
     """Play a lesson from its first step to its last, as the viewer does."""
     player = ScenarioPlayer(run_scenario(name))
     lesson = Lesson(name, player)
-    lesson.guessed = ""
+    lesson.skip_questions()
     film = []
 
     for step, note in enumerate(lesson.steps.values(), 1):
@@ -142,6 +142,22 @@ def test_each_motion_is_announced_first_and_runs_under_its_announcement(name):
         assert {still.caption for still in way} == {Caption(end.note.announcement)}
         assert len(standing) * REPAINT_MS >= 900
         assert end.caption == Lesson.caption_of(end.note, "")
+
+
+@every_lesson
+@pytest.mark.costly(fast_cases=3)
+def test_caption_that_goes_by_itself_is_short_enough_to_read_and_defines_nothing(name):
+    fleeting = Counter(
+        (still.step, still.caption.statement)
+        for still in film_of(name)
+        if not still.is_paused and still.note.announcement not in ("", still.note.text)
+    )
+
+    for (step, text), repaints in fleeting.items():
+        words = len(text.split())
+        words_per_minute = words / (repaints * REPAINT_MS / 60_000)
+        assert words < 10 or words_per_minute <= 300, f"step {step}: {text}"
+        assert "*" not in text
 
 
 def unexplained(old: State, new: State, marks: list[Mark], still: Still) -> Iterator[str]:
@@ -336,6 +352,31 @@ def test_free_play_draws_repeated_acks_and_loses_what_meets_a_wall_or_a_crashed_
     broadcasts = {(flight.dst, flight.is_lost) for flight in flights if flight.mark.dst is None}
     assert broadcasts == {(2, True), (3, False), (4, True), (5, True)}
     assert any(flight.mark.is_repeated for flight in flights)
+
+
+def test_votes_are_labelled_as_they_were_cast():
+    player = ScenarioPlayer(run_scenario(FREE_PLAY))
+    player.go_live()
+    for command in "crash 1", "cut 2 - 5", "cut 4 - 3", "timeout 2", "timeout 4":
+        player.act(command)
+
+    flights = flights_during(player, FREE_TOPICS, 60)
+
+    votes = {(one.src, one.dst): one.label.text for one in flights if one.mark.kind == VOTE}
+    assert votes == {(3, 2): "yes", (5, 4): "yes", (2, 4): "no vote", (4, 2): "no vote"}
+
+
+def test_refusal_of_an_old_term_is_not_labelled_as_a_log_that_differs():
+    labels = set()
+    for wait_ms in range(0, 50, 5):
+        player = ScenarioPlayer(run_scenario(FREE_PLAY))
+        player.run.run_to(player.history.last_ms + 100 + wait_ms)
+        player.go_live()
+        player.act("timeout 3")
+        flights = flights_during(player, FREE_TOPICS, 70)
+        labels |= {one.label[:2] for one in flights if one.mark.is_rejection and one.label}
+
+    assert labels == {("refused", "I am in term 2")}
 
 
 @pytest.mark.costly

@@ -27,6 +27,8 @@ PAPERS_TERMS = (
     "Election Safety",
     "Log Matching",
     "Leader Completeness",
+    "up to date",
+    "no-op",
 )
 
 
@@ -38,6 +40,8 @@ def steps_of(name: str) -> list[Note]:
 def texts_of(name: str) -> Iterator[str]:
     """Yield the texts of a lesson, in the order in which a class reads them."""
     yield LESSONS[name]
+    for figure in run_scenario(name).figures.values():
+        yield from figure.summary
     for step in steps_of(name):
         if step.announcement not in ("", step.text):
             yield step.announcement
@@ -135,11 +139,35 @@ def own_lesson(folder, commands: str) -> ScenarioPlayer:
     [
         ("write 1 x=3; run 120ms", ("x = 3", False)),  # Only its session has been committed.
         ("write 1 x=3; run 200ms", ("x = 3", True)),
+        ("write 1 x=0; run 200ms; write 1 x=3; run 200ms", ("x = 3", True)),
         ("write 1 0=0 1=0 2=0 3=0 4=0; run 200ms; write 1 1=34; run 200ms", ("[1] = 34", True)),
     ],
 )
 def test_client_lists_only_its_writes_after_the_start_up(tmp_path, commands, outcome):
     assert own_lesson(tmp_path, commands).moment().outcomes == [outcome]
+
+
+def test_later_write_of_zero_is_not_taken_for_the_start_up(tmp_path):
+    player = own_lesson(tmp_path, "write 1 x=3; run 200ms; write 1 x=0; run 200ms")
+
+    cards = scene_of(player.moment(), shows=player.run.shows).nodes.values()
+    assert player.moment().outcomes == [("x = 3", True), ("x = 0", True)]
+    assert {card.value[:2] for card in cards} == {("x = 0", 1)}
+
+
+def test_each_question_has_its_own_guess():
+    lesson = Lesson("figure_8", ScenarioPlayer(run_scenario("figure_8")))
+    verdicts = []
+
+    while not lesson.is_over:
+        lesson.guess("Yes") if lesson.asks else lesson.resume()
+        lesson.resume()  # This skips the motion.
+        verdicts.append(lesson.text.verdict)
+    lesson.guesses.clear()
+    lesson.hold_at_question()
+
+    assert list(filter(None, verdicts)) == ["✗ Not quite.", "✓ Right."]
+    assert lesson.text.question == "Will the leader commit it?"
 
 
 def test_cut_link_of_a_hidden_node_is_not_drawn(tmp_path):

@@ -90,7 +90,6 @@ def test_leader_works_on_while_an_unreachable_node_has_a_newer_term(then):
     player = play("partition 5 | 1 2 3 4", "timeout 5", *then, "append 1 x=7", 25)
     table = log_table(player.model, 12, ["log"])
     assert table.copies
-    assert not table.note
 
     play_on(player, 80)
     assert scene(player.model).headline == "Node 1 leads"

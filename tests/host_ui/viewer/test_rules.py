@@ -14,6 +14,7 @@ from raftnow.client.observer.state.rules import (
 )
 from raftnow.host_ui.presentation.log_table import APPENDED, COMMITTED
 from raftnow.host_ui.presentation.stage_cards import TIME_OUT, WRITE
+from raftnow.host_ui.viewer.controls.free_play import HINT
 from tests.host_ui.viewer.picture import read_log
 from tests.host_ui.viewer.student import Student
 from tests.host_ui.viewer.user import LEFT, event_words, message_boxes
@@ -83,9 +84,8 @@ def test_figure_8_from_a_new_game_to_d(student):
     student.press(1, WRITE)
     student.sees("(c)", lambda: shows_logs(student, "124", "12", "12", "1", "13"))
     assert student.states(3)[1] == APPENDED
-    note = student.window.panels.log_note
-    assert note.isVisible()
-    assert note.label.text().startswith("Entry 3 of term 2 is on 3 of 5 nodes, but is not")
+    note = student.window.free_play
+    assert "Entry 3 of term 2 is on 3 of 5 nodes, but is not" in note.label.text()
 
     bring_back_node_5(student)
     student.steps_until("node 5 leads", lambda: student.leaders() == [5])
@@ -101,7 +101,7 @@ def test_figure_8_from_a_new_game_to_e(student):
     student.press(1, WRITE)
     student.steps_until("the commit", lambda: student.states(4).get(1) == COMMITTED)
     student.sees("(e)", lambda: shows_logs(student, "124", "124", "124", "1", "13"))
-    assert not student.window.panels.log_note.isVisible()
+    assert HINT in student.window.free_play.label.text()
 
     bring_back_node_5(student)
     student.steps_until("a no", lambda: "my log is more up to date" in student.texts())
@@ -117,7 +117,8 @@ def assert_game_stops(student, qtbot, explanation):
     qtbot.waitUntil(window.violation.isVisible)
     qtbot.wait(200)
 
-    assert explanation in window.violation.label.text()
+    assert explanation in window.free_play.label.text()
+    assert "Unsafe in this game" in window.violation.label.text()
     assert window.header.label.text().startswith("Leader Completeness is broken")
     assert "leader completeness" in window.invariants.summary.text()
     assert not window.player.playing

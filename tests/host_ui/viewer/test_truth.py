@@ -61,7 +61,10 @@ def check_window(window, state=None):
     assert window.panels.logs.isVisible() == ("log" in window._shows and "log" not in hidden)
     if window.panels.logs.isVisible():
         check_log(read_log(window.panels.logs), state, window._shows, hidden)
-    check_cards(read_cards(window.topology), state, player.at_ms, window._shows, hidden)
+    figure = player.moment().figure
+    if not figure.summary:
+        cards = read_cards(window.topology)
+        check_cards(cards, state, player.at_ms, window._shows, hidden, figure.counted)
 
 
 @pytest.mark.parametrize("name", LESSONS)
@@ -77,7 +80,7 @@ def test_lesson_draws_the_truth_at_its_steps_and_between_them(open_scenario, mon
     monkeypatch.setattr(runner.ScenarioRunner, "picture", note_state)
     window = open_scenario(name)
     player = window.player
-    window.lesson.lesson.guessed = "Yes"
+    window.lesson.lesson.skip_questions()
     random = Random()
 
     for number, state in zip(player.steps, at_steps, strict=True):

@@ -106,6 +106,7 @@ _ARGUMENT_TYPES = {
     "A": _NODE,
     "B": _SECOND_NODE,
     "A..": _NODE._replace(pattern=r"all|\d+(?: \d+)*"),
+    "IDS": _ArgumentType(r"\d+(?: \d+)*", "1 2 3", lambda text: _read_groups(text)[0], str),
     "FROM": _NODE_OR_WILDCARD,
     "TO": _NODE_OR_WILDCARD,
     "N": _NUMBER,
@@ -206,7 +207,7 @@ def _parse_argument(name: str, text: str, nodes: list[int] | None) -> Sequence[o
 
     The list has a single value, unless `text` names several nodes.
     """
-    if name == "GROUPS":
+    if name in ("GROUPS", "IDS"):
         _parse_argument("A..", text.replace("|", " "), nodes)  # Checks the ids.
     if read := _ARGUMENT_TYPES[name].read:
         return [read(text)]

@@ -6,8 +6,7 @@ import pytest
 
 from raftnow.client.observer.history import marks
 from raftnow.client.observer.state.rules import RULES
-from raftnow.host_ui.presentation.lessons import FREE_TOPICS
-from raftnow.host_ui.presentation.log_table import log_table
+from raftnow.host_ui.presentation.log_table import majority_note
 from raftnow.host_ui.presentation.scene import scene_of
 from raftnow.raft.wire.message import CANDIDATE, FOLLOWER, LEADER, PRE_CANDIDATE
 from raftnow.tools.sim.scenario.scenario import ScenarioError, manual
@@ -85,12 +84,12 @@ def test_manual_names_each_rule():
 @pytest.mark.parametrize(
     "steps, why",
     [
-        ((), "Only the leader of term 1 may commit it by counting copies, and has not"),
-        (("timeout 2", 100), "The leader of term 2 counts copies only of entries of its own term"),
+        ((), "Only in term 1 could acks have committed it"),
+        (("timeout 2", 100), "The leader must first commit an entry of term 2"),
     ],
 )
 def test_entry_that_a_majority_holds_says_why_it_is_not_committed(steps, why):
-    note = log_table(play(*UNCOUNTED, *steps).model, 9, FREE_TOPICS).note
+    note = majority_note(play(*UNCOUNTED, *steps).model)
 
     assert note.startswith("Entry 3 of term 1 is on ")
     assert f"of 5 nodes, but is not committed. {why}" in note
@@ -107,7 +106,7 @@ def test_entry_that_a_majority_holds_says_why_it_is_not_committed(steps, why):
     ids=["minority", "acks in flight", "committed"],
 )
 def test_no_other_entry_has_that_note(steps):
-    assert log_table(play(*steps).model, 9, FREE_TOPICS).note == ""
+    assert majority_note(play(*steps).model) == ""
 
 
 def test_stopped_game_takes_no_command_until_the_player_goes_back():
