@@ -165,7 +165,7 @@ def majority_note(model: Model) -> str:
 
     leader = model.acting_leader()
     if leader is None or leader.log is None:
-        why = f"Only in term {term} could acks have committed it"
+        why = "A new leader must first commit an entry of its own term"
     elif leader.log.term_at(index) != term:
         why = f"The leader of term {leader.term} lacks it, and will overwrite it"
     elif leader.term == term or COMMIT_OLD in (model.rules or ()):

@@ -21,10 +21,11 @@ from raftnow.client.observer.history.marks import (
 )
 from raftnow.client.observer.history.staging import FLIGHT_MS, Figure
 from raftnow.client.observer.history.timeline import Cursor, History
+from raftnow.client.observer.state.entry_labels import entry_label
 from raftnow.client.observer.state.notes import Note
 from raftnow.host_ui.presentation.player import Moment, Player
 from raftnow.host_ui.presentation.tiles import start_up_index
-from raftnow.raft.wire.message import FIRST_CLIENT_ID
+from raftnow.raft.wire.message import FIRST_CLIENT_ID, OPEN_SESSION
 
 _AIRTIME_MS = 4  # A frame takes effect up to this long after its mark has landed.
 _OUTCOMES_MAX = 2
@@ -148,7 +149,7 @@ class ScenarioPlayer(Player):
                 break
             elif mark.kind == RESULT and self.at_ms - mark.at_ms >= FLIGHT_MS:
                 done.add(mark.request)
-            elif mark.kind == WRITE and " = " in mark.caption:  # not the opening of a session
+            elif mark.kind == WRITE and mark.caption != entry_label(OPEN_SESSION, b""):
                 outcomes.append((mark.caption, mark.request in done))
         return outcomes[::-1]
 

@@ -1,6 +1,5 @@
 """The tile: how a write looks in a lesson, whether it flies, lies in a log, or is applied."""
 
-import re
 from collections.abc import Collection
 from typing import NamedTuple
 
@@ -8,7 +7,7 @@ from raftnow.client.observer.state.entry_labels import entry_label, members_labe
 from raftnow.client.observer.state.model import Model
 from raftnow.raft.wire.message import CONFIGURATION
 
-_ZEROING = re.compile(r"\S+ = 0( and \d+ more keys?)?")
+_ZEROING = "x = 0", "[0] = 0 and 4 more keys"  # the labels of a first write that creates the keys
 
 
 class Tile(NamedTuple):
@@ -42,6 +41,6 @@ def start_up_index(model: Model) -> int:
     index = 0
     while entry := model.entry(index + 1, model.committed_term(index + 1) or 0):
         if text := written_text(*entry):
-            return index + 1 if _ZEROING.fullmatch(text) else index
+            return index + 1 if text in _ZEROING else index
         index += 1
     return index

@@ -3,7 +3,7 @@
 from collections.abc import Collection
 from itertools import pairwise
 
-from PyQt6.QtCore import QPointF, QRectF, QSize
+from PyQt6.QtCore import QPointF, QRectF, QSize, QSizeF
 from PyQt6.QtGui import QPainter
 
 from raftnow.client.observer.state.model import Model
@@ -182,12 +182,20 @@ class TileLog(LogView):
 
             lines = [Line(word, self._px) for word in labels[node_id].split()]
             size = size_of_lines(lines, self._px)
-            reach = QPointF((box.width() + size.width()) / 2 + 4, 0)
-            label = centred(box.center() + reach, size)
-            if label.right() > self.width():
-                label = centred(box.center() - reach, size)
+            label = self._label_beside(box, size, is_last_row=row == len(self._heads) - 1)
             draw_box(painter, label, 6, "text")
             draw_lines(painter, label, lines, "on_bright")
+
+    def _label_beside(self, tile: QRectF, size: QSizeF, is_last_row: bool) -> QRectF:
+        """Return a box to the right of `tile`. Without room there, it may cover older entries."""
+        reach = QPointF((tile.width() + size.width()) / 2 + 4, 0)
+        label = centred(tile.center() + reach, size)
+        if label.right() > self.width() + tile.width() / 4:
+            below = QPointF(0, (tile.height() + size.height()) / 2 + 4)
+            has_room = is_last_row and tile.bottom() + size.height() < self.height()
+            label = centred(tile.center() + (below if has_room else -reach), size)
+        label.moveRight(min(label.right(), self.width()))
+        return label
 
     def _paint_commit_line(self, painter: QPainter, columns: list[Column]) -> None:
         """Draw the line in each row after that log's last committed entry.

@@ -67,7 +67,7 @@ def place_tags(
     view: QRectF,
     zoom: float,
 ) -> Iterator[Tag]:
-    """Yield the labels, clear of `obstacles`. A hull's label is in it, and not in the other one."""
+    """Yield the labels, clear of `obstacles`. A hull's label lies in it alone, if it fits there."""
     taken = [_padded(box, 3) for box in obstacles]
 
     def place(text: str, shade: str, places: list[list[QPointF]]) -> Iterator[Tag]:
@@ -113,14 +113,15 @@ def paint_summary(painter: QPainter, page: QRectF, rows: Sequence[str]) -> None:
     """Fill `page` with `rows`, each like `Heading: text`."""
     height = page.height() / len(rows)
     px = min(page.width() / 44, height / 4)
-    for number, row in enumerate(rows):
-        heading, _, text = row.partition(": ") if ": " in row else ("", "", row)
+    parts = [row.split(": ", 1) if ": " in row else ["", row] for row in rows]
+    left = 3 * px + max(drawing.text_width(heading, px, bold=True) for heading, _ in parts)
+    for number, (heading, text) in enumerate(parts):
         if heading:
             lines = [Line(heading, px)]
-            middle = QPointF(5.5 * px, (number + 0.5) * height)
+            middle = QPointF(left / 2, (number + 0.5) * height)
             box = drawing.centred(middle, drawing.size_of_lines(lines, px))
             paint_tag(painter, Tag(box, lines, "text"))
         painter.setFont(drawing.font_of(px))
         painter.setPen(theme.colour("text"))
-        box = QRectF(11 * px, number * height, page.width() - 12 * px, height)
+        box = QRectF(left, number * height, page.width() - left - px, height)
         painter.drawText(box, drawing.LEFT | Qt.TextFlag.TextWordWrap, text)

@@ -85,10 +85,14 @@ class StageView(TopologyView):
 
         by_node = dict(zip(scene.nodes, centres, strict=True))
         sides = tuple(tuple(by_node[n] for n in group if n in by_node) for group in scene.groups)
-        wall = wall_between(sides, (size.width() * zoom, size.height() * zoom))
-        if sides and wall is None:
+        wall = None
+        for share in (1, 0.9):  # Cards that shrink a little disturb less than cards that move.
+            self._zoom = share * zoom
+            wall = wall_between(sides, (size.width() * self._zoom, size.height() * self._zoom))
+            if wall or not sides:
+                break
+        else:
             return super()._places()
-        self._zoom = zoom
         self.sides = []
         self.walls = [self._shortened(QLineF(*wall))] if wall else []
         return {node: QPointF(*centre) for node, centre in by_node.items()}
@@ -101,11 +105,12 @@ class StageView(TopologyView):
         return QLineF(free[0], free[-1]) if free else wall
 
     def _wall_label_at(self, wall: QLineF, length: float) -> QPointF:
-        """Return the point of `wall` that is farthest from where any message could end at it."""
+        """Return the point of `wall` farthest from the notes and from any possible cross."""
         centres = [box.center() for box in self.boxes.values()]
         ways = [QLineF(*ends) for ends in permutations(centres, 2)]
         shares = [(way, flights.share_at(wall, way.p1(), way.p2())) for way in ways]
         crosses = [way.pointAt(share) for way, share in shares if 0 < share < 1]
+        crosses += [box.center() for box in self._note_boxes()]
         view = QRectF(0, 0, self.width(), self._nodes_height)
         fitting = [
             at for at in _points_along(wall) if view.contains(centred(at, QSizeF(length, length)))
@@ -143,6 +148,9 @@ class StageView(TopologyView):
             yield centred(QPointF(x, y), size), is_count
             is_below = not is_below
 
+    def _note_boxes(self) -> list[QRectF]:
+        return [box for node_id in self.boxes for box, _ in self._notes(node_id)]
+
     def _ends(self) -> dict[int, QRectF]:
         """Return the boxes between which messages travel, each with the notes of its card."""
         ends = {FIRST_CLIENT_ID: self._client_box} if self.scene.has_client else {}
@@ -164,12 +172,11 @@ class StageView(TopologyView):
             way.sidesteps.sort(
                 key=lambda step, outward=outward: QPointF.dotProduct(step, outward) < 0
             )
-        notes = [box for node_id in self.boxes for box, _ in self._notes(node_id)]
         cross = QSizeF(2, 2) * messages.CROSS_RADIUS * zoom
         crosses = [centred(way.end, cross) for way in ways if way.flight.is_lost]
         obstacles = [
             box.adjusted(-_CLEARANCE, -_CLEARANCE, _CLEARANCE, _CLEARANCE)
-            for box in (*ends.values(), *notes, *crosses)
+            for box in (*ends.values(), *self._note_boxes(), *crosses)
         ]
         view = QRectF(0, 0, self.width(), self._nodes_height)
         scales = zoom, 0.87 * zoom, 0.75 * zoom
@@ -178,8 +185,7 @@ class StageView(TopologyView):
 
     def tags(self, placed: list[flights.Placed]) -> list[figures.Tag]:
         """Return the labels of the step's majorities, clear of the cards and of all `placed`."""
-        notes = [box for node_id in self.boxes for box, _ in self._notes(node_id)]
-        obstacles = [*self._ends().values(), *notes, *(one.box for one in placed)]
+        obstacles = [*self._ends().values(), *self._note_boxes(), *(one.box for one in placed)]
         view = QRectF(0, 0, self.width(), self._nodes_height)
         groups = self.scene.figure.groups
         return list(figures.place_tags(groups, self.boxes, obstacles, view, self._label_zoom))

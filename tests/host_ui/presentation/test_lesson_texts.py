@@ -140,6 +140,7 @@ def own_lesson(folder, commands: str) -> ScenarioPlayer:
         ("write 1 x=3; run 120ms", ("x = 3", False)),  # Only its session has been committed.
         ("write 1 x=3; run 200ms", ("x = 3", True)),
         ("write 1 x=0; run 200ms; write 1 x=3; run 200ms", ("x = 3", True)),
+        ("write 1 lamp=0; run 200ms", ("lamp = 0", True)),
         ("write 1 0=0 1=0 2=0 3=0 4=0; run 200ms; write 1 1=34; run 200ms", ("[1] = 34", True)),
     ],
 )

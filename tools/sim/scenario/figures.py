@@ -66,7 +66,7 @@ class FigureCommands(ABC):
         if index not in lists:
             raise CommandError(f"entry {index} is not a committed list of members")
         voters = [id_of(voter) for voter in decode(lists[index]).voters]
-        is_new = index == max(lists)
+        is_new = set(voters) == set(self._voters())
         self._add_group(ids, voters, "a new\nmajority" if is_new else "an old\nmajority", is_new)
 
     @form("compare IDS > IDS", "compare IDS")
@@ -74,6 +74,8 @@ class FigureCommands(ABC):
         """Mark the last entries of these nodes. Those before `>` must all have a higher term, or
         all have the same term and a longer log (§5.4.1). Without `>`, all must have the same term.
         """
+        if self.next_figure.compared:
+            raise CommandError("a step draws only one comparison")
         logs = {node_id: self._facts(node_id)["log"] for node_id in (*ahead, *behind)}
         terms = {node_id: log.term_at(log.last) or 0 for node_id, log in logs.items()}
         if not all(terms.values()):

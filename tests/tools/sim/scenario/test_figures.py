@@ -33,6 +33,13 @@ def test_groups_are_labelled_from_the_run(tmp_path):
     assert voters == ({3, 4, 5}, "any 3 votes\nelect a leader", False)
 
 
+def test_list_of_voters_is_old_as_soon_as_a_log_has_a_newer_one(tmp_path):
+    (before,) = figure_of(tmp_path, "group 3 4 5 of 3").groups
+    (after,) = figure_of(tmp_path, "admin remove 5; group 3 4 5 of 3").groups
+
+    assert (before.label, after.label) == ("a new\nmajority", "an old\nmajority")
+
+
 @pytest.mark.parametrize(
     "command,labels",
     [
@@ -53,7 +60,7 @@ def test_last_entries_are_labelled_by_the_rule_that_decides(tmp_path, command, l
         ("append 1 x=1; group 1 with 4", "entry 4 is not committed"),
         ("group 1 2", "list a majority of the voters 1, 2, 3, 4, 5"),
         ("group 1 1 2", "list a majority"),
-        ("heal; admin demote 3; run 1s; group 1 2 3", "a majority of the voters 1, 2, 4, 5"),
+        ("admin remove 5; run 50ms; group 1 2 5", "a majority of the voters 1, 2, 3, 4$"),
         ("group 1 2 9", "9"),
         ("group 1 2 3 of 2", "not a committed list of members"),
         ("group 1 2 of 3", "list a majority"),
@@ -62,6 +69,7 @@ def test_last_entries_are_labelled_by_the_rule_that_decides(tmp_path, command, l
         ("compare 5 > 4", "the logs have the lengths 2, 4"),
         ("compare 1 > 2", "the logs have the lengths 3, 3"),
         ("compare 1 4", "the last entries have the terms 4, 2"),
+        ("compare 1 2; compare 4 5", "only one comparison"),
         ("count 2", "no leader has an uncommitted entry 2"),
         ("compare 1 2; run 1ms", "'run' could make the figure above it false"),
     ],

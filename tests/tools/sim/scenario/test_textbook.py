@@ -84,7 +84,7 @@ def test_manual_names_each_rule():
 @pytest.mark.parametrize(
     "steps, why",
     [
-        ((), "Only in term 1 could acks have committed it"),
+        ((), "A new leader must first commit an entry of its own term"),
         (("timeout 2", 100), "The leader must first commit an entry of term 2"),
     ],
 )
