@@ -29,8 +29,9 @@ class Tag(NamedTuple):
     shade: str
 
 
-def _shade_of(group: Group) -> str:
-    return "good" if group.is_fact else "campaign"
+def _shades_of(groups: Sequence[Group]) -> list[str]:
+    shades = ["good" if group.is_fact else "campaign" for group in groups]
+    return [shades[0], "flight"] if len(set(shades)) < len(shades) else shades
 
 
 def _padded(box: QRectF, px: float) -> QRectF:
@@ -84,20 +85,19 @@ def place_tags(
     for card in _shared_cards(groups, cards):
         points = [card.center() + offset * zoom for offset in _OFFSETS]
         yield from place(SHARED, "text", [points])
-    for group, hull in zip(groups, hulls, strict=True):
+    for group, hull, shade in zip(groups, hulls, _shades_of(groups), strict=True):
         others = [other for other in hulls if other is not hull]
         own = hull - others[0] if others else hull
         points = [own.boundingRect().center() + offset * 1.5 * zoom for offset in _OFFSETS]
         places = [list(filter(own.contains, points)), list(filter(hull.contains, points)), points]
-        yield from place(group.label, _shade_of(group), places)
+        yield from place(group.label, shade, places)
 
 
 def paint_hulls(
     painter: QPainter, groups: Sequence[Group], cards: dict[int, QRectF], zoom: float
 ) -> None:
     """Paint what lies behind the cards. A group that is only an example has a dashed outline."""
-    for group in groups:
-        shade = _shade_of(group)
+    for group, shade in zip(groups, _shades_of(groups), strict=True):
         drawing.set_style(painter, faded(shade, 0.25), pen_of(shade, 4 * zoom, not group.is_fact))
         painter.drawPath(hull_of(group, cards))
     for card in _shared_cards(groups, cards):

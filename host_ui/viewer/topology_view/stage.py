@@ -183,6 +183,9 @@ class StageView(TopologyView):
         is_picking = self.is_paused and self.can_drop
         return list(flights.place(ways, messages.size_of, obstacles, view, scales, is_picking))
 
+    def node_at(self, point: QPointF) -> int | None:
+        return None if self.scene.figure.summary else super().node_at(point)
+
     def tags(self, placed: list[flights.Placed]) -> list[figures.Tag]:
         """Return the labels of the step's majorities, clear of the cards and of all `placed`."""
         obstacles = [*self._ends().values(), *self._note_boxes(), *(one.box for one in placed)]

@@ -43,7 +43,8 @@ class FigureCommands(ABC):
     @form("group IDS")
     def group_of_voters(self, ids: list[int]) -> None:
         """Outline these nodes as an example of a majority that could elect a leader."""
-        self._add_group(ids, self._voters(), f"any {len(set(ids))} votes\nelect a leader", False)
+        voters = self._voters()
+        self._add_group(ids, voters, f"any {len(voters) // 2 + 1} votes\nelect a leader", False)
 
     @form("group IDS with N")
     def group_of_holders(self, ids: list[int], index: int) -> None:
