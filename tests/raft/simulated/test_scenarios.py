@@ -27,7 +27,7 @@ def test_a_scenario_explains_itself_and_ends_with_a_check(scenario):
     assert scenario.title
     diagram_lines = re.findall("^#   ", scenario.text, re.M)
     assert len(diagram_lines) >= 2, "the header has no indented diagram"
-    assert scenario.moral.endswith("."), "the header has no Moral:"
+    assert scenario.morals[0].endswith("."), "the header has no Moral:"
     assert scenario.source.endswith("."), "the header has no Source:"
     assert re.search(r"\ncheck\n----\n(.+\n)*safe; .+\n*$", scenario.text)
 
