@@ -11,15 +11,9 @@ import tempfile
 from collections.abc import Iterable, Iterator
 from types import SimpleNamespace
 
-import platformdirs
-
 import raftnow
+from raftnow.client.paths import ROOT
 
-# The folder that contains raft/, firmware/ and boot.py: a clone, or the installed package.
-ROOT = pathlib.Path(__file__).resolve().parent.parent
-USER_DATA = platformdirs.user_data_path("raftnow")
-# DATA holds recordings, images and other downloads. In a clone, `make clean` deletes it.
-DATA = ROOT / "build" if (ROOT / "Makefile").exists() else USER_DATA
 FOLDERS = ("raft", "firmware", "collector")  # folders with code for boards
 HOST_FOLDERS = ("client", "host_ui", "tools")  # the other folders that are subpackages of raftnow
 # Boards do not get these files. Only type checkers need the interfaces, and only programs that use

@@ -1,7 +1,7 @@
 """A `Client` with a UDP socket and a clock.
 
     with Link("127.0.0.1", 5310, "demo", secret) as link:
-        print(link.set(None, 3, 42, 5).text)
+        print(link.propose(None, set_command(3, 42), 5).text)
 
 The viewer uses the same class, and calls `poll()` regularly. The package `operations` builds on it.
 """
@@ -28,7 +28,6 @@ from raftnow.client.text.store_text import Key
 from raftnow.client.tracebacks import with_causes
 from raftnow.collector.protocol import TICKS_MAX
 from raftnow.firmware.api.errors import Indeterminate, Unavailable
-from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.wire.message import LINEARIZABLE, STALE
 
 _log = logging.getLogger(__name__)
@@ -300,12 +299,6 @@ class Link:
                 self.diagnostics.explain()
                 or f"no node answers: {self.diagnostics.how_to_learn_more()}"
             )
-
-    def set(
-        self, node: int | None, key: Key | int, value: float | str | bytes, timeout_s: float
-    ) -> Command:
-        """Set `key` to `value` and wait for the result, like `propose`."""
-        return self.propose(node, set_command(key, value), timeout_s)
 
     def propose(self, node: int | None, data: bytes, timeout_s: float) -> Command:
         """Submit a state machine command and wait for its result.

@@ -7,7 +7,8 @@ from pathlib import Path
 from typing import NamedTuple
 
 from docs.generators.markup import table
-from raftnow.tools.build import FOLDERS, HOST_FOLDERS, ROOT, firmware_files
+from raftnow.client.paths import ROOT
+from raftnow.tools.build import FOLDERS, HOST_FOLDERS, firmware_files
 
 DOCUMENT = ROOT / "ARCHITECTURE.md"
 _FOLDERS = (*FOLDERS, *HOST_FOLDERS, "tests")
@@ -50,7 +51,7 @@ PARTS = (
         ESSENTIAL,
         _EMULATOR,
         """
-        client raftnow/_cryptolib.py tools/connect.py
+        client raftnow/_cryptolib.py
         tests/client
         """,
     ),

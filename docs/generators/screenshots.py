@@ -14,6 +14,7 @@ from raftnow.client.connection.link import Link
 from raftnow.client.errors import UserError
 from raftnow.client.observer.history import marks
 from raftnow.client.observer.state.rules import VOTE_BLINDLY
+from raftnow.client.paths import DATA, ROOT
 from raftnow.host_ui.presentation.examples import FIRST
 from raftnow.host_ui.presentation.lessons import LESSONS
 from raftnow.host_ui.presentation.player import LOOKAHEAD_MS
@@ -21,7 +22,6 @@ from raftnow.host_ui.presentation.stage_cards import TIME_OUT
 from raftnow.host_ui.viewer.controls.header import FREE_PLAY_BUTTON
 from raftnow.host_ui.viewer.widgets import qt, theme
 from raftnow.host_ui.viewer.window import Window
-from raftnow.tools.build import DATA, ROOT
 from raftnow.tools.demo.demo import Demo
 from raftnow.tools.sim.scenario.scenario import run_scenario
 from tests.rigs.simulated_time.demo_clock import demos_in_simulated_time

@@ -10,7 +10,7 @@ import shutil
 import sys
 from pathlib import Path
 
-from raftnow.tools.build import ROOT
+from raftnow.client.paths import ROOT
 
 # A user may keep other Markdown files in the clone's top folder.
 _TOP_LEVEL = ("ARCHITECTURE.md", "CHANGELOG.md", "CONTRIBUTING.md", "README.md", "SECURITY.md")

@@ -12,12 +12,12 @@ from docs.generators.markup import table, with_parts
 from raftnow.client.config import home_assistant
 from raftnow.client.config.cluster_config import NODES_MAX
 from raftnow.client.errors import UserError
+from raftnow.client.paths import ROOT
 from raftnow.firmware.board import led, usb_tap
 from raftnow.firmware.store.kvstore import BYTES_MAX
 from raftnow.host_ui.presentation.lessons import LESSONS
 from raftnow.tools.app import chips, packing
 from raftnow.tools.board_sim.fakes._models import MODELS as SIMULATED_CHIPS
-from raftnow.tools.build import ROOT
 from raftnow.tools.image import images
 from raftnow.tools.sim.scenario.scenario import Scenario, path_of
 from tests.rigs.fuzz.profiles import PROFILES

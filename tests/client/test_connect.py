@@ -6,13 +6,13 @@ import socket
 import pytest
 
 import raftnow
+from raftnow.client import connect
 from raftnow.client.connection.route import Route
 from raftnow.firmware.frame_types import STATUS
 from raftnow.firmware.store.encoding import LOCK
 from raftnow.raft.state.sessions import SESSIONS_MAX, client_name
 from raftnow.raft.wire.framing import TYPE_AT
 from raftnow.raft.wire.message import EVERYONE, FIRST_CLIENT_ID, OPEN_SESSION, RESULT
-from raftnow.tools import connect
 from tests.support.demo_cluster import DemoCluster, is_forward
 
 

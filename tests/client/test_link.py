@@ -18,7 +18,7 @@ from raftnow.client.operations import admin
 from raftnow.client.protocol import requests
 from raftnow.client.protocol.client import ReceivedFrame
 from raftnow.firmware.node.admin import ADMIN_REMOVE
-from raftnow.firmware.store.kvstore import add_command, cas_command
+from raftnow.firmware.store.kvstore import add_command, cas_command, set_command
 from tests.support.demo_cluster import is_forward
 from tests.support.harness.waiting import WAIT_S
 from tests.support.stores import stores_read_by
@@ -32,7 +32,7 @@ def link(cluster):
 
 def test_write_commits_and_reaches_all_stores(link):
     assert link.wait_leader(timeout_s=5) == 1
-    command = link.set(node=4, key=2, value=34, timeout_s=5)
+    command = link.propose(4, set_command(2, 34), timeout_s=5)
     assert command.state == requests.DONE
     assert command.log_index == 5
     values = {"0": 0, "1": 0, "2": 34, "3": 0, "4": 0}
@@ -53,7 +53,7 @@ def test_wait_leader_returns_a_leader_that_falls_silent_right_after_it_was_seen(
 def test_write_and_read_succeed_over_a_slow_network(cluster, link):
     cluster.network.delay_ms = 250
 
-    assert link.set(node=None, key=2, value=34, timeout_s=10).state == requests.DONE
+    assert link.propose(None, set_command(2, 34), timeout_s=10).state == requests.DONE
     assert link.read(node=1, timeout_s=5).values["2"] == 34
 
 
@@ -97,7 +97,7 @@ def test_write_fails_over_when_the_leader_dies(cluster, link, is_first_write):
     link.wait_leader(timeout_s=5)
     # An earlier write gives the client a session.
     if not is_first_write:
-        assert link.set(node=None, key=0, value=1, timeout_s=5).state == requests.DONE
+        assert link.propose(None, set_command(0, 1), timeout_s=5).state == requests.DONE
 
     cluster.kill(1)
     began_ms = link.now_ms()
@@ -177,7 +177,7 @@ def test_write_whose_response_is_lost_is_reported_as_indeterminate(cluster, link
         # goes down, so the response is lost.
         cluster.network.is_down = is_forward(datagram)
 
-    assert link.set(node=None, key=0, value=1, timeout_s=5).state == requests.DONE
+    assert link.propose(None, set_command(0, 1), timeout_s=5).state == requests.DONE
 
     cluster.network.loses = go_down_after_a_forward
     with pytest.raises(

@@ -10,6 +10,7 @@ from raftnow.collector import protocol
 from raftnow.collector.bridge import Collector
 from raftnow.firmware.auth import discovery_key_of
 from raftnow.firmware.frame_types import ADMIN_REQUEST
+from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.wire.framing import DST_AT, TYPE_AT
 from raftnow.raft.wire.message import APPEND, FIRST_CLIENT_ID, RESULT
 from raftnow.tools.build import modules, start_files
@@ -46,7 +47,7 @@ def link_to(demo, port, host="127.0.0.1"):
 
 
 def write(link, value):
-    command = link.set(link.wait_leader(WAIT_S), 0, value, WAIT_S)
+    command = link.propose(link.wait_leader(WAIT_S), set_command(0, value), WAIT_S)
     assert command.state == "committed", command.text
 
 

@@ -2,9 +2,9 @@
 
 import pytest
 
+from raftnow.client.paths import ROOT
 from raftnow.testing import Simulation
 from raftnow.tools.app import packing
-from raftnow.tools.build import ROOT
 from tests.rigs.downloads import libraries
 
 HARDWARE = ROOT / "examples" / "host" / "alarm_hardware.py"

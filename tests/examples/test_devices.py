@@ -9,9 +9,9 @@ from typing import NamedTuple
 
 import pytest
 
+from raftnow.client.paths import ROOT
 from raftnow.testing import Simulation, SimulationFailure
 from raftnow.tools.app import packing
-from raftnow.tools.build import ROOT
 
 GUIDE = ROOT / "docs" / "how-to" / "one-active-controller.md"
 ADDRESS = 0x20

@@ -6,11 +6,11 @@ import tomllib
 import pytest
 
 from raftnow.client.config.home_assistant import expand
+from raftnow.client.paths import ROOT
 from raftnow.testing import Simulation, SimulationFailure
 from raftnow.tools.app.packing import sources
 from raftnow.tools.board_sim.app_node import AppNode
 from raftnow.tools.board_sim.hardware import attach
-from raftnow.tools.build import ROOT
 from raftnow.tools.sim.world import CLUSTER, World
 from tests.rigs.downloads import libraries
 from tests.rigs.network.wifi import GATEWAY_SETTINGS, Wifi

@@ -6,6 +6,7 @@ import re
 import pytest
 
 from raftnow.client.config.cluster_config import ClusterConfig
+from raftnow.client.paths import ROOT
 from raftnow.tools import build
 from raftnow.tools.flasher import installation
 from raftnow.tools.image import firmware
@@ -13,7 +14,7 @@ from tests.rigs.chip.interpreter import STUB_HARDWARE, OfficialInterpreter, with
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("images")]
 
-STAND_INS = STUB_HARDWARE, build.ROOT / "tools" / "sim" / "hardware" / "memory_flash.py"
+STAND_INS = STUB_HARDWARE, ROOT / "tools" / "sim" / "hardware" / "memory_flash.py"
 INPUT_AT = 0x20000000
 INPUT_BYTES = 8192
 APP = """\

@@ -4,7 +4,8 @@ import subprocess
 
 import pytest
 
-from raftnow.tools.build import ROOT, inlined_sources, modules
+from raftnow.client.paths import ROOT
+from raftnow.tools.build import inlined_sources, modules
 from tests.rigs.unix_port.interpreter import chosen_path, micropython
 from tests.rigs.unix_port.portable import FILES, MODULES
 

@@ -9,8 +9,8 @@ import re
 
 import pytest
 
+from raftnow.client.paths import ROOT
 from raftnow.firmware.apps.run import NO_ESPNOW
-from raftnow.tools.build import ROOT
 from raftnow.tools.image.firmware import BLANK
 from tests.rigs.chip.interpreter import (
     STUB_HARDWARE,

@@ -4,7 +4,8 @@ import json
 import re
 import tomllib
 
-from raftnow.tools.build import FOLDERS, HOST_FOLDERS, ROOT
+from raftnow.client.paths import ROOT
+from raftnow.tools.build import FOLDERS, HOST_FOLDERS
 
 PACKAGES = {*FOLDERS, *HOST_FOLDERS}
 

@@ -17,7 +17,7 @@ from hatchling.builders.wheel import WheelBuilder
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
-from raftnow.tools.build import ROOT
+from raftnow.client.paths import ROOT
 from tests.rigs.unix_port import interpreter
 
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())

@@ -17,6 +17,7 @@ from pathlib import Path
 from types import CodeType, ModuleType
 from typing import Any
 
+from raftnow.client.paths import ROOT
 from raftnow.firmware.apps.run import NO_ESPNOW
 from raftnow.tools.app import subset
 from raftnow.tools.app.source import evaluated_decorators, parse
@@ -28,7 +29,6 @@ from raftnow.tools.board_sim.interfaces import (
     Chip,
 )
 from raftnow.tools.board_sim.networking import WLAN
-from raftnow.tools.build import ROOT
 
 FAKES = Path(__file__).parent / "fakes"
 _APP_TIME = ROOT / "firmware" / "board" / "app_time.py"

@@ -13,13 +13,12 @@ from typing import Annotated
 
 import typer
 
-from raftnow.client import files
+from raftnow.client import connect, files, running_demo
 from raftnow.client.config.cluster_config import ClusterConfig, keep_out_of_git
 from raftnow.client.config.time_of_day import zone_named
 from raftnow.client.text.advice import command_line
 from raftnow.client.text.store_text import natural_order, value_text
 from raftnow.host_ui.watch import suppress_interruption
-from raftnow.tools import connect
 from raftnow.tools.admin.history import database, output, queries
 from raftnow.tools.admin.history.clock import wall_ms
 from raftnow.tools.admin.history.times import parse_time
@@ -32,7 +31,6 @@ from raftnow.tools.cli.common import (
     import_extra,
     progress,
 )
-from raftnow.tools.demo import running_demo
 
 group = typer.Typer()
 _AROUND_MS = 900_000

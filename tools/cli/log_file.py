@@ -25,9 +25,9 @@ import platformdirs
 import raftnow
 from raftnow.client.errors import BoardError, UserError
 from raftnow.client.file_locks import try_lock
+from raftnow.client.paths import ROOT
 from raftnow.client.text.printing import echo
 from raftnow.client.tracebacks import safe_traceback, with_causes
-from raftnow.tools.build import ROOT
 from raftnow.tools.flasher import Declined, Refusal
 
 _log = logging.getLogger("raftnow")

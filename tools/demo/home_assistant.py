@@ -6,8 +6,8 @@ import select
 import socket
 
 from raftnow.client.config.board_config import GatewayTable
+from raftnow.client.running_demo import DemoError
 from raftnow.raft.interfaces import Buffer
-from raftnow.tools.demo.running_demo import DemoError
 from raftnow.tools.sim.medium.memory_router import MemoryNetwork, MemoryRouter
 from raftnow.tools.sim.world import World
 

@@ -7,11 +7,11 @@ from random import Random
 
 import pytest
 
+from raftnow.client.paths import ROOT
 from raftnow.firmware.node.corruption import CorruptionCheck
 from raftnow.firmware.store.encoding import LOCK
 from raftnow.firmware.store.kvstore import add_command, set_command
 from raftnow.tools.board_sim.app_node import AppNode
-from raftnow.tools.build import ROOT
 from raftnow.tools.sim.world import World
 from tests.rigs.common.outputs import output_level
 from tests.support.harness.marks import slow_except

@@ -9,10 +9,10 @@ from contextlib import ExitStack, closing
 import pytest
 
 from raftnow.client.config.cluster_config import ClusterConfig
+from raftnow.client.paths import ROOT
 from raftnow.client.status import home_assistant
 from raftnow.firmware.home_assistant.gateway_appointer import ACTIVE, Appointer, read_status
 from raftnow.firmware.store.kvstore import set_command
-from raftnow.tools.build import ROOT
 from raftnow.tools.demo.home_assistant import HostNetwork
 from raftnow.tools.sim.timing.model import Timing
 from raftnow.tools.sim.world import World

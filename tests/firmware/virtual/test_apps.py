@@ -6,12 +6,14 @@ import pytest
 
 from raftnow.client.connection.link import Link, clock_ms
 from raftnow.client.operations import admin
+from raftnow.client.paths import ROOT
 from raftnow.client.protocol import queries
 from raftnow.client.usb.port_record import Port
 from raftnow.firmware.apps.run import BLOCKED_MS
+from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.wire.message import ACK, STALE
 from raftnow.tools.admin.status import collect
-from raftnow.tools.build import ROOT, modules, start_files
+from raftnow.tools.build import modules, start_files
 from raftnow.tools.flasher.hardware.provision import logs
 from tests.rigs.virtual.cluster import VirtualCluster
 from tests.support.harness.waiting import WAIT_S, wait_until
@@ -44,7 +46,7 @@ class ClusterWithApp(VirtualCluster):
 
     def assert_write_commits(self, node, key, value):
         with self.link() as link:
-            command = link.set(node, key, value, WAIT_S)
+            command = link.propose(node, set_command(key, value), WAIT_S)
         assert command.state == "committed", command.text
 
 
@@ -249,7 +251,7 @@ def test_an_app_that_blocks_for_long_is_stopped():
         with Link.to(running.cluster, received.append) as link:
             leader = link.wait_leader(WAIT_S)
             # Key 0 names the node whose app is to block.
-            link.set(leader, 0, leader, WAIT_S)
+            link.propose(leader, set_command(0, leader), WAIT_S)
             running.wait_for(leader, "BLOCKS")
 
             began_ms = clock_ms()
@@ -264,7 +266,7 @@ def test_an_app_that_blocks_for_long_is_stopped():
                 WAIT_S,
             )
             assert clock_ms() - began_ms < BLOCKED_MS + 1200
-            assert link.set(leader, 1, 5, WAIT_S).state == "committed"
+            assert link.propose(leader, set_command(1, 5), WAIT_S).state == "committed"
 
         # The status reports the blocked app, and the board has not restarted.
         problems = [problem["message"] for problem in collect(running.cluster)["problems"]]
@@ -356,12 +358,12 @@ def test_app_that_leaks_the_memory_of_wifi_restarts_its_node():
     with ClusterWithApp(HOARDS) as running, running.link() as link:
         leader = link.wait_leader(WAIT_S)
         # Key 0 names the node whose app is to leak.
-        link.set(leader, 0, leader, WAIT_S)
+        link.propose(leader, set_command(0, leader), WAIT_S)
         running.wait_for(leader, "ran out of memory and could not be stopped")
         wait_until(lambda: running.boots()[leader - 1] == 2)
 
         # Set key 0 to 0, which names no node, so that the app does not leak again.
-        link.set(None, 0, 0, WAIT_S)
+        link.propose(None, set_command(0, 0), WAIT_S)
         running.wait_for(leader, "app.py restarts in 1 s")
 
 

@@ -10,11 +10,12 @@ import pytest
 
 from raftnow.client.connection.link import LinkError
 from raftnow.client.operations import admin
+from raftnow.client.paths import ROOT
 from raftnow.client.protocol import queries
 from raftnow.firmware.flash.ring_storage import RingStorage
 from raftnow.firmware.node.admin import ADMIN_PROMOTE, ADMIN_REMOVE
+from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.wire.message import LEARNER, REMOVED, SNAPSHOT, VOTER
-from raftnow.tools.build import ROOT
 from raftnow.tools.image import partitions
 from raftnow.tools.sim.hardware.memory_flash import MemoryFlash
 from tests.rigs.virtual import nor
@@ -36,7 +37,7 @@ def demo():
 
 
 def commit(link, node, key, value):
-    command = link.set(node, key, value, WAIT_S)
+    command = link.propose(node, set_command(key, value), WAIT_S)
     assert command.state == "committed", command.text
 
 

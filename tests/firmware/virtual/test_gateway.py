@@ -6,6 +6,7 @@ import pytest
 
 from raftnow.client.connection.link import Link
 from raftnow.client.status.home_assistant import GATEWAY_STATUS
+from raftnow.firmware.store.kvstore import set_command
 from raftnow.tools.admin import status
 from tests.rigs.virtual.cluster import VirtualCluster
 from tests.rigs.virtual.mqtt import MqttUser, until
@@ -27,7 +28,7 @@ def test_writes_flow_both_ways_and_survive_gateway_and_broker_failures(broker):
         # Write once over MQTT and once directly to the cluster. Both values are published.
         user.request_write("lamp", "ON")
         user.until(lambda: user.last("store/lamp") == "ON")
-        assert link.set(None, 2, 34, REAL_WAIT_S).state == "committed"
+        assert link.propose(None, set_command(2, 34), REAL_WAIT_S).state == "committed"
         user.until(lambda: user.last("store/2") == "34")
 
         # Another node takes over from a dead gateway.

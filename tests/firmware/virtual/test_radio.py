@@ -11,6 +11,7 @@ from contextlib import contextmanager
 import pytest
 
 from raftnow.client.connection.link import Link
+from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.wire.framing import TAG_SIZE
 from raftnow.raft.wire.message import EVERYONE
 from raftnow.tools.build import modules
@@ -231,7 +232,10 @@ def test_many_senders_do_not_fill_the_memory():
         link.wait_leader(WAIT_S)
         with foreign_sender(demo.boards, spam, pause_s=0.005) as sent:
             assert link.run(lambda: sent.total() > len(spam), WAIT_S)
-            assert link.set(link.wait_leader(WAIT_S), 0, 7, WAIT_S).state == "committed"
+            assert (
+                link.propose(link.wait_leader(WAIT_S), set_command(0, 7), WAIT_S).state
+                == "committed"
+            )
 
         assert demo.boots() == [1, 1, 1]
 
@@ -263,7 +267,10 @@ def test_a_foreign_board_at_full_rate_does_no_harm():
 
             with_macs = [(b"\x02ALIEN", frame) for frame in frames]
             with foreign_sender(demo.boards, with_macs, pause_s=0.003):
-                written = [link.set(leader, 0, value, WAIT_S).state for value in range(100)]
+                written = [
+                    link.propose(leader, set_command(0, value), WAIT_S).state
+                    for value in range(100)
+                ]
 
             assert link.client.leader == (term, leader)
             assert set(written) == {"committed"}

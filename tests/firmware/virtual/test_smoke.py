@@ -6,6 +6,7 @@ import pytest
 
 from raftnow.client.connection.link import Link
 from raftnow.client.protocol.requests import DONE
+from raftnow.firmware.store.kvstore import set_command
 from raftnow.tools.admin import status
 from tests.rigs.virtual.cluster import VirtualCluster
 from tests.support.harness.waiting import WAIT_S
@@ -43,7 +44,7 @@ def test_acknowledged_writes_survive_failover_and_a_power_cut():
 
 def write(link: Link, keys: range) -> None:
     for key in keys:
-        assert link.set(None, key, 1000 + key, WAIT_S).state == DONE
+        assert link.propose(None, set_command(key, 1000 + key), WAIT_S).state == DONE
 
 
 def count_lost_writes(link: Link, node: int) -> int:

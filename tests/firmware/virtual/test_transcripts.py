@@ -17,7 +17,7 @@ import time
 
 import pytest
 
-from raftnow.tools.build import ROOT
+from raftnow.client.paths import ROOT
 from tests.rigs.virtual.boards import VirtualBoards
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]

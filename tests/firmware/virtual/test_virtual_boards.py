@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from raftnow.tools.build import ROOT
+from raftnow.client.paths import ROOT
 from raftnow.tools.image.partitions import JOURNAL
 from tests.firmware.virtual.probing import HEAP_RATIO
 from tests.rigs.virtual import image, nor

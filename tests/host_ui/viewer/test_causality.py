@@ -7,6 +7,7 @@ import pytest
 
 from raftnow.client.connection.link import clock_ms
 from raftnow.client.observer.history import marks
+from raftnow.firmware.store.kvstore import set_command
 from raftnow.host_ui.presentation.cards import CAMPAIGNS, GONE
 from raftnow.host_ui.presentation.player import LOOKAHEAD_MS, Player
 from raftnow.tools.demo.demo import Demo
@@ -127,7 +128,7 @@ def test_frames_alone_show_no_effect_before_its_cause(open_window, qtbot):
         window = open_window(cluster)
         qtbot.waitUntil(lambda: window.model.leader() and len(window.model.nodes) == 5)
         with cluster.link() as link:
-            link.set(None, "lamp", True, 5)
+            link.propose(None, set_command("lamp", True), 5)
         qtbot.waitUntil(lambda: all(column(window, n).get("lamp") == "true" for n in range(5)))
         wait_until_calm(window, qtbot)
         spectator = Spectator(window, is_prompt=False)

@@ -6,8 +6,8 @@ import sys
 import pytest
 from PyQt6.QtWidgets import QMessageBox
 
+from raftnow.client.paths import ROOT
 from raftnow.host_ui.presentation.lessons import FREE_PLAY
-from raftnow.tools.build import ROOT
 from tests.host_ui.viewer.user import LEFT, close_popup
 from tests.support.harness.waiting import REAL_WAIT_S
 

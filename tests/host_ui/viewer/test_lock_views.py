@@ -8,11 +8,11 @@ import pytest
 
 from raftnow.client.connection.link import Link
 from raftnow.client.observer.history.timeline import Live
+from raftnow.client.paths import ROOT
 from raftnow.host_ui.presentation.player import Moment
 from raftnow.host_ui.presentation.scene import scene_of
 from raftnow.host_ui.presentation.store_table import store_table
 from raftnow.tools.admin import status
-from raftnow.tools.build import ROOT
 from tests.host_ui.viewer.user import submit
 from tests.support.cli import run_cli
 from tests.support.demo_cluster import DemoCluster

@@ -16,12 +16,12 @@ from PyQt6.QtWidgets import QApplication
 from raftnow.client.config.cluster_config import ClusterConfig
 from raftnow.client.connection import transport
 from raftnow.client.connection.diagnostics import Diagnostics
+from raftnow.client.paths import ROOT
 from raftnow.client.protocol import client as client_module
 from raftnow.collector import protocol
 from raftnow.firmware.auth import cluster_hash
 from raftnow.host_ui.viewer.source.status import StatusMonitor
 from raftnow.host_ui.viewer.widgets import theme
-from raftnow.tools.build import ROOT
 from tests.host_ui.viewer.user import column, fill, node_fact, show_panel, submit
 from tests.support.cli import output_of
 from tests.support.demo_cluster import DemoCluster, is_forward

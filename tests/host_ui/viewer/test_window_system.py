@@ -5,7 +5,7 @@ import sys
 
 import pytest
 
-from raftnow.tools.build import ROOT
+from raftnow.client.paths import ROOT
 from tests.support.harness.waiting import REAL_WAIT_S
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("xvfb", "x11", "font")]

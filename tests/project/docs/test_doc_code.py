@@ -14,9 +14,9 @@ from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 from docs.generators import tables
 from docs.generators.site import DOCUMENTS
 from raftnow.client.config.cluster_config import ClusterConfig
+from raftnow.client.paths import ROOT
 from raftnow.testing import Simulation
 from raftnow.tools.app.budget import Footprint
-from raftnow.tools.build import ROOT
 from tests.project.docs.documents import python_files
 from tests.support.demo_cluster import DemoCluster
 

@@ -17,9 +17,9 @@ from docs.generators.site import DOCUMENTS
 from raftnow.client.config import cluster_schema
 from raftnow.client.config.cluster_config import BoardEntry, ClusterConfig
 from raftnow.client.config.cluster_schema import GATEWAY
+from raftnow.client.paths import ROOT
 from raftnow.collector import protocol
 from raftnow.raft.wire import framing
-from raftnow.tools.build import ROOT
 
 ARCHITECTURE = architecture.DOCUMENT.read_text()
 PROTOCOL = (ROOT / "docs" / "design" / "protocol.md").read_text()

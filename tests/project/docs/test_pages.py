@@ -12,7 +12,7 @@ from typer.exceptions import TyperException
 from typer.testing import CliRunner
 
 from raftnow.client.connection.link import Link
-from raftnow.tools.build import ROOT
+from raftnow.client.paths import ROOT
 from raftnow.tools.cli import main as cli
 from raftnow.tools.demo.demo import Demo
 from tests.project.docs.documents import python_files

@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 
 from raftnow.client.config.cluster_config import ClusterConfig
+from raftnow.client.paths import ROOT
 from raftnow.tools.app.packing import sources
 from raftnow.tools.board_sim.hardware import attach
-from raftnow.tools.build import ROOT
 from raftnow.tools.demo.demo import Demo
 from tests.project.docs.documents import python_files
 from tests.rigs.common.outputs import output_level

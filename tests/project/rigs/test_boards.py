@@ -13,8 +13,8 @@ import threading
 import pytest
 
 from raftnow.client.config.cluster_config import ClusterConfig
+from raftnow.client.paths import ROOT
 from raftnow.collector.protocol import PORT
-from raftnow.tools.build import ROOT
 from tests.rigs.blank import shell, tour
 from tests.rigs.blank.boards import BlankBoards
 from tests.rigs.blank.redirect import UDP_PORT_FILE

@@ -12,8 +12,8 @@ import sys
 import pytest
 
 from raftnow import raft
+from raftnow.client.paths import ROOT
 from raftnow.raft.proposals import CAPACITY
-from raftnow.tools.build import ROOT
 from raftnow.tools.sim.checks.safety import SafetyChecks, Seen
 from tests.support.harness.waiting import REAL_WAIT_S, wait_until
 from tests.support.portable.raw_cluster import History, RandomRun

@@ -10,7 +10,7 @@ from collections.abc import Callable, Collection, Sequence
 from pathlib import Path
 
 from raftnow.client.errors import UserError
-from raftnow.tools.build import ROOT
+from raftnow.client.paths import ROOT
 from tests.rigs.flaky.campaign import ON_ALL_CORES, PYTEST
 
 FONTS = "fonts-dejavu-core"

@@ -7,12 +7,12 @@ from pathlib import Path
 from serial.tools import list_ports
 from serial.tools.list_ports_common import ListPortInfo
 
+from raftnow.client import running_demo
 from raftnow.client.config import cluster_config
 from raftnow.client.config.cluster_config import ClusterConfig
 from raftnow.client.connection import transport
 from raftnow.client.usb.port_record import VIRTUAL
 from raftnow.tools.cli import log_file
-from raftnow.tools.demo import running_demo
 
 # The name of the board that is left for the collector.
 SPARE = "spare"

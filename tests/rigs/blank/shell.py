@@ -12,9 +12,9 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from raftnow.client.errors import UserError
+from raftnow.client.paths import ROOT
 from raftnow.client.text.printing import echo
 from raftnow.raft.wire.configuration import NODES_MAX
-from raftnow.tools.build import ROOT
 from raftnow.tools.cli.common import has_screen, progress
 from tests.rigs.blank import tour
 from tests.rigs.blank.boards import BlankBoards

@@ -6,9 +6,9 @@ import time
 from typing import NamedTuple
 
 from raftnow.client.errors import UserError
+from raftnow.client.paths import ROOT
 from raftnow.client.text.printing import echo
 from raftnow.tools.admin.status import DEGRADED, EXIT_CODES, HEALTHY
-from raftnow.tools.build import ROOT
 from tests.rigs.blank.boards import BlankBoards
 from tests.rigs.blank.redirect import SPARE
 

@@ -1,6 +1,6 @@
 """All scenario files of the project: the lessons that ship, and those in tests/scenarios."""
 
-from raftnow.tools.build import ROOT
+from raftnow.client.paths import ROOT
 from raftnow.tools.sim.scenario.scenario import LESSONS_FOLDER, Scenario
 
 _PATHS = {

@@ -21,8 +21,8 @@ import urllib.request
 import zipfile
 from pathlib import Path
 
+from raftnow.client.paths import DATA, ROOT
 from raftnow.client.text.printing import echo
-from raftnow.tools.build import DATA, ROOT
 
 FOLDER = DATA / "libraries"
 EXAMPLES = ("alarm", "weather")

@@ -8,7 +8,7 @@ import sys
 from collections.abc import Callable, Iterable, Sequence
 
 from raftnow.client.errors import UserError
-from raftnow.tools.build import ROOT
+from raftnow.client.paths import ROOT
 
 PYTEST = sys.executable, "-X", "utf8", "-m", "pytest"
 ON_ALL_CORES = "-n", "auto", "--maxprocesses", "8", "--dist", "loadgroup"

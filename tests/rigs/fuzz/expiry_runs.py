@@ -19,9 +19,9 @@ from random import Random
 from types import SimpleNamespace
 from typing import Any
 
+from raftnow.client.paths import ROOT
 from raftnow.firmware.api.cluster import Cluster
 from raftnow.firmware.api.errors import Error, LockLost, StoreFull
-from raftnow.tools.build import ROOT
 from raftnow.tools.sim.workloads.liveness import demand, settle
 from tests.rigs.fuzz.api_runs import ApiNode, ApiRun
 

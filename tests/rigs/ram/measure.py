@@ -10,9 +10,9 @@ from collections.abc import Callable, Sequence
 
 from raftnow.client.config.home_assistant import expand
 from raftnow.client.errors import UserError
+from raftnow.client.paths import ROOT
 from raftnow.firmware.board.usb_tap import TAP_BYTES
 from raftnow.tools.app import chips
-from raftnow.tools.build import ROOT
 from raftnow.tools.sim.timing.model import MHZ
 from tests.rigs.chip.interpreter import (
     STUB_HARDWARE,

@@ -10,7 +10,7 @@ import urllib.request
 from collections.abc import Sequence
 
 from raftnow.client.errors import UserError
-from raftnow.tools.build import ROOT
+from raftnow.client.paths import ROOT
 
 FOLDER = ROOT / "spec"
 URL = "https://github.com/tlaplus/tlaplus/releases/download/v1.7.4/tla2tools.jar"

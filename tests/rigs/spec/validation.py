@@ -5,7 +5,7 @@ import re
 import subprocess
 import sys
 
-from raftnow.tools.build import ROOT
+from raftnow.client.paths import ROOT
 from tests.rigs.spec import tlc
 
 # One run of TLC checks about this many events. The limit keeps the generated module small.

@@ -2,7 +2,7 @@
 
 import re
 
-from raftnow.tools.build import ROOT
+from raftnow.client.paths import ROOT
 
 _TESTS = ROOT / "tests"
 # The core's tests are portable, and so are those in a folder that is named after one in firmware/.

@@ -5,8 +5,9 @@ from pathlib import Path
 from typing import Any, Self
 
 from raftnow.client.config.cluster_config import BoardEntry, ClusterConfig
-from raftnow.tools.build import DATA, ROOT, modules, start_files
-from raftnow.tools.demo.running_demo import is_running, mark_running
+from raftnow.client.paths import DATA, ROOT
+from raftnow.client.running_demo import is_running, mark_running
+from raftnow.tools.build import modules, start_files
 from tests.rigs.network.ports import free_udp_port
 from tests.rigs.virtual.boards import VirtualBoards
 from tests.rigs.virtual.image import VirtualBoardError

@@ -15,7 +15,7 @@ from pathlib import Path
 
 from mpremote.romfs import VfsRomWriter
 
-from raftnow.tools.demo.running_demo import DemoError
+from raftnow.client.running_demo import DemoError
 from raftnow.tools.image import partitions
 from raftnow.tools.image.partitions import PartitionEntry
 from tests.rigs.unix_port.interpreter import installed_micropython

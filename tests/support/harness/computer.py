@@ -16,8 +16,8 @@ from pathlib import Path
 
 import pytest
 
-from raftnow.tools import connect
-from raftnow.tools.build import ROOT
+from raftnow.client import connect
+from raftnow.client.paths import ROOT
 from tests.rigs.unix_port import interpreter
 from tests.support.harness import needs
 
@@ -107,10 +107,10 @@ def own_clusters(tmp_path_factory):
         return nearest_cluster_file() if has_file else connect.PATH
 
     with pytest.MonkeyPatch.context() as patch:
-        for module in ("cli.common", "connect"):
-            patch.setattr(f"raftnow.tools.{module}.nearest_cluster_file", nearest_file_of_a_test)
-        for module in ("demo.running_demo", "cli.common", "connect"):
-            patch.setattr(f"raftnow.tools.{module}.CLUSTER_FILE", folder / "demo" / "cluster.toml")
+        for module in ("tools.cli.common", "client.connect"):
+            patch.setattr(f"raftnow.{module}.nearest_cluster_file", nearest_file_of_a_test)
+        for module in ("client.running_demo", "tools.cli.common", "client.connect"):
+            patch.setattr(f"raftnow.{module}.CLUSTER_FILE", folder / "demo" / "cluster.toml")
         # Virtual boards need Linux, so their module is patched only if a test has imported it.
         if virtual := sys.modules.get("tests.rigs.virtual.cluster"):
             patch.setattr(virtual, "BUILD", folder / "virtual")

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from raftnow.tools.build import ROOT
+from raftnow.client.paths import ROOT
 from tests.rigs.downloads import libraries, official_images, other_images
 from tests.rigs.unix_port.interpreter import InterpreterMissing, library, micropython
 

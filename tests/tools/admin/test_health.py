@@ -11,6 +11,7 @@ from raftnow.client.connection.link import Link
 from raftnow.client.errors import UserError
 from raftnow.client.observer.state.alarms import Invariant
 from raftnow.client.observer.state.stores import Store
+from raftnow.client.paths import ROOT
 from raftnow.client.protocol import queries
 from raftnow.client.protocol.reads import ClientReads
 from raftnow.client.status.counters import Wear
@@ -19,7 +20,6 @@ from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.wire.message import COMMITTED, LEARNER, LINEARIZABLE, NOBODY, VOTER
 from raftnow.tools.admin import node_time, status
 from raftnow.tools.admin.removal import remove_node
-from raftnow.tools.build import ROOT
 from tests.support.demo_cluster import DemoCluster
 from tests.support.status_reports import COUNTS, status_of
 
@@ -319,7 +319,7 @@ def test_cluster_that_commits_is_not_down_whichever_voter_is_unheard(voters, lea
         for unheard in range(1, voters + 1):
             demo.live.radio.unheard = {unheard}
             with demo.link() as link:
-                assert link.set(None, "a", unheard, 5).code == COMMITTED
+                assert link.propose(None, set_command("a", unheard), 5).code == COMMITTED
 
             report = status.collect(demo.cluster, 1)
 

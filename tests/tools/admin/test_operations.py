@@ -13,6 +13,7 @@ from raftnow.client.config.cluster_config import BoardEntry, ClusterConfig
 from raftnow.client.connection.link import Link, LinkError
 from raftnow.client.errors import UserError
 from raftnow.client.observer.state.model import Model
+from raftnow.client.paths import ROOT
 from raftnow.client.protocol import queries
 from raftnow.client.status.counters import Wear
 from raftnow.collector import protocol
@@ -28,7 +29,6 @@ from raftnow.tools.admin import backup, radio, status
 from raftnow.tools.admin.backup_record import Expiring
 from raftnow.tools.admin.radio import Quality
 from raftnow.tools.admin.status import checks, facts
-from raftnow.tools.build import ROOT
 from raftnow.tools.flasher.commands import update
 from raftnow.tools.flasher.reporter import ConsoleReporter
 from tests.rigs.virtual.cluster import VirtualCluster
@@ -131,7 +131,7 @@ def test_expiring_key_is_restored_unless_it_is_over_or_the_store_has_that_key(de
     with demo.link() as link:
         backup.restore(link, {"live": 2, "live, over": 2, "other": soon}, lambda: None)
         todo = backup.plan(link, demo.cluster, backup.load(tmp_path / "x").values)
-        link.set(None, "raced", 2, WAIT_S)
+        link.propose(None, set_command("raced", 2), WAIT_S)
 
         backup.apply(link, todo, lambda: None)
 
@@ -176,7 +176,7 @@ def test_restore_does_not_undo_a_later_write(demo):
     with demo.link() as link:
         wanted = backup.read(link) | {"count": 1}
 
-        backup.restore(link, wanted, lambda: link.set(None, "count", 2, WAIT_S))
+        backup.restore(link, wanted, lambda: link.propose(None, set_command("count", 2), WAIT_S))
 
     assert demo.world.stores()[1] == wanted | {"count": 2}
 

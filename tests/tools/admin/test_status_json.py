@@ -10,13 +10,13 @@ from raftnow.client.config.cluster_config import ClusterConfig
 from raftnow.client.config.time_of_day import NodeTime
 from raftnow.client.connection.transport import Transport
 from raftnow.client.observer.state.model import Model
+from raftnow.client.paths import ROOT
 from raftnow.client.status import home_assistant
 from raftnow.client.status.counters import Wear
 from raftnow.raft.wire.message import VOTER
 from raftnow.tools.admin import node_time, status
 from raftnow.tools.admin.health_probe import ProbeFailure
 from raftnow.tools.admin.status.facts import combine
-from raftnow.tools.build import ROOT
 from tests.support.cli import run_cli
 from tests.support.demo_cluster import DemoCluster
 from tests.support.status_reports import COUNTS, ROLES, status_of

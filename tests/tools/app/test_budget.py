@@ -5,10 +5,10 @@ import re
 import pytest
 
 from raftnow.client.config.cluster_config import BoardEntry, ClusterConfig
+from raftnow.client.paths import ROOT
 from raftnow.testing import Simulation
 from raftnow.tools.app import chips, packing
 from raftnow.tools.app.budget import Footprint, Target
-from raftnow.tools.build import ROOT
 from raftnow.tools.flasher import installation
 from tests.rigs.downloads import libraries
 from tests.support.app_folder import MAIN, write

@@ -5,9 +5,9 @@ import re
 import pytest
 
 from raftnow.client.errors import UserError
+from raftnow.client.paths import ROOT
 from raftnow.tools.app import subset
 from raftnow.tools.app.packing import load
-from raftnow.tools.build import ROOT
 from raftnow.tools.flasher import installation
 from tests.support.app_folder import MAIN, write
 from tests.support.cli import run_cli

@@ -5,9 +5,9 @@ from textwrap import indent
 
 import pytest
 
+from raftnow.client.paths import ROOT
 from raftnow.testing import Simulation
 from raftnow.tools.app.budget import Footprint
-from raftnow.tools.build import ROOT
 
 HEAD = "import time, utime\nfrom time import ticks_add, ticks_diff, ticks_ms\n"
 MAIN = "async def main(cluster):\n"

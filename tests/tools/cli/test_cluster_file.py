@@ -91,7 +91,7 @@ def test_only_the_files_of_root_are_to_be_taken_over(tmp_path, monkeypatch, anot
 
 def test_demos_file_is_in_the_users_data_folder_even_in_a_clone():
     """A script in a clone must find the demo of an installed copy, and the other way round."""
-    code = "from raftnow.tools.demo.running_demo import CLUSTER_FILE; print(CLUSTER_FILE)"
+    code = "from raftnow.client.running_demo import CLUSTER_FILE; print(CLUSTER_FILE)"
 
     printed = subprocess.check_output([sys.executable, "-c", code], text=True)
 

@@ -24,10 +24,11 @@ from raftnow.client.connection import transport
 from raftnow.client.observer.history.recording import RecordingWriter, header, pack
 from raftnow.client.observer.state.notes import Note
 from raftnow.client.operations import members
+from raftnow.client.paths import ROOT
 from raftnow.collector import protocol
 from raftnow.firmware.frame_types import ADMIN_REQUEST
 from raftnow.firmware.store.kvstore import set_command
-from raftnow.tools.build import HOST_FOLDERS, ROOT
+from raftnow.tools.build import HOST_FOLDERS
 from raftnow.tools.cli import apps, faults, store, view
 from raftnow.tools.cli import common as commands
 from raftnow.tools.cli import main as cli

@@ -12,10 +12,10 @@ from raftnow.client.config.cluster_config import ClusterConfig, editing
 from raftnow.client.errors import UserError
 from raftnow.client.observer.history import recording, timeline
 from raftnow.client.observer.state.notes import Note
+from raftnow.client.paths import ROOT
 from raftnow.host_ui.viewer.source import recordings
 from raftnow.tools.admin import backup
 from raftnow.tools.app import libraries, packing, source
-from raftnow.tools.build import ROOT
 from raftnow.tools.sim.scenario.scenario import Scenario
 from tests.support.app_folder import MAIN, write
 from tests.support.cli import output_of

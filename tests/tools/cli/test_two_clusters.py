@@ -11,8 +11,9 @@ import pytest
 
 from raftnow.client.config.cluster_config import ClusterConfig
 from raftnow.client.connection.link import Link
+from raftnow.client.paths import ROOT
 from raftnow.client.text.advice import command_line
-from raftnow.tools.build import HOST_FOLDERS, ROOT
+from raftnow.tools.build import HOST_FOLDERS
 from raftnow.tools.cli import common
 from raftnow.tools.flasher.reporter import ConsoleReporter
 from raftnow.tools.image import firmware

@@ -10,8 +10,8 @@ import pytest
 from raftnow.client.connection.link import Link
 from raftnow.client.observer.history.watch import Watch
 from raftnow.client.operations.simulation_control import SimulationControl
+from raftnow.client.paths import ROOT
 from raftnow.client.text.printing import echo
-from raftnow.tools.build import ROOT
 from raftnow.tools.demo.demo import Demo
 from tests.support.cli import output_of
 from tests.support.demo_cluster import DemoCluster

@@ -7,12 +7,12 @@ import pytest
 from raftnow.client.connection.link import Link
 from raftnow.client.observer.history.watch import Watch
 from raftnow.client.operations.simulation_control import SimulationControl
+from raftnow.client.paths import ROOT
 from raftnow.client.protocol.simulated import Part
+from raftnow.client.running_demo import DemoError, is_running
 from raftnow.firmware.store.kvstore import delete_command
 from raftnow.tools.board_sim.hardware import attach
-from raftnow.tools.build import ROOT
 from raftnow.tools.demo.demo import Demo
-from raftnow.tools.demo.running_demo import DemoError, is_running
 from tests.support.cli import output_of, run_cli
 from tests.support.harness.waiting import WAIT_S, wait_until
 

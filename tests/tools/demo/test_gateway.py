@@ -9,10 +9,11 @@ from functools import partial
 import pytest
 
 from raftnow.client.connection.link import Link
+from raftnow.client.running_demo import DemoError
 from raftnow.client.text.store_text import is_same
+from raftnow.firmware.store.kvstore import set_command
 from raftnow.tools.demo.demo import Demo
 from raftnow.tools.demo.home_assistant import HostStream, gateway_settings_at
-from raftnow.tools.demo.running_demo import DemoError
 from tests.rigs.virtual.mqtt import MqttUser
 from tests.support.demo_cluster import DemoCluster
 from tests.support.harness.waiting import REAL_WAIT_S, wait_until
@@ -58,7 +59,7 @@ def test_float_and_switch_flow_both_ways_without_configuration(broker, tmp_path)
         def try_to_set(key: str, value: float) -> bool:
             # Keep the person's connection to the broker alive.
             person.process()
-            return link.set(None, key, value, REAL_WAIT_S).state == "committed"
+            return link.propose(None, set_command(key, value), REAL_WAIT_S).state == "committed"
 
         def is_stored(key: str, value: float) -> bool:
             store = link.read(link.wait_leader(REAL_WAIT_S), REAL_WAIT_S).values

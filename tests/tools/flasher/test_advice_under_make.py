@@ -6,8 +6,8 @@ import subprocess
 
 import pytest
 
+from raftnow.client.paths import ROOT
 from raftnow.client.text.advice import program
-from raftnow.tools.build import ROOT
 from raftnow.tools.cli.common import progress
 from raftnow.tools.flasher import BoardError
 from raftnow.tools.flasher.reporter import ConsoleReporter

@@ -17,6 +17,7 @@ from raftnow.client.config import cluster_config
 from raftnow.client.config.cluster_config import BoardEntry, ClusterConfig
 from raftnow.client.connection.link import Link
 from raftnow.client.errors import UserError
+from raftnow.client.paths import ROOT
 from raftnow.client.protocol import queries
 from raftnow.client.usb import ports
 from raftnow.client.usb.port_record import Port
@@ -24,9 +25,10 @@ from raftnow.firmware.apps import app_files
 from raftnow.firmware.apps.settings_files import SETTINGS_FILE
 from raftnow.firmware.flash import nvs
 from raftnow.firmware.flash.records import APP_FOLDER
+from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.wire.message import LEARNER, VOTER
 from raftnow.tools.app import packing
-from raftnow.tools.build import ROOT, modules
+from raftnow.tools.build import modules
 from raftnow.tools.flasher import BoardError, installation
 from raftnow.tools.flasher.commands import flash
 from raftnow.tools.flasher.hardware import provision, serial, usb, wiping
@@ -167,7 +169,7 @@ def test_blank_boards_form_a_cluster_that_grows_and_survives_an_interrupted_upda
         cluster.collector_address, cluster.collector_port, cluster.name, cluster.secret
     ) as link:
         leader = link.wait_leader(WAIT_S)
-        assert link.set(leader, key=2, value=34, timeout_s=WAIT_S).state == "committed"
+        assert link.propose(leader, set_command(2, 34), timeout_s=WAIT_S).state == "committed"
 
         # Update a follower, and kill the command at step 6, in the middle of flashing.
         broken = next(name for name in voters if name != f"board{leader}")

@@ -12,7 +12,8 @@ from pathlib import Path
 import pytest
 
 from raftnow.client.config.cluster_config import ClusterConfig
-from raftnow.tools.build import ROOT, modules, start_files
+from raftnow.client.paths import ROOT
+from raftnow.tools.build import modules, start_files
 from raftnow.tools.flasher.hardware import serial
 from raftnow.tools.flasher.hardware.serial import BoardError, SerialBoard
 from tests.rigs.simulated_time.clock import Thread, run_python, simulated_time

@@ -14,12 +14,12 @@ from pathlib import Path
 
 import pytest
 
+from raftnow.client import running_demo
 from raftnow.client.config.cluster_config import ClusterConfig
 from raftnow.tools.admin.history import database, queries
 from raftnow.tools.admin.history.clock import wall_ms
 from raftnow.tools.admin.history.database import DAY_MS
 from raftnow.tools.cli import history
-from raftnow.tools.demo import running_demo
 from tests.support.cli import output_of, run_cli
 
 START_MS = 1_767_225_600_000  # 2026-01-01 00:00 UTC, which is 09:00 in Tokyo

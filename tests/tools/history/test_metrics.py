@@ -14,13 +14,13 @@ from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.parser import text_string_to_metric_families
 
 from raftnow.client.errors import UserError
+from raftnow.client.paths import ROOT
 from raftnow.client.status.app_status import AppStatus
 from raftnow.tools.admin import status
 from raftnow.tools.admin.history import monitor as monitor_module
 from raftnow.tools.admin.history.metrics import Metrics, serve
 from raftnow.tools.admin.history.monitor import CheckedStatus
 from raftnow.tools.admin.history.values import GAP_MS
-from raftnow.tools.build import ROOT
 from raftnow.tools.demo.demo import Demo
 from tests.rigs.network.ports import free_tcp_port
 from tests.rigs.simulated_time.running_monitor import running_monitor

@@ -6,6 +6,7 @@ import shutil
 
 import pytest
 
+from raftnow.client.paths import ROOT
 from raftnow.tools import build
 
 
@@ -14,7 +15,7 @@ def root(tmp_path):
     """A small source tree, which the test may modify."""
     for name in ("boot.py", "firmware/main.py", "raft/wire/message.py"):
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
-        shutil.copy(build.ROOT / name, tmp_path / name)
+        shutil.copy(ROOT / name, tmp_path / name)
     return tmp_path
 
 

@@ -3,6 +3,7 @@
 import re
 import runpy
 
+from raftnow.client.paths import ROOT
 from raftnow.tools import build
 from raftnow.tools.image import partitions
 
@@ -16,13 +17,13 @@ def test_manifest_freezes_the_modules_of_our_image_with_their_assertions(monkeyp
     frozen = {}
 
     def module(path, opt):
-        frozen["/" + path] = (build.ROOT / path).resolve(), opt
+        frozen["/" + path] = (ROOT / path).resolve(), opt
 
     def package(path, files, opt):
         for file in files:
             module(path + "/" + file, opt)
 
-    monkeypatch.chdir(build.ROOT)
+    monkeypatch.chdir(ROOT)
     functions = {"metadata": lambda description: None, "module": module, "package": package}
     runpy.run_path("manifest.py", functions)
     ours = build.firmware_files()
@@ -33,7 +34,7 @@ def test_manifest_freezes_the_modules_of_our_image_with_their_assertions(monkeyp
 
 
 def test_documented_partition_table_is_ours():
-    text = (build.ROOT / "docs" / "how-to" / "custom-firmware.md").read_text()
+    text = (ROOT / "docs" / "how-to" / "custom-firmware.md").read_text()
     # A row is: label, type, subtype, offset, size. In `partitions`, the label comes last.
     rows = re.findall(r"^ +(\w+), +(\w+), +(\w+), +(0x\w+), +(0x\w+)$", text, re.M)
     documented = []

@@ -11,6 +11,7 @@ from raftnow.client.connection.link import Link
 from raftnow.client.operations import admin
 from raftnow.client.operations.members import all_members
 from raftnow.client.protocol.requests import DONE
+from raftnow.firmware.store.kvstore import set_command
 from raftnow.tools.admin import backup
 from raftnow.tools.admin.upload import read_app_statuses
 from raftnow.tools.selftest import selftest
@@ -72,7 +73,7 @@ class Owner:
         self.run("flash", "--all", "--yes", "--app", self.app("flashed"), *words, names=names)
         with Link.to(self.cluster) as link:
             for key, value in VALUES.items():
-                assert link.set(None, key, value, WAIT_S).state == DONE
+                assert link.propose(None, set_command(key, value), WAIT_S).state == DONE
             admin.set_time(link, WAIT_S, time.time() + AHEAD_S)
 
     def push(self, *names: str) -> None:

@@ -9,12 +9,12 @@ from collections import Counter
 import pytest
 from typer.testing import CliRunner
 
+from raftnow.client.paths import ROOT
 from raftnow.firmware.frame_types import ANNOUNCE, DISCOVER
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.membership import has_acked_recently
 from raftnow.raft.wire.framing import TYPE_AT
 from raftnow.raft.wire.message import COMMITTED, FORWARD, INDETERMINATE, VOTE_REQUEST
-from raftnow.tools.build import ROOT
 from raftnow.tools.sim.hardware.radio import RXBUF_BYTES
 from raftnow.tools.sim.world import World
 from tests.rigs import __main__ as rigs

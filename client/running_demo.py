@@ -10,7 +10,7 @@ from typing import BinaryIO
 
 from raftnow.client import file_locks
 from raftnow.client.errors import UserError
-from raftnow.tools.build import DATA, USER_DATA
+from raftnow.client.paths import DATA, USER_DATA
 
 # Not in a clone, so that every copy of raftnow finds the demo, whichever of them has started it.
 CLUSTER_FILE = USER_DATA / "demo" / "cluster.toml"

@@ -10,9 +10,9 @@ from raftnow.client.connection.connection import Connection
 from raftnow.client.connection.link import Link
 from raftnow.client.errors import UserError
 from raftnow.client.operations.naming import resolve_node
+from raftnow.client.running_demo import CLUSTER_FILE, is_running
 from raftnow.client.text.advice import command_line
 from raftnow.firmware.api.errors import Unavailable
-from raftnow.tools.demo.running_demo import CLUSTER_FILE, is_running
 
 
 def nearest_cluster_file() -> Path:
