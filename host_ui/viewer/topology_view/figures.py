@@ -76,7 +76,8 @@ def place_tags(
         for points, scale in product(places, (1, 0.85, 0.7)):
             px = scale * zoom * _LABEL_PX
             lines = [Line(line, px) for line in text.splitlines()]
-            if box := first_free(points, drawing.size_of_lines(lines, px), taken, view):
+            box = first_free(points, drawing.size_of_lines(lines, px), taken, view)
+            if box is not None:
                 taken.append(_padded(box, 3))
                 yield Tag(box, lines, shade)
                 return
