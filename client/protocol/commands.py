@@ -165,7 +165,7 @@ class Commands:
 
     def _advance(self, command: Command, now_ms: int) -> None:
         """Send `command` unless it must wait. If it may go to any node, first choose the node."""
-        if self._awaits_commit_index(command, now_ms):
+        if self._awaits_commit_index(command, now_ms) or self._awaits_window(command):
             return  # The next tick tries again.
         # A command stays with its node for as long as that node answers.
         if command.any_node and not command.is_answered:
@@ -191,6 +191,13 @@ class Commands:
         is_outdated = now_ms - self._reported_ms > _RECENT_MS
         has_waited_enough = now_ms - command.started_ms >= RESEND_MS
         return is_outdated and not has_waited_enough
+
+    def _awaits_window(self, command: Command) -> bool:
+        """Return True for a new write while all of the session's sequence numbers are in use."""
+        if command.is_admin_request or command.session or not self._session:
+            return False
+        # The nodes cache the results of at most WINDOW consecutive writes of a session.
+        return self._sequence + 1 - self._oldest_needed_sequence(command) >= WINDOW
 
     def _redirect_to(self, command: Command, node: int) -> None:
         """Make `node` the command's target. The command keeps its sequence number."""
@@ -362,16 +369,10 @@ class Commands:
         """Assign `command` a sequence number if it has none. Return False if none is available."""
         if command.session:
             return True  # The command got its number together with its session.
-        if not self._session:
-            return False  # No session is open yet.
-
-        # The nodes cache the results of at most WINDOW consecutive writes of a session.
-        next_sequence = self._sequence + 1
-        is_window_full = next_sequence - self._oldest_needed_sequence(command) >= WINDOW
-        if is_window_full:
+        if not self._session or self._awaits_window(command):
             return False
 
-        self._sequence = next_sequence
+        self._sequence += 1
         command.session = self._session
         command.sequence = self._sequence
         command.after_index = self._commit_index

@@ -1,0 +1,135 @@
+"""Writes that a script makes at once: their order, their pace and their timeouts."""
+
+import asyncio
+from random import Random
+
+import pytest
+
+import raftnow
+from raftnow.client.connection.link import Link
+from tests.support.demo_cluster import DemoCluster, is_forward
+
+
+@pytest.fixture
+def demo():
+    with DemoCluster(nodes=3) as demo:
+        yield demo
+
+
+def run(demo, script, **options):
+    """Return `await script(cluster)`, and the seconds that it has taken."""
+
+    async def connect_and_run():
+        async with raftnow.connect(demo.cluster.path, **options) as cluster:
+            began_ms = demo.world.now_ms
+            return await script(cluster), (demo.world.now_ms - began_ms) / 1000
+
+    return asyncio.run(connect_and_run())
+
+
+def sets(cluster, count):
+    writes = (cluster.set(f"k{number % 200}", number) for number in range(count))
+    return asyncio.gather(*writes, return_exceptions=True)
+
+
+def random_write(cluster, model, random):
+    """Return a write, and its result if all writes take effect once, in the order of the calls."""
+    key, other = random.sample(sorted(model), 2)
+    value = random.randrange(1000)
+    match random.choice(["add", "add", "set", "cas", "update"]):
+        case "add":
+            model[key] += value
+            return cluster.add(key, value), model[key]
+        case "set":
+            model[key] = value
+            return cluster.set(key, value), None
+        case "cas":
+            expected, model[key] = model[key], value
+            return cluster.cas(key, expected, value), True
+    model[key] = value
+    return cluster.update({key: value}, expect={other: model[other]}), True
+
+
+@pytest.mark.costly(fast_cases=1)
+@pytest.mark.parametrize("keys", [12, 3, 60])
+def test_writes_keep_their_order_and_apply_once_under_loss_and_failovers(demo, keys):
+    random = Random()
+    model = {f"k{number}": 0 for number in range(keys)}
+    demo.world.links.lose(0.05)
+    demo.network.loses = lambda _: random.random() < 0.1
+
+    async def script(cluster):
+        await asyncio.gather(*(cluster.set(key, 0) for key in model))
+        writes, expected = zip(
+            *(random_write(cluster, model, random) for _ in range(300)), strict=False
+        )
+        results = asyncio.gather(*writes)
+        first_term = demo.nodes[1].raft.term
+        while not (await asyncio.wait([results], timeout=random.uniform(0.5, 2)))[0]:
+            if leader := demo.world.leader():
+                demo.kill(leader)
+                await asyncio.wait([results], timeout=2)
+                demo.revive(leader)
+        assert demo.nodes[1].raft.term > first_term or demo.nodes[2].raft.term > first_term
+        assert results.result() == list(expected)
+        assert dict(await cluster.items("k")) == model
+
+    run(demo, script, timeout=30)
+
+
+@pytest.mark.costly
+def test_long_queue_is_fast_times_nothing_out_and_leaves_another_client_served(demo):
+    async def script(cluster):
+        async with raftnow.connect(demo.cluster.path) as other:
+            await other.set("other", 0)
+            results = sets(cluster, 600)
+            slowest_ms = 0
+            while not (await asyncio.wait([results], timeout=0.1))[0]:
+                await other.add("other")
+                slowest_ms = max(slowest_ms, other.last_write.elapsed_ms)
+        return results.result(), slowest_ms
+
+    (results, slowest_ms), seconds = run(demo, script, timeout=1)
+
+    assert results == [None] * 600
+    assert 600 / seconds >= 75
+    assert 0 < slowest_ms < 100
+
+
+def test_work_for_each_write_does_not_grow_with_the_queue(demo, monkeypatch):
+    polls = []
+    poll = Link.poll
+    monkeypatch.setattr(Link, "poll", lambda link: polls.append(link) or poll(link))
+
+    run(demo, lambda cluster: sets(cluster, 50))
+    few = len(polls)
+    run(demo, lambda cluster: sets(cluster, 200))
+
+    assert len(polls) - few < 5 * few
+
+
+def test_whole_queue_fails_after_one_timeout_without_a_quorum(demo):
+    async def script(cluster):
+        await cluster.set("a", 1)
+        demo.kill(2, 3)
+        return await sets(cluster, 500)
+
+    results, seconds = run(demo, script, timeout=2)
+
+    assert seconds < 2.5
+    assert {type(result) for result in results[:8]} == {raftnow.Indeterminate}
+    assert {type(result) for result in results[8:]} == {raftnow.Unavailable}
+
+
+def test_write_that_is_cancelled_in_the_queue_lets_no_later_one_overtake(demo):
+    async def script(cluster):
+        await cluster.set("a", 0)
+        lost = iter([True])
+        demo.network.loses = lambda datagram: is_forward(datagram) and next(lost, False)
+        first, second, third = (asyncio.create_task(cluster.set("a", n)) for n in (1, 2, 3))
+        await asyncio.sleep(0.05)
+        second.cancel()
+        await asyncio.gather(first, third)
+        return await cluster.get("a")
+
+    assert run(demo, script)[0] == 3
