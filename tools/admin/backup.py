@@ -17,7 +17,7 @@ import json
 import math
 import os
 import time
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterator
 from datetime import UTC, datetime
 from typing import NamedTuple
 
@@ -45,8 +45,15 @@ from raftnow.client.text.store_text import (
 from raftnow.firmware.interfaces import Value
 from raftnow.firmware.services.expiry import UNITS_PER_S, ttl_of, with_ttl
 from raftnow.firmware.store.encoding import encode_value
-from raftnow.firmware.store.kvstore import KeyValueStore, cas_command, delete_command, set_command
+from raftnow.firmware.store.kvstore import (
+    KeyValueStore,
+    cas_command,
+    delete_command,
+    set_command,
+    update_command,
+)
 from raftnow.firmware.store.results import MISMATCH, NOT_OWNER
+from raftnow.raft.wire.framing import COMMAND_MAX
 from raftnow.raft.wire.message import COMMITTED, STALE
 from raftnow.tools.admin.backup_record import Backup, Expiring, Values
 
@@ -56,14 +63,14 @@ READ_S = 10
 READS = 3
 WRITE_S = 10
 CALL_S = 3  # A stale backup waits this long for the nodes that have not answered yet.
-WRITES = 5  # Each change of a restore gets this many attempts.
+WRITES = 5  # Each write of a restore gets this many attempts.
 RETRY_S = 0.5  # the pause between two of them
 NO_INDEX = 0  # the `applied_index` of values that come from no known log entry
 _TTL_MAX_S = 30 * 24 * 3600  # A wrong clock must not make a TTL too long for the store.
 
 
 class Change(NamedTuple):
-    """One write of a restore. The value None deletes the key."""
+    """One change of a restore. The value None deletes the key."""
 
     description: str
     key: str
@@ -365,18 +372,40 @@ def apply(link: Link, todo: list[Change], on_progress: Callable[[], object]) -> 
     Args:
         link: The link to the cluster.
         todo: The result of `plan`.
-        on_progress: Called without arguments after each successful write.
+        on_progress: Called without arguments for each change that is committed.
 
     Raises:
         LinkError: The cluster is unreachable or has no leader.
         UserError: A change could not be committed.
     """
-    for change in todo:
-        command = change.command()
+    for batch in _batches(todo):
+        change, *others = batch
+        command = update_command(_values_in(batch)) if others else change.command()
         write = _write(link, change, command) if command else None
         if write and write.state != DONE and not change.yields_to(write.code):
-            raise UserError(f"the restore has stopped at {change.description} ({write.text})")
-        on_progress()
+            more = f" and {len(others)} more" if others else ""
+            raise UserError(f"the restore has stopped at {change.description}{more} ({write.text})")
+        for _ in batch:
+            on_progress()
+
+
+def _values_in(batch: list[Change]) -> dict[str, Value | None]:
+    return {key: value for _, key, value in batch if not isinstance(value, Expiring)}
+
+
+def _batches(todo: list[Change]) -> Iterator[list[Change]]:
+    """Yield consecutive changes that fit into one command. A key that expires needs its own."""
+    batch: list[Change] = []
+    room = 0
+    for change in todo:
+        size = COMMAND_MAX if isinstance(change.value, Expiring) else len(change.command() or b"")
+        if batch and size > room:
+            yield batch
+            batch = []
+        room = (room if batch else COMMAND_MAX) - size
+        batch.append(change)
+    if batch:
+        yield batch
 
 
 def _write(link: Link, change: Change, command: bytes) -> Command:

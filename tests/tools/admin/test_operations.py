@@ -4,6 +4,7 @@ import json
 import re
 import time
 from functools import partial
+from random import Random
 from types import SimpleNamespace
 from unittest.mock import Mock
 
@@ -18,7 +19,12 @@ from raftnow.client.protocol import queries
 from raftnow.client.status.counters import Wear
 from raftnow.collector import protocol
 from raftnow.firmware.flash import nvs
-from raftnow.firmware.store.kvstore import KeyValueStore, delete_command, set_command
+from raftnow.firmware.store.kvstore import (
+    KeyValueStore,
+    delete_command,
+    set_command,
+    update_command,
+)
 from raftnow.raft.wire.configuration import NODES_MAX
 from raftnow.raft.wire.message import (
     COMMITTED,
@@ -31,6 +37,8 @@ from raftnow.tools.admin.radio import Quality
 from raftnow.tools.admin.status import checks, facts
 from raftnow.tools.flasher.commands import update
 from raftnow.tools.flasher.reporter import ConsoleReporter
+from raftnow.tools.sim.timing.model import Timing
+from raftnow.tools.sim.world import World
 from tests.rigs.virtual.cluster import VirtualCluster
 from tests.support.cli import output_of, run_cli
 from tests.support.demo_cluster import DemoCluster, is_forward
@@ -39,6 +47,7 @@ from tests.support.portable.network import store_with
 from tests.support.status_reports import COUNTS, ROLES, status_of
 
 VALUES = {"2": 34.0, "lamp": True, "visitors": -3, "ä": "ö", "raw": b"\xff", "t": 21.1}
+ONE_FOR_EACH_COMMAND = "x" * 120
 
 
 def test_restore_rewrites_an_equal_value_of_another_type():
@@ -151,7 +160,7 @@ def test_ctrl_c_in_a_restore_says_that_it_is_half_done(demo, tmp_path, monkeypat
 
 def test_interrupted_restore_resumes(demo):
     # The store starts with the keys "0" to "4", and must end with the keys "2" to "11".
-    wanted = dict.fromkeys(map(str, range(2, 12)), 1)
+    wanted = dict.fromkeys(map(str, range(2, 12)), ONE_FOR_EACH_COMMAND)
     progress = Mock()
 
     def go_down_after_five():
@@ -170,6 +179,41 @@ def test_interrupted_restore_resumes(demo):
         backup.restore(link, wanted, progress)
     assert demo.world.stores()[1] == wanted
     assert progress.call_count == 2 + 10, "two keys are deleted, and ten are set"
+
+
+def test_restore_packs_any_changes_into_commands_that_fit(demo):
+    random = Random()
+    soon = time.time() + 600
+
+    with demo.link() as link:
+        for _ in range(5):
+            values = [True, 7, 1 << 30, 2.5, b"", *("x" * random.randrange(129) for _ in range(2))]
+            keys = {str(random.randrange(60)) * random.choice([1, 9]) for _ in range(30)}
+            wanted = {key: random.choice(values) for key in sorted(keys)}
+            backup.restore(link, wanted | {"timed": backup.Expiring(1, soon)}, lambda: None)
+            restored = backup.read(link)
+
+            assert restored.pop("timed").value == 1
+            assert restored == wanted
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize("digits", [1, 8])
+def test_restore_of_a_full_store_takes_few_entries_and_causes_no_election(digits):
+    wanted = {f"{number:0{digits}}": 1 for number in range(490 if digits == 1 else 400)}
+    world = World(1, nodes=3, timing=Timing(160))
+    leader = world.nodes[world.run_until_true(world.leader, 10_000)].raft
+    term, first_index = leader.term, leader.log.last_index
+
+    for before, after in ({}, wanted), (wanted, {}):
+        for batch in backup._batches(backup.changes(before, after)):
+            write = world.propose(leader.id, update_command(backup._values_in(batch)))
+            world.run_until_true(lambda write=write: write.code, 3000)
+            assert write.code == COMMITTED
+    world.run(2000)
+
+    assert {node.raft.term for node in world.nodes.values()} == {term}
+    assert leader.log.last_index - first_index < len(wanted) / 5
 
 
 def test_restore_does_not_undo_a_later_write(demo):
@@ -204,7 +248,9 @@ def test_restore_does_not_repeat_a_write_whose_result_was_lost(demo, monkeypatch
 
     monkeypatch.setattr(backup, "WRITE_S", 0.5)
     with demo.link() as link:
-        backup.restore(link, backup.read(link) | {"a": 1, "b": 1}, lose_next_result)
+        backup.restore(
+            link, backup.read(link) | dict.fromkeys("ab", ONE_FOR_EACH_COMMAND), lose_next_result
+        )
 
     assert demo.world.stores()[1]["b"] == 2
 
